@@ -14,7 +14,7 @@ use nix::unistd::{AccessFlags, faccessat};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use tree::signal;
-pub use tree::{Left, Tree, Why};
+pub use tree::{Survivor, Tree, Why};
 
 use crate::error::Error;
 
@@ -97,11 +97,11 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
     if name.as_bytes().contains(&b'/') {
         let file = PathBuf::from(name);
         return match look_at(&file) {
-            Found::Program => Ok(file),
-            Found::Nothing => {
+            Candidate::Program => Ok(file),
+            Candidate::Nothing => {
                 Err(Error::NotFound(format!("`{shown}` does not exist; check the path of the command{hint}")))
             }
-            Found::Unusable(why) => Err(Error::CannotRun(format!("`{shown}` cannot be run: {why}"))),
+            Candidate::Unusable(why) => Err(Error::CannotRun(format!("`{shown}` cannot be run: {why}"))),
         };
     }
     let mut unusable = None;
@@ -110,9 +110,9 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
         let directory = if directory.is_empty() { Path::new(".") } else { Path::new(OsStr::from_bytes(directory)) };
         let file = directory.join(name);
         match look_at(&file) {
-            Found::Program => return Ok(file),
-            Found::Nothing => {}
-            Found::Unusable(why) => unusable = unusable.or(Some((file, why))),
+            Candidate::Program => return Ok(file),
+            Candidate::Nothing => {}
+            Candidate::Unusable(why) => unusable = unusable.or(Some((file, why))),
         }
     }
     let chars: Vec<char> = path.to_string_lossy().chars().collect();
@@ -130,21 +130,21 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
     })
 }
 
-enum Found {
+enum Candidate {
     Program,
     Unusable(String),
     Nothing,
 }
 
-fn look_at(file: &Path) -> Found {
+fn look_at(file: &Path) -> Candidate {
     match fs::metadata(file) {
-        Ok(meta) if meta.is_dir() => Found::Unusable("it is a directory".into()),
+        Ok(meta) if meta.is_dir() => Candidate::Unusable("it is a directory".into()),
         Ok(_) => match faccessat(AT_FDCWD, file, AccessFlags::X_OK, AtFlags::AT_EACCESS) {
-            Ok(()) => Found::Program,
-            Err(_) => Found::Unusable("it is not executable (see chmod +x, and mount options)".into()),
+            Ok(()) => Candidate::Program,
+            Err(_) => Candidate::Unusable("it is not executable (see chmod +x, and mount options)".into()),
         },
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Found::Unusable(error.to_string()),
-        Err(_) => Found::Nothing,
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Candidate::Unusable(error.to_string()),
+        Err(_) => Candidate::Nothing,
     }
 }
 

@@ -126,8 +126,8 @@ impl Desk {
             if end.left().is_zero() {
                 return Err(store_error(&trouble, most).into());
             }
-            pause = (pause * 2).min(LONGEST_PAUSE);
-            limit = (limit * 2).min(most);
+            pause = timing::backoff(pause, LONGEST_PAUSE);
+            limit = timing::backoff(limit, most);
         }
     }
 

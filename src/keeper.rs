@@ -28,7 +28,7 @@ use nix::unistd::{Pid, getpid, pipe2};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::child::{Ending, Left, Program, Tree};
+use crate::child::{Ending, Program, Survivor, Tree};
 use crate::clock::Boot;
 use crate::error::Error;
 use crate::signal::AtEntry;
@@ -70,7 +70,7 @@ pub struct Environment {
 
 /// What the keeper says.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Event {
+pub enum KeeperEvent {
     /// The command runs; this is its first process, whose pid stays its own until [`Keeper::done`].
     Started {
         /// The first process.
@@ -93,19 +93,19 @@ pub enum Event {
     /// The first instant passed: the keeper has sent the first signal to the whole tree.
     Signalled {
         /// Those that it may not signal.
-        left: Vec<Left>,
+        left: Vec<Survivor>,
     },
     /// The second instant passed: the keeper has killed the whole tree.
     Killed {
         /// Those that are still there, at most 16 of them. It is said again when they have changed.
-        left: Vec<Left>,
+        left: Vec<Survivor>,
     },
     /// The keeper is dead. Said once, and the last; [`Keeper::tree`] is now what rlock itself must end.
     Gone,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Order {
+enum Instruction {
     Spawn(Environment),
     Look,
     Done,
@@ -145,7 +145,7 @@ impl Keeper {
             serve::serve(spec, theirs, their_line, slot);
         };
         drop((theirs, their_line));
-        sys::go_on_at(our_line.as_fd()).map_err(failed)?;
+        sys::sigcont_on_hangup(our_line.as_fd()).map_err(failed)?;
         Ok(Self {
             pid,
             socket: ours,
@@ -170,16 +170,16 @@ impl Keeper {
             return Err(io::ErrorKind::TimedOut.into());
         }
         match receive::<Result<(), i32>>(&self.socket) {
-            Received::Message(Ok(())) => Ok(()),
-            Received::Message(Err(errno)) => Err(io::Error::from_raw_os_error(errno)),
-            Received::Nothing | Received::End => Err(io::Error::other("it was killed")),
+            Incoming::Message(Ok(())) => Ok(()),
+            Incoming::Message(Err(errno)) => Err(io::Error::from_raw_os_error(errno)),
+            Incoming::Nothing | Incoming::End => Err(io::Error::other("it was killed")),
         }
     }
 
-    /// Lets it start the command. [`Event::Started`] or [`Event::NotStarted`] follows. `BrokenPipe` and
+    /// Lets it start the command. [`KeeperEvent::Started`] or [`KeeperEvent::NotStarted`] follows. `BrokenPipe` and
     /// `ConnectionReset`: it is gone, and nothing more will be heard of it.
     pub fn spawn(&mut self, environment: Environment) -> io::Result<()> {
-        let sent = transmit(&self.socket, &Order::Spawn(environment));
+        let sent = transmit(&self.socket, &Instruction::Spawn(environment));
         self.is_starting = sent.is_ok();
         self.gone |= sent.as_ref().is_err_and(|error| matches!(error.kind(), BrokenPipe | ConnectionReset));
         sent
@@ -190,52 +190,52 @@ impl Keeper {
     /// keeper was stopped. Once rlock has sent the first signal itself, `signal_at` must be none.
     pub fn set_instants(&self, instants: Option<Instants>, ends_at: Option<Boot>) {
         self.slot.set_end(ends_at);
-        if self.slot.set(instants) && transmit(&self.socket, &Order::Look).is_err() {
+        if self.slot.set(instants) && transmit(&self.socket, &Instruction::Look).is_err() {
             self.slot.seen();
         }
     }
 
     /// Lets it go on, should somebody have stopped it: it would hide the command's start and its end.
-    pub fn go_on(&self) {
+    pub fn resume(&self) {
         // Where it fails, the keeper is dead.
         let _ = sys::kill(self.pid, libc::SIGCONT);
     }
 
     /// Lets it go on if it was stopped. For SIGCHLD, which tells of that.
-    pub fn look_after(&self) {
+    pub fn resume_if_stopped(&self) {
         if matches!(sys::wait_child(Some(self.pid), WaitPidFlag::WSTOPPED), Ok(Some(_))) {
-            self.go_on();
+            self.resume();
         }
     }
 
     /// What it says next, if anything. Never blocks.
-    pub fn try_recv(&mut self) -> Option<Event> {
+    pub fn try_recv(&mut self) -> Option<KeeperEvent> {
         if self.gone {
             return None;
         }
         match receive(&self.socket) {
-            Received::Message(event) => {
-                if let Event::Started { pid } = event {
+            Incoming::Message(event) => {
+                if let KeeperEvent::Started { pid } = event {
                     self.first = Some(Pid::from_raw(pid));
                 }
-                self.has_ended |= matches!(event, Event::Ended(_));
-                self.is_starting &= !matches!(event, Event::Started { .. } | Event::NotStarted { .. });
+                self.has_ended |= matches!(event, KeeperEvent::Ended(_));
+                self.is_starting &= !matches!(event, KeeperEvent::Started { .. } | KeeperEvent::NotStarted { .. });
                 Some(event)
             }
-            Received::Nothing => None,
-            Received::End => {
+            Incoming::Nothing => None,
+            Incoming::End => {
                 self.gone = true;
-                Some(Event::Gone)
+                Some(KeeperEvent::Gone)
             }
         }
     }
 
     /// Lets it end quietly. What the command left running goes on; a first process that still runs dies. Its pid is
-    /// for [`bury`].
+    /// for [`reap_exited`].
     pub fn done(self) -> Pid {
         // Where it fails, the keeper is dead.
-        let _ = transmit(&self.socket, &Order::Done);
-        self.go_on();
+        let _ = transmit(&self.socket, &Instruction::Done);
+        self.resume();
         self.pid
     }
 
@@ -287,7 +287,7 @@ impl AsFd for Keeper {
 
 /// Reaps the keeper `pid`, which was let go, and all that fell to us through it: not every PID 1 of a container reaps
 /// what others leave. Whether the keeper is gone; SIGCHLD comes when it is.
-pub fn bury(pid: Pid) -> bool {
+pub fn reap_exited(pid: Pid) -> bool {
     let mut is_gone = false;
     while let Ok(Some((reaped, _))) = sys::wait_child(None, WaitPidFlag::WEXITED) {
         is_gone |= reaped == pid;
@@ -371,24 +371,24 @@ fn unpack(word: u64) -> Option<Instants> {
     (word != 0).then_some(Instants { signal_at, kill_at })
 }
 
-enum Received<T> {
+enum Incoming<T> {
     Message(T),
     Nothing,
     End,
 }
 
-fn receive<T: DeserializeOwned>(socket: &OwnedFd) -> Received<T> {
+fn receive<T: DeserializeOwned>(socket: &OwnedFd) -> Incoming<T> {
     loop {
         return match receive_bytes(socket) {
-            Ok(bytes) if bytes.is_empty() => Received::End,
+            Ok(bytes) if bytes.is_empty() => Incoming::End,
             Ok(bytes) => match serde_json::from_slice(&bytes) {
-                Ok(message) => Received::Message(message),
+                Ok(message) => Incoming::Message(message),
                 Err(_) => continue,
             },
-            Err(Errno::EAGAIN) => Received::Nothing,
+            Err(Errno::EAGAIN) => Incoming::Nothing,
             // The other end closed with messages unread: ours may still hold some, and come next.
             Err(Errno::ECONNRESET | Errno::EINTR) => continue,
-            Err(_) => Received::End,
+            Err(_) => Incoming::End,
         };
     }
 }

@@ -34,7 +34,7 @@ pub struct Received {
 }
 
 impl Received {
-    /// Whether it is the kernel's word about a descriptor of ours ([`sys::go_on_at`]).
+    /// Whether it is the kernel's word about a descriptor of ours ([`sys::sigcont_on_hangup`]).
     pub fn is_from_descriptor(&self) -> bool {
         self.signal == libc::SIGCONT && self.code > 0 && self.code != libc::SI_KERNEL
     }

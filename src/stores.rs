@@ -12,7 +12,7 @@ pub struct Url(Place);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Place {
-    Local(local::Address),
+    Local(local::Location),
     Redis(redis::Address),
 }
 
@@ -25,7 +25,7 @@ const FORMS: &str = "write local:, redis://host:6379 or unix:///path";
 impl Url {
     /// The local store in this user's own directory.
     pub fn local() -> Self {
-        Self(Place::Local(local::Address::own()))
+        Self(Place::Local(local::Location::own()))
     }
 
     /// The place that `text` names, or why it names none: the rest of the sentence "the URL …". It repeats no part of
@@ -33,7 +33,7 @@ impl Url {
     pub fn parse(text: &str) -> Result<Self, String> {
         let (scheme, rest) = text.split_once(':').unwrap_or(("", text));
         let place = match (scheme, rest.strip_prefix("//")) {
-            ("local", None) if text.contains(':') => local::Address::parse(rest).map(Place::Local),
+            ("local", None) if text.contains(':') => local::Location::parse(rest).map(Place::Local),
             ("redis" | "valkey", Some(rest)) => redis::Address::parse_tcp(rest).map(Place::Redis),
             ("unix" | "redis+unix" | "valkey+unix", Some(rest)) => redis::Address::parse_unix(rest).map(Place::Redis),
             ("local", Some(_)) => {

@@ -114,7 +114,7 @@ pub fn fork() -> io::Result<Option<Pid>> {
 /// Lets this thread run before every ordinary one: `SCHED_RR` at its least priority. One that has a real-time policy
 /// already keeps it. Refused without `CAP_SYS_NICE` and `RLIMIT_RTPRIO`, and not asked for under a seccomp filter, which
 /// may kill whoever asks (systemd's `SystemCallFilter=~@resources` does).
-pub fn run_before_others() -> io::Result<()> {
+pub fn raise_priority() -> io::Result<()> {
     // SAFETY: the calls only answer questions.
     let (policy, filter) = unsafe { (libc::sched_getscheduler(0), libc::prctl(libc::PR_GET_SECCOMP)) };
     if filter != 0 || !matches!(policy, libc::SCHED_OTHER | libc::SCHED_BATCH | libc::SCHED_IDLE) {
@@ -123,20 +123,20 @@ pub fn run_before_others() -> io::Result<()> {
     let least = libc::sched_param { sched_priority: 1 };
     // SAFETY: the call reads `least`, which outlives it.
     check(unsafe { libc::sched_setscheduler(0, libc::SCHED_RR, &raw const least) })?;
-    RUNS_BEFORE_OTHERS.store(true, Ordering::Relaxed);
+    PRIORITY_RAISED.store(true, Ordering::Relaxed);
     Ok(())
 }
 
-/// Takes back [`run_before_others`], where that was granted. A process that had a real-time policy of its own keeps it.
-pub fn run_as_others() {
-    if RUNS_BEFORE_OTHERS.swap(false, Ordering::Relaxed) {
+/// Takes back [`raise_priority`], where that was granted. A process that had a real-time policy of its own keeps it.
+pub fn restore_priority() {
+    if PRIORITY_RAISED.swap(false, Ordering::Relaxed) {
         let none = libc::sched_param { sched_priority: 0 };
         // SAFETY: the call reads `none`, which outlives it. A failure leaves the priority as it was.
         unsafe { libc::sched_setscheduler(0, libc::SCHED_OTHER, &raw const none) };
     }
 }
 
-static RUNS_BEFORE_OTHERS: AtomicBool = AtomicBool::new(false);
+static PRIORITY_RAISED: AtomicBool = AtomicBool::new(false);
 
 /// Ends the process at once, without what std does at the end (flushing, destructors): for a forked child.
 pub fn exit_now(code: i32) -> ! {
@@ -274,7 +274,7 @@ const F_SETSIG: c_int = 10;
 
 /// Has the kernel send SIGCONT to this process, so that it goes on even if it is stopped, when something happens at
 /// `fd`: at the read end of a pipe that nobody writes to, when its last writer has ended.
-pub fn go_on_at(fd: BorrowedFd<'_>) -> io::Result<()> {
+pub fn sigcont_on_hangup(fd: BorrowedFd<'_>) -> io::Result<()> {
     let fd = fd.as_raw_fd();
     // SAFETY: these calls change how an open descriptor signals, and touch no memory.
     unsafe {

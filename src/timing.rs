@@ -74,6 +74,11 @@ pub const LONGEST_WAITERS_TRY: Duration = WINDOW;
 /// The pause after a failed try; it doubles up to a try's limit.
 pub const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
+/// The pause or timeout to use after `last`: twice as long, at most `longest`.
+pub fn backoff(last: Duration, longest: Duration) -> Duration {
+    last.saturating_mul(2).min(longest)
+}
+
 /// What a deadline is ahead of the lease's end: ttl/100 for two clocks 1 % apart, and 2 ms for the grain of the
 /// store's clock (1 ms of expiry precision, 1 ms of rounding). The Redlock page counts drift the same way.
 pub fn margin(ttl: Duration) -> Duration {

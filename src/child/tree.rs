@@ -44,7 +44,7 @@ const MOST_LOOKS: u32 = 50;
 
 /// A process that is still there, for people.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Left {
+pub struct Survivor {
     /// Its pid.
     pub pid: i32,
     /// Its name as the kernel has it, or `?`.
@@ -64,7 +64,7 @@ pub enum Why {
 
 /// What repeated looks at a tree have shown.
 #[derive(Default)]
-struct Sight {
+struct ScanHistory {
     /// Who was dead in the last look.
     dead: Option<HashSet<Pid>>,
     /// Who was alive in it.
@@ -119,12 +119,12 @@ impl Tree {
 
     /// Sends `signal` to all of them once, and lets those that are stopped go on, so that they can act on it. Those
     /// that we may not signal are returned.
-    pub fn signal(&self, signal: i32) -> Vec<Left> {
+    pub fn signal(&self, signal: i32) -> Vec<Survivor> {
         let mut left = Vec::new();
         // All are found before the first has it: a parent that dies of it would hide its children from us.
         for pid in self.members() {
             match sys::kill(pid, signal) {
-                Err(error) if is_forbidden(&error) => left.push(Left::of(pid, Why::NotPermitted)),
+                Err(error) if is_forbidden(&error) => left.push(Survivor::of(pid, Why::NotPermitted)),
                 // It may have ended meanwhile.
                 _ => {
                     let _ = sys::kill(pid, libc::SIGCONT);
@@ -137,10 +137,10 @@ impl Tree {
     /// How many live now. None only when it is certain that nobody does. Where the one that is known to be `dead`, and
     /// is not reaped, is the only one who is, a single look is enough.
     pub fn count(&self, dead: Option<Pid>) -> usize {
-        let mut sight = Sight { dead: dead.map(|dead| HashSet::from([dead])), ..Sight::default() };
+        let mut history = ScanHistory { dead: dead.map(|dead| HashSet::from([dead])), ..ScanHistory::default() };
         for _ in 0..MOST_LOOKS {
-            let left = self.send_all(0, &mut sight);
-            if sight.is_whole || !left.is_empty() {
+            let left = self.send_all(0, &mut history);
+            if history.is_whole || !left.is_empty() {
                 return left.len();
             }
         }
@@ -150,19 +150,19 @@ impl Tree {
 
     /// Kills all of them, again and again until nobody is left, those that we may not signal excepted, or until
     /// `until`. What is left then is returned. It looks once at least.
-    pub fn kill(&self, until: Boot) -> Vec<Left> {
+    pub fn kill(&self, until: Boot) -> Vec<Survivor> {
         self.strike_many(until);
-        let mut sight = Sight::default();
+        let mut history = ScanHistory::default();
         loop {
             let began = Boot::now();
-            let left = self.send_all(libc::SIGKILL, &mut sight);
+            let left = self.send_all(libc::SIGKILL, &mut history);
             self.reap();
-            let is_done = sight.is_whole && left.iter().all(|(_, why)| *why == Why::NotPermitted);
+            let is_done = history.is_whole && left.iter().all(|(_, why)| *why == Why::NotPermitted);
             if is_done || Boot::now() >= until {
-                return left.into_iter().map(|(pid, why)| Left::of(pid, why)).collect();
+                return left.into_iter().map(|(pid, why)| Survivor::of(pid, why)).collect();
             }
             // They need the processors to die: whoever looks leaves them at least as long as a look takes.
-            if sight.is_settled {
+            if history.is_settled {
                 thread::sleep(PAUSE.max(Boot::now().since(began)));
             }
         }
@@ -186,10 +186,10 @@ impl Tree {
     }
 
     /// Sends `signal` to all that live, and says who they are.
-    fn send_all(&self, signal: i32, sight: &mut Sight) -> Vec<(Pid, Why)> {
+    fn send_all(&self, signal: i32, history: &mut ScanHistory) -> Vec<(Pid, Why)> {
         let (mut left, mut dead, mut is_steady) = (Vec::new(), HashSet::new(), true);
         let (found, seen) = self.walk(signal);
-        for Found { pid, is_dead, sent } in found {
+        for Scanned { pid, is_dead, sent } in found {
             match sent {
                 _ if is_dead => drop(dead.insert(pid)),
                 Ok(()) => left.push((pid, Why::NotDead)),
@@ -199,11 +199,11 @@ impl Tree {
         }
         // A process may fork and end while we look, and its child be missed. Who was dead in the look before this
         // one has no such child. And a list is not whole out of which somebody was reaped while it was read.
-        sight.is_whole = is_steady && seen.is_ok() && sight.dead.as_ref().is_some_and(|were| dead.is_subset(were));
-        sight.dead = Some(dead);
+        history.is_whole = is_steady && seen.is_ok() && history.dead.as_ref().is_some_and(|were| dead.is_subset(were));
+        history.dead = Some(dead);
         let alive = left.iter().map(|(pid, _)| *pid).collect();
-        sight.is_settled = is_steady && sight.alive.is_superset(&alive);
-        sight.alive = alive;
+        history.is_settled = is_steady && history.alive.is_superset(&alive);
+        history.alive = alive;
         left
     }
 
@@ -234,11 +234,11 @@ impl Tree {
     /// Everybody below the root, also the dead who are not reaped, each with what became of sending `signal` to it, and
     /// whether all could be looked for. The signal goes out to all before anything else is asked: looking at those who
     /// must die takes the time, and the processors, that they need for it; and some live no longer than that.
-    fn walk(&self, signal: i32) -> (Vec<Found>, io::Result<()>) {
+    fn walk(&self, signal: i32) -> (Vec<Scanned>, io::Result<()>) {
         // Who only looks, and misses somebody, looks again.
         let passes = if signal == 0 { 1 } else { MOST_PASSES };
         let (struck, seen) = self.strike(signal, listed_children, passes);
-        let look = |(pid, sent)| Found { pid, is_dead: Stat::of(pid).is_some_and(|stat| stat.is_dead()), sent };
+        let look = |(pid, sent)| Scanned { pid, is_dead: Stat::of(pid).is_some_and(|stat| stat.is_dead()), sent };
         (struck.into_iter().map(look).collect(), seen)
     }
 
@@ -248,7 +248,7 @@ impl Tree {
     /// that the last had its signal after 70 to 150 ms.
     fn strike_first(&self) -> Vec<Pid> {
         // Whoever may not is as good as the machine is idle.
-        let _ = sys::run_before_others();
+        let _ = sys::raise_priority();
         let found: Vec<_> =
             self.strike(0, children_of_first_thread, MOST_PASSES).0.into_iter().map(|(pid, _)| pid).collect();
         for pid in &found {
@@ -256,7 +256,7 @@ impl Tree {
             let _ = sys::kill(*pid, libc::SIGKILL);
         }
         // What follows is to look, and must not keep those from the processors who have to die.
-        sys::run_as_others();
+        sys::restore_priority();
         found
     }
 
@@ -320,14 +320,14 @@ type Lister = fn(Pid) -> io::Result<Vec<Pid>>;
 type Struck = (Pid, io::Result<()>);
 
 /// A process that was found in a tree.
-struct Found {
+struct Scanned {
     pid: Pid,
     is_dead: bool,
     /// An error too where it was gone by then, or is not ours to signal.
     sent: io::Result<()>,
 }
 
-impl Left {
+impl Survivor {
     fn of(pid: Pid, why: Why) -> Self {
         let comm = Stat::of(pid).map_or_else(|| "?".to_owned(), |stat| stat.comm);
         Self { pid: pid.as_raw(), comm, why }
@@ -364,9 +364,9 @@ fn reap_one(pid: Pid) -> Option<(Pid, Ending)> {
 }
 
 /// Sends `signal` to `pid` alone, and says who it is if we may not.
-pub(crate) fn signal(pid: Pid, signal: i32) -> Option<Left> {
+pub(crate) fn signal(pid: Pid, signal: i32) -> Option<Survivor> {
     let sent = sys::kill(pid, signal);
-    sent.is_err_and(|error| is_forbidden(&error)).then(|| Left::of(pid, Why::NotPermitted))
+    sent.is_err_and(|error| is_forbidden(&error)).then(|| Survivor::of(pid, Why::NotPermitted))
 }
 
 /// Nothing, and why nothing is known.

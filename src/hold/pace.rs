@@ -54,7 +54,7 @@ impl Pace {
     /// the next at once, one that failed sooner by a pause that doubles up to the limit.
     pub(super) fn failed(&mut self, began: Boot, now: Boot, limit: Duration) {
         self.due = now.max(began + self.pause);
-        self.pause = (self.pause * 2).min(limit);
+        self.pause = timing::backoff(self.pause, limit);
     }
 }
 

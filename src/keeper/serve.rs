@@ -20,8 +20,8 @@ use nix::sys::wait::WaitPidFlag;
 use nix::time::ClockId;
 use nix::unistd::{Pid, close, dup2_stderr, dup2_stdin, dup2_stdout, getpid, pipe2, read, setsid, write};
 
-use super::{Environment, Event, Order, Received, Slot, Spec, receive, transmit};
-use crate::child::{Ending, Left, Tree, Why};
+use super::{Environment, Incoming, Instruction, KeeperEvent, Slot, Spec, receive, transmit};
+use crate::child::{Ending, Survivor, Tree, Why};
 use crate::clock::{Boot, poll_timeout};
 use crate::exit;
 use crate::sys::{self, Change};
@@ -84,14 +84,14 @@ struct Serve {
     has_signalled: bool,
     kill: Kill,
     /// Those that rlock was told are still there.
-    named: Vec<Left>,
-    unsent: VecDeque<Event>,
+    named: Vec<Survivor>,
+    unsent: VecDeque<KeeperEvent>,
 }
 
 #[derive(PartialEq, Eq)]
 enum Kill {
     NotDue,
-    Under(Option<Vec<Left>>),
+    Under(Option<Vec<Survivor>>),
     Done,
 }
 
@@ -136,11 +136,11 @@ impl Serve {
     fn listen(&mut self) {
         while !self.is_alone {
             match receive(&self.socket) {
-                Received::Message(Order::Spawn(environment)) => self.wanted = Some(environment),
-                Received::Message(Order::Look) => {}
-                Received::Message(Order::Done) => sys::exit_now(exit::OK.into()),
-                Received::Nothing => break,
-                Received::End => self.is_alone = true,
+                Incoming::Message(Instruction::Spawn(environment)) => self.wanted = Some(environment),
+                Incoming::Message(Instruction::Look) => {}
+                Incoming::Message(Instruction::Done) => sys::exit_now(exit::OK.into()),
+                Incoming::Nothing => break,
+                Incoming::End => self.is_alone = true,
             }
         }
         // Only now: we may have been stopped, and the order be followed by another, by rlock's death or by the instants.
@@ -148,9 +148,9 @@ impl Serve {
             return;
         };
         if self.slot.get().is_some_and(|instants| Boot::now() >= instants.signal_at.unwrap_or(instants.kill_at)) {
-            self.say(Event::NotStarted { errno: libc::ETIME });
+            self.say(KeeperEvent::NotStarted { errno: libc::ETIME });
         } else if let Err(errno) = self.spawn(environment) {
-            self.say(Event::NotStarted { errno: errno as i32 });
+            self.say(KeeperEvent::NotStarted { errno: errno as i32 });
         }
     }
 
@@ -172,7 +172,7 @@ impl Serve {
         let _ = setsid();
         // With 20 others for each of two processors to run, 600 sleepers were up to 75 ms late, which is all the time
         // that a killed tree has; at this priority 0.1 ms. Whoever may not have it is as good as the machine is idle.
-        let _ = sys::run_before_others();
+        let _ = sys::raise_priority();
         self.let_go(&told);
         self.first = Some(First { pid, life: Life::Starting(told) });
         self.tree = Tree::below(keeper).keeping([pid]);
@@ -226,10 +226,10 @@ impl Serve {
         if is_near || !self.tree.has_dead() {
             return;
         }
-        sys::run_as_others();
+        sys::restore_priority();
         self.tree.reap();
         // As when the command was started.
-        let _ = sys::run_before_others();
+        let _ = sys::raise_priority();
     }
 
     fn look_after_first(&mut self) {
@@ -238,8 +238,8 @@ impl Serve {
         };
         while let Ok(Some((_, change))) = sys::wait_child(Some(pid), WaitPidFlag::WSTOPPED | WaitPidFlag::WCONTINUED) {
             self.say(match change {
-                Change::Stopped(signal) => Event::Stopped { signal },
-                _ => Event::Continued,
+                Change::Stopped(signal) => KeeperEvent::Stopped { signal },
+                _ => KeeperEvent::Continued,
             });
         }
         // It is not reaped, so that rlock never signals a stranger that got its pid.
@@ -252,7 +252,7 @@ impl Serve {
             Err(_) => sys::exit_now(exit::SOFTWARE.into()),
         };
         self.first = Some(First { pid, life: Life::Ended });
-        self.say(Event::Ended(ending));
+        self.say(KeeperEvent::Ended(ending));
     }
 
     fn hear_of_the_start(&mut self) {
@@ -265,12 +265,12 @@ impl Serve {
             Err(Errno::EAGAIN | Errno::EINTR) => {}
             Ok(length) if length == errno.len() => {
                 self.first = None;
-                self.say(Event::NotStarted { errno: i32::from_ne_bytes(errno) });
+                self.say(KeeperEvent::NotStarted { errno: i32::from_ne_bytes(errno) });
             }
             // It runs the command, or was killed on its way there.
             _ => {
                 self.first = Some(First { pid, life: Life::Running });
-                self.say(Event::Started { pid: pid.as_raw() });
+                self.say(KeeperEvent::Started { pid: pid.as_raw() });
             }
         }
     }
@@ -296,11 +296,11 @@ impl Serve {
         } else if !self.has_signalled && instants.and_then(|instants| instants.signal_at).is_some_and(is_due) {
             self.has_signalled = true;
             let left = few(self.tree.signal(self.spec.signal));
-            self.say(Event::Signalled { left });
+            self.say(KeeperEvent::Signalled { left });
         }
     }
 
-    fn kill_tree(&mut self, told: Option<&Vec<Left>>) {
+    fn kill_tree(&mut self, told: Option<&Vec<Survivor>>) {
         let left = self.tree.kill(Boot::now() + ROUND);
         let is_over = left.iter().all(|left| left.why == Why::NotPermitted);
         // The key must not pass before the lease ends while something lives.
@@ -309,18 +309,18 @@ impl Serve {
         }
         // What has not died in this round is named when it has not in the next one either: most are gone by then.
         let known = told.unwrap_or(&Vec::new()).clone();
-        let named = |left: &&Left| left.why == Why::NotPermitted || known.contains(left);
-        let named_now: Vec<Left> = few(left.iter().filter(named).cloned().collect());
+        let named = |left: &&Survivor| left.why == Why::NotPermitted || known.contains(left);
+        let named_now: Vec<Survivor> = few(left.iter().filter(named).cloned().collect());
         let left = few(left);
         if told.is_none() || !named_now.is_empty() && self.named != named_now {
             self.named.clone_from(&named_now);
-            self.say(Event::Killed { left: named_now });
+            self.say(KeeperEvent::Killed { left: named_now });
         }
         self.kill = if is_over && !self.is_alone { Kill::Done } else { Kill::Under(Some(left)) };
     }
 
-    fn say(&mut self, event: Event) {
-        let is_turn = |event: &Event| matches!(event, Event::Stopped { .. } | Event::Continued);
+    fn say(&mut self, event: KeeperEvent) {
+        let is_turn = |event: &KeeperEvent| matches!(event, KeeperEvent::Stopped { .. } | KeeperEvent::Continued);
         // While rlock does not read, only the last of many stops and continues is kept.
         if is_turn(&event) && self.unsent.back().is_some_and(is_turn) {
             self.unsent.pop_back();
@@ -391,7 +391,7 @@ fn prepare() -> Result<(SignalFd, Timer), Errno> {
     Ok((signals, Timer::new(ClockId::CLOCK_BOOTTIME, event)?))
 }
 
-fn few(mut left: Vec<Left>) -> Vec<Left> {
+fn few(mut left: Vec<Survivor>) -> Vec<Survivor> {
     left.truncate(MOST_LEFT);
     left
 }

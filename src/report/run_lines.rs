@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::inspect_hint;
 use super::lines::{by, is_local, key};
-use crate::child::{Left, Why};
+use crate::child::{Survivor, Why};
 use crate::claim::Entry;
 use crate::hold::lease::{Loss, OnLost};
 use crate::store::{Look, StoreError};
@@ -174,7 +174,7 @@ pub fn not_kept(name: &str, why: &str, left: Duration) -> String {
 const WHO_MAY: &str = "run rlock as a user who may signal it (`sudo rlock run …`, not `rlock run … sudo …`)";
 
 /// That processes could not be stopped.
-pub fn cannot_stop(left: &[Left]) -> String {
+pub fn cannot_stop(left: &[Survivor]) -> String {
     let named: Vec<String> = left.iter().take(MOST_NAMED).map(process).collect();
     let more = left.len().saturating_sub(MOST_NAMED);
     let more = if more == 0 { String::new() } else { format!(" and {more} more") };
@@ -186,7 +186,7 @@ pub fn cannot_stop(left: &[Left]) -> String {
     format!("cannot stop {}{more}; see to it by hand{then}", named.join(", "))
 }
 
-fn process(left: &Left) -> String {
+fn process(left: &Survivor) -> String {
     let why = match left.why {
         Why::NotPermitted => "not ours to signal",
         Why::NotDead => "does not die",
@@ -195,7 +195,7 @@ fn process(left: &Left) -> String {
 }
 
 /// That a signal could not be passed on to the command's first process.
-pub fn not_passed_on(signal: &str, first: &Left) -> String {
+pub fn not_passed_on(signal: &str, first: &Survivor) -> String {
     format!("{signal} cannot be passed on to {}; signal it by hand, and next time {WHO_MAY}", process(first))
 }
 
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn those_that_stay_are_named_and_counted() {
-        let left = |pid| Left { pid, comm: "x\u{1b}y".into(), why: Why::NotPermitted };
+        let left = |pid| Survivor { pid, comm: "x\u{1b}y".into(), why: Why::NotPermitted };
         let line = cannot_stop(&(1..=7).map(left).collect::<Vec<_>>());
         assert!(line.starts_with(r"cannot stop pid 1 (x\x1by, not ours to signal), pid 2 "), "{line}");
         assert!(line.contains("and 2 more"), "{line}");

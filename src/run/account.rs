@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::child::Left;
+use crate::child::Survivor;
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{Boot, ms};
 use crate::error::Error;
@@ -42,7 +42,7 @@ pub(super) struct Account<'a> {
     /// The same once the command is to be ended by us, who put it back then.
     put_back: Option<Terminal>,
     /// Those who were named as not to be stopped.
-    named: Vec<Left>,
+    named: Vec<Survivor>,
 }
 
 /// What a waiter was told.
@@ -283,7 +283,7 @@ impl<'a> Account<'a> {
     }
 
     /// Each of them is said once.
-    pub(super) fn cannot_stop(&mut self, left: &[Left]) {
+    pub(super) fn cannot_stop(&mut self, left: &[Survivor]) {
         if left.is_empty() {
             return;
         }
@@ -295,11 +295,11 @@ impl<'a> Account<'a> {
     }
 
     /// Whether it was said that this process cannot be stopped.
-    pub(super) fn has_named(&self, left: &Left) -> bool {
+    pub(super) fn has_named(&self, left: &Survivor) -> bool {
         self.named.iter().any(|named| (named.pid, named.why) == (left.pid, left.why))
     }
 
-    pub(super) fn not_passed_on(&mut self, number: i32, left: Left) {
+    pub(super) fn not_passed_on(&mut self, number: i32, left: Survivor) {
         if !self.has_named(&left) {
             self.voice.say(&report::not_passed_on(&signal::name(number), &left));
             self.named.push(left);

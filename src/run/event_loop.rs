@@ -25,7 +25,7 @@ use crate::exit::Exit;
 use crate::hold::carrier::Handle;
 use crate::hold::lease::Lease;
 use crate::hold::words::{News, Order};
-use crate::keeper::{self, Environment, Event, Keeper};
+use crate::keeper::{self, Environment, Keeper, KeeperEvent};
 use crate::nest::{self, Nest};
 use crate::report::{Voice, Who};
 use crate::settings::{RunSettings, Settings};
@@ -148,7 +148,7 @@ impl<'a> EventLoop<'a> {
     /// Waits for the keeper's end, until `by` at most.
     fn bury_keeper(&self, by: Boot) {
         let Some(pid) = self.leaving else { return };
-        while !keeper::bury(pid) && Boot::now() < by {
+        while !keeper::reap_exited(pid) && Boot::now() < by {
             // A failure is a turn for nothing.
             let _ = poll(&mut [PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)], poll_timeout(by.left()));
             while self.signals.read().is_some() {}
@@ -184,7 +184,7 @@ impl<'a> EventLoop<'a> {
         while let Some(received) = self.signals.read() {
             if received.signal == libc::SIGCHLD {
                 if let Some(keeper) = &mut self.keeper {
-                    keeper.look_after();
+                    keeper.resume_if_stopped();
                     keeper.reap();
                 }
                 continue;
@@ -207,25 +207,25 @@ impl<'a> EventLoop<'a> {
     fn hear_keeper(&mut self) {
         while let Some(event) = self.keeper.as_mut().and_then(Keeper::try_recv) {
             let input = match event {
-                Event::Started { pid } => {
+                KeeperEvent::Started { pid } => {
                     self.first = Some(Pid::from_raw(pid));
                     self.account.started = true;
                     Input::Started
                 }
-                Event::NotStarted { errno } => self.not_started(errno),
-                Event::Stopped { signal } => Input::Stopped(signal),
-                Event::Continued => continue,
-                Event::Ended(ending) => {
+                KeeperEvent::NotStarted { errno } => self.not_started(errno),
+                KeeperEvent::Stopped { signal } => Input::Stopped(signal),
+                KeeperEvent::Continued => continue,
+                KeeperEvent::Ended(ending) => {
                     // A signal to the whole group may have ended it, and ours be unread.
                     self.hear_signals();
                     self.account.ran();
                     Input::Ended(ending)
                 }
-                Event::Signalled { left } | Event::Killed { left } => {
+                KeeperEvent::Signalled { left } | KeeperEvent::Killed { left } => {
                     self.account.cannot_stop(&left);
                     Input::KeeperActed
                 }
-                Event::Gone => self.keeper_gone(),
+                KeeperEvent::Gone => self.keeper_gone(),
             };
             self.feed(input);
         }
@@ -338,7 +338,7 @@ impl<'a> EventLoop<'a> {
                 if let Some(keeper) = &self.keeper {
                     let ends_at = self.state.lease().map(Lease::ends_at);
                     keeper.set_instants(instants, ends_at);
-                    keeper.go_on();
+                    keeper.resume();
                 }
             }
             Do::Forward(number) => {
@@ -389,7 +389,7 @@ impl<'a> EventLoop<'a> {
         let environment = self.environment();
         self.account.spawns();
         let told = self.keeper.as_mut().map(|keeper| keeper.spawn(environment));
-        self.keeper.iter().for_each(Keeper::go_on);
+        self.keeper.iter().for_each(Keeper::resume);
         let error = told?.err()?;
         Some(match error.kind() {
             BrokenPipe | ConnectionReset => self.keeper_gone(),

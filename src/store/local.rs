@@ -2,19 +2,19 @@
 //!
 //! Every operation finds the key's directory, locks it, reads the record, runs the rule, writes the record, and unlocks;
 //! then it wakes whom the rule has served. Nothing is kept open in between but the claim's own FIFO, by which the
-//! kernel tells others that its processes are dead (`local/pulse.rs`).
+//! kernel tells others that its processes are dead (`local/fifo.rs`).
 //!
 //! The store's clock is the machine's `CLOCK_BOOTTIME`, put where the wall clock stood when the key's record was begun. So leases
 //! are not touched when somebody sets the clock, and numbers still grow over a lost record.
 
+mod fifo;
 mod folder;
 mod host;
-mod nudge;
+mod location;
 mod path;
-mod place;
-mod pulse;
 mod reading;
 mod record;
+mod resume;
 mod root;
 mod saved;
 
@@ -24,10 +24,10 @@ use std::time::Duration;
 
 use nix::poll::PollFlags;
 
-use self::folder::{Folder, Want, name_of};
+use self::fifo::{Fifos, Liveness, OwnFifo, is_ready};
+use self::folder::{Access, Folder, name_of};
 use self::host::Host;
-pub(crate) use self::place::Address;
-use self::pulse::{Own, Pulse, Pulses, is_ready};
+pub(crate) use self::location::Location;
 use self::saved::Saved;
 use super::{Can, Find, Foreign, Limits, Line, Listed, Look, Reply, Store, StoreError, glob};
 use crate::claim::{Answer, ClaimId, Dropped, Entry, Event, Op, Renewal, Said, State, What};
@@ -74,7 +74,7 @@ impl Clocks {
 
 /// The store of one user.
 pub(crate) struct Local {
-    address: Address,
+    location: Location,
     cancel: Cancel,
     /// Which start of the machine this is, once it was read.
     host: Option<Host>,
@@ -88,7 +88,7 @@ pub(crate) struct Local {
 #[derive(Default)]
 struct Tracked {
     /// The claim's own FIFO, once it is enrolled.
-    fifo: Option<Own>,
+    fifo: Option<OwnFifo>,
     /// The last ask was answered with a place in the queue.
     is_waiting: bool,
     /// The claims ahead whose end makes room for this one.
@@ -157,8 +157,8 @@ struct Done {
 }
 
 impl Local {
-    pub(crate) fn new(address: Address, cancel: Cancel) -> Self {
-        Self { address, cancel, host: None, claims: HashMap::new(), broken: HashMap::new() }
+    pub(crate) fn new(location: Location, cancel: Cancel) -> Self {
+        Self { location, cancel, host: None, claims: HashMap::new(), broken: HashMap::new() }
     }
 
     /// Carries out one operation on a key.
@@ -168,27 +168,27 @@ impl Local {
         let host = self.host()?;
         let folder = self.locked(key, by, &host)?;
         claim.directory = Some(folder.identity);
-        let mut record = self.read(&folder, Want::Change)?;
-        let pulses = Pulses::open(&folder.root);
+        let mut record = self.read(&folder, Access::Change)?;
+        let fifos = Fifos::open(&folder.root);
         let known = claim.alone.as_ref().filter(|_| record.is_broken()).cloned();
         let mended = known.is_some();
         let mut saved = match known {
             Some(known) => known,
-            None => self.saved(&folder, &record, Some(key), &host, &pulses)?,
+            None => self.saved(&folder, &record, Some(key), &host, &fifos)?,
         };
         if asker.is_some() && saved.state == State::default() && claim.leaves_key_to_holder() {
             let what = format!("the directory of `{key}` was removed under the lock");
-            return Err(StoreError::Unavailable(format!("{}: {what}", self.address)));
+            return Err(StoreError::Unavailable(format!("{}: {what}", self.location)));
         }
         claim.missed = None;
         let now_us = saved.now_us(&host);
-        let mut over = saved.bury(&pulses, asker, now_us);
+        let mut over = saved.expire_dead(&fifos, asker, now_us);
         let mut step = saved.state.at(now_us);
         let said = step.obey(op);
         let mut events = step.events;
         // Who gave back what it had just been given makes room for one behind it whose pulse was not felt.
         while events.last().is_some_and(|event| event.what == What::Served) {
-            let dead = saved.bury(&pulses, None, now_us);
+            let dead = saved.expire_dead(&fifos, None, now_us);
             if dead.is_empty() {
                 break;
             }
@@ -207,7 +207,7 @@ impl Local {
         }
         let text = text_of(&saved)?;
         if text != record.text {
-            record.write(folder.fd(), &text).map_err(|errno| self.address.failed("cannot write a record", errno))?;
+            record.write(folder.fd(), &text).map_err(|errno| self.location.failed("cannot write a record", errno))?;
         }
         drop(folder);
         claim.alone = claim.fifo.as_ref().and_then(|_| saved.alone(id));
@@ -215,12 +215,12 @@ impl Local {
         for Event { what, entry } in &events {
             let is_news = *what == What::Condemned || *what == What::Served && entry.id != id;
             if is_news {
-                pulses.wake(entry.id);
+                fifos.wake(entry.id);
             }
         }
         over.extend(is_over.then_some(id));
         for id in over {
-            pulses.remove(id);
+            fifos.remove(id);
         }
         Ok(Done { said, clocks: Clocks::of(&saved, &host), saved, mended })
     }
@@ -229,13 +229,13 @@ impl Local {
     fn locked(&self, key: &Key, by: Boot, host: &Host) -> Reply<Folder> {
         let name = name_of(key);
         loop {
-            if let Some(folder) = Folder::lock(&self.address, &name, Want::Change, by, &self.cancel)? {
+            if let Some(folder) = Folder::lock(&self.location, &name, Access::Change, by, &self.cancel)? {
                 return Ok(folder);
             }
-            Folder::make(&self.address, &name, &text_of(&Saved::new(host, key.as_str(), 0))?)?;
+            Folder::make(&self.location, &name, &text_of(&Saved::new(host, key.as_str(), 0))?)?;
             if by.left().is_zero() {
                 let what = "the directory is removed again and again; see who does that";
-                return Err(StoreError::Unavailable(format!("{}: {what}", self.address)));
+                return Err(StoreError::Unavailable(format!("{}: {what}", self.location)));
             }
         }
     }
@@ -244,7 +244,7 @@ impl Local {
     fn host(&mut self) -> Reply<Host> {
         match &self.host {
             Some(host) => Ok(host.clone()),
-            None => Ok(self.host.insert(Host::read(&self.address)?).clone()),
+            None => Ok(self.host.insert(Host::read(&self.location)?).clone()),
         }
     }
 
@@ -252,23 +252,23 @@ impl Local {
     fn can_be_woken(&self, key: &Key, id: ClaimId) -> bool {
         let Some(claim) = self.claims.get(&id) else { return false };
         let is_moved =
-            claim.directory.is_some() && Folder::identity_at(&self.address, &name_of(key)) != claim.directory;
+            claim.directory.is_some() && Folder::identity_at(&self.location, &name_of(key)) != claim.directory;
         !is_moved && claim.fifo.as_ref().is_some_and(|fifo| !fifo.is_lost())
     }
 
     /// What stands in a directory, with its key; none where there is no record.
     fn look_in(&mut self, name: &str, key: Option<&Key>, by: Boot) -> Reply<Option<(String, Look)>> {
         let host = self.host()?;
-        let Some(folder) = Folder::lock(&self.address, name, Want::Look, by, &self.cancel)? else { return Ok(None) };
-        let record = self.read(&folder, Want::Look)?;
-        let pulses = Pulses::open(&folder.root);
-        let saved = self.saved(&folder, &record, key, &host, &pulses)?;
+        let Some(folder) = Folder::lock(&self.location, name, Access::Look, by, &self.cancel)? else { return Ok(None) };
+        let record = self.read(&folder, Access::Look)?;
+        let fifos = Fifos::open(&folder.root);
+        let saved = self.saved(&folder, &record, key, &host, &fifos)?;
         let clocks = Clocks::of(&saved, &host);
         drop(folder);
         let now_ms = clocks.store_ms;
         let State { number, mut holders, mut queue, traces } = saved.state;
         for entries in [&mut holders, &mut queue] {
-            entries.retain(|entry| entry.until_ms > now_ms && !(entry.process && pulses.is_dead(entry.id)));
+            entries.retain(|entry| entry.until_ms > now_ms && !(entry.process && fifos.is_dead(entry.id)));
         }
         let condemned = traces.iter().filter(|trace| trace.condemned && trace.until_ms > now_ms).map(|trace| trace.id);
         let look = Look {
@@ -288,25 +288,26 @@ impl Local {
     /// what it does not get now it gets later.
     fn sweep(&mut self) {
         let Ok(host) = self.host() else { return };
-        for name in Folder::names(&self.address).unwrap_or_default() {
+        for name in Folder::names(&self.location).unwrap_or_default() {
             // A directory in use is not waited for.
-            let Ok(Some(folder)) = Folder::lock(&self.address, &name, Want::Change, Boot::now(), &self.cancel) else {
+            let Ok(Some(folder)) = Folder::lock(&self.location, &name, Access::Change, Boot::now(), &self.cancel)
+            else {
                 continue;
             };
-            let Ok(record) = self.read(&folder, Want::Look) else { continue };
-            let pulses = Pulses::open(&folder.root);
-            let Ok(mut saved) = self.saved(&folder, &record, None, &host, &pulses) else { continue };
+            let Ok(record) = self.read(&folder, Access::Look) else { continue };
+            let fifos = Fifos::open(&folder.root);
+            let Ok(mut saved) = self.saved(&folder, &record, None, &host, &fifos) else { continue };
             let now_us = saved.now_us(&host);
-            saved.bury(&pulses, None, now_us);
+            saved.expire_dead(&fifos, None, now_us);
             saved.state.at(now_us).serve();
             if saved.is_idle(now_us) {
                 folder.remove();
             }
         }
-        if let Ok(Some(root)) = self.address.open(false) {
-            Pulses::open(&root).sweep();
+        if let Ok(Some(root)) = self.location.open(false) {
+            Fifos::open(&root).sweep();
         }
-        Folder::sweep(&self.address);
+        Folder::sweep(&self.location);
     }
 }
 
@@ -324,14 +325,14 @@ impl Store for Local {
 
     fn enrol(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
         // The first ask reports what is wrong with the directory.
-        let root = self.address.open(true).ok()??;
+        let root = self.location.open(true).ok()??;
         let claim = self.claims.entry(id).or_default();
-        claim.fifo = Own::make(&root, id).ok();
+        claim.fifo = OwnFifo::make(&root, id).ok();
         claim.fifo.as_ref().map(AsFd::as_fd)
     }
 
     fn name(&self) -> String {
-        self.address.to_string()
+        self.location.to_string()
     }
 
     fn line(&self) -> Line {
@@ -352,11 +353,11 @@ impl Store for Local {
     fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
         let found = self.look_in(&name_of(key), Some(key), by)?;
         let look = found.map_or_else(|| Look { now_ms: clock::wall_ms(), ..Look::default() }, |(_, look)| look);
-        Ok(Look { whose: Some(self.address.whose()?), ..look })
+        Ok(Look { whose: Some(self.location.whose()?), ..look })
     }
 
     fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
-        let names = Folder::names(&self.address)?;
+        let names = Folder::names(&self.location)?;
         let all = names.len() as u64;
         for (name, searched) in names.into_iter().zip(0..) {
             if !each(Find::Searched(searched, Some(all))) {
@@ -379,17 +380,17 @@ impl Store for Local {
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
-        let pulses = self.address.open(false)?.map(|root| Pulses::open(&root));
+        let fifos = self.location.open(false)?.map(|root| Fifos::open(&root));
         let mut fds: Vec<(ClaimId, BorrowedFd<'_>)> = Vec::new();
         let mut watched = Vec::new();
         for (_, id) in claims {
             let Some(claim) = self.claims.get(id) else { continue };
             fds.extend(claim.fifo.as_ref().map(|fifo| (*id, fifo.as_fd())));
             for ahead in &claim.watched {
-                match pulses.as_ref().map_or(Pulse::Unknown, |pulses| pulses.of(*ahead)) {
-                    Pulse::Dead => return Ok(Some(*id)),
-                    Pulse::Beats(fd) => watched.push((*id, fd)),
-                    Pulse::Unknown => {}
+                match fifos.as_ref().map_or(Liveness::Unknown, |fifos| fifos.liveness(*ahead)) {
+                    Liveness::Dead => return Ok(Some(*id)),
+                    Liveness::Alive(fd) => watched.push((*id, fd)),
+                    Liveness::Unknown => {}
                 }
             }
         }
@@ -404,7 +405,7 @@ impl Store for Local {
                 Woken::Ready => {
                     let called = fds.iter().find(|(_, fd)| is_ready(*fd)).map(|(id, _)| *id);
                     if let Some(fifo) = called.and_then(|id| self.claims.get(&id)?.fifo.as_ref()) {
-                        fifo.hush();
+                        fifo.drain();
                     }
                     return Ok(called);
                 }

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use nix::unistd::{getpgid, getsid};
 use rlock::child::Ending;
-use rlock::keeper::{Environment, Event};
+use rlock::keeper::{Environment, KeeperEvent};
 
 use crate::rig::{Rig, alive, signal, stop, wait_for};
 
@@ -163,9 +163,9 @@ fn stops_and_continues_are_told() {
     let (mut parent, first) = Rig::new().run(&["sleep", "1000"]);
     for _ in 0..3 {
         stop(first);
-        assert_eq!(parent.event(), Event::Stopped { signal: libc::SIGSTOP });
+        assert_eq!(parent.event(), KeeperEvent::Stopped { signal: libc::SIGSTOP });
         signal(first, libc::SIGCONT);
-        assert_eq!(parent.event(), Event::Continued);
+        assert_eq!(parent.event(), KeeperEvent::Continued);
     }
     signal(first, libc::SIGTERM);
     assert_eq!(parent.ending(), Ending::Signal(libc::SIGTERM));
@@ -194,7 +194,7 @@ fn job_control_stops_the_command() {
     parent.lines_of("ran", 1);
     parent.wait_until_the_keeper_rests();
     signal(first, libc::SIGTSTP);
-    assert_eq!(parent.event(), Event::Stopped { signal: libc::SIGTSTP });
+    assert_eq!(parent.event(), KeeperEvent::Stopped { signal: libc::SIGTSTP });
 }
 
 fn what_the_terminal_gave_to_all_is_known() {
@@ -230,7 +230,7 @@ fn a_failed_start_is_told() {
         let rig = Rig::new();
         write_script(&rig, text);
         let mut parent = rig.start(&["./script"]);
-        assert_eq!(parent.spawn_with(&Environment::default()), Event::NotStarted { errno });
+        assert_eq!(parent.spawn_with(&Environment::default()), KeeperEvent::NotStarted { errno });
         parent.order("done");
         assert_eq!(parent.end(), 0);
         wait_for("the keeper ends", || !alive(parent.keeper));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use nix::unistd::Pid;
 use rlock::child::Ending;
 use rlock::clock::Boot;
-use rlock::keeper::Event;
+use rlock::keeper::KeeperEvent;
 
 use crate::rig::{Parent, Rig, alive, all_alive, all_die, signal, state, stop, wait_for};
 
@@ -94,7 +94,7 @@ fn the_keeper_is_killed() {
     let kin = parent.pids_of("kin", 1)[0];
     signal(parent.keeper, libc::SIGKILL);
     assert!(all_die(&[first], SLACK), "the first process dies with it");
-    assert_eq!(parent.event(), Event::Gone);
+    assert_eq!(parent.event(), KeeperEvent::Gone);
     assert_eq!(parent.kill_tree(5000), []);
     assert!(all_die(&pids, Duration::ZERO), "{pids:?}");
     wait_for("only those are left that were there before", || tree(&parent) == [kin]);
@@ -141,13 +141,13 @@ fn dies_on_time(stopped: impl Fn(&Parent) -> Vec<Pid>) {
     let mut events = Vec::new();
     while events.len() < 3 {
         let event = parent.event();
-        if !matches!(event, Event::Stopped { .. } | Event::Continued) {
+        if !matches!(event, KeeperEvent::Stopped { .. } | KeeperEvent::Continued) {
             events.push(event);
         }
     }
-    assert_eq!(events[0], Event::Signalled { left: vec![] });
-    assert!(events[1..].contains(&Event::Ended(Ending::Signal(libc::SIGKILL))), "{events:?}");
-    assert!(events[1..].contains(&Event::Killed { left: vec![] }), "{events:?}");
+    assert_eq!(events[0], KeeperEvent::Signalled { left: vec![] });
+    assert!(events[1..].contains(&KeeperEvent::Ended(Ending::Signal(libc::SIGKILL))), "{events:?}");
+    assert!(events[1..].contains(&KeeperEvent::Killed { left: vec![] }), "{events:?}");
     parent.order("done");
     assert_eq!(parent.end(), 0);
     wait_for("the keeper ends", || !alive(parent.keeper));
@@ -204,8 +204,8 @@ fn without_a_first_signal_there_is_only_kill() {
     wait_for("the end", || !pids.iter().any(|pid| alive(*pid)));
     assert!(Boot::now() >= kill_at);
     let events = [parent.event(), parent.event()];
-    assert!(events.contains(&Event::Ended(Ending::Signal(libc::SIGKILL))), "{events:?}");
-    assert!(events.contains(&Event::Killed { left: vec![] }), "{events:?}");
+    assert!(events.contains(&KeeperEvent::Ended(Ending::Signal(libc::SIGKILL))), "{events:?}");
+    assert!(events.contains(&KeeperEvent::Killed { left: vec![] }), "{events:?}");
     assert_eq!(parent.lines_of("signals", 0), [""; 0]);
 }
 
@@ -270,7 +270,7 @@ fn an_order_that_outlived_the_lease_starts_nothing() {
         let mut parent = ordered(Some(instants));
         wait_for("the instant passes", || soon.left().is_zero());
         signal(parent.keeper, libc::SIGCONT);
-        assert_eq!(parent.event(), Event::NotStarted { errno: libc::ETIME });
+        assert_eq!(parent.event(), KeeperEvent::NotStarted { errno: libc::ETIME });
         assert!(!parent.path().join("ran").exists());
     }
 }
@@ -295,6 +295,6 @@ fn a_keeper_that_has_killed_ends_with_its_parent() {
 fn a_kill_is_told_before_the_end_it_brings() {
     let (mut parent, _) = Rig::new().run(&["sleep", "1000"]);
     parent.instants(None, Boot::now());
-    assert_eq!(parent.event(), Event::Killed { left: vec![] });
+    assert_eq!(parent.event(), KeeperEvent::Killed { left: vec![] });
     assert_eq!(parent.ending(), Ending::Signal(libc::SIGKILL));
 }

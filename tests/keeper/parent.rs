@@ -14,7 +14,7 @@ use rlock::child::Program;
 use rlock::clock::Boot;
 use rlock::error::Error;
 use rlock::keeper::Instants;
-use rlock::keeper::{Event, Keeper, Spec};
+use rlock::keeper::{Keeper, KeeperEvent, Spec};
 use rlock::signal::{self, Signals};
 use rlock::sys;
 
@@ -76,7 +76,7 @@ impl Parent {
                 }
             }
             while let Some(event) = self.keeper.as_mut().and_then(Keeper::try_recv) {
-                is_gone |= event == Event::Gone;
+                is_gone |= event == KeeperEvent::Gone;
                 writeln!(self.socket, "{}", serde_json::to_string(&event).unwrap()).unwrap();
             }
             if has_order {
@@ -116,7 +116,7 @@ impl Parent {
             "done" => {
                 let keeper = self.keeper.take().unwrap().done();
                 let by = Boot::now() + Duration::from_secs(5);
-                while !rlock::keeper::bury(keeper) && Boot::now() < by {
+                while !rlock::keeper::reap_exited(keeper) && Boot::now() < by {
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 return Some(ExitCode::SUCCESS);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use nix::unistd::Pid;
 use rlock::child::Ending;
 use rlock::clock::Boot;
-use rlock::keeper::{Environment, Event};
+use rlock::keeper::{Environment, KeeperEvent};
 use rlock::sys;
 use tempfile::TempDir;
 
@@ -129,7 +129,7 @@ impl Parent {
 
     /// The keeper's next event.
     #[track_caller]
-    pub(crate) fn event(&mut self) -> Event {
+    pub(crate) fn event(&mut self) -> KeeperEvent {
         let mut line = self.line();
         // The tests that stop the parent let it go on with a signal that it reads.
         while line.starts_with("received 18 ") {
@@ -142,7 +142,7 @@ impl Parent {
     #[track_caller]
     pub(crate) fn ending(&mut self) -> Ending {
         match self.event() {
-            Event::Ended(ending) => ending,
+            KeeperEvent::Ended(ending) => ending,
             other => panic!("{other:?}"),
         }
     }
@@ -160,7 +160,7 @@ impl Parent {
     }
 
     #[track_caller]
-    pub(crate) fn spawn_with(&mut self, environment: &Environment) -> Event {
+    pub(crate) fn spawn_with(&mut self, environment: &Environment) -> KeeperEvent {
         self.obeyed(&format!("spawn {}", serde_json::to_string(environment).unwrap()));
         self.event()
     }
@@ -168,7 +168,7 @@ impl Parent {
     #[track_caller]
     pub(crate) fn spawn(&mut self) -> Pid {
         match self.spawn_with(&Environment::default()) {
-            Event::Started { pid } => Pid::from_raw(pid),
+            KeeperEvent::Started { pid } => Pid::from_raw(pid),
             other => panic!("{other:?}"),
         }
     }
@@ -182,18 +182,18 @@ impl Parent {
 
     /// What the parent's own attempt to kill the tree leaves.
     #[track_caller]
-    pub(crate) fn kill_tree(&mut self, within_ms: u32) -> Vec<rlock::child::Left> {
+    pub(crate) fn kill_tree(&mut self, within_ms: u32) -> Vec<rlock::child::Survivor> {
         self.killed_by("kill", within_ms)
     }
 
     /// The same after the keeper has died, before the parent has heard of that.
     #[track_caller]
-    pub(crate) fn kill_tree_alone(&mut self, within_ms: u32) -> Vec<rlock::child::Left> {
+    pub(crate) fn kill_tree_alone(&mut self, within_ms: u32) -> Vec<rlock::child::Survivor> {
         self.killed_by("kill-alone", within_ms)
     }
 
     #[track_caller]
-    fn killed_by(&mut self, order: &str, within_ms: u32) -> Vec<rlock::child::Left> {
+    fn killed_by(&mut self, order: &str, within_ms: u32) -> Vec<rlock::child::Survivor> {
         self.order(&format!("{order} {within_ms}"));
         let line = self.line();
         let left = serde_json::from_str(line.strip_prefix("left ").unwrap_or_else(|| panic!("{line:?}"))).unwrap();

@@ -1,9 +1,9 @@
 //! Whole trees: those that grow while they are killed, and what cannot be killed.
 
 use nix::unistd::geteuid;
-use rlock::child::{Left, Why};
+use rlock::child::{Survivor, Why};
 use rlock::clock::Boot;
-use rlock::keeper::Event;
+use rlock::keeper::KeeperEvent;
 
 use crate::rig::{Rig, alive, signal, wait_for};
 
@@ -54,13 +54,13 @@ fn what_may_not_be_killed_is_named() {
     let (mut parent, first) = rig.run(&["sh", "-c", script]);
     let pid = parent.pids_of("pid", 1)[0];
     wait_for("it is called sleep", || std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap() == "sleep\n");
-    let left = vec![Left { pid: pid.as_raw(), comm: "sleep".into(), why: Why::NotPermitted }];
+    let left = vec![Survivor { pid: pid.as_raw(), comm: "sleep".into(), why: Why::NotPermitted }];
     assert_eq!(parent.kill_tree(5000), left);
     assert!(!alive(first) && alive(pid));
 
     // The keeper says the same.
     parent.ending();
     parent.instants(None, Boot::now());
-    assert_eq!(parent.event(), Event::Killed { left });
+    assert_eq!(parent.event(), KeeperEvent::Killed { left });
     signal(pid, libc::SIGKILL);
 }

@@ -11,6 +11,7 @@ use crate::report::{HolderView, Who, inspect_hint, stopping};
 use crate::store::{Look, Wanted};
 use crate::stores;
 use crate::text::{short, shown};
+use crate::timing;
 
 /// What is waited beyond the lease's end.
 const BEYOND: Duration = Duration::from_secs(2);
@@ -95,7 +96,7 @@ fn wait(desk: &mut Desk, case: &Case<'_>, targets: &[Entry], told: &mut bool) ->
         // The store may have lost a mark, with its data or to a failover.
         unmarked = still.into_iter().filter(|held| !look.condemned.contains(&held.id)).cloned().collect();
         desk.pause(pause.min(end.left()))?;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = timing::backoff(pause, LONGEST_PAUSE);
     }
 }
 

@@ -164,14 +164,14 @@ impl Claimant {
         self.may_be_known |= matches!(trouble, StoreError::Indeterminate(_));
         // What fails at once says nothing of how slow the store is.
         if now.since(sent) >= self.first_try_limit {
-            self.first_try_limit = (self.first_try_limit * 2).min(timing::LONGEST_WAITERS_TRY);
+            self.first_try_limit = timing::backoff(self.first_try_limit, timing::LONGEST_WAITERS_TRY);
         }
         let (since, until) = (self.answered, self.silent_at());
         self.news.push(News::Silent { trouble: trouble.to_string(), since, until });
         self.last = trouble;
         let next = (sent + self.pause).min(until);
         self.not_before = self.until().filter(|_| self.terms.ask.wait).map_or(next, |end| next.min(end));
-        self.pause = (self.pause * 2).min(timing::waiter_try_limit(None, true));
+        self.pause = timing::backoff(self.pause, timing::waiter_try_limit(None, true));
     }
 
     /// The end of a wait sends the `drop`: a frozen store must not run the ask later and leave a ghost.

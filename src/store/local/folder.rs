@@ -20,10 +20,10 @@ use nix::sys::stat::{Mode, fstat, fstatat};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{UnlinkatFlags, gettid, unlinkat};
 
-use super::nudge;
+use super::location::Location;
 use super::path::{STEP, make_in, open_own};
-use super::place::Address;
 use super::record::Record;
+use super::resume;
 use crate::clock::{self, Boot};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
@@ -52,7 +52,7 @@ const CANNOT_LOCK: &str = "cannot lock a key's directory";
 
 /// What a directory is wanted for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Want {
+pub(super) enum Access {
     /// To look.
     Look,
     /// To change what it holds.
@@ -71,7 +71,7 @@ pub(super) struct Folder {
 
 impl Folder {
     /// Finds and locks the directory called `name`, if there is one.
-    pub(super) fn lock(at: &Address, name: &str, want: Want, by: Boot, cancel: &Cancel) -> Reply<Option<Self>> {
+    pub(super) fn lock(at: &Location, name: &str, want: Access, by: Boot, cancel: &Cancel) -> Reply<Option<Self>> {
         pause(cancel, Duration::ZERO)?;
         loop {
             let Some(root) = at.open(false)? else { return Ok(None) };
@@ -97,7 +97,7 @@ impl Folder {
     }
 
     /// Makes the directory called `name`, with a first record in it, unless another is faster or removes it meanwhile.
-    pub(super) fn make(at: &Address, name: &str, first: &[u8]) -> Reply<()> {
+    pub(super) fn make(at: &Location, name: &str, first: &[u8]) -> Reply<()> {
         let Some(root) = at.open(true)? else { return Ok(()) };
         let made = make_in(&root, FOLDERS).and_then(|()| open_own(&root, FOLDERS, STEP)).and_then(|parent| {
             let unnamed = format!(".{}.{}", gettid(), Boot::now().since_boot().as_nanos());
@@ -123,12 +123,12 @@ impl Folder {
     }
 
     /// Where it is, to be shown.
-    pub(super) fn shown(&self, at: &Address) -> Reply<String> {
+    pub(super) fn shown(&self, at: &Location) -> Reply<String> {
         Ok(at.path()?.join(FOLDERS).join(&self.name).display().to_string())
     }
 
     /// Removes what was left by those that were killed before it had its name.
-    pub(super) fn sweep(at: &Address) {
+    pub(super) fn sweep(at: &Location) {
         let Some(parent) = at.open(false).ok().flatten().and_then(|root| open_own(&root, FOLDERS, STEP).ok()) else {
             return;
         };
@@ -144,13 +144,13 @@ impl Folder {
     }
 
     /// The names of all directories.
-    pub(super) fn names(at: &Address) -> Reply<Vec<String>> {
+    pub(super) fn names(at: &Location) -> Reply<Vec<String>> {
         let mut names = Self::all_names(at)?;
         names.retain(|name| !name.starts_with('.'));
         Ok(names)
     }
 
-    fn all_names(at: &Address) -> Reply<Vec<String>> {
+    fn all_names(at: &Location) -> Reply<Vec<String>> {
         let failed = |errno| at.failed("cannot list the keys", errno);
         let Some(root) = at.open(false)? else { return Ok(Vec::new()) };
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
@@ -168,7 +168,7 @@ impl Folder {
     }
 
     /// The device and number of the directory that now stands at a name.
-    pub(super) fn identity_at(at: &Address, name: &str) -> Option<(u64, u64)> {
+    pub(super) fn identity_at(at: &Location, name: &str) -> Option<(u64, u64)> {
         let parent = open_own(&at.open(false).ok()??, FOLDERS, STEP).ok()?;
         let stat = fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok()?;
         Some((stat.st_dev, stat.st_ino))
@@ -187,16 +187,16 @@ fn empty(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
 /// wakes one at a time: a thousand waiters that looked again and again would leave nothing of the processors to the one
 /// that has the lock.
 fn lock(
-    at: &Address,
+    at: &Location,
     mut fd: OwnedFd,
     identity: (u64, u64),
-    want: Want,
+    want: Access,
     by: Boot,
     cancel: &Cancel,
 ) -> Reply<Flock<OwnedFd>> {
     let (soon, queued) = match want {
-        Want::Look => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
-        Want::Change => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
+        Access::Look => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
+        Access::Change => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
     };
     let mut rest = FIRST_PAUSE;
     while rest <= LONGEST_PAUSE {
@@ -210,7 +210,7 @@ fn lock(
     }
     let mut progress = Record::written_at(&fd);
     let mut look = FIRST_LOOK;
-    let standing = Standing::start(&fd, queued).map_err(|errno| at.failed(CANNOT_LOCK, errno))?;
+    let standing = QueuedLock::start(&fd, queued).map_err(|errno| at.failed(CANNOT_LOCK, errno))?;
     loop {
         if let Some(locked) = standing.wait(look.min(by.left()), cancel)? {
             return locked.map_err(|errno| at.failed(CANNOT_LOCK, errno));
@@ -224,7 +224,7 @@ fn lock(
         }
         let written = Record::written_at(&fd);
         if written == progress {
-            nudge::holders_of(identity);
+            resume::holders_of(identity);
         }
         progress = written;
         look = (look * 2).min(LONGEST_LOOK);
@@ -232,12 +232,12 @@ fn lock(
 }
 
 /// A thread that waits in the kernel's queue for a lock. If nobody waits for it any more it lets the lock go at once.
-struct Standing {
+struct QueuedLock {
     bell: Arc<EventFd>,
     locked: Receiver<Result<Flock<OwnedFd>, Errno>>,
 }
 
-impl Standing {
+impl QueuedLock {
     fn start(fd: &OwnedFd, kind: FlockArg) -> Result<Self, Errno> {
         let code = |error: io::Error| Errno::from_raw(error.raw_os_error().unwrap_or(libc::EAGAIN));
         let fd = fd.try_clone().map_err(code)?;

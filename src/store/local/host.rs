@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 
-use super::place::Address;
+use super::location::Location;
 use crate::clock::Boot;
 use crate::store::{Reply, StoreError};
 
@@ -31,11 +31,11 @@ pub(super) struct Host {
 
 impl Host {
     /// To be read first while nothing else is open: descriptors may be few.
-    pub(super) fn read(address: &Address) -> Reply<Self> {
+    pub(super) fn read(location: &Location) -> Reply<Self> {
         let told = |what: &str, path: &str, error: &io::Error| {
             let errno = Errno::from_raw(error.raw_os_error().unwrap_or(libc::EIO));
             let none = || StoreError::Config(format!("{what}: {path}: {error}"));
-            StoreError::of_os(address, what, errno).unwrap_or_else(none)
+            StoreError::of_os(location, what, errno).unwrap_or_else(none)
         };
         let boot = fs::read_to_string(BOOT_ID);
         let boot = boot.map_err(|error| told("cannot tell one boot from another", BOOT_ID, &error))?;

@@ -17,7 +17,7 @@ use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, open, openat, readlinkat};
 use nix::sys::stat::{FchmodatFlags, FileStat, Mode, SFlag, fchmodat, fstat, fstatat, mkdirat};
 use nix::unistd::{Gid, Group, Uid, User, geteuid};
 
-use super::place::{Address, user_name, way_out};
+use super::location::{Location, user_name, way_out};
 use crate::store::{Reply, StoreError};
 
 /// How a directory is opened that only stands in a path.
@@ -31,13 +31,13 @@ const CONTENT: [&str; 2] = ["keys", "claims"];
 
 /// Opens the directory at `path`, made where it is missing if `make` says so; none where it is missing and not made. The
 /// names of `home`, the beginning of the path that the administrator has chosen, may be links, and are not made.
-pub(super) fn walk(address: &Address, path: &Path, home: &Path, make: bool) -> Reply<Option<OwnedFd>> {
+pub(super) fn walk(location: &Location, path: &Path, home: &Path, make: bool) -> Reply<Option<OwnedFd>> {
     let homes = home.components().count();
     let names = path.components().enumerate().skip(1).map(|(at, name)| (name.as_os_str().to_owned(), at < homes));
     let mut todo: Vec<(OsString, bool)> = names.collect();
     todo.reverse();
-    let root = open("/", STEP, Mode::empty()).map_err(|errno| address.failed("cannot open /", errno))?;
-    let mut walk = Walk { address, at: root, path: "/".into(), links: 0 };
+    let root = open("/", STEP, Mode::empty()).map_err(|errno| location.failed("cannot open /", errno))?;
+    let mut walk = Walk { location, at: root, path: "/".into(), links: 0 };
     walk.guard(&walk.stat(&walk.at)?)?;
     while let Some((name, is_homes)) = todo.pop() {
         let is_last = todo.is_empty();
@@ -72,7 +72,7 @@ enum Next {
 }
 
 struct Walk<'a> {
-    address: &'a Address,
+    location: &'a Location,
     at: OwnedFd,
     /// Where that is.
     path: PathBuf,
@@ -96,14 +96,14 @@ impl Walk<'_> {
                     }
                     Err(errno) => {
                         let what = format!("cannot make the directory `{}` in {}", name.display(), self.path.display());
-                        return Err(self.address.failed(&what, errno));
+                        return Err(self.location.failed(&what, errno));
                     }
                 }
                 openat(&self.at, name, flags, Mode::empty())
             }
             opened => opened,
         };
-        let next = next.map_err(|errno| self.address.failed("cannot open the directory", errno))?;
+        let next = next.map_err(|errno| self.location.failed("cannot open the directory", errno))?;
         let stat = self.stat(&next)?;
         Ok(Some(match kind(&stat) {
             SFlag::S_IFDIR => {
@@ -118,7 +118,7 @@ impl Walk<'_> {
 
     /// The names that a link leads over. In a sticky directory its owner could change it.
     fn follow(&mut self, link: &OwnedFd) -> Reply<Vec<(OsString, bool)>> {
-        let failed = |errno| self.address.failed("cannot read a link of the home's path", errno);
+        let failed = |errno| self.location.failed("cannot read a link of the home's path", errno);
         let owner = self.stat(link)?.st_uid;
         if !is_ours_or_roots(owner) {
             let (at, owner) = (self.path.display(), user_name(Uid::from_raw(owner)));
@@ -166,11 +166,11 @@ impl Walk<'_> {
     }
 
     fn stat(&self, fd: &OwnedFd) -> Reply<FileStat> {
-        fstat(fd).map_err(|errno| self.address.failed("cannot look at the directory", errno))
+        fstat(fd).map_err(|errno| self.location.failed("cannot look at the directory", errno))
     }
 
     fn wrong(&self, text: &str) -> StoreError {
-        StoreError::Config(format!("{}: {text}", self.address))
+        StoreError::Config(format!("{}: {text}", self.location))
     }
 }
 

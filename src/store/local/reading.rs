@@ -1,8 +1,8 @@
 //! What the record of a key says, and what is said where it cannot be read: never that the key is free.
 
-use super::folder::{Folder, Want};
+use super::fifo::{self, Fifos};
+use super::folder::{Access, Folder};
 use super::host::Host;
-use super::pulse::{self, Pulses};
 use super::record::{NEWER, NO_FILE, Record};
 use super::saved::Saved;
 use super::{Local, NOTICE};
@@ -12,16 +12,16 @@ use crate::store::{Reply, StoreError};
 use crate::text::{quoted, shown};
 
 impl Local {
-    pub(super) fn read(&self, folder: &Folder, want: Want) -> Reply<Record> {
-        Record::read(folder.fd(), want == Want::Change).map_err(|errno| match errno {
+    pub(super) fn read(&self, folder: &Folder, want: Access) -> Reply<Record> {
+        Record::read(folder.fd(), want == Access::Change).map_err(|errno| match errno {
             NEWER => {
-                StoreError::Config(format!("{}: a newer rlock keeps its locks here; update this one", self.address))
+                StoreError::Config(format!("{}: a newer rlock keeps its locks here; update this one", self.location))
             }
             NO_FILE => StoreError::Config(format!(
                 "{}: what is not rlock's stands where a record should be; name a directory of rlock's own",
-                self.address
+                self.location
             )),
-            errno => self.address.failed("cannot open a record", errno),
+            errno => self.location.failed("cannot open a record", errno),
         })
     }
 
@@ -32,7 +32,7 @@ impl Local {
         record: &Record,
         key: Option<&Key>,
         host: &Host,
-        pulses: &Pulses,
+        fifos: &Fifos,
     ) -> Reply<Saved> {
         let name = key.map_or("", Key::as_str);
         if record.is_broken() {
@@ -47,20 +47,20 @@ impl Local {
             let other = shown(&saved.key, 40);
             return Err(StoreError::Config(format!(
                 "{}: the key `{other}` stands where `{name}` would; give one of them another name",
-                self.address
+                self.location
             )));
         }
         if saved.boot == host.boot {
             return Ok(saved);
         }
-        match saved.survivor(pulses) {
+        match saved.survivor(fifos) {
             None => Ok(Saved::new(host, &saved.key, saved.state.number)),
             Some(entry) => Err(StoreError::Config(format!(
                 "{}: `{}` is in use under another boot id, as of a container that shares this directory, and its times \
                  cannot be told from here; give each a directory of its own, or name a server (who: fuser -v {})",
-                self.address,
+                self.location,
                 shown(&saved.key, 40),
-                quoted(&pulse::path(self.address.path()?, entry.id)),
+                quoted(&fifo::path(self.location.path()?, entry.id)),
             ))),
         }
     }
@@ -77,12 +77,12 @@ impl Local {
 
     /// Whoever holds the key still holds it, and nobody can tell who that is.
     fn unreadable(&self, folder: &Folder, why: &str) -> Reply<StoreError> {
-        let (at, claims) = (folder.shown(&self.address)?, pulse::folder(self.address.path()?));
+        let (at, claims) = (folder.shown(&self.location)?, fifo::folder(self.location.path()?));
         let (at, claims) = (quoted(&at), quoted(&claims));
         Ok(StoreError::Config(format!(
             "{}: the record in {at} {why}, so its key may be held; remove that directory when nobody holds it (see: \
              fuser -v {claims}/*)",
-            self.address
+            self.location
         )))
     }
 }

@@ -7,12 +7,12 @@ use nix::sys::stat::fstat;
 use nix::sys::statfs::fstatfs;
 use nix::unistd::{Uid, geteuid};
 
+use super::location::{Location, user_name};
 use super::path::{OURS, give_rights, walk};
-use super::place::{Address, user_name};
 use crate::store::{Reply, StoreError};
 use crate::text::quoted;
 
-impl Address {
+impl Location {
     /// The directory, made where it is missing if `make` says so; none where it is missing and not made.
     pub(crate) fn open(&self, make: bool) -> Reply<Option<OwnedFd>> {
         let Some(root) = walk(self, self.path()?, &self.home, make)? else { return Ok(None) };

@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
+use super::fifo::{Fifos, Liveness};
 use super::host::Host;
-use super::pulse::{Pulse, Pulses};
 use crate::claim::{ClaimId, Entry, State};
 use crate::clock::wall_ms;
 use crate::timing;
@@ -55,11 +55,11 @@ impl Saved {
 
     /// Who of another boot's record is no memory of a machine that was started again since: a process that lives, or
     /// may live where no pulse tells and the wall clock is all there is.
-    pub(super) fn survivor(&self, pulses: &Pulses) -> Option<&Entry> {
-        let lives = |entry: &Entry| match pulses.of(entry.id) {
-            Pulse::Beats(_) => true,
-            Pulse::Dead => false,
-            Pulse::Unknown => entry.until_ms > wall_ms(),
+    pub(super) fn survivor(&self, fifos: &Fifos) -> Option<&Entry> {
+        let lives = |entry: &Entry| match fifos.liveness(entry.id) {
+            Liveness::Alive(_) => true,
+            Liveness::Dead => false,
+            Liveness::Unknown => entry.until_ms > wall_ms(),
         };
         let State { holders, queue, .. } = &self.state;
         holders.iter().chain(queue).find(|entry| entry.process && lives(entry))
@@ -67,9 +67,9 @@ impl Saved {
 
     /// Ends the leases of holders whose processes are dead, and takes dead waiters out of the queue: those at its head,
     /// up to the first that lives, and those right before `asker`, which watches the nearest that lives. Who was buried.
-    pub(super) fn bury(&mut self, pulses: &Pulses, asker: Option<ClaimId>, clock_us: u64) -> Vec<ClaimId> {
+    pub(super) fn expire_dead(&mut self, fifos: &Fifos, asker: Option<ClaimId>, clock_us: u64) -> Vec<ClaimId> {
         let now_ms = clock_us / 1000;
-        let is_dead = |entry: &Entry| entry.process && pulses.is_dead(entry.id);
+        let is_dead = |entry: &Entry| entry.process && fifos.is_dead(entry.id);
         let mut buried = Vec::new();
         for held in self.state.holders.iter_mut().filter(|held| is_dead(held)) {
             held.until_ms = held.until_ms.min(now_ms);

@@ -20,7 +20,7 @@ const OF_USER: &str = ".local/state/rlock";
 
 /// A directory, or why there is none.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
+pub(crate) struct Location {
     path: Result<PathBuf, String>,
     /// The beginning of the path that the administrator has chosen.
     pub(super) home: PathBuf,
@@ -28,7 +28,7 @@ pub(crate) struct Address {
     pub(super) is_own: bool,
 }
 
-impl Address {
+impl Location {
     /// This user's own directory.
     pub(crate) fn own() -> Self {
         let user = geteuid();
@@ -105,7 +105,7 @@ impl Address {
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("local:")?;
         self.path.as_ref().map_or(Ok(()), |path| path.display().fmt(f))
@@ -144,12 +144,16 @@ mod tests {
         for (rest, shown) in
             [("/x", "local:/x"), ("/a%20b/c", "local:/a b/c"), ("/x/", "local:/x/"), ("//x", "local:/x")]
         {
-            let address = Address::parse(rest).expect(rest);
-            assert_eq!(address.path(), Address::parse(shown.strip_prefix("local:").unwrap()).unwrap().path(), "{rest}");
+            let location = Location::parse(rest).expect(rest);
+            assert_eq!(
+                location.path(),
+                Location::parse(shown.strip_prefix("local:").unwrap()).unwrap().path(),
+                "{rest}"
+            );
         }
         for rest in ["x", "/", "/x?db=1", "/x#y", "/%zz", "/a/../b", "./x", "/%00"] {
-            assert!(Address::parse(rest).is_err(), "{rest}");
+            assert!(Location::parse(rest).is_err(), "{rest}");
         }
-        assert_eq!(Address::parse(""), Ok(Address::own()));
+        assert_eq!(Location::parse(""), Ok(Location::own()));
     }
 }

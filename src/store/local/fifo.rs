@@ -42,20 +42,20 @@ pub(super) fn path(root: &Path, id: ClaimId) -> String {
 }
 
 /// What the kernel says of a claim.
-pub(super) enum Pulse {
+pub(super) enum Liveness {
     /// Its processes are dead.
     Dead,
     /// One of them lives; the descriptor gets an error in `poll` when the last one is dead.
-    Beats(OwnedFd),
+    Alive(OwnedFd),
     /// It was never announced, or its FIFO was removed: only its lease and its heartbeat count.
     Unknown,
 }
 
 /// Our own claim's FIFO.
 #[derive(Debug)]
-pub(super) struct Own(OwnedFd);
+pub(super) struct OwnFifo(OwnedFd);
 
-impl Own {
+impl OwnFifo {
     /// Announces a claim.
     pub(super) fn make(root: &OwnedFd, id: ClaimId) -> Result<Self, Errno> {
         make_in(root, FOLDER)?;
@@ -73,13 +73,13 @@ impl Own {
     }
 
     /// Forgets the wake-ups that came.
-    pub(super) fn hush(&self) {
+    pub(super) fn drain(&self) {
         let mut bytes = [0; 64];
         while let Ok(64) = read(&self.0, &mut bytes) {}
     }
 }
 
-impl AsFd for Own {
+impl AsFd for OwnFifo {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
@@ -91,16 +91,16 @@ pub(super) fn is_ready(fd: BorrowedFd<'_>) -> bool {
 }
 
 /// Everybody's FIFOs.
-pub(super) struct Pulses(Option<OwnedFd>);
+pub(super) struct Fifos(Option<OwnedFd>);
 
-impl Pulses {
+impl Fifos {
     pub(super) fn open(root: &OwnedFd) -> Self {
         Self(open_own(root, FOLDER, STEP).ok())
     }
 
     /// Feels a claim's pulse.
-    pub(super) fn of(&self, id: ClaimId) -> Pulse {
-        let Some(folder) = &self.0 else { return Pulse::Unknown };
+    pub(super) fn liveness(&self, id: ClaimId) -> Liveness {
+        let Some(folder) = &self.0 else { return Liveness::Unknown };
         let name = id.to_string();
         let open = || openat(folder, name.as_str(), PEER, Mode::empty());
         let opened = match open() {
@@ -108,19 +108,19 @@ impl Pulses {
             opened => opened,
         };
         match opened {
-            Ok(fd) => Pulse::Beats(fd),
-            Err(Errno::ENXIO) => Pulse::Dead,
-            Err(_) => Pulse::Unknown,
+            Ok(fd) => Liveness::Alive(fd),
+            Err(Errno::ENXIO) => Liveness::Dead,
+            Err(_) => Liveness::Unknown,
         }
     }
 
     pub(super) fn is_dead(&self, id: ClaimId) -> bool {
-        matches!(self.of(id), Pulse::Dead)
+        matches!(self.liveness(id), Liveness::Dead)
     }
 
     /// Wakes whoever waits or holds under this claim.
     pub(super) fn wake(&self, id: ClaimId) {
-        if let Pulse::Beats(fd) = self.of(id) {
+        if let Liveness::Alive(fd) = self.liveness(id) {
             // A full FIFO wakes as well.
             let _ = write(fd, b"!");
         }
