@@ -13,10 +13,10 @@ use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, faccessat};
 use serde::{Deserialize, Serialize};
 
+use crate::exit::{Code, Error};
+
 pub(crate) use tree::signal;
 pub use tree::{Survivor, Tree, Why};
-
-use crate::error::Error;
 
 /// Where commands are looked for when PATH is not set, as the C library does.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
@@ -72,13 +72,13 @@ impl Program {
     pub fn not_started(&self, errno: i32) -> Error {
         let (path, reason) = (self.path.display(), io::Error::from_raw_os_error(errno));
         match errno {
-            libc::ENOENT => Error::NotFound(format!(
+            libc::ENOENT => Code::NotFound.error(format!(
                 "`{path}` cannot be run: it is gone, or the interpreter that its first line names does not exist"
             )),
             libc::EAGAIN | libc::ENOMEM | libc::EMFILE | libc::ENFILE | libc::ESRCH => {
-                Error::Os(format!("cannot start a process for `{path}`: {reason}"))
+                Code::Os.error(format!("cannot start a process for `{path}`: {reason}"))
             }
-            _ => Error::CannotRun(format!("`{path}` cannot be run: {reason}")),
+            _ => Code::CannotRun.error(format!("`{path}` cannot be run: {reason}")),
         }
     }
 }
@@ -99,9 +99,9 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
         return match look_at(&file) {
             Candidate::Program => Ok(file),
             Candidate::Nothing => {
-                Err(Error::NotFound(format!("`{shown}` does not exist; check the path of the command{hint}")))
+                Err(Code::NotFound.error(format!("`{shown}` does not exist; check the path of the command{hint}")))
             }
-            Candidate::Unusable(why) => Err(Error::CannotRun(format!("`{shown}` cannot be run: {why}"))),
+            Candidate::Unusable(why) => Err(Code::CannotRun.error(format!("`{shown}` cannot be run: {why}"))),
         };
     }
     let mut unusable = None;
@@ -123,10 +123,9 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
         chars.iter().collect()
     };
     Err(match unusable {
-        Some((file, why)) => Error::CannotRun(format!("`{}` cannot be run: {why}", file.display())),
-        None => {
-            Error::NotFound(format!("`{shown}` was not found in PATH={searched}; give its full path or set PATH{hint}"))
-        }
+        Some((file, why)) => Code::CannotRun.error(format!("`{}` cannot be run: {why}", file.display())),
+        None => Code::NotFound
+            .error(format!("`{shown}` was not found in PATH={searched}; give its full path or set PATH{hint}")),
     })
 }
 
@@ -175,16 +174,22 @@ mod tests {
 
         assert_eq!(look("later"), Ok(b.join("later")), "what cannot be run is passed over");
         assert_eq!(look("both"), Ok(b.join("both")), "so is a directory");
-        assert!(matches!(look("plain"), Err(Error::CannotRun(text)) if text.contains("not executable")));
-        assert!(matches!(look("missing"), Err(Error::NotFound(text)) if text.contains(path.to_str().unwrap())));
-        assert!(matches!(look("dangling"), Err(Error::NotFound(_))));
-        assert!(matches!(look(""), Err(Error::NotFound(_))));
+        assert!(
+            look("plain")
+                .is_err_and(|error| error.code == Code::CannotRun && error.to_string().contains("not executable"))
+        );
+        assert!(
+            look("missing")
+                .is_err_and(|error| error.code == Code::NotFound && error.to_string().contains(path.to_str().unwrap()))
+        );
+        assert_eq!(look("dangling").unwrap_err().code, Code::NotFound);
+        assert_eq!(look("").unwrap_err().code, Code::NotFound);
         let line = look("echo hi").unwrap_err().to_string();
         assert!(line.contains("give -c before it"), "{line}");
         let line =
             find_in("missing".as_ref(), "/proc/no/such/directory:".repeat(100).as_ref()).unwrap_err().to_string();
         assert!(line.contains('…') && line.chars().count() < 200, "{line}");
-        assert_eq!(find_in("src".as_ref(), "".as_ref()).unwrap_err().code(), 126, "an empty entry is here");
+        assert_eq!(find_in("src".as_ref(), "".as_ref()).unwrap_err().code.number(), 126, "an empty entry is here");
     }
 
     #[test]
@@ -195,10 +200,10 @@ mod tests {
         file(&script, 0o700);
         let look = |path: &Path| find_in(path.as_os_str(), "".as_ref());
         assert_eq!(look(&script), Ok(script.clone()));
-        assert_eq!(look(&plain).unwrap_err().code(), 126);
-        assert_eq!(look(dir.path()).unwrap_err().code(), 126);
-        assert_eq!(look(&script.join("below")).unwrap_err().code(), 127);
-        assert_eq!(look(&dir.path().join("none")).unwrap_err().code(), 127);
+        assert_eq!(look(&plain).unwrap_err().code.number(), 126);
+        assert_eq!(look(dir.path()).unwrap_err().code.number(), 126);
+        assert_eq!(look(&script.join("below")).unwrap_err().code.number(), 127);
+        assert_eq!(look(&dir.path().join("none")).unwrap_err().code.number(), 127);
     }
 
     #[test]
@@ -211,9 +216,9 @@ mod tests {
     #[test]
     fn a_failed_start_has_the_code_that_env_gives() {
         let program = Program::shell("true".into()).unwrap();
-        assert_eq!(program.not_started(libc::ENOENT).code(), 127);
-        assert_eq!(program.not_started(libc::ENOEXEC).code(), 126);
-        assert_eq!(program.not_started(libc::E2BIG).code(), 126);
-        assert_eq!(program.not_started(libc::EAGAIN).code(), 71);
+        assert_eq!(program.not_started(libc::ENOENT).code.number(), 127);
+        assert_eq!(program.not_started(libc::ENOEXEC).code.number(), 126);
+        assert_eq!(program.not_started(libc::E2BIG).code.number(), 126);
+        assert_eq!(program.not_started(libc::EAGAIN).code.number(), 71);
     }
 }

@@ -14,7 +14,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::clock::Boot;
-use crate::error::Error;
+use crate::exit::{Code, Error};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
@@ -57,8 +57,9 @@ impl Desk {
     fn open(settings: &Settings) -> Result<Self, Error> {
         // A limit of file sizes is an error like any other. Nothing is started from here that would inherit it.
         sys::set_disposition(libc::SIGXFSZ, true)
-            .map_err(|error| Error::Os(format!("cannot ignore SIGXFSZ: {error}")))?;
-        let cancel = Cancel::new().map_err(|error| Error::Os(format!("cannot make an event descriptor: {error}")))?;
+            .map_err(|error| Code::Os.error(format!("cannot ignore SIGXFSZ: {error}")))?;
+        let cancel =
+            Cancel::new().map_err(|error| Code::Os.error(format!("cannot make an event descriptor: {error}")))?;
         let store = &settings.store;
         let voice = Voice::new(settings.output);
         if let Some(warning) = &settings.warning {
@@ -158,6 +159,6 @@ impl Drop for Desk {
 fn json(view: &impl serde::Serialize) -> anyhow::Result<String> {
     let text = serde_json::to_string(view)
         .map(|json| safe_json(&json))
-        .map_err(|error| Error::Software(format!("cannot write JSON: {error}")))?;
+        .map_err(|error| Code::Software.error(format!("cannot write JSON: {error}")))?;
     Ok(text + "\n")
 }

@@ -1,84 +1,123 @@
-//! The table of exit codes. The README and the man page are checked against it.
+//! How rlock ends. One enum, [`Code`], is the exit code, the kind of an error and the outcome in a report.
 
-/// How rlock ends.
+use std::fmt;
+
+use serde::{Serialize, Serializer};
+
+/// An outcome of rlock's own, numbered after `sysexits.h`, `timeout` and `env`. A command's code passes through.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "`TABLE` describes each code, for users too")]
+pub enum Code {
+    Ok = 0,
+    No = 1,
+    Usage = 64,
+    Unavailable = 69,
+    Software = 70,
+    Os = 71,
+    CannotCreate = 73,
+    Busy = 75,
+    Refused = 77,
+    Config = 78,
+    Lost = 79,
+    MaxRuntime = 124,
+    CannotRun = 126,
+    NotFound = 127,
+    Interrupted = 128,
+}
+
+/// Every code in order, with its `outcome` in a report and its meaning. The README and the man pages are made from it.
+pub const TABLE: &[(Code, &str, &str)] = &[
+    (Code::Ok, "ran", "done; for `run`, the command ended with 0"),
+    (Code::No, "ran", "`inspect`, `ttl`: one of the keys is free; `force-release`: left alone"),
+    (Code::Usage, "config", "usage, or a question that nobody is there to answer"),
+    (Code::Unavailable, "unavailable", "the store is unreachable or failing"),
+    (Code::Software, "failed", "a fault of rlock's own"),
+    (Code::Os, "failed", "the operating system refused something that rlock needs"),
+    (Code::CannotCreate, "failed", "the report cannot be opened"),
+    (
+        Code::Busy,
+        "busy",
+        "busy: not obtained at once or within --wait (-E changes it); `force-release`: not passed within -w",
+    ),
+    (Code::Refused, "refused", "refused by the store: login or permission"),
+    (Code::Config, "config", "bad configuration, or a store that cannot do what was asked"),
+    (Code::Lost, "lost", "the lease was lost; the command was stopped"),
+    (Code::MaxRuntime, "max_runtime", "the command ran as long as --max-runtime allows, and was stopped"),
+    (Code::CannotRun, "cannot_run", "the command cannot be run"),
+    (Code::NotFound, "cannot_run", "the command was not found"),
+    (Code::Interrupted, "interrupted", "a signal ended the wait"),
+];
+
+impl Code {
+    /// The exit code.
+    pub const fn number(self) -> u8 {
+        self as u8
+    }
+
+    /// An exit with this code.
+    pub fn exit(self) -> Exit {
+        Exit::Code(self.number())
+    }
+
+    /// An error of this kind. `text` is one line for the person on call: what happened, then what to do.
+    pub fn error(self, text: impl Into<String>) -> Error {
+        Error { code: self, text: text.into() }
+    }
+}
+
+impl Serialize for Code {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        TABLE.iter().find(|(code, ..)| code == self).map(|(_, outcome, _)| outcome).serialize(serializer)
+    }
+}
+
+/// Why rlock did not do its job. `anyhow` carries it and adds context at the edges; `main` finds it by downcast.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Error {
+    /// The kind of error.
+    pub code: Code,
+    text: String,
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl std::error::Error for Error {}
+
+/// How the process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     /// With this code.
     Code(u8),
-    /// By this signal, raised again on rlock itself; where that does not kill, with 128 + its number.
+    /// By raising this signal on itself, or with 128 + its number if the signal does not kill.
     Signal(i32),
 }
 
 impl Exit {
-    /// The code that a shell shows: the code itself, or 128 + the signal.
+    /// The status as a shell shows it: the code, or 128 + the signal.
     pub fn shown(self) -> u8 {
         match self {
             Self::Code(code) => code,
-            Self::Signal(number) => 128u8.saturating_add(u8::try_from(number).unwrap_or(127)),
+            Self::Signal(number) => Code::Interrupted.number().saturating_add(u8::try_from(number).unwrap_or(127)),
         }
     }
 }
-
-/// Done.
-pub const OK: u8 = 0;
-/// `inspect`, `ttl`: one of the keys is free; `force-release`: left alone.
-pub const NO: u8 = 1;
-/// Usage, a wait that could never end, or a question that nobody is there to answer.
-pub const USAGE: u8 = 64;
-/// The store is unreachable or failing.
-pub const UNAVAILABLE: u8 = 69;
-/// rlock's own fault.
-pub const SOFTWARE: u8 = 70;
-/// The operating system refused something rlock needs.
-pub const OS: u8 = 71;
-/// The report cannot be opened.
-pub const CANNOT_CREATE: u8 = 73;
-/// Busy: the lock was not obtained.
-pub const BUSY: u8 = 75;
-/// Refused by the store: login or permission.
-pub const REFUSED: u8 = 77;
-/// Bad configuration, or a store that cannot do what was asked.
-pub const CONFIG: u8 = 78;
-/// The lease was lost; the command was stopped.
-pub const LOST: u8 = 79;
-/// The command ran as long as `--max-runtime` allows; as `timeout` has it.
-pub const MAX_RUNTIME: u8 = 124;
-/// The command cannot be run.
-pub const CANNOT_RUN: u8 = 126;
-/// The command was not found.
-pub const NOT_FOUND: u8 = 127;
-
-/// Every code of rlock's own with what it means, in order. A command's own code passes through as it is.
-pub const TABLE: &[(u8, &str)] = &[
-    (OK, "done; for `run`, the command ended with 0"),
-    (NO, "`inspect`, `ttl`: one of the keys is free; `force-release`: left alone"),
-    (USAGE, "usage, or a question that nobody is there to answer"),
-    (UNAVAILABLE, "the store is unreachable or failing"),
-    (SOFTWARE, "a fault of rlock's own"),
-    (OS, "the operating system refused something that rlock needs"),
-    (CANNOT_CREATE, "the report cannot be opened"),
-    (BUSY, "busy: not obtained at once or within --wait (-E changes it); `force-release`: not passed within -w"),
-    (REFUSED, "refused by the store: login or permission"),
-    (CONFIG, "bad configuration, or a store that cannot do what was asked"),
-    (LOST, "the lease was lost; the command was stopped"),
-    (MAX_RUNTIME, "the command ran as long as --max-runtime allows, and was stopped"),
-    (CANNOT_RUN, "the command cannot be run"),
-    (NOT_FOUND, "the command was not found"),
-];
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_sorted_and_says_each_code_once() {
-        assert!(TABLE.windows(2).all(|pair| pair[0].0 < pair[1].0));
-        assert!(TABLE.iter().all(|(_, text)| !text.is_empty() && !text.ends_with('.')));
+    fn the_table_is_sorted_and_lists_each_code_once() {
+        assert!(TABLE.windows(2).all(|pair| pair[0].0.number() < pair[1].0.number()));
+        assert!(TABLE.iter().all(|(.., text)| !text.is_empty() && !text.ends_with('.')));
     }
 
     #[test]
-    fn a_signal_shows_as_a_shell_shows_it() {
-        assert_eq!(Exit::Signal(15).shown(), 143);
-        assert_eq!(Exit::Code(7).shown(), 7);
+    fn a_signal_is_shown_as_a_shell_shows_it() {
+        assert_eq!([Exit::Signal(15), Exit::Code(7)].map(Exit::shown), [143, 7]);
     }
 }

@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::child::{Ending, Program, Survivor, Tree};
 use crate::clock::Boot;
-use crate::error::Error;
+use crate::exit::{Code, Error};
 use crate::signal::AtEntry;
 use crate::sys;
 
@@ -296,7 +296,8 @@ pub fn reap_exited(pid: Pid) -> bool {
 }
 
 fn failed(error: impl Into<io::Error>) -> Error {
-    Error::Os(format!("cannot start the process that guards the command: {} (see ulimit -u, -n and -i)", error.into()))
+    Code::Os
+        .error(format!("cannot start the process that guards the command: {} (see ulimit -u, -n and -i)", error.into()))
 }
 
 /// The tree is read from /proc, with our numbers.
@@ -305,10 +306,9 @@ fn check_proc() -> Result<(), Error> {
     if own.is_some_and(|own| own.as_os_str() == getpid().to_string().as_str()) {
         return Ok(());
     }
-    Err(Error::Os(
+    Err(Code::Os.error(
         "/proc is not mounted, or is that of another PID namespace; rlock finds the command's processes there: mount it \
-         (docker and `unshare --mount-proc` do)"
-            .into(),
+         (docker and `unshare --mount-proc` do)",
     ))
 }
 

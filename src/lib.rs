@@ -33,7 +33,6 @@
 //! | `store.rs` | the port: what is asked of a store; `store/glob.rs` is the patterns of a list |
 //! | `claim.rs` | THE RULE: who holds a key, and who is next; `claim/entry.rs` is a claim as it is kept, `claim/op.rs` the operations and their answers |
 //! | `key.rs` | what is locked |
-//! | `error.rs` | why rlock itself did not do its job |
 //! | `exit.rs` | the table of exit codes |
 //! | `clock.rs` | time that goes on in suspend |
 //! | `timing.rs` | every constant, with its arithmetic |
@@ -46,7 +45,6 @@ pub mod claim;
 pub mod cli;
 pub mod clock;
 pub mod command;
-pub mod error;
 pub mod exit;
 pub mod hold;
 pub mod keeper;
@@ -69,8 +67,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use cli::{Cli, Stop};
-use error::Error;
-use exit::Exit;
+use exit::{Code, Error, Exit};
 use report::Voice;
 use settings::{Output, Settings, Task};
 
@@ -82,16 +79,16 @@ pub fn main(words: impl IntoIterator<Item = OsString>) -> Exit {
     tell_panics();
     let done = catch_unwind(AssertUnwindSafe(|| match cli::parse(words) {
         Ok(cli) => dispatch(&cli),
-        Err(Stop::Shown(text)) => report::print(&text).map(|()| Exit::Code(exit::OK)).map_err(Into::into),
+        Err(Stop::Shown(text)) => report::print(&text).map(|()| Code::Ok.exit()).map_err(Into::into),
         Err(Stop::Nothing(help)) => {
             report::print_unasked(help, LAST_WORDS);
-            Ok(Exit::Code(exit::USAGE))
+            Ok(Code::Usage.exit())
         }
-        Err(Stop::Usage(line)) => Err(Error::Usage(line).into()),
-        Err(Stop::Config(line)) => Err(Error::Config(line).into()),
+        Err(Stop::Usage(line)) => Err(Code::Usage.error(line).into()),
+        Err(Stop::Config(line)) => Err(Code::Config.error(line).into()),
     }));
     // The hook has told of a panic.
-    done.map_or(Exit::Code(exit::SOFTWARE), |done| done.unwrap_or_else(|error| told(&error)))
+    done.map_or(Code::Software.exit(), |done| done.unwrap_or_else(|error| told(&error)))
 }
 
 fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
@@ -114,7 +111,7 @@ fn told(error: &anyhow::Error) -> Exit {
         return Exit::Signal(nix::libc::SIGINT);
     }
     say(&format!("{error:#}"));
-    Exit::Code(error.downcast_ref().map_or(exit::SOFTWARE, Error::code))
+    error.downcast_ref::<Error>().map_or(Code::Software, |error| error.code).exit()
 }
 
 /// From now on a panic is one line like any other.

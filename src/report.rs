@@ -17,10 +17,10 @@ use std::sync::mpsc::channel;
 use std::thread::Builder;
 use std::time::Duration;
 
-use crate::error::Error;
+use crate::exit::{Code, Error};
 
 pub use lines::{Waiting, busy, held, inspect_hint, list_hint, stopping, store_error, unconfigured};
-pub use outcome::{Outcome, Report, ReportFile};
+pub use outcome::{Report, ReportFile};
 pub use run_lines::{
     at_risk, cannot_stop, clock_jumped, delayed, hopeless, keeper_gone, kept, lost, not_kept, not_passed_on,
     not_renewed, obtained, outlived, overran, removed, restored, short_ttl, silent, stopped, thread_gone, unreleased,
@@ -50,7 +50,7 @@ pub fn print(text: &str) -> Result<(), Error> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(Error::Os(format!("cannot write to stdout: {error}; see whether its disk is full")))
+            Err(Code::Os.error(format!("cannot write to stdout: {error}; see whether its disk is full")))
         }
         _ => Ok(()),
     }

@@ -20,8 +20,7 @@ use anyhow::Context as _;
 use crate::child::Program;
 use crate::claim::{Ask, ClaimId, Limit};
 use crate::clock::{Boot, ms};
-use crate::error::Error;
-use crate::exit::Exit;
+use crate::exit::{Code, Error, Exit};
 use crate::hold::carrier;
 use crate::hold::claimant::{Claimant, Terms};
 use crate::hold::lease::Plan;
@@ -29,7 +28,7 @@ use crate::hold::party::Party;
 use crate::keeper::{Keeper, Spec};
 use crate::nest::{self, Nest};
 use crate::net::cancel::Cancel;
-use crate::report::{self, Outcome, Report, ReportFile, Voice, Who};
+use crate::report::{self, Report, ReportFile, Voice, Who};
 use crate::settings::{Command, RunSettings, Settings, Wait};
 use crate::signal::Signals;
 use crate::store::{Store, Wanted};
@@ -67,7 +66,7 @@ pub fn run_on(
     if let Err(error) = &ended
         && let Some(error) = error.downcast_ref::<Error>()
     {
-        (report.outcome, report.code, report.why) = (Outcome::from(error), error.code(), Some(error.to_string()));
+        (report.outcome, report.code, report.why) = (error.code, error.code.number(), Some(error.to_string()));
     }
     if file.is_some() && ended.is_err() {
         report.who = Who::here(&run.command, run.label.as_deref());
@@ -93,7 +92,7 @@ fn start<'a>(
     };
     sys::share_heap();
     let signals = Signals::block_all()?;
-    let cancel = Cancel::new().context(Error::Os("cannot open a descriptor (see ulimit -n)".into()))?;
+    let cancel = Cancel::new().context(Code::Os.error("cannot open a descriptor (see ulimit -n)"))?;
     let mut store = open(&cancel);
     let (limit, replicas) = (Limit::EXCLUSIVE, settings.store.options.replicas);
     let wanted = Wanted::Claim { limit, ttl: run.ttl, detached: run.hold_at_least.is_some(), replicas };
@@ -110,7 +109,7 @@ fn start<'a>(
     let timer = event_loop::timer()?;
     let members = vec![(run.key.clone(), Claimant::new(terms, began))];
     let mut carrier = carrier::start(store, members, cancel, Party::of(1, run.ttl, settings.store.timeout))
-        .with_context(|| Error::Os("cannot start a thread (see ulimit -u and -v)".into()))?;
+        .with_context(|| Code::Os.error("cannot start a thread (see ulimit -u and -v)"))?;
     // It makes ready while the store is asked.
     if let Err(error) = keeper.wait_ready() {
         carrier.give_up(Boot::now() + LAST_WORDS);
@@ -153,7 +152,7 @@ fn terms(settings: &Settings, run: &RunSettings, store: String, (id, limit): (Cl
 
 fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|error| Error::Os(format!("cannot get random numbers: {error}")))?;
+    getrandom::fill(&mut bytes).map_err(|error| Code::Os.error(format!("cannot get random numbers: {error}")))?;
     Ok(bytes)
 }
 

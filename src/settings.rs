@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use crate::claim::ClaimId;
 use crate::cli::Cli;
-use crate::error::Error;
+use crate::exit::Error;
 use crate::hold::lease::OnLost;
 use crate::key::Key;
 use crate::net::cancel::Cancel;

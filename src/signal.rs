@@ -12,7 +12,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, getpid, getsid};
 
-use crate::error::Error;
+use crate::exit::{Code, Error};
 use crate::sys;
 
 /// How signals stood when rlock was started: what the command is given.
@@ -96,7 +96,7 @@ impl AsFd for Signals {
 }
 
 fn failed(what: &str, error: impl Into<io::Error>) -> Error {
-    Error::Os(format!("cannot {what}: {}", error.into()))
+    Code::Os.error(format!("cannot {what}: {}", error.into()))
 }
 
 /// The number of the signal that `text` names: `TERM`, `SIGTERM` or `15`, in any case.

@@ -1,6 +1,6 @@
 //! The list of stores: which scheme names which, and how each is opened.
 
-use crate::error::Error;
+use crate::exit::{Code, Error};
 use crate::net::cancel::Cancel;
 use crate::store::local::{self, Local};
 use crate::store::redis::{self, Redis};
@@ -105,7 +105,7 @@ pub fn open(url: &Url, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
 /// Refuses, before anything is sent, what the store cannot do.
 pub fn check(store: &dyn Store, wanted: Wanted) -> Result<(), Error> {
     let refusal = store.can().refusal(wanted);
-    refusal.map_or(Ok(()), |why| Err(Error::Config(format!("{}: {why}", store.name()))))
+    refusal.map_or(Ok(()), |why| Err(Code::Config.error(format!("{}: {why}", store.name()))))
 }
 
 #[cfg(test)]

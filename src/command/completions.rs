@@ -5,7 +5,7 @@ use clap::CommandFactory as _;
 use clap_complete::shells::{Bash, Fish, Zsh};
 
 use crate::cli::{Cli, Shell};
-use crate::exit::{self, Exit};
+use crate::exit::{Code, Exit};
 use crate::report;
 
 /// For sed: the keys in what `list --json` prints, one a line. Without two backslashes in a row, which fish would take
@@ -15,7 +15,7 @@ const KEYS: &str = r#"s/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :k
 /// Prints the completions of `shell`.
 pub fn completions(shell: Shell) -> anyhow::Result<Exit> {
     report::print(&script(shell))?;
-    Ok(Exit::Code(exit::OK))
+    Ok(Code::Ok.exit())
 }
 
 /// The completions of `shell`.

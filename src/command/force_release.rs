@@ -12,8 +12,7 @@ use serde::Serialize;
 
 use super::{Desk, json};
 use crate::claim::{ClaimId, Entry, Op};
-use crate::error::Error;
-use crate::exit::{self, Exit};
+use crate::exit::{Code, Error, Exit};
 use crate::key::Key;
 use crate::report::{ForeignView, HolderView, inspect_hint};
 use crate::settings::{ForceReleaseSettings, Settings};
@@ -58,9 +57,11 @@ enum Outcome {
 impl Outcome {
     fn code(self) -> u8 {
         match self {
-            Self::LeftAlone => exit::NO,
-            Self::NotPassed => exit::BUSY,
-            Self::Passed | Self::PassedAtOnce | Self::NotHeld | Self::WaiterRemoved | Self::ForeignRemoved => exit::OK,
+            Self::LeftAlone => Code::No.number(),
+            Self::NotPassed => Code::Busy.number(),
+            Self::Passed | Self::PassedAtOnce | Self::NotHeld | Self::WaiterRemoved | Self::ForeignRemoved => {
+                Code::Ok.number()
+            }
         }
     }
 }
@@ -97,7 +98,7 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
     if cases.iter().any(Case::is_to_be_waited_for) {
         stop::take_sigint(&desk)?;
     }
-    let mut worst = exit::OK;
+    let mut worst = Code::Ok.number();
     for case in &cases {
         let (outcome, why) = case.carry_out(&mut desk)?;
         case.tell(&desk, settings, outcome, &why)?;
@@ -169,7 +170,7 @@ impl<'a> Case<'a> {
             return Ok(None);
         }
         let Some(answer) = answer(&format!("rlock: {}\n{question} [y/N] ", escape(shown))) else {
-            return Err(Error::Usage(format!("{shown}; nobody is there to confirm: give --yes")));
+            return Err(Code::Usage.error(format!("{shown}; nobody is there to confirm: give --yes")));
         };
         let is_yes = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
         Ok((!is_yes).then(|| (Outcome::LeftAlone, format!("`{}` is left alone", self.shown()))))

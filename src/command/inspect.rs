@@ -1,7 +1,7 @@
 //! `rlock inspect`: who holds a key, and who waits for it.
 
 use super::{Desk, json};
-use crate::exit::{self, Exit};
+use crate::exit::{Code, Exit};
 use crate::key::Key;
 use crate::report::KeyView;
 use crate::settings::Settings;
@@ -24,5 +24,5 @@ pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
         desk.say_where();
     }
     desk.hint_at_list(keys.iter().zip(&looks).filter(|(_, look)| look.is_unknown()).map(|(key, _)| key));
-    Ok(Exit::Code(if one_is_free { exit::NO } else { exit::OK }))
+    Ok(Exit::Code(if one_is_free { Code::No.number() } else { Code::Ok.number() }))
 }

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use super::{Desk, Interrupted, json};
 use crate::clock::Boot;
-use crate::error::Error;
-use crate::exit::{self, Exit};
+use crate::exit::{Code, Exit};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::report::{KeyView, Voice, aligned};
@@ -32,7 +31,7 @@ pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> 
     if views.is_empty() {
         desk.say_where();
     }
-    Ok(Exit::Code(exit::OK))
+    Ok(Code::Ok.exit())
 }
 
 fn search(desk: &mut Desk, pattern: Option<&str>) -> anyhow::Result<BTreeMap<Key, Look>> {
@@ -95,7 +94,7 @@ impl Progress {
         }
         self.voice.finish(Self::FIRST);
         sys::set_disposition(libc::SIGINT, false)
-            .map_err(|error| Error::Os(format!("cannot let SIGINT go: {error}")))?;
+            .map_err(|error| Code::Os.error(format!("cannot let SIGINT go: {error}")))?;
         if self.cancel.is_fired() { Err(Interrupted.into()) } else { Ok(()) }
     }
 }

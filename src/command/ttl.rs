@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::{Desk, json};
-use crate::exit::{self, Exit};
+use crate::exit::{Code, Exit};
 use crate::key::Key;
 use crate::report::{KeyView, aligned};
 use crate::settings::Settings;
@@ -46,7 +46,7 @@ pub fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> 
         desk.say_where();
     }
     desk.hint_at_list(keys.iter().zip(&looks).filter(|(_, look)| look.is_unknown()).map(|(key, _)| key));
-    Ok(Exit::Code(if one_is_free { exit::NO } else { exit::OK }))
+    Ok(Exit::Code(if one_is_free { Code::No.number() } else { Code::Ok.number() }))
 }
 
 fn left(view: &KeyView, as_ms: bool) -> String {

@@ -23,7 +23,7 @@ use nix::unistd::{Pid, close, dup2_stderr, dup2_stdin, dup2_stdout, getpid, pipe
 use super::{Environment, Incoming, Instruction, KeeperEvent, Slot, Spec, receive, transmit};
 use crate::child::{Ending, Survivor, Tree, Why};
 use crate::clock::{Boot, poll_timeout};
-use crate::exit;
+use crate::exit::Code;
 use crate::sys::{self, Change};
 use crate::timing;
 
@@ -44,13 +44,13 @@ const MOST_LEFT: usize = 16;
 pub(super) fn serve(spec: Spec, socket: OwnedFd, line: OwnedFd, slot: Slot) -> ! {
     let served = catch_unwind(AssertUnwindSafe(|| match Serve::new(spec, socket, line, slot) {
         Some(serve) => serve.run(),
-        None => sys::exit_now(exit::OS.into()),
+        None => sys::exit_now(Code::Os.number().into()),
     }));
     if served.is_err() {
         // A fault of ours must not leave the command alone.
         Tree::below(getpid()).kill(Boot::now() + Duration::from_secs(1));
     }
-    sys::exit_now(exit::SOFTWARE.into())
+    sys::exit_now(Code::Software.number().into())
 }
 
 struct First {
@@ -138,7 +138,7 @@ impl Serve {
             match receive(&self.socket) {
                 Incoming::Message(Instruction::Spawn(environment)) => self.wanted = Some(environment),
                 Incoming::Message(Instruction::Look) => {}
-                Incoming::Message(Instruction::Done) => sys::exit_now(exit::OK.into()),
+                Incoming::Message(Instruction::Done) => sys::exit_now(Code::Ok.number().into()),
                 Incoming::Nothing => break,
                 Incoming::End => self.is_alone = true,
             }
@@ -195,7 +195,7 @@ impl Serve {
         let errno = command.exec().raw_os_error().unwrap_or(libc::EINVAL);
         // It fails only where the keeper is dead.
         let _ = write(tell, &errno.to_ne_bytes());
-        sys::exit_now(exit::CANNOT_RUN.into())
+        sys::exit_now(Code::CannotRun.number().into())
     }
 
     /// Closes what only the command needs: a pipe must end when the command ends, not when we do.
@@ -249,7 +249,7 @@ impl Serve {
             Ok(Some((_, Change::Killed(signal)))) => Ending::Signal(signal),
             Ok(_) => return,
             // Its end would never be seen, and the key be held for ever: rlock ends the tree when we are gone.
-            Err(_) => sys::exit_now(exit::SOFTWARE.into()),
+            Err(_) => sys::exit_now(Code::Software.number().into()),
         };
         self.first = Some(First { pid, life: Life::Ended });
         self.say(KeeperEvent::Ended(ending));
@@ -279,7 +279,7 @@ impl Serve {
         let instants = self.slot.get();
         if self.first.is_none() {
             if self.is_alone {
-                sys::exit_now(exit::OK.into());
+                sys::exit_now(Code::Ok.number().into());
             }
             return;
         }
@@ -305,7 +305,7 @@ impl Serve {
         let is_over = left.iter().all(|left| left.why == Why::NotPermitted);
         // The key must not pass before the lease ends while something lives.
         if self.is_alone && is_over && (left.is_empty() || self.slot.has_ended()) {
-            sys::exit_now(exit::OK.into());
+            sys::exit_now(Code::Ok.number().into());
         }
         // What has not died in this round is named when it has not in the next one either: most are gone by then.
         let known = told.unwrap_or(&Vec::new()).clone();

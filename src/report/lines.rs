@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{ForeignView, HolderView, Voice, Who};
 use crate::claim::ClaimId;
-use crate::error::Error;
+use crate::exit::{Code, Error};
 use crate::settings::DEFAULT_PATH;
 use crate::store::{Foreign, Look, StoreError};
 use crate::text::{instant, quoted, short, short_ms, shown};
@@ -57,21 +57,20 @@ pub fn stopping(key: &str, holder: &HolderView, waited: Duration, was_late: bool
 pub fn store_error(trouble: &StoreError, within: Duration) -> Error {
     let within = short(within);
     match trouble {
-        StoreError::Indeterminate(text) => Error::Unavailable(format!(
-            "{text}; no answer within {within}, see whether it runs and can be reached from here"
-        )),
+        StoreError::Indeterminate(text) => Code::Unavailable
+            .error(format!("{text}; no answer within {within}, see whether it runs and can be reached from here")),
         StoreError::Unavailable(text) if is_local(text) => {
-            Error::Unavailable(format!("{text}; not done within {within}"))
+            Code::Unavailable.error(format!("{text}; not done within {within}"))
         }
         StoreError::Unavailable(text) => {
-            Error::Unavailable(format!("{text}; not done within {within}, see to the server"))
+            Code::Unavailable.error(format!("{text}; not done within {within}, see to the server"))
         }
-        StoreError::HostExhausted(text) => Error::Os(format!("{text}; not done within {within}")),
-        StoreError::ProcessLimit(text) => Error::Os(text.clone()),
-        StoreError::NotReplicated(text) => Error::Unavailable(text.clone()),
-        StoreError::Refused(text) => Error::Refused(text.clone()),
-        StoreError::Config(text) => Error::Config(text.clone()),
-        StoreError::Cancelled => Error::Software("a request was interrupted".into()),
+        StoreError::HostExhausted(text) => Code::Os.error(format!("{text}; not done within {within}")),
+        StoreError::ProcessLimit(text) => Code::Os.error(text.clone()),
+        StoreError::NotReplicated(text) => Code::Unavailable.error(text.clone()),
+        StoreError::Refused(text) => Code::Refused.error(text.clone()),
+        StoreError::Config(text) => Code::Config.error(text.clone()),
+        StoreError::Cancelled => Code::Software.error("a request was interrupted"),
     }
 }
 

@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::{HolderView, Who};
 use crate::claim::ClaimId;
 use crate::clock::wall_ms;
-use crate::error::Error;
+use crate::exit::{Code, Error};
 use crate::key::Key;
 use crate::settings::ReportTarget;
 use crate::sys;
@@ -24,51 +24,13 @@ use crate::text::{instant, safe_json};
 /// How long writing the report may take.
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// What became of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Outcome {
-    /// The command ran under the lock and ended by itself; `code` and `signal` are its own.
-    Ran,
-    /// The lock was not obtained.
-    Busy,
-    /// The lease was lost. With `--on-lost warn` the command ended by itself all the same.
-    Lost,
-    /// The command ran as long as `--max-runtime` allows, and was stopped.
-    MaxRuntime,
-    /// A signal ended the wait.
-    Interrupted,
-    /// The command was not found or cannot be run.
-    CannotRun,
-    /// The store did not answer or is failing.
-    Unavailable,
-    /// The store refused.
-    Refused,
-    /// The configuration is wrong, or the store cannot do it.
-    Config,
-    /// rlock or the operating system failed.
-    Failed,
-}
-
-impl From<&Error> for Outcome {
-    fn from(error: &Error) -> Self {
-        match error {
-            Error::Unavailable(_) => Self::Unavailable,
-            Error::Refused(_) => Self::Refused,
-            Error::Config(_) | Error::Usage(_) => Self::Config,
-            Error::CannotRun(_) | Error::NotFound(_) => Self::CannotRun,
-            Error::Software(_) | Error::Os(_) | Error::CannotCreate(_) => Self::Failed,
-        }
-    }
-}
-
 /// The report. Fields are only ever added.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     /// The version of this form.
     pub v: u8,
-    /// What became of the run.
-    pub outcome: Outcome,
+    /// How the run ended. With --on-lost warn it can be lost although `code` is the command's own.
+    pub outcome: Code,
     /// The exit code, as a shell shows it.
     pub code: u8,
     /// The signal that the command or the wait ended by.
@@ -111,8 +73,8 @@ impl Report {
     pub fn new(key: &Key, store: String) -> Self {
         Self {
             v: 1,
-            outcome: Outcome::Failed,
-            code: crate::exit::SOFTWARE,
+            outcome: Code::Software,
+            code: Code::Software.number(),
             signal: None,
             key: key.to_string(),
             claim: None,
@@ -147,7 +109,8 @@ impl ReportFile {
             }
         };
         opened.map(Self).map_err(|error| {
-            Error::CannotCreate(format!("cannot open the report {name}: {error}; nothing was run, correct --report"))
+            Code::CannotCreate
+                .error(format!("cannot open the report {name}: {error}; nothing was run, correct --report"))
         })
     }
 
@@ -239,7 +202,7 @@ mod tests {
         let file = |path: &Path| ReportTarget::File(path.into());
         for target in [file(dir.path()), file(Path::new("/proc/nonexistent/r")), file(&fifo), ReportTarget::Fd(987)] {
             let error = ReportFile::open(&target).unwrap_err();
-            assert_eq!(error.code(), crate::exit::CANNOT_CREATE);
+            assert_eq!(error.code, Code::CannotCreate);
             assert!(error.to_string().contains("nothing was run, correct --report"), "{error}");
         }
     }

@@ -5,11 +5,10 @@ use std::time::Duration;
 use crate::child::Survivor;
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{Boot, ms};
-use crate::error::Error;
-use crate::exit::{self, Exit};
+use crate::exit::{Code, Error, Exit};
 use crate::hold::lease::{Loss, OnLost};
 use crate::hold::words::{End, Release};
-use crate::report::{self, HolderView, Outcome, Report, Silence, Terminal, Voice, Waiting, Who};
+use crate::report::{self, HolderView, Report, Silence, Terminal, Voice, Waiting, Who};
 use crate::settings::{RunSettings, Settings};
 use crate::signal;
 use crate::store::{Look, StoreError};
@@ -95,7 +94,7 @@ impl<'a> Account<'a> {
         self.run.key.as_str()
     }
 
-    fn ended_as(&mut self, outcome: Outcome, why: String) {
+    fn ended_as(&mut self, outcome: Code, why: String) {
         (self.report.outcome, self.report.why) = (outcome, Some(why));
     }
 
@@ -145,7 +144,7 @@ impl<'a> Account<'a> {
     pub(super) fn hopeless(&mut self, around: &Entry) {
         let line = report::hopeless(self.key(), around);
         self.voice.say(&line);
-        self.ended_as(Outcome::Config, line);
+        self.ended_as(Code::Config, line);
     }
 
     pub(super) fn granted(&mut self, number: u64) {
@@ -191,8 +190,8 @@ impl<'a> Account<'a> {
         let line = report::keeper_gone(self.key(), self.spawned);
         self.voice.say(&line);
         // Of a lease that was lost before, this is only a part.
-        if self.report.outcome != Outcome::Lost {
-            self.ended_as(Outcome::Failed, line);
+        if self.report.outcome != Code::Lost {
+            self.ended_as(Code::Software, line);
         }
     }
 
@@ -211,7 +210,7 @@ impl<'a> Account<'a> {
 
     pub(super) fn not_started(&mut self, error: &Error) {
         self.voice.say(&error.to_string());
-        self.ended_as(Outcome::from(error), error.to_string());
+        self.ended_as(error.code, error.to_string());
     }
 
     /// Says why the key was not obtained, and with which code rlock ends.
@@ -221,23 +220,25 @@ impl<'a> Account<'a> {
         self.report.waited_ms = ms(Boot::now().since(self.began));
         let (outcome, code, line) = match end {
             // Where it was not a signal, what it was has been said.
-            End::GivenUp => return Exit::Code(exit::SOFTWARE),
+            End::GivenUp => return Code::Software.exit(),
             End::Busy { held, waited, now_ms } => {
                 self.report.holder = held.holders.first().map(|one| HolderView::new(one, false, now_ms));
                 let line = report::busy(key, &held, now_ms, waited);
                 self.voice.say_busy(&line);
-                self.ended_as(Outcome::Busy, line);
+                self.ended_as(Code::Busy, line);
                 return Exit::Code(self.run.busy_code);
             }
-            End::Removed => (Outcome::Busy, self.run.busy_code, report::removed(key)),
+            End::Removed => (Code::Busy, self.run.busy_code, report::removed(key)),
             End::Silent { after, last: last @ StoreError::HostExhausted(_) } => {
-                (Outcome::Failed, exit::OS, report::silent(after, &last))
+                (Code::Software, Code::Os.number(), report::silent(after, &last))
             }
-            End::Silent { after, last } => (Outcome::Unavailable, exit::UNAVAILABLE, report::silent(after, &last)),
-            End::TooFew(text) => (Outcome::Unavailable, exit::UNAVAILABLE, format!("{text}; not run")),
-            End::Refused(text) => (Outcome::Refused, exit::REFUSED, text),
-            End::Config(text) => (Outcome::Config, exit::CONFIG, text),
-            End::Limit(text) => (Outcome::Failed, exit::OS, text),
+            End::Silent { after, last } => {
+                (Code::Unavailable, Code::Unavailable.number(), report::silent(after, &last))
+            }
+            End::TooFew(text) => (Code::Unavailable, Code::Unavailable.number(), format!("{text}; not run")),
+            End::Refused(text) => (Code::Refused, Code::Refused.number(), text),
+            End::Config(text) => (Code::Config, Code::Config.number(), text),
+            End::Limit(text) => (Code::Software, Code::Os.number(), text),
         };
         self.voice.say(&line);
         self.ended_as(outcome, line);
@@ -266,7 +267,7 @@ impl<'a> Account<'a> {
         }
         let line = report::lost(self.key(), loss, self.trouble.as_deref(), self.seen.as_ref(), on_lost);
         self.voice.say(&line);
-        self.ended_as(Outcome::Lost, line);
+        self.ended_as(Code::Lost, line);
         self.report.holder = self.seen.as_ref().and_then(|look| {
             let other = look.holders.iter().find(|held| Some(held.id) != self.report.claim)?;
             Some(HolderView::new(other, false, look.now_ms))
@@ -279,7 +280,7 @@ impl<'a> Account<'a> {
         let line =
             report::overran(self.key(), run.max_runtime.unwrap_or_default(), &signal::name(run.signal), run.grace);
         self.voice.say(&line);
-        self.ended_as(Outcome::MaxRuntime, line);
+        self.ended_as(Code::MaxRuntime, line);
     }
 
     /// Each of them is said once.
@@ -329,14 +330,14 @@ impl<'a> Account<'a> {
 
     /// The first process ended by itself, or of a signal that rlock passed on.
     pub(super) fn ran(&mut self) {
-        if self.report.outcome == Outcome::Failed {
-            self.report.outcome = Outcome::Ran;
+        if self.report.outcome == Code::Software {
+            self.report.outcome = Code::Ok;
         }
     }
 
     /// A release that failed keeps the command's status; after a loss there is nothing more to say.
     pub(super) fn released(&mut self, release: &Release, lease_left: Duration) {
-        if self.report.outcome == Outcome::Lost || !self.started {
+        if self.report.outcome == Code::Lost || !self.started {
             return;
         }
         let line = match release {
@@ -359,13 +360,13 @@ impl<'a> Account<'a> {
 
     /// A signal that came before there was a command is all that became of the run, also where the grant crossed it.
     pub(super) fn exits(&mut self, exit: Exit) {
-        let is_told = self.report.outcome != Outcome::Failed || self.report.why.is_some() || self.started;
+        let is_told = self.report.outcome != Code::Software || self.report.why.is_some() || self.started;
         match exit {
             Exit::Signal(_) if !is_told && self.spawned => {
                 let why = "a signal came before the keeper told of the start; the command may have run";
-                self.ended_as(Outcome::Failed, why.into());
+                self.ended_as(Code::Software, why.into());
             }
-            Exit::Signal(_) if !is_told => self.ended_as(Outcome::Interrupted, "a signal ended the wait".into()),
+            Exit::Signal(_) if !is_told => self.ended_as(Code::Interrupted, "a signal ended the wait".into()),
             _ => {}
         }
         self.report.code = exit.shown();

@@ -20,8 +20,7 @@ use super::next::Run;
 use crate::child::{self, Program, Why};
 use crate::claim::ClaimId;
 use crate::clock::{Boot, poll_timeout};
-use crate::error::Error;
-use crate::exit::Exit;
+use crate::exit::{Code, Exit};
 use crate::hold::carrier::Handle;
 use crate::hold::lease::Lease;
 use crate::hold::words::{News, Order};
@@ -81,7 +80,7 @@ pub(super) struct EventLoop<'a> {
 /// The loop's timer, to be opened while nothing is asked for yet.
 pub(super) fn timer() -> anyhow::Result<TimerFd> {
     TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK)
-        .context(Error::Os("cannot open a timer (see ulimit -n)".into()))
+        .context(Code::Os.error("cannot open a timer (see ulimit -n)"))
 }
 
 impl<'a> EventLoop<'a> {
@@ -156,7 +155,7 @@ impl<'a> EventLoop<'a> {
     }
 
     fn sleep(&mut self) -> anyhow::Result<()> {
-        let failed = || Error::Os("cannot wait for events".into());
+        let failed = || Code::Os.error("cannot wait for events");
         match [self.state.wake_at(), self.account.tell_at()].into_iter().flatten().min() {
             Some(at) => {
                 let flags = TimerSetTimeFlags::TFD_TIMER_ABSTIME;
@@ -444,6 +443,6 @@ impl<'a> EventLoop<'a> {
         }
         let error = self.program.not_started(errno);
         self.account.not_started(&error);
-        Input::NotStarted(error.code())
+        Input::NotStarted(error.code.number())
     }
 }

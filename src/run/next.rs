@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::events::{Do, Input, Manner};
 use crate::child::Ending;
 use crate::clock::Boot;
-use crate::exit::{self, Exit};
+use crate::exit::{Code, Exit};
 use crate::hold::lease::{Act, Lease, Loss};
 use crate::{signal, timing};
 
@@ -92,7 +92,7 @@ impl Run {
             early: Vec::new(),
             leave: false,
             has_outlived: false,
-            exit: Exit::Code(exit::SOFTWARE),
+            exit: Code::Software.exit(),
             look_at: None,
         }
     }
@@ -142,7 +142,7 @@ impl Run {
             Input::Granted { sent, left } => todo.extend(self.granted(sent, left, now)),
             Input::Hopeless => {
                 if let Phase::Asking { giving_up: giving_up @ None } = &mut self.phase {
-                    *giving_up = Some(Exit::Code(exit::USAGE));
+                    *giving_up = Some(Code::Usage.exit());
                     todo.push(Do::GiveUp);
                 }
             }
@@ -262,7 +262,7 @@ impl Run {
             Phase::Running => vec![self.kill(now)],
             _ => return Vec::new(),
         };
-        self.exit = Exit::Code(exit::MAX_RUNTIME);
+        self.exit = Code::MaxRuntime.exit();
         todo
     }
 
@@ -275,7 +275,7 @@ impl Run {
     fn lost_for_good(&mut self, loss: Loss) -> Option<Do> {
         let first = self.loss.is_none();
         self.loss.get_or_insert(loss);
-        self.exit = Exit::Code(exit::LOST);
+        self.exit = Code::Lost.exit();
         first.then_some(Do::SayLost(loss))
     }
 
@@ -443,12 +443,12 @@ impl Run {
         match self.phase {
             Phase::Starting | Phase::Running | Phase::Counting | Phase::Ending { .. } => {
                 if self.loss.is_none() {
-                    self.exit = Exit::Code(exit::SOFTWARE);
+                    self.exit = Code::Software.exit();
                 }
                 vec![self.kill(now)]
             }
             Phase::Asking { .. } | Phase::Late { .. } => {
-                self.exit = Exit::Code(exit::SOFTWARE);
+                self.exit = Code::Software.exit();
                 self.phase = Phase::Releasing;
                 vec![Do::GiveUp]
             }
@@ -460,7 +460,7 @@ impl Run {
     fn thread_gone(&mut self) -> Vec<Do> {
         self.leave = true;
         match self.phase {
-            Phase::Asking { .. } | Phase::Late { .. } => vec![Do::Leave, self.finish(Exit::Code(exit::SOFTWARE))],
+            Phase::Asking { .. } | Phase::Late { .. } => vec![Do::Leave, self.finish(Code::Software.exit())],
             Phase::Releasing => vec![self.finish(self.exit)],
             _ => Vec::new(),
         }

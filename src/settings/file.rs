@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
 
-use crate::error::Error;
+use crate::exit::{Code, Error};
 
 /// What `/dev/null` is on Linux: the way to have no file.
 const NULL_DEVICE: u64 = nix::sys::stat::makedev(1, 3);
@@ -70,7 +70,7 @@ impl File {
     pub(super) fn read(chosen: Option<&Path>) -> Result<Self, Error> {
         let path = chosen.unwrap_or(Path::new(DEFAULT_PATH));
         match read(path) {
-            Ok(text) if chosen.is_none() && text.is_empty() => Err(Error::Config(format!(
+            Ok(text) if chosen.is_none() && text.is_empty() => Err(Code::Config.error(format!(
                 "{} is empty, as a full disk leaves a file; write it anew, with url = \"local:\" to lock on this host \
                  alone",
                 path.display()
@@ -90,14 +90,14 @@ impl File {
                 } else {
                     "let this user read it, or write it anew".into()
                 };
-                Err(Error::Config(format!("cannot read {}: {error}; {todo}", path.display())))
+                Err(Code::Config.error(format!("cannot read {}: {error}; {todo}", path.display())))
             }
         }
     }
 
     /// The values in `text`, the content of `path`.
     pub(super) fn parse(path: &Path, text: &str) -> Result<Self, Error> {
-        let at = |line: usize, why: &str| Error::Config(format!("{}:{line}: {why}", path.display()));
+        let at = |line: usize, why: &str| Code::Config.error(format!("{}:{line}: {why}", path.display()));
         let table = DeTable::parse(text).map_err(|error| {
             let line = error.span().map_or(1, |span| line_of(text, span.start));
             let why = error.message().split_whitespace().collect::<Vec<_>>().join(" ");
@@ -244,7 +244,7 @@ mod tests {
 
     fn parse(text: &str) -> Result<File, String> {
         File::parse(Path::new("/f.toml"), text).map_err(|error| {
-            assert_eq!(error.code(), crate::exit::CONFIG);
+            assert_eq!(error.code, Code::Config);
             error.to_string()
         })
     }

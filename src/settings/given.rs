@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::duration;
 use super::file::File;
-use crate::error::Error;
+use crate::exit::{Code, Error};
 use crate::text::unseen;
 
 /// Where a value came from: it names the value in errors and decides their code.
@@ -27,7 +27,7 @@ impl Origin {
     /// The error that begins with the value's name.
     pub(super) fn wrong(&self, why: &str) -> Error {
         let text = format!("{}{why}", self.name());
-        if matches!(self, Self::Option(_)) { Error::Usage(text) } else { Error::Config(text) }
+        if matches!(self, Self::Option(_)) { Code::Usage.error(text) } else { Code::Config.error(text) }
     }
 
     /// Refuses a URL or a path with what nobody sees in it: with that it is another one, which nobody has meant.

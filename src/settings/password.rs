@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::error::Error;
+use crate::exit::{Code, Error};
 
 /// Refuses a file that cannot be read; what to warn of where everybody can read it.
 pub(super) fn check(path: &Path) -> Result<Option<String>, Error> {
@@ -17,10 +17,11 @@ pub(super) fn check(path: &Path) -> Result<Option<String>, Error> {
         Ok(about)
     });
     let about = readable.map_err(|error| {
-        Error::Config(format!("cannot read the password file {}: {error}; correct --password-file", path.display()))
+        Code::Config
+            .error(format!("cannot read the password file {}: {error}; correct --password-file", path.display()))
     })?;
     if about.len() == 0 {
-        return Err(Error::Config(format!(
+        return Err(Code::Config.error(format!(
             "the password file {} is empty; write the password into it, or name another with --password-file",
             path.display()
         )));

@@ -14,13 +14,13 @@ use super::given::{Given, Origin};
 use super::{Command, ForceReleaseSettings, Output, ReportTarget, RunSettings, Settings, StoreSettings, Task, Wait};
 use crate::claim::ClaimId;
 use crate::cli::{self, Cli};
-use crate::error::Error;
+use crate::exit::{Code, Error};
 use crate::hold::lease::OnLost;
 use crate::key::Key;
 use crate::store::Options;
 use crate::stores::Url;
 use crate::text::{short, shown};
-use crate::{exit, signal, timing};
+use crate::{signal, timing};
 
 const TTL: RangeInclusive<Duration> = timing::LEAST_TTL..=timing::GREATEST_TTL;
 const WAIT: RangeInclusive<Duration> = Duration::ZERO..=YEAR;
@@ -48,7 +48,7 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
         cli::Task::List(list) => Task::List(list.pattern.as_deref().map(|text| utf8(text, "the pattern")).transpose()?),
         cli::Task::Ttl(ttl) => Task::Ttl { keys: keys(&ttl.keys)?, ms: ttl.ms },
         cli::Task::ForceRelease(force) => Task::ForceRelease(force_release(force)?),
-        cli::Task::Completions(_) => return Err(Error::Software("completions need no settings".into())),
+        cli::Task::Completions(_) => return Err(Code::Software.error("completions need no settings")),
     };
     Ok((Settings { store: store(cli, given)?, output, warning: None }, task))
 }
@@ -60,7 +60,7 @@ fn store(cli: &Cli, given: Given<'_>) -> Result<StoreSettings, Error> {
         None => (None, String::new()),
     };
     if cli.global.password_file.is_some() && url.as_ref().is_some_and(Url::has_password) {
-        return Err(Error::Usage(format!(
+        return Err(Code::Usage.error(format!(
             "--password-file would not be used: {from} has a password; take that out of the URL, or drop --password-file"
         )));
     }
@@ -99,7 +99,7 @@ fn is_the_files(url: &Url, given: Given<'_>) -> bool {
 fn url(cli: &Cli, given: Given<'_>) -> Result<Option<(Url, Origin)>, Error> {
     let (text, from) = match (&cli.global.url, given.file.get("url")) {
         (Some(text), _) if cli.global.url_from_environment => {
-            (utf8_or(text, Error::Config, "RLOCK_URL")?, Origin::Environment("RLOCK_URL"))
+            (utf8_or(text, Code::Config, "RLOCK_URL")?, Origin::Environment("RLOCK_URL"))
         }
         (Some(text), _) => (utf8(text, "--url")?, Origin::Option("--url".into())),
         (None, Some((text, place))) => (text.to_owned(), Origin::File(place)),
@@ -112,10 +112,9 @@ fn url(cli: &Cli, given: Given<'_>) -> Result<Option<(Url, Origin)>, Error> {
     from.check(OsStr::new(&text))?;
     let url = Url::parse(&text).map_err(|why| from.wrong(&format!(": the URL {why}")))?;
     if url.has_password() && matches!(from, Origin::Option(_)) {
-        return Err(Error::Usage(
+        return Err(Code::Usage.error(
             "--url with a password would show it to every user of this host; \
-             put the URL in RLOCK_URL or the file, or the password in a --password-file"
-                .into(),
+             put the URL in RLOCK_URL or the file, or the password in a --password-file",
         ));
     }
     Ok(Some((url, from)))
@@ -123,7 +122,7 @@ fn url(cli: &Cli, given: Given<'_>) -> Result<Option<(Url, Origin)>, Error> {
 
 fn run_settings(run: &cli::Run, given: Given<'_>) -> Result<RunSettings, Error> {
     let [key] = &run.keys[..] else {
-        return Err(Error::Usage("several -k are not offered yet; give one key".into()));
+        return Err(Code::Usage.error("several -k are not offered yet; give one key"));
     };
     let ttl = given.duration("ttl", run.ttl.as_deref(), &TTL)?.map_or(DEFAULT_TTL, |(ttl, _)| ttl);
     let signal = given.text("signal", run.signal.as_deref());
@@ -187,10 +186,10 @@ fn replicas(cli: &Cli, given: Given<'_>) -> Result<u32, Error> {
 
 fn busy_code(run: &cli::Run, given: Given<'_>) -> Result<u8, Error> {
     if run.skip {
-        return Ok(exit::OK);
+        return Ok(Code::Ok.number());
     }
     let Some((text, from)) = given.text("conflict-exit-code", run.conflict_exit_code.as_deref()) else {
-        return Ok(exit::BUSY);
+        return Ok(Code::Busy.number());
     };
     u8::from_str(&text).map_err(|_| from.wrong(&format!(" `{text}` is no exit code; give 0 to 255")))
 }
@@ -252,7 +251,7 @@ fn report(run: &cli::Run, given: Given<'_>) -> Result<Option<ReportTarget>, Erro
 fn force_release(force: &cli::ForceRelease) -> Result<ForceReleaseSettings, Error> {
     let claim = force.claim.as_deref().map(|text| {
         let wrong = || {
-            Error::Usage(format!(
+            Code::Usage.error(format!(
                 "--claim `{text}` is no claim; give its 32 hexadecimal digits, as `rlock inspect` shows them"
             ))
         };
@@ -261,7 +260,7 @@ fn force_release(force: &cli::ForceRelease) -> Result<ForceReleaseSettings, Erro
     let wait = force
         .wait
         .as_deref()
-        .map(|text| duration::parse(text, &WAIT).map_err(|why| Error::Usage(format!("--wait {why}"))));
+        .map(|text| duration::parse(text, &WAIT).map_err(|why| Code::Usage.error(format!("--wait {why}"))));
     Ok(ForceReleaseSettings {
         keys: keys(&force.keys)?,
         claim: claim.transpose()?,
@@ -279,14 +278,14 @@ pub(super) fn key(word: &OsStr) -> Result<Key, Error> {
     let text = utf8(word, "the key")?;
     Key::parse(&text).map_err(|why| {
         let name = if text.is_empty() { String::new() } else { format!("`{}` ", shown(&text, 40)) };
-        Error::Usage(format!("the key {name}{why}"))
+        Code::Usage.error(format!("the key {name}{why}"))
     })
 }
 
 fn utf8(word: &OsStr, name: &str) -> Result<String, Error> {
-    utf8_or(word, Error::Usage, name)
+    utf8_or(word, Code::Usage, name)
 }
 
-fn utf8_or(word: &OsStr, error: fn(String) -> Error, name: &str) -> Result<String, Error> {
-    word.to_str().map(str::to_owned).ok_or_else(|| error(format!("{name} is not valid UTF-8; write it in UTF-8")))
+fn utf8_or(word: &OsStr, code: Code, name: &str) -> Result<String, Error> {
+    word.to_str().map(str::to_owned).ok_or_else(|| code.error(format!("{name} is not valid UTF-8; write it in UTF-8")))
 }

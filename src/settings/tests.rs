@@ -5,21 +5,21 @@ use std::path::Path;
 use super::resolve::key;
 use super::*;
 use crate::cli;
-use crate::exit::{CONFIG, USAGE};
+use crate::exit::Code;
 
 const PATH: &str = "/f.toml";
 
 /// What `words` after `rlock` mean with this file, on a store where they name none.
-fn resolved(words: &[&str], file: &str) -> Result<(Settings, Task), (u8, String)> {
+fn resolved(words: &[&str], file: &str) -> Result<(Settings, Task), (Code, String)> {
     let mut cli = cli::parse([&["rlock"], words].concat()).unwrap_or_else(|stop| panic!("{stop:?}"));
     if cli.global.url.is_none() && !file.contains("url") {
         cli.global.url = Some("redis://typed".into());
     }
     let file = File::parse(Path::new(PATH), file).expect("the file is right");
-    resolve(&cli, &file).map_err(|error| (error.code(), error.to_string()))
+    resolve(&cli, &file).map_err(|error| (error.code, error.to_string()))
 }
 
-fn run(words: &[&str], file: &str) -> Result<RunSettings, (u8, String)> {
+fn run(words: &[&str], file: &str) -> Result<RunSettings, (Code, String)> {
     let words = [&["run", "-k", "k"], words, &["--", "cmd"]].concat();
     match resolved(&words, file)?.1 {
         Task::Run(run) => Ok(*run),
@@ -27,9 +27,9 @@ fn run(words: &[&str], file: &str) -> Result<RunSettings, (u8, String)> {
     }
 }
 
-fn refused(words: &[&str], file: &str, code: u8, text: &str) {
+fn refused(words: &[&str], file: &str, code: Code, text: &str) {
     let (said, line) = run(words, file).expect_err(text);
-    assert!(said == code && line.contains(text) && !line.contains('\n'), "{words:?} {file:?}: {said} {line}");
+    assert!(said == code && line.contains(text) && !line.contains('\n'), "{words:?} {file:?}: {said:?} {line}");
 }
 
 const S: fn(u64) -> Duration = Duration::from_secs;
@@ -66,17 +66,17 @@ fn a_ttl_is_2_s_to_24_h() {
         refused(
             &["--ttl", text],
             "",
-            USAGE,
+            Code::Usage,
             &format!("--ttl `{text}` is out of range; give a duration from 2s to 24h"),
         );
     }
-    refused(&["--ttl", "-1"], "", USAGE, "--ttl `-1` is no duration");
-    refused(&["--ttl", "soon"], "", USAGE, "--ttl `soon` is no duration; give one from 2s to 24h");
-    refused(&[], "\nttl = 1\n", CONFIG, "/f.toml:2: `ttl` `1` is out of range");
+    refused(&["--ttl", "-1"], "", Code::Usage, "--ttl `-1` is no duration");
+    refused(&["--ttl", "soon"], "", Code::Usage, "--ttl `soon` is no duration; give one from 2s to 24h");
+    refused(&[], "\nttl = 1\n", Code::Config, "/f.toml:2: `ttl` `1` is out of range");
     refused(
         &["--store-timeout", "0"],
         "",
-        USAGE,
+        Code::Usage,
         "--store-timeout `0` is out of range; give a duration from 100ms to 24h",
     );
 }
@@ -88,16 +88,16 @@ fn the_grace_is_at_most_a_third_of_the_ttl() {
     refused(
         &["--kill-after", "10.001"],
         "",
-        USAGE,
+        Code::Usage,
         "--kill-after of 10s is more than a third of the ttl of 30s; give 10s",
     );
     refused(
         &["--ttl", "10"],
         "kill-after = 5",
-        USAGE,
+        Code::Usage,
         "`kill-after` of 5s is more than a third of the ttl of 10s; give 3.3s",
     );
-    refused(&[], "kill-after = 5\nttl = 10", CONFIG, "/f.toml:1: `kill-after` of 5s is more than");
+    refused(&[], "kill-after = 5\nttl = 10", Code::Config, "/f.toml:1: `kill-after` of 5s is more than");
     assert_eq!(run(&["--ttl", "2"], "").unwrap().grace, S(2) / 6);
 }
 
@@ -111,8 +111,8 @@ fn waiting_is_off_in_several_ways() {
     assert_eq!(run(&[], "nonblock = false").unwrap().wait, Wait::Forever);
     assert_eq!(run(&["-w", "3"], "nonblock = true").unwrap().wait, Wait::For(S(3)));
     assert_eq!(run(&["-n"], "wait = 7").unwrap().wait, Wait::No);
-    refused(&[], "nonblock = true\nwait = 7", CONFIG, "/f.toml:2: `wait` and `nonblock` exclude each other");
-    refused(&["-w", "400d"], "", USAGE, "--wait `400d` is out of range");
+    refused(&[], "nonblock = true\nwait = 7", Code::Config, "/f.toml:2: `wait` and `nonblock` exclude each other");
+    refused(&["-w", "400d"], "", Code::Usage, "--wait `400d` is out of range");
 }
 
 #[test]
@@ -124,17 +124,22 @@ fn skip_is_nonblock_quiet_and_code_0() {
 
 #[test]
 fn bad_values_name_their_option_and_what_to_give() {
-    refused(&["-E", "256"], "", USAGE, "--conflict-exit-code `256` is no exit code; give 0 to 255");
-    refused(&["-E", "-1"], "", USAGE, "--conflict-exit-code `-1` is no exit code");
-    refused(&[], "conflict-exit-code = 256", CONFIG, "/f.toml:1: `conflict-exit-code` `256` is no exit code");
-    refused(&["--signal", "FOO"], "", USAGE, "--signal `FOO` is no signal; give a name or a number");
-    refused(&[], "on-lost = 'cry'", CONFIG, "/f.toml:1: `on-lost` `cry` is unknown; give terminate, kill or warn");
-    refused(&["--report", ""], "", USAGE, "--report is empty");
-    refused(&["--report", "fd:x"], "", USAGE, "--report fd:x is no descriptor");
-    refused(&["--report", "fd:-1"], "", USAGE, "--report fd:-1 is no descriptor");
-    refused(&["--report", "fd:2"], "", USAGE, "--report fd:2 belongs to the command");
+    refused(&["-E", "256"], "", Code::Usage, "--conflict-exit-code `256` is no exit code; give 0 to 255");
+    refused(&["-E", "-1"], "", Code::Usage, "--conflict-exit-code `-1` is no exit code");
+    refused(&[], "conflict-exit-code = 256", Code::Config, "/f.toml:1: `conflict-exit-code` `256` is no exit code");
+    refused(&["--signal", "FOO"], "", Code::Usage, "--signal `FOO` is no signal; give a name or a number");
+    refused(
+        &[],
+        "on-lost = 'cry'",
+        Code::Config,
+        "/f.toml:1: `on-lost` `cry` is unknown; give terminate, kill or warn",
+    );
+    refused(&["--report", ""], "", Code::Usage, "--report is empty");
+    refused(&["--report", "fd:x"], "", Code::Usage, "--report fd:x is no descriptor");
+    refused(&["--report", "fd:-1"], "", Code::Usage, "--report fd:-1 is no descriptor");
+    refused(&["--report", "fd:2"], "", Code::Usage, "--report fd:2 belongs to the command");
     assert_eq!(run(&["--report", "fd:3"], "").unwrap().report, Some(ReportTarget::Fd(3)));
-    refused(&["-k", "b"], "", USAGE, "several -k are not offered yet; give one key");
+    refused(&["-k", "b"], "", Code::Usage, "several -k are not offered yet; give one key");
 }
 
 #[test]
@@ -143,7 +148,7 @@ fn keys_are_checked_in_every_subcommand() {
     for bad in ["", "a\x1bb", "a}b", "{}a", &long] {
         for words in [&["run", "-k", bad, "x"][..], &["inspect", "a", bad], &["ttl", bad], &["force-release", bad]] {
             let (code, line) = resolved(words, "").unwrap_err();
-            assert!(code == USAGE && line.starts_with("the key ") && !line.contains('\x1b'), "{words:?}: {line}");
+            assert!(code == Code::Usage && line.starts_with("the key ") && !line.contains('\x1b'), "{words:?}: {line}");
             assert!(line.len() < 250, "{line}");
         }
     }
@@ -159,7 +164,7 @@ fn the_local_store_is_the_default_and_a_password_is_no_argument() {
         let file = File::parse(Path::new(PATH), file).unwrap();
         resolve(&cli, &file)
             .map(|(settings, _)| (settings.store.url.name(), settings.store.unconfigured))
-            .map_err(|error| (error.code(), error.to_string()))
+            .map_err(|error| (error.code, error.to_string()))
     };
     assert_eq!(url(None, false, "").unwrap(), (Url::local().name(), true));
     assert_eq!(url(None, false, "url = 'local:'").unwrap(), (Url::local().name(), false));
@@ -169,21 +174,21 @@ fn the_local_store_is_the_default_and_a_password_is_no_argument() {
     assert!(url(None, false, "url = 'redis://file'").unwrap().contains("file"));
 
     let (code, line) = url(Some("redis://u:hunter2@h"), false, "").unwrap_err();
-    assert!(code == USAGE && line.contains("--password-file") && !line.contains("hunter2"), "{line}");
+    assert!(code == Code::Usage && line.contains("--password-file") && !line.contains("hunter2"), "{line}");
     assert!(url(Some("redis://u:hunter2@h"), true, "").is_ok());
     assert!(url(None, false, "url = 'redis://u:hunter2@h'").is_ok());
     assert!(url(Some("redis://u@h"), false, "").is_ok());
 
     for (from_environment, file, code, begin) in
-        [(false, "", USAGE, "--url: the URL "), (true, "", CONFIG, "RLOCK_URL: the URL ")]
+        [(false, "", Code::Usage, "--url: the URL "), (true, "", Code::Config, "RLOCK_URL: the URL ")]
     {
         let (said, line) = url(Some("gopher://h"), from_environment, file).unwrap_err();
-        assert!(said == code && line.starts_with(begin), "{said} {line}");
+        assert!(said == code && line.starts_with(begin), "{said:?} {line}");
     }
     let (said, line) = url(None, false, "\nurl = 'gopher://h'").unwrap_err();
-    assert!(said == CONFIG && line.starts_with("/f.toml:2: `url`: the URL "), "{said} {line}");
+    assert!(said == Code::Config && line.starts_with("/f.toml:2: `url`: the URL "), "{said:?} {line}");
     let (said, line) = url(Some(""), true, "url = 'redis://file'").unwrap_err();
-    assert!(said == CONFIG && line.starts_with("RLOCK_URL is empty; give a URL"), "{said} {line}");
+    assert!(said == Code::Config && line.starts_with("RLOCK_URL is empty; give a URL"), "{said:?} {line}");
 }
 
 #[test]
@@ -211,10 +216,10 @@ fn a_password_file_and_a_password_in_the_url_exclude_each_other() {
         let mut cli = cli::parse([&["rlock", "list"], words].concat()).unwrap();
         (cli.global.url, cli.global.url_from_environment) = (Some(url.into()), true);
         let file = File::parse(Path::new(PATH), file).unwrap();
-        resolve(&cli, &file).map(drop).map_err(|error| (error.code(), error.to_string()))
+        resolve(&cli, &file).map(drop).map_err(|error| (error.code, error.to_string()))
     };
     let (code, line) = resolved("redis://u:hunter2@h", &["--password-file", "/p"], "").unwrap_err();
-    assert!(code == USAGE && line.contains("RLOCK_URL has a password") && !line.contains("hunter2"), "{line}");
+    assert!(code == Code::Usage && line.contains("RLOCK_URL has a password") && !line.contains("hunter2"), "{line}");
     assert_eq!(resolved("redis://u@h", &["--password-file", "/p"], ""), Ok(()));
     assert_eq!(resolved("redis://u:hunter2@h", &[], "password-file = '/p'"), Ok(()));
 }
@@ -226,7 +231,7 @@ fn force_release_takes_a_claim_and_a_wait() {
     let Task::ForceRelease(force) = task else { panic!("{task:?}") };
     assert_eq!((force.claim.unwrap().to_string().as_str(), force.wait, force.yes), (id, Some(S(3)), true));
     for words in [["force-release", "k", "--claim", "12"], ["force-release", "k", "-w", "soon"]] {
-        assert_eq!(resolved(&words, "").unwrap_err().0, USAGE);
+        assert_eq!(resolved(&words, "").unwrap_err().0, Code::Usage);
     }
 }
 
@@ -242,15 +247,15 @@ fn a_password_file_must_be_readable_and_a_file() {
         cli.global.url = None;
         Settings::read(&cli)
             .map(|(settings, _)| settings.store.options.password_file)
-            .map_err(|error| (error.code(), error.to_string()))
+            .map_err(|error| (error.code, error.to_string()))
     };
     assert_eq!(read(&file), Ok(Some(file.clone())));
     let empty = dir.path().join("empty");
     std::fs::write(&empty, "").unwrap();
     let (code, line) = read(&empty).unwrap_err();
-    assert!(code == CONFIG && line.contains("is empty; write the password into it"), "{line}");
+    assert!(code == Code::Config && line.contains("is empty; write the password into it"), "{line}");
     for wrong in [dir.path(), Path::new("/proc/nonexistent/password")] {
         let (code, line) = read(wrong).unwrap_err();
-        assert!(code == CONFIG && line.contains("cannot read the password file"), "{line}");
+        assert!(code == Code::Config && line.contains("cannot read the password file"), "{line}");
     }
 }

@@ -6,7 +6,6 @@ use super::root;
 pub(crate) type Type = (&'static str, &'static str);
 
 pub(crate) const REPORT: Type = ("report/outcome.rs", "struct Report");
-pub(crate) const OUTCOMES_OF_RUN: Type = ("report/outcome.rs", "enum Outcome");
 pub(crate) const KEY: Type = ("report/view.rs", "struct KeyView");
 pub(crate) const HOLDER: Type = ("report/view.rs", "struct HolderView");
 pub(crate) const WAITER: Type = ("report/view.rs", "struct WaiterView");
@@ -73,7 +72,7 @@ fn snake(name: &str) -> String {
 #[test]
 fn what_the_manual_names_is_what_is_written() {
     use rlock::key::Key;
-    use rlock::report::{KeyView, Outcome, Report};
+    use rlock::report::{KeyView, Report};
     use rlock::store::Look;
 
     let names = |of| {
@@ -89,9 +88,5 @@ fn what_the_manual_names_is_what_is_written() {
     let report = Report::new(&Key::parse("k").unwrap(), "local:".into());
     assert_eq!(names(REPORT), written(serde_json::to_value(&report).unwrap()));
     assert_eq!(names(KEY), written(serde_json::to_value(KeyView::new("k", "local:", &Look::default())).unwrap()));
-    let outcomes = names(OUTCOMES_OF_RUN);
-    for outcome in [Outcome::Ran, Outcome::MaxRuntime, Outcome::CannotRun] {
-        let written = serde_json::to_value(outcome).unwrap();
-        assert!(outcomes.iter().any(|name| *name == written), "{written}");
-    }
+    assert_eq!(serde_json::to_value(rlock::exit::Code::MaxRuntime).unwrap(), "max_runtime");
 }

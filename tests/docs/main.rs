@@ -199,7 +199,7 @@ fn json(page: &mut String, name: &str) {
     match name {
         "run" => {
             part(&format!("{JSON} --report appends one when the run is over, whatever became of it."), fields::REPORT);
-            part("The outcomes:", fields::OUTCOMES_OF_RUN);
+            outcomes(page);
         }
         "inspect" | "list" => {
             part(&format!("{JSON} With --json it is one for each key."), fields::KEY);
@@ -218,6 +218,24 @@ fn json(page: &mut String, name: &str) {
     page.replace_range(at..at + ".PP\n".len(), &format!(".SH \"{heading}\"\n"));
 }
 
+/// The outcomes of a run. Several codes may share one.
+fn outcomes(page: &mut String) {
+    let mut meanings = std::collections::BTreeMap::<_, Vec<_>>::new();
+    meanings.insert("ran", vec!["the command ran under the lock and ended by itself; code and signal are its own"]);
+    for (_, outcome, text) in exit::TABLE.iter().filter(|(_, outcome, _)| *outcome != "ran") {
+        meanings.entry(outcome).or_default().extend(text.split(';').next());
+    }
+    page.push_str(".PP\nThe outcomes:\n");
+    for (outcome, texts) in meanings {
+        let _ = writeln!(page, ".TP\n.B {outcome}\n{}", roff(&texts.join("; ")));
+    }
+}
+
+/// Every fixed exit code with its meaning.
+fn exit_codes() -> impl Iterator<Item = (u8, &'static str)> {
+    exit::TABLE.iter().map(|(code, _, text)| (code.number(), *text)).filter(|(code, _)| *code < 128)
+}
+
 /// The codes of a subcommand that does not tell its own.
 fn codes(name: &str) -> Vec<(String, &'static str)> {
     let is_its = |code: u8| match name {
@@ -226,7 +244,7 @@ fn codes(name: &str) -> Vec<(String, &'static str)> {
         "list" => matches!(code, 0 | 64 | 69..=71 | 77 | 78),
         _ => matches!(code, 0 | 64 | 71),
     };
-    exit::TABLE.iter().filter(|(code, _)| is_its(*code)).map(|(code, text)| (code.to_string(), *text)).collect()
+    exit_codes().filter(|(code, _)| is_its(*code)).map(|(code, text)| (code.to_string(), text)).collect()
 }
 
 /// The lines below a heading, to the next empty line.
@@ -266,7 +284,7 @@ fn the_readme_has_the_help_and_the_exit_codes() {
                     | signal | the command died of a signal: rlock dies of the same (128 + n where it cannot); a signal \
                     while waiting: of that |\n"
         .to_owned();
-    for (code, text) in exit::TABLE {
+    for (code, text) in exit_codes() {
         let _ = writeln!(rows, "| {code} | {text} |");
     }
     is_current("README.md", &replaced(&text, "exit codes", rows.trim_end()));
@@ -284,7 +302,7 @@ fn replaced(text: &str, name: &str, by: &str) -> String {
 fn the_help_of_run_tells_every_exit_code_as_the_table_does() {
     let command = Cli::command();
     let after = command.find_subcommand("run").unwrap().get_after_long_help().unwrap().to_string();
-    for (code, text) in exit::TABLE.iter().filter(|(code, _)| *code > 1) {
+    for (code, text) in exit_codes().filter(|(code, _)| *code > 1) {
         let text = text.split(';').next().unwrap();
         let line = format!("\n  {code:<5}{}", text.replace('`', ""));
         assert!(after.contains(&line), "{line:?} is not in the help of run:\n{after}");

@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use rlock::child::Program;
 use rlock::clock::Boot;
-use rlock::error::Error;
+use rlock::exit::Error;
 use rlock::keeper::Instants;
 use rlock::keeper::{Keeper, KeeperEvent, Spec};
 use rlock::signal::{self, Signals};
@@ -28,8 +28,8 @@ pub(crate) fn main(words: &[OsString]) -> ExitCode {
     let keeper = match start(&signals, words[2..].to_vec()) {
         Ok(keeper) => keeper,
         Err(error) => {
-            writeln!(socket, "error {} {error}", error.code()).unwrap();
-            return ExitCode::from(error.code());
+            writeln!(socket, "error {} {error}", error.code.number()).unwrap();
+            return ExitCode::from(error.code.number());
         }
     };
     if let Some(fd) = taken {

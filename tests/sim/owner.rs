@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rlock::claim::{Ask, Limit, Op, Renewal, Said};
 use rlock::clock::Boot;
-use rlock::exit::{self, Exit};
+use rlock::exit::Code;
 use rlock::hold::claimant::{Claimant, Due, Request, Terms};
 use rlock::hold::lease::{Lease, Loss};
 use rlock::hold::words::{End, News, Order};
@@ -257,7 +257,7 @@ impl World {
                 if matches!(end, End::Removed) {
                     self.checker.told_removed(self.now, owner);
                 }
-                Input::NotObtained(Exit::Code(exit::BUSY))
+                Input::NotObtained(Code::Busy.exit())
             }
             News::Lost(loss, _) => {
                 if loss == Loss::Gone {

@@ -31,7 +31,6 @@ const LAYERS: &[&str] = &[
     "store",
     "claim",
     "key",
-    "error",
     "exit",
     "clock",
     "timing",

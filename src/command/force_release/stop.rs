@@ -6,7 +6,7 @@ use super::{Case, Ended, Outcome};
 use crate::claim::{Condemnation, Entry, Op, Said};
 use crate::clock::Boot;
 use crate::command::{Desk, Interrupted, LAST_WORDS};
-use crate::error::Error;
+use crate::exit::{Code, Error};
 use crate::report::{HolderView, Who, inspect_hint, stopping};
 use crate::store::{Look, Wanted};
 use crate::stores;
@@ -26,7 +26,7 @@ const FIRST_LINE: Duration = Duration::from_secs(2);
 /// Has SIGINT end what is waited for, so that there is a last word.
 pub(super) fn take_sigint(desk: &Desk) -> Result<(), Error> {
     let cancel = desk.cancel.clone();
-    ctrlc::set_handler(move || cancel.fire()).map_err(|error| Error::Os(format!("cannot take SIGINT: {error}")))
+    ctrlc::set_handler(move || cancel.fire()).map_err(|error| Code::Os.error(format!("cannot take SIGINT: {error}")))
 }
 
 /// Has the holders stop; ends when none of them holds the key, or when that took too long.
