@@ -11,16 +11,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use kit::Server;
 use nix::sys::stat::Mode;
 use rlock::clock::Boot;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
 use rlock::store::Options;
 use rlock::stores::{self, Url};
-
-#[path = "../tests/store/servers.rs"]
-mod servers;
-use servers::Server;
 
 /// Runs of each command in the first table.
 const RUNS: usize = 300;

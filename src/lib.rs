@@ -10,7 +10,7 @@
 //!
 //! # The map
 //!
-//! Dependencies point down this list, never up and never between lines of one layer; `tests/tidy` holds it.
+//! Dependencies point down this list, never up and never between lines of one layer; `tests/docs/tidy.rs` holds it.
 //!
 //! | file | what it does |
 //! |---|---|

@@ -1,11 +1,11 @@
 use std::time::Duration;
 
+use kit::{is_alive, until};
 use nix::sys::signal::Signal;
 use rlock::clock::Boot;
 use serde_json::Value;
 
 use super::Stage;
-use crate::rlock::{is_alive, until};
 
 /// Notes TERM and goes on, and so does what it started.
 const STUBBORN: &str = "trap 'echo TERM >> got' TERM; (trap '' TERM; echo $BASHPID > child; exec sleep 100) & \

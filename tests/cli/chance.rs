@@ -5,12 +5,12 @@ use std::fs;
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
+use kit::{PATIENCE, Random, Running, children, is_alive, tagged, until, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::Boot;
 
 use super::Stage;
-use crate::rlock::{Dice, PATIENCE, Running, children, is_alive, tagged, until, within};
 
 /// As many as take a few seconds.
 const FEW: usize = 24;
@@ -49,22 +49,22 @@ struct Case {
 }
 
 impl Case {
-    fn new(dice: &mut Dice, tag: String) -> Self {
+    fn new(dice: &mut Random, tag: String) -> Self {
         let family = format!("sh -c '{BEAT}' & setsid sh -c '{BEAT}' & {BEAT}");
         let ignoring = format!("trap '' TERM INT HUP QUIT; {family}");
         let alone = "exec sleep 100".to_owned();
         let lines = [family, ignoring, alone.clone(), "sleep 0.3 & sleep 0.2; wait; exit 3".to_owned()];
-        let line = dice.one(&lines);
-        let end = dice.one(&[10, 50, 2500]);
+        let line = dice.pick(&lines);
+        let end = dice.pick(&[10, 50, 2500]);
         let first = Blow {
-            after: dice.ms(end),
-            whom: dice.one(&[Whom::Rlock, Whom::Keeper, Whom::Both, Whom::Tree, Whom::Group]),
-            signal: dice.one(&[Signal::SIGKILL, Signal::SIGSTOP, Signal::SIGSTOP, Signal::SIGTERM]),
+            after: dice.ms(0, end),
+            whom: dice.pick(&[Whom::Rlock, Whom::Keeper, Whom::Both, Whom::Tree, Whom::Group]),
+            signal: dice.pick(&[Signal::SIGKILL, Signal::SIGSTOP, Signal::SIGSTOP, Signal::SIGTERM]),
         };
         let second = Blow {
-            after: first.after + dice.ms(2500),
-            whom: dice.one(&[Whom::Rlock, Whom::Keeper, Whom::Group]),
-            signal: dice.one(&[Signal::SIGCONT, Signal::SIGKILL, Signal::SIGTERM]),
+            after: first.after + dice.ms(0, 2500),
+            whom: dice.pick(&[Whom::Rlock, Whom::Keeper, Whom::Group]),
+            signal: dice.pick(&[Signal::SIGCONT, Signal::SIGKILL, Signal::SIGTERM]),
         };
         let mut blows = vec![first, second];
         // Where rlock and its keeper are both killed only the first process is promised to die.
@@ -84,7 +84,7 @@ impl Case {
                 second.signal = Signal::SIGTERM;
             }
         }
-        Self { tag, line, args: dice.one(&[vec![], vec!["--on-lost", "kill"]]), blows }
+        Self { tag, line, args: dice.pick(&[vec![], vec!["--on-lost", "kill"]]), blows }
     }
 
     fn tree(&self) -> BTreeMap<String, String> {
@@ -170,14 +170,14 @@ fn is_keeper(pid: &str) -> bool {
 #[test]
 fn whatever_is_killed_or_stopped_and_when_the_tree_is_dead_before_the_key_passes() {
     let (seed, count) =
-        (Dice::seed(), Dice::number("RLOCK_KILLS").map_or(FEW, |count| usize::try_from(count).unwrap()));
+        (kit::seed(), kit::env_number("RLOCK_KILLS").map_or(FEW, |count| usize::try_from(count).unwrap()));
     println!("RLOCK_SEED={seed} RLOCK_KILLS={count}");
     std::thread::scope(|scope| {
         for lane in 0..LANES {
             scope.spawn(move || {
                 let stage = Stage::new();
                 for at in (lane..count).step_by(LANES) {
-                    let mut dice = Dice::case(seed, at);
+                    let mut dice = Random::of(&[seed, at as u64]);
                     let case = Case::new(&mut dice, format!("chance:{seed}:{at}"));
                     case.play(&stage);
                 }

@@ -2,8 +2,9 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::Command;
 
+use kit::{Directory, Running};
+
 use super::Stage;
-use crate::rlock::{Directory, Running};
 use crate::tmux::Terminal;
 
 /// Keys that shells must quote, each in a way of its own.

@@ -6,13 +6,13 @@ use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use kit::{Cmd, Done, pasted, until};
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::geteuid;
 use rlock::clock::Boot;
 
 use super::Stage;
 use super::directory::{UNTIL_GO, stage_with_go};
-use crate::rlock::{Cmd, Done, pasted, until};
 
 /// A small file system, mounted for one test; none where that is not allowed.
 struct Disk(tempfile::TempDir);

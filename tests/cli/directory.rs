@@ -3,12 +3,12 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use kit::{Cmd, Running, children, is_alive, state, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, mkfifo};
 use rlock::clock::Boot;
 
 use super::Stage;
-use crate::rlock::{Cmd, Running, children, is_alive, state, until};
 
 /// A holder that ends when something is written to `go`.
 pub(super) const UNTIL_GO: [&str; 4] = ["--", "sh", "-c", "read x < go"];

@@ -117,7 +117,7 @@ fn the_report_tells_rlocks_own_70_and_64_from_the_commands() {
     let report = |name: &str| serde_json::from_str::<Value>(&stage.lines(name)[0]).unwrap();
     let run = stage.run("job", &["--report", "killed", "--", "sh", "-c", "echo in > in; exec sleep 100"]).start();
     stage.written("in");
-    crate::rlock::send(&crate::rlock::children(&run.pid().to_string())[0], nix::sys::signal::Signal::SIGKILL);
+    kit::send(&kit::children(&run.pid().to_string())[0], nix::sys::signal::Signal::SIGKILL);
     run.done().code(70);
     let killed = report("killed");
     assert_eq!((&killed["outcome"], &killed["code"]), (&"failed".into(), &70.into()), "{killed}");

@@ -5,11 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::Duration;
 
+use kit::{Server, until};
 use rlock::clock::Boot;
 
 use super::Stage;
-use crate::rlock::until;
-use crate::servers::Server;
 
 const MS: fn(u64) -> Duration = Duration::from_millis;
 

@@ -1,11 +1,11 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use kit::{PATIENCE, copied, is_alive, until, within};
 use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
 use super::Stage;
-use crate::rlock::{PATIENCE, copied, is_alive, until, within};
 
 #[test]
 fn sixteen_descriptors_are_enough() {
@@ -48,8 +48,8 @@ fn it_may_be_the_first_process_of_a_container() {
     let line = "setsid sh -c 'touch session; exec sleep 100' & touch first; wait";
     let run = unshare(&["--", "sh", "-c", line]).start();
     until("all run", || (stage.path("session").exists() && stage.path("first").exists()).then_some(()));
-    let own = crate::rlock::children(&run.pid().to_string()).remove(0);
-    crate::rlock::send(&own, Signal::SIGTERM);
+    let own = kit::children(&run.pid().to_string()).remove(0);
+    kit::send(&own, Signal::SIGTERM);
     run.done().is(143, "");
     assert!(!is_alive(&own) && !stage.is_held("job"));
 }

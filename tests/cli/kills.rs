@@ -2,12 +2,12 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use kit::{Killed, Running, children, is_alive, send, state, until, within};
 use nix::sys::signal::Signal;
 use rlock::claim::ClaimId;
 use rlock::clock::Boot;
 
 use super::Stage;
-use crate::rlock::{Killed, Running, children, is_alive, send, state, until, within};
 
 /// Writes the pids of itself, of a child in the background and of one in a session of its own, and beats until it dies.
 const TREE: &str = "echo $$ > first; \

@@ -1,9 +1,9 @@
 use std::time::Duration;
 
+use kit::{is_alive, within};
 use nix::sys::signal::Signal;
 
 use super::Stage;
-use crate::rlock::{is_alive, within};
 
 #[test]
 fn a_command_four_times_as_long_as_its_ttl_keeps_the_lock() {
@@ -33,7 +33,7 @@ fn the_key_is_gone_within_100_ms_of_the_commands_end() {
     let stage = Stage::new();
     let run = stage.run("job", &["--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
     let pid = stage.written("pid");
-    crate::rlock::send(&pid, Signal::SIGTERM);
+    kit::send(&pid, Signal::SIGTERM);
     let gone = within(Duration::from_millis(100), || (!stage.is_held("job")).then_some(()));
     assert!(gone.is_some(), "the key is still there");
     run.done().died(Signal::SIGTERM);

@@ -5,18 +5,18 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use ::rlock::claim::{Ask, ClaimId, Limit, Op};
-use ::rlock::clock::Boot;
-use ::rlock::timing;
+use kit::{PATIENCE, Running, until};
 use nix::sys::signal::Signal;
+use rlock::claim::{Ask, ClaimId, Limit, Op};
+use rlock::clock::Boot;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
 use rlock::store::Options;
 use rlock::stores::{self, Url};
+use rlock::timing;
 
 use super::Stage;
 use super::open::{DENIALS, Fate, clients, way};
-use crate::rlock::{PATIENCE, Running, until};
 
 /// Who is so far back rests as long as anybody does.
 const FAR: u128 = 41;

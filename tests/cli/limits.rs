@@ -7,10 +7,10 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use kit::{Cmd, Done, copied, is_alive, until};
 use nix::unistd::geteuid;
 
 use super::Stage;
-use crate::rlock::{Cmd, Done, copied, is_alive, until};
 
 /// `rlock run` of a command that leaves a trace, started by `through`: words that start another program.
 fn run(stage: &Stage, through: &[&str], rlock: &str) -> Cmd {

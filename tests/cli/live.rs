@@ -1,7 +1,8 @@
 use std::fs;
 
+use kit::{PATIENCE, Place, Running, until, within};
+
 use super::Stage;
-use crate::rlock::{PATIENCE, Place, Running, until, within};
 use crate::tmux::{Terminal, raw};
 
 /// Holds `key` until there is `go`.

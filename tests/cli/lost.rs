@@ -2,13 +2,13 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
+use kit::{copied, is_alive, until, within};
 use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 use rlock::clock::Boot;
 use serde_json::Value;
 
 use super::Stage;
-use crate::rlock::{copied, is_alive, until, within};
 
 const BEATS: &str = "echo $$ > pid; while :; do sleep 0.1; done";
 /// Notes TERM and ends by itself.
@@ -206,7 +206,7 @@ fn what_has_risen_above_rlock_is_named_and_rlock_ends_all_the_same() {
         until("it is called sleep", || {
             (fs::read_to_string(format!("/proc/{risen}/comm")).ok()? == "sleep\n").then_some(())
         });
-        let keeper = crate::rlock::children(&run.pid().to_string()).remove(0);
+        let keeper = kit::children(&run.pid().to_string()).remove(0);
         stage.server().freeze();
         until("rlock ends", || run.is_over().then_some(()));
         stage.server().thaw();
@@ -221,7 +221,7 @@ fn what_has_risen_above_rlock_is_named_and_rlock_ends_all_the_same() {
         if how == "child" {
             assert!(!is_alive(&stage.written("below")), "what could be stopped runs on");
         }
-        crate::rlock::send(&risen, Signal::SIGKILL);
+        kit::send(&risen, Signal::SIGKILL);
         fs::remove_file(stage.path("risen")).unwrap();
         fs::remove_file(stage.path("report")).unwrap();
         until("the key has lapsed", || (!stage.is_held("job")).then_some(()));

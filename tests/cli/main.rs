@@ -5,15 +5,13 @@
 #![allow(clippy::print_stdout, reason = "what was measured, and what was left out")]
 #![allow(clippy::duplicate_mod, reason = "the same tests run on each store")]
 
-mod rlock;
-#[path = "../store/servers.rs"]
-mod servers;
+mod look;
 mod tmux;
 
 /// On a Redis server.
 #[path = "."]
 mod redis {
-    pub(crate) type Stage = crate::rlock::Stage<crate::rlock::Redis>;
+    pub(crate) type Stage = kit::Stage<kit::Redis>;
 
     /// What bounds a run: `--max-runtime`, `--hold-at-least`, `--jitter`.
     mod bounds;
@@ -76,7 +74,7 @@ mod redis {
 /// On a directory of this host.
 #[path = "."]
 mod local {
-    pub(crate) type Stage = crate::rlock::Stage<crate::rlock::Directory>;
+    pub(crate) type Stage = kit::Stage<kit::Directory>;
 
     mod bounds;
     /// What shells complete.

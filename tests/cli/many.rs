@@ -1,5 +1,6 @@
 use std::os::unix::process::CommandExt as _;
 
+use kit::PATIENCE;
 use rlock::claim::{Ask, ClaimId, Limit, Op};
 use rlock::clock::Boot;
 use rlock::key::Key;
@@ -8,7 +9,6 @@ use rlock::store::Options;
 use rlock::stores::{self, Url};
 
 use super::Stage;
-use crate::rlock::PATIENCE;
 use crate::tmux::{Terminal, raw};
 
 /// A server with a million keys of another program's.

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::spawn;
 use std::time::Duration;
 
+use kit::{Running, copied, until};
 use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 
 use super::Stage;
-use crate::rlock::{Running, copied, until};
 
 /// What is done to a server.
 pub(super) type Act = fn(&Stage);

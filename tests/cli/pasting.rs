@@ -1,5 +1,6 @@
+use kit::{Done, pasted};
+
 use super::Stage;
-use crate::rlock::{Done, pasted};
 
 /// Names that a shell would read otherwise, if it got them as they are.
 const NAMES: [&str; 8] =

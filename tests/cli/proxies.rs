@@ -5,9 +5,9 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::spawn;
 
+use kit::{Killed, Server, free_port, until};
+
 use super::Stage;
-use crate::rlock::{Killed, until};
-use crate::servers::{Server, free_port};
 
 /// A twemproxy before three servers, each of which has a part of the keys.
 struct Twemproxy {

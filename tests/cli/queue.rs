@@ -1,9 +1,9 @@
 use std::time::Duration;
 
-use ::rlock::clock::Boot;
+use kit::until;
+use rlock::clock::Boot;
 
 use super::Stage;
-use crate::rlock::until;
 
 #[test]
 fn a_hundred_waiters_run_in_order_and_no_two_at_once() {

@@ -1,7 +1,8 @@
 use std::fs;
 
+use kit::rlock;
+
 use super::Stage;
-use crate::rlock::rlock;
 
 #[test]
 fn times_out_of_range_are_refused_with_the_range() {

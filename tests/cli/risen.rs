@@ -3,11 +3,11 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
+use kit::{Running, copied, is_alive, send, until};
 use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
 use super::Stage;
-use crate::rlock::{Running, copied, is_alive, send, until};
 
 /// Becomes root and notes its pid in `risen`, then sleeps.
 const RISE: &str = "./rise --reuid=0 --regid=0 --clear-groups sh -c 'echo $$ > risen; exec sleep 100'";

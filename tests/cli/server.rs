@@ -1,14 +1,13 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
+use kit::{Server, is_alive, rlock, until};
 use nix::sys::signal::Signal;
 use redis::Value;
 use rlock::clock::Boot;
 
 use super::Stage;
 use super::open::{Fate, way};
-use crate::rlock::{is_alive, rlock, until};
-use crate::servers::Server;
 use crate::tmux::Terminal;
 
 #[test]

@@ -1,11 +1,11 @@
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::time::Duration;
 
+use kit::{is_alive, send, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::Stage;
-use crate::rlock::{is_alive, send, until};
 
 const TRAPS: &str = "for s in TERM INT HUP QUIT USR1 USR2 WINCH; do trap \"echo $s >> got\" $s; done; echo $$ > pid; \
                      while ! [ -e stop ]; do read -t 1 x < fifo 2>/dev/null || :; sleep 0.01; done";
@@ -110,13 +110,13 @@ fn a_command_that_ends_by_itself_after_a_stop_signal_is_not_killed() {
 }
 
 /// Starts it in a process group of its own.
-fn in_a_group(stage: &Stage, args: &[&str]) -> crate::rlock::Running {
+fn in_a_group(stage: &Stage, args: &[&str]) -> kit::Running {
     let mut run = stage.run("job", args);
     run.0.process_group(0);
     run.start()
 }
 
-fn to_the_group(run: &crate::rlock::Running, signal: Signal) {
+fn to_the_group(run: &kit::Running, signal: Signal) {
     kill(Pid::from_raw(-run.pid().as_raw()), signal).unwrap();
 }
 
@@ -141,8 +141,8 @@ fn a_term_to_the_whole_group_ends_those_outside_it_before_the_key_is_free() {
     run.signal(Signal::SIGSTOP);
     to_the_group(&run, Signal::SIGTERM);
     until("it dies", || (!is_alive(&first)).then_some(()));
-    let keeper = crate::rlock::children(&run.pid().to_string()).remove(0);
-    until("the keeper has told of it", || (crate::rlock::state(&keeper) == Some('S')).then_some(()));
+    let keeper = kit::children(&run.pid().to_string()).remove(0);
+    until("the keeper has told of it", || (kit::state(&keeper) == Some('S')).then_some(()));
     run.signal(Signal::SIGCONT);
     until("the key is free", || (!stage.is_held("job")).then_some(()));
     assert!(!is_alive(&session), "it runs without the lock");

@@ -6,9 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::thread::spawn;
 
+use kit::{Done, Killed, free_port, rlock, until};
+
 use super::Stage;
-use crate::rlock::{Done, Killed, rlock, until};
-use crate::servers::free_port;
 
 /// Runs on what is at this port, which may be silent for a day.
 fn run(port: u16, database: &str) -> Done {

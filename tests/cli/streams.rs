@@ -3,10 +3,10 @@ use std::io::Write as _;
 use std::os::fd::AsFd as _;
 use std::process::Stdio;
 
+use kit::{PATIENCE, within};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
 use super::Stage;
-use crate::rlock::{PATIENCE, within};
 
 #[test]
 fn streams_may_be_closed() {

@@ -3,12 +3,12 @@
 
 use std::process::{Command, Stdio};
 
+use kit::{PATIENCE, Random, Running, children, is_alive, tagged, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::Boot;
 
 use super::Stage;
-use crate::rlock::{Dice, PATIENCE, Running, children, is_alive, tagged, until};
 
 /// As many as take a few seconds.
 const FEW: usize = 60;
@@ -70,14 +70,14 @@ const ENDS: &str = "echo ran > ran; sleep 0.1; exit 3";
 const IS_TOLD: &str = "echo ran > ran; while :; do sleep 0.02; done";
 
 impl Case {
-    fn new(dice: &mut Dice, tag: String) -> Self {
-        let (call, once, always) = dice.one(ERRORS);
+    fn new(dice: &mut Random, tag: String) -> Self {
+        let (call, once, always) = dice.pick(ERRORS);
         let from_then_on = !always.is_empty() && dice.below(3) == 0;
-        let error = dice.one(if from_then_on { always } else { once });
-        let end = dice.one(&[4, 12, 40]);
+        let error = dice.pick(if from_then_on { always } else { once });
+        let end = dice.pick(&[4, 12, 40]);
         let from = 1 + dice.below(end);
         let inject = format!("{call}:error={error}:when={from}{}", if from_then_on { "+" } else { "" });
-        Self { tag, inject, line: dice.one(&[ENDS, ENDS, IS_TOLD]) }
+        Self { tag, inject, line: dice.pick(&[ENDS, ENDS, IS_TOLD]) }
     }
 
     /// strace, which starts rlock, and does not follow into the command.
@@ -144,14 +144,14 @@ impl Case {
 #[test]
 fn whatever_the_system_refuses_the_tree_is_dead_before_the_key_passes_and_it_is_told_as_it_was() {
     let (seed, count) =
-        (Dice::seed(), Dice::number("RLOCK_ERRORS").map_or(FEW, |count| usize::try_from(count).unwrap()));
+        (kit::seed(), kit::env_number("RLOCK_ERRORS").map_or(FEW, |count| usize::try_from(count).unwrap()));
     println!("RLOCK_SEED={seed} RLOCK_ERRORS={count}");
     std::thread::scope(|scope| {
         for lane in 0..LANES {
             scope.spawn(move || {
                 let stage = Stage::new();
                 for at in (lane..count).step_by(LANES) {
-                    let mut dice = Dice::case(seed, at);
+                    let mut dice = Random::of(&[seed, at as u64]);
                     let store = stage.url().split_once(':').unwrap().0.to_owned();
                     Case::new(&mut dice, format!("errors:{store}:{seed}:{at}")).play(&stage);
                 }

@@ -1,9 +1,9 @@
 use std::fs;
 
+use kit::{Place, is_alive, send, state, until};
 use nix::sys::signal::Signal;
 
 use super::Stage;
-use crate::rlock::{Place, is_alive, send, state, until};
 use crate::tmux::Terminal;
 
 /// Writes its pid, notes signals, and ends with 5 once there is `stop`. Not a shell: that takes two signals in quick

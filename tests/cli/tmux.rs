@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use crate::rlock::{PATIENCE, Place, Stage, rlock, until, within};
+use kit::{PATIENCE, Place, Stage, rlock, until, within};
 
 /// A shell on a terminal of its own, in which `$R` is rlock on the stage's server.
 pub(crate) struct Terminal<'a, P> {

@@ -3,8 +3,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
+use kit::copied;
+
 use super::Stage;
-use crate::rlock::copied;
 
 /// Runs a script as root in a mount namespace of its own, with a /run of its own and a user with a home, called tom.
 /// None where that is not allowed.

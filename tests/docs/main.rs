@@ -1,9 +1,12 @@
 //! What is checked in and can be made from the program is what the program makes: completions, man pages, the
-//! README's blocks. `RLOCK_BLESS=1 cargo test --test docs` rewrites them.
+//! README's blocks. `RLOCK_BLESS=1 cargo test --test docs current` rewrites them.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod fields;
+mod install;
+mod readme;
+mod tidy;
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -62,7 +65,7 @@ fn is_current(path: &str, text: &str) {
     let differs = found.lines().zip(text.lines()).position(|(a, b)| a != b);
     assert!(
         found == text,
-        "{path} is not current from line {}; RLOCK_BLESS=1 cargo test --test docs rewrites it",
+        "{path} is not current from line {}; RLOCK_BLESS=1 cargo test --test docs current rewrites it",
         differs.map_or(found.lines().count().min(text.lines().count()), |at| at) + 1
     );
 }
@@ -274,7 +277,7 @@ fn table(page: &mut String, heading: &str, rows: &[(String, &str)]) {
 }
 
 #[test]
-fn the_readme_has_the_help_and_the_exit_codes() {
+fn the_help_and_the_exit_codes_in_the_readme_are_current() {
     let readme = std::fs::read_to_string(root("README.md")).unwrap();
     let mut command = Cli::command().term_width(100);
     command.build();

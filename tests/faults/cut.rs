@@ -1,12 +1,11 @@
 use std::time::Duration;
 
+use kit::{Done, Proxy, Running, Way, children, is_alive, send, until};
 use nix::sys::signal::Signal;
 use rlock::clock::Boot;
 use serde_json::Value;
 
 use crate::Stage;
-use crate::proxy::{Proxy, Way};
-use crate::rlock::{Done, Running, children, is_alive, send, until};
 
 const OPEN: (Way, Way) = (Way::Open, Way::Open);
 

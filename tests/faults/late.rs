@@ -1,12 +1,11 @@
 use std::time::Duration;
 
+use kit::{Proxy, Way, until};
 use nix::sys::signal::Signal;
 use rlock::clock::Boot;
 use serde_json::Value;
 
 use crate::Stage;
-use crate::proxy::{Proxy, Way};
-use crate::rlock::until;
 
 /// What holds the key, and who waits: all that a message could change.
 fn state(stage: &Stage) -> (Option<String>, Vec<String>) {

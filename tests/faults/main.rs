@@ -3,14 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test ends where something is not as it must be")]
 
-mod proxy;
-#[path = "../cli/rlock.rs"]
-#[allow(dead_code, reason = "shared with the other tests of the command line, each of which needs a part of it")]
-mod rlock;
-#[path = "../store/servers.rs"]
-mod servers;
-
-type Stage = rlock::Stage<rlock::Redis>;
+type Stage = kit::Stage<kit::Redis>;
 
 /// What the server counts for each hand-over.
 mod costs;

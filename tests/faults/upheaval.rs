@@ -1,11 +1,10 @@
 use std::time::Duration;
 
+use kit::{Server, until, within};
 use rlock::clock::Boot;
 use serde_json::Value;
 
 use crate::Stage;
-use crate::rlock::{until, within};
-use crate::servers::Server;
 
 /// Notes TERM and ends by itself.
 const OBEYS: &str = "trap 'echo TERM > got; exit 0' TERM; echo in > in; while :; do sleep 0.05; done";

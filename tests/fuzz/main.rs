@@ -4,25 +4,13 @@
 //!
 //! `PROPTEST_CASES=100000 cargo test --test fuzz` makes more of them; a failure shows the shortest case that was found.
 //! `cfg(test)` tells clippy that the helpers are tests too.
+//!
+//! A binary of its own, because it limits its address space.
 
-#![allow(clippy::duplicate_mod, reason = "the harness of the other tests, each of which needs a part of it")]
-
-#[cfg(test)]
-#[path = "../kit/calls.rs"]
-mod calls;
-#[cfg(test)]
-#[path = "../wire/kit.rs"]
-#[allow(dead_code, reason = "shared with tests that need another part of it")]
-mod kit;
 #[cfg(test)]
 mod lines;
-#[path = "../store/local/record.rs"]
-#[allow(dead_code, reason = "shared with tests that need another part of it")]
-mod record;
 #[cfg(test)]
 mod replies;
-#[path = "../store/servers.rs"]
-mod servers;
 #[cfg(test)]
 mod stored;
 

@@ -7,14 +7,13 @@ use std::sync::{Arc, Mutex, Once};
 use std::thread;
 use std::time::Duration;
 
+use kit::{Calls as _, TTL, after, ask, id, key, open, renew};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rlock::clock::Boot;
 use rlock::store::{Foreign, Store, StoreError};
 
-use crate::calls::Calls as _;
-use crate::kit::{TTL, after, ask, id, key, open, renew};
 use crate::strange::{SECRET, config, entry, is_fit_to_be_said, is_one_short_line, number, spoilt};
 
 /// What a busy machine may add to a request's limit.

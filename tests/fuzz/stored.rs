@@ -4,15 +4,12 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use kit::{Calls as _, Server, TTL, after, ample, ask, id, key, open, record, renew};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rlock::store::{Store, StoreError};
 use serde_json::Value;
 
-use crate::calls::Calls as _;
-use crate::kit::{TTL, after, ample, ask, id, key, open, renew};
-use crate::record;
-use crate::servers::Server;
 use crate::strange::{config, entry, is_fit_to_be_said, number, spoilt};
 
 /// Every operation, and what was wrong with each.

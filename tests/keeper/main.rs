@@ -9,6 +9,7 @@
 
 mod command;
 mod death;
+mod large_trees;
 mod panics;
 mod parent;
 mod rig;
@@ -27,7 +28,7 @@ fn main() -> ExitCode {
     if words.get(1).is_some_and(|word| word == panics::ROLE) {
         return panics::main(&words[2..]);
     }
-    let trials = [command::TESTS, death::TESTS, panics::TESTS, trees::TESTS].concat();
+    let trials = [command::TESTS, death::TESTS, panics::TESTS, trees::TESTS, large_trees::TESTS].concat();
     let trials = trials.into_iter().map(|(name, test)| {
         Trial::test(name, move || {
             test();

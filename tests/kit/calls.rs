@@ -16,8 +16,7 @@ macro_rules! answer {
     };
 }
 
-#[allow(dead_code, reason = "each suite calls some of them")]
-pub(crate) trait Calls {
+pub trait Calls {
     fn ask(&mut self, key: &Key, ask: &Ask, by: Boot) -> Reply<Answer>;
     fn renew(&mut self, key: &Key, renew: &Renew, by: Boot) -> Reply<Renewal>;
     fn drop_claim(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: Boot) -> Reply<Dropped>;

@@ -92,7 +92,7 @@ mod network;
 mod owner;
 mod party;
 mod plan;
-mod random;
+mod rule;
 mod seeds;
 mod server;
 mod world;

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use kit::Random;
 use rlock::claim::{Ask, ClaimId, Limit, State};
 use rlock::clock::Boot;
 use rlock::hold::claimant::{Claimant, Due, Heard, Request, Terms};
@@ -13,8 +14,6 @@ use rlock::hold::party::{Party, Wants};
 use rlock::hold::words::{News, Order};
 use rlock::store::{Line, Look, Reply, StoreError};
 use rlock::timing;
-
-use crate::random::Random;
 
 const TTL: Duration = Duration::from_secs(5);
 const STORES: usize = 4;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use kit::Random;
 use rlock::hold::lease::{OnLost, Plan as Lease};
 use rlock::timing;
 
 use crate::clock::{Clock, MS, S, Time, nanos};
-use crate::random::Random;
 
 /// What goes wrong in a world, besides processes that die and get signals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

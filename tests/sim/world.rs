@@ -3,6 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
+use kit::Random;
 use rlock::child::Ending;
 use rlock::claim::Op;
 use rlock::run::events::Input;
@@ -14,7 +15,6 @@ use crate::line::{Call, Woken};
 use crate::network::Message;
 use crate::owner::Owner;
 use crate::plan::{Act, Plan};
-use crate::random::Random;
 use crate::server::{Health, Server};
 
 /// A world in which more happens than this goes round in circles.

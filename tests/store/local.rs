@@ -3,7 +3,6 @@
 #![allow(clippy::print_stdout, reason = "what was left out")]
 
 mod history;
-mod record;
 
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -12,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use kit::{Calls as _, promptly, record};
 use nix::fcntl::{Flock, FlockArg};
 use rlock::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Limit, Renew, Renewal};
 use rlock::clock::{Boot, wall_ms};
@@ -19,8 +19,6 @@ use rlock::key::Key;
 use rlock::net::cancel::Cancel;
 use rlock::store::{self, Options, Store, StoreError};
 use rlock::stores::{self, Url};
-
-use crate::calls::Calls as _;
 
 /// Only a hang takes so long.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -221,7 +219,7 @@ fn each_claim_of_a_store_lives_and_ends_by_itself() {
     drop(of_a);
     assert!(!other.look(&b, soon()).expect("a look").is_free());
     drop(of_b);
-    until("nobody keeps it", || other.look(&b, soon()).expect("a look").is_free());
+    promptly("nobody keeps it", || other.look(&b, soon()).expect("a look").is_free());
 }
 
 #[test]
@@ -283,7 +281,7 @@ fn what_another_boot_left_has_lapsed_but_not_its_number() {
     });
     let mut store = place.open();
     // A child that another test has just forked keeps the pulse until it becomes its program.
-    until("nobody lives", || store.look(&key("job"), soon()).is_ok_and(|look| look.is_free()));
+    promptly("nobody lives", || store.look(&key("job"), soon()).is_ok_and(|look| look.is_free()));
     assert_eq!(granted(place.open().as_mut(), "job", 2), 9_000_000_000_000_001);
 }
 
@@ -302,12 +300,12 @@ fn who_lives_under_another_boot_id_is_not_passed_over() {
     assert!(matches!(looked, Err(StoreError::Config(_))), "{looked:?}");
     // A waiter that lives is in the way as well.
     drop(holder);
-    until("the holder is dead", || {
+    promptly("the holder is dead", || {
         let told = other.look(&key("job"), soon()).expect_err("the waiter lives").to_string();
         told.contains(&id(2).to_string())
     });
     drop(waiter);
-    until("nobody lives", || other.look(&key("job"), soon()).is_ok_and(|look| look.is_free()));
+    promptly("nobody lives", || other.look(&key("job"), soon()).is_ok_and(|look| look.is_free()));
 }
 
 /// Without a pulse nothing tells of the process but its lease, by the only clock that both boots have.
@@ -386,7 +384,7 @@ fn who_was_stopped_in_the_middle_of_an_operation_is_let_go_on() {
         stopped.args([kind, "-F"]).arg(place.folder("job")).args(["sh", "-c", "kill -STOP $$; exit 7"]);
         let mut stopped = stopped.spawn().expect("flock");
         let stat = format!("/proc/{}/stat", stopped.id());
-        until("it is stopped", || fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") T ")));
+        promptly("it is stopped", || fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") T ")));
         let began = Boot::now();
         let renewed = store.renew(&key("job"), &renew(1, None), began + Duration::from_millis(500));
         assert!(matches!(renewed, Ok(Renewal::Renewed { .. })), "{kind}: {renewed:?}");
@@ -404,7 +402,7 @@ fn a_directory_that_was_removed_while_it_was_waited_for_is_looked_for_anew() {
     let asking = std::thread::spawn(move || granted(store.as_mut(), "job", 2));
     // It waits for the lock as soon as it has opened the directory.
     let inode = std::os::unix::fs::MetadataExt::ino(&guard.metadata().expect("the directory"));
-    until("it waits", || opened(inode) > 1);
+    promptly("it waits", || opened(inode) > 1);
     fs::remove_dir_all(place.folder("job")).expect("rm -rf");
     drop(guard);
     asking.join().expect("a grant");
@@ -417,14 +415,6 @@ fn opened(inode: u64) -> usize {
     let inodes =
         fds.filter_map(|fd| fs::metadata(fd.path()).ok()).map(|meta| std::os::unix::fs::MetadataExt::ino(&meta));
     inodes.filter(|found| *found == inode).count()
-}
-
-fn until(what: &str, mut fact: impl FnMut() -> bool) {
-    let end = soon();
-    while !fact() {
-        assert!(!end.left().is_zero(), "never: {what}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
 }
 
 #[test]
@@ -621,7 +611,9 @@ fn who_leaves_as_it_is_served_leaves_the_key_to_nobody_dead() {
     for claim in [1, 3] {
         // A child that another test has just forked keeps it until it becomes its program.
         let fifo = place.fifo(id(claim));
-        until("it is dead", || fs::OpenOptions::new().write(true).custom_flags(libc::O_NONBLOCK).open(&fifo).is_err());
+        promptly("it is dead", || {
+            fs::OpenOptions::new().write(true).custom_flags(libc::O_NONBLOCK).open(&fifo).is_err()
+        });
     }
     let dropped = first.drop_claim(&key("job"), id(2), Duration::ZERO, soon());
     assert!(matches!(dropped, Ok(Dropped::Held(_))), "{dropped:?}");

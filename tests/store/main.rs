@@ -1,8 +1,8 @@
 //! The stores: the local one against its rule, the Redis script on real servers.
 
-#[path = "../kit/calls.rs"]
-mod calls;
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
 mod local;
 mod same;
 mod script;
-mod servers;
+mod wire;

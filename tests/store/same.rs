@@ -12,12 +12,12 @@ mod look;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use kit::{Random, Server};
 use redis::{Cmd, Value};
 use rlock::claim::{Answer, ClaimId, Op, Renewal, Said};
 use rlock::store::redis::script::{self, Call};
 
-use crate::servers::Server;
-use history::{Place, Rng, Step};
+use history::{Place, Step};
 
 /// The operations that are made where `RLOCK_OPS` does not say.
 const OPERATIONS: u64 = 100_000;
@@ -69,7 +69,7 @@ struct Sent {
 
 struct Player {
     seed: u64,
-    rng: Rng,
+    rng: Random,
     connection: redis::Connection,
     /// The script with the test's clock, the look, and what the server itself would remove.
     scripts: [String; 3],
@@ -94,7 +94,7 @@ impl Player {
         });
         Self {
             seed,
-            rng: Rng(seed),
+            rng: Random::new(seed),
             connection,
             scripts,
             now_us: BEGINNING_US,

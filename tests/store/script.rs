@@ -1,11 +1,10 @@
 //! The script as the server sees it: what it may touch, what it needs, what it leaves.
 
+use kit::Server;
 use redis::{Cmd, Connection, RedisResult, Value};
 use rlock::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Limit, Op, Renew, Renewal, Said};
 use rlock::key::Key;
 use rlock::store::redis::script::{self, Call};
-
-use crate::servers::Server;
 
 const FIRST: ClaimId = ClaimId::from_bits(1);
 const SECOND: ClaimId = ClaimId::from_bits(2);

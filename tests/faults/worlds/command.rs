@@ -13,12 +13,11 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use kit::Random;
 use nix::fcntl::{FcntlArg, Flock, FlockArg, OFlag, fcntl};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rlock::clock::Boot;
-
-use crate::dice::Dice;
 
 /// The first word of its command line.
 pub(crate) const ROLE: &str = "--inside";
@@ -65,11 +64,11 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    pub(crate) fn random(dice: &mut Dice, run: usize, key: usize) -> Self {
+    pub(crate) fn random(dice: &mut Random, run: usize, key: usize) -> Self {
         // One in a few works for longer than its lease lasts without a renewal.
         let lasts = if dice.one_in(4) { dice.ms(1_000, 7_000) } else { dice.ms(10, 250) };
-        let manner = dice.one(&[Manner::Obeys, Manner::Cleans, Manner::Ignores]);
-        let family = dice.one(&[Family::Alone, Family::Child, Family::Child, Family::Session]);
+        let manner = dice.pick(&[Manner::Obeys, Manner::Cleans, Manner::Ignores]);
+        let family = dice.pick(&[Family::Alone, Family::Child, Family::Child, Family::Session]);
         Self { run, key, manner, family, lasts }
     }
 

@@ -46,20 +46,10 @@
 #![allow(clippy::print_stdout, reason = "figures, and what was left out")]
 
 mod command;
-#[path = "../dice.rs"]
-mod dice;
 mod history;
 mod judge;
 mod place;
 mod plan;
-#[path = "../proxy.rs"]
-#[allow(dead_code, reason = "shared with tests that need another part of it")]
-mod proxy;
-#[path = "../../cli/rlock.rs"]
-#[allow(dead_code, reason = "shared with the other tests of the command line, each of which needs a part of it")]
-mod rlock;
-#[path = "../../store/servers.rs"]
-mod servers;
 mod table;
 mod world;
 
@@ -70,8 +60,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use ::rlock::clock::{Boot, wall_ms};
 use libtest_mimic::{Arguments, Failed, Trial};
+use rlock::clock::{Boot, wall_ms};
 
 use judge::Figures;
 use plan::{Ground, HOSTS, Jobs, Line, Plan, Upheaval, What};

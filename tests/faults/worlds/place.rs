@@ -7,9 +7,9 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use kit::{Proxy, Server, Way};
+
 use crate::plan::{Fault, Ground, HOSTS, Line, Upheaval, What};
-use crate::proxy::{Proxy, Way};
-use crate::servers::Server;
 
 pub(crate) enum Place {
     Server(Box<Site>),

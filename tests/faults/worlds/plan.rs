@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use kit::Random;
+
 use crate::command::{Family, Job, Manner};
-use crate::dice::Dice;
 
 pub(crate) const KEYS: [&str; 3] = ["a", "b b", "{c}d"];
 pub(crate) const HOSTS: usize = 3;
@@ -173,7 +174,7 @@ impl What {
 
 impl Plan {
     pub(crate) fn new(seed: u64, world: u64, ground: Ground, lasts: Duration) -> Self {
-        let mut dice = Dice::of(&[seed, world]);
+        let mut dice = Random::of(&[seed, world]);
         let mut faults = processes(&mut dice, lasts);
         match ground {
             Ground::Directory => faults.extend(disk(&mut dice, lasts)),
@@ -200,11 +201,11 @@ impl Plan {
 
     /// The `number`th run.
     pub(crate) fn run(&self, number: usize) -> RunPlan {
-        let mut dice = Dice::of(&[self.seed, self.world, number as u64]);
+        let mut dice = Random::of(&[self.seed, self.world, number as u64]);
         let key = dice.index(KEYS.len());
         let mut host = dice.index(HOSTS);
-        let mut ttl = dice.one(&[2, 3, 3, 4, 5]);
-        let wait = dice.one(&[Wait::Forever, Wait::Forever, Wait::Forever, Wait::Forever, Wait::Limited, Wait::Not]);
+        let mut ttl = dice.pick(&[2, 3, 3, 4, 5]);
+        let wait = dice.pick(&[Wait::Forever, Wait::Forever, Wait::Forever, Wait::Forever, Wait::Limited, Wait::Not]);
         let on_lost = if dice.one_in(4) { "kill" } else { "terminate" };
         let on_lost = if self.jobs == Jobs::Warned { "warn" } else { on_lost };
         let mut bound = dice.one_in(12).then_some(Duration::from_secs(1));
@@ -224,7 +225,7 @@ impl Plan {
 }
 
 /// Line faults of one host, one after the other.
-fn lines(dice: &mut Dice, end: Duration, host: usize) -> Vec<Fault> {
+fn lines(dice: &mut Random, end: Duration, host: usize) -> Vec<Fault> {
     let faults = series(dice, end, (300, 3_000), |dice| {
         let how = match dice.below(11) {
             0 => Line::LostLost,
@@ -233,7 +234,7 @@ fn lines(dice: &mut Dice, end: Duration, host: usize) -> Vec<Fault> {
             3 => Line::HeldHeld,
             4 => Line::HeldOpen,
             5 => Line::OpenHeld,
-            6 => Line::Slow(dice.one(&[5, 40, 150, 1_500])),
+            6 => Line::Slow(dice.pick(&[5, 40, 150, 1_500])),
             7 => Line::Drip,
             8 => Line::Cut,
             _ => return (What::Line { host, how: Line::Late(150) }, dice.ms(9_000, 12_000)),
@@ -254,7 +255,7 @@ fn lines(dice: &mut Dice, end: Duration, host: usize) -> Vec<Fault> {
 }
 
 /// Faults of the server, one after the other.
-fn upheavals(dice: &mut Dice, end: Duration, is_stepped: bool) -> Vec<Fault> {
+fn upheavals(dice: &mut Random, end: Duration, is_stepped: bool) -> Vec<Fault> {
     series(dice, end, (500, 3_000), |dice| {
         use Upheaval::{
             ClientKill, ClientPause, ClockBack, ClockForward, Demoted, FlushAll, Freeze, OutOfMemory, Restart,
@@ -263,9 +264,9 @@ fn upheavals(dice: &mut Dice, end: Duration, is_stepped: bool) -> Vec<Fault> {
         let lasts = short_or_long(dice);
         if is_stepped && dice.one_in(2) {
             // The least margin is 22 ms; a step is forgotten after the longest lease.
-            let back = dice.one(&[30, 500, 5_000]);
+            let back = dice.pick(&[30, 500, 5_000]);
             let (how, lasts) =
-                if dice.one_in(2) { (ClockBack(back), 10) } else { (ClockForward(dice.one(&[5, 15])), 5_500) };
+                if dice.one_in(2) { (ClockBack(back), 10) } else { (ClockForward(dice.pick(&[5, 15])), 5_500) };
             return (What::Server(how), Duration::from_millis(lasts));
         }
         let all = [
@@ -282,7 +283,7 @@ fn upheavals(dice: &mut Dice, end: Duration, is_stepped: bool) -> Vec<Fault> {
             FlushAll,
         ];
         // What is lost under a clock that goes back is not promised to come back larger.
-        let how = dice.one(if is_stepped { &all[..10] } else { &all });
+        let how = dice.pick(if is_stepped { &all[..10] } else { &all });
         let lasts = match how {
             ClientKill | ScriptFlush | FlushAll => Duration::from_millis(10),
             // Redis answers nothing else meanwhile, and cannot be told to stop it.
@@ -294,36 +295,36 @@ fn upheavals(dice: &mut Dice, end: Duration, is_stepped: bool) -> Vec<Fault> {
 }
 
 /// Blows to processes.
-fn processes(dice: &mut Dice, end: Duration) -> Vec<Fault> {
+fn processes(dice: &mut Random, end: Duration) -> Vec<Fault> {
     let blows = series(dice, end, (50, 700), |dice| {
-        let how = dice.one(&[Blow::Stop, Blow::Stop, Blow::Kill, Blow::Kill, Blow::Term]);
+        let how = dice.pick(&[Blow::Stop, Blow::Stop, Blow::Kill, Blow::Kill, Blow::Term]);
         let whom = match how {
-            Blow::Stop => dice.one(&[Whom::Rlock, Whom::Keeper, Whom::Command, Whom::All]),
-            Blow::Kill => dice.one(&[Whom::Rlock, Whom::Keeper, Whom::Command]),
-            Blow::Term => dice.one(&[Whom::Rlock, Whom::Command]),
+            Blow::Stop => dice.pick(&[Whom::Rlock, Whom::Keeper, Whom::Command, Whom::All]),
+            Blow::Kill => dice.pick(&[Whom::Rlock, Whom::Keeper, Whom::Command]),
+            Blow::Term => dice.pick(&[Whom::Rlock, Whom::Command]),
         };
-        let what = What::Process { pick: dice.next(), whom, how };
+        let what = What::Process { pick: dice.bits(), whom, how };
         // They need not wait for one another.
         (what, Duration::ZERO)
     });
     blows.into_iter().map(|blow| Fault { lasts: short_or_long(dice), ..blow }).collect()
 }
 
-fn disk(dice: &mut Dice, end: Duration) -> Vec<Fault> {
+fn disk(dice: &mut Random, end: Duration) -> Vec<Fault> {
     series(dice, end, (1_500, 5_000), |dice| (What::FullDisk, short_or_long(dice)))
 }
 
 /// Below what a lease tolerates, or above all of it.
-fn short_or_long(dice: &mut Dice) -> Duration {
+fn short_or_long(dice: &mut Random) -> Duration {
     if dice.one_in(2) { dice.ms(2_000, 6_500) } else { dice.ms(20, 700) }
 }
 
 /// Faults with a pause of `pause` milliseconds between them.
 fn series(
-    dice: &mut Dice,
+    dice: &mut Random,
     end: Duration,
     pause: (u64, u64),
-    mut next: impl FnMut(&mut Dice) -> (What, Duration),
+    mut next: impl FnMut(&mut Random) -> (What, Duration),
 ) -> Vec<Fault> {
     let mut faults = Vec::new();
     let mut at = dice.ms(pause.0, pause.1);

@@ -10,15 +10,13 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use kit::{Proxy, Server, Way, free_port, rlock, until, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::Boot;
 
 use crate::command::{Family, HISTORY, Job, Manner, PLACE};
 use crate::history;
-use crate::proxy::{Proxy, Way};
-use crate::rlock::{rlock, until, within};
-use crate::servers::{Server, free_port};
 
 /// The lease of those that have one.
 const TTL: &str = "2";

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use kit::{Done, PATIENCE, Running, children, is_alive, rlock, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::Boot;
@@ -18,7 +19,6 @@ use serde_json::Value;
 use crate::command::{HISTORY, Manner, PLACE};
 use crate::place::Place;
 use crate::plan::{Blow, Fault, Jobs, KEYS, Plan, RunPlan, What, Whom};
-use crate::rlock::{Done, PATIENCE, Running, children, is_alive, rlock, within};
 
 /// Runs at a time.
 const AT_ONCE: usize = 10;

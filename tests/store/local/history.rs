@@ -10,13 +10,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use kit::Random;
 use rlock::claim::{Answer, Ask, ClaimId, Dropped, Entry, Limit, Op, Renew, Said, State};
 use rlock::clock::Boot;
 use rlock::key::Key;
 use rlock::store::{Store, StoreError};
 
 use super::{PATIENCE, Place, id, record};
-use crate::same::history::Rng;
 
 const OPERATIONS: u64 = 6_000;
 const ONE_GAME: u64 = 300;
@@ -39,7 +39,7 @@ fn on_model(op: &Op, model: &mut State, now_us: u64, own: Option<ClaimId>) -> Sa
     said
 }
 
-fn random(state: &State, limits: &[u32], rng: &mut Rng) -> Op {
+fn random(state: &State, limits: &[u32], rng: &mut Random) -> Op {
     let claim = id(u128::from(rng.below(u64::try_from(CLAIMS).expect("small"))) + 1);
     let limit = Limit::of(rng.pick(limits));
     let ttl_ms = rng.pick(&[2_000, 5_000, 30_000]);
@@ -125,7 +125,7 @@ fn both(place: &Place, store: &mut dyn Store, own: Option<ClaimId>, model: &mut 
 }
 
 /// Lets time pass: a little, to the edge of what ends next, or beyond everything.
-fn pass(place: &Place, model: &State, rng: &mut Rng) {
+fn pass(place: &Place, model: &State, rng: &mut Random) {
     let Some(record) = record::read(&place.folder("job")) else { return };
     let now_ms = now_us(record["origin_us"].as_u64().expect("a number")) / 1000;
     let ends = model.holders.iter().chain(&model.queue).map(|entry| entry.until_ms);
@@ -149,7 +149,7 @@ fn word(said: &Said) -> String {
 #[test]
 fn the_store_and_the_rule_agree() {
     let seed = seed();
-    let mut rng = Rng(seed);
+    let mut rng = Random::new(seed);
     let mut counts = BTreeMap::<String, u64>::new();
     for _ in 0..OPERATIONS / ONE_GAME {
         let (place, limits) = (Place::new(), rng.pick(&LIMITS));
@@ -186,7 +186,7 @@ impl Alive {
         drop(self);
         let fifo = place.fifo(claim);
         let is_read = || OpenOptions::new().write(true).custom_flags(libc::O_NONBLOCK).open(&fifo).is_ok();
-        super::until("nobody keeps the descriptor", || !is_read());
+        super::promptly("nobody keeps the descriptor", || !is_read());
     }
 }
 
@@ -207,7 +207,7 @@ fn alive(mut state: State, dead: &BTreeSet<ClaimId>) -> State {
 
 #[test]
 fn killed_processes_are_out_and_the_others_are_answered_as_if_those_had_never_been() {
-    let mut rng = Rng(seed());
+    let mut rng = Random::new(seed());
     let key = Key::parse("job").expect("a key");
     let mut killed = 0;
     for _ in 0..6 {

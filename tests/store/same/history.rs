@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use kit::Random;
 use redis::Cmd;
 use rlock::claim::{
     Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Event, Limit, Op, Renew, Renewal, Said, State, What,
@@ -18,34 +19,6 @@ const FOREIGN: ClaimId = ClaimId::from_bits(u128::MAX);
 const CLIENTS: usize = 16;
 /// The end of what has none.
 const NEVER: u64 = 1 << 53;
-
-/// Random numbers, the same for the same seed.
-pub(crate) struct Rng(pub(crate) u64);
-
-impl Rng {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.next() % end
-    }
-
-    pub(crate) fn percent(&mut self, chance: u64) -> bool {
-        self.below(100) < chance
-    }
-
-    pub(crate) fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[self.index(from.len())]
-    }
-
-    pub(crate) fn index(&mut self, length: usize) -> usize {
-        usize::try_from(self.below(length as u64)).expect("an index")
-    }
-}
 
 /// How many there are of [`word`].
 pub(crate) const WORDS: usize = 14;
@@ -104,7 +77,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    pub(crate) fn new(key: &str, limits: &'static [u32], calm: bool, rng: &mut Rng) -> Self {
+    pub(crate) fn new(key: &str, limits: &'static [u32], calm: bool, rng: &mut Random) -> Self {
         let mut place = Self {
             key: Key::parse(key).expect("a key"),
             limits,
@@ -141,7 +114,7 @@ impl Place {
     }
 
     /// The next operation, at `now_us`.
-    pub(crate) fn step(&mut self, now_us: u64, rng: &mut Rng) -> Step {
+    pub(crate) fn step(&mut self, now_us: u64, rng: &mut Random) -> Step {
         let now = now_us / 1000;
         let mut label = format!("{now}.{:03} {}:", now_us % 1000, self.key);
         let foreign_end = self.foreign().map(|held| held.until_ms);
@@ -180,19 +153,19 @@ impl Place {
         self.state.holders.iter().find(|held| held.id == FOREIGN)
     }
 
-    fn new_client(&mut self, rng: &mut Rng) -> Client {
-        let bits = u128::from(rng.next()) << 64 | u128::from(rng.next());
+    fn new_client(&mut self, rng: &mut Random) -> Client {
+        let bits = u128::from(rng.bits()) << 64 | u128::from(rng.bits());
         Client { id: ClaimId::from_bits(bits), limit: Limit::of(rng.pick(self.limits)), number: None }
     }
 
     /// Any client, or more often one that holds or waits.
-    fn choose(&self, rng: &mut Rng) -> usize {
+    fn choose(&self, rng: &mut Random) -> usize {
         let known = self.state.holders.iter().chain(&self.state.queue).map(|entry| entry.id);
         let known: Vec<_> = known.filter_map(|id| self.clients.iter().position(|client| client.id == id)).collect();
         if known.is_empty() || rng.percent(40) { rng.index(CLIENTS) } else { rng.pick(&known) }
     }
 
-    fn operation(&mut self, at: usize, now_us: u64, rng: &mut Rng) -> (Op, Said, Vec<Event>) {
+    fn operation(&mut self, at: usize, now_us: u64, rng: &mut Random) -> (Op, Said, Vec<Event>) {
         let Client { id, limit, number } = self.clients[at];
         let ttl_ms = rng.pick(&[2000, 2500, 5000, 30_000]);
         let process = rng.percent(75);
@@ -223,7 +196,7 @@ impl Place {
     }
 
     /// What other programs, operators and evictions do to the keys, and what that makes of the state.
-    fn others(&mut self, now: u64, label: &mut String, rng: &mut Rng) -> Vec<Cmd> {
+    fn others(&mut self, now: u64, label: &mut String, rng: &mut Random) -> Vec<Cmd> {
         let key = self.key.as_str();
         let del_key = redis::cmd("DEL").arg(key).clone();
         let end = now + rng.pick(&[700, 3000, 20_000]);
@@ -350,7 +323,7 @@ fn foreign(until_ms: u64) -> Entry {
 }
 
 /// Values that are nobody's, some of them nearly an entry.
-fn foreign_value(rng: &mut Rng) -> String {
+fn foreign_value(rng: &mut Random) -> String {
     let near = script::entry_text(&foreign(0));
     match rng.below(8) {
         7 => near.replace('}', &format!(r#","label":"{}"}}"#, "x".repeat(script::LONGEST_VALUE))),

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use crate::page::{Block, Section};
-use crate::world::Step;
+use super::page::{Block, Section};
+use super::world::Step;
 
 /// Blocks that cannot be run here, and why. They are lines of `.ci/run`.
 pub(crate) const ELSEWHERE: [(&str, &str); 1] = [("tests/run.sh", "it runs this test")];

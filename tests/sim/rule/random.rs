@@ -4,7 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use rlock::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Limit, Op, Renew, Renewal, Said, State};
 
-use crate::laws;
+use super::laws;
 
 const BEGINNING_MS: u64 = 1_000_000_000;
 const FEW: u128 = 6;

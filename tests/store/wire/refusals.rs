@@ -9,14 +9,11 @@ use std::time::Duration;
 
 use std::path::Path;
 
+use kit::{Calls as _, Server, TTL, after, ample, ask, cut, id, key, open, promptly, renew};
 use rlock::claim::{Answer, Dropped, Renewal};
 use rlock::net::cancel::Cancel;
 use rlock::store::{Options, Store, StoreError};
 use rlock::stores::{self, Url};
-
-use crate::calls::Calls as _;
-use crate::kit::{TTL, after, ample, ask, cut, id, key, open, renew, until};
-use crate::servers::Server;
 
 fn run(server: &Server, command: &str) {
     let words: Vec<_> = command.split(' ').collect();
@@ -254,7 +251,7 @@ fn a_replica_and_a_demoted_master() {
     let mut store = open(&server.url()).0;
     store.ask(&key("k"), &ask(1, false), ample()).unwrap();
     run(&server, &format!("REPLICAOF 127.0.0.1 {}", master.port()));
-    until("the replica follows", || {
+    promptly("the replica follows", || {
         let info: String = redis::cmd("INFO").arg("replication").query(&mut server.connect()).unwrap();
         info.contains("master_link_status:up")
     });
@@ -269,12 +266,12 @@ fn a_replica_and_a_demoted_master() {
     later(store.finish(&key("k"), id(1), TTL, TTL, ample()));
     assert!(later(store.hears(&key("k"), id(1), after(400))).contains("READONLY"));
     run(&master, "SET k x");
-    until("the key has come over", || store.look(&key("k"), ample()).unwrap().foreign.is_some());
+    promptly("the key has come over", || store.look(&key("k"), ample()).unwrap().foreign.is_some());
     let shown = store.look(&key("k"), ample()).unwrap().foreign.unwrap();
     assert!(later(store.remove_foreign(&key("k"), &shown, ample())).contains("READONLY"));
     // Nor does it say that the key has changed.
     run(&master, "SET k yy");
-    until("the change has come over", || store.look(&key("k"), ample()).unwrap().foreign != Some(shown.clone()));
+    promptly("the change has come over", || store.look(&key("k"), ample()).unwrap().foreign != Some(shown.clone()));
     later(store.remove_foreign(&key("k"), &shown, ample()));
     run(&server, "REPLICAOF NO ONE");
     run(&server, "DEL k");
@@ -308,7 +305,7 @@ fn a_server_that_is_loading_and_one_that_is_busy() {
     let mut redis = server.connect();
     let reload = thread::spawn(move || redis::cmd("DEBUG").arg("RELOAD").exec(&mut redis));
     let mut text = String::new();
-    until("it is loading", || match store.ask(&key("k"), &ask(1, false), ample()) {
+    promptly("it is loading", || match store.ask(&key("k"), &ask(1, false), ample()) {
         Err(StoreError::Unavailable(told)) => {
             text = told;
             true
@@ -323,7 +320,7 @@ fn a_server_that_is_loading_and_one_that_is_busy() {
     run(&server, "CONFIG SET busy-reply-threshold 50");
     let mut redis = server.connect();
     let busy = thread::spawn(move || redis::cmd("EVAL").arg("while true do end").arg(0).exec(&mut redis));
-    until(
+    promptly(
         "it is busy",
         || matches!(store.renew(&key("k"), &renew(1), ample()), Err(StoreError::Unavailable(text)) if text.contains("BUSY")),
     );

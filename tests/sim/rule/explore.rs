@@ -9,7 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use rlock::claim::{Answer, Ask, ClaimId, Limit, Op, Renew, Renewal, Said, State};
 
-use crate::laws;
+use super::laws;
 
 const TTL_MS: u64 = 6_000;
 const BEGINNING_MS: u64 = 1_000_000_000;

@@ -1,7 +1,6 @@
 //! Every command in the README does what the README says. Each section is followed from its top to its end, as it stands,
 //! on a fresh host. A block that is no test's is not allowed.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 #![allow(clippy::print_stdout, reason = "what was left out")]
 
 mod page;

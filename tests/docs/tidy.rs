@@ -1,7 +1,5 @@
 //! The house rules: which file may use which, and what nobody may write.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 mod paths;
 
 use std::fs;
@@ -83,7 +81,7 @@ fn sources(folder: &str) -> Vec<Source> {
 
 /// The rules' own examples are not held to them.
 fn all() -> Vec<Source> {
-    let tests = sources("tests").into_iter().filter(|source| !source.path.starts_with("tests/tidy/"));
+    let tests = sources("tests").into_iter().filter(|source| !source.path.starts_with("tests/docs/tidy"));
     sources("src").into_iter().chain(tests).collect()
 }
 

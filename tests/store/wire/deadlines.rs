@@ -4,13 +4,10 @@ use std::net::TcpListener;
 use std::thread;
 use std::time::Duration;
 
+use kit::{Calls as _, Proxy, Server, TTL, Way, after, ample, ask, id, key, open, promptly, renew};
 use rlock::claim::{Answer, Dropped};
 use rlock::clock::Boot;
 use rlock::store::{Store, StoreError};
-
-use crate::calls::Calls as _;
-use crate::kit::{Proxy, TTL, after, ample, ask, id, key, open, renew, until};
-use crate::servers::Server;
 
 /// What a machine under load may add. Far less than what a limit for each read would.
 const TOLERANCE: Duration = Duration::from_millis(400);
@@ -30,8 +27,9 @@ fn ends_in_time<T: std::fmt::Debug>(
 #[test]
 fn a_peer_that_drips_a_byte_at_a_time() {
     let server = Server::start();
-    let proxy = Proxy::before(server.port(), Some(Duration::from_millis(30)));
-    let (mut store, _) = open(&proxy.url);
+    let proxy = Proxy::before(server.port());
+    proxy.set(Way::Open, Way::Drip(Duration::from_millis(30)));
+    let (mut store, _) = open(&proxy.url());
     let trouble = ends_in_time(&mut *store, |store, by| store.ask(&key("k"), &ask(1, false), by));
     assert!(
         matches!(&trouble, StoreError::Indeterminate(text) if text.contains("did not answer in time")),
@@ -142,7 +140,7 @@ fn a_wait_hears_of_the_grant_and_of_the_condemnation() {
         let by = ample();
         (waiter.hears(&key("k"), id(2), by), by, waiter)
     });
-    until("the waiter blocks", || blocked(&server) == 1);
+    promptly("the waiter blocks", || blocked(&server) == 1);
     assert!(matches!(holder.drop_claim(&key("k"), id(1), TTL, ample()), Ok(Dropped::Held(_))));
     let (woken, by, mut waiter) = waiting.join().unwrap();
     assert_eq!(woken, Ok(true));
@@ -175,8 +173,8 @@ fn an_ask_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
     let (mut other, _) = open(&server.unix_url());
     // With the proxy closed the drop finds no new connection: the one that carries the ask must carry it too.
     for closed in [false, true] {
-        let proxy = Proxy::before(server.port(), None);
-        let (mut store, _) = open(&proxy.url);
+        let proxy = Proxy::before(server.port());
+        let (mut store, _) = open(&proxy.url());
         store.look(&key("k"), ample()).unwrap();
         other.renew(&key("x"), &renew(9), ample()).unwrap();
         server.freeze();
@@ -189,7 +187,7 @@ fn an_ask_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
         drop(store);
         server.thaw();
         let mut redis = server.connect();
-        until("the drop has come", || {
+        promptly("the drop has come", || {
             let mut tombstone = redis::cmd("ZSCORE");
             tombstone.arg("k:rlock1:gone:{k}").arg(id(bits).to_string());
             tombstone.query::<Option<String>>(&mut redis).unwrap().is_some()

@@ -28,17 +28,17 @@ fn sum_of(turn: u64, text: &str) -> u64 {
 }
 
 /// What stands in the record; none where there is none.
-pub(crate) fn read(folder: &Path) -> Option<Value> {
+pub fn read(folder: &Path) -> Option<Value> {
     newest(folder).map(|(_, text)| serde_json::from_str(&text).expect("JSON"))
 }
 
 /// The rule's part of it.
-pub(crate) fn state(folder: &Path) -> State {
+pub fn state(folder: &Path) -> State {
     read(folder).map(|record| serde_json::from_value(record["state"].clone()).expect("a state")).unwrap_or_default()
 }
 
 /// Changes what stands in the record.
-pub(crate) fn change(folder: &Path, change: impl FnOnce(&mut Value)) {
+pub fn change(folder: &Path, change: impl FnOnce(&mut Value)) {
     let (turn, text) = newest(folder).expect("a record");
     let mut record = serde_json::from_str(&text).expect("JSON");
     change(&mut record);

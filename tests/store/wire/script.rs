@@ -1,11 +1,8 @@
 //! One round trip for an operation, on every kind of connection, for every kind of key.
 
+use kit::{Calls as _, Server, TTL, ample, ask, cut, id, key, open, renew};
 use rlock::claim::{Answer, Dropped, Renewal};
 use rlock::key::Key;
-
-use crate::calls::Calls as _;
-use crate::kit::{TTL, ample, ask, cut, id, key, open, renew};
-use crate::servers::Server;
 
 #[test]
 fn the_script_is_sent_once_and_again_when_it_was_lost() {

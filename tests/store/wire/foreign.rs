@@ -1,11 +1,8 @@
 //! What holds a key and is not rlock's.
 
+use kit::{Calls as _, Server, ample, ask, key, open};
 use rlock::claim::Answer;
 use rlock::store::{Foreign, Store, StoreError};
-
-use crate::calls::Calls as _;
-use crate::kit::{ample, ask, key, open};
-use crate::servers::Server;
 
 fn run(server: &Server, command: &[&str]) {
     let mut cmd = redis::cmd(command[0]);

@@ -3,10 +3,6 @@
 //! `server.rs` starts servers and rlock, `looking.rs` is inspect, list and ttl, `clearing.rs` is force-release,
 //! `failing.rs` is everything that has an exit code of rlock's own.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-#[path = "../kit/calls.rs"]
-mod calls;
 mod clearing;
 mod failing;
 mod looking;

@@ -3,13 +3,13 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use kit::Calls as _;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::claim::{Answer, ClaimId, Limit, Renew, Renewal};
 use rlock::clock::Boot;
 
 use super::server::{Ended, Server, key, soon, until};
-use crate::calls::Calls as _;
 
 const DB1: &str = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump""#;
 const ID: ClaimId = ClaimId::from_bits(1);

@@ -1,5 +1,4 @@
 //! Real servers for tests: a `redis-server` of its own in a directory of its own, ended by pid when it is dropped.
-#![allow(dead_code, reason = "shared by several tests, each of which needs a part of it")]
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -14,7 +13,7 @@ use nix::unistd::Pid;
 use rlock::clock::Boot;
 
 /// A redis-server on a unix socket and on a TCP port of 127.0.0.1.
-pub(crate) struct Server {
+pub struct Server {
     dir: tempfile::TempDir,
     lines: Vec<String>,
     /// Its wall clock can be set.
@@ -25,17 +24,17 @@ pub(crate) struct Server {
 
 impl Server {
     /// A server that keeps nothing on disk.
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         Self::with(&[])
     }
 
     /// The same with further lines of configuration.
-    pub(crate) fn with(lines: &[&str]) -> Self {
+    pub fn with(lines: &[&str]) -> Self {
         Self::at(lines, false)
     }
 
     /// The same, and [`Server::set_clock`] sets its wall clock; its other clocks go on.
-    pub(crate) fn with_own_clock(lines: &[&str]) -> Self {
+    pub fn with_own_clock(lines: &[&str]) -> Self {
         Self::at(lines, true)
     }
 
@@ -55,33 +54,33 @@ impl Server {
     }
 
     /// Its unix socket.
-    pub(crate) fn socket(&self) -> PathBuf {
+    pub fn socket(&self) -> PathBuf {
         self.dir.path().join("socket")
     }
 
     /// Its port on 127.0.0.1.
-    pub(crate) fn port(&self) -> u16 {
+    pub fn port(&self) -> u16 {
         self.port
     }
 
     /// Its URL over the unix socket.
-    pub(crate) fn unix_url(&self) -> String {
+    pub fn unix_url(&self) -> String {
         format!("unix://{}", self.socket().display())
     }
 
     /// Its URL over TCP.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("redis://127.0.0.1:{}", self.port)
     }
 
     /// A connection of the redis crate, for what a test does beside rlock. Panics where the server does not answer.
-    pub(crate) fn connect(&self) -> redis::Connection {
+    pub fn connect(&self) -> redis::Connection {
         let client = redis::Client::open(self.unix_url()).expect("a URL");
         client.get_connection_with_timeout(Duration::from_secs(10)).expect("a connection")
     }
 
     /// How often it has run `command`, in scripts or not.
-    pub(crate) fn calls(&self, command: &str) -> u64 {
+    pub fn calls(&self, command: &str) -> u64 {
         let info: String = redis::cmd("INFO").arg("commandstats").query(&mut self.connect()).expect("INFO");
         let start = format!("cmdstat_{command}:calls=");
         let calls = info.lines().find_map(|line| line.strip_prefix(&start)?.split(',').next()?.parse().ok());
@@ -89,35 +88,35 @@ impl Server {
     }
 
     /// What it has written to its log.
-    pub(crate) fn log(&self) -> String {
+    pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
     /// Its process.
-    pub(crate) fn pid(&self) -> Pid {
+    pub fn pid(&self) -> Pid {
         let child = self.child.as_ref().expect("the server runs");
         Pid::from_raw(i32::try_from(child.id()).expect("a pid"))
     }
 
     /// Stops it as a machine that hangs: connections stay, nothing is answered.
-    pub(crate) fn freeze(&self) {
+    pub fn freeze(&self) {
         kill(self.pid(), Signal::SIGSTOP).expect("SIGSTOP");
     }
 
     /// Lets it go on.
-    pub(crate) fn thaw(&self) {
+    pub fn thaw(&self) {
         kill(self.pid(), Signal::SIGCONT).expect("SIGCONT");
     }
 
     /// Sets its wall clock so many milliseconds ahead of this host's.
-    pub(crate) fn set_clock(&self, ahead_ms: i64) {
+    pub fn set_clock(&self, ahead_ms: i64) {
         let clock = File::options().create(true).truncate(false).write(true).open(self.dir.path().join("clock"));
         // In place: the server has it mapped.
         clock.and_then(|clock| clock.write_all_at(&(ahead_ms * 1_000_000).to_ne_bytes(), 0)).expect("the clock");
     }
 
     /// Kills it. Its directory and port stay for [`Server::restart`].
-    pub(crate) fn stop(&mut self) {
+    pub fn stop(&mut self) {
         if let Some(mut child) = self.child.take() {
             // It fails only where the process has ended already.
             let _ = child.kill();
@@ -126,7 +125,7 @@ impl Server {
     }
 
     /// Kills it, if it runs, and starts it again on the same port.
-    pub(crate) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         self.stop();
         assert!(self.spawn(), "redis-server does not start again: {}", self.log());
     }
@@ -164,7 +163,7 @@ impl Server {
     /// Builds what shifts the clock. Where Rust programs are built there is a C compiler: it links them.
     fn clock_library(&self) -> PathBuf {
         let library = self.dir.path().join("clock.so");
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/store/clock.c");
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/clock.c");
         let built =
             Command::new("cc").args(["-shared", "-fPIC", "-O1", "-Wall", "-o"]).arg(&library).arg(source).status();
         assert!(built.expect("cc is installed").success(), "{source} does not compile");
@@ -203,7 +202,7 @@ impl Drop for Server {
 }
 
 /// A port of 127.0.0.1 that nobody listens on just now. A cluster's own port, 10000 above it, is one too.
-pub(crate) fn free_port() -> u16 {
+pub fn free_port() -> u16 {
     loop {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("its address").port();

@@ -11,22 +11,25 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use ::rlock::claim::Entry;
-use ::rlock::clock::Boot;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use rlock::claim::Entry;
+use rlock::clock::Boot;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
 use rlock::store::{Find, Look, Options, Store};
 use rlock::stores::{self, Url};
 
-use crate::servers::Server;
+use crate::{PATIENCE, Server, until, within};
 
-/// Nothing that is awaited may take longer; only a hang does.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// The path of the rlock under test. Cargo gives it only to test targets, which it builds in `deps/` beside rlock.
+pub fn binary() -> PathBuf {
+    let beside_us = || std::env::current_exe().unwrap().parent().unwrap().with_file_name("rlock");
+    std::env::var_os("CARGO_BIN_EXE_rlock").map_or_else(beside_us, PathBuf::from)
+}
 
 /// Where locks are kept in a test.
-pub(crate) trait Place {
+pub trait Place {
     /// Whether a key is free as soon as rlock and its keeper are dead; else when the lease has run out.
     const HEARS_OF_DEATH: bool;
 
@@ -35,7 +38,7 @@ pub(crate) trait Place {
 }
 
 /// A Redis server, and a connection to it.
-pub(crate) struct Redis {
+pub struct Redis {
     server: Server,
     connection: RefCell<redis::Connection>,
 }
@@ -55,10 +58,10 @@ impl Place for Redis {
 }
 
 /// A directory.
-pub(crate) struct Directory(tempfile::TempDir);
+pub struct Directory(tempfile::TempDir);
 
 impl Directory {
-    pub(crate) fn path(&self) -> PathBuf {
+    pub fn path(&self) -> PathBuf {
         self.0.path().join("locks")
     }
 }
@@ -76,14 +79,14 @@ impl Place for Directory {
 }
 
 /// One store, one directory for what commands write, and rlocks on both.
-pub(crate) struct Stage<P> {
-    pub(crate) place: P,
-    pub(crate) dir: tempfile::TempDir,
+pub struct Stage<P> {
+    pub place: P,
+    pub dir: tempfile::TempDir,
     store: RefCell<Box<dyn Store>>,
 }
 
 impl<P: Place> Stage<P> {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self::at(P::start())
     }
 
@@ -93,38 +96,38 @@ impl<P: Place> Stage<P> {
         Self { place, dir: tempfile::tempdir().unwrap(), store }
     }
 
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         self.place.url()
     }
 
-    pub(crate) fn hears_of_death() -> bool {
+    pub fn hears_of_death() -> bool {
         P::HEARS_OF_DEATH
     }
 
     /// A file in the stage's directory.
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
     /// Writes a file that nobody else may read.
-    pub(crate) fn secret(&self, name: &str, text: &str) {
+    pub fn secret(&self, name: &str, text: &str) {
         let path = self.path(name);
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     }
 
     /// `rlock` with these arguments, the store's URL in its environment and the directory as its own.
-    pub(crate) fn rlock<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Cmd {
+    pub fn rlock<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Cmd {
         self.starter().rlock(args)
     }
 
     /// `rlock run -k KEY` with these arguments.
-    pub(crate) fn run(&self, key: &str, args: &[&str]) -> Cmd {
+    pub fn run(&self, key: &str, args: &[&str]) -> Cmd {
         self.starter().run(key, args)
     }
 
     /// This program with these words, which start rlock as `"$R"`, on the stage's store.
-    pub(crate) fn through(&self, program: &str, words: &[&str]) -> Cmd {
+    pub fn through(&self, program: &str, words: &[&str]) -> Cmd {
         let mut command = self.rlock(["run"]);
         let mut other = Command::new(program);
         for (name, value) in command.0.get_envs() {
@@ -133,18 +136,18 @@ impl<P: Place> Stage<P> {
                 None => other.env_remove(name),
             };
         }
-        other.env("R", env!("CARGO_BIN_EXE_rlock")).args(words).current_dir(self.dir.path()).stdin(Stdio::null());
+        other.env("R", binary()).args(words).current_dir(self.dir.path()).stdin(Stdio::null());
         command.0 = other;
         command
     }
 
     /// What other threads need to start rlocks here.
-    pub(crate) fn starter(&self) -> Starter {
+    pub fn starter(&self) -> Starter {
         Starter { url: self.url(), dir: self.dir.path().to_owned() }
     }
 
     /// Waits until a command has written `name`, and returns what it wrote, without the last newline.
-    pub(crate) fn written(&self, name: &str) -> String {
+    pub fn written(&self, name: &str) -> String {
         let path = self.path(name);
         until(&format!("{name} is written"), || {
             let text = fs::read_to_string(&path).ok()?;
@@ -153,17 +156,17 @@ impl<P: Place> Stage<P> {
     }
 
     /// The lines that commands have written to `name` so far.
-    pub(crate) fn lines(&self, name: &str) -> Vec<String> {
+    pub fn lines(&self, name: &str) -> Vec<String> {
         fs::read_to_string(self.path(name)).unwrap_or_default().lines().map(str::to_owned).collect()
     }
 
     /// What the store knows of `key`.
-    pub(crate) fn look(&self, key: &str) -> Look {
+    pub fn look(&self, key: &str) -> Look {
         self.store.borrow_mut().look(&Key::parse(key).unwrap(), Boot::now() + PATIENCE).unwrap()
     }
 
     /// The keys that somebody holds or waits for.
-    pub(crate) fn keys(&self) -> Vec<String> {
+    pub fn keys(&self) -> Vec<String> {
         let mut keys = Vec::new();
         let listed = self.store.borrow_mut().search(None, PATIENCE, &mut |find| {
             keys.extend(if let Find::Key(listed) = find { Some(listed.key.to_string()) } else { None });
@@ -173,64 +176,63 @@ impl<P: Place> Stage<P> {
         keys
     }
 
-    pub(crate) fn is_held(&self, key: &str) -> bool {
+    pub fn is_held(&self, key: &str) -> bool {
         !self.look(key).is_free()
     }
 
     /// Waits until `key` is held by a claim, and returns it.
-    pub(crate) fn held(&self, key: &str) -> Entry {
+    pub fn held(&self, key: &str) -> Entry {
         until(&format!("{key} is held"), || self.look(key).holders.into_iter().next())
     }
 
     /// What is left of the lease of `key`.
-    pub(crate) fn left(&self, key: &str) -> Duration {
+    pub fn left(&self, key: &str) -> Duration {
         let (held, now_ms) = (self.held(key), self.look(key).now_ms);
         Duration::from_millis(held.until_ms.saturating_sub(now_ms))
     }
 
     /// Waits until so many wait for `key`.
-    pub(crate) fn waiting(&self, key: &str, count: usize) {
+    pub fn waiting(&self, key: &str, count: usize) {
         until(&format!("{count} wait for {key}"), || (self.look(key).queue.len() == count).then_some(()));
     }
 }
 
-#[allow(dead_code, reason = "shared with tests that need a part of it")]
 impl Stage<Redis> {
     /// The same on a server that was started otherwise.
-    pub(crate) fn on(server: Server) -> Self {
+    pub fn on(server: Server) -> Self {
         let connection = RefCell::new(server.connect());
         Self::at(Redis { server, connection })
     }
 
     /// Kills the server and starts it again with what it has kept.
-    pub(crate) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         self.place.server.restart();
         self.place.connection = RefCell::new(self.place.server.connect());
     }
 
-    pub(crate) fn server(&self) -> &Server {
+    pub fn server(&self) -> &Server {
         &self.place.server
     }
 
-    pub(crate) fn server_mut(&mut self) -> &mut Server {
+    pub fn server_mut(&mut self) -> &mut Server {
         &mut self.place.server
     }
 
     /// Runs one command on the server; a reply that is an error fails the test.
-    pub(crate) fn redis<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
+    pub fn redis<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
         let mut command = redis::cmd(words[0]);
         command.arg(&words[1..]);
         command.query(&mut *self.place.connection.borrow_mut()).unwrap()
     }
 
     /// Waits until `key` has a value, and returns it.
-    pub(crate) fn value(&self, key: &str) -> String {
+    pub fn value(&self, key: &str) -> String {
         until(&format!("{key} is held"), || self.redis::<Option<String>>(&["GET", key]))
     }
 }
 
 /// A store's URL and a directory.
-pub(crate) struct Starter {
+pub struct Starter {
     url: String,
     dir: PathBuf,
 }
@@ -242,13 +244,13 @@ impl Starter {
         command
     }
 
-    pub(crate) fn run(&self, key: &str, args: &[&str]) -> Cmd {
+    pub fn run(&self, key: &str, args: &[&str]) -> Cmd {
         self.rlock(["run", "-k", key].iter().chain(args))
     }
 }
 
 /// A process that is killed at the end.
-pub(crate) struct Killed(pub(crate) Child);
+pub struct Killed(pub Child);
 
 impl Drop for Killed {
     fn drop(&mut self) {
@@ -258,8 +260,8 @@ impl Drop for Killed {
 }
 
 /// `rlock` with these arguments, an environment without anything of rlock's, and no input.
-pub(crate) fn rlock<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Cmd {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_rlock"));
+pub fn rlock<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Cmd {
+    let mut command = Command::new(binary());
     command.args(args).stdin(Stdio::null());
     for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_CLAIM", "RLOCK_KEY", "RLOCK_TOKEN"] {
         command.env_remove(name);
@@ -271,63 +273,63 @@ pub(crate) fn rlock<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Cmd {
 
 /// A command that has not been started.
 #[must_use]
-pub(crate) struct Cmd(pub(crate) Command);
+pub struct Cmd(pub Command);
 
 impl Cmd {
-    pub(crate) fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
+    pub fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
         self.0.env(name, value);
         self
     }
 
-    pub(crate) fn stdin(mut self, from: impl Into<Stdio>) -> Self {
+    pub fn stdin(mut self, from: impl Into<Stdio>) -> Self {
         self.0.stdin(from);
         self
     }
 
     /// Starts it; what it prints is kept.
     #[track_caller]
-    pub(crate) fn start(mut self) -> Running {
+    pub fn start(mut self) -> Running {
         let child = self.0.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         Running { child: Some(child) }
     }
 
     /// Runs it to its end.
     #[track_caller]
-    pub(crate) fn done(self) -> Done {
+    pub fn done(self) -> Done {
         self.start().done()
     }
 }
 
 /// A command that runs; it is killed when the test ends before it.
-pub(crate) struct Running {
+pub struct Running {
     child: Option<Child>,
 }
 
 impl Running {
-    pub(crate) fn pid(&self) -> Pid {
+    pub fn pid(&self) -> Pid {
         Pid::from_raw(i32::try_from(self.child.as_ref().unwrap().id()).unwrap())
     }
 
     #[track_caller]
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         kill(self.pid(), signal).unwrap();
     }
 
     /// Whether it has ended.
-    pub(crate) fn is_over(&mut self) -> bool {
+    pub fn is_over(&mut self) -> bool {
         self.child.as_mut().unwrap().try_wait().unwrap().is_some()
     }
 
     /// Waits for its end, whatever that is.
     #[track_caller]
-    pub(crate) fn ended(mut self) {
+    pub fn ended(mut self) {
         let mut child = self.child.take().unwrap();
         assert!(within(PATIENCE, || child.try_wait().unwrap()).is_some(), "it did not end");
     }
 
     /// Waits for its end. Its output must be short enough for a pipe.
     #[track_caller]
-    pub(crate) fn done(mut self) -> Done {
+    pub fn done(mut self) -> Done {
         let mut child = self.child.take().unwrap();
         let Some(status) = within(PATIENCE, || child.try_wait().unwrap()) else {
             let _ = child.kill();
@@ -360,16 +362,16 @@ fn read(pipe: Option<impl Read + std::os::fd::AsFd>) -> String {
 
 /// A command that ended.
 #[derive(Debug)]
-pub(crate) struct Done {
-    pub(crate) status: ExitStatus,
-    pub(crate) stdout: String,
-    pub(crate) stderr: String,
+pub struct Done {
+    pub status: ExitStatus,
+    pub stdout: String,
+    pub stderr: String,
 }
 
 impl Done {
     /// It ended with this code and printed exactly this on stdout and nothing on stderr.
     #[track_caller]
-    pub(crate) fn is(self, code: i32, stdout: &str) {
+    pub fn is(self, code: i32, stdout: &str) {
         assert_eq!(
             (self.status.code(), self.stdout.as_str(), self.stderr.as_str()),
             (Some(code), stdout, ""),
@@ -379,7 +381,7 @@ impl Done {
 
     /// It ended with this code and said exactly one line, which begins with `rlock: ` and has each of these words.
     #[track_caller]
-    pub(crate) fn says(self, code: i32, words: &[&str]) {
+    pub fn says(self, code: i32, words: &[&str]) {
         assert_eq!(self.status.code(), Some(code), "{self:?}");
         let line = self.stderr.strip_suffix('\n').unwrap_or("");
         assert!(line.starts_with("rlock: ") && !line.contains('\n'), "not one line: {self:?}");
@@ -391,7 +393,7 @@ impl Done {
     /// It ended with this code, and rlock said exactly one line, which has each of these words; the command may have
     /// said others.
     #[track_caller]
-    pub(crate) fn tells(mut self, code: i32, words: &[&str]) {
+    pub fn tells(mut self, code: i32, words: &[&str]) {
         self.stderr = self
             .stderr
             .lines()
@@ -403,7 +405,7 @@ impl Done {
     /// It ended with 79 after a lease that could not be renewed: rlock told of that once while there was time, and said
     /// then that it is lost. The line of the loss is left.
     #[track_caller]
-    pub(crate) fn after_a_warning(mut self) -> Self {
+    pub fn after_a_warning(mut self) -> Self {
         let (warning, rest) = self.stderr.split_once('\n').unwrap_or_default();
         assert!(warning.contains("not renewed for ") && warning.ends_with(" unless the store answers"), "{self:?}");
         self.stderr = rest.to_owned();
@@ -412,14 +414,14 @@ impl Done {
 
     /// It died of this signal.
     #[track_caller]
-    pub(crate) fn died(self, signal: Signal) -> Self {
+    pub fn died(self, signal: Signal) -> Self {
         assert_eq!(self.status.signal(), Some(signal as i32), "{self:?}");
         self
     }
 
     /// It ended with this code.
     #[track_caller]
-    pub(crate) fn code(self, code: i32) -> Self {
+    pub fn code(self, code: i32) -> Self {
         assert_eq!(self.status.code(), Some(code), "{self:?}");
         self
     }
@@ -428,44 +430,24 @@ impl Done {
 /// Copies a program. Not by ourselves: another test may fork while we write it, and until its child has become what it
 /// starts, nobody can start the copy (ETXTBSY).
 #[track_caller]
-pub(crate) fn copied(program: &str, to: &Path) {
+pub fn copied(program: &str, to: &Path) {
     assert!(Command::new("cp").arg(program).arg(to).status().unwrap().success());
 }
 
-/// Waits for a fact; only a hang takes [`PATIENCE`].
-#[track_caller]
-pub(crate) fn until<T>(what: &str, fact: impl FnMut() -> Option<T>) -> T {
-    within(PATIENCE, fact).unwrap_or_else(|| panic!("never: {what}"))
-}
-
-/// Waits for a fact so long.
-pub(crate) fn within<T>(limit: Duration, mut fact: impl FnMut() -> Option<T>) -> Option<T> {
-    let end = Boot::now() + limit;
-    loop {
-        if let Some(found) = fact() {
-            return Some(found);
-        }
-        if Boot::now() >= end {
-            return None;
-        }
-        std::thread::sleep(Duration::from_millis(2));
-    }
-}
-
 /// Whether a process with this pid runs; a zombie does not.
-pub(crate) fn is_alive(pid: &str) -> bool {
+pub fn is_alive(pid: &str) -> bool {
     state(pid).is_some_and(|state| !matches!(state, 'Z' | 'X'))
 }
 
 /// The state letter of a process.
-pub(crate) fn state(pid: &str) -> Option<char> {
+pub fn state(pid: &str) -> Option<char> {
     let stat = fs::read_to_string(Path::new("/proc").join(pid).join("stat")).ok()?;
     stat.rsplit(')').next()?.trim_start().chars().next()
 }
 
 /// The words of a line that was told to be pasted, as the plainest of shells reads them.
 #[track_caller]
-pub(crate) fn pasted(line: &str) -> Vec<String> {
+pub fn pasted(line: &str) -> Vec<String> {
     let read = Command::new("dash").args(["-c", &format!("printf '%s\\0' {line}")]).output().unwrap();
     assert!(read.status.success() && read.stderr.is_empty(), "{line}: {read:?}");
     String::from_utf8(read.stdout).unwrap().split_terminator('\0').map(str::to_owned).collect()
@@ -473,12 +455,12 @@ pub(crate) fn pasted(line: &str) -> Vec<String> {
 
 /// Sends a signal to the process that `pid` writes.
 #[track_caller]
-pub(crate) fn send(pid: &str, signal: Signal) {
+pub fn send(pid: &str, signal: Signal) {
     kill(Pid::from_raw(pid.parse().unwrap()), signal).unwrap();
 }
 
 /// The pids of the direct children of a process.
-pub(crate) fn children(pid: &str) -> Vec<String> {
+pub fn children(pid: &str) -> Vec<String> {
     let Ok(tasks) = fs::read_dir(format!("/proc/{pid}/task")) else { return Vec::new() };
     let lists = tasks.flatten().filter_map(|task| fs::read_to_string(task.path().join("children")).ok());
     lists.flat_map(|list| list.split_whitespace().map(str::to_owned).collect::<Vec<_>>()).collect()
@@ -486,7 +468,7 @@ pub(crate) fn children(pid: &str) -> Vec<String> {
 
 /// The live processes of a command that has `RLOCK_TEST_TAG=tag` in its environment, each with the claim that it runs under.
 /// The keeper is none of them.
-pub(crate) fn tagged(tag: &str) -> BTreeMap<String, String> {
+pub fn tagged(tag: &str) -> BTreeMap<String, String> {
     let tag = format!("RLOCK_TEST_TAG={tag}");
     let all = fs::read_dir("/proc").unwrap().flatten().filter_map(|name| name.file_name().into_string().ok());
     let tagged = all.filter_map(|pid| {
@@ -496,40 +478,4 @@ pub(crate) fn tagged(tag: &str) -> BTreeMap<String, String> {
         words.contains(&tag.as_str()).then(|| (pid, claim.to_owned()))
     });
     tagged.filter(|(pid, _)| is_alive(pid)).collect()
-}
-
-/// Numbers that look random (splitmix64).
-pub(crate) struct Dice(u64);
-
-impl Dice {
-    /// What a test that throws dice begins with: `RLOCK_SEED`, or anything.
-    pub(crate) fn seed() -> u64 {
-        Self::number("RLOCK_SEED").unwrap_or_else(|| u64::from(std::process::id()) ^ ::rlock::clock::wall_ms())
-    }
-
-    /// A number that was set for a test.
-    pub(crate) fn number(name: &str) -> Option<u64> {
-        std::env::var(name).ok().map(|text| text.parse().unwrap())
-    }
-
-    /// The dice of one case of many, each a world of its own: the same whatever runs beside it.
-    pub(crate) fn case(seed: u64, at: usize) -> Self {
-        Self(seed.wrapping_add(at as u64).wrapping_mul(0x2545_f491_4f6c_dd1d))
-    }
-
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % end
-    }
-
-    pub(crate) fn one<T: Clone>(&mut self, of: &[T]) -> T {
-        of[usize::try_from(self.below(of.len() as u64)).unwrap()].clone()
-    }
-
-    pub(crate) fn ms(&mut self, end: u64) -> Duration {
-        Duration::from_micros(self.below(end * 1000))
-    }
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use kit::Calls as _;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::claim::{Answer, Ask, ClaimId, Limit};
@@ -13,8 +14,6 @@ use rlock::net::cancel::Cancel;
 use rlock::store::{Look, Options, Store};
 use rlock::stores::{self, Url};
 use tempfile::TempDir;
-
-use crate::calls::Calls as _;
 
 /// A server on a socket of its own, ended when dropped.
 pub(crate) struct Server {

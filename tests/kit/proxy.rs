@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// What becomes of what is sent one way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub enum Way {
     /// It passes.
     Open,
     /// It passes so much later.
@@ -35,14 +35,14 @@ struct Ways {
 }
 
 /// A proxy before a server.
-pub(crate) struct Proxy {
+pub struct Proxy {
     port: u16,
     ways: Arc<(Mutex<Ways>, Condvar)>,
 }
 
 impl Proxy {
     /// Before the server at this port of 127.0.0.1; everything passes.
-    pub(crate) fn before(server: u16) -> Self {
+    pub fn before(server: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let ways = Ways {
@@ -85,25 +85,24 @@ impl Proxy {
     }
 
     /// Its port on 127.0.0.1.
-    #[allow(dead_code, reason = "for what is not reached by a URL")]
-    pub(crate) fn port(&self) -> u16 {
+    pub fn port(&self) -> u16 {
         self.port
     }
 
     /// Its URL.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("redis://127.0.0.1:{}", self.port)
     }
 
     /// Sets both ways.
-    pub(crate) fn set(&self, to_server: Way, to_client: Way) {
+    pub fn set(&self, to_server: Way, to_client: Way) {
         let mut ways = self.ways.0.lock().unwrap();
         (ways.to_server, ways.to_client) = (to_server, to_client);
         self.ways.1.notify_all();
     }
 
     /// Ends every connection that there is.
-    pub(crate) fn cut(&self) {
+    pub fn cut(&self) {
         let mut ways = self.ways.0.lock().unwrap();
         ways.cut_before = ways.made + 1;
         ways.lost.clear();
@@ -111,18 +110,23 @@ impl Proxy {
     }
 
     /// Ends those that were lost, as the ends themselves would after a while.
-    #[allow(dead_code, reason = "for tests that lose many")]
-    pub(crate) fn forget_the_lost(&self) {
+    pub fn forget_the_lost(&self) {
         self.ways.0.lock().unwrap().lost.clear();
     }
 
     /// Closes every connection that is made from now on at once; those that there are stay.
-    pub(crate) fn refuse(&self) {
+    pub fn refuse(&self) {
         self.ways.0.lock().unwrap().refuses = true;
     }
 
+    /// Stops listening; existing connections stay.
+    pub fn close(&self) {
+        self.ways.0.lock().unwrap().is_over = true;
+        crate::promptly("the proxy is closed", || TcpStream::connect(("127.0.0.1", self.port)).is_err());
+    }
+
     /// How many connections were made.
-    pub(crate) fn made(&self) -> usize {
+    pub fn made(&self) -> usize {
         self.ways.0.lock().unwrap().made
     }
 }

@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
+use kit::{Calls as _, Server, TTL, ample, ask, id, key, open};
 use rlock::claim::{Answer, Entry, Limit, Op};
 use rlock::store::redis::script::{Call, entry_text};
 use rlock::store::{Listed, Store, StoreError};
-
-use crate::calls::Calls as _;
-use crate::kit::{TTL, ample, ask, id, key, open};
-use crate::servers::Server;
 
 const STEP: Duration = Duration::from_secs(10);
 

@@ -1,15 +1,7 @@
-//! Large trees die before their lease ends. `RLOCK_TREES=20 cargo test --test trees -- --nocapture` does each so often, and
-//! prints how long they take beside what killpg(2) takes in the same run. Alone in its program: beside hundreds of other
-//! tests thousands of processes do not die in time of anybody's hand.
+//! Large trees die before their lease ends. `RLOCK_TREES=20 cargo test --test keeper large_trees` repeats each case and
+//! prints its time beside that of killpg(2). It must run alone: on a busy machine nothing kills thousands of processes in time.
 
-#![allow(clippy::unwrap_used, reason = "a test ends where something is not as it must be")]
 #![allow(clippy::print_stdout, reason = "what was measured")]
-
-#[path = "../cli/rlock.rs"]
-#[allow(dead_code, reason = "shared with tests that need another part of it")]
-mod rlock;
-#[path = "../store/servers.rs"]
-mod servers;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -19,16 +11,18 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use ::rlock::clock::{Boot, wall_ms};
+use kit::{Redis, until};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::stat::Mode;
 use nix::unistd::Pid;
+use rlock::clock::{Boot, wall_ms};
 
-use crate::rlock::{Dice, Redis, until};
+pub(crate) const TESTS: &[(&str, fn())] =
+    &[("large_trees_are_dead_before_their_lease_ends", large_trees_are_dead_before_their_lease_ends)];
 
-type Stage = crate::rlock::Stage<Redis>;
+type Stage = kit::Stage<Redis>;
 
 /// How many processes, threads in each, and whether their parent is gone.
 const TREES: &[[&str; 3]] = &[["1000", "1", "0"], ["1000", "9", "0"], ["3000", "1", "1"]];
@@ -122,11 +116,10 @@ fn before_the_end(stage: &Stage, tree: &[&str; 3]) -> i64 {
     spare
 }
 
-#[test]
 fn large_trees_are_dead_before_their_lease_ends() {
-    let runs = Dice::number("RLOCK_TREES").unwrap_or(1);
+    let runs = kit::env_number("RLOCK_TREES").unwrap_or(1);
     let stage = Stage::new();
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/trees/tree.c");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/keeper/tree.c");
     let built = Command::new("cc").args(["-O1", "-pthread", "-o"]).arg(stage.path("tree")).arg(source).status();
     assert!(built.unwrap().success());
     for tree in TREES {

@@ -1,0 +1,21 @@
+//! What the test suites and benchmarks share. A crate, so that it is compiled once and each suite can use any part of it.
+
+#![allow(clippy::unwrap_used, clippy::missing_panics_doc, reason = "a helper fails its test by panicking")]
+#![allow(missing_docs, clippy::new_without_default, clippy::return_self_not_must_use, reason = "not a public API")]
+
+mod calls;
+mod ops;
+mod proxy;
+mod random;
+pub mod record;
+mod server;
+mod stage;
+mod wait;
+
+pub use calls::*;
+pub use ops::*;
+pub use proxy::*;
+pub use random::*;
+pub use server::*;
+pub use stage::*;
+pub use wait::*;

@@ -1,0 +1,52 @@
+//! What the tests of the connection share.
+
+use std::time::Duration;
+
+use rlock::claim::{Ask, ClaimId, Limit, Renew};
+use rlock::clock::Boot;
+use rlock::key::Key;
+use rlock::net::cancel::Cancel;
+use rlock::store::{Options, Store};
+use rlock::stores::{self, Url};
+
+use crate::{Server, promptly};
+
+pub const TTL: Duration = Duration::from_secs(30);
+
+/// A store at `url`, and its cancel.
+pub fn open(url: &str) -> (Box<dyn Store>, Cancel) {
+    let cancel = Cancel::new().unwrap();
+    (stores::open(&Url::parse(url).unwrap(), &Options::default(), &cancel), cancel)
+}
+
+pub fn key(text: &str) -> Key {
+    Key::parse(text).unwrap()
+}
+
+pub fn id(bits: u128) -> ClaimId {
+    ClaimId::from_bits(bits)
+}
+
+pub fn ask(bits: u128, wait: bool) -> Ask {
+    let record = r#""host":"db1","pid":7"#.to_owned();
+    Ask { id: id(bits), limit: Limit::EXCLUSIVE, ttl_ms: 30_000, process: true, wait, record }
+}
+
+pub fn renew(bits: u128) -> Renew {
+    Renew { id: id(bits), limit: Limit::EXCLUSIVE, ttl_ms: 30_000, process: true, number: None, record: String::new() }
+}
+
+/// A limit for what is expected to be answered.
+pub fn ample() -> Boot {
+    Boot::now() + Duration::from_secs(10)
+}
+
+pub fn after(ms: u64) -> Boot {
+    Boot::now() + Duration::from_millis(ms)
+}
+
+/// The server closes the store's connection: its next request begins on a new one.
+pub fn cut(server: &Server, store: &dyn Store) {
+    redis::cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut server.connect()).unwrap();
+    promptly("the connection is closed", || !store.line().is_up);
+}

@@ -1,0 +1,80 @@
+//! Numbers that follow from a seed.
+
+use std::time::Duration;
+
+/// `RLOCK_SEED`, or a fresh seed.
+pub fn seed() -> u64 {
+    env_number("RLOCK_SEED").unwrap_or_else(|| u64::from(std::process::id()) ^ rlock::clock::wall_ms())
+}
+
+/// The number in an environment variable, if it is set.
+pub fn env_number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect(name))
+}
+
+/// splitmix64: small, and the same everywhere.
+pub struct Random(u64);
+
+impl Random {
+    pub fn new(seed: u64) -> Self {
+        Self(seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ 0x5bf0_3635_d1e1_7a91)
+    }
+
+    /// A generator seeded by several numbers, such as a seed and a case's index.
+    pub fn of(numbers: &[u64]) -> Self {
+        numbers.iter().fold(Self(0), |mut random, number| Self(random.bits() ^ number))
+    }
+
+    pub fn bits(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut z = self.0;
+        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        z ^ (z >> 31)
+    }
+
+    /// From 0 up to below `bound`; 0 for a bound of 0.
+    pub fn below(&mut self, bound: u64) -> u64 {
+        if bound == 0 { 0 } else { self.bits() % bound }
+    }
+
+    /// From `least` to `most`, both included.
+    pub fn between(&mut self, least: u64, most: u64) -> u64 {
+        least + self.below(most - least + 1)
+    }
+
+    pub fn one_in(&mut self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
+    /// True so many times in a million.
+    pub fn ppm(&mut self, ppm: u64) -> bool {
+        self.below(1_000_000) < ppm
+    }
+
+    pub fn percent(&mut self, chance: u64) -> bool {
+        self.below(100) < chance
+    }
+
+    pub fn index(&mut self, length: usize) -> usize {
+        usize::try_from(self.below(length as u64)).unwrap()
+    }
+
+    pub fn pick<T: Clone>(&mut self, of: &[T]) -> T {
+        of[self.index(of.len())].clone()
+    }
+
+    /// A duration of `from..to` milliseconds.
+    pub fn ms(&mut self, from: u64, to: u64) -> Duration {
+        Duration::from_micros(from * 1_000 + self.below((to - from) * 1_000))
+    }
+
+    /// Mostly small, rarely large: half of them below `middle`, a quarter above twice that, and so on.
+    pub fn skewed(&mut self, middle: u64) -> u64 {
+        let mut sum = self.below(middle);
+        while self.one_in(2) {
+            sum += middle;
+        }
+        sum
+    }
+}
