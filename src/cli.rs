@@ -9,7 +9,9 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
 use strsim::damerau_levenshtein;
 
-pub use self::options::{Cli, Completions, ForceRelease, Global, Inspect, List, OnLost, Run, Shell, Task, Ttl};
+pub use self::options::{
+    Cli, Completions, ForceRelease, Global, Inspect, List, OnLostArg, RunArgs, Shell, TaskArgs, Ttl,
+};
 use crate::text::quoted;
 
 /// `run` without its siblings. Nearly every start is one, and to build the whole definition takes longer than to take
@@ -20,7 +22,7 @@ struct RunAlone {
     #[command(flatten)]
     global: Global,
     #[command(flatten)]
-    run: Run,
+    run: RunArgs,
 }
 
 /// The options before the subcommand, and the rest as it is.
@@ -124,7 +126,7 @@ fn parse_run(words: &[OsString]) -> Option<Cli> {
     let matches = RunAlone::command().try_get_matches_from(words).ok()?;
     let RunAlone { mut global, run } = RunAlone::from_arg_matches(&matches).ok()?;
     global.note_source(&matches).ok()?;
-    Some(Cli { global, task: Task::Run(Box::new(run)) })
+    Some(Cli { global, task: TaskArgs::Run(Box::new(run)) })
 }
 
 /// The subcommand that the first word is one slip away from, where the parser sees none: its measure is too strict for
@@ -217,9 +219,9 @@ mod tests {
         line
     }
 
-    fn run(words: &[&str]) -> Run {
+    fn run(words: &[&str]) -> RunArgs {
         match parse([&["rlock", "run", "-k", "k"], words].concat()).map(|cli| cli.task) {
-            Ok(Task::Run(run)) => *run,
+            Ok(TaskArgs::Run(run)) => *run,
             other => panic!("{other:?}"),
         }
     }
@@ -268,7 +270,7 @@ mod tests {
         assert!(both && run(&["-w", "1", "-w", "2", "cmd"]).wait.as_deref() == Some("2"));
         // These are lists.
         assert!(
-            matches!(parse(["rlock", "run", "-k", "a", "-k", "b", "x"]).unwrap().task, Task::Run(run) if run.keys.len() == 2)
+            matches!(parse(["rlock", "run", "-k", "a", "-k", "b", "x"]).unwrap().task, TaskArgs::Run(run) if run.keys.len() == 2)
         );
         assert!(parse(["rlock", "list", "-q", "-q"]).unwrap().global.quiet == 2);
         for words in [&["rlock", "list"][..], &["rlock", "run", "-k", "k"]] {

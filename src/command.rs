@@ -44,7 +44,7 @@ impl fmt::Display for Interrupted {
 impl std::error::Error for Interrupted {}
 
 /// A store that is asked patiently: again and again until it answers, or until its time is over.
-struct Desk {
+struct Client {
     store: Box<dyn Store>,
     cancel: Cancel,
     timeout: Duration,
@@ -53,7 +53,7 @@ struct Desk {
     at: StoreSettings,
 }
 
-impl Desk {
+impl Client {
     fn open(settings: &Settings) -> Result<Self, Error> {
         // A limit of file sizes is an error like any other. Nothing is started from here that would inherit it.
         sys::set_disposition(libc::SIGXFSZ, true)
@@ -149,7 +149,7 @@ impl Desk {
     }
 }
 
-impl Drop for Desk {
+impl Drop for Client {
     fn drop(&mut self) {
         self.voice.finish(LAST_WORDS);
     }

@@ -20,7 +20,7 @@
 //! | `run.rs` | the main job: `run/event_loop.rs` is the one loop, `run/next.rs` decides what it does, by the words of `run/events.rs`, `run/account.rs` is what it says and reports, |
 //! | `nest.rs` | a run inside a run |
 //! | `report.rs` | every line rlock prints: `report/voice.rs` speaks, `report/lines.rs`, `report/run_lines.rs` and `report/view.rs` word it, `report/who.rs` names a holder, `report/terminal.rs` is the terminal as it was, `report/silence.rs` tells of a store that does not answer, `report/outcome.rs` is `--report` |
-//! | `settings.rs` | what was typed becomes what is meant: `settings/resolve.rs`, `settings/given.rs`, `settings/duration.rs`, `settings/file.rs`, `settings/password.rs` looks at a password file |
+//! | `settings.rs` | what was typed becomes what is meant: `settings/resolve.rs`, `settings/sources.rs`, `settings/duration.rs`, `settings/file.rs`, `settings/password.rs` looks at a password file |
 //! | `cli.rs` | reads the command line, or says what is wrong with it; `cli/options.rs` is what can be typed, and its comments are the help and the man pages |
 //! | `stores.rs` | THE LIST of stores: which scheme names which, and how it is opened |
 //! | `hold.rs` | a claim, from its first ask to its last word: `hold/claimant.rs` decides what is due (`hold/claimant/asking.rs` until the grant, `hold/claimant/holding.rs` from then on), `hold/party.rs` has several look like one, `hold/pace.rs` is when a claim is renewed, `hold/lease.rs` when the command must be stopped, `hold/store_clock.rs` sees a step of the store's clock; `hold/carrier.rs` is the thread of a store, `hold/words.rs` what is said across |
@@ -37,6 +37,7 @@
 //! | `clock.rs` | time that goes on in suspend |
 //! | `timing.rs` | every constant, with its arithmetic |
 //! | `text.rs` | escaping, cutting, durations for people |
+//! | `file.rs` | reads config and password files without blocking |
 //! | `proc.rs` | what /proc tells of processes |
 //! | `sys.rs` | the only `unsafe` |
 
@@ -46,6 +47,7 @@ pub mod cli;
 pub mod clock;
 pub mod command;
 pub mod exit;
+mod file;
 pub mod hold;
 pub mod keeper;
 pub mod key;
@@ -92,7 +94,7 @@ pub fn main(words: impl IntoIterator<Item = OsString>) -> Exit {
 }
 
 fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
-    if let cli::Task::Completions(completions) = &cli.task {
+    if let cli::TaskArgs::Completions(completions) = &cli.task {
         return command::completions::completions(completions.shell);
     }
     let (settings, task) = Settings::read(cli)?;

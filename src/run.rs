@@ -29,7 +29,7 @@ use crate::keeper::{Keeper, Spec};
 use crate::nest::{self, Nest};
 use crate::net::cancel::Cancel;
 use crate::report::{self, Report, ReportFile, Voice, Who};
-use crate::settings::{Command, RunSettings, Settings, Wait};
+use crate::settings::{Command, RunSettings, Settings};
 use crate::signal::Signals;
 use crate::store::{Store, Wanted};
 use crate::stores;
@@ -141,12 +141,8 @@ fn first_lines(settings: &Settings, run: &RunSettings, store: &dyn Store, delay:
 
 fn terms(settings: &Settings, run: &RunSettings, store: String, (id, limit): (ClaimId, Limit), who: &Who) -> Terms {
     let (ttl_ms, record) = (ms(run.ttl), who.to_members());
-    let ask = Ask { id, limit, ttl_ms, process: true, wait: run.wait != Wait::No, record };
-    let wait = match run.wait {
-        Wait::Forever => None,
-        Wait::For(most) => Some(most),
-        Wait::No => Some(Duration::ZERO),
-    };
+    let ask = Ask { id, limit, ttl_ms, process: true, wait: run.wait != Some(Duration::ZERO), record };
+    let wait = run.wait;
     Terms { ask, wait, store_timeout: settings.store.timeout, store }
 }
 

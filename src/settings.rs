@@ -5,9 +5,9 @@
 
 mod duration;
 mod file;
-mod given;
 mod password;
 mod resolve;
+mod sources;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -23,8 +23,8 @@ use crate::store::{Options, Store};
 use crate::stores::{self, Url};
 use file::File;
 pub use file::{DEFAULT_PATH, file_keys};
-use given::Origin;
 use resolve::resolve;
+use sources::Origin;
 
 /// What holds for every subcommand.
 #[derive(Clone, Debug)]
@@ -96,7 +96,7 @@ pub struct RunSettings {
     /// The lease.
     pub ttl: Duration,
     /// How long to wait for the lock.
-    pub wait: Wait,
+    pub wait: Option<Duration>,
     /// The exit code when the lock is busy.
     pub busy_code: u8,
     /// What happens when the lease is about to be lost.
@@ -119,17 +119,6 @@ pub struct RunSettings {
     pub forward: bool,
     /// The command.
     pub command: Command,
-}
-
-/// How long to wait for the lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wait {
-    /// Not at all.
-    No,
-    /// At most this long.
-    For(Duration),
-    /// Without end.
-    Forever,
 }
 
 /// Where the report goes.

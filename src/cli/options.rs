@@ -28,7 +28,7 @@ pub struct Cli {
     pub global: Global,
     /// What to do.
     #[command(subcommand)]
-    pub task: Task,
+    pub task: TaskArgs,
 }
 
 /// The options of every subcommand.
@@ -77,7 +77,7 @@ pub struct Global {
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Task {
+pub enum TaskArgs {
     /// Run a command while holding the lock.
     ///
     /// Waits for the lock unless -n is given, runs the command, and gives the lock back. The command keeps stdin, stdout,
@@ -87,7 +87,7 @@ pub enum Task {
     /// If rlock is killed, its keeper ends the command. If both are killed, the kernel kills the command's first process, but
     /// not one that has changed user, and nothing that it has started. All die with rlock where it is the main process
     /// of a systemd service, and where it is PID 1: in a container, or under `unshare --pid --fork --mount-proc rlock run`.
-    Run(Box<Run>),
+    Run(Box<RunArgs>),
     /// Show who holds a key and who waits for it.
     ///
     /// Ends with 1 when one of the keys is free. A lock that is not rlock's is shown for what it is.
@@ -114,7 +114,7 @@ pub enum Task {
 /// What `run` takes.
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_RUN, override_usage = "rlock run [OPTIONS] -k <KEY> [--] <COMMAND>...\n       rlock run [OPTIONS] -k <KEY> -c <STRING>")]
-pub struct Run {
+pub struct RunArgs {
     /// What to lock: 1 to 512 bytes of text
     #[arg(short, long = "key", value_name = "KEY", required = true, value_hint = ValueHint::Other)]
     pub keys: Vec<OsString>,
@@ -143,7 +143,7 @@ pub struct Run {
     pub skip: bool,
     /// What to do when the lease is about to be lost [default: terminate]
     #[arg(long, value_name = "WHAT")]
-    pub on_lost: Option<OnLost>,
+    pub on_lost: Option<OnLostArg>,
     /// The first signal of --on-lost terminate [default: TERM]
     #[arg(long, value_name = "SIGNAL", value_hint = ValueHint::Other)]
     pub signal: Option<String>,
@@ -193,7 +193,7 @@ pub struct Run {
 
 /// What to do when the lease is about to be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum OnLost {
+pub enum OnLostArg {
     /// The signal, then KILL: the command is dead before the lock can pass
     Terminate,
     /// KILL at once

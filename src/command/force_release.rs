@@ -10,7 +10,7 @@ use std::io::{BufRead as _, BufReader, IsTerminal as _, Write as _};
 
 use serde::Serialize;
 
-use super::{Desk, json};
+use super::{Client, json};
 use crate::claim::{ClaimId, Entry, Op};
 use crate::exit::{Code, Error, Exit};
 use crate::key::Key;
@@ -37,7 +37,7 @@ enum Target {
 /// How it ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Outcome {
+enum ReleaseOutcome {
     /// Its holder has let it go, or its lease has run out.
     Passed,
     /// It was taken away with `--now`; the holder's command may still have run.
@@ -54,7 +54,7 @@ enum Outcome {
     NotPassed,
 }
 
-impl Outcome {
+impl ReleaseOutcome {
     fn code(self) -> u8 {
         match self {
             Self::LeftAlone => Code::No.number(),
@@ -67,7 +67,7 @@ impl Outcome {
 }
 
 /// How it ended, and the line that says so.
-type Ended = (Outcome, String);
+type Ended = (ReleaseOutcome, String);
 
 #[derive(Serialize)]
 struct ReleaseView<'a> {
@@ -78,7 +78,7 @@ struct ReleaseView<'a> {
     /// The store, without secrets.
     store: &'a str,
     /// What became of it.
-    outcome: Outcome,
+    outcome: ReleaseOutcome,
     /// The exit code of this key.
     code: u8,
     /// The line that says so.
@@ -92,16 +92,16 @@ struct ReleaseView<'a> {
 /// Takes the keys away, each in its turn, after all were asked about: whoever answers questions need not stay. 0 when all
 /// have passed or were not held, 1 when one was left alone, 75 when one has not passed; of several the greatest.
 pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyhow::Result<Exit> {
-    let mut desk = Desk::open(settings)?;
-    let cases = force.keys.iter().map(|key| Case::open(&mut desk, force, key)).collect::<anyhow::Result<Vec<_>>>()?;
+    let mut client = Client::open(settings)?;
+    let cases = force.keys.iter().map(|key| Case::open(&mut client, force, key)).collect::<anyhow::Result<Vec<_>>>()?;
     // From here on there may be something to say when a signal comes.
     if cases.iter().any(Case::is_to_be_waited_for) {
-        stop::take_sigint(&desk)?;
+        stop::take_sigint(&client)?;
     }
     let mut worst = Code::Ok.number();
     for case in &cases {
-        let (outcome, why) = case.carry_out(&mut desk)?;
-        case.tell(&desk, settings, outcome, &why)?;
+        let (outcome, why) = case.carry_out(&mut client)?;
+        case.tell(&client, settings, outcome, &why)?;
         worst = worst.max(outcome.code());
     }
     Ok(Exit::Code(worst))
@@ -123,8 +123,8 @@ struct Case<'a> {
 
 impl<'a> Case<'a> {
     /// Looks, and asks.
-    fn open(desk: &mut Desk, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
-        let look = desk.look(key)?;
+    fn open(client: &mut Client, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
+        let look = client.look(key)?;
         let view = |held: &Entry| HolderView::new(held, look.condemned.contains(&held.id), look.now_ms);
         let holders: Vec<HolderView> = look.holders.iter().map(view).collect();
         let foreign = look.foreign.as_ref().map(ForeignView::new);
@@ -173,43 +173,44 @@ impl<'a> Case<'a> {
             return Err(Code::Usage.error(format!("{shown}; nobody is there to confirm: give --yes")));
         };
         let is_yes = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
-        Ok((!is_yes).then(|| (Outcome::LeftAlone, format!("`{}` is left alone", self.shown()))))
+        Ok((!is_yes).then(|| (ReleaseOutcome::LeftAlone, format!("`{}` is left alone", self.shown()))))
     }
 
     fn is_to_be_waited_for(&self) -> bool {
         matches!(self.target, Target::Holders(_)) && !self.force.now && self.declined.is_none()
     }
 
-    fn carry_out(&self, desk: &mut Desk) -> anyhow::Result<Ended> {
+    fn carry_out(&self, client: &mut Client) -> anyhow::Result<Ended> {
         if let Some(declined) = &self.declined {
             return Ok(declined.clone());
         }
         let key = self.shown();
         match &self.target {
-            Target::Nothing => Ok((Outcome::NotHeld, format!("`{key}` was not held"))),
-            Target::Another => {
-                Ok((Outcome::LeftAlone, format!("`{key}` is held by {}, not by that claim; left alone", self.is)))
-            }
-            Target::Foreign(found) => self.remove_foreign(desk, found),
-            Target::Waiter(waiter) => self.remove(desk, waiter),
-            Target::Holders(targets) if self.force.now => self.pass_at_once(desk, targets),
-            Target::Holders(targets) => stop::stop_and_wait(desk, self, targets),
+            Target::Nothing => Ok((ReleaseOutcome::NotHeld, format!("`{key}` was not held"))),
+            Target::Another => Ok((
+                ReleaseOutcome::LeftAlone,
+                format!("`{key}` is held by {}, not by that claim; left alone", self.is),
+            )),
+            Target::Foreign(found) => self.remove_foreign(client, found),
+            Target::Waiter(waiter) => self.remove(client, waiter),
+            Target::Holders(targets) if self.force.now => self.pass_at_once(client, targets),
+            Target::Holders(targets) => stop::stop_and_wait(client, self, targets),
         }
     }
 
-    fn tell(&self, desk: &Desk, settings: &Settings, outcome: Outcome, why: &str) -> anyhow::Result<()> {
-        if outcome == Outcome::NotHeld {
-            desk.say_where();
-            desk.hint_at_list([self.key]);
+    fn tell(&self, client: &Client, settings: &Settings, outcome: ReleaseOutcome, why: &str) -> anyhow::Result<()> {
+        if outcome == ReleaseOutcome::NotHeld {
+            client.say_where();
+            client.hint_at_list([self.key]);
         }
         if !settings.output.json {
-            desk.voice.say(why);
+            client.voice.say(why);
             return Ok(());
         }
-        desk.print(&json(&ReleaseView {
+        client.print(&json(&ReleaseView {
             v: 1,
             key: self.key.as_str(),
-            store: &desk.name(),
+            store: &client.name(),
             outcome,
             code: outcome.code(),
             why,
@@ -219,18 +220,18 @@ impl<'a> Case<'a> {
         Ok(())
     }
 
-    fn remove_foreign(&self, desk: &mut Desk, found: &Foreign) -> anyhow::Result<Ended> {
+    fn remove_foreign(&self, client: &mut Client, found: &Foreign) -> anyhow::Result<Ended> {
         let key = self.shown();
         if !self.force.now {
             let hint =
                 if found.seen.is_empty() { String::new() } else { "; --now removes it, whatever it protects".into() };
-            return Ok((Outcome::LeftAlone, format!("`{key}` is held by {}; left alone{hint}", self.is)));
+            return Ok((ReleaseOutcome::LeftAlone, format!("`{key}` is held by {}; left alone{hint}", self.is)));
         }
         if found.seen.is_empty() {
-            let cli = desk.at.url.redis_cli(desk.at.options.password_file.is_some());
+            let cli = client.at.url.redis_cli(client.at.options.password_file.is_some());
             let hint = cli.map(|cli| format!(" (to remove it: {cli} DEL {})", quoted(self.key.as_str())));
             return Ok((
-                Outcome::LeftAlone,
+                ReleaseOutcome::LeftAlone,
                 format!(
                     "`{key}` is held by {}, which rlock does not remove; left alone{}",
                     self.is,
@@ -240,33 +241,33 @@ impl<'a> Case<'a> {
         }
         // A try without an answer may have removed it, and then the next one finds nothing to remove.
         let mut is_unsure = false;
-        let removed = desk.ask(|store, by| {
+        let removed = client.ask(|store, by| {
             let answer = store.remove_foreign(self.key, found, by);
             is_unsure |= matches!(answer, Err(StoreError::Indeterminate(_)));
             answer
         })?;
-        if removed || is_unsure && desk.look(self.key)?.foreign.is_none() {
-            Ok((Outcome::ForeignRemoved, format!("`{key}` was held by {}; removed", self.was)))
+        if removed || is_unsure && client.look(self.key)?.foreign.is_none() {
+            Ok((ReleaseOutcome::ForeignRemoved, format!("`{key}` was held by {}; removed", self.was)))
         } else {
             Ok((
-                Outcome::LeftAlone,
+                ReleaseOutcome::LeftAlone,
                 format!("`{key}` has changed since it was shown; left alone ({})", inspect_hint(self.key.as_str())),
             ))
         }
     }
 
-    fn remove(&self, desk: &mut Desk, waiter: &Entry) -> anyhow::Result<Ended> {
+    fn remove(&self, client: &mut Client, waiter: &Entry) -> anyhow::Result<Ended> {
         let drop = Op::Drop { id: waiter.id, ttl_ms: waiter.ttl_ms };
-        desk.ask(|store, by| store.obey(self.key, &drop, by))?;
-        Ok((Outcome::WaiterRemoved, format!("claim {} waited for `{}`; removed", waiter.id, self.shown())))
+        client.ask(|store, by| store.obey(self.key, &drop, by))?;
+        Ok((ReleaseOutcome::WaiterRemoved, format!("claim {} waited for `{}`; removed", waiter.id, self.shown())))
     }
 
-    fn pass_at_once(&self, desk: &mut Desk, targets: &[Entry]) -> anyhow::Result<Ended> {
+    fn pass_at_once(&self, client: &mut Client, targets: &[Entry]) -> anyhow::Result<Ended> {
         for held in targets {
             let (id, ttl_ms) = (held.id, held.ttl_ms);
             // A mark calls its holder at once; of the drop it would hear only with its next renewal.
             for op in [Op::Condemn { id, ttl_ms }, Op::Drop { id, ttl_ms }] {
-                desk.ask(|store, by| store.obey(self.key, &op, by))?;
+                client.ask(|store, by| store.obey(self.key, &op, by))?;
             }
         }
         let then = if may_run(targets) {
@@ -274,7 +275,7 @@ impl<'a> Case<'a> {
         } else {
             "passed on at once: its command had ended"
         };
-        Ok((Outcome::PassedAtOnce, format!("`{}` was held by {}; {then}", self.shown(), self.was)))
+        Ok((ReleaseOutcome::PassedAtOnce, format!("`{}` was held by {}; {then}", self.shown(), self.was)))
     }
 }
 

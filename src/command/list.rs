@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Desk, Interrupted, json};
+use super::{Client, Interrupted, json};
 use crate::clock::Boot;
 use crate::exit::{Code, Exit};
 use crate::key::Key;
@@ -15,9 +15,9 @@ use crate::sys;
 
 /// Prints a line for each key that `pattern` matches, in order.
 pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
-    let mut desk = Desk::open(settings)?;
-    let found = search(&mut desk, pattern)?;
-    let name = desk.name();
+    let mut client = Client::open(settings)?;
+    let found = search(&mut client, pattern)?;
+    let name = client.name();
     let views: Vec<KeyView> = found.iter().map(|(key, look)| KeyView::new(key.as_str(), &name, look)).collect();
     let text = if settings.output.json {
         views.iter().map(json).collect::<anyhow::Result<String>>()?
@@ -27,18 +27,18 @@ pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> 
         let head = ["KEY", "HOLDER", "HELD", "LEFT", "WAITERS"].map(str::to_owned).to_vec();
         aligned(&std::iter::once(head).chain(views.iter().map(KeyView::row)).collect::<Vec<_>>())
     };
-    desk.print(&text)?;
+    client.print(&text)?;
     if views.is_empty() {
-        desk.say_where();
+        client.say_where();
     }
     Ok(Code::Ok.exit())
 }
 
-fn search(desk: &mut Desk, pattern: Option<&str>) -> anyhow::Result<BTreeMap<Key, Look>> {
-    let mut progress = Progress::new(desk);
+fn search(client: &mut Client, pattern: Option<&str>) -> anyhow::Result<BTreeMap<Key, Look>> {
+    let mut progress = Progress::new(client);
     // A store may show a key twice, and a try that failed half-way is begun again.
     let mut found = BTreeMap::new();
-    let done = desk.ask(|store, by| {
+    let done = client.ask(|store, by| {
         store.search(pattern, by.left(), &mut |find| match find {
             Find::Key(listed) => {
                 found.insert(listed.key, listed.look);
@@ -65,9 +65,9 @@ impl Progress {
     const FIRST: Duration = Duration::from_millis(500);
     const EVERY: Duration = Duration::from_millis(100);
 
-    fn new(desk: &Desk) -> Self {
+    fn new(client: &Client) -> Self {
         let next = Boot::now() + Self::FIRST;
-        Self { voice: desk.voice.clone(), cancel: desk.cancel.clone(), next, is_shown: false }
+        Self { voice: client.voice.clone(), cancel: client.cancel.clone(), next, is_shown: false }
     }
 
     /// Whether the search is to go on.

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{Desk, json};
+use super::{Client, json};
 use crate::exit::{Code, Exit};
 use crate::key::Key;
 use crate::report::{KeyView, aligned};
@@ -25,9 +25,9 @@ struct TtlView<'a> {
 
 /// Prints what is left, one line a key; with several keys the key stands before it. 1 when one of them is free.
 pub fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> {
-    let mut desk = Desk::open(settings)?;
-    let looks = desk.looks(keys)?;
-    let name = desk.name();
+    let mut client = Client::open(settings)?;
+    let looks = client.looks(keys)?;
+    let name = client.name();
     let views: Vec<KeyView> =
         keys.iter().zip(&looks).map(|(key, look)| KeyView::new(key.as_str(), &name, look)).collect();
     let text = if settings.output.json {
@@ -40,12 +40,12 @@ pub fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> 
     } else {
         aligned(&views.iter().map(|view| vec![shown(&view.key, 120), left(view, ms)]).collect::<Vec<_>>())
     };
-    desk.print(&text)?;
+    client.print(&text)?;
     let one_is_free = views.iter().any(|view| view.free);
     if one_is_free {
-        desk.say_where();
+        client.say_where();
     }
-    desk.hint_at_list(keys.iter().zip(&looks).filter(|(_, look)| look.is_unknown()).map(|(key, _)| key));
+    client.hint_at_list(keys.iter().zip(&looks).filter(|(_, look)| look.is_unknown()).map(|(key, _)| key));
     Ok(Exit::Code(if one_is_free { Code::No.number() } else { Code::Ok.number() }))
 }
 

@@ -1,14 +1,14 @@
 //! The one file of defaults: TOML under the long options' names. Unknown keys are errors with file and line.
 
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
-use std::io::{self, Read as _};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::io;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
 
 use crate::exit::{Code, Error};
+use crate::file::open_regular;
 
 /// What `/dev/null` is on Linux: the way to have no file.
 const NULL_DEVICE: u64 = nix::sys::stat::makedev(1, 3);
@@ -133,16 +133,8 @@ impl File {
 
 /// The file's text. Nothing is read that could have no end or no writer.
 fn read(path: &Path) -> io::Result<String> {
-    let mut file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)?;
-    let about = file.metadata()?;
-    let is_null = about.file_type().is_char_device() && about.rdev() == NULL_DEVICE;
-    if !about.is_file() && !is_null {
-        let kind = if about.is_dir() { "it is a directory" } else { "it is not a regular file" };
-        return Err(io::Error::other(kind));
-    }
-    let mut text = String::new();
-    file.read_to_string(&mut text)?;
-    Ok(text)
+    let is_null = path.metadata().is_ok_and(|stat| stat.file_type().is_char_device() && stat.rdev() == NULL_DEVICE);
+    if is_null { Ok(String::new()) } else { io::read_to_string(open_regular(path)?) }
 }
 
 /// Whether something stands in the file's or its directory's place. Only where nothing does is the host not configured: a

@@ -10,8 +10,8 @@ use clap::ValueEnum as _;
 
 use super::duration::{self, YEAR};
 use super::file::File;
-use super::given::{Given, Origin};
-use super::{Command, ForceReleaseSettings, Output, ReportTarget, RunSettings, Settings, StoreSettings, Task, Wait};
+use super::sources::{Origin, Sources};
+use super::{Command, ForceReleaseSettings, Output, ReportTarget, RunSettings, Settings, StoreSettings, Task};
 use crate::claim::ClaimId;
 use crate::cli::{self, Cli};
 use crate::exit::{Code, Error};
@@ -31,31 +31,33 @@ const DEFAULT_STORE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Decides, without looking at anything else.
 pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error> {
-    let given = Given { file };
+    let sources = Sources { file };
     let mut output = Output {
         json: cli.global.json || file.is_on("json"),
         quiet: cli.global.quiet.max(file.is_on("quiet").into()),
         verbose: cli.global.verbose || file.is_on("verbose"),
     };
     let task = match &cli.task {
-        cli::Task::Run(run) => {
+        cli::TaskArgs::Run(run) => {
             if run.skip {
                 output.quiet = 2;
             }
-            Task::Run(Box::new(run_settings(run, given)?))
+            Task::Run(Box::new(run_settings(run, sources)?))
         }
-        cli::Task::Inspect(inspect) => Task::Inspect(keys(&inspect.keys)?),
-        cli::Task::List(list) => Task::List(list.pattern.as_deref().map(|text| utf8(text, "the pattern")).transpose()?),
-        cli::Task::Ttl(ttl) => Task::Ttl { keys: keys(&ttl.keys)?, ms: ttl.ms },
-        cli::Task::ForceRelease(force) => Task::ForceRelease(force_release(force)?),
-        cli::Task::Completions(_) => return Err(Code::Software.error("completions need no settings")),
+        cli::TaskArgs::Inspect(inspect) => Task::Inspect(keys(&inspect.keys)?),
+        cli::TaskArgs::List(list) => {
+            Task::List(list.pattern.as_deref().map(|text| utf8(text, "the pattern")).transpose()?)
+        }
+        cli::TaskArgs::Ttl(ttl) => Task::Ttl { keys: keys(&ttl.keys)?, ms: ttl.ms },
+        cli::TaskArgs::ForceRelease(force) => Task::ForceRelease(force_release(force)?),
+        cli::TaskArgs::Completions(_) => return Err(Code::Software.error("completions need no settings")),
     };
-    Ok((Settings { store: store(cli, given)?, output, warning: None }, task))
+    Ok((Settings { store: store(cli, sources)?, output, warning: None }, task))
 }
 
-fn store(cli: &Cli, given: Given<'_>) -> Result<StoreSettings, Error> {
-    let timeout = given.duration("store-timeout", cli.global.store_timeout.as_deref(), &STORE_TIMEOUT)?;
-    let (url, from) = match url(cli, given)? {
+fn store(cli: &Cli, sources: Sources<'_>) -> Result<StoreSettings, Error> {
+    let timeout = sources.duration("store-timeout", cli.global.store_timeout.as_deref(), &STORE_TIMEOUT)?;
+    let (url, from) = match url(cli, sources)? {
         Some((url, from)) => (Some(url), from.name()),
         None => (None, String::new()),
     };
@@ -70,15 +72,15 @@ fn store(cli: &Cli, given: Given<'_>) -> Result<StoreSettings, Error> {
             Some(path.clone())
         }
         // A secret goes only where it belongs: that of the file to the file's own store, whoever names it.
-        (None, Some(url)) if is_the_files(url, given) => {
-            let path = given.file.get("password-file");
+        (None, Some(url)) if is_the_files(url, sources) => {
+            let path = sources.file.get("password-file");
             path.map(|(text, place)| Origin::File(place).check(OsStr::new(text)).map(|()| PathBuf::from(text)))
                 .transpose()?
         }
         (None, _) => None,
     };
     let is_without = password_file.is_none() && url.as_ref().is_some_and(|url| !url.has_password());
-    let login_hint = given.file.get("password-file").filter(|_| is_without).map(|(_, place)| {
+    let login_hint = sources.file.get("password-file").filter(|_| is_without).map(|(_, place)| {
         format!("{place} goes to the `url` of that file alone: name this server there, or give the --password-file")
     });
     let (unconfigured, url) = (url.is_none(), url.unwrap_or_else(Url::local));
@@ -86,18 +88,18 @@ fn store(cli: &Cli, given: Given<'_>) -> Result<StoreSettings, Error> {
         // Where there is no directory, nothing is locked on this host either.
         unconfigured: unconfigured && url.is_somewhere(),
         url,
-        options: Options { password_file, login_hint, replicas: replicas(cli, given)? },
+        options: Options { password_file, login_hint, replicas: replicas(cli, sources)? },
         timeout: timeout.map_or(DEFAULT_STORE_TIMEOUT, |(timeout, _)| timeout),
     })
 }
 
 /// Whether a URL names the server and the user that the file's own does.
-fn is_the_files(url: &Url, given: Given<'_>) -> bool {
-    given.file.get("url").and_then(|(text, _)| Url::parse(text).ok()).is_some_and(|own| own.has_login_of(url))
+fn is_the_files(url: &Url, sources: Sources<'_>) -> bool {
+    sources.file.get("url").and_then(|(text, _)| Url::parse(text).ok()).is_some_and(|own| own.has_login_of(url))
 }
 
-fn url(cli: &Cli, given: Given<'_>) -> Result<Option<(Url, Origin)>, Error> {
-    let (text, from) = match (&cli.global.url, given.file.get("url")) {
+fn url(cli: &Cli, sources: Sources<'_>) -> Result<Option<(Url, Origin)>, Error> {
+    let (text, from) = match (&cli.global.url, sources.file.get("url")) {
         (Some(text), _) if cli.global.url_from_environment => {
             (utf8_or(text, Code::Config, "RLOCK_URL")?, Origin::Environment("RLOCK_URL"))
         }
@@ -120,12 +122,12 @@ fn url(cli: &Cli, given: Given<'_>) -> Result<Option<(Url, Origin)>, Error> {
     Ok(Some((url, from)))
 }
 
-fn run_settings(run: &cli::Run, given: Given<'_>) -> Result<RunSettings, Error> {
+fn run_settings(run: &cli::RunArgs, sources: Sources<'_>) -> Result<RunSettings, Error> {
     let [key] = &run.keys[..] else {
         return Err(Code::Usage.error("several -k are not offered yet; give one key"));
     };
-    let ttl = given.duration("ttl", run.ttl.as_deref(), &TTL)?.map_or(DEFAULT_TTL, |(ttl, _)| ttl);
-    let signal = given.text("signal", run.signal.as_deref());
+    let ttl = sources.duration("ttl", run.ttl.as_deref(), &TTL)?.map_or(DEFAULT_TTL, |(ttl, _)| ttl);
+    let signal = sources.text("signal", run.signal.as_deref());
     let signal = signal.map(|(text, from)| {
         let wrong = || from.wrong(&format!(" `{text}` is no signal; give a name or a number, as in TERM or 15"));
         signal::parse(&text).ok_or_else(wrong)
@@ -133,20 +135,20 @@ fn run_settings(run: &cli::Run, given: Given<'_>) -> Result<RunSettings, Error> 
     Ok(RunSettings {
         key: self::key(key)?,
         ttl,
-        wait: wait(run, given)?,
-        busy_code: busy_code(run, given)?,
-        on_lost: on_lost(run, given)?,
+        wait: wait(run, sources)?,
+        busy_code: busy_code(run, sources)?,
+        on_lost: on_lost(run, sources)?,
         signal: signal.transpose()?.unwrap_or(nix::libc::SIGTERM),
-        grace: grace(run, given, ttl)?,
-        max_runtime: bound(given, "max-runtime", run.max_runtime.as_deref(), &WAIT)?,
-        hold_at_least: bound(given, "hold-at-least", run.hold_at_least.as_deref(), &HOLD)?,
-        jitter: bound(given, "jitter", run.jitter.as_deref(), &HOLD)?.unwrap_or_default(),
+        grace: grace(run, sources, ttl)?,
+        max_runtime: bound(sources, "max-runtime", run.max_runtime.as_deref(), &WAIT)?,
+        hold_at_least: bound(sources, "hold-at-least", run.hold_at_least.as_deref(), &HOLD)?,
+        jitter: bound(sources, "jitter", run.jitter.as_deref(), &HOLD)?.unwrap_or_default(),
         label: match &run.label {
             Some(label) => Some(label.to_string_lossy().into_owned()),
-            None => given.file.get("label").map(|(text, _)| text.to_owned()),
+            None => sources.file.get("label").map(|(text, _)| text.to_owned()),
         },
-        report: report(run, given)?,
-        forward: !(run.no_forward || given.file.is_on("no-forward")),
+        report: report(run, sources)?,
+        forward: !(run.no_forward || sources.file.is_on("no-forward")),
         command: match &run.shell {
             Some(line) => Command::Shell(line.clone()),
             None => Command::Argv(run.command.clone()),
@@ -154,62 +156,62 @@ fn run_settings(run: &cli::Run, given: Given<'_>) -> Result<RunSettings, Error> 
     })
 }
 
-fn wait(run: &cli::Run, given: Given<'_>) -> Result<Wait, Error> {
+fn wait(run: &cli::RunArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error> {
     if run.nonblock || run.skip {
-        return Ok(Wait::No);
+        return Ok(Some(Duration::ZERO));
     }
-    let off = given.file.get("nonblock").filter(|(on, _)| *on == "true" && run.wait.is_none());
-    match (given.duration("wait", run.wait.as_deref(), &WAIT)?, off) {
+    let off = sources.file.get("nonblock").filter(|(on, _)| *on == "true" && run.wait.is_none());
+    match (sources.duration("wait", run.wait.as_deref(), &WAIT)?, off) {
         (Some((_, from)), Some(_)) => Err(from.wrong(" and `nonblock` exclude each other; keep one")),
-        (Some((Duration::ZERO, _)), None) | (None, Some(_)) => Ok(Wait::No),
-        (Some((most, _)), None) => Ok(Wait::For(most)),
-        (None, None) => Ok(Wait::Forever),
+        (Some((Duration::ZERO, _)), None) | (None, Some(_)) => Ok(Some(Duration::ZERO)),
+        (Some((most, _)), None) => Ok(Some(most)),
+        (None, None) => Ok(None),
     }
 }
 
 /// Zero is none, as for `timeout`.
 fn bound(
-    given: Given<'_>,
+    sources: Sources<'_>,
     name: &str,
     typed: Option<&str>,
     range: &RangeInclusive<Duration>,
 ) -> Result<Option<Duration>, Error> {
-    let given = given.duration(name, typed, range)?;
-    Ok(given.map(|(bound, _)| bound).filter(|bound| !bound.is_zero()))
+    let sources = sources.duration(name, typed, range)?;
+    Ok(sources.map(|(bound, _)| bound).filter(|bound| !bound.is_zero()))
 }
 
-fn replicas(cli: &Cli, given: Given<'_>) -> Result<u32, Error> {
-    let cli::Task::Run(run) = &cli.task else { return Ok(0) };
-    let Some((text, from)) = given.text("wait-replicas", run.wait_replicas.as_deref()) else { return Ok(0) };
+fn replicas(cli: &Cli, sources: Sources<'_>) -> Result<u32, Error> {
+    let cli::TaskArgs::Run(run) = &cli.task else { return Ok(0) };
+    let Some((text, from)) = sources.text("wait-replicas", run.wait_replicas.as_deref()) else { return Ok(0) };
     u32::from_str(&text).map_err(|_| from.wrong(&format!(" `{text}` is no number of replicas; give 0, 1, 2, …")))
 }
 
-fn busy_code(run: &cli::Run, given: Given<'_>) -> Result<u8, Error> {
+fn busy_code(run: &cli::RunArgs, sources: Sources<'_>) -> Result<u8, Error> {
     if run.skip {
         return Ok(Code::Ok.number());
     }
-    let Some((text, from)) = given.text("conflict-exit-code", run.conflict_exit_code.as_deref()) else {
+    let Some((text, from)) = sources.text("conflict-exit-code", run.conflict_exit_code.as_deref()) else {
         return Ok(Code::Busy.number());
     };
     u8::from_str(&text).map_err(|_| from.wrong(&format!(" `{text}` is no exit code; give 0 to 255")))
 }
 
-fn on_lost(run: &cli::Run, given: Given<'_>) -> Result<OnLost, Error> {
-    let typed = match (run.on_lost, given.file.get("on-lost")) {
+fn on_lost(run: &cli::RunArgs, sources: Sources<'_>) -> Result<OnLost, Error> {
+    let typed = match (run.on_lost, sources.file.get("on-lost")) {
         (Some(typed), _) => typed,
-        (None, None) => cli::OnLost::Terminate,
-        (None, Some((text, place))) => cli::OnLost::from_str(text, false)
+        (None, None) => cli::OnLostArg::Terminate,
+        (None, Some((text, place))) => cli::OnLostArg::from_str(text, false)
             .map_err(|_| Origin::File(place).wrong(&format!(" `{text}` is unknown; give terminate, kill or warn")))?,
     };
     Ok(match typed {
-        cli::OnLost::Terminate => OnLost::Terminate,
-        cli::OnLost::Kill => OnLost::Kill,
-        cli::OnLost::Warn => OnLost::Warn,
+        cli::OnLostArg::Terminate => OnLost::Terminate,
+        cli::OnLostArg::Kill => OnLost::Kill,
+        cli::OnLostArg::Warn => OnLost::Warn,
     })
 }
 
-fn grace(run: &cli::Run, given: Given<'_>, ttl: Duration) -> Result<Duration, Error> {
-    let Some((grace, from)) = given.duration("kill-after", run.kill_after.as_deref(), &WAIT)? else {
+fn grace(run: &cli::RunArgs, sources: Sources<'_>, ttl: Duration) -> Result<Duration, Error> {
+    let Some((grace, from)) = sources.duration("kill-after", run.kill_after.as_deref(), &WAIT)? else {
         return Ok(timing::grace(ttl));
     };
     let most = timing::greatest_grace(ttl);
@@ -226,8 +228,8 @@ fn grace(run: &cli::Run, given: Given<'_>, ttl: Duration) -> Result<Duration, Er
     Ok(grace)
 }
 
-fn report(run: &cli::Run, given: Given<'_>) -> Result<Option<ReportTarget>, Error> {
-    let (text, from) = match (&run.report, given.file.get("report")) {
+fn report(run: &cli::RunArgs, sources: Sources<'_>) -> Result<Option<ReportTarget>, Error> {
+    let (text, from) = match (&run.report, sources.file.get("report")) {
         (Some(text), _) => (text.as_os_str(), Origin::Option("--report".into())),
         (None, Some((text, place))) => (OsStr::new(text), Origin::File(place)),
         (None, None) => return Ok(None),

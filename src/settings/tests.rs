@@ -37,7 +37,7 @@ const S: fn(u64) -> Duration = Duration::from_secs;
 #[test]
 fn the_defaults_are_those_of_the_manual() {
     let run = run(&[], "").unwrap();
-    assert_eq!((run.ttl, run.grace, run.wait, run.busy_code), (S(30), S(5), Wait::Forever, 75));
+    assert_eq!((run.ttl, run.grace, run.wait, run.busy_code), (S(30), S(5), None, 75));
     assert_eq!((run.on_lost, run.signal, run.forward, run.report), (OnLost::Terminate, 15, true, None));
     assert_eq!(run.command, Command::Argv(vec!["cmd".into()]));
     let (settings, _) = resolved(&["list"], "").unwrap();
@@ -103,14 +103,14 @@ fn the_grace_is_at_most_a_third_of_the_ttl() {
 
 #[test]
 fn waiting_is_off_in_several_ways() {
-    assert_eq!(run(&["-n"], "").unwrap().wait, Wait::No);
-    assert_eq!(run(&["-w", "0"], "").unwrap().wait, Wait::No);
-    assert_eq!(run(&["-w", "1.5"], "").unwrap().wait, Wait::For(Duration::from_millis(1500)));
-    assert_eq!(run(&[], "wait = 7").unwrap().wait, Wait::For(S(7)));
-    assert_eq!(run(&[], "nonblock = true").unwrap().wait, Wait::No);
-    assert_eq!(run(&[], "nonblock = false").unwrap().wait, Wait::Forever);
-    assert_eq!(run(&["-w", "3"], "nonblock = true").unwrap().wait, Wait::For(S(3)));
-    assert_eq!(run(&["-n"], "wait = 7").unwrap().wait, Wait::No);
+    assert_eq!(run(&["-n"], "").unwrap().wait, Some(Duration::ZERO));
+    assert_eq!(run(&["-w", "0"], "").unwrap().wait, Some(Duration::ZERO));
+    assert_eq!(run(&["-w", "1.5"], "").unwrap().wait, Some(Duration::from_millis(1500)));
+    assert_eq!(run(&[], "wait = 7").unwrap().wait, Some(S(7)));
+    assert_eq!(run(&[], "nonblock = true").unwrap().wait, Some(Duration::ZERO));
+    assert_eq!(run(&[], "nonblock = false").unwrap().wait, None);
+    assert_eq!(run(&["-w", "3"], "nonblock = true").unwrap().wait, Some(S(3)));
+    assert_eq!(run(&["-n"], "wait = 7").unwrap().wait, Some(Duration::ZERO));
     refused(&[], "nonblock = true\nwait = 7", Code::Config, "/f.toml:2: `wait` and `nonblock` exclude each other");
     refused(&["-w", "400d"], "", Code::Usage, "--wait `400d` is out of range");
 }
@@ -119,7 +119,7 @@ fn waiting_is_off_in_several_ways() {
 fn skip_is_nonblock_quiet_and_code_0() {
     let (settings, task) = resolved(&["run", "-k", "k", "--skip", "x"], "wait = 7\nconflict-exit-code = 3").unwrap();
     let Task::Run(run) = task else { panic!("{task:?}") };
-    assert!(settings.output.quiet == 2 && run.wait == Wait::No && run.busy_code == 0);
+    assert!(settings.output.quiet == 2 && run.wait == Some(Duration::ZERO) && run.busy_code == 0);
 }
 
 #[test]

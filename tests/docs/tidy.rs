@@ -33,6 +33,7 @@ const LAYERS: &[&str] = &[
     "clock",
     "timing",
     "text",
+    "file",
     "proc",
     "sys",
 ];

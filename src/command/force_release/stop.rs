@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::{Case, Ended, Outcome};
+use super::{Case, Ended, ReleaseOutcome};
 use crate::claim::{Condemnation, Entry, Op, Said};
 use crate::clock::Boot;
-use crate::command::{Desk, Interrupted, LAST_WORDS};
+use crate::command::{Client, Interrupted, LAST_WORDS};
 use crate::exit::{Code, Error};
 use crate::report::{HolderView, Who, inspect_hint, stopping};
 use crate::store::{Look, Wanted};
@@ -24,18 +24,18 @@ const FIRST_LIVE: Duration = Duration::from_secs(1);
 const FIRST_LINE: Duration = Duration::from_secs(2);
 
 /// Has SIGINT end what is waited for, so that there is a last word.
-pub(super) fn take_sigint(desk: &Desk) -> Result<(), Error> {
-    let cancel = desk.cancel.clone();
+pub(super) fn take_sigint(client: &Client) -> Result<(), Error> {
+    let cancel = client.cancel.clone();
     ctrlc::set_handler(move || cancel.fire()).map_err(|error| Code::Os.error(format!("cannot take SIGINT: {error}")))
 }
 
 /// Has the holders stop; ends when none of them holds the key, or when that took too long.
-pub(super) fn stop_and_wait(desk: &mut Desk, case: &Case<'_>, targets: &[Entry]) -> anyhow::Result<Ended> {
-    stores::check(desk.store.as_ref(), Wanted::Condemn)?;
+pub(super) fn stop_and_wait(client: &mut Client, case: &Case<'_>, targets: &[Entry]) -> anyhow::Result<Ended> {
+    stores::check(client.store.as_ref(), Wanted::Condemn)?;
     let key = case.shown();
     let mut told = false;
-    let passed = wait(desk, case, targets, &mut told);
-    desk.voice.finish(LAST_WORDS);
+    let passed = wait(client, case, targets, &mut told);
+    client.voice.finish(LAST_WORDS);
     if passed.as_ref().is_err_and(anyhow::Error::is::<Interrupted>) {
         let line = if told {
             format!("no longer waited for; the holder of `{key}` was told to stop all the same")
@@ -43,13 +43,13 @@ pub(super) fn stop_and_wait(desk: &mut Desk, case: &Case<'_>, targets: &[Entry])
             let hint = inspect_hint(case.key.as_str());
             format!("no longer waited for; whether the holder of `{key}` was told to stop is not known ({hint})")
         };
-        desk.voice.say(&line);
+        client.voice.say(&line);
     }
     Ok(if let Some(look) = passed? {
-        (Outcome::Passed, format!("`{key}` was held by {}; {}", case.was, became(&look)))
+        (ReleaseOutcome::Passed, format!("`{key}` was held by {}; {}", case.was, became(&look)))
     } else {
         let hint = "its command has not ended; wait for its lease to end, or give --now and two may run side by side";
-        (Outcome::NotPassed, format!("`{key}` is still held by {}; {hint}", case.was))
+        (ReleaseOutcome::NotPassed, format!("`{key}` is still held by {}; {hint}", case.was))
     })
 }
 
@@ -64,7 +64,7 @@ fn became(look: &Look) -> String {
 
 /// Condemns the targets and waits until none of them holds: the look that shows it, none when the time is over first.
 /// `told` becomes true once a holder's condemnation is answered.
-fn wait(desk: &mut Desk, case: &Case<'_>, targets: &[Entry], told: &mut bool) -> anyhow::Result<Option<Look>> {
+fn wait(client: &mut Client, case: &Case<'_>, targets: &[Entry], told: &mut bool) -> anyhow::Result<Option<Look>> {
     let start = Boot::now();
     let mut end = start + case.force.wait.unwrap_or(BEYOND);
     let mut unmarked: Vec<Entry> = targets.to_vec();
@@ -74,28 +74,28 @@ fn wait(desk: &mut Desk, case: &Case<'_>, targets: &[Entry], told: &mut bool) ->
         for held in unmarked.drain(..) {
             let condemn = Op::Condemn { id: held.id, ttl_ms: held.ttl_ms };
             let sent = Boot::now();
-            let said = desk.ask(|store, by| store.obey(case.key, &condemn, by))?;
+            let said = client.ask(|store, by| store.obey(case.key, &condemn, by))?;
             *told = true;
             if let (Said::Condemn(Condemnation::Marked { left_ms }), None) = (said, case.force.wait) {
                 end = end.max(sent + Duration::from_millis(left_ms) + BEYOND);
-                desk.voice.say_verbose(&format!(
+                client.voice.say_verbose(&format!(
                     "told to stop; its lease has {} left",
                     short(Duration::from_millis(left_ms))
                 ));
             }
         }
-        let most = desk.timeout.min(end.left().max(Duration::from_secs(1)));
-        let look = desk.ask_within(most, |store, by| store.look(case.key, by))?;
+        let most = client.timeout.min(end.left().max(Duration::from_secs(1)));
+        let look = client.ask_within(most, |store, by| store.look(case.key, by))?;
         let still: Vec<&Entry> =
             look.holders.iter().filter(|held| targets.iter().any(|target| target.id == held.id)).collect();
         let Some(first) = still.first() else { return Ok(Some(look)) };
         if end.left().is_zero() {
             return Ok(None);
         }
-        telling.tell(desk, first, look.now_ms);
+        telling.tell(client, first, look.now_ms);
         // The store may have lost a mark, with its data or to a failover.
         unmarked = still.into_iter().filter(|held| !look.condemned.contains(&held.id)).cloned().collect();
-        desk.pause(pause.min(end.left()))?;
+        client.pause(pause.min(end.left()))?;
         pause = timing::backoff(pause, LONGEST_PAUSE);
     }
 }
@@ -108,9 +108,9 @@ struct Telling<'a> {
 }
 
 impl Telling<'_> {
-    fn tell(&mut self, desk: &Desk, held: &Entry, now_ms: u64) {
+    fn tell(&mut self, client: &Client, held: &Entry, now_ms: u64) {
         let waited = Boot::now().since(self.start);
-        let is_live = desk.voice.can_be_live();
+        let is_live = client.voice.can_be_live();
         if waited < if is_live { FIRST_LIVE } else { FIRST_LINE } || self.is_told && !is_live {
             return;
         }
@@ -119,10 +119,10 @@ impl Telling<'_> {
         let not_renewed = before.and_then(|holder| holder.not_renewed_ms).is_some();
         let line = stopping(self.case.key.as_str(), &HolderView::new(held, true, now_ms), waited, not_renewed);
         if is_live {
-            desk.voice.live(&line);
+            client.voice.live(&line);
         } else {
             self.is_told = true;
-            desk.voice.say_waiting(&line);
+            client.voice.say_waiting(&line);
         }
     }
 }

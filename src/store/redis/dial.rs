@@ -1,10 +1,9 @@
 //! From an address to a connection that is logged in and in its database, within one deadline.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read};
+use std::fs::File;
+use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
@@ -22,6 +21,7 @@ use super::rights::Wants;
 use super::url::{Address, Place};
 use super::wire::{Cut, Wire, ready, sleep};
 use crate::clock::Boot;
+use crate::file::read_password;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::store::{Reply, StoreError};
@@ -36,8 +36,6 @@ const TLS_ANSWERS: [[u8; 2]; 2] = [*b"\x15\x03", *b"\x16\x03"];
 const TLS_PATIENCE: Duration = Duration::from_millis(500);
 /// How long a full backlog of a unix socket is left alone.
 const BACKLOG: Duration = Duration::from_millis(20);
-/// The largest password file, in bytes.
-const LONGEST_PASSWORD: u64 = 4096;
 
 /// Makes connections to one address.
 pub(super) struct Dialer {
@@ -219,29 +217,6 @@ fn greet(wire: &mut Wire, login: &[&str], db: u32) -> RedisResult<()> {
         }
     }
     Ok(())
-}
-
-/// The file's content without the newline at its end, or why not.
-fn read_password(path: &Path) -> Result<String, String> {
-    let told = |what: String| format!("the password file {} {what}", path.display());
-    // Nothing that could block: the open of a pipe would wait for its writer.
-    let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path);
-    let file = file.map_err(|err| told(format!("cannot be read: {err}")))?;
-    let regular = file.metadata().is_ok_and(|about| about.is_file());
-    if !regular {
-        return Err(told("is not a regular file".into()));
-    }
-    let mut text = String::new();
-    file.take(LONGEST_PASSWORD + 1).read_to_string(&mut text).map_err(|err| told(format!("cannot be read: {err}")))?;
-    if text.len() as u64 > LONGEST_PASSWORD {
-        return Err(told(format!("has more than {LONGEST_PASSWORD} bytes")));
-    }
-    let line = text.strip_suffix('\n').map_or(text.as_str(), |line| line.strip_suffix('\r').unwrap_or(line));
-    if line.is_empty() {
-        let what = if text.is_empty() { "is empty" } else { "has an empty line and no password" };
-        return Err(told(format!("{what}; write the password into it")));
-    }
-    Ok(line.to_owned())
 }
 
 /// A look-up on a thread of its own: the system's has no time limit.

@@ -38,12 +38,12 @@ impl Origin {
 
 /// Values of the command line, else of the file.
 #[derive(Clone, Copy)]
-pub(super) struct Given<'a> {
+pub(super) struct Sources<'a> {
     /// The file.
     pub(super) file: &'a File,
 }
 
-impl Given<'_> {
+impl Sources<'_> {
     pub(super) fn text(self, name: &str, typed: Option<&str>) -> Option<(String, Origin)> {
         match typed {
             Some(text) => Some((text.to_owned(), Origin::Option(format!("--{name}")))),
