@@ -1,23 +1,22 @@
-//! What people and their files could give to rlock, and what a server could answer, as the binary takes it.
+//! Hostile arguments, config files and replies, fed to the real binary.
 
 use std::fs;
 use std::process::{Command, Output, Stdio};
 
 use proptest::prelude::*;
 
-use crate::replies::{Liar, Says};
-use crate::strange::{SECRET, config, spoilt};
+use crate::replies::{Liar, Lie};
+use crate::{SECRET, config, mutated};
 
-/// `rlock` with nothing but these in its environment.
+/// Runs `rlock` in an otherwise empty environment.
 fn rlock(args: &[&str], environment: &[(&str, &str)]) -> Output {
     let mut command = Command::new("timeout");
     command.args(["20", env!("CARGO_BIN_EXE_rlock")]).args(args).stdin(Stdio::null());
     command.env_clear().env("PATH", "/usr/bin:/bin").env("RLOCK_CONFIG", "/dev/null");
-    command.envs(environment.iter().copied());
-    command.output().unwrap()
+    command.envs(environment.iter().copied()).output().unwrap()
 }
 
-/// What it has said: lines of its own, each without anything that a terminal obeys, none with a secret.
+/// The lines on stderr. Each must have rlock's prefix, no control characters and no password.
 #[track_caller]
 fn lines(output: &Output) -> Vec<String> {
     let text = String::from_utf8(output.stderr.clone()).expect("UTF-8");
@@ -32,7 +31,7 @@ fn lines(output: &Output) -> Vec<String> {
     lines
 }
 
-/// Something that begins well.
+/// An almost valid argument.
 fn word() -> impl Strategy<Value = String> {
     let secret = format!(
         "(redis|valkey|unix|local|redis\\+unix|rediss|etcd):(//)?([a-z%0-9]{{0,5}}:{SECRET}@)?[a-z0-9:/.?=&%#\\[\\]-]{{0,20}}"
@@ -45,13 +44,12 @@ fn word() -> impl Strategy<Value = String> {
         1 => "[a-z{}:*]{0,20}(:rlock1:)?",
         1 => any::<String>(),
     ];
-    spoilt(whole.prop_map(String::into_bytes)).prop_map(|bytes| String::from_utf8_lossy(&bytes).replace('\0', ""))
+    mutated(whole.prop_map(String::into_bytes)).prop_map(|bytes| String::from_utf8_lossy(&bytes).replace('\0', ""))
 }
 
-/// A file that begins well.
+/// An almost valid config file.
 fn file() -> impl Strategy<Value = Vec<u8>> {
     let names = "ttl|url|wait|json|label|kill-after|on-lost|report|signal|conflict-exit-code|jitter|x";
-    let names = prop::sample::select(names.split('|').map(str::to_owned).collect::<Vec<_>>());
     let values = prop_oneof![
         Just("true".to_owned()),
         Just(format!("\"redis://u:{SECRET}@h\"")),
@@ -60,42 +58,41 @@ fn file() -> impl Strategy<Value = Vec<u8>> {
         "\\[.{0,9}\\]",
         ".{0,12}",
     ];
-    // Elsewhere a URL is nonsense, and is repeated as that.
+    // Under any other name a URL is just an invalid value, which the error quotes.
     let value = |name: &str, value: String| if name == "url" { value } else { value.replace(SECRET, "pass") };
     let line = (names, values).prop_map(move |(name, text)| format!("{name} = {}\n", value(&name, text)));
     let text = proptest::collection::vec(line, 0..5).prop_map(|lines| lines.concat().into_bytes());
-    spoilt(prop_oneof![4 => text, 1 => proptest::collection::vec(any::<u8>(), 0..200)])
+    mutated(prop_oneof![4 => text, 1 => proptest::collection::vec(any::<u8>(), 0..200)])
 }
 
 proptest! {
     #![proptest_config(config(400))]
 
-    /// The command does not exist: what is well formed ends with 127 before any store is asked.
+    /// The command does not exist, so a valid command line exits with 127 before contacting a store.
     #[test]
-    fn no_word_is_too_strange(place in 0..8_usize, word in word()) {
+    fn any_argument_is_handled(place in 0..8_usize, word in word()) {
         let options = ["--url", "-k", "--ttl", "--wait", "--label", "--signal", "--kill-after"];
-        // Elsewhere a URL is nonsense, and is repeated as that.
+        // In any other option a URL is just an invalid value, which the error quotes.
         let word = if matches!(place, 0 | 7) { word } else { word.replace(SECRET, "pass") };
         let own = options.get(place).map(|option| format!("{option}={word}"));
         let own = own.map(|own| own.replacen("-k=", "-k", 1));
         let args: Vec<&str> = ["run", "-kjob"].into_iter().chain(own.as_deref()).chain(["--", "/proc/no/such"]).collect();
-        // A second key replaces none.
+        // A second key would not replace the first.
         let args: Vec<_> = args.into_iter().filter(|arg| place != 1 || *arg != "-kjob").collect();
         let from = if word.len() % 2 == 0 { "RLOCK_URL" } else { "RLOCK_CLAIM" };
         let environment = [(from, word.as_str())];
         let output = rlock(&args, if place == 7 { &environment } else { &[] });
-        // Clap names the option's own `-k` with nothing behind it.
         let said = lines(&output);
         prop_assert!(matches!(output.status.code(), Some(64 | 78 | 127)), "{:?} {:?}", args, output);
         prop_assert_eq!(said.len(), 1, "{:?} {:?}", args, output);
     }
 
     #[test]
-    fn no_file_is_too_strange(text in file()) {
+    fn any_config_file_is_handled(text in file()) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("rlock.toml");
         fs::write(&path, text).unwrap();
-        // Where the file itself opens a report, it is in a directory that does not exist.
+        // Override any report that the file names with one that cannot be created.
         let config = ["run", "--config", path.to_str().unwrap(), "--report=/proc/no/such/report", "-kjob", "--", "/proc/no/such"];
         let output = rlock(&config, &[]);
         let said = lines(&output);
@@ -104,7 +101,7 @@ proptest! {
     }
 }
 
-/// A length that a server announces is not believed: with 64 MiB of address space for everything it is told as what it is.
+/// rlock must not trust an announced length: it reports the bad reply even with only 64 MiB of address space.
 #[test]
 fn an_announced_length_takes_no_memory() {
     let liar = Liar::start();
@@ -112,7 +109,7 @@ fn an_announced_length_takes_no_memory() {
     for length in ["2147483647", "4294967296", "1099511627776", "9223372036854775807", "-5"] {
         for kind in "$*=!%~|>".chars() {
             let bytes = format!("{kind}{length}\r\n").into_bytes();
-            liar.says(Says { bytes, at_once: 99, hangs_up: true });
+            liar.set(Lie { bytes, chunk: 99, hangs_up: true });
             let args =
                 ["--as=67108864", env!("CARGO_BIN_EXE_rlock"), "inspect", "job", "--url", &url, "--store-timeout=0.1"];
             let output = Command::new("prlimit").args(args).env("RLOCK_CONFIG", "/dev/null").output().unwrap();

@@ -1,9 +1,8 @@
-//! What a server could answer: any bytes, good answers with something wrong in them, lengths without bound, values in
-//! values, through the real connection from a real socket.
+//! Hostile replies, sent over a real socket: random bytes, corrupted replies, huge lengths and deep nesting.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -14,74 +13,70 @@ use proptest::prelude::*;
 use rlock::clock::Boot;
 use rlock::store::{Foreign, Store, StoreError};
 
-use crate::strange::{SECRET, config, entry, is_fit_to_be_said, is_one_short_line, number, spoilt};
+use crate::{SECRET, assert_one_short_line, assert_printable, config, entry, mutated, number};
 
-/// What a busy machine may add to a request's limit.
+/// How far a request may overrun its deadline on a busy machine.
 const TOLERANCE: Duration = Duration::from_secs(2);
 
-/// A peer that gives the same answer to whatever it is sent.
+/// A server that gives the same reply to every request.
 pub(crate) struct Liar {
     pub(crate) port: u16,
-    says: Arc<Mutex<Says>>,
+    lie: Arc<Mutex<Lie>>,
 }
 
-/// Its answer, in how many bytes at once, and whether it hangs up then.
+/// The reply, the size of each write, and whether to hang up afterwards.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Says {
+pub(crate) struct Lie {
     pub(crate) bytes: Vec<u8>,
-    pub(crate) at_once: usize,
+    pub(crate) chunk: usize,
     pub(crate) hangs_up: bool,
 }
 
 impl Liar {
     pub(crate) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (port, says) = (listener.local_addr().unwrap().port(), Arc::<Mutex<Says>>::default());
-        let heard = Arc::clone(&says);
+        let (port, lie) = (listener.local_addr().unwrap().port(), Arc::<Mutex<Lie>>::default());
+        let shared = Arc::clone(&lie);
         thread::spawn(move || {
             for client in listener.incoming() {
-                let says = Arc::clone(&heard);
-                thread::spawn(move || converse(client.unwrap(), &says));
+                let lie = Arc::clone(&shared);
+                thread::spawn(move || converse(client.unwrap(), &lie));
             }
         });
-        Self { port, says }
+        Self { port, lie }
     }
 
-    pub(crate) fn says(&self, says: Says) {
-        *self.says.lock().unwrap() = says;
+    pub(crate) fn set(&self, lie: Lie) {
+        *self.lie.lock().unwrap() = lie;
     }
 }
 
-fn converse(mut client: TcpStream, says: &Mutex<Says>) {
+fn converse(mut client: TcpStream, lie: &Mutex<Lie>) {
     let mut buffer = vec![0; 64 << 10];
     while let Ok(1..) = client.read(&mut buffer) {
-        let says = says.lock().unwrap().clone();
-        for part in says.bytes.chunks(says.at_once.max(1)) {
-            if client.write_all(part).is_err() {
-                return;
-            }
-        }
-        if says.hangs_up {
+        let lie = lie.lock().unwrap().clone();
+        if lie.bytes.chunks(lie.chunk.max(1)).any(|part| client.write_all(part).is_err()) || lie.hangs_up {
             return;
         }
     }
 }
 
-/// A value of the protocol, as it is written.
+fn bulk(bytes: impl AsRef<[u8]>) -> Vec<u8> {
+    [format!("${}\r\n", bytes.as_ref().len()).as_bytes(), bytes.as_ref(), b"\r\n"].concat()
+}
+
+/// An encoded RESP value.
 fn value() -> impl Strategy<Value = Vec<u8>> {
-    let bulk = |bytes: Vec<u8>| [format!("${}\r\n", bytes.len()).as_bytes(), &bytes, b"\r\n"].concat();
     let words = "granted|waiting|busy|gone|renewed|condemned|held|waited|unknown|marked|dropped|none|string|hash|list";
-    let words = prop::sample::select(words.split('|').map(str::to_owned).collect::<Vec<_>>());
     let codes = "ERR|NOPERM|NOSCRIPT|WRONGPASS|LOADING|READONLY|MOVED|BUSY|OOM|NOAUTH|EXECABORT||x";
-    let codes = prop::sample::select(codes.split('|').map(str::to_owned).collect::<Vec<_>>());
-    let error = (codes, "[^\r\n]{0,60}", any::<bool>()).prop_map(|(code, text, told)| {
-        let secret = if told { SECRET } else { "" };
+    let error = (codes, "[^\r\n]{0,60}", any::<bool>()).prop_map(|(code, text, with_secret)| {
+        let secret = if with_secret { SECRET } else { "" };
         format!("-{code} {text}, with args beginning with: '{secret}'\r\n").into_bytes()
     });
     let leaf = prop_oneof![
-        4 => words.prop_map(move |word| bulk(word.into_bytes())),
+        4 => words.prop_map(bulk),
         4 => number().prop_map(|number| format!(":{number}\r\n").into_bytes()),
-        4 => number().prop_map(move |number| bulk(number.to_string().into_bytes())),
+        4 => number().prop_map(|number| bulk(number.to_string())),
         4 => entry().prop_map(bulk),
         2 => vec(any::<u8>(), 0..40).prop_map(bulk),
         2 => error,
@@ -101,14 +96,12 @@ fn value() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// Several answers in a row, as a transaction has them.
+/// One reply, or several in a row as for a transaction.
 fn answer() -> impl Strategy<Value = Vec<u8>> {
-    let queued =
-        "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n";
+    let queued = format!("+OK\r\n{}", "+QUEUED\r\n".repeat(9));
     let looked = (number(), "none|string|hash|x", number(), entry(), number(), vec(entry(), 0..3)).prop_map(
         move |(time, kind, left, held, count, waiters)| {
-            let bulk = |bytes: &[u8]| [format!("${}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat();
-            let all = waiters.iter().flat_map(|one| bulk(one)).collect::<Vec<_>>();
+            let all = waiters.iter().flat_map(bulk).collect::<Vec<_>>();
             let many = [format!("*{}\r\n", waiters.len()).as_bytes(), &all].concat();
             let time = [b"*2\r\n".to_vec(), bulk(time.to_string().as_bytes()), bulk(b"5")].concat();
             let rest = format!(":{left}\r\n:{count}\r\n").into_bytes();
@@ -126,56 +119,43 @@ fn answer() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-fn says() -> impl Strategy<Value = Says> {
-    let at_once = prop_oneof![4 => Just(1 << 20), 1 => 1..9_usize];
-    (spoilt(answer()), at_once, prop::bool::weighted(0.8)).prop_map(|(bytes, at_once, hangs_up)| Says {
-        bytes,
-        at_once,
-        hangs_up,
-    })
+fn lie() -> impl Strategy<Value = Lie> {
+    let chunk = prop_oneof![4 => Just(1 << 20), 1 => 1..9_usize];
+    let parts = (mutated(answer()), chunk, prop::bool::weighted(0.8));
+    parts.prop_map(|(bytes, chunk, hangs_up)| Lie { bytes, chunk, hangs_up })
 }
 
-/// From here on a length that is believed ends the process.
+/// From now on, allocating an announced length aborts the process.
 fn bound_memory() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let (_, hard) = getrlimit(Resource::RLIMIT_AS).unwrap();
-        setrlimit(Resource::RLIMIT_AS, hard.min(2 << 30), hard).unwrap();
-    });
+    let (_, hard) = getrlimit(Resource::RLIMIT_AS).unwrap();
+    setrlimit(Resource::RLIMIT_AS, hard.min(2 << 30), hard).unwrap();
 }
 
-fn every_request(store: &mut dyn Store, by: &dyn Fn() -> Boot) -> Vec<StoreError> {
+fn every_request(store: &mut dyn Store) -> Vec<StoreError> {
     let key = key("k");
     let mut all = Vec::new();
-    let mut note = |what, by: Boot, trouble: Option<StoreError>| {
-        assert!(Boot::now().since(by) < TOLERANCE, "{what} has taken {:?} more than it may", Boot::now().since(by));
-        all.extend(trouble);
+    let mut check = |what, request: &mut dyn FnMut(Boot) -> Option<StoreError>| {
+        let by = after(10);
+        all.extend(request(by));
+        assert!(Boot::now().since(by) < TOLERANCE, "{what} overran its deadline by {:?}", Boot::now().since(by));
     };
     let shown =
         Foreign { kind: "string".into(), what: String::new(), value: vec![], left: None, seen: b"s x".to_vec() };
-    let end = by();
-    note("ask", end, store.ask(&key, &ask(1, true), end).err());
-    let end = by();
-    note("renew", end, store.renew(&key, &renew(1), end).err());
-    let end = by();
-    note("wait", end, store.hears(&key, id(1), end).err());
-    let end = by();
-    note("look", end, store.look(&key, end).err());
-    let end = by();
-    note("condemn", end, store.condemn(&key, id(1), TTL, end).err());
-    let end = by();
-    note("remove", end, store.remove_foreign(&key, &shown, end).err());
-    let end = by();
-    note("finish", end, store.finish(&key, id(1), TTL, TTL, end).err());
-    let end = by();
-    note("drop", end, store.drop_claim(&key, id(1), TTL, end).err());
-    // A list is many requests; a server that always has one more key is left after some.
+    check("ask", &mut |by| store.ask(&key, &ask(1, true), by).err());
+    check("renew", &mut |by| store.renew(&key, &renew(1), by).err());
+    check("wait", &mut |by| store.hears(&key, id(1), by).err());
+    check("look", &mut |by| store.look(&key, by).err());
+    check("condemn", &mut |by| store.condemn(&key, id(1), TTL, by).err());
+    check("remove", &mut |by| store.remove_foreign(&key, &shown, by).err());
+    check("finish", &mut |by| store.finish(&key, id(1), TTL, TTL, by).err());
+    check("drop", &mut |by| store.drop_claim(&key, id(1), TTL, by).err());
+    // A listing takes many requests, and this server may never run out of keys.
     let mut left = 50;
-    let listed = store.list(None, end.left().max(Duration::from_millis(5)), &mut |_| {
+    let listed = store.list(None, Duration::from_millis(10), &mut |_| {
         left -= 1;
         left > 0
     });
-    note("list", Boot::now(), listed.err());
+    all.extend(listed.err());
     all
 }
 
@@ -183,16 +163,16 @@ proptest! {
     #![proptest_config(config(1000))]
 
     #[test]
-    fn no_answer_is_too_strange(says in says(), login: bool) {
+    fn any_reply_is_handled(lie in lie(), login: bool) {
         thread_local!(static LIAR: Liar = Liar::start());
         bound_memory();
         LIAR.with(|liar| {
-            liar.says(says);
-            let told = if login { format!(":{SECRET}@") } else { String::new() };
-            let (mut store, _) = open(&format!("redis://{told}127.0.0.1:{}", liar.port));
-            for trouble in every_request(&mut *store, &|| after(10)) {
-                let is_fit = if login { is_fit_to_be_said } else { is_one_short_line };
-                is_fit(&trouble.to_string());
+            liar.set(lie);
+            let userinfo = if login { format!(":{SECRET}@") } else { String::new() };
+            let (mut store, _) = open(&format!("redis://{userinfo}127.0.0.1:{}", liar.port));
+            for error in every_request(&mut *store) {
+                let check = if login { assert_printable } else { assert_one_short_line };
+                check(&error.to_string());
             }
         });
     }

@@ -1,4 +1,4 @@
-//! What could stand in a store: of another program, of another version, or spoilt.
+//! Hostile store contents: written by another program or version, or corrupted.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
@@ -10,13 +10,13 @@ use proptest::prelude::*;
 use rlock::store::{Store, StoreError};
 use serde_json::Value;
 
-use crate::strange::{config, entry, is_fit_to_be_said, number, spoilt};
+use crate::{assert_printable, config, entry, mutated, number};
 
-/// Every operation, and what was wrong with each.
+/// Runs every operation and returns the errors.
 fn every_operation(store: &mut dyn Store) -> Vec<(&'static str, StoreError)> {
     let key = key("k");
     let mut all = Vec::new();
-    let mut note = |what, trouble: Option<StoreError>| all.extend(trouble.map(|trouble| (what, trouble)));
+    let mut note = |what, error: Option<StoreError>| all.extend(error.map(|error| (what, error)));
     note("look", store.look(&key, ample()).err());
     note("ask", store.ask(&key, &ask(1, true), ample()).err());
     note("ask again", store.ask(&key, &ask(2, false), ample()).err());
@@ -31,11 +31,11 @@ fn every_operation(store: &mut dyn Store) -> Vec<(&'static str, StoreError)> {
     all
 }
 
-/// One command that puts something strange into one of the lock's keys.
+/// A command that writes a hostile value to one of the lock's keys.
 fn put() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let words = |words: &[&str]| words.iter().map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>();
     let side = |name: &str| format!("k:rlock1:{name}:{{k}}");
-    let text = || prop_oneof![4 => spoilt(entry()), 1 => vec(any::<u8>(), 0..60), 1 => Just(rlock::store::redis::script::MARKER.as_bytes().to_vec())];
+    let text = || prop_oneof![4 => mutated(entry()), 1 => vec(any::<u8>(), 0..60), 1 => Just(rlock::store::redis::script::MARKER.as_bytes().to_vec())];
     let claim = || prop_oneof![3 => (0..4_u128).prop_map(|bits| format!("{bits:032x}")), 1 => (0..4_u128).prop_map(|bits| format!("c:{bits:032x}")), 1 => ".{0,40}"];
     let end = |start: Vec<Vec<u8>>, last: Vec<u8>| start.into_iter().chain([last]).collect::<Vec<_>>();
     prop_oneof![
@@ -53,25 +53,25 @@ fn put() -> impl Strategy<Value = Vec<Vec<u8>>> {
 proptest! {
     #![proptest_config(config(600))]
 
-    /// A server's keys with values that nobody wrote: rlock says what it makes of them, and its script never breaks off.
+    /// Every operation succeeds, and the script never aborts, whatever the server's keys contain.
     #[test]
-    fn no_value_of_a_server_is_too_strange(puts in vec(put(), 1..6)) {
+    fn any_value_in_redis_is_handled(puts in vec(put(), 1..6)) {
         thread_local!(static SERVER: Server = Server::start());
         SERVER.with(|server| {
             let mut redis = server.connect();
             redis::cmd("FLUSHALL").exec(&mut redis).unwrap();
             for words in &puts {
-                // Two of them may not go together.
+                // One command may conflict with an earlier one.
                 let _ = redis::cmd(std::str::from_utf8(&words[0]).unwrap()).arg(&words[1..]).exec(&mut redis);
             }
             let (mut store, _) = open(&server.unix_url());
-            let troubles = every_operation(&mut *store);
-            assert!(troubles.is_empty(), "{troubles:?}");
+            let errors = every_operation(&mut *store);
+            assert!(errors.is_empty(), "{errors:?}");
         });
     }
 }
 
-/// A key's record in a directory of its own, held by one claim and waited for by another.
+/// A fresh local store whose one key has a holder and a waiter.
 fn local() -> (tempfile::TempDir, PathBuf, String) {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().join("locks");
@@ -84,7 +84,6 @@ fn local() -> (tempfile::TempDir, PathBuf, String) {
     (dir, root.join("keys/k"), url)
 }
 
-/// Every number in it.
 fn numbers(value: &mut Value) -> Vec<&mut Value> {
     match value {
         Value::Number(_) => vec![value],
@@ -96,20 +95,20 @@ fn numbers(value: &mut Value) -> Vec<&mut Value> {
 
 fn survives(url: &str, folder: &Path) {
     let (mut store, _) = open(url);
-    for (what, trouble) in every_operation(&mut *store) {
-        is_fit_to_be_said(&trouble.to_string());
-        // A record that is gone may be one that is just being removed.
-        let is_gone = matches!(&trouble, StoreError::Unavailable(text) if text.contains("is gone or broken"));
-        assert!(is_gone || matches!(trouble, StoreError::Config(_)), "{what}: {trouble:?} in {}", folder.display());
+    for (what, error) in every_operation(&mut *store) {
+        assert_printable(&error.to_string());
+        // A missing record may just be in the middle of its removal.
+        let is_gone = matches!(&error, StoreError::Unavailable(text) if text.contains("is gone or broken"));
+        assert!(is_gone || matches!(error, StoreError::Config(_)), "{what}: {error:?} in {}", folder.display());
     }
 }
 
 proptest! {
     #![proptest_config(config(600))]
 
-    /// A record that is whole, and says what nobody would have written.
+    /// A well-formed record with values that rlock would never write.
     #[test]
-    fn no_record_is_too_strange(changes in vec((any::<prop::sample::Index>(), number()), 1..4)) {
+    fn any_number_in_a_record_is_handled(changes in vec((any::<prop::sample::Index>(), number()), 1..4)) {
         let (_dir, folder, url) = local();
         record::change(&folder, |record| {
             for (at, number) in &changes {
@@ -121,9 +120,8 @@ proptest! {
         survives(&url, &folder);
     }
 
-    /// Files that are not whole.
     #[test]
-    fn no_file_is_too_broken(
+    fn any_corrupt_record_is_handled(
         which in 0..3_usize,
         noise in prop::option::weighted(0.2, vec(any::<u8>(), 0..200)),
         at: prop::sample::Index,
@@ -134,7 +132,7 @@ proptest! {
         for name in [&["a"][..], &["b"], &["a", "b"]][which] {
             let path = folder.join(name);
             let mut bytes = fs::read(&path).unwrap();
-            // Beyond the text stand zeros that nobody reads.
+            // The text is followed by zero padding that is never read.
             let at = at.index(600.min(bytes.len()));
             match &noise {
                 Some(noise) => bytes.clone_from(noise),

@@ -1,4 +1,4 @@
-//! What is parsed and written again, in this process: thousands of cases where a process for each would be hundreds.
+//! Parsers and their round trips. These run in-process, which allows thousands of cases instead of hundreds.
 
 use std::ffi::OsStr;
 
@@ -10,7 +10,7 @@ use rlock::report::Who;
 use rlock::store::redis::script::{Stored, entry_text, key_of, parse_entry, side_key};
 use rlock::stores::Url;
 
-use crate::strange::{SECRET, config, entry, is_fit_to_be_said, spoilt};
+use crate::{SECRET, assert_printable, config, entry, mutated};
 
 fn url() -> impl Strategy<Value = String> {
     let form = format!(
@@ -18,36 +18,36 @@ fn url() -> impl Strategy<Value = String> {
          (@|:|/|#)?([a-z?]{{0,4}}(pass=)?{SECRET})?"
     );
     let form = proptest::string::string_regex(&form).unwrap().prop_map(String::into_bytes);
-    prop_oneof![1 => any::<String>(), 9 => spoilt(form).prop_map(|bytes| String::from_utf8_lossy(&bytes).into_owned())]
+    prop_oneof![1 => any::<String>(), 9 => mutated(form).prop_map(|bytes| String::from_utf8_lossy(&bytes).into_owned())]
 }
 
 proptest! {
     #![proptest_config(config(10_000))]
 
     #[test]
-    fn a_url_is_a_place_or_told_without_its_secret(text in url()) {
+    fn a_url_never_shows_its_password(text in url()) {
         match Url::parse(&text) {
             Ok(url) => {
                 let name = url.name();
-                // Where no host stands before it, what looks like a login is part of a path, and paths are shown.
+                // Without a host, an apparent login is part of a path, and paths are shown.
                 let has_login = text.contains(&format!(":{SECRET}@")) && !text.contains("local") && !text.contains("unix");
-                // A host that is called like it is no secret.
+                // A host name that equals the password is not a leak.
                 let has_login = has_login && text.matches(SECRET).count() == 1;
                 prop_assert!(!(has_login && name.contains(SECRET)), "{name}");
-                // What is shown can be typed, but for what must be encoded in a path.
+                // The displayed name parses again, unless its path needs encoding.
                 if !name.contains(['%', '?', '#', ' ', '\\']) && !name.contains(char::is_control) {
                     prop_assert_eq!(Url::parse(&name).map(|again| again.name()), Ok(name));
                 }
             }
             Err(why) => {
-                is_fit_to_be_said(&why);
+                assert_printable(&why);
                 prop_assert!(!why.contains(char::is_control));
             }
         }
     }
 
     #[test]
-    fn a_key_is_itself_and_its_side_keys_are_its_own(text in prop_oneof![".{0,30}", "[a-c{}:]{0,12}(:rlock1)?[:{}a]{0,3}"]) {
+    fn a_key_and_its_side_keys_round_trip(text in prop_oneof![".{0,30}", "[a-c{}:]{0,12}(:rlock1)?[:{}a]{0,3}"]) {
         match Key::parse(&text) {
             Ok(key) => {
                 prop_assert_eq!(key.as_str(), &text);
@@ -57,12 +57,12 @@ proptest! {
             }
             Err(why) => prop_assert!(!why.is_empty() && !why.contains(char::is_control)),
         }
-        // Whatever else is among a server's keys.
+        // A server may contain any other key too.
         let _ = key_of(&text, "token");
     }
 
     #[test]
-    fn an_entry_survives_its_text(
+    fn an_entry_round_trips(
         (bits, limit, process) in (any::<u128>(), any::<u32>(), any::<bool>()),
         numbers in [0..1_u64 << 53, 0..1 << 53, 0..1 << 53, 0..1 << 53],
         record in prop_oneof![Just(String::new()), "\"[a-z]{1,5}\":.{0,60}"],
@@ -74,7 +74,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_of_an_entry_is_too_strange(bytes in prop_oneof![spoilt(entry()), proptest::collection::vec(any::<u8>(), 0..99)]) {
+    fn any_entry_text_is_handled(bytes in prop_oneof![mutated(entry()), proptest::collection::vec(any::<u8>(), 0..99)]) {
         if let Stored::Holder(entry) = Stored::of(&bytes) {
             let text = entry_text(&entry);
             prop_assert_eq!(Some(*entry.clone()), parse_entry(&text));
@@ -84,12 +84,12 @@ proptest! {
     }
 
     #[test]
-    fn the_claims_around_a_run_are_passed_on(text in "([0-9a-f]{31,33}@[^,]{0,9},?|.{0,9},?){0,6}", bits: u128) {
+    fn enclosing_claims_are_passed_on(text in "([0-9a-f]{31,33}@[^,]{0,9},?|.{0,9},?){0,6}", bits: u128) {
         let (id, key) = (ClaimId::from_bits(bits), Key::parse("a b,c").unwrap());
         let value = Nest::read(Some(OsStr::new(&text))).with(id, &key);
         let nest = Nest::read(Some(OsStr::new(&value)));
         prop_assert!(nest.has(id));
-        // Nothing is lost and nothing comes twice on the way down.
+        // Nesting again neither loses nor duplicates a claim.
         let again = nest.with(id, &key);
         prop_assert_eq!(again.strip_prefix(&value).map(|rest| rest.split(',').count()), Some(2), "{} {}", value, again);
     }

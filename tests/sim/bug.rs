@@ -1,61 +1,56 @@
-//! Bugs that are put into the simulated parts on purpose. Each must be caught, and soon.
+//! Bugs planted in the modelled parts. The laws must catch each within [`SEEDS`] seeds.
 
 use crate::plan::Plan;
-use crate::seeds::play;
+use crate::seeds::first_to_break;
 
-/// Within so many seeds.
-const SOON: u64 = 1000;
+const SEEDS: u64 = 1000;
 
-/// One of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
-    /// The deadline counts from the answer instead of from the request.
+    /// The deadline counts from the reply instead of the request.
     DeadlineFromReply,
-    /// A request without an answer moves the deadline.
+    /// An unanswered request extends the deadline.
     DeadlineFromUnanswered,
-    /// After its drop the id asks once more.
+    /// A claim asks again after its drop.
     IdUsedAgain,
     /// A wait ends without its drop.
     NoDrop,
-    /// A release frees the key whoever holds it.
+    /// A release frees the key no matter who holds it.
     ReleaseOfAnybody,
-    /// Signals go to the command's first process alone.
+    /// Signals reach only the command's first process.
     SignalToOnePid,
-    /// Without a keeper only rlock ends the command.
+    /// The keeper never stops the command.
     NoKeeper,
-    /// A waiter counts for ever.
+    /// Waiters never expire.
     HeartbeatIgnored,
     /// A renewal follows the release.
     RenewAfterRelease,
-    /// Nobody is called, and nobody looks by himself.
+    /// The server wakes no waiter, and no waiter polls.
     NoWakeUp,
-    /// A drop leaves no trace.
+    /// A drop leaves no tombstone.
     NoTombstone,
 }
 
-/// What each must be caught by: a part of the law's words.
+/// Part of the message of the law that must catch each bug.
 const CAUGHT_BY: [(Bug, &str); 11] = [
-    (Bug::DeadlineFromReply, "goes by a deadline that is later than its lease"),
-    (Bug::DeadlineFromUnanswered, "goes by a deadline that is later than its lease"),
+    (Bug::DeadlineFromReply, "deadline later than its lease"),
+    (Bug::DeadlineFromUnanswered, "deadline later than its lease"),
     (Bug::IdUsedAgain, "uses its id after its drop"),
-    (Bug::NoDrop, "got the key although its run is over"),
-    (Bug::ReleaseOfAnybody, "was removed by Op(Drop"),
-    (Bug::SignalToOnePid, "runs and its lease has passed"),
+    (Bug::NoDrop, "got the key after its run ended"),
+    (Bug::ReleaseOfAnybody, "was removed by Drop"),
+    (Bug::SignalToOnePid, "runs without a lease"),
     (Bug::NoKeeper, "died after its lease"),
     (Bug::HeartbeatIgnored, "was free"),
     (Bug::RenewAfterRelease, "uses its id after its drop"),
     (Bug::NoWakeUp, "was free"),
-    (Bug::NoTombstone, "got the key although its run is over"),
+    (Bug::NoTombstone, "got the key after its run ended"),
 ];
 
 #[test]
 fn every_bug_is_caught() {
     for (bug, law) in CAUGHT_BY {
-        let caught = (0..SOON / 50).find_map(|part| {
-            let (_, broken) = play(part * 50, 50, Some(bug), Plan::of);
-            broken.into_iter().find(|one| one.law.contains(law))
-        });
-        let caught = caught.unwrap_or_else(|| panic!("{bug:?} was not caught by \"{law}\" in {SOON} seeds"));
+        let caught = first_to_break(law, SEEDS, Some(bug), Plan::of);
+        let caught = caught.unwrap_or_else(|| panic!("{bug:?} was not caught by \"{law}\" in {SEEDS} seeds"));
         println!("{bug:?}: seed {} {}", caught.seed, caught.law);
     }
 }

@@ -1,4 +1,4 @@
-//! The keeper and the command of one owner, and what befalls its processes from outside.
+//! An owner's keeper and command, and the faults that hit its processes.
 
 use rlock::child::Ending;
 use rlock::clock::Boot;
@@ -18,24 +18,18 @@ const KILL: i32 = 9;
 pub(crate) enum Command {
     NotYet,
     Runs,
-    /// Its first process has ended, and others of it run.
-    Rest,
+    /// The first process has ended, but its descendants still run.
+    Orphans,
     Dead,
 }
 
-/// The keeper, as far as it decides anything.
-#[derive(Debug)]
+/// The state behind the keeper's decisions.
+#[derive(Debug, Default)]
 pub(crate) struct Keeper {
-    pub(crate) lives: bool,
+    pub(crate) is_gone: bool,
     pub(crate) instants: Option<Instants>,
     pub(crate) has_signalled: bool,
     pub(crate) has_killed: bool,
-}
-
-impl Default for Keeper {
-    fn default() -> Self {
-        Self { lives: true, instants: None, has_signalled: false, has_killed: false }
-    }
 }
 
 impl World {
@@ -51,7 +45,7 @@ impl World {
     pub(crate) fn keeper(&mut self, owner: usize) {
         let now = self.boot(owner);
         let one = &mut self.owners[owner];
-        if !one.keeper.lives || !one.runs() || self.bug == Some(Bug::NoKeeper) {
+        if one.keeper.is_gone || !one.runs() || self.bug == Some(Bug::NoKeeper) {
             return;
         }
         let Some(instants) = one.keeper.instants else { return };
@@ -69,11 +63,10 @@ impl World {
         self.after(0, Happening::Hears(owner, Input::KeeperActed));
     }
 
-    /// The keeper is told to start the command.
     pub(crate) fn spawn(&mut self, owner: usize) {
         let now = self.boot(owner);
         let one = &mut self.owners[owner];
-        if !one.keeper.lives {
+        if one.keeper.is_gone {
             return;
         }
         if one.keeper.instants.is_some_and(|instants| now >= instants.signal_at.unwrap_or(instants.kill_at)) {
@@ -81,8 +74,7 @@ impl World {
             return;
         }
         one.command = Command::Runs;
-        let number = one.number;
-        self.checker.starts(self.now, owner, number);
+        self.checker.on_command_start(owner, one.number);
         let work = self.plan.owners[owner].work;
         let soon = self.random.below(LATE);
         self.after(work, Happening::Dead(owner, Ending::Code(0)));
@@ -94,8 +86,8 @@ impl World {
     }
 
     pub(crate) fn signal(&mut self, owner: usize, number: i32) {
-        if let Some(heeds) = self.plan.owners[owner].heeds {
-            self.after(heeds, Happening::Dead(owner, Ending::Signal(number)));
+        if let Some(exits_in) = self.plan.owners[owner].exits_in {
+            self.after(exits_in, Happening::Dead(owner, Ending::Signal(number)));
         }
     }
 
@@ -107,19 +99,19 @@ impl World {
     pub(crate) fn dead(&mut self, owner: usize, ending: Ending) {
         let one = &mut self.owners[owner];
         let (killed, one_pid) = (ending == Ending::Signal(KILL), self.bug == Some(Bug::SignalToOnePid));
-        if one.command == Command::Rest && killed && !one_pid {
-            self.rest_dead(owner);
+        if one.command == Command::Orphans && killed && !one_pid {
+            self.orphans_dead(owner);
             return;
         }
         if one.command != Command::Runs {
             return;
         }
-        one.command = Command::Rest;
-        let tells = one.keeper.lives;
+        one.command = Command::Orphans;
+        let tells = !one.keeper.is_gone;
         if matches!(ending, Ending::Code(_)) || killed && !one_pid {
-            self.rest_dead(owner);
+            self.orphans_dead(owner);
         } else {
-            self.after(self.plan.owners[owner].rest, Happening::RestDead(owner));
+            self.after(self.plan.owners[owner].rest, Happening::OrphansDead(owner));
         }
         if tells {
             let soon = self.random.below(MS);
@@ -127,27 +119,25 @@ impl World {
         }
     }
 
-    pub(crate) fn rest_dead(&mut self, owner: usize) {
-        if self.owners[owner].command == Command::Rest {
+    pub(crate) fn orphans_dead(&mut self, owner: usize) {
+        if self.owners[owner].command == Command::Orphans {
             self.owners[owner].command = Command::Dead;
-            self.checker.ends(self.now, owner, &self.server);
+            self.checker.on_command_end(owner, &self.server);
         }
     }
 
     pub(crate) fn stop(&mut self, owner: usize, time: Time, machine: bool) {
         let until = self.now + time;
         let one = &mut self.owners[owner];
-        if !one.keeper.lives && !machine {
-            // Of the two one is assumed to run.
+        if one.keeper.is_gone && !machine {
+            // The promises assume that either rlock or the keeper runs.
             return;
         }
         let stopped = if machine { &mut one.machine_stopped_until } else { &mut one.stopped_until };
         *stopped = until.max(*stopped);
         one.was_stopped |= time > 0;
-        if time > 0 {
-            self.checker.disturbed(owner);
-        }
-        // On the way back it looks at the time before anything else.
+        self.checker.claims[owner].disturbed |= time > 0;
+        // On resuming, rlock checks the time first.
         self.at(until, Happening::Main(owner));
     }
 
@@ -158,9 +148,9 @@ impl World {
         }
         one.rlock_lives = false;
         let turn = one.turn;
-        self.checker.died(self.now, owner);
+        self.checker.on_kill(owner);
         self.after(MS, Happening::Unlisten(owner, turn, false));
-        // The keeper hears of it at once; without one the first process dies with its parent.
+        // The keeper notices at once; without a keeper the first process dies with its parent.
         let soon = self.random.below(LATE);
         let dies_in = self.plan.owners[owner].dies_in;
         self.after(soon + dies_in, Happening::Dead(owner, Ending::Signal(KILL)));
@@ -168,17 +158,17 @@ impl World {
 
     pub(crate) fn kill_keeper(&mut self, owner: usize) {
         let one = &mut self.owners[owner];
-        // Of the two one is assumed to run.
-        if !one.keeper.lives || one.is_over || one.stopped_until > self.now {
+        // The promises assume that either rlock or the keeper runs.
+        if one.keeper.is_gone || one.is_over || one.stopped_until > self.now {
             return;
         }
-        one.keeper.lives = false;
-        self.checker.disturbed(owner);
+        one.keeper.is_gone = true;
+        self.checker.claims[owner].disturbed = true;
         self.after(MS, Happening::Hears(owner, Input::KeeperGone));
     }
 
     pub(crate) fn term(&mut self, owner: usize) {
-        self.checker.disturbed(owner);
+        self.checker.claims[owner].disturbed = true;
         let input = Input::Signal { number: TERM, from_terminal: false, from_command: false };
         self.after(0, Happening::Hears(owner, input));
     }

@@ -1,28 +1,26 @@
-//! What an owner's claim waits for, and its end of the line to the server.
+//! The carrier's side of the connection: what it waits for, and how each wait ends.
 
 use std::time::Duration;
 
 use rlock::claim::{Op, Said};
 use rlock::clock::Boot;
-use rlock::hold::claimant::{Claimant, Heard, Request};
+use rlock::hold::claimant::{Heard, Request};
 use rlock::store::{self, Look, StoreError};
 use rlock::timing;
 
 use crate::owner::Owner;
 
-/// As in the Redis store: how late a server ends a BLPOP, and the shortest wait that is worth one.
+/// As in the Redis store: how late a BLPOP may time out, and the shortest wait that is worth a BLPOP.
 const TICK: Duration = Duration::from_millis(110);
 const LEAST_WAIT: Duration = Duration::from_millis(50);
 
-/// What is asked of the server.
+/// A request to the server.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Op(Op),
     Look,
     /// BLPOP on the claim's wake list.
-    Listen {
-        time: Duration,
-    },
+    Listen(Duration),
 }
 
 impl From<Request> for Call {
@@ -34,18 +32,18 @@ impl From<Request> for Call {
     }
 }
 
-/// What the server says.
+/// The server's reply.
 #[derive(Clone, Debug)]
-pub(crate) enum Told {
+pub(crate) enum Response {
     Said(Said),
     Looked,
-    Called(bool),
+    WakeUp(bool),
 }
 
 /// How a wait ended.
 #[derive(Clone, Debug)]
 pub(crate) enum Woken {
-    Told(Told, Duration),
+    Response(Response, Duration),
     Failed(StoreError),
     Time,
 }
@@ -53,12 +51,12 @@ pub(crate) enum Woken {
 /// What the claim waits for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Waits {
-    /// The answer to a request that was sent then.
+    /// The reply to a request.
     Answer { sent: Boot },
-    /// A call, at most until then.
-    Call { until: Boot },
-    /// The rest of a time in which nobody calls.
-    RestOfCall { until: Boot },
+    /// A wake-up, in BLPOP.
+    WakeUp { until: Boot },
+    /// The remainder of such a wait, too short for a BLPOP.
+    Remainder { until: Boot },
     /// An instant, or an order.
     Rest,
 }
@@ -76,7 +74,7 @@ impl Line {
         store::Line { round_trip, is_up: self.is_up, clock: None, now_ms: 0 }
     }
 
-    /// How long a BLPOP may last in the time that is left, if it is worth one.
+    /// The BLPOP timeout that fits into `left`, unless it would be too short.
     pub(crate) fn listens_for(&self, left: Duration) -> Option<Duration> {
         let spare = TICK + self.shown().round_trip.unwrap_or_default() * 3;
         (left > spare + LEAST_WAIT).then(|| left.saturating_sub(spare))
@@ -84,47 +82,41 @@ impl Line {
 }
 
 impl Owner {
-    /// The claim hears how its wait ended. Until when it goes on waiting, if it does.
+    /// Tells the claimant how its wait ended. If the wait continues, returns its end instead.
     pub(crate) fn hear(&mut self, now: Boot, woken: Woken, is_blind: bool) -> Option<Boot> {
         let Some(claimant) = &mut self.claimant else { return None };
-        let failed = if let Woken::Failed(trouble) = &woken { Some(trouble.clone()) } else { None };
-        if !matches!(self.waits, Waits::Rest | Waits::RestOfCall { .. }) {
-            self.line.is_up = failed.is_none();
+        let is_cancelled = matches!(woken, Woken::Failed(StoreError::Cancelled));
+        if !matches!(self.waits, Waits::Rest | Waits::Remainder { .. }) {
+            self.line.is_up = !matches!(woken, Woken::Failed(_));
         }
+        let rest = if is_blind { |_, _| Duration::from_secs(24 * 3600) } else { timing::rest };
         match (self.waits, woken) {
-            (Waits::Answer { sent }, Woken::Told(told, round_trip)) => {
+            (Waits::Answer { sent }, Woken::Response(response, round_trip)) => {
                 self.line.round_trips = [Some(round_trip), self.line.round_trips[0]];
-                let heard = match told {
-                    Told::Said(said) => Heard::Said(said),
-                    Told::Looked | Told::Called(_) => Heard::Look(Look::default()),
+                let heard = match response {
+                    Response::Said(said) => Heard::Said(said),
+                    Response::Looked | Response::WakeUp(_) => Heard::Look(Look::default()),
                 };
-                answered(claimant, (sent, now), &self.line, is_blind, Ok(heard));
+                claimant.heard((sent, now), &self.line.shown(), rest, Ok(heard));
             }
-            (Waits::Answer { sent }, Woken::Failed(trouble)) => {
-                answered(claimant, (sent, now), &self.line, is_blind, Err(trouble));
+            (Waits::Answer { sent }, Woken::Failed(error)) => {
+                claimant.heard((sent, now), &self.line.shown(), rest, Err(error));
             }
-            (Waits::Call { until }, Woken::Told(Told::Called(false), _)) => {
-                self.waits = Waits::RestOfCall { until };
+            (Waits::WakeUp { until }, Woken::Response(Response::WakeUp(false), _)) => {
+                self.waits = Waits::Remainder { until };
                 return Some(until);
             }
-            (Waits::Call { until }, Woken::Told(..)) => claimant.listened(now, until, Ok(true)),
-            (Waits::Call { until } | Waits::RestOfCall { until }, Woken::Failed(trouble)) => {
-                claimant.listened(now, until, Err(trouble));
+            (Waits::WakeUp { until }, Woken::Response(..)) => claimant.listened(now, until, Ok(true)),
+            (Waits::WakeUp { until } | Waits::Remainder { until }, Woken::Failed(error)) => {
+                claimant.listened(now, until, Err(error));
             }
-            (Waits::RestOfCall { until }, _) => claimant.listened(now, until, Ok(false)),
+            (Waits::Remainder { until }, _) => claimant.listened(now, until, Ok(false)),
             (Waits::Rest, _) | (_, Woken::Time) => {}
         }
-        if failed == Some(StoreError::Cancelled) {
+        if is_cancelled {
             self.is_fired = false;
             claimant.interrupted(self.orders.pop_front(), now);
         }
         None
     }
-}
-
-fn answered(claimant: &mut Claimant, times: (Boot, Boot), line: &Line, is_blind: bool, reply: store::Reply<Heard>) {
-    let rest = |position, lapse| {
-        if is_blind { Duration::from_secs(24 * 3600) } else { timing::rest(position, lapse) }
-    };
-    claimant.heard(times, &line.shown(), rest, reply);
 }

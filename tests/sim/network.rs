@@ -1,54 +1,52 @@
-//! Messages between an owner's thread and the server, and all that can become of them.
+//! Messages between an owner's carrier and the server, and how they get lost, delayed or duplicated.
 
 use std::time::Duration;
 
-use rlock::claim::Op;
+use rlock::claim::{Answer, Op, Said};
 use rlock::store::StoreError;
 
-use crate::bug::Bug;
-use crate::checker::Checker;
 use crate::clock::{MS, S, Time, nanos};
-use crate::line::{Call, Told, Woken};
-use crate::server::{Health, Server};
+use crate::line::{Call, Response, Woken};
+use crate::server::Health;
 use crate::world::{Happening, World};
 
-/// How late a late message is at most, and a doubled one; well below the life of a tombstone.
+/// The longest delay of a late or duplicated message; far shorter than a tombstone lasts.
 const LATE: Time = 15 * S;
-/// The server looks ten times a second whose BLPOP is over.
+/// The server checks BLPOP timeouts ten times a second.
 const TICK: Time = 100 * MS;
 
-/// A request on its way.
+/// A request in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     pub(crate) claim: usize,
-    /// Who waits for the answer; nobody for what is posted, and for an operator.
+    /// The turn that awaits the reply; `None` for a fire-and-forget request or an operator's.
     pub(crate) turn: Option<u64>,
     pub(crate) call: Call,
     pub(crate) sent: Time,
 }
 
-/// What an owner's thread has asked.
+/// A carrier's outstanding request.
 pub(crate) struct Asked {
     pub(crate) call: Call,
-    /// When it reaches the server; empty if it never does, none if it has not left.
+    /// When it reaches the server: empty if it is lost, `None` if it has not been sent yet.
     pub(crate) arrives: Option<Vec<Time>>,
 }
 
 impl World {
-    /// How long one way takes just now.
+    /// Draws a one-way latency.
     pub(crate) fn leg(&mut self) -> Time {
         let leg = self.plan.leg;
         leg + if self.random.one_in(4) { self.random.skewed(leg) } else { self.random.below(leg / 4 + 1) }
     }
 
-    /// When a message between them arrives that leaves now: never, once or twice.
+    /// When a message sent now, `to` the server or from it, arrives: never, once or twice.
     fn arrivals(&mut self, owner: usize, to: bool) -> Vec<Time> {
         let now = self.now;
         let (cut_to, cut_from) = self.owners[owner].cut;
         let cut_until = if to { cut_to } else { cut_from };
         let mut first = now + self.leg();
         if cut_until > now {
-            // The kernel sends it again when the line is back, or has given up by then.
+            // TCP retransmits when the link is back, unless it has given up by then.
             if self.random.one_in(2) {
                 return Vec::new();
             }
@@ -62,22 +60,24 @@ impl World {
         }
         let mut arrivals = vec![first];
         if self.random.ppm(self.plan.twice_ppm) {
-            self.checker.doubled(owner);
+            self.checker.claims[owner].duplicated = true;
             arrivals.push(first + self.random.skewed(2 * S).min(LATE));
         }
         arrivals
     }
 
-    /// The thread asks something; it is in `turn` now.
+    /// Sends a request in the carrier's current turn, dialling first if necessary.
     pub(crate) fn request(&mut self, owner: usize, call: Call, connected: bool) {
         let turn = self.owners[owner].turn;
-        self.checker.sends(self.now, owner, &call);
+        if let Call::Op(op) = &call {
+            self.checker.on_send(owner, op);
+        }
         self.owners[owner].asked = Some(Asked { call: call.clone(), arrives: None });
         let fired = self.owners[owner].is_fired;
         if connected {
             self.transmit(owner, turn, call);
         } else if !fired {
-            // There and back before the first byte of it leaves.
+            // The handshake takes a round trip.
             let (there, back) = (self.arrivals(owner, true), self.arrivals(owner, false));
             if self.server.health == Health::Down {
                 let refused = Woken::Failed(StoreError::Indeterminate("refused".into()));
@@ -109,14 +109,14 @@ impl World {
         }
     }
 
-    /// The thread goes on without an answer: its connection is closed, and after a drop the others carry it as well.
+    /// The carrier gives up on a reply. An unanswered drop is also sent down every earlier unanswered connection.
     pub(crate) fn unanswered(&mut self, owner: usize, turn: u64) {
         let Some(Asked { call, arrives }) = self.owners[owner].asked.take() else { return };
         let Some(arrives) = arrives.or_else(|| matches!(call, Call::Op(Op::Drop { .. })).then(Vec::new)) else {
             return;
         };
         match call {
-            Call::Listen { .. } => {
+            Call::Listen(_) => {
                 if let Some(at) = self.arrivals(owner, true).first() {
                     let after_it = arrives.iter().max().map_or(*at, |came| (came + 1).max(*at));
                     self.at(after_it, Happening::Unlisten(owner, turn, false));
@@ -131,9 +131,7 @@ impl World {
                 }
                 self.owners[owner].unanswered.extend(arrives.iter().max());
             }
-            Call::Op(_) => {
-                self.owners[owner].unanswered.extend(arrives.iter().max());
-            }
+            Call::Op(_) => self.owners[owner].unanswered.extend(arrives.iter().max()),
         }
     }
 
@@ -154,10 +152,10 @@ impl World {
     fn serve(&mut self, message: Message) {
         let Message { claim, turn, call, sent } = message;
         self.checker.counts.requests += 1;
-        if let Call::Listen { time } = call {
+        if let Call::Listen(time) = call {
             let Some(turn) = turn else { return };
             if self.server.listen(self.now, claim, turn) {
-                self.answer(claim, Some(turn), &Told::Called(true), sent);
+                self.answer(claim, Some(turn), &Response::WakeUp(true), sent);
             } else {
                 let time = nanos(time) + self.random.below(TICK);
                 self.after(time, Happening::Unlisten(claim, turn, true));
@@ -165,47 +163,41 @@ impl World {
             return;
         }
         let key = self.plan.owners[claim].key;
-        let before = Checker::before(&self.server.keys[key]);
-        let (told, events) = self.server.operate(self.now, key, &call);
-        self.checker.after(self.now, &self.server, (key, claim), &call, &before, &events);
-        if Server::is_granted(&told) {
-            self.checker.confirmed(self.now, &self.server.keys[key], claim);
+        let (response, events) = if let Call::Op(op) = &call {
+            let old = self.server.keys[key].clone();
+            let (said, events) = self.server.operate(self.now, key, op.clone());
+            self.checker.on_op(&self.server, claim, op, &old, &events);
+            (Response::Said(said), events)
+        } else {
+            (Response::Looked, Vec::new())
+        };
+        self.checker.on_reply(&self.server.keys[key], key);
+        if matches!(response, Response::Said(Said::Ask(Answer::Granted { .. }))) {
+            self.checker.on_confirm(&self.server.keys[key], claim);
         }
         if self.trace {
-            println!(
-                "  {claim} is told {told:?}, {:?}",
-                events.iter().map(|e| (e.what, e.entry.id)).collect::<Vec<_>>()
-            );
+            let events: Vec<_> = events.iter().map(|event| (event.what, event.entry.id)).collect();
+            println!("  reply to {claim}: {response:?}, {events:?}");
         }
         for event in &events {
-            if let Some((who, turn)) = self.server.call(self.now, event) {
-                self.answer(who, Some(turn), &Told::Called(true), self.now);
+            if let Some((who, turn)) = self.server.wake(self.now, event) {
+                self.answer(who, Some(turn), &Response::WakeUp(true), self.now);
             }
         }
-        self.answer(claim, turn, &told, sent);
+        self.answer(claim, turn, &response, sent);
     }
 
     pub(crate) fn unlisten(&mut self, owner: usize, turn: u64, answers: bool) {
         if self.server.unlisten(owner, turn) && answers && self.server.health == Health::Up {
-            self.answer(owner, Some(turn), &Told::Called(false), self.now);
+            self.answer(owner, Some(turn), &Response::WakeUp(false), self.now);
         }
     }
 
-    fn answer(&mut self, owner: usize, turn: Option<u64>, told: &Told, sent: Time) {
+    fn answer(&mut self, owner: usize, turn: Option<u64>, response: &Response, sent: Time) {
         let Some(turn) = turn else { return };
         for at in self.arrivals(owner, false) {
             let round_trip = Duration::from_nanos(at - sent);
-            self.at(at, Happening::Woken(owner, turn, Woken::Told(told.clone(), round_trip)));
-        }
-    }
-
-    /// A bug that sends once more what must not be sent any more.
-    pub(crate) fn sends_after_all(&mut self, owner: usize, call: Call) {
-        if matches!(self.bug, Some(Bug::RenewAfterRelease | Bug::IdUsedAgain)) {
-            self.owners[owner].turn += 1;
-            let turn = self.owners[owner].turn;
-            self.checker.sends(self.now, owner, &call);
-            self.transmit(owner, turn, call);
+            self.at(at, Happening::Woken(owner, turn, Woken::Response(response.clone(), round_trip)));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! rlock: one owner of the simulation, with the real decisions of both its threads.
+//! An owner: one simulated rlock process, with the real decisions of its main thread and its carrier.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,28 +17,27 @@ use rlock::timing;
 use crate::bug::Bug;
 use crate::clock::{MS, Time, nanos};
 use crate::command::{Command, Keeper, TERM};
-use crate::line::{Call, Line, Told, Waits, Woken};
+use crate::line::{Call, Line, Response, Waits, Woken};
 use crate::network::Asked;
 use crate::plan::{LATE, Spec};
 use crate::server;
 use crate::world::{Happening, World};
 
-#[expect(clippy::struct_excessive_bools, reason = "facts that do not depend on each other")]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Owner {
     pub(crate) claimant: Option<Claimant>,
-    /// What the claim waits for.
     pub(crate) waits: Waits,
     pub(crate) line: Line,
-    /// An order has come that the claim has not heard.
+    /// The carrier's cancel has fired: an order is pending.
     pub(crate) is_fired: bool,
     pub(crate) orders: VecDeque<Order>,
     news: Vec<News>,
-    /// The thread's turns are counted: what was to end an earlier one does nothing.
+    /// Counts the carrier's waits, so that a wake-up for an earlier one is ignored.
     pub(crate) turn: u64,
     pub(crate) asked: Option<Asked>,
-    /// When what was never answered reaches the server.
+    /// When the unanswered requests reach the server.
     pub(crate) unanswered: Vec<Time>,
-    /// Until when it is cut off from the server, and the server from it.
+    /// Until when messages to the server, and from it, are cut off.
     pub(crate) cut: (Time, Time),
     pub(crate) run: Run,
     tick_at: Option<Boot>,
@@ -87,7 +86,7 @@ impl Owner {
     }
 
     pub(crate) fn runs(&self) -> bool {
-        matches!(self.command, Command::Runs | Command::Rest)
+        matches!(self.command, Command::Runs | Command::Orphans)
     }
 }
 
@@ -100,14 +99,14 @@ impl World {
         self.plan.owners[owner].clock.when_boot(shown)
     }
 
-    /// Until when whoever would do this is stopped, if it is.
+    /// When the process that `what` concerns resumes, if it is stopped.
     pub(crate) fn stopped_until(&self, what: &Happening) -> Option<Time> {
         let (owner, is_rlock) = match what {
             Happening::Woken(owner, ..) | Happening::Main(owner) | Happening::Hears(owner, _) => (*owner, true),
             Happening::Keeper(owner)
             | Happening::Spawn(owner)
             | Happening::Dead(owner, _)
-            | Happening::RestDead(owner) => (*owner, false),
+            | Happening::OrphansDead(owner) => (*owner, false),
             _ => return None,
         };
         let owner = &self.owners[owner];
@@ -115,25 +114,23 @@ impl World {
         (until > self.now).then_some(until)
     }
 
-    pub(crate) fn begin(&mut self, owner: usize) {
+    fn ask(&self, owner: usize) -> Ask {
         let spec = &self.plan.owners[owner];
+        let (ttl_ms, wait) = (nanos(spec.lease.ttl) / MS, spec.wait != Some(Duration::ZERO));
+        Ask { id: server::id(owner), limit: Limit::of(spec.limit), ttl_ms, process: true, wait, record: String::new() }
+    }
+
+    pub(crate) fn begin(&mut self, owner: usize) {
+        let (ask, spec) = (self.ask(owner), &self.plan.owners[owner]);
         if !self.owners[owner].rlock_lives {
             return;
         }
-        let ask = Ask {
-            id: server::id(owner),
-            limit: Limit::of(spec.limit),
-            ttl_ms: u64::try_from(spec.lease.ttl.as_millis()).expect("a ttl"),
-            process: true,
-            wait: spec.wait != Some(Duration::ZERO),
-            record: String::new(),
-        };
         let terms = Terms { ask, wait: spec.wait, store_timeout: spec.store_timeout, store: "sim".into() };
         self.owners[owner].claimant = Some(Claimant::new(terms, self.boot(owner)));
         self.resume(owner, None);
     }
 
-    /// The thread's turn ends, unless it has.
+    /// Ends the carrier's wait, unless that turn is already over.
     pub(crate) fn wake(&mut self, owner: usize, turn: u64, woken: Woken) {
         if self.owners[owner].turn != turn || !self.owners[owner].rlock_lives {
             return;
@@ -142,16 +139,15 @@ impl World {
             self.unanswered(owner, turn);
         }
         self.owners[owner].asked = None;
-        if matches!(woken, Woken::Told(Told::Said(Said::Renew(Renewal::Gone | Renewal::Condemned)), _)) {
-            self.is_lost(owner);
+        if matches!(woken, Woken::Response(Response::Said(Said::Renew(Renewal::Gone | Renewal::Condemned)), _)) {
+            self.expect_death(owner);
         }
         self.resume(owner, Some(woken));
     }
 
-    fn resume(&mut self, owner: usize, woken: Option<Woken>) {
+    fn resume(&mut self, owner: usize, mut woken: Option<Woken>) {
         let now = self.boot(owner);
         let is_blind = self.bug == Some(Bug::NoWakeUp);
-        let mut woken = woken;
         loop {
             let one = &mut self.owners[owner];
             one.turn += 1;
@@ -168,15 +164,15 @@ impl World {
                 }
                 Due::Send(request, by) => {
                     one.waits = Waits::Answer { sent: now };
-                    self.sends(owner, request.into(), by, is_up);
+                    self.send(owner, request.into(), by, is_up);
                 }
                 Due::Listen(until) => {
                     if let Some(time) = one.line.listens_for(until.since(now)).filter(|_| rests.is_none()) {
-                        one.waits = Waits::Call { until };
-                        self.sends(owner, Call::Listen { time }, until, is_up);
+                        one.waits = Waits::WakeUp { until };
+                        self.send(owner, Call::Listen(time), until, is_up);
                         break;
                     }
-                    one.waits = Waits::RestOfCall { until };
+                    one.waits = Waits::Remainder { until };
                     if until <= now || is_fired {
                         woken = Some(if until <= now { Woken::Time } else { Woken::Failed(StoreError::Cancelled) });
                         continue;
@@ -201,7 +197,7 @@ impl World {
         self.after(soon, Happening::Main(owner));
     }
 
-    fn sends(&mut self, owner: usize, call: Call, by: Boot, is_up: bool) {
+    fn send(&mut self, owner: usize, call: Call, by: Boot, is_up: bool) {
         let late = Woken::Failed(StoreError::Indeterminate("no answer in time".into()));
         let turn = self.owners[owner].turn;
         self.at(self.when(owner, by), Happening::Woken(owner, turn, late));
@@ -216,7 +212,7 @@ impl World {
         self.after(0, Happening::Woken(owner, turn, Woken::Failed(StoreError::Cancelled)));
     }
 
-    /// The main thread: the deadline first, then what the other thread has said.
+    /// The main thread checks the deadline first, then the carrier's news.
     pub(crate) fn main(&mut self, owner: usize) {
         if !self.owners[owner].rlock_lives || self.owners[owner].is_over {
             return;
@@ -224,7 +220,7 @@ impl World {
         self.feed(owner, Input::Tick);
         let news = std::mem::take(&mut self.owners[owner].news);
         for one in news {
-            if let Some(input) = self.takes(owner, one) {
+            if let Some(input) = self.input_for(owner, one) {
                 self.feed(owner, input);
             }
         }
@@ -233,38 +229,32 @@ impl World {
         }
     }
 
-    pub(crate) fn hears(&mut self, owner: usize, input: Input) {
+    pub(crate) fn receive(&mut self, owner: usize, input: Input) {
         if self.owners[owner].rlock_lives && !self.owners[owner].is_over {
             self.feed(owner, input);
         }
     }
 
-    fn takes(&mut self, owner: usize, news: News) -> Option<Input> {
-        // What the bugs about deadlines would hand on instead.
-        let at = |sent: Boot, world: &Self| {
-            if world.bug == Some(Bug::DeadlineFromReply) { world.boot(owner) } else { sent }
-        };
+    fn input_for(&mut self, owner: usize, news: News) -> Option<Input> {
+        let now = self.boot(owner);
+        let counted_from = |sent| if self.bug == Some(Bug::DeadlineFromReply) { now } else { sent };
         Some(match news {
             News::Granted { number, sent, left } => {
                 self.owners[owner].number = number;
-                Input::Granted { sent: at(sent, self), left }
+                Input::Granted { sent: counted_from(sent), left }
             }
-            News::Renewed { sent, left, .. } => Input::Renewed { sent: at(sent, self), left },
+            News::Renewed { sent, left, .. } => Input::Renewed { sent: counted_from(sent), left },
             News::NotRenewed(_) if self.bug == Some(Bug::DeadlineFromUnanswered) => {
                 Input::Renewed { sent: self.boot(owner), left: self.plan.owners[owner].lease.ttl }
             }
             News::NotObtained(end) => {
-                if matches!(end, End::Removed) {
-                    self.checker.told_removed(self.now, owner);
-                }
+                let is_true = !matches!(end, End::Removed) || self.checker.claims[owner].forced;
+                self.checker.require(is_true, format_args!("{owner} was wrongly told that an operator removed it"));
                 Input::NotObtained(Code::Busy.exit())
             }
             News::Lost(loss, _) => {
-                if loss == Loss::Gone {
-                    self.checker.counts.gone += 1;
-                } else {
-                    self.checker.counts.condemned += 1;
-                }
+                self.checker.counts.gone += u64::from(loss == Loss::Gone);
+                self.checker.counts.condemned += u64::from(loss != Loss::Gone);
                 Input::Lost(loss)
             }
             News::Released(_) => Input::Released,
@@ -286,7 +276,7 @@ impl World {
             }
         }
         if let Some(deadline) = self.owners[owner].run.lease().map(Lease::deadline) {
-            self.checker.deadline(self.now, owner, self.when(owner, deadline), &self.server);
+            self.checker.on_deadline(owner, self.when(owner, deadline), &self.server);
         }
         let wake_at = self.owners[owner].run.wake_at();
         if wake_at != self.owners[owner].tick_at {
@@ -319,16 +309,16 @@ impl World {
             }
             Do::SayLost(loss) => {
                 self.checker.counts.late += u64::from(loss == Loss::Late);
-                self.is_lost(owner);
+                self.expect_death(owner);
             }
             Do::StopSelf(_) | Do::SayOverrun | Do::SayAtRisk { .. } | Do::SayOutlived => {}
             Do::Release { keep_until } => {
-                self.owners[owner].keeper.lives = false;
+                self.owners[owner].keeper.is_gone = true;
                 let deadline = self.owners[owner].run.lease().map_or(now, Lease::deadline);
                 self.order(owner, Order::release(deadline, now, keep_until));
             }
             Do::Leave | Do::LeaveToKeeper => {
-                self.owners[owner].keeper.lives = false;
+                self.owners[owner].keeper.is_gone = true;
                 self.order(owner, Order::Leave);
             }
             Do::Finish(_) => self.finish(owner),
@@ -336,9 +326,9 @@ impl World {
         None
     }
 
-    /// After the first signal there is no way back, and none from the store's definite word. After that word rlock
-    /// first looks who has the key.
-    fn is_lost(&mut self, owner: usize) {
+    /// A loss is final once the signal is sent or the store reports it. In the latter case rlock first looks up the new
+    /// holder.
+    fn expect_death(&mut self, owner: usize) {
         let lease = self.plan.owners[owner].lease;
         let time = nanos(lease.grace + timing::slack(lease.ttl, 0));
         let look = nanos(timing::FIRST_PAUSE * 4);
@@ -347,29 +337,21 @@ impl World {
 
     pub(crate) fn must_be_dead(&mut self, owner: usize) {
         let one = &self.owners[owner];
-        if one.runs() && !one.was_stopped {
-            self.checker.outlives(self.now, owner);
-        }
+        self.checker.require(!one.runs() || one.was_stopped, format_args!("the command of {owner} outlives the grace"));
     }
 
     fn finish(&mut self, owner: usize) {
         self.owners[owner].is_over = true;
-        self.checker.is_over(self.now, owner);
-        let spec = &self.plan.owners[owner];
-        let (limit, ttl_ms) = (Limit::of(spec.limit), u64::try_from(spec.lease.ttl.as_millis()).expect("a ttl"));
-        let (id, record, number) = (server::id(owner), String::new(), Some(self.owners[owner].number));
-        match self.bug {
-            Some(Bug::RenewAfterRelease) if number != Some(0) => {
-                let renew = rlock::claim::Renew { id, limit, ttl_ms, process: true, number, record };
-                self.sends_after_all(owner, Call::Op(Op::Renew(renew)));
+        self.checker.on_exit(owner);
+        let (Ask { id, limit, ttl_ms, process, record, .. }, number) = (self.ask(owner), self.owners[owner].number);
+        let stray = match self.bug {
+            Some(Bug::RenewAfterRelease) if number != 0 => {
+                Op::Renew(rlock::claim::Renew { id, limit, ttl_ms, process, number: Some(number), record })
             }
-            Some(Bug::IdUsedAgain) => {
-                self.sends_after_all(
-                    owner,
-                    Call::Op(Op::Ask(Ask { id, limit, ttl_ms, process: true, wait: true, record })),
-                );
-            }
-            _ => {}
-        }
+            Some(Bug::IdUsedAgain) => Op::Ask(Ask { id, limit, ttl_ms, process, wait: true, record }),
+            _ => return,
+        };
+        self.owners[owner].turn += 1;
+        self.request(owner, Call::Op(stray), true);
     }
 }

@@ -1,8 +1,8 @@
-//! Runs that claim several keys, each on a store of its own, with the real party, claimants and rule. Messages are lost,
-//! stores freeze, runs are killed, claims condemned.
+//! Runs that claim several keys, each on its own store, using the real party, claimants and rule. Messages are lost,
+//! stores freeze, runs are killed and claims are condemned.
 //!
-//! The laws: whoever acts holds every key of its set; a command starts with more than half of its lease; a set that loses
-//! a member before is over soon; every set ends, and leaves nothing where no message is lost.
+//! The laws: a running command holds every key of its set; it starts with over half its lease left; a set that loses a
+//! member before the start ends promptly; every set ends, and leaves nothing behind unless messages are lost.
 
 use std::time::Duration;
 
@@ -18,21 +18,21 @@ use rlock::timing;
 const TTL: Duration = Duration::from_secs(5);
 const STORES: usize = 4;
 const SETS: usize = 40;
-/// How long a set lives at most that has lost a member: a release takes 3 s.
+/// How long a set may outlive a lost member, in milliseconds; a release takes up to 3 s.
 const SOON: u64 = 4000;
-/// A world in which more happens than this goes round in circles.
-const MOST_TURNS: u64 = 300_000;
+/// More turns than this mean a livelock.
+const MAX_TURNS: u64 = 300_000;
 
-/// A bug that is put between the party and its run.
+/// A bug planted between the party and its run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
-    /// The lease ends with the last member's.
+    /// The latest member's deadline counts instead of the earliest.
     LastDeadline,
-    /// The command starts with the first member.
+    /// The command starts at the first member's grant.
     StartsWithOne,
-    /// When one is not obtained, the others are kept.
+    /// The other keys are kept when one is not obtained.
     OthersKept,
-    /// Nobody hears of a member that is lost while another is asked for.
+    /// A member's loss is ignored while another member still waits.
     LossUnheard,
     /// The command starts however old the others' leases are.
     StaleStart,
@@ -42,19 +42,20 @@ enum Bug {
 struct Set {
     members: Vec<(usize, ClaimId, Claimant)>,
     party: Party,
-    /// From the grant on.
+    /// Set by the grant.
     deadline: Option<Boot>,
     work_until: Boot,
-    /// The deadline of each member's last answer, for the bugs.
+    /// Each member's own deadline; only the bugs use these.
     deadlines: Vec<Boot>,
     lost_at: Option<u64>,
     is_released: bool,
+    /// Ended or killed.
     is_over: bool,
-    is_dead: bool,
 }
 
 struct World {
-    seed: u64,
+    /// Half of the worlds have faults.
+    has_faults: bool,
     random: Random,
     now_ms: u64,
     frozen_until: [u64; STORES],
@@ -72,15 +73,16 @@ fn deadline(sent: Boot, left: Duration) -> Boot {
     (sent + left.min(TTL)).before(timing::margin(TTL))
 }
 
-/// How many commands were started, or which law was broken.
+/// Returns the number of commands started, or the broken law.
 fn play(seed: u64, bug: Option<Bug>) -> Result<u64, String> {
-    let states = (0..STORES).map(|_| State::default()).collect();
-    let random = Random::new(seed);
+    let (random, states, has_faults) = (Random::new(seed), vec![State::default(); STORES], seed % 2 == 1);
     let mut world =
-        World { seed, random, now_ms: 0, frozen_until: [0; STORES], states, sets: Vec::new(), bug, started: 0 };
-    for _ in 0..MOST_TURNS {
-        if world.sets.len() == SETS && world.sets.iter().all(|set| set.is_over || set.is_dead) {
-            return world.nothing_is_left().map(|()| world.started);
+        World { has_faults, random, now_ms: 0, frozen_until: [0; STORES], states, sets: Vec::new(), bug, started: 0 };
+    for _ in 0..MAX_TURNS {
+        if world.sets.len() == SETS && world.sets.iter().all(|set| set.is_over) {
+            // If messages are lost, a claim that could not be dropped expires with its lease.
+            let left = world.states.iter().find(|state| !state.holders.is_empty() || !state.queue.is_empty());
+            return left.filter(|_| !has_faults).map_or(Ok(world.started), |state| Err(format!("{state:?} remains")));
         }
         world.turn()?;
     }
@@ -89,25 +91,23 @@ fn play(seed: u64, bug: Option<Bug>) -> Result<u64, String> {
 
 impl World {
     fn turn(&mut self) -> Result<(), String> {
-        // Half of the worlds are quiet.
-        let is_rough = self.seed % 2 == 1;
-        if is_rough && self.random.one_in(2000) {
-            let store = self.pick(STORES);
+        if self.has_faults && self.random.one_in(2000) {
+            let store = self.random.index(STORES);
             self.frozen_until[store] = self.now_ms + self.random.below(9000);
         }
         if self.sets.len() < SETS && self.random.one_in(20) {
             self.add();
         }
-        let first = self.pick(self.sets.len().max(1));
+        let first = self.random.index(self.sets.len().max(1));
         for turn in 0..self.sets.len() {
             let one = (first + turn) % self.sets.len();
-            if self.sets[one].is_over || self.sets[one].is_dead {
+            if self.sets[one].is_over {
                 continue;
             }
-            self.act(one, is_rough)?;
-            self.sets[one].is_dead |= is_rough && self.random.one_in(3000);
-            if is_rough && self.random.one_in(3000) {
-                let member = self.pick(self.sets[one].members.len());
+            self.act(one)?;
+            self.sets[one].is_over |= self.has_faults && self.random.one_in(3000);
+            if self.has_faults && self.random.one_in(3000) {
+                let member = self.random.index(self.sets[one].members.len());
                 let (store, id, _) = self.sets[one].members[member];
                 self.states[store].at((1_000_000 + self.now_ms) * 1000).condemn(id, 5000);
             }
@@ -117,13 +117,9 @@ impl World {
         Ok(())
     }
 
-    fn pick(&mut self, count: usize) -> usize {
-        usize::try_from(self.random.below(count as u64)).expect("small")
-    }
-
     fn add(&mut self) {
         let now = at(self.now_ms);
-        let mut stores: Vec<usize> = (0..=self.pick(3)).map(|_| self.pick(STORES)).collect();
+        let mut stores: Vec<usize> = (0..=self.random.index(3)).map(|_| self.random.index(STORES)).collect();
         stores.sort_unstable();
         stores.dedup();
         let wait = self.random.pick(&[None, None, Some(Duration::from_secs(2)), Some(Duration::ZERO)]);
@@ -147,12 +143,11 @@ impl World {
             lost_at: None,
             is_released: false,
             is_over: false,
-            is_dead: false,
         });
     }
 
-    /// What one run does now: its main thread first, then one thing for each member.
-    fn act(&mut self, one: usize, is_rough: bool) -> Result<(), String> {
+    /// One turn of a run: its main thread first, then one step for each member.
+    fn act(&mut self, one: usize) -> Result<(), String> {
         let (now, set) = (at(self.now_ms), &mut self.sets[one]);
         if let Some(deadline) = set.deadline.filter(|deadline| now >= set.work_until.min(*deadline))
             && !set.is_released
@@ -168,7 +163,7 @@ impl World {
             let (_, _, claimant) = &mut self.sets[one].members[member];
             match claimant.next(now, &line) {
                 Due::Send(request, _) => {
-                    let reply = self.ask((one, member), request, is_rough);
+                    let reply = self.ask(self.sets[one].members[member].0, request);
                     let took = if reply.is_err() { Duration::from_millis(300) } else { Duration::ZERO };
                     let (_, _, claimant) = &mut self.sets[one].members[member];
                     claimant.heard((now, now + took), &line, timing::rest, reply);
@@ -181,11 +176,10 @@ impl World {
         Ok(())
     }
 
-    /// The store's answer; a message is lost on its way there or back.
-    fn ask(&mut self, (one, member): (usize, usize), request: Request, is_rough: bool) -> Reply<Heard> {
-        let store = self.sets[one].members[member].0;
+    /// The store's reply. Either the request or the reply may be lost.
+    fn ask(&mut self, store: usize, request: Request) -> Reply<Heard> {
         let is_frozen = self.frozen_until[store] > self.now_ms;
-        let is_lost = is_frozen || is_rough && self.random.one_in(30);
+        let is_lost = is_frozen || self.has_faults && self.random.one_in(30);
         let arrives = !(is_frozen || is_lost && self.random.one_in(2));
         let heard = match request {
             Request::Op(op) if arrives => {
@@ -212,11 +206,10 @@ impl World {
                 set.work_until = now + TTL;
             }
             let is_end = matches!(news, News::NotObtained(_));
-            let mut wants = if is_loss && self.bug == Some(Bug::LossUnheard) {
-                Vec::new()
-            } else {
-                set.party.heard(member, news, now)
-            };
+            if is_loss && self.bug == Some(Bug::LossUnheard) {
+                continue;
+            }
+            let mut wants = set.party.heard(member, news, now);
             if is_end && self.bug == Some(Bug::OthersKept) {
                 wants.retain(|want| !matches!(want, Wants::Order(..)));
             }
@@ -260,7 +253,7 @@ impl World {
 
     fn check(&self) -> Result<(), String> {
         let now = at(self.now_ms);
-        for (one, set) in self.sets.iter().enumerate().filter(|(_, set)| !set.is_over && !set.is_dead) {
+        for (one, set) in self.sets.iter().enumerate().filter(|(_, set)| !set.is_over) {
             let acts = !set.is_released && set.deadline.is_some_and(|deadline| now < deadline.min(set.work_until));
             let has_lost = |(store, id, _): &&(usize, ClaimId, Claimant)| {
                 let holders = &self.states[*store].holders;
@@ -270,17 +263,10 @@ impl World {
                 return Err(format!("{one} acts without its key in store {store}"));
             }
             if set.deadline.is_none() && set.lost_at.is_some_and(|lost_at| self.now_ms > lost_at + SOON) {
-                return Err(format!("{one} has lost a member and goes on"));
+                return Err(format!("{one} outlives a lost member"));
             }
         }
         Ok(())
-    }
-
-    /// Where messages are lost, what could not be dropped ends with its lease.
-    fn nothing_is_left(&self) -> Result<(), String> {
-        let is_rough = self.seed % 2 == 1;
-        let left = self.states.iter().find(|state| !state.holders.is_empty() || !state.queue.is_empty());
-        left.filter(|_| !is_rough).map_or(Ok(()), |state| Err(format!("{state:?} is left")))
     }
 }
 
@@ -297,7 +283,7 @@ fn every_bug_of_a_party_is_caught() {
         (Bug::LastDeadline, "acts without its key"),
         (Bug::StartsWithOne, "acts without its key"),
         (Bug::OthersKept, "does not end"),
-        (Bug::LossUnheard, "has lost a member and goes on"),
+        (Bug::LossUnheard, "outlives a lost member"),
         (Bug::StaleStart, "starts with"),
     ] {
         let caught = (0..600).find_map(|seed| play(seed, Some(bug)).err().filter(|one| one.contains(law)));

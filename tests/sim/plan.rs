@@ -1,4 +1,4 @@
-//! What happens in one seed: who comes when and wants what, and which faults there are.
+//! The script of one seed: when each owner starts, what it asks for, and which faults strike.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use rlock::timing;
 
 use crate::clock::{Clock, MS, S, Time, nanos};
 
-/// What goes wrong in a world, besides processes that die and get signals.
+/// The faults of a world, in addition to killed and signalled processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Nothing: order and the bound of a hand-over are strict here.
+    /// None, so queue order and the hand-over bound are strict.
     Quiet,
-    /// Messages are lost, late, doubled and out of order.
+    /// Messages are lost, delayed, duplicated and reordered.
     Lossy,
     /// rlock, or the whole machine, is stopped for a while; keepers are killed.
     Stopped,
@@ -24,17 +24,17 @@ pub(crate) enum Kind {
     All,
 }
 
-/// The store's clock is set, against what is assumed.
+/// Steps of the store's clock, which the design assumes never happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Clockwork {
-    Right,
+pub(crate) enum ClockFault {
+    None,
     /// An hour forward, now and then.
     Step,
     /// A replica that is ahead by a second takes over.
     Replica,
 }
 
-/// A fault at its time.
+/// A fault.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Act {
     StopRlock { owner: usize, time: Time },
@@ -59,13 +59,13 @@ pub(crate) struct Spec {
     pub(crate) store_timeout: Duration,
     pub(crate) clock: Clock,
     pub(crate) born: Time,
-    /// How long the command works.
+    /// How long the command runs.
     pub(crate) work: Time,
-    /// How long after a signal it ends; none where it does not care.
-    pub(crate) heeds: Option<Time>,
-    /// How long what it started lives on when it has ended of a signal.
+    /// How long the command takes to exit on a signal; `None` if it ignores signals.
+    pub(crate) exits_in: Option<Time>,
+    /// How long its descendants survive when a signal ends it.
     pub(crate) rest: Time,
-    /// How long it takes to be dead after KILL.
+    /// How long it takes to die after KILL.
     pub(crate) dies_in: Time,
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct Plan {
     pub(crate) keys: usize,
     pub(crate) owners: Vec<Spec>,
     pub(crate) server: Clock,
-    /// The time from one end of the line to the other.
+    /// One-way latency.
     pub(crate) leg: Time,
     pub(crate) lost_ppm: u64,
     pub(crate) late_ppm: u64,
@@ -84,15 +84,12 @@ pub(crate) struct Plan {
 
 /// Two clocks that far from the true one, in opposite directions, are 1 % apart.
 const DRIFT_PPM: u64 = 4_975;
-/// rlock and the keeper get to run this late at most, nobody being stopped.
+/// The longest scheduling delay of rlock and the keeper, unless they are stopped.
 pub(crate) const LATE: Time = 10 * MS;
 
 fn clock(random: &mut Random, ahead: u64) -> Clock {
-    let ppm = if random.one_in(3) {
-        random.pick(&[-1, 1]) * i64::try_from(DRIFT_PPM).expect("small")
-    } else {
-        i64::try_from(random.below(2 * DRIFT_PPM)).expect("small") - i64::try_from(DRIFT_PPM).expect("small")
-    };
+    let offset = if random.one_in(3) { random.pick(&[0, 2 * DRIFT_PPM]) } else { random.below(2 * DRIFT_PPM) };
+    let ppm = offset.cast_signed() - DRIFT_PPM.cast_signed();
     Clock { ppm, ahead }
 }
 
@@ -100,46 +97,35 @@ impl Plan {
     pub(crate) fn of(seed: u64) -> Self {
         let kinds = [Kind::Quiet, Kind::Lossy, Kind::Stopped, Kind::Server, Kind::Cut, Kind::All];
         let kind = Random::new(seed).pick(&kinds);
-        Self::of_kind(seed, kind, Clockwork::Right)
+        Self::of_kind(seed, kind, ClockFault::None)
     }
 
-    pub(crate) fn of_kind(seed: u64, kind: Kind, clockwork: Clockwork) -> Self {
+    pub(crate) fn of_kind(seed: u64, kind: Kind, fault: ClockFault) -> Self {
         let random = &mut Random::new(seed ^ 0xabcd);
-        let keys = usize::try_from(random.between(1, 4)).expect("small");
+        let keys = 1 + random.index(4);
         let count = if random.one_in(60) { random.between(100, 250) } else { random.between(3, 30) };
         let ttls = random.pick(&[&[2_u64, 3][..], &[5], &[2, 5, 10], &[10], &[30], &[5, 30]]);
         let least = ttls.iter().min().copied().unwrap_or(2) * S;
-        // A ttl has at least 125 round trips.
+        // A ttl lasts at least 125 round trips.
         let leg = random.pick(&[MS / 20, MS / 5, MS, 5 * MS, 20 * MS, 40 * MS]).min(least / 250);
-        // All at the full minute, or one now and then.
+        // From a burst, as when cron fires, to a trickle.
         let every = random.pick(&[20 * MS, 300 * MS, 1500 * MS]);
         let span = count * random.between(every / 4, every);
         let limits = random.pick(&[&[1_u32][..], &[1], &[0, 1], &[3], &[1, 0, 2, 3], &[2, 5]]);
-        let mut plan = Self {
-            kind,
-            keys,
-            owners: Vec::new(),
-            server: clock(random, 0),
-            leg,
-            lost_ppm: 0,
-            late_ppm: 0,
-            twice_ppm: 0,
-            acts: Vec::new(),
-        };
+        let (owners, acts, server) = (Vec::new(), Vec::new(), clock(random, 0));
+        let mut plan = Self { kind, keys, owners, server, leg, lost_ppm: 0, late_ppm: 0, twice_ppm: 0, acts };
         for _ in 0..count {
-            let key = usize::try_from(random.below(keys as u64)).expect("small");
-            let (limit, ttl) = (random.pick(limits), random.pick(ttls));
-            let spec = Self::owner(random, kind, key, limit, ttl, span);
-            plan.owners.push(spec);
+            let (key, limit, ttl) = (random.index(keys), random.pick(limits), random.pick(ttls));
+            plan.owners.push(Self::owner(random, kind, key, limit, ttl, span));
         }
         plan.disturb(random, span);
-        plan.set_clock(random, span, clockwork);
+        plan.set_clock(random, span, fault);
         plan
     }
 
-    /// Twenty owners that each hold a key of their own for an hour, on a line that loses so many messages.
+    /// Twenty owners each hold their own key for an hour, on a lossy network.
     pub(crate) fn steady(seed: u64, ttl_s: u64, lost_ppm: u64) -> Self {
-        let mut plan = Self::of_kind(seed, Kind::Quiet, Clockwork::Right);
+        let mut plan = Self::of_kind(seed, Kind::Quiet, ClockFault::None);
         let mut spec = plan.owners[0].clone();
         let ttl = Duration::from_secs(ttl_s);
         let lease = Lease { ttl, grace: timing::grace(ttl), on_lost: OnLost::Terminate };
@@ -150,7 +136,7 @@ impl Plan {
         plan
     }
 
-    /// The same with a server that freezes every two minutes, for a second in the middle.
+    /// Like `steady`, but the server freezes every two minutes, for a median of one second.
     pub(crate) fn halting(seed: u64, ttl_s: u64, lost_ppm: u64) -> Self {
         let mut plan = Self::steady(seed, ttl_s, lost_ppm);
         let random = &mut Random::new(seed);
@@ -160,7 +146,7 @@ impl Plan {
         plan
     }
 
-    /// A hundred who want one key for a moment each, and of whom one in twenty dies in the queue.
+    /// A hundred owners each want the same key briefly; one in twenty dies in the queue.
     pub(crate) fn crowd(seed: u64, lost_ppm: u64) -> Self {
         let mut plan = Self::steady(seed, 30, lost_ppm);
         let spec = plan.owners[0].clone();
@@ -177,7 +163,7 @@ impl Plan {
         plan
     }
 
-    /// The same, of whom every second does not get to run once for a while, about a second in the middle.
+    /// Like `crowd`, but every other owner is paused once, for a median of one second.
     pub(crate) fn paused_crowd(seed: u64, lost_ppm: u64) -> Self {
         let mut plan = Self::crowd(seed, lost_ppm);
         let random = &mut Random::new(seed ^ 1);
@@ -188,7 +174,7 @@ impl Plan {
         plan
     }
 
-    /// A holder that ends by itself just after all who wait, but for the last one, have died.
+    /// The holder finishes just after all waiters but the last have died.
     pub(crate) fn deserted(seed: u64) -> Self {
         let mut plan = Self::crowd(seed, 0);
         let random = &mut Random::new(seed ^ 2);
@@ -219,7 +205,7 @@ impl Plan {
             _ => None,
         };
         let stops = matches!(kind, Kind::Stopped | Kind::All);
-        // What it may take after KILL, when rlock itself comes late, or the keeper instead of it.
+        // The time left for dying after KILL, even if rlock is late or the keeper has to step in.
         let most = timing::slack(ttl, 0).saturating_sub(timing::KEEPER_LATER);
         let most = nanos(most).saturating_sub(2 * LATE) / if stops { 2 } else { 1 };
         let ahead = random.below(1_000_000 * S);
@@ -244,7 +230,7 @@ impl Plan {
             clock: clock(random, ahead),
             born: random.below(span),
             work,
-            heeds: (!random.one_in(3)).then(|| random.skewed(100 * MS)),
+            exits_in: (!random.one_in(3)).then(|| random.skewed(100 * MS)),
             rest,
             dies_in: random.below(most + 1),
         }
@@ -259,15 +245,15 @@ impl Plan {
             self.twice_ppm = random.pick(&[0, 5_000, 20_000]);
         }
         let deaths = random.pick(&[0, 5, 15, 50]);
-        // Or the host of many of them dies, and a row of dead waiters is left.
+        // A host that runs many owners may die too, leaving a string of dead waiters.
         let host = random.one_in(4).then(|| (random.below(span + 3 * S), random.pick(&[30, 80])));
         for owner in 0..self.owners.len() {
             let spec = self.owners[owner].clone();
             let mut at = || spec.born + random.skewed(4 * S);
             let times = [at(), at(), at(), at(), at(), at()];
-            if random.below(100) < deaths {
+            if random.percent(deaths) {
                 self.acts.push((times[0], Act::KillRlock { owner }));
-            } else if let Some((at, _)) = host.filter(|(_, percent)| random.below(100) < *percent) {
+            } else if let Some((at, _)) = host.filter(|(_, share)| random.percent(*share)) {
                 self.acts.push((at, Act::KillRlock { owner }));
             }
             if random.one_in(15) {
@@ -294,7 +280,7 @@ impl Plan {
         }
         if server {
             if random.one_in(8) {
-                // Longer than most have patience for.
+                // Longer than most owners' store timeout.
                 self.acts.push((random.below(span), Act::RestartServer { time: 60 * S, loses: false }));
             }
             for _ in 0..random.between(1, 4) {
@@ -309,17 +295,17 @@ impl Plan {
         }
         if self.kind != Kind::Quiet && random.one_in(2) {
             for _ in 0..random.between(1, 3) {
-                let key = usize::try_from(random.below(self.keys as u64)).expect("small");
+                let key = random.index(self.keys);
                 self.acts.push((random.below(span + 5 * S), Act::Force { key, now: random.one_in(3) }));
             }
         }
     }
 
-    fn set_clock(&mut self, random: &mut Random, span: Time, clockwork: Clockwork) {
-        let ahead = match clockwork {
-            Clockwork::Right => return,
-            Clockwork::Step => 3600 * S,
-            Clockwork::Replica => S,
+    fn set_clock(&mut self, random: &mut Random, span: Time, fault: ClockFault) {
+        let ahead = match fault {
+            ClockFault::None => return,
+            ClockFault::Step => 3600 * S,
+            ClockFault::Replica => S,
         };
         for _ in 0..3 {
             self.acts.push((random.below(span), Act::SetClock { ahead }));

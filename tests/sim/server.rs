@@ -1,17 +1,15 @@
-//! The server: the real rule for each key, on a clock of its own, and the lists by which claims are called.
+//! The server: the real rule for each key, its own clock, and the wake lists.
 
-use rlock::claim::{Answer, ClaimId, Event, Op, Said, State, What};
+use rlock::claim::{ClaimId, Event, Op, Said, State, What};
 use rlock::timing;
 
 use crate::bug::Bug;
 use crate::clock::{Clock, Time, nanos};
-use crate::line::{Call, Told};
 
-/// How the server is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
     Up,
-    /// It answers nothing; what arrives is done when it goes on.
+    /// Requests queue up until the server resumes.
     Frozen,
     /// Connections are refused.
     Down,
@@ -22,9 +20,9 @@ pub(crate) struct Server {
     pub(crate) keys: Vec<State>,
     pub(crate) health: Health,
     bug: Option<Bug>,
-    /// What a claim was called for and has not heard; when the list ends.
-    calls: Vec<Option<Time>>,
-    /// The turns of a claim's thread that listen, the oldest first. A connection that is dead listens all the same.
+    /// Per claim: when its undelivered wake-up expires.
+    wake_ups: Vec<Option<Time>>,
+    /// Per claim: the turns blocked in BLPOP, oldest first. A dead connection still counts.
     listeners: Vec<Vec<u64>>,
 }
 
@@ -38,83 +36,65 @@ pub(crate) fn claim(id: ClaimId) -> usize {
 
 impl Server {
     pub(crate) fn new(clock: Clock, keys: usize, claims: usize, bug: Option<Bug>) -> Self {
-        Self {
-            clock,
-            keys: vec![State::default(); keys],
-            health: Health::Up,
-            bug,
-            calls: vec![None; claims],
-            listeners: vec![Vec::new(); claims],
-        }
+        let (wake_ups, listeners) = (vec![None; claims], vec![Vec::new(); claims]);
+        Self { clock, keys: vec![State::default(); keys], health: Health::Up, bug, wake_ups, listeners }
     }
 
     pub(crate) fn now_ms(&self, now: Time) -> u64 {
         self.clock.wall_us(now) / 1000
     }
 
-    /// Does it, by the rule.
-    pub(crate) fn operate(&mut self, now: Time, key: usize, call: &Call) -> (Told, Vec<Event>) {
-        let now_us = self.clock.wall_us(now);
-        let Call::Op(op) = call else { return (Told::Looked, Vec::new()) };
-        let held = self.keys[key].holders.first().map(|held| held.id);
-        let op = match (op, held) {
-            (Op::Drop { ttl_ms, .. }, Some(id)) if self.bug == Some(Bug::ReleaseOfAnybody) => {
-                Op::Drop { id, ttl_ms: *ttl_ms }
-            }
-            (op, _) => op.clone(),
-        };
-        let mut step = self.keys[key].at(now_us);
-        let told = Told::Said(step.obey(&op));
-        let events = step.events;
+    /// Applies the rule, and the planted bug if it is the server's.
+    pub(crate) fn operate(&mut self, now: Time, key: usize, mut op: Op) -> (Said, Vec<Event>) {
+        let (now_us, state) = (self.clock.wall_us(now), &mut self.keys[key]);
+        if let (Some(Bug::ReleaseOfAnybody), Op::Drop { id, .. }) = (self.bug, &mut op) {
+            *id = state.holders.first().map_or(*id, |held| held.id);
+        }
+        let mut step = state.at(now_us);
+        let result = (step.obey(&op), step.events);
         match self.bug {
-            Some(Bug::HeartbeatIgnored) => {
-                self.keys[key].queue.iter_mut().for_each(|waiter| waiter.until_ms = now_us);
-            }
-            Some(Bug::NoTombstone) => self.keys[key].traces.clear(),
+            Some(Bug::HeartbeatIgnored) => state.queue.iter_mut().for_each(|waiter| waiter.until_ms = now_us),
+            Some(Bug::NoTombstone) => state.traces.clear(),
             _ => {}
         }
-        (told, events)
+        result
     }
 
-    /// The turn that hears of the event, if one listens.
-    pub(crate) fn call(&mut self, now: Time, event: &Event) -> Option<(usize, u64)> {
+    /// Pushes the event's wake-up. Returns the claim and turn that receive it, if any is listening.
+    pub(crate) fn wake(&mut self, now: Time, event: &Event) -> Option<(usize, u64)> {
         if !matches!(event.what, What::Served | What::Condemned) || self.bug == Some(Bug::NoWakeUp) {
             return None;
         }
         let who = claim(event.entry.id);
         if self.listeners[who].is_empty() {
-            self.calls[who] = Some(now + nanos(timing::WINDOW));
+            self.wake_ups[who] = Some(now + nanos(timing::WINDOW));
             return None;
         }
         Some((who, self.listeners[who].remove(0)))
     }
 
-    /// Whether a claim that begins to listen was called before.
+    /// Starts a BLPOP. Returns true if a wake-up was already pending.
     pub(crate) fn listen(&mut self, now: Time, who: usize, turn: u64) -> bool {
-        if self.calls[who].take().is_some_and(|until| now < until) {
+        if self.wake_ups[who].take().is_some_and(|until| now < until) {
             return true;
         }
         self.listeners[who].push(turn);
         false
     }
 
-    /// Whether it listened until now.
+    /// Ends a BLPOP. Returns false if it had already ended.
     pub(crate) fn unlisten(&mut self, who: usize, turn: u64) -> bool {
         let before = self.listeners[who].len();
         self.listeners[who].retain(|one| *one != turn);
         self.listeners[who].len() < before
     }
 
-    /// Started again; nobody is connected any more.
-    pub(crate) fn restarts(&mut self, loses: bool) {
+    /// A restart closes every connection.
+    pub(crate) fn restart(&mut self, loses: bool) {
         self.listeners.iter_mut().for_each(Vec::clear);
         if loses {
-            self.keys.iter_mut().for_each(|key| *key = State::default());
-            self.calls.iter_mut().for_each(|call| *call = None);
+            self.keys.fill(State::default());
+            self.wake_ups.fill(None);
         }
-    }
-
-    pub(crate) fn is_granted(told: &Told) -> bool {
-        matches!(told, Told::Said(Said::Ask(Answer::Granted { .. })))
     }
 }

@@ -1,9 +1,9 @@
 #!/bin/sh
-# What other values of the constants in src/timing.rs would cost and bring, as the simulator measures it: a table.
+# Prints a table of how other values of the constants in src/timing.rs perform in the simulator.
 #
-#   tests/sim/tune.sh [N]     N: how much is measured (RLOCK_MEASURE), 10 unless given; then it takes about half an hour
+#   tests/sim/tune.sh [N]     N scales the sample (RLOCK_MEASURE); the default of 10 takes about half an hour
 #
-# Each line is one change to a copy of the tree. The first has none.
+# Each row applies one change to a copy of the tree. The first row is the baseline.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -41,10 +41,10 @@ constant() {
 }
 
 cat <<'HEAD'
-| | 30 s, 10 % | 5 s, 5 % | 2 s, 5 % | 5 s, halting | requests a minute | hand-over, 0 % | 1 % | 5 % | longest idle | places lost | requests a command | places lost, pauses | laws |
+| | 30 s, 10 % | 5 s, 5 % | 2 s, 5 % | 5 s, halting | requests per minute | hand-over, 0 % | 1 % | 5 % | longest idle | places lost | requests per command | places lost, pauses | laws |
 |---|---|---|---|---|---|---|---|---|---|---|---|---|---|
 HEAD
-variant 'as it is'
+variant 'current'
 variant 'renew every ttl/2' '/^pub fn renew_every/,/^}/s;ttl / 3;ttl / 2;'
 variant 'renew every ttl/4' '/^pub fn renew_every/,/^}/s;ttl / 3;ttl / 4;'
 variant 'renew every ttl/5' '/^pub fn renew_every/,/^}/s;ttl / 3;ttl / 5;'

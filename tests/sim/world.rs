@@ -1,7 +1,6 @@
-//! One world: what is to happen, in its order, until nothing is left to happen.
+//! One world: a queue of happenings, processed in time order until it is empty.
 
-use std::cmp::{Ordering, Reverse};
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 
 use kit::Random;
 use rlock::child::Ending;
@@ -10,72 +9,44 @@ use rlock::run::events::Input;
 
 use crate::bug::Bug;
 use crate::checker::{Checker, Counts};
-use crate::clock::{MS, S, Time, seconds};
+use crate::clock::{MS, Time, seconds};
 use crate::line::{Call, Woken};
 use crate::network::Message;
 use crate::owner::Owner;
 use crate::plan::{Act, Plan};
 use crate::server::{Health, Server};
 
-/// A world in which more happens than this goes round in circles.
-const MOST_EVENTS: u64 = 5_000_000;
+/// More events than this mean a livelock.
+const MAX_EVENTS: u64 = 5_000_000;
 
-/// Something that happens.
+/// The first field is the owner; a `u64` is the turn of its carrier.
 #[derive(Debug)]
 pub(crate) enum Happening {
-    /// An owner begins.
     Born(usize),
-    /// What the owner's thread waited for, in that turn of it.
+    /// The carrier's wait ends.
     Woken(usize, u64, Woken),
-    /// A connection is there.
+    /// A connection is established.
     Dialled(usize, u64, Call),
     /// A message reaches the server.
     Arrives(Message),
-    /// A BLPOP's time is over, or its connection is closed.
+    /// A BLPOP times out (true) or its connection closes (false).
     Unlisten(usize, u64, bool),
-    /// The owner's main thread looks at the time and at what its other thread said.
+    /// The main thread checks the time and the carrier's news.
     Main(usize),
-    /// The owner's main thread hears something.
+    /// The main thread receives an input.
     Hears(usize, Input),
-    /// The keeper looks at the time.
+    /// The keeper checks the time.
     Keeper(usize),
-    /// The keeper is told to start the command.
+    /// The keeper receives the order to start the command.
     Spawn(usize),
-    /// The command is dead.
+    /// The command's first process dies.
     Dead(usize, Ending),
-    /// What the command left is dead.
-    RestDead(usize),
-    /// Its lease is lost: by now it must be dead.
+    /// The command's descendants die.
+    OrphansDead(usize),
+    /// The grace after a lost lease is over.
     MustBeDead(usize),
     Fault(Act),
-    /// The server goes on.
     ServerUp,
-}
-
-struct Entry {
-    at: Time,
-    order: u64,
-    what: Happening,
-}
-
-impl PartialEq for Entry {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl Eq for Entry {}
-
-impl PartialOrd for Entry {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Entry {
-    fn cmp(&self, other: &Self) -> Ordering {
-        (self.at, self.order).cmp(&(other.at, other.order))
-    }
 }
 
 pub(crate) struct World {
@@ -87,14 +58,15 @@ pub(crate) struct World {
     pub(crate) owners: Vec<Owner>,
     pub(crate) checker: Checker,
     pub(crate) bug: Option<Bug>,
-    /// Whether everything that happens is printed.
+    /// Print every happening.
     pub(crate) trace: bool,
-    queue: BinaryHeap<Reverse<Entry>>,
+    /// Sorted by time, then by order of scheduling.
+    queue: BTreeMap<(Time, u64), Happening>,
     order: u64,
-    server_away: u32,
+    outages: u32,
 }
 
-/// Plays a plan to its end, and what it came to; or which law was broken.
+/// Plays a plan to its end. Returns the counts and the first broken law.
 pub(crate) fn play(plan: Plan, seed: u64, bug: Option<Bug>, trace: bool) -> (Counts, Option<String>) {
     let owners: Vec<_> = plan.owners.iter().map(Owner::new).collect();
     let mut world = World {
@@ -105,9 +77,9 @@ pub(crate) fn play(plan: Plan, seed: u64, bug: Option<Bug>, trace: bool) -> (Cou
         checker: Checker::new(&plan),
         bug,
         trace,
-        queue: BinaryHeap::new(),
+        queue: BTreeMap::new(),
         order: 0,
-        server_away: 0,
+        outages: 0,
         owners,
         plan,
     };
@@ -122,7 +94,7 @@ impl World {
 
     pub(crate) fn at(&mut self, at: Time, what: Happening) {
         self.order += 1;
-        self.queue.push(Reverse(Entry { at: at.max(self.now), order: self.order, what }));
+        self.queue.insert((at.max(self.now), self.order), what);
     }
 
     fn run(&mut self) {
@@ -132,27 +104,20 @@ impl World {
         for (at, act) in std::mem::take(&mut self.plan.acts) {
             self.at(at, Happening::Fault(act));
         }
-        while let Some(Reverse(Entry { at, what, .. })) = self.queue.pop() {
-            self.now = at;
+        while let Some(((at, _), what)) = self.queue.pop_first() {
+            (self.now, self.checker.now) = (at, at);
             self.checker.counts.events += 1;
-            if self.checker.counts.events > MOST_EVENTS {
-                self.checker.broken.get_or_insert_with(|| "it goes round in circles".into());
-            }
+            self.checker.require(self.checker.counts.events <= MAX_EVENTS, format_args!("livelock"));
             if self.checker.broken.is_some() {
-                break;
+                return;
             }
-            self.happens(what);
+            self.dispatch(what);
         }
-        if self.checker.broken.is_none() {
-            // After the longest lease and its tombstone.
-            let end = self.now + 24 * 3600 * S;
-            let end_us = self.server.clock.wall_us(end);
-            self.checker.left_behind(self.now, &mut self.server, end_us);
-        }
+        self.checker.on_end(&mut self.server);
     }
 
-    fn happens(&mut self, what: Happening) {
-        // What a process that is stopped would do, it does when it goes on.
+    fn dispatch(&mut self, what: Happening) {
+        // A stopped process catches up when it resumes.
         if let Some(until) = self.stopped_until(&what) {
             self.at(until, what);
             return;
@@ -167,11 +132,11 @@ impl World {
             Happening::Arrives(message) => self.arrives(message),
             Happening::Unlisten(owner, turn, answers) => self.unlisten(owner, turn, answers),
             Happening::Main(owner) => self.main(owner),
-            Happening::Hears(owner, input) => self.hears(owner, input),
+            Happening::Hears(owner, input) => self.receive(owner, input),
             Happening::Keeper(owner) => self.keeper(owner),
             Happening::Spawn(owner) => self.spawn(owner),
             Happening::Dead(owner, ending) => self.dead(owner, ending),
-            Happening::RestDead(owner) => self.rest_dead(owner),
+            Happening::OrphansDead(owner) => self.orphans_dead(owner),
             Happening::MustBeDead(owner) => self.must_be_dead(owner),
             Happening::Fault(act) => self.fault(act),
             Happening::ServerUp => self.server_up(),
@@ -186,41 +151,41 @@ impl World {
             Act::KillKeeper { owner } => self.kill_keeper(owner),
             Act::Term { owner } => self.term(owner),
             Act::Cut { owner, time, to, from } => {
-                self.checker.disturbed(owner);
+                self.checker.claims[owner].disturbed = true;
                 let until = self.now + time;
                 let line = &mut self.owners[owner].cut;
                 *line = (if to { until } else { line.0 }, if from { until } else { line.1 });
             }
-            Act::FreezeServer { time } => self.server_away(Health::Frozen, time),
+            Act::FreezeServer { time } => self.outage(Health::Frozen, time),
             Act::RestartServer { time, loses } => {
                 if loses {
-                    self.checker.data_lost(self.now, &self.server);
+                    self.checker.on_data_loss(&self.server);
                 }
-                self.server.restarts(loses);
+                self.server.restart(loses);
                 self.backlog.clear();
-                self.server_away(Health::Down, time);
+                self.outage(Health::Down, time);
             }
             Act::SetClock { ahead } => self.server.clock.ahead += ahead,
             Act::Force { key, now } => self.force(key, now),
         }
     }
 
-    fn server_away(&mut self, health: Health, time: Time) {
-        self.server_away += 1;
+    fn outage(&mut self, health: Health, time: Time) {
+        self.outages += 1;
         self.server.health = health;
-        // Who has never had an answer gives a try as long as it has tried in vain: one that is lost just then costs the
-        // outage once more.
-        self.checker.away(self.now + 2 * time);
+        // A claimant that has never had a reply allows a try as much time as it has already spent failing, so a request
+        // lost at the end of an outage doubles the outage.
+        self.checker.on_outage(self.now + 2 * time);
         self.after(time, Happening::ServerUp);
     }
 
     fn server_up(&mut self) {
-        self.server_away -= 1;
-        if self.server_away > 0 {
+        self.outages -= 1;
+        if self.outages > 0 {
             return;
         }
         self.server.health = Health::Up;
-        self.checker.away(self.now);
+        self.checker.on_outage(self.now);
         for message in std::mem::take(&mut self.backlog) {
             let behind = self.random.below(MS / 10);
             self.after(behind, Happening::Arrives(message));
@@ -232,7 +197,7 @@ impl World {
         let (id, ttl_ms) = (held.id, held.ttl_ms);
         let claim = crate::server::claim(id);
         let call = Call::Op(if at_once { Op::Drop { id, ttl_ms } } else { Op::Condemn { id, ttl_ms } });
-        self.checker.forced(claim, at_once);
+        self.checker.on_force(claim, at_once);
         let message = Message { claim, turn: None, call, sent: self.now };
         self.after(self.plan.leg, Happening::Arrives(message));
     }

@@ -1,21 +1,22 @@
-//! Every history of a few claims at message level: requests that come late, more than once or never, answers that are
-//! lost, clients that stop at any point, condemning and forcing. After each operation the laws are checked, and that
-//! no client that still goes by its own deadline has lost its place among the holders.
+//! Explores every history of a few claims at message level: late, repeated and lost requests, lost replies, clients
+//! that stop at any point, condemnations and forced releases. Each operation must obey the laws and must not remove a
+//! holder whose own deadline has not passed.
 //!
-//! `RLOCK_EXPLORE=n` gives each setup `n` more of everything that it counts at all; 1 takes very long.
+//! `RLOCK_EXPLORE=n` adds `n` to every nonzero budget; even 1 takes very long.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use rlock::claim::{Answer, Ask, ClaimId, Limit, Op, Renew, Renewal, Said, State};
+use rlock::claim::{Answer, Ask, Limit, Op, Renew, Renewal, Said, State};
 
 use super::laws;
+use crate::server::{claim, id};
 
 const TTL_MS: u64 = 6_000;
-const BEGINNING_MS: u64 = 1_000_000_000;
+const START_MS: u64 = 1_000_000_000;
 
-/// What may happen, and how often.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// How many more times each thing may happen.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Budget {
     asks: u8,
     renews: u8,
@@ -24,40 +25,39 @@ struct Budget {
     condemns: u8,
     /// Drops by an operator (`force-release --now`).
     forces: u8,
-    /// The holders are lost.
+    /// The store loses its holders.
     evictions: u8,
-    /// Requests that do not arrive at once, if ever.
+    /// Requests that are delayed, perhaps for ever.
     late: u8,
-    /// Answers that are lost.
+    /// Lost replies.
     lost: u8,
-    /// Steps of the clock: their length, and how many.
+    /// Clock steps: length in milliseconds, and count.
     ticks: Vec<(u64, u8)>,
 }
 
-/// What a client does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     New,
     Asking,
     Holding,
-    /// Told that it holds no more; its command goes on to its deadline at the latest.
+    /// Has learned of its loss; the command may run until the deadline.
     Lost,
-    /// Its command has ended, and it has sent its last word, perhaps not for the last time.
+    /// The command has ended and the finish is sent; it may be retried.
     Finished,
-    /// Its command has ended, and it has sent its drop.
+    /// The command has ended and the drop is sent.
     Done,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Client {
     limit: u32,
     wait: bool,
     process: bool,
     phase: Phase,
-    /// Until when it acts as holder: send time + min(left, ttl).
+    /// Its deadline: send time + min(left, ttl).
     until_ms: u64,
     number: u64,
-    /// Removed by force or with the data: its promise is over.
+    /// Forced out or evicted, so the promise no longer applies.
     forced: bool,
 }
 
@@ -79,38 +79,23 @@ struct World {
     now_ms: u64,
     store: State,
     clients: Vec<Client>,
-    flying: Vec<Request>,
+    in_flight: Vec<Request>,
     budget: Budget,
 }
 
-fn id(client: usize) -> ClaimId {
-    ClaimId::from_bits(client as u128)
-}
-
 impl World {
-    fn new(clients: &[(u32, bool, bool)], budget: &Budget) -> Self {
-        let client = |&(limit, wait, process): &(u32, bool, bool)| Client {
-            limit,
-            wait,
-            process,
-            phase: Phase::New,
-            until_ms: 0,
-            number: 0,
-            forced: false,
-        };
-        Self {
-            now_ms: BEGINNING_MS,
-            store: State::default(),
-            clients: clients.iter().map(client).collect(),
-            flying: vec![],
-            budget: budget.clone(),
-        }
+    /// A copy of this world with one unit less of a budget; `None` if that budget is used up.
+    fn spend(&self, budget: impl FnOnce(&mut Budget) -> &mut u8) -> Option<Self> {
+        let mut left = self.budget.clone();
+        let count = budget(&mut left);
+        *count = count.checked_sub(1)?;
+        Some(Self { budget: left, ..self.clone() })
     }
 
-    /// The same for worlds that cannot be told apart.
-    fn print(&self) -> u64 {
+    /// Equal for indistinguishable worlds.
+    fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (self.now_ms, &self.clients, &self.flying, &self.budget, self.store.number).hash(&mut hasher);
+        (self.now_ms, &self.clients, &self.in_flight, &self.budget, self.store.number).hash(&mut hasher);
         let mut holders: Vec<_> = self.store.holders.iter().collect();
         holders.sort_by_key(|held| held.id);
         holders.len().hash(&mut hasher);
@@ -123,126 +108,98 @@ impl World {
         hasher.finish()
     }
 
-    /// Every world that can come next, or what is broken.
+    /// Every possible next world with a label, or the broken law.
     fn next(&self) -> Result<Vec<(String, Self)>, String> {
         let mut all = vec![];
         for client in 0..self.clients.len() {
             for op in self.ops(client) {
-                let mut sending = self.clone();
-                sending.send(client, &op);
+                let Some(sending) = self.send(client, &op) else { continue };
                 let request = Request { client, op, sent_ms: self.now_ms };
                 all.push((format!("{request:?}"), sending.clone().deliver(&request, true)?));
-                if let Some(left) = sending.budget.lost.checked_sub(1) {
-                    let mut world = sending.clone();
-                    world.budget.lost = left;
+                if let Some(world) = sending.spend(|budget| &mut budget.lost) {
                     all.push((format!("{request:?}, answer lost"), world.deliver(&request, false)?));
                 }
-                if let Some(left) = sending.budget.late.checked_sub(1) {
-                    sending.budget.late = left;
-                    let label = format!("{request:?} is late");
-                    sending.flying.push(request);
-                    // Which was sent first makes no difference.
-                    sending.flying.sort_by_cached_key(|request| format!("{request:?}"));
-                    all.push((label, sending));
+                if let Some(mut world) = sending.spend(|budget| &mut budget.late) {
+                    world.in_flight.push(request.clone());
+                    // The order of sending does not matter.
+                    world.in_flight.sort_by_cached_key(|request| format!("{request:?}"));
+                    all.push((format!("{request:?} is late"), world));
                 }
             }
             self.operator(client, &mut all)?;
         }
-        for at in 0..self.flying.len() {
+        for at in 0..self.in_flight.len() {
             let mut world = self.clone();
-            let request = world.flying.remove(at);
+            let request = world.in_flight.remove(at);
             all.push((format!("{request:?} arrives, answer lost"), world.clone().deliver(&request, false)?));
             if !world.clients[request.client].has_ended() {
                 all.push((format!("{request:?} arrives"), world.deliver(&request, true)?));
             }
         }
-        for (at, (length_ms, count)) in self.budget.ticks.iter().enumerate() {
-            if *count > 0 {
-                let mut world = self.clone();
-                world.budget.ticks[at].1 -= 1;
+        for (at, (length_ms, _)) in self.budget.ticks.iter().enumerate() {
+            if let Some(mut world) = self.spend(|budget| &mut budget.ticks[at].1) {
                 world.now_ms += length_ms;
                 all.push((format!("{length_ms} ms pass"), world));
             }
         }
-        if let Some(left) = self.budget.evictions.checked_sub(1).filter(|_| !self.store.holders.is_empty()) {
-            let mut world = self.clone();
-            world.budget.evictions = left;
+        if let Some(mut world) = self.spend(|budget| &mut budget.evictions).filter(|_| !self.store.holders.is_empty()) {
             for held in world.store.holders.drain(..) {
-                for (at, client) in world.clients.iter_mut().enumerate() {
-                    client.forced |= id(at) == held.id;
-                }
+                world.clients[claim(held.id)].forced = true;
             }
             all.push(("the holders are lost".into(), world));
         }
         Ok(all)
     }
 
-    /// What the client may send now.
-    fn ops(&self, client: usize) -> Vec<Op> {
+    /// The operations that the client's phase allows.
+    fn ops(&self, client: usize) -> impl Iterator<Item = Op> {
         let Client { phase, wait, until_ms, limit, process, number, .. } = self.clients[client];
-        let (id, limit, ttl_ms, record) = (id(client), Limit::of(limit), TTL_MS, String::new());
-        let mut ops = vec![];
-        if matches!(phase, Phase::New | Phase::Asking) && self.budget.asks > 0 {
-            ops.push(Op::Ask(Ask { id, limit, ttl_ms, process, wait, record: record.clone() }));
-        }
-        let holds = phase == Phase::Holding && until_ms > self.now_ms;
-        if holds && self.budget.renews > 0 {
-            ops.push(Op::Renew(Renew { id, limit, ttl_ms, process, number: Some(number), record }));
-        }
-        if (holds || phase == Phase::Finished) && self.budget.finishes > 0 {
-            ops.push(Op::Finish { id, left_ms: 3_000, ttl_ms });
-        }
-        if !matches!(phase, Phase::New | Phase::Finished | Phase::Done) && self.budget.drops > 0 {
-            ops.push(Op::Drop { id, ttl_ms });
-        }
-        ops
+        let (id, limit, ttl_ms) = (id(client), Limit::of(limit), TTL_MS);
+        let (asks, holds) =
+            (matches!(phase, Phase::New | Phase::Asking), phase == Phase::Holding && until_ms > self.now_ms);
+        let ops = [
+            (asks, Op::Ask(Ask { id, limit, ttl_ms, process, wait, record: String::new() })),
+            (holds, Op::Renew(Renew { id, limit, ttl_ms, process, number: Some(number), record: String::new() })),
+            (holds || phase == Phase::Finished, Op::Finish { id, left_ms: 3_000, ttl_ms }),
+            (matches!(phase, Phase::Asking | Phase::Holding | Phase::Lost), Op::Drop { id, ttl_ms }),
+        ];
+        ops.into_iter().filter_map(|(is_allowed, op)| is_allowed.then_some(op))
     }
 
-    fn send(&mut self, client: usize, op: &Op) {
-        let phase = &mut self.clients[client].phase;
-        let count = match op {
-            Op::Ask(_) => &mut self.budget.asks,
-            Op::Renew(_) => &mut self.budget.renews,
-            Op::Drop { .. } => &mut self.budget.drops,
-            Op::Finish { .. } => &mut self.budget.finishes,
-            Op::Condemn { .. } => &mut self.budget.condemns,
+    fn send(&self, client: usize, op: &Op) -> Option<Self> {
+        let (mut world, phase) = match op {
+            Op::Ask(_) => (self.spend(|budget| &mut budget.asks)?, Phase::Asking),
+            Op::Renew(_) => (self.spend(|budget| &mut budget.renews)?, Phase::Holding),
+            Op::Drop { .. } => (self.spend(|budget| &mut budget.drops)?, Phase::Done),
+            Op::Finish { .. } => (self.spend(|budget| &mut budget.finishes)?, Phase::Finished),
+            Op::Condemn { .. } => unreachable!("only operators condemn"),
         };
-        *count -= 1;
-        *phase = match op {
-            Op::Drop { .. } => Phase::Done,
-            Op::Finish { .. } => Phase::Finished,
-            _ if *phase == Phase::New => Phase::Asking,
-            _ => *phase,
-        };
+        world.clients[client].phase = phase;
+        Some(world)
     }
 
-    /// What an operator may do to the client's claim.
+    /// Adds the worlds in which an operator condemns or removes the client's claim.
     fn operator(&self, client: usize, all: &mut Vec<(String, Self)>) -> Result<(), String> {
         let (id, ttl_ms) = (id(client), TTL_MS);
         let request = |op| Request { client, op, sent_ms: self.now_ms };
-        if let Some(left) = self.budget.condemns.checked_sub(1) {
-            let mut world = self.clone();
-            world.budget.condemns = left;
-            // Where no process stands behind it, condemning is removing.
-            let holds = self.store.holders.iter().any(|held| held.id == id && !held.process);
-            world.clients[client].forced |= holds;
+        if let Some(mut world) = self.spend(|budget| &mut budget.condemns) {
+            // Condemning a claim that has no process removes it.
+            world.clients[client].forced |= self.store.holders.iter().any(|held| held.id == id && !held.process);
             all.push((format!("{client} is condemned"), world.deliver(&request(Op::Condemn { id, ttl_ms }), false)?));
         }
-        if let Some(left) = self.budget.forces.checked_sub(1) {
-            let mut world = self.clone();
-            world.budget.forces = left;
+        if let Some(mut world) = self.spend(|budget| &mut budget.forces) {
             world.clients[client].forced = true;
             all.push((format!("{client} is forced out"), world.deliver(&request(Op::Drop { id, ttl_ms }), false)?));
         }
         Ok(())
     }
 
-    /// The request arrives; the client hears the answer or does not.
+    /// The request arrives; its reply reaches the client only if `heard`.
     fn deliver(mut self, request: &Request, heard: bool) -> Result<Self, String> {
         let before = self.store.clone();
         let said = self.store.at(self.now_ms * 1000).obey(&request.op);
         if let Some(law) = laws::broken(&before, &self.store, &request.op, self.now_ms) {
-            return Err(format!("{law}: {request:?} at {} made of {before:#?} {:#?}", self.now_ms, self.store));
+            return Err(format!("{law}: {request:?} at {} turned {before:#?} into {:#?}", self.now_ms, self.store));
         }
         let is_renewal = matches!(request.op, Op::Renew(_));
         let client = &mut self.clients[request.client];
@@ -265,7 +222,7 @@ impl World {
         self.promises().map(|()| self)
     }
 
-    /// Those who still act as holders stand among the holders, long enough, and are no more than their limits.
+    /// Clients that act as holders do hold, at least until their deadlines, and stay within their limits.
     fn promises(&self) -> Result<(), String> {
         let acts = |client: &Client| client.until_ms > self.now_ms && !client.has_ended() && !client.forced;
         let acting: Vec<_> = self.clients.iter().enumerate().filter(|(_, client)| acts(client)).collect();
@@ -282,80 +239,67 @@ impl World {
     }
 }
 
-/// Visits every world.
-fn explore(clients: &[(u32, bool, bool)], budget: &Budget) {
-    let more: u8 = std::env::var("RLOCK_EXPLORE").ok().map_or(0, |text| text.parse().expect("a number"));
-    let mut budget = budget.clone();
+/// Visits every reachable world.
+fn explore(clients: &[Client], mut budget: Budget) {
+    let more = u8::try_from(kit::env_number("RLOCK_EXPLORE").unwrap_or(0)).expect("a small number");
     let Budget { asks, renews, drops, finishes, condemns, forces, evictions, late, lost, .. } = &mut budget;
     for count in [asks, renews, drops, finishes, condemns, forces, evictions, late, lost] {
         *count += if *count > 0 { more } else { 0 };
     }
     let mut seen = HashSet::new();
-    let mut open = vec![(0, "at first".to_owned(), World::new(clients, &budget))];
+    let first = World { now_ms: START_MS, store: State::default(), clients: clients.into(), in_flight: vec![], budget };
+    let mut open = vec![(0, "the start".to_owned(), first)];
     let mut path = vec![];
     while let Some((depth, label, world)) = open.pop() {
         path.truncate(depth);
         path.push(label);
         let next = world.next().unwrap_or_else(|what| panic!("after\n{}\n{what}", path.join("\n")));
-        let unseen = next.into_iter().filter(|(_, world)| seen.insert(world.print()));
+        let unseen = next.into_iter().filter(|(_, world)| seen.insert(world.fingerprint()));
         open.extend(unseen.map(|(label, world)| (depth + 1, label, world)));
     }
-    assert!(seen.len() > 100_000, "only {} worlds: the setup says nothing", seen.len());
+    assert!(seen.len() > 100_000, "only {} worlds: the setup proves nothing", seen.len());
 }
 
-const EXCLUSIVE: (u32, bool, bool) = (1, true, true);
-const SHARED: (u32, bool, bool) = (0, true, true);
+const EXCLUSIVE: Client =
+    Client { limit: 1, wait: true, process: true, phase: Phase::New, until_ms: 0, number: 0, forced: false };
+const SHARED: Client = Client { limit: 0, ..EXCLUSIVE };
 
 fn budget() -> Budget {
-    Budget {
-        asks: 3,
-        renews: 1,
-        drops: 1,
-        finishes: 0,
-        condemns: 0,
-        forces: 0,
-        evictions: 0,
-        late: 1,
-        lost: 1,
-        ticks: vec![(3_000, 2), (11_000, 1)],
-    }
+    Budget { asks: 3, renews: 1, drops: 1, late: 1, lost: 1, ticks: vec![(3_000, 2), (11_000, 1)], ..Budget::default() }
 }
 
 #[test]
 fn two_exclusive() {
-    explore(&[EXCLUSIVE; 2], &Budget { asks: 4, late: 2, ..budget() });
+    explore(&[EXCLUSIVE; 2], Budget { asks: 4, late: 2, ..budget() });
 }
 
 #[test]
 fn three_exclusive() {
-    explore(&[EXCLUSIVE; 3], &Budget { asks: 4, lost: 0, ..budget() });
+    explore(&[EXCLUSIVE; 3], Budget { asks: 4, lost: 0, ..budget() });
 }
 
 #[test]
 fn shared_and_exclusive() {
-    explore(&[SHARED, EXCLUSIVE, SHARED], &Budget { asks: 4, lost: 0, ..budget() });
+    explore(&[SHARED, EXCLUSIVE, SHARED], Budget { asks: 4, lost: 0, ..budget() });
 }
 
 #[test]
 fn permits_with_losses() {
-    explore(&[(2, true, true), (2, true, true), (3, true, true)], &Budget { evictions: 1, lost: 0, ..budget() });
+    explore(&[2, 2, 3].map(|limit| Client { limit, ..EXCLUSIVE }), Budget { evictions: 1, lost: 0, ..budget() });
 }
 
 #[test]
 fn condemned_and_forced() {
-    explore(&[EXCLUSIVE; 2], &Budget { condemns: 1, forces: 1, lost: 0, ..budget() });
+    explore(&[EXCLUSIVE; 2], Budget { condemns: 1, forces: 1, lost: 0, ..budget() });
 }
 
 #[test]
-fn last_words_and_condemned() {
-    let acquired = (1, true, false);
-    explore(
-        &[acquired, EXCLUSIVE],
-        &Budget { finishes: 2, condemns: 1, ticks: vec![(3_000, 2), (70_000, 1)], ..budget() },
-    );
+fn finished_and_condemned() {
+    let budget = Budget { finishes: 2, condemns: 1, ticks: vec![(3_000, 2), (70_000, 1)], ..budget() };
+    explore(&[Client { process: false, ..EXCLUSIVE }, EXCLUSIVE], budget);
 }
 
 #[test]
 fn some_do_not_wait() {
-    explore(&[EXCLUSIVE, (1, false, true), SHARED], &budget());
+    explore(&[EXCLUSIVE, Client { wait: false, ..EXCLUSIVE }, SHARED], budget());
 }

@@ -1,4 +1,4 @@
-//! Histories that went wrong in earlier forms of the rule, and what is said of them now.
+//! Regression tests: histories that earlier versions of the rule got wrong.
 
 use rlock::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Limit, Renew, Renewal, State, What};
 
@@ -10,14 +10,14 @@ const TTL: u64 = 30_000;
 const HOUR: u64 = 3_600_000;
 
 /// A store of one key, and its clock.
-struct Told {
+struct Store {
     state: State,
     now_ms: u64,
     limit: Limit,
     ttl_ms: u64,
 }
 
-impl Told {
+impl Store {
     fn with(limit: Limit, ttl_ms: u64) -> Self {
         Self { state: State::default(), now_ms: 1_000_000_000, limit, ttl_ms }
     }
@@ -38,7 +38,7 @@ impl Told {
     fn granted(&mut self, id: ClaimId) -> u64 {
         match self.asks(id, true) {
             Answer::Granted { number, .. } => number,
-            other => panic!("{id} is told {other:?}"),
+            other => panic!("{id} got {other:?}"),
         }
     }
 
@@ -80,253 +80,253 @@ fn restored(ttl_ms: u64) -> Renewal {
 }
 
 #[test]
-fn r1_a_late_renewal_after_the_last_word_restores_nothing() {
-    let mut told = Told::exclusive();
-    let number = told.granted(A);
-    assert_eq!(told.finishes(A, 5_000), Renewal::Renewed { left_ms: 5_000, restored: false });
-    told.pass(5_001);
-    assert_eq!(told.renews(A, number), Renewal::Gone);
-    assert!(told.holders().is_empty());
+fn r1_a_late_renewal_after_a_finish_restores_nothing() {
+    let mut store = Store::exclusive();
+    let number = store.granted(A);
+    assert_eq!(store.finishes(A, 5_000), Renewal::Renewed { left_ms: 5_000, restored: false });
+    store.pass(5_001);
+    assert_eq!(store.renews(A, number), Renewal::Gone);
+    assert!(store.holders().is_empty());
 }
 
 #[test]
-fn r2_a_renewal_under_way_when_condemned_and_evicted_restores_nothing() {
-    let mut told = Told::exclusive();
-    let number = told.granted(A);
-    assert_eq!(told.condemned(A), Condemnation::Marked { left_ms: TTL });
-    told.evicted();
-    assert_eq!(told.renews(A, number), Renewal::Condemned);
-    // The mark also stands for a claim that is not known just now.
-    let mut told = Told::exclusive();
-    let number = told.granted(A);
-    told.evicted();
-    assert_eq!(told.condemned(A), Condemnation::Unknown);
-    assert_eq!(told.renews(A, number), Renewal::Condemned);
-    told.pass(TTL + 60_000);
-    assert_eq!(told.renews(A, number), restored(TTL));
+fn r2_a_renewal_in_flight_does_not_restore_a_condemned_and_evicted_claim() {
+    let mut store = Store::exclusive();
+    let number = store.granted(A);
+    assert_eq!(store.condemned(A), Condemnation::Marked { left_ms: TTL });
+    store.evicted();
+    assert_eq!(store.renews(A, number), Renewal::Condemned);
+    // The mark also applies to a claim that the store does not currently know.
+    let mut store = Store::exclusive();
+    let number = store.granted(A);
+    store.evicted();
+    assert_eq!(store.condemned(A), Condemnation::Unknown);
+    assert_eq!(store.renews(A, number), Renewal::Condemned);
+    store.pass(TTL + 60_000);
+    assert_eq!(store.renews(A, number), restored(TTL));
 }
 
 #[test]
 fn r3_permits_are_all_restored() {
-    let mut told = Told::with(Limit::of(3), TTL);
-    let numbers = [A, B, C].map(|id| told.granted(id));
-    told.evicted();
+    let mut store = Store::with(Limit::of(3), TTL);
+    let numbers = [A, B, C].map(|id| store.granted(id));
+    store.evicted();
     for (id, number) in [A, B, C].into_iter().zip(numbers) {
-        assert_eq!(told.renews(id, number), restored(TTL));
+        assert_eq!(store.renews(id, number), restored(TTL));
     }
-    assert_eq!(told.holders(), [A, B, C]);
+    assert_eq!(store.holders(), [A, B, C]);
 }
 
 #[test]
 fn r4_a_tombstone_outlives_a_long_lease() {
-    let mut told = Told::with(Limit::EXCLUSIVE, HOUR);
-    let number = told.granted(A);
-    assert!(matches!(told.drops(A), Dropped::Held(_)));
+    let mut store = Store::with(Limit::EXCLUSIVE, HOUR);
+    let number = store.granted(A);
+    assert!(matches!(store.drops(A), Dropped::Held(_)));
     for _ in 0..59 {
-        told.pass(61_000);
-        assert_eq!(told.renews(A, number), Renewal::Gone);
-        assert_eq!(told.asks(A, true), Answer::Gone);
+        store.pass(61_000);
+        assert_eq!(store.renews(A, number), Renewal::Gone);
+        assert_eq!(store.asks(A, true), Answer::Gone);
     }
-    // The lease that is dropped is longer than the one the drop knows of.
-    let mut told = Told::with(Limit::EXCLUSIVE, HOUR);
-    let number = told.granted(A);
-    told.ttl_ms = 2_000;
-    told.drops(A);
-    told.pass(HOUR);
-    assert_eq!(told.renews(A, number), Renewal::Gone);
+    // The dropped lease is longer than the ttl that the drop states.
+    let mut store = Store::with(Limit::EXCLUSIVE, HOUR);
+    let number = store.granted(A);
+    store.ttl_ms = 2_000;
+    store.drops(A);
+    store.pass(HOUR);
+    assert_eq!(store.renews(A, number), Renewal::Gone);
 }
 
 #[test]
-fn r5_a_late_ask_of_one_that_did_not_wait_is_stopped_by_its_drop() {
-    let mut told = Told::exclusive();
-    told.granted(B);
-    assert!(matches!(told.asks(A, false), Answer::Busy { .. }), "its second ask; the first is late");
-    assert_eq!(told.drops(A), Dropped::Unknown);
-    told.drops(B);
-    assert_eq!(told.asks(A, false), Answer::Gone, "the first ask arrives");
-    assert!(told.holders().is_empty());
+fn r5_a_drop_blocks_a_late_ask_that_does_not_wait() {
+    let mut store = Store::exclusive();
+    store.granted(B);
+    assert!(matches!(store.asks(A, false), Answer::Busy { .. }), "its second ask; the first is late");
+    assert_eq!(store.drops(A), Dropped::Unknown);
+    store.drops(B);
+    assert_eq!(store.asks(A, false), Answer::Gone, "the first ask arrives");
+    assert!(store.holders().is_empty());
 }
 
 #[test]
 fn r6_asking_again_keeps_the_place() {
-    let mut told = Told::exclusive();
-    told.granted(A);
-    told.waits(B, 1);
-    told.waits(C, 2);
+    let mut store = Store::exclusive();
+    store.granted(A);
+    store.waits(B, 1);
+    store.waits(C, 2);
     for _ in 0..5 {
-        told.pass(5_000);
-        told.waits(B, 1);
-        told.waits(C, 2);
+        store.pass(5_000);
+        store.waits(B, 1);
+        store.waits(C, 2);
     }
-    told.drops(A);
-    assert_eq!(told.holders(), [B]);
-    told.waits(C, 1);
+    store.drops(A);
+    assert_eq!(store.holders(), [B]);
+    store.waits(C, 1);
 }
 
 #[test]
-fn r7_what_is_left_may_be_more_than_the_own_ttl() {
-    let mut told = Told::exclusive();
-    let number = told.granted(A);
-    told.ttl_ms = 2_000;
-    assert_eq!(told.renews(A, number), Renewal::Renewed { left_ms: TTL, restored: false });
-    // The greatest that anybody asked for bounds it, also where the clock was set back.
-    told.now_ms -= HOUR;
-    assert_eq!(told.renews(A, number), Renewal::Renewed { left_ms: TTL, restored: false });
-    assert!(matches!(told.asks(A, true), Answer::Granted { left_ms, .. } if left_ms == TTL));
+fn r7_the_remaining_lease_may_exceed_the_requested_ttl() {
+    let mut store = Store::exclusive();
+    let number = store.granted(A);
+    store.ttl_ms = 2_000;
+    assert_eq!(store.renews(A, number), Renewal::Renewed { left_ms: TTL, restored: false });
+    // The longest ttl ever requested bounds the lease, even if the clock is set back.
+    store.now_ms -= HOUR;
+    assert_eq!(store.renews(A, number), Renewal::Renewed { left_ms: TTL, restored: false });
+    assert!(matches!(store.asks(A, true), Answer::Granted { left_ms, .. } if left_ms == TTL));
 }
 
 #[test]
-fn a_clock_that_is_set_back_lengthens_no_lease_and_no_place_in_the_queue() {
-    let mut told = Told::exclusive();
-    told.granted(A);
-    told.waits(B, 1);
-    told.waits(C, 2);
-    told.now_ms -= HOUR;
-    // Neither the holder nor the first waiter is ever heard of again.
+fn setting_the_clock_back_extends_no_lease_and_no_heartbeat() {
+    let mut store = Store::exclusive();
+    store.granted(A);
+    store.waits(B, 1);
+    store.waits(C, 2);
+    store.now_ms -= HOUR;
+    // The holder and both waiters fall silent for good.
     for place in [3, 3, 1, 1, 1, 1] {
-        told.waits(D, place);
-        told.pass(TTL / 6);
+        store.waits(D, place);
+        store.pass(TTL / 6);
     }
-    assert!(matches!(told.asks(D, true), Answer::Granted { .. }));
+    assert!(matches!(store.asks(D, true), Answer::Granted { .. }));
 }
 
 #[test]
-fn a_clock_that_is_set_back_leaves_what_is_kept_as_it_is() {
-    let mut told = Told::exclusive();
-    told.granted(A);
-    assert_eq!(told.finishes(A, HOUR), Renewal::Renewed { left_ms: HOUR, restored: false });
-    told.now_ms -= HOUR;
-    assert!(matches!(told.asks(B, true), Answer::Waiting { lapse_ms: Some(left), .. } if left == 2 * HOUR));
+fn setting_the_clock_back_leaves_a_finished_lease_unchanged() {
+    let mut store = Store::exclusive();
+    store.granted(A);
+    assert_eq!(store.finishes(A, HOUR), Renewal::Renewed { left_ms: HOUR, restored: false });
+    store.now_ms -= HOUR;
+    assert!(matches!(store.asks(B, true), Answer::Waiting { lapse_ms: Some(left), .. } if left == 2 * HOUR));
 }
 
 #[test]
-fn a_last_word_said_twice_shortens_and_lengthens_nothing() {
-    let mut told = Told::exclusive();
-    told.granted(A);
-    told.finishes(A, 20_000);
-    told.pass(5_000);
-    assert_eq!(told.finishes(A, 15_000), Renewal::Renewed { left_ms: 15_000, restored: false }, "its answer was lost");
-    assert_eq!(told.finishes(A, 20_000), Renewal::Renewed { left_ms: 15_000, restored: false }, "the first one, late");
-    told.waits(B, 1);
-    told.pass(14_999);
-    told.waits(B, 1);
-    told.pass(1);
-    assert_eq!(told.holders(), [B]);
+fn a_repeated_finish_neither_shortens_nor_extends_the_lease() {
+    let mut store = Store::exclusive();
+    store.granted(A);
+    store.finishes(A, 20_000);
+    store.pass(5_000);
+    assert_eq!(store.finishes(A, 15_000), Renewal::Renewed { left_ms: 15_000, restored: false }, "its answer was lost");
+    assert_eq!(store.finishes(A, 20_000), Renewal::Renewed { left_ms: 15_000, restored: false }, "the first one, late");
+    store.waits(B, 1);
+    store.pass(14_999);
+    store.waits(B, 1);
+    store.pass(1);
+    assert_eq!(store.holders(), [B]);
 }
 
 #[test]
-fn a_last_word_on_a_condemned_claim_is_a_drop() {
-    let mut told = Told::exclusive();
-    told.granted(A);
-    told.waits(B, 1);
-    told.condemned(A);
-    assert_eq!(told.finishes(A, 20_000), Renewal::Condemned);
-    assert_eq!(told.holders(), [B]);
+fn finishing_a_condemned_claim_drops_it() {
+    let mut store = Store::exclusive();
+    store.granted(A);
+    store.waits(B, 1);
+    store.condemned(A);
+    assert_eq!(store.finishes(A, 20_000), Renewal::Condemned);
+    assert_eq!(store.holders(), [B]);
 }
 
 #[test]
-fn a_condemned_holder_keeps_its_lease_and_no_more() {
-    let mut told = Told::exclusive();
-    let number = told.granted(A);
-    told.waits(B, 1);
-    told.pass(9_000);
-    assert_eq!(told.condemned(A), Condemnation::Marked { left_ms: TTL - 9_000 });
-    told.waits(B, 1);
-    assert_eq!(told.renews(A, number), Renewal::Condemned);
-    assert_eq!(told.asks(A, true), Answer::Gone);
+fn a_condemned_holder_keeps_its_lease_but_cannot_renew() {
+    let mut store = Store::exclusive();
+    let number = store.granted(A);
+    store.waits(B, 1);
+    store.pass(9_000);
+    assert_eq!(store.condemned(A), Condemnation::Marked { left_ms: TTL - 9_000 });
+    store.waits(B, 1);
+    assert_eq!(store.renews(A, number), Renewal::Condemned);
+    assert_eq!(store.asks(A, true), Answer::Gone);
     for _ in 0..2 {
-        told.pass(9_000);
-        told.waits(B, 1);
+        store.pass(9_000);
+        store.waits(B, 1);
     }
-    told.pass(3_000);
-    assert_eq!(told.holders(), [B]);
+    store.pass(3_000);
+    assert_eq!(store.holders(), [B]);
 }
 
 #[test]
-fn a_claim_without_a_process_is_condemned_at_once_until_a_run_renews_it() {
-    let acquired = |told: &mut Told| {
-        let number = told.granted(A);
-        told.state.holders[0].process = false;
+fn condemning_drops_a_claim_without_a_process_unless_a_run_renewed_it() {
+    let acquired = |store: &mut Store| {
+        let number = store.granted(A);
+        store.state.holders[0].process = false;
         number
     };
-    let mut told = Told::exclusive();
-    acquired(&mut told);
-    assert_eq!(told.condemned(A), Condemnation::Dropped);
-    assert!(told.holders().is_empty());
-    let mut told = Told::exclusive();
-    let number = acquired(&mut told);
-    told.renews(A, number);
-    assert!(matches!(told.condemned(A), Condemnation::Marked { .. }));
+    let mut store = Store::exclusive();
+    acquired(&mut store);
+    assert_eq!(store.condemned(A), Condemnation::Dropped);
+    assert!(store.holders().is_empty());
+    let mut store = Store::exclusive();
+    let number = acquired(&mut store);
+    store.renews(A, number);
+    assert!(matches!(store.condemned(A), Condemnation::Marked { .. }));
 }
 
 #[test]
 fn an_exclusive_waiter_is_not_starved_by_shared_ones() {
-    let mut told = Told::with(Limit::SHARED, TTL);
-    told.granted(A);
-    told.limit = Limit::EXCLUSIVE;
-    told.waits(B, 1);
-    told.limit = Limit::SHARED;
-    told.waits(C, 2);
-    told.drops(A);
-    assert_eq!(told.holders(), [B]);
-    told.drops(B);
-    assert_eq!(told.holders(), [C]);
+    let mut store = Store::with(Limit::SHARED, TTL);
+    store.granted(A);
+    store.limit = Limit::EXCLUSIVE;
+    store.waits(B, 1);
+    store.limit = Limit::SHARED;
+    store.waits(C, 2);
+    store.drops(A);
+    assert_eq!(store.holders(), [B]);
+    store.drops(B);
+    assert_eq!(store.holders(), [C]);
 }
 
 #[test]
 fn the_smallest_limit_in_force_governs() {
-    let mut told = Told::with(Limit::of(3), TTL);
-    told.granted(A);
-    told.limit = Limit::of(2);
-    told.granted(B);
-    told.limit = Limit::of(3);
-    told.waits(C, 1);
-    told.drops(B);
-    assert_eq!(told.holders(), [A, C]);
+    let mut store = Store::with(Limit::of(3), TTL);
+    store.granted(A);
+    store.limit = Limit::of(2);
+    store.granted(B);
+    store.limit = Limit::of(3);
+    store.waits(C, 1);
+    store.drops(B);
+    assert_eq!(store.holders(), [A, C]);
 }
 
 #[test]
 fn ten_dead_waiters_cost_one_heartbeat_and_a_window() {
-    let mut told = Told::exclusive();
-    told.granted(A);
+    let mut store = Store::exclusive();
+    store.granted(A);
     for dead in 1..=10 {
-        told.waits(ClaimId::from_bits(100 + dead), usize::try_from(dead).expect("small"));
+        store.waits(ClaimId::from_bits(100 + dead), usize::try_from(dead).expect("small"));
     }
-    told.waits(B, 11);
-    told.drops(A);
+    store.waits(B, 11);
+    store.drops(A);
     let mut waited = 0;
-    while !told.holders().contains(&B) {
-        told.pass(1_000);
+    while !store.holders().contains(&B) {
+        store.pass(1_000);
         waited += 1_000;
-        let _ = told.asks(B, true);
+        let _ = store.asks(B, true);
         assert!(waited <= 14_000, "B still waits");
     }
 }
 
 #[test]
-fn the_number_grows_over_a_loss_and_a_lagging_clock() {
-    let mut told = Told::exclusive();
-    let first = told.granted(A);
-    told.drops(A);
-    let second = told.granted(B);
-    assert_eq!(second, first + 1, "within one instant it counts");
-    told.drops(B);
-    told.state = State::default();
-    told.pass(1);
-    assert!(told.granted(C) > second, "from nothing it goes by the clock");
+fn the_number_grows_despite_data_loss_and_a_lagging_clock() {
+    let mut store = Store::exclusive();
+    let first = store.granted(A);
+    store.drops(A);
+    let second = store.granted(B);
+    assert_eq!(second, first + 1, "within one instant it increments");
+    store.drops(B);
+    store.state = State::default();
+    store.pass(1);
+    assert!(store.granted(C) > second, "after data loss it restarts from the clock");
 }
 
 #[test]
-fn the_log_hears_of_every_end_once() {
-    let mut told = Told::exclusive();
-    told.granted(A);
-    told.waits(B, 1);
-    let mut step = told.state.at(told.now_ms * 1000);
+fn the_log_records_each_end_once() {
+    let mut store = Store::exclusive();
+    store.granted(A);
+    store.waits(B, 1);
+    let mut step = store.state.at(store.now_ms * 1000);
     step.finish(A, 0, TTL);
-    let heard: Vec<_> = step.events.iter().map(|event| (event.what, event.entry.id)).collect();
-    assert_eq!(heard, [(What::Released, A), (What::Served, B)]);
-    let mut step = told.state.at((told.now_ms + 3_000) * 1000);
+    let events: Vec<_> = step.events.iter().map(|event| (event.what, event.entry.id)).collect();
+    assert_eq!(events, [(What::Released, A), (What::Served, B)]);
+    let mut step = store.state.at((store.now_ms + 3_000) * 1000);
     step.serve();
-    let heard: Vec<(What, Entry)> = step.events.drain(..).map(|event| (event.what, event.entry)).collect();
-    assert!(matches!(&heard[..], [(What::Lost, held)] if held.id == B), "{heard:?}");
+    let events: Vec<(What, Entry)> = step.events.drain(..).map(|event| (event.what, event.entry)).collect();
+    assert!(matches!(&events[..], [(What::Lost, held)] if held.id == B), "{events:?}");
 }

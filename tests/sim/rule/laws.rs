@@ -1,27 +1,26 @@
-//! What must be true of any one operation of the rule, judged from the state before and after it.
+//! The invariants of a single operation of the rule, judged from the states before and after it.
 
 use rlock::claim::{Ask, ClaimId, Entry, Op, State, Trace};
 
-/// Which law `op` at `now_ms` broke, if any.
+/// The law that `op` broke at `now_ms`, if any.
 pub(crate) fn broken(old: &State, new: &State, op: &Op, now_ms: u64) -> Option<&'static str> {
-    let by = op.id();
-    let laws: [(&'static str, bool); 10] = [
-        ("more hold than a limit allows", limits_hold(new)),
-        ("a claim stands twice", all_different(new)),
-        ("a head that could be granted is left", head_is_blocked(new, now_ms)),
+    let laws = [
+        ("the holders exceed a limit", new.holders.iter().all(|held| new.holders.len() <= capacity(held))),
+        ("a claim appears twice", all_different(new)),
+        ("the head of the queue could have been granted", head_is_blocked(new, now_ms)),
         ("a holder was removed", holders_stay(old, new, op, now_ms)),
         ("a waiter was removed", waiters_stay(old, new, op, now_ms)),
-        ("a waiter was passed", order_is_kept(old, new, by)),
+        ("a waiter was overtaken", order_is_kept(old, new, op.id())),
         ("a lease was shortened", leases_grow(old, new, op)),
-        ("the number fell, was given twice or raised in vain", numbers_grow(old, new, op)),
-        ("a trace was lost or ignored", traces_stand(old, new, now_ms)),
-        ("no trace was left, or too short a one", traces_are_left(old, new, op, now_ms)),
+        ("the number fell, was reused or was raised needlessly", numbers_grow(old, new, op)),
+        ("a trace was lost or ignored", traces_persist(old, new, now_ms)),
+        ("a trace is missing or too short", traces_are_left(old, new, op, now_ms)),
     ];
     laws.into_iter().find(|(_, kept)| !kept).map(|(law, _)| law)
 }
 
-/// The limit as a count; no limit is the greatest.
-fn most(entry: &Entry) -> usize {
+/// The entry's limit as a count; shared is unbounded.
+fn capacity(entry: &Entry) -> usize {
     match u32::from(entry.limit) {
         0 => usize::MAX,
         limit => limit as usize,
@@ -36,10 +35,6 @@ fn trace(state: &State, id: ClaimId) -> Option<&Trace> {
     state.traces.iter().find(|trace| trace.id == id)
 }
 
-fn limits_hold(new: &State) -> bool {
-    new.holders.iter().all(|held| new.holders.len() <= most(held))
-}
-
 fn all_different(new: &State) -> bool {
     let mut ids: Vec<_> = new.holders.iter().chain(&new.queue).map(|entry| entry.id).collect();
     ids.sort();
@@ -51,7 +46,8 @@ fn head_is_blocked(new: &State, now_ms: u64) -> bool {
     let together = new.holders.len() + 1;
     none_lapsed
         && new.queue.first().is_none_or(|head| {
-            head.until_ms > now_ms && (together > most(head) || new.holders.iter().any(|held| together > most(held)))
+            head.until_ms > now_ms
+                && (together > capacity(head) || new.holders.iter().any(|held| together > capacity(held)))
         })
 }
 
@@ -70,20 +66,20 @@ fn holders_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
 }
 
 fn waiters_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
-    let by = op.id();
     old.queue.iter().all(|waiter| {
-        let own = waiter.id == by && !matches!(op, Op::Ask(Ask { wait: true, .. }) | Op::Renew(_));
-        let stands = find(&new.queue, waiter.id).or_else(|| find(&new.holders, waiter.id)).is_some();
-        waiter.until_ms <= now_ms || own || stands
+        let own = waiter.id == op.id() && !matches!(op, Op::Ask(Ask { wait: true, .. }) | Op::Renew(_));
+        let is_present = find(&new.queue, waiter.id).or_else(|| find(&new.holders, waiter.id)).is_some();
+        waiter.until_ms <= now_ms || own || is_present
     })
 }
 
-/// Who still waits does so in the order before, newcomers at the tail; who was served stood before all who still
-/// wait; who had no place and holds now passed nobody.
+/// Waiters keep their order, with a newcomer at the tail. A served waiter was ahead of all remaining ones, and a claim
+/// is granted without queueing only if the queue is empty.
 fn order_is_kept(old: &State, new: &State, by: ClaimId) -> bool {
-    // Whoever lost its place and queues again is a newcomer.
-    let stood = |entry: &Entry| old.queue.iter().position(|old| old.id == entry.id && old.since_ms == entry.since_ms);
-    let places: Vec<_> = new.queue.iter().map(|waiter| stood(waiter).unwrap_or(usize::MAX)).collect();
+    // A waiter that lost its place and queued again is a newcomer.
+    let old_place =
+        |entry: &Entry| old.queue.iter().position(|old| old.id == entry.id && old.since_ms == entry.since_ms);
+    let places: Vec<_> = new.queue.iter().map(|waiter| old_place(waiter).unwrap_or(usize::MAX)).collect();
     let newcomers = places.iter().filter(|place| **place == usize::MAX).count();
     let in_order = newcomers <= 1 && places.windows(2).all(|pair| pair[0] < pair[1]);
     let arrived = new.holders.iter().filter(|held| find(&old.holders, held.id).is_none());
@@ -95,11 +91,10 @@ fn order_is_kept(old: &State, new: &State, by: ClaimId) -> bool {
 }
 
 fn leases_grow(old: &State, new: &State, op: &Op) -> bool {
-    let by = op.id();
     old.holders.iter().all(|before| {
         let Some(after) = find(&new.holders, before.id) else { return true };
         let granted_anew = after.since_ms > before.since_ms;
-        let finished = matches!(op, Op::Finish { .. }) && before.id == by;
+        let finished = matches!(op, Op::Finish { .. }) && before.id == op.id();
         let same = after.until_ms == before.until_ms;
         let grown = after.until_ms > before.until_ms && trace(old, before.id).is_none();
         granted_anew || finished || same || grown
@@ -109,7 +104,7 @@ fn leases_grow(old: &State, new: &State, op: &Op) -> bool {
 fn numbers_grow(old: &State, new: &State, op: &Op) -> bool {
     let by = op.id();
     let mut arrived = new.holders.iter().filter(|held| find(&old.holders, held.id).is_none());
-    // The number that the claim's own renewal brings may be greater.
+    // A renewal may raise its own claim's number.
     let raised = |before: &Entry| match op {
         Op::Renew(renew) if renew.id == before.id && trace(old, by).is_none() => {
             before.number.max(renew.number.unwrap_or(0))
@@ -120,7 +115,7 @@ fn numbers_grow(old: &State, new: &State, op: &Op) -> bool {
         find(&new.holders, before.id)
             .is_none_or(|after| after.number == raised(before) || after.since_ms > before.since_ms)
     });
-    // The claim that was granted it may have been removed by the same deed.
+    // One operation may both grant a claim and remove it.
     let own = matches!(op, Op::Renew(_)) || find(&old.queue, by).is_some_and(|waiter| waiter.limit.is_exclusive());
     let exclusive = |held: &Entry| held.limit.is_exclusive() && held.number == new.number;
     let due = new.number == old.number || own || new.holders.iter().any(exclusive);
@@ -132,19 +127,19 @@ fn numbers_grow(old: &State, new: &State, op: &Op) -> bool {
     new.number >= old.number && kept && given && due
 }
 
-/// A trace stands to its end and keeps its claim out; a tombstone is never taken back.
-fn traces_stand(old: &State, new: &State, now_ms: u64) -> bool {
-    let stand = old.traces.iter().filter(|before| before.until_ms > now_ms).all(|before| {
+/// A trace lasts until it expires and keeps its claim out; a tombstone never reverts to a condemnation.
+fn traces_persist(old: &State, new: &State, now_ms: u64) -> bool {
+    let persist = old.traces.iter().filter(|before| before.until_ms > now_ms).all(|before| {
         trace(new, before.id)
             .is_some_and(|after| after.until_ms >= before.until_ms && (before.condemned || !after.condemned))
     });
     let out = new.queue.iter().all(|waiter| trace(new, waiter.id).is_none());
     let kept_out = |id| trace(old, id).is_some_and(|before| before.until_ms > now_ms);
     let held = new.holders.iter().all(|held| !kept_out(held.id) || find(&old.holders, held.id).is_some());
-    stand && out && held
+    persist && out && held
 }
 
-/// What removes or ends a claim leaves a trace that outlives the lease by a minute, as far as it is known.
+/// Removing or ending a claim leaves a trace that outlives the known lease by a minute.
 fn traces_are_left(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     let by = op.id();
     let lease = find(&old.holders, by).map_or(0, |held| held.until_ms).max(now_ms);

@@ -1,20 +1,22 @@
-//! Random histories of more claims, with different leases and limits, under the laws that hold for any operation.
+//! Random histories, longer than those of `explore.rs`, with more claims and mixed ttls. Only these check that every
+//! reply matches the state and that every operation is idempotent.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rlock::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Limit, Op, Renew, Renewal, Said, State};
 
 use super::laws;
+use crate::server::{claim, id};
 
-const BEGINNING_MS: u64 = 1_000_000_000;
-const FEW: u128 = 6;
-/// Stands in a renewal for the number that the claim was granted last.
+const START_MS: u64 = 1_000_000_000;
+const CLAIMS: usize = 6;
+/// In a renewal, a placeholder for the claim's latest number.
 const GRANTED: u64 = u64::MAX;
 
-/// Operations, each with the pause before it. A claim's limit is the one that `limits` has for it.
+/// Operations, each with the pause before it in milliseconds. [`complete`] fills in limits and numbers.
 fn moves() -> impl Strategy<Value = Vec<(u64, Op)>> {
     let pause = prop_oneof![5 => Just(0), 3 => 1..1500_u64, 2 => 2000..4000_u64, 1 => 9000..12_000_u64, 1 => 60_000..100_000_u64];
-    let id = (0..FEW).prop_map(ClaimId::from_bits);
+    let id = (0..CLAIMS).prop_map(id);
     let ttl = prop_oneof![Just(2000_u64), Just(5000), Just(30_000)];
     let number = prop_oneof![Just(None), Just(Some(GRANTED)), any::<u32>().prop_map(|number| Some(number.into()))];
     let left = prop_oneof![Just(0), 1..40_000_u64];
@@ -34,11 +36,11 @@ fn moves() -> impl Strategy<Value = Vec<(u64, Op)>> {
     vec(one, 1..60)
 }
 
-fn stands(state: &State, id: ClaimId) -> bool {
+fn is_present(state: &State, id: ClaimId) -> bool {
     state.holders.iter().chain(&state.queue).any(|entry| entry.id == id)
 }
 
-/// Whether the answer is what the state shows after it.
+/// Whether the reply matches the state after the operation.
 fn shows(state: &State, now_ms: u64, op: &Op, said: &Said) -> bool {
     let id = op.id();
     let held = state.holders.iter().find(|held| held.id == id);
@@ -52,7 +54,7 @@ fn shows(state: &State, now_ms: u64, op: &Op, said: &Said) -> bool {
                 && *lapse_ms == holders.iter().map(|held| held.until_ms - now_ms).min()
         }
         (Op::Ask(ask), Said::Ask(Answer::Busy { holders, .. })) => {
-            !ask.wait && *holders == state.holders && !stands(state, id)
+            !ask.wait && *holders == state.holders && !is_present(state, id)
         }
         (_, Said::Ask(Answer::Gone)) => state.traces.iter().any(|trace| trace.id == id),
         (Op::Renew(renew), Said::Renew(Renewal::Renewed { left_ms, .. })) => {
@@ -66,14 +68,13 @@ fn shows(state: &State, now_ms: u64, op: &Op, said: &Said) -> bool {
             left_ms <= most && (holds_for(*left_ms) || held.is_none() && *left_ms == 0)
         }
         (_, Said::Condemn(Condemnation::Marked { .. })) => held.is_some_and(|held| held.process),
-        (_, Said::Drop(Dropped::Held(was) | Dropped::Waited(was))) => was.id == id && !stands(state, id),
-        _ => !stands(state, id),
+        (_, Said::Drop(Dropped::Held(was) | Dropped::Waited(was))) => was.id == id && !is_present(state, id),
+        _ => !is_present(state, id),
     }
 }
 
-/// The operation as it is made: with its claim's limit and number.
-fn made(op: &Op, limits: &[u32], granted: &[u64]) -> Op {
-    let at = (0..limits.len()).find(|at| ClaimId::from_bits(*at as u128) == op.id()).expect("a claim");
+fn complete(op: &Op, limits: &[u32], granted: &[u64]) -> Op {
+    let at = claim(op.id());
     let limit = Limit::of(limits[at]);
     match op.clone() {
         Op::Ask(ask) => Op::Ask(Ask { limit, ..ask }),
@@ -90,29 +91,27 @@ proptest! {
 
     #[test]
     fn the_laws_hold(moves in moves(), limits in vec(prop_oneof![3 => Just(1_u32), 2 => Just(0), 2 => 2..4_u32], 6)) {
-        let (mut state, mut now_ms, mut granted) = (State::default(), BEGINNING_MS, [0; 6]);
+        let (mut state, mut now_ms, mut granted) = (State::default(), START_MS, [0; 6]);
         for (pause_ms, op) in &moves {
             now_ms += pause_ms;
-            let (op, before) = (made(op, &limits, &granted), state.clone());
+            let (op, before) = (complete(op, &limits, &granted), state.clone());
             let said = state.at(now_ms * 1000).obey(&op);
             if let Said::Ask(Answer::Granted { number, .. }) = said {
-                let at = (0..6).find(|at| ClaimId::from_bits(*at as u128) == op.id()).expect("a claim");
-                granted[at] = number;
+                granted[claim(op.id())] = number;
             }
             prop_assert!(shows(&state, now_ms, &op, &said), "{:?} said {:?} and left {:#?}", op, said, state);
             let law = laws::broken(&before, &state, &op, now_ms);
-            prop_assert_eq!(law, None, "{:?} made of {:#?} {:#?}", op, before, state);
+            prop_assert_eq!(law, None, "{:?} turned {:#?} into {:#?}", op, before, state);
         }
     }
 
-    /// The same operation again, at the same instant, changes nothing but how long a trace stands: an answer that
-    /// was lost costs nothing.
+    /// Repeating an operation at the same instant changes only a trace's expiry, so retrying is safe.
     #[test]
     fn repeating_changes_nothing(moves in moves()) {
-        let (mut state, mut now_ms) = (State::default(), BEGINNING_MS);
+        let (mut state, mut now_ms) = (State::default(), START_MS);
         for (pause_ms, op) in &moves {
             now_ms += pause_ms;
-            let op = made(op, &[0, 1, 2, 0, 1, 2], &[0; 6]);
+            let op = complete(op, &[0, 1, 2, 0, 1, 2], &[0; 6]);
             state.at(now_ms * 1000).obey(&op);
             let once = state.clone();
             state.at(now_ms * 1000).obey(&op);
