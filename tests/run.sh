@@ -37,11 +37,11 @@ if [ -n "$missing" ]; then
         # shellcheck disable=SC2086 # it is a list of words
         DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $missing
     else
-        echo "tests/run.sh: missing are$missing; tests that need them will fail. As root: apt-get install$missing" >&2
+        echo "tests/run.sh: missing:$missing; tests that need them will fail. As root: apt-get install$missing" >&2
     fi
 fi
 
-# What is set for the user's own locks is not for the tests.
+# The user's own lock settings must not affect the tests.
 unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
-# Nor is what nohup or a job in the background ignores: rlock would rightly let it be.
+# Nor must signals that nohup or a background job ignores: rlock would rightly leave them ignored.
 exec env --default-signal=HUP,INT,QUIT cargo test --locked --no-fail-fast --lib --bins --tests "$@"

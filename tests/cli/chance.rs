@@ -1,4 +1,5 @@
-//! Kills, stops and signals at random instants. `RLOCK_KILLS=1000` makes more of them, `RLOCK_SEED=7` the same again.
+//! Signals at random instants, mostly during start-up, which the fault worlds rarely hit.
+//! `RLOCK_KILLS=1000` runs more cases, `RLOCK_SEED=7` repeats them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,17 +13,17 @@ use rlock::clock::Boot;
 
 use super::Stage;
 
-/// As many as take a few seconds.
+/// Enough cases for a few seconds.
 const FEW: usize = 24;
-/// Side by side: most of the time of a run is waiting.
+/// Cases that run in parallel: a run mostly waits.
 const LANES: usize = 6;
-/// When everybody who was stopped goes on and who is left is told to end: after the lease's end.
+/// How long after the last signal all survivors are resumed and terminated: longer than the lease.
 const OVER: Duration = Duration::from_secs(3);
 
 const BEAT: &str = "while :; do sleep 0.02; done";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Whom {
+enum Target {
     Rlock,
     Keeper,
     Both,
@@ -30,84 +31,84 @@ enum Whom {
     Group,
 }
 
-/// One thing that is done to a run.
+/// One signal sent to a run.
 #[derive(Debug)]
-struct Blow {
+struct Fault {
     after: Duration,
-    whom: Whom,
+    target: Target,
     signal: Signal,
 }
 
-/// A run and what becomes of it.
+/// A run and its faults.
 #[derive(Debug)]
 struct Case {
     tag: String,
     line: String,
     args: Vec<&'static str>,
     /// In order of time.
-    blows: Vec<Blow>,
+    faults: Vec<Fault>,
 }
 
 impl Case {
-    fn new(dice: &mut Random, tag: String) -> Self {
+    fn new(random: &mut Random, tag: String) -> Self {
         let family = format!("sh -c '{BEAT}' & setsid sh -c '{BEAT}' & {BEAT}");
         let ignoring = format!("trap '' TERM INT HUP QUIT; {family}");
         let alone = "exec sleep 100".to_owned();
         let lines = [family, ignoring, alone.clone(), "sleep 0.3 & sleep 0.2; wait; exit 3".to_owned()];
-        let line = dice.pick(&lines);
-        let end = dice.pick(&[10, 50, 2500]);
-        let first = Blow {
-            after: dice.ms(0, end),
-            whom: dice.pick(&[Whom::Rlock, Whom::Keeper, Whom::Both, Whom::Tree, Whom::Group]),
-            signal: dice.pick(&[Signal::SIGKILL, Signal::SIGSTOP, Signal::SIGSTOP, Signal::SIGTERM]),
+        let line = random.pick(&lines);
+        let end = random.pick(&[10, 50, 2500]);
+        let first = Fault {
+            after: random.ms(0, end),
+            target: random.pick(&[Target::Rlock, Target::Keeper, Target::Both, Target::Tree, Target::Group]),
+            signal: random.pick(&[Signal::SIGKILL, Signal::SIGSTOP, Signal::SIGSTOP, Signal::SIGTERM]),
         };
-        let second = Blow {
-            after: first.after + dice.ms(0, 2500),
-            whom: dice.pick(&[Whom::Rlock, Whom::Keeper, Whom::Group]),
-            signal: dice.pick(&[Signal::SIGCONT, Signal::SIGKILL, Signal::SIGTERM]),
+        let second = Fault {
+            after: first.after + random.ms(0, 2500),
+            target: random.pick(&[Target::Rlock, Target::Keeper, Target::Group]),
+            signal: random.pick(&[Signal::SIGCONT, Signal::SIGKILL, Signal::SIGTERM]),
         };
-        let mut blows = vec![first, second];
-        // Where rlock and its keeper are both killed only the first process is promised to die.
+        let mut faults = vec![first, second];
+        // If rlock and its keeper are both killed, only the first process is guaranteed to die.
         if line != alone {
             let mut has_killed = false;
-            for blow in blows.iter_mut().filter(|blow| blow.signal == Signal::SIGKILL) {
-                if has_killed || !matches!(blow.whom, Whom::Rlock | Whom::Keeper) {
-                    blow.signal = Signal::SIGSTOP;
+            for fault in faults.iter_mut().filter(|fault| fault.signal == Signal::SIGKILL) {
+                if has_killed || !matches!(fault.target, Target::Rlock | Target::Keeper) {
+                    fault.signal = Signal::SIGSTOP;
                 }
                 has_killed = true;
             }
-            // Nor is more promised where rlock is stopped and its keeper is killed: one of them must get to run.
-            let [first, second] = &mut blows[..] else { unreachable!() };
+            // Likewise if rlock is stopped and its keeper is killed: one of them must be able to run.
+            let [first, second] = &mut faults[..] else { unreachable!() };
             let is_rlock_stopped =
-                first.signal == Signal::SIGSTOP && first.whom != Whom::Keeper && first.whom != Whom::Tree;
-            if is_rlock_stopped && (second.whom, second.signal) == (Whom::Keeper, Signal::SIGKILL) {
+                first.signal == Signal::SIGSTOP && first.target != Target::Keeper && first.target != Target::Tree;
+            if is_rlock_stopped && (second.target, second.signal) == (Target::Keeper, Signal::SIGKILL) {
                 second.signal = Signal::SIGTERM;
             }
         }
-        Self { tag, line, args: dice.pick(&[vec![], vec!["--on-lost", "kill"]]), blows }
+        Self { tag, line, args: random.pick(&[vec![], vec!["--on-lost", "kill"]]), faults }
     }
 
     fn tree(&self) -> BTreeMap<String, String> {
         tagged(&self.tag)
     }
 
-    /// Only while rlock is not reaped: its number, or the group's, may be a stranger's after that.
-    fn strike(&self, run: &Running, keeper: &[String], blow: &Blow) {
+    /// Call only before rlock is reaped: its pid and group id may be reused afterwards.
+    fn inject(&self, run: &Running, keeper: &[String], fault: &Fault) {
         let rlock = run.pid();
         let keepers = || keeper.iter().filter(|pid| is_keeper(pid)).map(|pid| Pid::from_raw(pid.parse().unwrap()));
-        let whom: Vec<Pid> = match blow.whom {
-            Whom::Rlock => vec![rlock],
-            Whom::Keeper => keepers().collect(),
-            Whom::Both => [rlock].into_iter().chain(keepers()).collect(),
-            Whom::Group => vec![Pid::from_raw(-rlock.as_raw())],
-            Whom::Tree => {
+        let target: Vec<Pid> = match fault.target {
+            Target::Rlock => vec![rlock],
+            Target::Keeper => keepers().collect(),
+            Target::Both => [rlock].into_iter().chain(keepers()).collect(),
+            Target::Group => vec![Pid::from_raw(-rlock.as_raw())],
+            Target::Tree => {
                 let tree = self.tree().into_keys().map(|pid| Pid::from_raw(pid.parse().unwrap()));
                 [rlock].into_iter().chain(keepers()).chain(tree).collect()
             }
         };
-        for pid in whom {
-            // Some have ended by then.
-            let _ = kill(pid, blow.signal);
+        for pid in target {
+            // The process may have exited already.
+            let _ = kill(pid, fault.signal);
         }
     }
 
@@ -120,7 +121,7 @@ impl Case {
         let began = Boot::now();
         let mut run = run.start();
         let mut keeper = Vec::new();
-        let mut blows = self.blows.iter().peekable();
+        let mut faults = self.faults.iter().peekable();
         let mut is_swept = false;
         until("everything has ended", || {
             keeper.extend(children(&run.pid().to_string()).into_iter().take(usize::from(keeper.is_empty())));
@@ -129,29 +130,29 @@ impl Case {
                 let is_held = value.as_ref().is_some_and(|value| value.contains(claim));
                 if !is_held && is_alive(pid) {
                     let seen = Boot::now();
-                    let dies = within(PATIENCE, || (!is_alive(pid)).then_some(())).map(|()| Boot::now().since(seen));
+                    let dies = within(PATIENCE, || !is_alive(pid)).map(|()| Boot::now().since(seen));
                     panic!("{pid} runs under {claim} (and dies after {dies:?}), the key is {value:?}: {self:?}");
                 }
             }
             let at = Boot::now().since(began);
             let is_over = run.is_over();
-            if let Some(blow) = blows.next_if(|blow| is_over || at >= blow.after)
+            if let Some(fault) = faults.next_if(|fault| is_over || at >= fault.after)
                 && !is_over
             {
-                self.strike(&run, &keeper, blow);
+                self.inject(&run, &keeper, fault);
             }
-            if !is_over && !is_swept && at >= OVER + self.blows[1].after {
+            if !is_over && !is_swept && at >= OVER + self.faults[1].after {
                 is_swept = true;
                 for signal in [Signal::SIGCONT, Signal::SIGTERM] {
-                    self.strike(&run, &keeper, &Blow { after: at, whom: Whom::Both, signal });
+                    self.inject(&run, &keeper, &Fault { after: at, target: Target::Both, signal });
                 }
                 for pid in self.tree().keys() {
                     let _ = kill(Pid::from_raw(pid.parse().unwrap()), Signal::SIGKILL);
                 }
             }
-            (is_over && before.is_empty() && blows.peek().is_none()).then_some(())
+            is_over && before.is_empty() && faults.peek().is_none()
         });
-        let rests = within(PATIENCE, || (!keeper.iter().any(|pid| is_alive(pid) && is_keeper(pid))).then_some(()));
+        let rests = within(PATIENCE, || !keeper.iter().any(|pid| is_alive(pid) && is_keeper(pid)));
         assert!(rests.is_some(), "the keeper {keeper:?} is still there: {self:?}");
         let done = run.done();
         let code = done.status.code();
@@ -168,7 +169,7 @@ fn is_keeper(pid: &str) -> bool {
 }
 
 #[test]
-fn whatever_is_killed_or_stopped_and_when_the_tree_is_dead_before_the_key_passes() {
+fn after_any_signal_at_any_time_the_tree_is_dead_before_the_key_passes() {
     let (seed, count) =
         (kit::seed(), kit::env_number("RLOCK_KILLS").map_or(FEW, |count| usize::try_from(count).unwrap()));
     println!("RLOCK_SEED={seed} RLOCK_KILLS={count}");
@@ -177,8 +178,8 @@ fn whatever_is_killed_or_stopped_and_when_the_tree_is_dead_before_the_key_passes
             scope.spawn(move || {
                 let stage = Stage::new();
                 for at in (lane..count).step_by(LANES) {
-                    let mut dice = Random::of(&[seed, at as u64]);
-                    let case = Case::new(&mut dice, format!("chance:{seed}:{at}"));
+                    let mut random = Random::of(&[seed, at as u64]);
+                    let case = Case::new(&mut random, format!("chance:{seed}:{at}"));
                     case.play(&stage);
                 }
             });

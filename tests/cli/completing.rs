@@ -1,46 +1,41 @@
 use std::ffi::OsString;
 use std::path::Path;
-use std::process::Command;
 
 use kit::{Directory, Running};
 
 use super::Stage;
+use crate::RLOCK;
 use crate::tmux::Terminal;
 
-/// Keys that shells must quote, each in a way of its own.
+/// Keys that each need different quoting.
 const KEYS: [&str; 5] = ["job:backup", "job:my key", "it's", r#"q"uo\te"#, "鍵"];
 
-fn held(stage: &Stage) -> Vec<Running> {
-    let hold = |key| {
-        let run = stage.run(key, &["--", "sleep", "100"]).start();
-        stage.held(key);
-        run
-    };
-    KEYS.map(hold).into()
+fn held(stage: &Stage) -> [Running; 5] {
+    KEYS.map(|key| stage.holder(key, &["--", "sleep", "100"]))
 }
 
 fn completions() -> String {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("completions").display().to_string()
 }
 
-/// PATH with rlock's directory before it.
+/// PATH with rlock's directory prepended.
 fn path() -> OsString {
-    let own = Path::new(env!("CARGO_BIN_EXE_rlock")).parent().unwrap();
+    let own = Path::new(RLOCK).parent().unwrap();
     let all = std::env::var_os("PATH").unwrap();
     std::env::join_paths([own.to_owned()].into_iter().chain(std::env::split_paths(&all))).unwrap()
 }
 
 /// A shell with the completions, at an empty prompt.
 fn shell<'a>(stage: &'a Stage, start: &str, load: &str) -> Terminal<'a, Directory> {
-    std::fs::write(stage.path("load"), load).unwrap();
-    std::fs::write(stage.path("some file"), "").unwrap();
+    stage.write("load", load);
+    stage.write("some file", "");
     let terminal = Terminal::running(stage, &format!("PATH='{}' exec {start}", path().display()));
     terminal.line(". ./load; PS1='> '; echo loaded");
     terminal.shows("loaded");
     terminal
 }
 
-/// Types each line and a tab, and waits until the screen shows what belongs to it.
+/// Types each line and a tab, and waits for the expected text.
 #[track_caller]
 fn complete(terminal: &Terminal<Directory>, lines: &[(&str, &str)]) {
     for (typed, wanted) in lines {
@@ -52,7 +47,7 @@ fn complete(terminal: &Terminal<Directory>, lines: &[(&str, &str)]) {
     }
 }
 
-/// What every shell does with them.
+/// Completions that bash and zsh share.
 const IN_EACH: [(&str, &str); 15] = [
     ("rlock ru", "> rlock run"),
     ("rlock force", "> rlock force-release"),
@@ -74,7 +69,7 @@ const IN_EACH: [(&str, &str); 15] = [
 #[test]
 fn bash_completes_options_held_keys_and_the_command() {
     let stage = Stage::new();
-    let runs = held(&stage);
+    let _runs = held(&stage);
     let load =
         format!("bind 'set show-all-if-ambiguous on'; bind 'set bell-style none'; . '{}/rlock.bash'", completions());
     let terminal = shell(&stage, "bash --norc --noprofile", &load);
@@ -91,23 +86,17 @@ fn bash_completes_options_held_keys_and_the_command() {
             ("rlock run --config some", r"> rlock run --config some\ file"),
         ],
     );
-    // The store that the line names is the one that is asked.
+    // Completion queries the store named on the command line.
     terminal.line("unset RLOCK_URL; clear");
     let url = stage.url();
-    complete(
-        &terminal,
-        &[
-            (&format!("rlock --url {url} run -k job:b"), "run -k job:backup"),
-            (&format!("rlock --url={url} ttl it"), r"ttl it\'s"),
-        ],
-    );
-    drop(runs);
+    complete(&terminal, &[(&format!("rlock --url {url} run -k job:b"), "run -k job:backup")]);
+    complete(&terminal, &[(&format!("rlock --url={url} ttl it"), r"ttl it\'s")]);
 }
 
 #[test]
 fn zsh_completes_options_held_keys_and_the_command() {
     let stage = Stage::new();
-    let runs = held(&stage);
+    let _runs = held(&stage);
     let load = format!(
         "fpath=('{}' $fpath); autoload -U compinit; compinit -D -u; setopt no_beep no_list_beep",
         completions()
@@ -127,29 +116,19 @@ fn zsh_completes_options_held_keys_and_the_command() {
     );
     terminal.line("unset RLOCK_URL; clear");
     let url = stage.url();
-    complete(
-        &terminal,
-        &[(&format!("rlock --url {url} ttl it"), r"ttl it\'s"), (&format!("rlock ttl --url {url} q"), r#"q\"uo\\te"#)],
-    );
-    drop(runs);
+    complete(&terminal, &[(&format!("rlock --url {url} ttl it"), r"ttl it\'s")]);
+    complete(&terminal, &[(&format!("rlock ttl --url {url} q"), r#"q\"uo\\te"#)]);
 }
 
 #[test]
 fn fish_completes_options_held_keys_and_the_command() {
     let stage = Stage::new();
-    let runs = held(&stage);
-    std::fs::write(stage.path("some file"), "").unwrap();
+    let _runs = held(&stage);
+    stage.write("some file", "");
     let complete = |line: &str, url: Option<&str>| {
-        let mut fish = stage.rlock(["run"]);
-        let mut command = Command::new("fish");
-        for (name, value) in fish.0.get_envs().filter_map(|(name, value)| Some((name, value?))) {
-            command.env(name, value);
-        }
         let script = format!("source '{}/rlock.fish'; complete -C $argv[1]", completions());
-        command.args(["-c", &script, line]).current_dir(stage.dir.path()).env("PATH", path());
-        command.env("HOME", stage.dir.path()).env("RLOCK_URL", url.unwrap_or(&stage.url()));
-        fish.0 = command;
-        let done = fish.stdin(std::process::Stdio::null()).done().code(0);
+        let fish = stage.through("fish", &["-c", &script, line]).env("PATH", path()).env("HOME", stage.dir.path());
+        let done = fish.env("RLOCK_URL", url.unwrap_or(&stage.url())).done().code(0);
         assert_eq!(done.stderr, "", "{line}");
         done.stdout.lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect::<Vec<_>>()
     };
@@ -179,5 +158,4 @@ fn fish_completes_options_held_keys_and_the_command() {
     assert_eq!(complete(&format!("rlock --url {url} ttl i"), Some(other)), ["it's"]);
     assert_eq!(complete(&format!("rlock ttl --url={url} i"), Some(other)), ["it's"]);
     assert_eq!(complete("rlock ttl i", Some(other)), [""; 0]);
-    drop(runs);
 }

@@ -4,17 +4,20 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
+use std::thread::sleep;
 use std::time::Duration;
 
 use kit::{Cmd, Done, pasted, until};
 use nix::fcntl::{Flock, FlockArg};
+use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 use rlock::clock::Boot;
 
 use super::Stage;
-use super::directory::{UNTIL_GO, stage_with_go};
+use super::directory::stage_with_go;
+use crate::RLOCK;
 
-/// A small file system, mounted for one test; none where that is not allowed.
+/// A small file system mounted for one test, if mounting is allowed.
 struct Disk(tempfile::TempDir);
 
 impl Disk {
@@ -23,7 +26,7 @@ impl Disk {
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=256k,mode=700", "rlock-test"]).arg(dir.path()).stderr(Stdio::null());
         if !geteuid().is_root() || !mount.status().unwrap().success() {
-            println!("left out: only root can mount a small disk, where mounts are allowed");
+            println!("skipped: only root can mount a small disk, where mounts are allowed");
             return None;
         }
         Some(Self(dir))
@@ -33,7 +36,7 @@ impl Disk {
         self.0.path()
     }
 
-    /// Leaves no room on it.
+    /// Uses up all free space.
     fn fill(&self) {
         let mut file = fs::File::create(self.path().join("filler")).unwrap();
         while std::io::Write::write_all(&mut file, &[b'x'; 512]).is_ok() {}
@@ -67,11 +70,10 @@ fn a_full_disk_stops_no_running_command_and_wedges_no_key() {
     disk.fill();
     let full = |command: Cmd| command.done().says(69, &["the disk is full", &url]);
     full(run("other", &["--store-timeout", "300ms", "-n", "--", "touch", "ran"]));
-    let end = Boot::now() + Duration::from_secs(5);
-    until("two leases are over", || (Boot::now() >= end).then_some(()));
+    sleep(Duration::from_secs(5)); // More than two leases.
     run("job", &["-n", "--", "touch", "ran"]).done().code(75);
-    // A release needs no room.
-    fs::write(stage.path("go"), "x\n").unwrap();
+    // A release needs no disk space.
+    stage.go();
     holder.done().is(0, "");
     stage.rlock(["inspect", "job"]).env("RLOCK_URL", &url).done().code(1);
     run("job", &["-n", "--", "true"]).done().is(0, "");
@@ -88,9 +90,8 @@ fn a_directory_that_is_removed_while_it_is_held_and_waited_for_changes_nothing()
     };
     let holder = stage.run("job", &["-v", "--ttl", "1h", "--", "sh", "-c", &judge("first")]).start();
     let held = stage.held("job");
-    let waiter = stage.run("job", &["-q", "--", "sh", "-c", &judge("second")]).start();
-    stage.waiting("job", 1);
-    until("the first is inside", || (stage.lines("order").len() == 1).then_some(()));
+    let waiter = stage.waiter("job", 1, &["-q", "--", "sh", "-c", &judge("second")]);
+    until("the first is inside", || stage.lines("order").len() == 1);
     for _ in 0..3 {
         fs::remove_dir_all(stage.place.path()).unwrap();
         let removed = Boot::now();
@@ -100,9 +101,9 @@ fn a_directory_that_is_removed_while_it_is_held_and_waited_for_changes_nothing()
         assert_eq!((again.id, again.number), (held.id, held.number));
         stage.waiting("job", 1);
     }
-    fs::write(stage.path("go"), "x\n").unwrap();
-    until("the second is inside", || (stage.lines("order").len() == 2).then_some(()));
-    fs::write(stage.path("go"), "x\n").unwrap();
+    stage.go();
+    until("the second is inside", || stage.lines("order").len() == 2);
+    stage.go();
     let done = holder.done().code(0);
     assert!(done.stderr.contains("taken again") && done.stdout.is_empty(), "{done:?}");
     waiter.done().is(0, "");
@@ -110,12 +111,12 @@ fn a_directory_that_is_removed_while_it_is_held_and_waited_for_changes_nothing()
     assert!(order[0].starts_with("first ") && order[1].starts_with("second "), "{order:?}");
 }
 
-/// What can become of a file in place: by hand, by another program, by a file system after a loss of power.
-fn spoil(folder: &Path, how: &str) {
-    spoil_files(folder, how, &["a", "b"]);
+/// Corrupts both copies of a record in place, as a user, another program or a power failure might.
+fn corrupt(folder: &Path, how: &str) {
+    corrupt_files(folder, how, &["a", "b"]);
 }
 
-fn spoil_files(folder: &Path, how: &str, names: &[&str]) {
+fn corrupt_files(folder: &Path, how: &str, names: &[&str]) {
     for name in names {
         let path = folder.join(name);
         match how {
@@ -127,27 +128,24 @@ fn spoil_files(folder: &Path, how: &str, names: &[&str]) {
     }
 }
 
-const SPOILT: [&str; 4] = ["removed", "empty", "zeros", "noise"];
+const CORRUPTIONS: [&str; 4] = ["removed", "empty", "zeros", "noise"];
 
 #[test]
-fn a_record_that_is_broken_in_place_is_no_free_key() {
-    for how in SPOILT {
-        let stage = stage_with_go();
-        let run = [&["--ttl", "1h"], &UNTIL_GO[..]].concat();
-        let holder = stage.run("job", &run).start();
-        stage.held("job");
-        let waiter = stage.run("job", &["-q", "--", "touch", "ran"]).start();
-        stage.waiting("job", 1);
+fn a_corrupt_record_is_not_a_free_key() {
+    for how in CORRUPTIONS {
+        let stage = Stage::new();
+        let holder = stage.holder_until_go(&["--ttl", "1h"]);
+        let waiter = stage.waiter("job", 1, &["-q", "--", "touch", "ran"]);
         let folder = stage.place.path().join("keys/job");
-        spoil(&folder, how);
+        corrupt(&folder, how);
         let words = [&folder.display().to_string(), "is gone or broken", "fuser -v"];
         waiter.done().says(78, &words);
         for args in [&["run", "-k", "job", "-n", "--", "touch", "ran"][..], &["inspect", "job"], &["list"]] {
             stage.rlock(args).done().says(78, &words);
         }
         stage.rlock(["force-release", "job", "--now", "--yes"]).done().says(78, &words);
-        // Its holder knows that it holds it alone, and gives it back.
-        fs::write(stage.path("go"), "x\n").unwrap();
+        // The holder knows that it is the only one, so it can still release.
+        stage.go();
         holder.done().is(0, "");
         stage.run("job", &["-n", "--", "true"]).done().is(0, "");
         assert!(!stage.path("ran").exists(), "{how}");
@@ -155,17 +153,16 @@ fn a_record_that_is_broken_in_place_is_no_free_key() {
 }
 
 #[test]
-fn a_record_of_which_one_file_is_broken_is_whole() {
-    for how in SPOILT {
+fn a_record_survives_one_corrupt_copy() {
+    for how in CORRUPTIONS {
         for name in ["a", "b"] {
-            let stage = stage_with_go();
-            let run = [&["--ttl", "1h"], &UNTIL_GO[..]].concat();
-            let holder = stage.run("job", &run).start();
+            let stage = Stage::new();
+            let holder = stage.holder_until_go(&["--ttl", "1h"]);
             let held = stage.held("job");
-            spoil_files(&stage.place.path().join("keys/job"), how, &[name]);
+            corrupt_files(&stage.place.path().join("keys/job"), how, &[name]);
             stage.run("job", &["-n", "--", "touch", "ran"]).done().code(75);
             assert_eq!(stage.held("job").id, held.id, "{how} {name}");
-            fs::write(stage.path("go"), "x\n").unwrap();
+            stage.go();
             holder.done().is(0, "");
             assert!(!stage.path("ran").exists(), "{how} {name}");
         }
@@ -173,18 +170,17 @@ fn a_record_of_which_one_file_is_broken_is_whole() {
 }
 
 #[test]
-fn a_holder_writes_a_broken_record_anew_with_its_next_renewal() {
-    for how in SPOILT {
-        let stage = stage_with_go();
-        let run = [&["-v", "--ttl", "2s"], &UNTIL_GO[..]].concat();
-        let holder = stage.run("job", &run).start();
+fn a_holder_rewrites_a_corrupt_record_at_its_next_renewal() {
+    for how in CORRUPTIONS {
+        let stage = Stage::new();
+        let holder = stage.holder_until_go(&["-v", "--ttl", "2s"]);
         let held = stage.held("job");
-        spoil(&stage.place.path().join("keys/job"), how);
-        until("it is whole", || (stage.rlock(["inspect", "job"]).done().status.code() == Some(0)).then_some(()));
+        corrupt(&stage.place.path().join("keys/job"), how);
+        until("the record is intact", || stage.rlock(["inspect", "job"]).done().status.code() == Some(0));
         stage.run("job", &["-n", "--", "touch", "ran"]).done().code(75);
         let again = stage.held("job");
         assert_eq!((again.id, again.number), (held.id, held.number));
-        fs::write(stage.path("go"), "x\n").unwrap();
+        stage.go();
         let done = holder.done().code(0);
         assert!(done.stderr.contains("taken again"), "{how}: {done:?}");
         assert!(!stage.path("ran").exists(), "{how}");
@@ -192,12 +188,12 @@ fn a_holder_writes_a_broken_record_anew_with_its_next_renewal() {
 }
 
 #[test]
-fn a_broken_record_that_nobody_mends_is_mended_as_the_line_says() {
+fn the_advice_for_a_corrupt_record_works() {
     let stage = Stage::new();
-    for how in SPOILT {
+    for how in CORRUPTIONS {
         stage.run("job", &["--", "true"]).done().is(0, "");
         let folder = stage.place.path().join("keys/job");
-        spoil(&folder, how);
+        corrupt(&folder, how);
         let words = [&format!("in {}", folder.display()), "remove that directory when nobody holds it"];
         stage.run("job", &["--", "touch", "ran"]).done().says(78, &words.map(|word| word as &str));
         stage.run("other", &["-n", "--", "true"]).done().is(0, "");
@@ -206,9 +202,9 @@ fn a_broken_record_that_nobody_mends_is_mended_as_the_line_says() {
     }
 }
 
-/// A key's directory has a record from its first moment on: whoever is killed while it is made leaves no broken one.
+/// A key's directory appears atomically with its record.
 #[test]
-fn who_is_killed_while_a_key_is_new_leaves_no_broken_record() {
+fn a_kill_while_a_key_is_created_leaves_no_corrupt_record() {
     let stage = Stage::new();
     for at in 0..100_u64 {
         let key = format!("key{at}");
@@ -216,7 +212,7 @@ fn who_is_killed_while_a_key_is_new_leaves_no_broken_record() {
         let wait = Duration::from_micros(at * 60);
         let end = Boot::now() + wait;
         while Boot::now() < end {}
-        run.signal(nix::sys::signal::Signal::SIGKILL);
+        run.signal(Signal::SIGKILL);
         run.ended();
         stage.run(&key, &["-q", "-w", "20s", "--", "true"]).done().is(0, "");
     }
@@ -239,27 +235,25 @@ fn a_directory_that_rlock_may_not_use_is_78_and_one_line() {
     assert!(!stage.path("ran").exists());
 }
 
-const RLOCK: &str = env!("CARGO_BIN_EXE_rlock");
-
 #[test]
-fn a_limit_of_file_sizes_is_one_line_and_breaks_no_record() {
-    let stage = stage_with_go();
+fn a_file_size_limit_is_one_line_and_corrupts_no_record() {
+    let stage = Stage::new();
     let limited = |wait: &[&str]| {
         let run = [&["--fsize=512", RLOCK, "run", "-k", "job"], wait, &["--", "touch", "ran"]].concat();
         stage.through("prlimit", &run).done()
     };
     limited(&["-n"]).says(71, &[&stage.url(), "File too large", "ulimit -f"]);
-    let holder = stage.run("job", &UNTIL_GO).start();
+    let holder = stage.holder_until_go(&[]);
     let held = stage.held("job");
-    // Its record would be larger than the limit: what is written of it is cut off in the middle.
+    // With a waiter the record exceeds the limit, so the write is truncated.
     for _ in 0..3 {
         limited(&["-w", "20s"]).says(71, &["ulimit -f"]);
         assert_eq!(stage.held("job").id, held.id);
     }
     limited(&["-n"]).says(75, &["`job`"]);
-    // A mark beside the holder's long record is as much too large.
+    // Adding a mark to the holder's long record exceeds the limit too.
     stage.through("prlimit", &["--fsize=512", RLOCK, "force-release", "job", "--yes"]).done().says(71, &["ulimit -f"]);
-    fs::write(stage.path("go"), "x\n").unwrap();
+    stage.go();
     holder.done().is(0, "");
     stage.run("job", &["-n", "--", "true"]).done().is(0, "");
     assert!(!stage.path("ran").exists());
@@ -270,7 +264,7 @@ fn too_few_descriptors_are_one_line_and_sixteen_are_enough() {
     let stage = Stage::new();
     let mut codes = Vec::new();
     for most in 9..=16 {
-        // What the tests are run with must not count.
+        // Close the descriptors inherited from the test runner.
         let line = format!(
             "for fd in $(seq 3 15); do eval \"exec $fd>&-\"; done; ulimit -n {most}; exec {RLOCK} run -q -k job --store-timeout 2s -n -- echo in"
         );
@@ -288,7 +282,7 @@ fn too_few_descriptors_are_one_line_and_sixteen_are_enough() {
 }
 
 #[test]
-fn on_a_file_system_that_became_read_only_one_can_look_and_the_command_ends_with_its_lease() {
+fn after_a_read_only_remount_inspect_works_and_the_command_ends_with_its_lease() {
     let Some(disk) = Disk::mount() else { return };
     let stage = Stage::new();
     let url = format!("local:{}", disk.path().join("locks").display());
@@ -305,13 +299,13 @@ fn on_a_file_system_that_became_read_only_one_can_look_and_the_command_ends_with
     assert!(!stage.path("ran").exists());
 }
 
-/// A directory that a program brings, as sshfs does; this one has nothing in it. None where that is not allowed.
-struct Brought {
+/// An empty FUSE file system, if mounting is allowed.
+struct Fuse {
     dir: tempfile::TempDir,
     serving: Option<JoinHandle<()>>,
 }
 
-impl Brought {
+impl Fuse {
     fn mount(kind: &str) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let device = OpenOptions::new().read(true).write(true).open("/dev/fuse").ok();
@@ -322,7 +316,7 @@ impl Brought {
             done.success().then_some(())
         });
         if mount.is_none() {
-            println!("left out: only root can mount, where mounts and /dev/fuse are allowed");
+            println!("skipped: only root can mount, where mounts and /dev/fuse are allowed");
             return None;
         }
         let serving = std::thread::spawn(move || serve(device.unwrap()));
@@ -330,14 +324,14 @@ impl Brought {
     }
 }
 
-impl Drop for Brought {
+impl Drop for Fuse {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg(self.dir.path()).status();
         self.serving.take().unwrap().join().unwrap();
     }
 }
 
-/// Answers the kernel until it is unmounted: what the directory is, and that nothing is in it.
+/// Serves an empty root directory until it is unmounted.
 fn serve(mut device: File) {
     const GETATTR: u32 = 3;
     const STATFS: u32 = 17;
@@ -356,7 +350,7 @@ fn serve(mut device: File) {
         let mut error = 0;
         match word(4) {
             INIT => body.extend([7_u32, 31].into_iter().flat_map(u32::to_ne_bytes).chain([0; 56])),
-            // Valid for no time; then inode, size, blocks, three times with their parts of a second, mode, links, owner.
+            // Cache timeout 0; then inode, size, blocks, three times and their nanoseconds, mode, links, owner.
             GETATTR => {
                 body.extend([0; 16]);
                 body.extend([1_u64, 0, 0, 0, 0, 0].into_iter().flat_map(u64::to_ne_bytes));
@@ -368,16 +362,16 @@ fn serve(mut device: File) {
         }
         let total = u32::try_from(16 + body.len()).unwrap();
         let head = [total.to_ne_bytes(), error.to_ne_bytes()].concat();
-        // It fails where the one who asked was killed.
+        // Fails if the caller was killed.
         let _ = device.write(&[&head, &buffer[8..16], &body].concat());
     }
 }
 
 #[test]
-fn a_directory_that_other_hosts_may_have_too_is_refused() {
-    let Some(brought) = Brought::mount("fuse.sshfs") else { return };
+fn a_network_file_system_is_refused() {
+    let Some(fuse) = Fuse::mount("fuse.sshfs") else { return };
     let stage = Stage::new();
-    let url = format!("local:{}", brought.dir.path().display());
+    let url = format!("local:{}", fuse.dir.path().display());
     for args in [&["run", "-k", "job", "--", "touch", "ran"][..], &["list"], &["inspect", "job"]] {
         stage.rlock(args).env("RLOCK_URL", &url).done().says(78, &[&url, "fuse.sshfs", "local disk, or a server"]);
     }
@@ -385,7 +379,7 @@ fn a_directory_that_other_hosts_may_have_too_is_refused() {
 }
 
 #[test]
-fn what_else_a_directory_can_be_is_one_line_at_once() {
+fn an_unusable_path_fails_at_once_with_one_line() {
     let stage = Stage::new();
     let long = format!("/{}", "x".repeat(300));
     for (path, words) in [
@@ -413,8 +407,8 @@ fn what_else_a_directory_can_be_is_one_line_at_once() {
 }
 
 #[test]
-fn the_lines_that_ask_who_uses_a_directory_name_it() {
-    let stage = stage_with_go();
+fn the_suggested_fuser_commands_name_the_directory() {
+    let stage = Stage::new();
     let dir = stage.path("it's; a $HOME #~\u{200b}");
     let url = format!("local:{}", dir.display().to_string().replace('#', "%23"));
     stage.rlock(["--url", &url, "run", "-k", "k", "--", "true"]).done().is(0, "");
@@ -434,6 +428,6 @@ fn the_lines_that_ask_who_uses_a_directory_name_it() {
     let frozen = Flock::lock(File::open(&folder).unwrap(), FlockArg::LockExclusive).unwrap();
     named(&stage.rlock(run).done().code(69), "(", &dir.join("keys"));
     drop(frozen);
-    spoil(&folder, "zeros");
+    corrupt(&folder, "zeros");
     named(&stage.rlock(run).done(), "(see: ", &dir.join("claims"));
 }

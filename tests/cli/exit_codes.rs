@@ -1,19 +1,14 @@
-use std::fs;
-
+use kit::send;
 use nix::sys::signal::Signal;
-use serde_json::Value;
 
 use super::Stage;
+use crate::RLOCK;
 
 #[test]
 fn every_code_of_the_command_comes_through() {
     let stage = Stage::new();
-    // One server and one key: a code that left the key behind would make the next run wait for ever.
-    let running: Vec<_> = (0..=255)
-        .map(|code: i32| stage.run(&format!("code:{code}"), &["--", "sh", "-c", &format!("exit {code}")]))
-        .collect();
-    for (code, command) in (0..).zip(running) {
-        command.done().is(code, "");
+    for code in 0..=255 {
+        stage.run(&format!("code:{code}"), &["--", "sh", "-c", &format!("exit {code}")]).done().is(code, "");
     }
     assert_eq!(stage.keys(), Vec::<String>::new());
 }
@@ -41,7 +36,7 @@ fn a_command_that_cannot_run_is_126_or_127_and_the_store_is_not_asked() {
     let stage = Stage::new();
     stage.run("job", &["--", "no-such-command-anywhere"]).done().says(127, &["no-such-command-anywhere", "PATH"]);
     stage.run("job", &["--", "./missing"]).done().says(127, &["./missing"]);
-    fs::write(stage.path("plain"), "text").unwrap();
+    stage.write("plain", "text");
     stage.run("job", &["--", "./plain"]).done().says(126, &["./plain"]);
     stage.run("job", &["--", "/tmp"]).done().says(126, &["/tmp"]);
     assert_eq!(stage.keys(), Vec::<String>::new());
@@ -50,21 +45,12 @@ fn a_command_that_cannot_run_is_126_or_127_and_the_store_is_not_asked() {
 #[test]
 fn busy_is_75_with_the_holder_named() {
     let stage = Stage::new();
-    let holder = stage.run("job:backup", &["--label", "nightly", "--", "sleep", "100"]).start();
-    stage.held("job:backup");
+    let holder = stage.holder("job:backup", &["--label", "nightly", "--", "sleep", "100"]);
     let pid = holder.pid().to_string();
     let done = stage.run("job:backup", &["-n", "--", "touch", "ran"]).done();
-    done.says(
-        75,
-        &[
-            "`job:backup` is held by ",
-            &format!("pid {pid}"),
-            "(sleep, nightly)",
-            "lease ",
-            "not run",
-            "rlock inspect job:backup",
-        ],
-    );
+    let who = format!("pid {pid}");
+    let parts = ["`job:backup` is held by ", &who, "(sleep, nightly)", "lease ", "not run", "rlock inspect job:backup"];
+    done.says(75, &parts);
     stage.run("job:backup", &["-w", "300ms", "--", "touch", "ran"]).done().says(75, &["`job:backup`", &pid, "300ms"]);
     stage.run("job:backup", &["-n", "-E", "0", "--", "touch", "ran"]).done().says(0, &["is held by"]);
     stage.run("job:backup", &["-n", "-E", "9", "-qq", "--", "touch", "ran"]).done().is(9, "");
@@ -76,11 +62,10 @@ fn busy_is_75_with_the_holder_named() {
 fn the_report_tells_a_commands_own_75_from_a_busy_lock() {
     let stage = Stage::new();
     stage.run("job", &["--report", "report", "--", "sh", "-c", "exit 75"]).done().is(75, "");
-    let holder = stage.run("job", &["--", "sleep", "100"]).start();
-    stage.held("job");
+    let holder = stage.holder("job", &["--", "sleep", "100"]);
     stage.run("job", &["-n", "--report", "report", "--", "true"]).done().code(75);
     drop(holder);
-    let reports: Vec<Value> = stage.lines("report").iter().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let reports = stage.reports("report");
     let [own, busy] = &reports[..] else { panic!("{reports:?}") };
     assert_eq!(
         (&own["v"], &own["outcome"], &own["code"], &own["key"]),
@@ -94,11 +79,11 @@ fn the_report_tells_a_commands_own_75_from_a_busy_lock() {
 }
 
 #[test]
-fn the_report_tells_who_ran_it_where_and_when() {
+fn the_report_records_user_host_and_times() {
     let stage = Stage::new();
     stage.run("job", &["--label", "nightly", "--report", "report", "--", "true"]).done().is(0, "");
     stage.run("job", &["--label", "nightly", "--report", "report", "--", "./none"]).done().code(127);
-    let reports: Vec<Value> = stage.lines("report").iter().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let reports = stage.reports("report");
     let [ran, not_found] = &reports[..] else { panic!("{reports:?}") };
     assert_eq!((&ran["cmd"], &not_found["cmd"]), (&"true".into(), &"none".into()));
     for report in [ran, not_found] {
@@ -114,15 +99,15 @@ fn the_report_tells_who_ran_it_where_and_when() {
 #[test]
 fn the_report_tells_rlocks_own_70_and_64_from_the_commands() {
     let stage = Stage::new();
-    let report = |name: &str| serde_json::from_str::<Value>(&stage.lines(name)[0]).unwrap();
+    let report = |name| stage.reports(name).remove(0);
     let run = stage.run("job", &["--report", "killed", "--", "sh", "-c", "echo in > in; exec sleep 100"]).start();
     stage.written("in");
-    kit::send(&kit::children(&run.pid().to_string())[0], nix::sys::signal::Signal::SIGKILL);
+    send(&run.keeper(), Signal::SIGKILL);
     run.done().code(70);
     let killed = report("killed");
     assert_eq!((&killed["outcome"], &killed["code"]), (&"failed".into(), &70.into()), "{killed}");
     assert!(killed["why"].as_str().unwrap().contains("keeper"), "{killed}");
-    let inner = format!("'{}' run -k job --report nested -- true", env!("CARGO_BIN_EXE_rlock"));
+    let inner = format!("'{RLOCK}' run -k job --report nested -- true");
     stage.run("job", &["-c", &inner]).done().code(64);
     let nested = report("nested");
     assert_eq!((&nested["outcome"], &nested["code"]), (&"config".into(), &64.into()), "{nested}");
@@ -139,17 +124,8 @@ fn a_report_that_cannot_be_opened_is_73() {
 #[test]
 fn the_report_may_go_to_a_descriptor_that_the_command_does_not_see() {
     let stage = Stage::new();
-    let line = format!(
-        "exec 7>report; exec '{}' run -k job --report fd:7 -- sh -c 'ls /proc/self/fd > fds'",
-        env!("CARGO_BIN_EXE_rlock")
-    );
-    let mut shell = stage.run("job", &[]);
-    let mut command = std::process::Command::new("sh");
-    command.args(["-c", &line]).current_dir(stage.dir.path()).env("RLOCK_URL", stage.url());
-    command.env("RLOCK_CONFIG", "/dev/null").stdin(std::process::Stdio::null());
-    shell.0 = command;
-    shell.done().is(0, "");
+    let line = "exec 7>report; exec \"$R\" run -k job --report fd:7 -- sh -c 'ls /proc/self/fd > fds'";
+    stage.through("sh", &["-c", line]).done().is(0, "");
     assert!(!stage.lines("fds").contains(&"7".to_owned()), "{:?}", stage.lines("fds"));
-    let report: Value = serde_json::from_str(&stage.lines("report")[0]).unwrap();
-    assert_eq!(report["outcome"], "ran");
+    assert_eq!(stage.report()["outcome"], "ran");
 }

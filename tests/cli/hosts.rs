@@ -1,27 +1,28 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use kit::{PATIENCE, copied, is_alive, until, within};
+use kit::{copied, dies, is_alive, until};
 use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
 use super::Stage;
+use crate::RLOCK;
 
 #[test]
 fn sixteen_descriptors_are_enough() {
     let stage = Stage::new();
-    // What the tests are run with must not count.
+    // Close the descriptors inherited from the test runner.
     let line = "for fd in 3 4 5 6 7 8 9; do eval \"exec $fd>&-\"; done; ulimit -n 16; exec \"$R\" run -k job -- sh -c 'exit 3'";
     stage.through("sh", &["-c", line]).done().is(3, "");
 }
 
 #[test]
 fn a_system_that_refuses_processes_and_threads_is_71() {
-    assert!(geteuid().is_root(), "this test must run as root: the limit is one of another user");
+    assert!(geteuid().is_root(), "this test must run as root: it limits another user");
     let stage = Stage::new();
-    copied(env!("CARGO_BIN_EXE_rlock"), &stage.path("rlock"));
+    copied(RLOCK, &stage.path("rlock"));
     fs::set_permissions(stage.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    // Nobody else is this user, so 1 is rlock itself, 2 its keeper, 3 and 4 its threads.
+    // This user has no other processes, so 1 is rlock, 2 its keeper, 3 and 4 its threads.
     for most in 1..=4 {
         let line = format!("ulimit -u {most}; exec ./rlock run -k job -- true");
         let words = ["--reuid=64321", "--regid=64321", "--clear-groups", "bash", "-c", &line];
@@ -35,19 +36,16 @@ fn a_system_that_refuses_processes_and_threads_is_71() {
 }
 
 #[test]
-fn it_may_be_the_first_process_of_a_container() {
+fn rlock_can_be_pid_1_of_a_container() {
     assert!(geteuid().is_root(), "this test must run as root: it makes a PID namespace");
     let stage = Stage::new();
-    let unshare = |args: &[&str]| {
-        let own = ["-pf", "--mount-proc", "--kill-child", env!("CARGO_BIN_EXE_rlock"), "run", "-k", "job"];
-        stage.through("unshare", &[&own[..], args].concat())
-    };
+    let unshare = |args: &[&str]| stage.run("job", args).under(&["unshare", "-pf", "--mount-proc", "--kill-child"]);
     unshare(&["--", "sh", "-c", "sleep 0.1 & exit 6"]).done().is(6, "");
-    // The kernel spares PID 1 a signal that it raises itself: the code says it.
+    // PID 1 cannot kill itself with a signal, so the exit code reports it.
     unshare(&["--", "sh", "-c", "kill -TERM $$"]).done().is(143, "");
     let line = "setsid sh -c 'touch session; exec sleep 100' & touch first; wait";
     let run = unshare(&["--", "sh", "-c", line]).start();
-    until("all run", || (stage.path("session").exists() && stage.path("first").exists()).then_some(()));
+    until("all run", || stage.path("session").exists() && stage.path("first").exists());
     let own = kit::children(&run.pid().to_string()).remove(0);
     kit::send(&own, Signal::SIGTERM);
     run.done().is(143, "");
@@ -55,10 +53,10 @@ fn it_may_be_the_first_process_of_a_container() {
 }
 
 #[test]
-fn nothing_is_left_to_a_first_process_that_reaps_nothing() {
+fn no_zombie_is_left_to_an_init_that_does_not_reap() {
     assert!(geteuid().is_root(), "this test must run as root: it makes a PID namespace");
     let stage = Stage::new();
-    // It waits for rlock alone, and then lists the dead.
+    // This init waits only for rlock, then lists the zombies.
     let line = "system($ENV{R}, 'run', '-k', 'job', @ARGV); for (glob '/proc/[0-9]*/stat') { \
                 open my $f, '<', $_ or next; my $line = <$f>; print $line if $line =~ /\\) Z /; }";
     for args in [&["--", "true"][..], &["--", "sh", "-c", "exit 3"], &["--", "sh", "-c", "kill -KILL $PPID"]] {
@@ -69,12 +67,9 @@ fn nothing_is_left_to_a_first_process_that_reaps_nothing() {
 }
 
 #[test]
-fn a_run_inside_a_run_of_the_same_key_is_refused_and_of_another_named_after_it() {
+fn nesting_is_refused_for_the_same_key_and_appends_the_claim_for_another() {
     let stage = Stage::new();
-    let inner = |key: &'static str, args: &[&str]| {
-        let words = ["--", env!("CARGO_BIN_EXE_rlock"), "run", "-k", key];
-        stage.run("outer", &[&words[..], args].concat())
-    };
+    let inner = |key: &str, args: &[&str]| stage.run("outer", &[&["--", RLOCK, "run", "-k", key], args].concat());
     inner("outer", &["--", "touch", "wrong"]).done().says(64, &["`outer`", "around this one", "not run"]);
     assert!(!stage.path("wrong").exists());
     let done = inner("inner", &["--", "sh", "-c", "echo $RLOCK_CLAIM; echo $RLOCK_KEY"]).done().code(0);
@@ -86,7 +81,7 @@ fn a_run_inside_a_run_of_the_same_key_is_refused_and_of_another_named_after_it()
 #[test]
 fn an_environment_that_is_too_long_for_the_command_is_126() {
     let stage = Stage::new();
-    // The longest that the kernel takes; and one that grows sixfold on its way to the keeper.
+    // The longest value the kernel accepts; the second grows sixfold when encoded for the keeper.
     for filling in ["a", "\u{1}"] {
         let claim = format!("{}@{}", "1".repeat(32), filling.repeat(131_000));
         let run = stage.run("job", &["--", "true"]).env("RLOCK_CLAIM", claim);
@@ -98,22 +93,19 @@ fn an_environment_that_is_too_long_for_the_command_is_126() {
 #[test]
 fn a_command_that_is_gone_when_its_turn_comes_frees_the_key_for_the_next() {
     let stage = Stage::new();
-    let holder = stage.run("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]).start();
-    stage.held("job");
+    let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
     copied("/bin/true", &stage.path("command"));
-    let waiter = stage.run("job", &["--", "./command"]).start();
-    stage.waiting("job", 1);
-    let next = stage.run("job", &["--", "true"]).start();
-    stage.waiting("job", 2);
+    let waiter = stage.waiter("job", 1, &["--", "./command"]);
+    let next = stage.waiter("job", 2, &["--", "true"]);
     fs::remove_file(stage.path("command")).unwrap();
-    fs::write(stage.path("go"), "").unwrap();
+    stage.go();
     waiter.done().tells(127, &["`./command` cannot be run"]);
     next.done().code(0);
     holder.done().code(0);
 }
 
 #[test]
-fn what_kills_its_parents_dies_with_them() {
+fn a_command_that_kills_its_parents_dies_with_them() {
     let stage = Stage::new();
     let line = "echo $$ > first; sh -c 'trap \"\" TERM; echo $$ > child; while :; do sleep 0.01; done' & \
                 while ! [ -s child ]; do sleep 0.01; done;";
@@ -126,5 +118,5 @@ fn what_kills_its_parents_dies_with_them() {
     let run = stage.run("job", &["--", "sh", "-c", &format!("{line} {grandparent}")]).start();
     let child = stage.written("child");
     run.done().died(Signal::SIGKILL);
-    assert!(within(PATIENCE, || (!is_alive(&child)).then_some(())).is_some());
+    dies(&child);
 }

@@ -2,23 +2,12 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use kit::{Killed, Running, children, is_alive, send, state, until, within};
+use kit::{Killed, Running, TREE, children, dies, is_alive, send, state, stubborn_tree, until, within};
 use nix::sys::signal::Signal;
 use rlock::claim::ClaimId;
 use rlock::clock::Boot;
 
 use super::Stage;
-
-/// Writes the pids of itself, of a child in the background and of one in a session of its own, and beats until it dies.
-const TREE: &str = "echo $$ > first; \
-    sh -c 'echo $$ > child; while :; do sleep 0.01; done' & \
-    setsid sh -c 'echo $$ > session; while :; do sleep 0.01; done' & \
-    while :; do sleep 0.01; done";
-
-/// The same tree that ignores what can be ignored.
-fn stubborn() -> String {
-    format!("trap '' TERM INT HUP; {TREE}")
-}
 
 struct Tree {
     run: Running,
@@ -44,14 +33,14 @@ impl Tree {
 
     #[track_caller]
     fn is_dead_within(&self, limit: Duration) {
-        let dead = within(limit, || self.is_dead().then_some(()));
+        let dead = within(limit, || self.is_dead());
         let alive: Vec<_> = self.pids.iter().filter(|pid| is_alive(pid)).collect();
         assert!(dead.is_some(), "alive after {limit:?}: {alive:?} of {:?}", self.pids);
     }
 }
 
-/// Watches until the tree is dead, and fails if the key could have passed before: it was seen free or another's while
-/// one of the tree was alive before and after that look.
+/// Polls until the tree is dead. Fails if the claim was gone while some process was alive both before and after that
+/// look.
 #[track_caller]
 fn dies_before_the_key_passes(stage: &Stage, tree: &Tree, id: ClaimId) {
     until("the tree dies", || {
@@ -60,27 +49,26 @@ fn dies_before_the_key_passes(stage: &Stage, tree: &Tree, id: ClaimId) {
         let after = before.iter().filter(|pid| is_alive(pid)).count();
         let passed = !holders.iter().any(|held| held.id == id);
         assert!(!(passed && after > 0), "the key has passed while {before:?} run");
-        before.is_empty().then_some(())
+        before.is_empty()
     });
 }
 
 #[test]
 fn when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs() {
     let stage = Stage::new();
-    let tree = Tree::start(&stage, &["--ttl", "3s"], &stubborn());
+    let tree = Tree::start(&stage, &["--ttl", "3s"], &stubborn_tree());
     let pids = tree.pids.join(" ");
     let next = format!(
         "for pid in {pids}; do grep -qs '^State:.[^ZX]' /proc/$pid/status && echo overlap; done; echo next > next"
     );
-    let next = stage.run("job", &["--", "sh", "-c", &next]).start();
-    stage.waiting("job", 1);
+    let next = stage.waiter("job", 1, &["--", "sh", "-c", &next]);
     let left = stage.left("job");
     let killed = Boot::now();
     tree.run.signal(Signal::SIGKILL);
     tree.is_dead_within(Duration::from_millis(100));
     stage.written("next");
     let took = Boot::now().since(killed);
-    if Stage::hears_of_death() {
+    if Stage::detects_death() {
         assert!(took < Duration::from_secs(1), "it ran only after {took:?}");
     } else {
         assert!(took + Duration::from_millis(50) >= left, "it ran before the lease ended");
@@ -91,7 +79,7 @@ fn when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs() 
 #[test]
 fn when_the_keeper_is_killed_the_tree_is_dead_within_100_ms_and_rlock_ends_with_70() {
     let stage = Stage::new();
-    let tree = Tree::start(&stage, &[], &stubborn());
+    let tree = Tree::start(&stage, &[], &stubborn_tree());
     send(&tree.keeper(), Signal::SIGKILL);
     tree.is_dead_within(Duration::from_millis(100));
     tree.run.done().says(70, &["keeper"]);
@@ -99,12 +87,12 @@ fn when_the_keeper_is_killed_the_tree_is_dead_within_100_ms_and_rlock_ends_with_
 }
 
 #[test]
-fn a_stopped_rlock_whose_keeper_is_killed_goes_on_and_ends_the_tree() {
+fn a_stopped_rlock_whose_keeper_is_killed_resumes_and_ends_the_tree() {
     let stage = Stage::new();
-    let tree = Tree::start(&stage, &["--ttl", "60s"], &stubborn());
+    let tree = Tree::start(&stage, &["--ttl", "60s"], &stubborn_tree());
     tree.run.signal(Signal::SIGSTOP);
     send(&tree.keeper(), Signal::SIGKILL);
-    until("the tree is dead", || tree.is_dead().then_some(()));
+    until("the tree is dead", || tree.is_dead());
     tree.run.done().says(70, &["keeper"]);
     assert!(!stage.is_held("job"));
 }
@@ -114,29 +102,29 @@ fn when_both_are_killed_the_first_process_is_dead() {
     let stage = Stage::new();
     let run = stage.run("job", &["--", "sh", "-c", "echo $$ > first; exec sleep 100"]).start();
     let first = stage.written("first");
-    let keeper = children(&run.pid().to_string()).remove(0);
-    // rlock would let its keeper go on.
+    let keeper = run.keeper();
+    // A running rlock would resume its keeper.
     run.signal(Signal::SIGSTOP);
-    until("rlock is stopped", || (state(&run.pid().to_string()) == Some('T')).then_some(()));
+    until("rlock is stopped", || state(&run.pid().to_string()) == Some('T'));
     send(&keeper, Signal::SIGSTOP);
-    until("the keeper is stopped", || (state(&keeper) == Some('T')).then_some(()));
+    until("the keeper is stopped", || state(&keeper) == Some('T'));
     run.signal(Signal::SIGKILL);
     send(&keeper, Signal::SIGKILL);
-    until("the first process is dead", || (!is_alive(&first)).then_some(()));
+    dies(&first);
 }
 
 #[test]
 fn a_stopped_rlock_loses_its_tree_before_its_lease() {
-    for line in [TREE.to_owned(), stubborn()] {
+    for line in [TREE.to_owned(), stubborn_tree()] {
         let stage = Stage::new();
         let tree = Tree::start(&stage, &["--ttl", "2s"], &line);
         let id = stage.held("job").id;
         tree.run.signal(Signal::SIGSTOP);
         dies_before_the_key_passes(&stage, &tree, id);
-        until("the key has lapsed", || (!stage.is_held("job")).then_some(()));
+        stage.freed("job");
         tree.run.signal(Signal::SIGCONT);
         tree.run.done().says(79, &["`job`", "lease"]);
-        // The store's thread also went on, and may have renewed what had lapsed.
+        // The store's thread resumed too, and may have renewed the expired claim.
         assert!(!stage.is_held("job"));
     }
 }
@@ -153,16 +141,16 @@ fn with_on_lost_kill_a_stopped_rlock_ends_with_79_and_not_with_the_keepers_kill(
 }
 
 #[test]
-fn an_end_in_time_is_no_loss_although_rlock_was_stopped() {
+fn a_timely_exit_is_not_a_loss_even_if_rlock_was_stopped() {
     let stage = Stage::new();
     let line = "echo $$ > first; while ! [ -e go ]; do sleep 0.01; done; exit 6";
     // Long enough for the command to end in time on a busy machine.
     let run = stage.run("job", &["--ttl", "6s", "--", "sh", "-c", line]).start();
     let first = stage.written("first");
     run.signal(Signal::SIGSTOP);
-    std::fs::write(stage.path("go"), "").unwrap();
-    until("it ends", || (!is_alive(&first)).then_some(()));
-    until("the key has lapsed", || (!stage.is_held("job")).then_some(()));
+    stage.go();
+    dies(&first);
+    stage.freed("job");
     run.signal(Signal::SIGCONT);
     run.done().code(6);
     assert!(!stage.is_held("job"));
@@ -171,7 +159,7 @@ fn an_end_in_time_is_no_loss_although_rlock_was_stopped() {
 #[test]
 fn a_stopped_rlock_and_keeper_lose_their_tree_before_the_lease() {
     let stage = Stage::new();
-    let tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn());
+    let tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
     let id = stage.held("job").id;
     let keeper = tree.keeper();
     tree.run.signal(Signal::SIGSTOP);
@@ -184,7 +172,7 @@ fn a_stopped_rlock_and_keeper_lose_their_tree_before_the_lease() {
 #[test]
 fn a_wholly_stopped_tree_is_dead_before_the_lease() {
     let stage = Stage::new();
-    let tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn());
+    let tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
     let id = stage.held("job").id;
     let keeper = tree.keeper();
     tree.run.signal(Signal::SIGSTOP);
@@ -196,13 +184,12 @@ fn a_wholly_stopped_tree_is_dead_before_the_lease() {
     tree.run.done().code(79);
 }
 
-/// Has these processes do nothing at all, not even on a signal, while time goes on, until what is returned ends: as in a
-/// suspended machine.
+/// Simulates a system suspend: until the result is dropped, these processes do not run, even for a signal.
 fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed {
     let threads = |pid: &String| std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
     let threads = pids.into_iter().flat_map(threads).map(|thread| thread.path()).collect::<Vec<_>>();
     let ids = threads.iter().map(|thread| thread.file_name().unwrap());
-    // They go on when their tracer ends. Seize, then interrupt.
+    // `PTRACE_SEIZE`, then `PTRACE_INTERRUPT`. The threads resume when their tracer exits.
     let line = "my $call = shift; for my $id (@ARGV) { for my $what (0x4206, 0x4207) { \
                 syscall($call, $what, $id + 0, 0, 0) == 0 or die \"$id: $!\" } } <STDIN>";
     let mut perl = Command::new("perl");
@@ -212,7 +199,7 @@ fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed {
         let stat = std::fs::read_to_string(thread.join("stat")).unwrap();
         stat.rsplit(')').next().unwrap().trim_start().starts_with('t')
     };
-    until("all are suspended", || threads.iter().all(is_suspended).then_some(()));
+    until("all are suspended", || threads.iter().all(is_suspended));
     suspended
 }
 
@@ -220,10 +207,10 @@ fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed {
 fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
     for args in [&["--ttl", "2s"][..], &["--ttl", "2s", "--on-lost", "kill"]] {
         let stage = Stage::new();
-        let tree = Tree::start(&stage, args, &stubborn());
+        let tree = Tree::start(&stage, args, &stubborn_tree());
         let (rlock, keeper) = (tree.run.pid().to_string(), tree.keeper());
         let suspended = suspend(tree.pids.iter().chain([&rlock, &keeper]));
-        until("the key has lapsed", || (!stage.is_held("job")).then_some(()));
+        stage.freed("job");
         assert!(tree.pids.iter().all(|pid| is_alive(pid)), "they were not suspended");
         drop(suspended);
         tree.is_dead_within(Duration::from_millis(500));
@@ -239,52 +226,50 @@ fn a_short_suspend_costs_nothing() {
     let (rlock, keeper, before) = (tree.run.pid().to_string(), tree.keeper(), stage.held("job"));
     let suspended = suspend(tree.pids.iter().chain([&rlock, &keeper]));
     // The renewal is overdue then.
-    until("a third of the lease is over", || (stage.left("job") < Duration::from_secs(13)).then_some(()));
+    until("a third of the lease is over", || stage.left("job") < Duration::from_secs(13));
     drop(suspended);
-    until("it is renewed", || (stage.held("job").until_ms > before.until_ms).then_some(()));
+    until("it is renewed", || stage.held("job").until_ms > before.until_ms);
     assert!(!tree.run.is_over() && tree.pids.iter().all(|pid| is_alive(pid)));
     tree.run.signal(Signal::SIGTERM);
     tree.run.done().died(Signal::SIGTERM);
 }
 
 #[test]
-fn a_stop_signal_ends_a_start_that_a_stopped_keeper_does_not_get_to() {
+fn a_stop_signal_aborts_a_start_that_a_frozen_keeper_never_carries_out() {
     let stage = Stage::new();
-    let holder = stage.run("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]).start();
-    stage.held("job");
+    let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
     let report = stage.path("report");
     let args = ["--ttl", "5s", "--kill-after", "100ms", "--report", report.to_str().unwrap(), "--", "touch", "wrong"];
-    let run = stage.run("job", &args).start();
-    stage.waiting("job", 1);
-    let keeper = children(&run.pid().to_string()).remove(0);
-    // It makes ready while rlock asks: its timer comes last, and then it rests.
+    let run = stage.waiter("job", 1, &args);
+    let keeper = run.keeper();
+    // The keeper sets itself up while rlock asks: it creates its timer last, then sleeps.
     until("the keeper is ready", || {
         let timers = std::fs::read_to_string(format!("/proc/{keeper}/timers")).unwrap();
-        (timers.contains("ID:") && state(&keeper) == Some('S')).then_some(())
+        timers.contains("ID:") && state(&keeper) == Some('S')
     });
-    // Stopped it would be let go on.
+    // After a plain SIGSTOP, rlock would resume it.
     let suspended = suspend([&keeper]);
-    std::fs::write(stage.path("go"), "").unwrap();
+    stage.go();
     holder.done().code(0);
     let pid = format!("\"pid\":{}", run.pid());
     let granted = until("it holds", || Some(stage.held("job")).filter(|held| held.record.contains(&pid)));
-    // A signal that crosses the grant would be the end of a wait; a renewal comes long after the order to start. To confirm
-    // a window of 3 s alone makes the lease 2 s longer.
-    until("it is renewed", || (stage.held("job").until_ms > granted.until_ms + 3_000).then_some(()));
+    // A signal that races the grant would only end the wait, so await a renewal, which comes long after the start
+    // order. Merely confirming the 3 s window extends the lease by 2 s.
+    until("it is renewed", || stage.held("job").until_ms > granted.until_ms + 3_000);
     run.signal(Signal::SIGTERM);
     run.done().died(Signal::SIGTERM);
     drop(suspended);
     assert!(!is_alive(&keeper) && !stage.path("wrong").exists());
     assert!(!stage.is_held("job"));
-    // From the order on it may have run: it is not told as a wait that ended.
-    let report: serde_json::Value = serde_json::from_str(&stage.lines("report")[0]).unwrap();
+    // Once the start was ordered the command may have run, so this is not reported as an interrupted wait.
+    let report = stage.report();
     assert_eq!((&report["outcome"], &report["signal"]), (&"failed".into(), &15.into()), "{report}");
 }
 
 #[test]
-fn with_only_the_keeper_stopped_rlock_goes_on_renewing() {
+fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
     let stage = Stage::new();
-    let mut tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn());
+    let mut tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
     let id = stage.held("job").id;
     let keeper = tree.keeper();
     send(&keeper, Signal::SIGSTOP);
@@ -292,7 +277,7 @@ fn with_only_the_keeper_stopped_rlock_goes_on_renewing() {
     until("two and a half leases have passed", || {
         assert!(stage.held("job").id == id && !tree.run.is_over());
         assert!(tree.pids.iter().all(|pid| is_alive(pid)), "one of the tree died");
-        (Boot::now() >= end).then_some(())
+        Boot::now() >= end
     });
     send(&keeper, Signal::SIGCONT);
     tree.run.signal(Signal::SIGTERM);
@@ -305,56 +290,48 @@ fn with_only_the_keeper_stopped_rlock_goes_on_renewing() {
 
 #[test]
 fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s() {
-    dead_waiters(1, Duration::from_secs(4));
+    let took = hand_over(1);
+    assert!(took <= Duration::from_secs(4), "{took:?}");
 }
 
 #[test]
 fn ten_dead_waiters_cost_the_next_at_most_15_s() {
-    dead_waiters(10, Duration::from_secs(15));
+    let took = hand_over(10);
+    assert!(took <= Duration::from_secs(15), "{took:?}");
 }
 
-fn dead_waiters(count: usize, bound: Duration) {
+/// How long a hand-over takes if the first `count` waiters were killed just before it.
+pub(super) fn hand_over(count: usize) -> Duration {
     let stage = Stage::new();
-    nix::unistd::mkfifo(&stage.path("go"), nix::sys::stat::Mode::S_IRWXU).unwrap();
-    let holder = stage.run("job", &["--", "sh", "-c", "read x < go"]).start();
-    stage.held("job");
-    let dead: Vec<_> = (1..=count)
-        .map(|at| {
-            let waiter = stage.run("job", &["--", "touch", "wrong"]).start();
-            stage.waiting("job", at);
-            waiter
-        })
-        .collect();
-    let next = stage.run("job", &["--", "sh", "-c", "echo next > next"]).start();
-    stage.waiting("job", count + 1);
+    let holder = stage.holder_until_go(&[]);
+    let dead: Vec<_> = (1..=count).map(|at| stage.waiter("job", at, &["--", "touch", "wrong"])).collect();
+    let next = stage.waiter("job", count + 1, &["--", "sh", "-c", "echo next > next"]);
     for waiter in &dead {
         waiter.signal(Signal::SIGKILL);
     }
     let freed = Boot::now();
-    std::fs::write(stage.path("go"), "x\n").unwrap();
-    holder.done().code(0);
+    stage.go();
     stage.written("next");
     let took = Boot::now().since(freed);
-    assert!(took <= bound, "{count} dead waiters cost {took:?}");
+    holder.done().code(0);
     next.done().code(0);
     assert!(!stage.path("wrong").exists());
+    took
 }
 
 #[test]
-fn a_keeper_that_alone_is_stopped_hides_neither_the_start_nor_the_end() {
+fn a_stopped_keeper_hides_neither_the_start_nor_the_exit() {
     let stage = Stage::new();
-    let holder = stage.run("job", &["--", "sh", "-c", "while ! [ -e over ]; do sleep 0.01; done"]).start();
-    stage.held("job");
-    // Stopped while it waits, and again while the command runs.
+    let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e over ]; do sleep 0.01; done"]);
+    // Stop the keeper during the wait, and again while the command runs.
     let line = "echo in > in; while ! [ -e end ]; do sleep 0.01; done; exit 5";
-    let run = stage.run("job", &["--ttl", "1h", "--", "sh", "-c", line]).start();
-    stage.waiting("job", 1);
+    let run = stage.waiter("job", 1, &["--ttl", "1h", "--", "sh", "-c", line]);
     let keeper = until("it has a keeper", || children(&run.pid().to_string()).pop());
     send(&keeper, Signal::SIGSTOP);
-    std::fs::write(stage.path("over"), "").unwrap();
+    stage.write("over", "");
     stage.written("in");
     send(&keeper, Signal::SIGSTOP);
-    std::fs::write(stage.path("end"), "").unwrap();
+    stage.write("end", "");
     run.done().code(5);
     holder.done().code(0);
 }

@@ -1,3 +1,4 @@
+use std::thread::sleep;
 use std::time::Duration;
 
 use kit::{is_alive, within};
@@ -22,7 +23,7 @@ fn a_command_four_times_as_long_as_its_ttl_keeps_the_lock() {
         let left = now.until_ms.saturating_sub(look.now_ms);
         assert!((1..=2000).contains(&left), "its lease has {left} ms left");
         assert_eq!((now.id, now.number), (held.id, held.number));
-        std::thread::sleep(Duration::from_millis(20));
+        sleep(Duration::from_millis(20));
     }
     run.done().is(0, "");
     assert!(looks > 100, "only {looks} looks");
@@ -34,7 +35,7 @@ fn the_key_is_gone_within_100_ms_of_the_commands_end() {
     let run = stage.run("job", &["--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
     let pid = stage.written("pid");
     kit::send(&pid, Signal::SIGTERM);
-    let gone = within(Duration::from_millis(100), || (!stage.is_held("job")).then_some(()));
+    let gone = within(Duration::from_millis(100), || !stage.is_held("job"));
     assert!(gone.is_some(), "the key is still there");
     run.done().died(Signal::SIGTERM);
 }

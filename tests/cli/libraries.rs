@@ -1,25 +1,24 @@
-//! What the README says of lock libraries on the same key: their own requests, sent to a key that rlock holds, and a key
-//! of theirs that rlock waits for.
+//! The README's claims about lock libraries on the same key: their requests against a key that rlock holds, and rlock
+//! waiting for a key of theirs.
 
 use nix::sys::signal::Signal;
 use redis::Value;
 
 use super::Stage;
 
-/// The release of nearly all of them.
+/// How nearly all libraries release.
 const COMPARE_AND_DELETE: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0";
-/// How Redisson asks; the error is told instead of raised.
+/// Redisson's acquire check; returns the error instead of raising it.
 const REDISSON: &str = "local held = redis.pcall('HEXISTS', KEYS[1], ARGV[1]) return held.err or 'no error'";
-/// The release of `ShedLock` when its lease is over, and another program that is faster than the holder's next renewal.
+/// `ShedLock` releases after its lease expired, and another program takes the key before the holder's next renewal.
 const DELETE_AND_TAKE: &str =
     "redis.call('DEL', KEYS[1]) return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', 60000)";
 
 #[test]
-fn what_libraries_ask_meets_a_held_key() {
+fn library_requests_see_a_held_key() {
     let stage = Stage::new();
-    let run = stage.run("lock:job", &["--", "sleep", "100"]).start();
-    stage.held("lock:job");
+    let run = stage.holder("lock:job", &["--", "sleep", "100"]);
     let held = || stage.redis::<i64>(&["EXISTS", "lock:job"]) == 1;
     assert_eq!(stage.redis::<Value>(&["SET", "lock:job", "x", "NX", "PX", "9000"]), Value::Nil);
     assert_eq!(stage.redis::<i64>(&["SETNX", "lock:job", "x"]), 0);

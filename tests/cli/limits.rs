@@ -1,30 +1,21 @@
-//! What a run does without that it takes: for each limit from the least to the one that is enough, it works, or ends with
-//! one line and its code; and nothing of it is left, in the store or among the processes.
+//! Resource limits, from too low to sufficient: a run either works or fails with one line and its code, and leaves no
+//! claim or process behind.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use kit::{Cmd, Done, copied, is_alive, until};
 use nix::unistd::geteuid;
 
 use super::Stage;
+use crate::RLOCK;
 
-/// `rlock run` of a command that leaves a trace, started by `through`: words that start another program.
+/// `rlock run` of a command that creates `ran`, started by the wrapper command `through`.
 fn run(stage: &Stage, through: &[&str], rlock: &str) -> Cmd {
-    let mut run = stage.run("job", &["--ttl", "5s", "--store-timeout", "0.4", "--", "touch", "ran"]);
-    let mut other = Command::new(through[0]);
-    other.args(&through[1..]).arg(rlock).args(run.0.get_args()).current_dir(stage.dir.path()).stdin(Stdio::null());
-    for (name, value) in run.0.get_envs() {
-        match value {
-            Some(value) => other.env(name, value),
-            None => other.env_remove(name),
-        };
-    }
-    run.0 = other;
-    run
+    let run = [rlock, "run", "-k", "job", "--ttl", "5s", "--store-timeout", "0.4", "--", "touch", "ran"];
+    stage.through(through[0], &[&through[1..], &run].concat())
 }
 
 /// The processes that work in the stage's directory: rlock, its keeper and its command.
@@ -34,10 +25,10 @@ fn processes(stage: &Stage) -> Vec<String> {
     all.filter(|pid| here(pid) && is_alive(pid)).collect()
 }
 
-/// Nothing is left of it, and what it said and did is one thing. Whether it worked.
+/// Asserts that nothing is left and that the exit status matches what happened. Returns whether the command ran.
 #[track_caller]
 fn is_clean(stage: &Stage, done: &Done, limit: u64) -> bool {
-    until("all its processes end", || processes(stage).is_empty().then_some(()));
+    until("all its processes end", || processes(stage).is_empty());
     let look = stage.look("job");
     assert!(look.is_free() && look.queue.is_empty(), "{limit}: {look:?} is left by {done:?}");
     let ran = fs::remove_file(stage.path("ran")).is_ok();
@@ -45,10 +36,10 @@ fn is_clean(stage: &Stage, done: &Done, limit: u64) -> bool {
     ran
 }
 
-/// Works, or says in one line of rlock's what it lacks.
+/// The run works, or names the missing resource in one line.
 #[track_caller]
 fn works_or_says(stage: &Stage, done: Done, limit: u64) -> bool {
-    // The loader of programs has had too little to start rlock.
+    // The dynamic loader may hit the limit before rlock starts.
     let is_ours = !done.stderr.contains("shared libraries");
     let worked = is_clean(stage, &done, limit);
     if worked {
@@ -62,27 +53,23 @@ fn works_or_says(stage: &Stage, done: Done, limit: u64) -> bool {
 #[test]
 fn out_of_descriptors() {
     let stage = Stage::new();
-    let worked: Vec<u64> = (3..=20)
-        .filter(|limit| {
-            let limits = format!("--nofile={limit}");
-            works_or_says(&stage, run(&stage, &["prlimit", &limits], env!("CARGO_BIN_EXE_rlock")).done(), *limit)
-        })
-        .collect();
-    // Those that are enough are all above those that are not.
+    let works = |limit: &u64| works_or_says(&stage, under(&stage, "nofile", *limit), *limit);
+    let worked: Vec<u64> = (3..=20).filter(works).collect();
+    // Every sufficient limit is above every insufficient one.
     assert!(worked.windows(2).all(|pair| pair[0] + 1 == pair[1]) && worked.ends_with(&[20]), "{worked:?}");
-    assert!(worked[0] > 8, "the limit has not come through: {worked:?}");
+    assert!(worked[0] > 8, "the limit had no effect: {worked:?}");
 }
 
 #[test]
 fn out_of_processes() {
-    assert!(geteuid().is_root(), "this test must run as root: the limit is one of another user");
+    assert!(geteuid().is_root(), "this test must run as root: it limits another user");
     let worked: Vec<u64> = (1..=8)
         .filter(|limit| {
-            // Nobody else is this user, not even the run before: the kernel counts the dead a little longer.
-            let user = 64_400 + u32::try_from(*limit).unwrap() + if Stage::hears_of_death() { 10 } else { 0 };
+            // A fresh user for each run: the kernel counts dead processes a little longer.
+            let user = 64_400 + u32::try_from(*limit).unwrap() + if Stage::detects_death() { 10 } else { 0 };
             let stage = Stage::new();
             fs::set_permissions(stage.dir.path(), Permissions::from_mode(0o777)).unwrap();
-            copied(env!("CARGO_BIN_EXE_rlock"), &stage.path("rlock"));
+            copied(RLOCK, &stage.path("rlock"));
             give_store(&stage, user);
             let (id, limits) = (format!("--reuid={user}"), format!("--nproc={limit}"));
             let words = ["setpriv", &id, "--clear-groups", "prlimit", &limits];
@@ -95,7 +82,7 @@ fn out_of_processes() {
     assert!(worked.iter().all(|limit| *limit > 3) && worked.ends_with(&[8]), "{worked:?}");
 }
 
-/// Makes the directory of the store this user's, if the store is one.
+/// Gives a local store's directory to this user.
 fn give_store(stage: &Stage, user: u32) {
     let url = stage.url();
     let Some(directory) = url.strip_prefix("local:").map(Path::new) else { return };
@@ -106,13 +93,13 @@ fn give_store(stage: &Stage, user: u32) {
     chown(directory, Some(user), None).unwrap();
 }
 
-/// What a limit of memory leaves to chance, the addresses being random: where it strikes. It may be in the C library or
-/// in Rust's, before there is an rlock or while it starts a thread, and then nobody says anything.
+/// Address randomisation decides where a memory limit strikes. That may be in libc or Rust's runtime, before `main` or
+/// while a thread starts, and then rlock prints nothing.
 #[test]
 fn out_of_memory() {
     let stage = Stage::new();
     let kib = 1 << 10;
-    // What it takes for a start, and then in small steps from where it does not work to where it does.
+    // Find a sufficient limit, then cross the threshold in small steps.
     let enough = (1..200)
         .map(|at| at * 1024 * kib)
         .find(|limit| is_clean(&stage, &under(&stage, "as", *limit), *limit))
@@ -132,9 +119,9 @@ fn out_of_memory() {
             }
         }
     }
-    assert!(told > 10, "the limits have hardly come through: {told}");
+    assert!(told > 10, "too few limits had an effect: {told}");
 }
 
 fn under(stage: &Stage, kind: &str, limit: u64) -> Done {
-    run(stage, &["prlimit", &format!("--{kind}={limit}")], env!("CARGO_BIN_EXE_rlock")).done()
+    run(stage, &["prlimit", &format!("--{kind}={limit}")], RLOCK).done()
 }

@@ -1,20 +1,16 @@
-use std::fs;
-
 use kit::{PATIENCE, Place, Running, until, within};
 
 use super::Stage;
 use crate::tmux::{Terminal, raw};
 
-/// Holds `key` until there is `go`.
+/// Holds `key` until `go` exists.
 fn holder(stage: &Stage, key: &str) -> Running {
-    let holder = stage.run(key, &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]).start();
-    stage.held(key);
-    holder
+    stage.holder(key, &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"])
 }
 
-/// Lets the holder and the waiter go, and sees that none of these words is left, above the screen neither.
+/// Lets the holder and the waiter finish, and asserts that none of `words` remains, even in the scrollback.
 fn ends_without(words: &[&str], terminal: &Terminal<impl Place>, holder: Running) {
-    fs::write(terminal.stage.path("go"), "").unwrap();
+    terminal.stage.go();
     terminal.shows("rc=0");
     let all = terminal.scrollback();
     for word in words {
@@ -23,7 +19,7 @@ fn ends_without(words: &[&str], terminal: &Terminal<impl Place>, holder: Running
     holder.done().code(0);
 }
 
-/// Words of the line that changes.
+/// Words of the status line.
 const WORDS: &[&str] = &["waited", "held by", "position", "lease", "left,"];
 
 #[test]
@@ -37,23 +33,23 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
     for word in ["`job`", ", position 1", "lease ", " left, ", "waited ", &pid, "(sh)"] {
         assert!(line.contains(word), "{word:?} in {line}");
     }
-    // It is kept up to date, and is one line.
-    until("it goes on", || (terminal.shows("rlock: held by ") != line).then_some(()));
+    // The line is updated in place.
+    until("the line changes", || terminal.shows("rlock: held by ") != line);
     assert_eq!(terminal.screen().matches("rlock:").count(), 1, "{}", terminal.screen());
     ends_without(WORDS, &terminal, holder);
     assert!(terminal.screen().contains("\nit runs\nrc=0"), "{}", terminal.screen());
 }
 
 #[test]
-fn a_wait_is_one_line_in_every_window_and_at_every_change_of_it() {
+fn a_wait_stays_one_line_across_resizes() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
-    // Wide characters, and one that is shown by its number.
+    // Wide characters, and one that is shown escaped.
     let key = "鍵\u{202e}備份".repeat(8);
     let holder = holder(&stage, &key);
-    // What stands above is not touched. (tmux moves the first lines of a screen out of reach when a line below breaks.)
+    // The rows above must stay intact. (tmux scrolls the top rows out of reach when a lower line wraps.)
     let line = format!("clear; seq -f 'row %g' 20; $R run -k '{key}' -- echo it runs; echo rc=$?");
-    fs::write(stage.path("wait"), line).unwrap();
+    stage.write("wait", line);
     terminal.line("PS1=; . ./wait");
     let line = terminal.shows("rlock: held by ");
     assert!(line.contains(r"`鍵\u{202e}備份鍵"), "{line}");
@@ -67,7 +63,7 @@ fn a_wait_is_one_line_in_every_window_and_at_every_change_of_it() {
             let (last, above) = lines.split_last()?;
             let (columns, full) = (rlock::text::columns(last), usize::from(width));
             let fits = columns <= full && (full >= 80 || columns + 1 >= full);
-            // What does not fit is cut, but not who holds the key and since when.
+            // Truncation spares the holder's name and holding time.
             let fits = fits && (full < 80 || last.contains(&who));
             let is_whole = above.iter().zip(1..).all(|(line, at)| *line == format!("row {at}")) && above.len() == 20;
             (is_whole && last.starts_with("rlock: held by ") && fits).then_some(())
@@ -79,23 +75,23 @@ fn a_wait_is_one_line_in_every_window_and_at_every_change_of_it() {
 }
 
 #[test]
-fn a_wait_in_the_background_says_single_lines_and_leaves_the_prompt_alone() {
+fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
     let holder = holder(&stage, "job");
     terminal.line("$R run -k job -- echo it runs &");
     terminal.shows("; waiting for 1");
     assert!(!terminal.screen().contains("waited"), "{}", terminal.screen());
-    // In front it is the line that changes.
+    // In the foreground it becomes a status line.
     terminal.line("fg; echo rc=$?");
     terminal.shows("rlock: held by ");
     ends_without(&["waited"], &terminal, holder);
 }
 
 #[test]
-fn a_terminal_gets_what_it_can_show_and_its_user_wants() {
+fn output_follows_term_and_no_color() {
     let stage = Stage::new();
-    let holder = holder(&stage, "job");
+    let _holder = holder(&stage, "job");
     let (wipe, colour, no_wrap) = ("\x1b[J\r", "\x1b[33mrlock:\x1b[0m ", "\x1b[?7l");
     let wait = |setting: &str, options: &str| {
         let line = format!("{setting} exec $R run -k job -w 1900ms {options} -- true");
@@ -123,5 +119,4 @@ fn a_terminal_gets_what_it_can_show_and_its_user_wants() {
         assert!(!text.contains('\x1b') && lines[1].contains("gave up after"), "{setting} {text:?}");
     }
     assert_eq!(wait("TERM=xterm", "-qq"), "");
-    drop(holder);
 }

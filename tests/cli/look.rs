@@ -1,7 +1,7 @@
-//! The commands that look, as users run them, against a real server. The holders here speak through the library.
+//! inspect, list, ttl and force-release against a real server. The holders here are claims made through the library.
 //!
-//! `server.rs` starts servers and rlock, `looking.rs` is inspect, list and ttl, `clearing.rs` is force-release,
-//! `failing.rs` is everything that has an exit code of rlock's own.
+//! `server.rs` is the fixture, `looking.rs` covers inspect, list and ttl, `clearing.rs` force-release, and `failing.rs`
+//! rlock's own exit codes.
 
 mod clearing;
 mod failing;

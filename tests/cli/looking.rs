@@ -1,20 +1,13 @@
-use serde_json::Value;
-
 use super::Stage;
 
 #[test]
 fn inspect_list_and_ttl_show_a_held_key() {
     let stage = Stage::new();
-    let holder = stage.run("job:backup", &["--label", "nightly", "--", "sleep", "100"]).start();
-    stage.held("job:backup");
-    let _waiter = stage.run("job:backup", &["-q", "--", "true"]).start();
-    stage.waiting("job:backup", 1);
+    let holder = stage.holder("job:backup", &["--label", "nightly", "--", "sleep", "100"]);
+    let _waiter = stage.waiter("job:backup", 1, &["-q", "--", "true"]);
     let pid = holder.pid().as_raw();
 
-    let json = |args: &[&str]| -> Vec<Value> {
-        let done = stage.rlock(args).done().code(0);
-        done.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
-    };
+    let json = |args: &[&str]| stage.rlock(args).done().code(0).json();
     let inspect = &json(&["inspect", "--json", "job:backup"])[0];
     assert_eq!((&inspect["v"], &inspect["key"]), (&1.into(), &"job:backup".into()), "{inspect}");
     assert_eq!(inspect["holders"][0]["pid"], pid, "{inspect}");
@@ -38,8 +31,7 @@ fn inspect_list_and_ttl_show_a_held_key() {
 #[test]
 fn escape_sequences_never_reach_the_terminal() {
     let stage = Stage::new();
-    let holder = stage.run("job", &["--label", "a\u{1b}[31mb\u{202e}c", "--", "sleep", "100"]).start();
-    stage.held("job");
+    let _holder = stage.holder("job", &["--label", "a\u{1b}[31mb\u{202e}c", "--", "sleep", "100"]);
     for args in [&["inspect", "job"][..], &["inspect", "--json", "job"], &["list"], &["ttl", "job"]] {
         let done = stage.rlock(args).done().code(0);
         for bad in ['\u{1b}', '\u{7}', '\u{202e}', '\r'] {
@@ -48,5 +40,4 @@ fn escape_sequences_never_reach_the_terminal() {
     }
     let busy = stage.run("job", &["-n", "--", "true"]).done().code(75);
     assert!(!busy.stderr.contains('\u{1b}'), "{busy:?}");
-    drop(holder);
 }

@@ -1,19 +1,17 @@
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs::{self};
+use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{copied, is_alive, until, within};
+use kit::{OBEYS, dies, full_pipe, is_alive, until, within};
 use nix::sys::signal::Signal;
-use nix::unistd::geteuid;
 use rlock::clock::Boot;
 use serde_json::Value;
 
 use super::Stage;
+use super::risen::{RISE, install_rise, risen};
 
 const BEATS: &str = "echo $$ > pid; while :; do sleep 0.1; done";
-/// Notes TERM and ends by itself.
-const OBEYS: &str = "trap 'echo TERM > got; exit 0' TERM; echo $$ > pid; while :; do sleep 0.1; done";
-/// Notes TERM and goes on.
+/// Logs TERM and keeps running.
 const IGNORES: &str = "trap 'echo TERM >> got' TERM; echo $$ > pid; while :; do sleep 0.1; done";
 
 #[test]
@@ -29,7 +27,7 @@ fn a_key_that_another_took_stops_the_tree_and_is_left_alone() {
         assert!(!is_alive(&pid));
         assert_eq!(stage.redis::<String>(&["GET", "job"]), "theirs");
         assert_eq!(stage.redis::<i64>(&["PTTL", "job"]), -1);
-        let report: Value = serde_json::from_str(&stage.lines("report")[0]).unwrap();
+        let report = stage.report();
         assert_eq!((&report["outcome"], &report["code"]), (&"lost".into(), &79.into()), "{report}");
     }
 }
@@ -49,27 +47,26 @@ fn on_lost_kill_skips_the_signal_and_warn_lets_it_run() {
         stage.run("job", &["--ttl", "2s", "--on-lost", "warn", "--report", "report", "--", "sh", "-c", line]).start();
     stage.written("pid");
     stage.redis::<()>(&["SET", "job", "theirs"]);
-    let end = Boot::now() + Duration::from_secs(3);
-    until("more than a ttl has passed", || (Boot::now() >= end).then_some(()));
-    std::fs::write(stage.path("stop"), "").unwrap();
+    sleep(Duration::from_secs(3)); // More than a ttl.
+    stage.write("stop", "");
     run.done().says(7, &["`job`", "lease"]);
-    let report: Value = serde_json::from_str(&stage.lines("report")[0]).unwrap();
+    let report = stage.report();
     assert_eq!(report["outcome"], "lost", "{report}");
 }
 
-/// Freezes the server, and watches that the tree is dead before the server's own clock could give the key away.
+/// Freezes the server, and checks that the tree dies before the lease expires on the server's clock.
 fn frozen(args: &[&str], line: &str) -> Stage {
     let stage = Stage::new();
     let args = [&["--ttl", "3s"], args, &["--", "sh", "-c", line]].concat();
     let run = stage.run("job", &args).start();
     let pid = stage.written("pid");
-    // Its end by the server's clock, in milliseconds since 1970: the latest that a renewal has set.
+    // Holds the latest expiry on the server's clock, in milliseconds since 1970.
     let value = stage.value("job");
     stage.server().freeze();
     let until_ms = serde_json::from_str::<Value>(&value).unwrap()["until_ms"].as_u64().unwrap();
-    until("it is dead", || (!is_alive(&pid)).then_some(()));
+    dies(&pid);
     let now = rlock::clock::wall_ms();
-    // A renewal may have come between the look and the freeze: then the end is later, and this only too strict by it.
+    // A renewal between the read and the freeze would move the expiry later, which only makes this check stricter.
     assert!(now < until_ms + 1_000, "dead {} ms after the lease's end", now.saturating_sub(until_ms));
     run.done().code(79);
     stage.server().thaw();
@@ -102,7 +99,7 @@ fn a_command_that_ignores_the_signal_is_killed_although_renewing_works_again() {
     stage.written("got");
     let signalled = Boot::now();
     stage.server().thaw();
-    until("it is dead", || (!is_alive(&pid)).then_some(()));
+    dies(&pid);
     let took = Boot::now().since(signalled);
     assert!(took < Duration::from_millis(1_500), "killed {took:?} after the signal");
     run.done().code(79);
@@ -116,7 +113,7 @@ fn an_outage_below_the_tolerance_is_not_noticed() {
     let run = stage.run("job", &["--ttl", "12s", "--", "sh", "-c", "echo $$ > pid; exec sleep 11"]).start();
     stage.written("pid");
     stage.server().freeze();
-    std::thread::sleep(Duration::from_millis(4_500));
+    sleep(Duration::from_millis(4_500));
     stage.server().thaw();
     run.done().is(0, "");
 }
@@ -128,30 +125,25 @@ fn a_server_that_died_ends_the_command_in_time() {
     let pid = stage.written("pid");
     stage.server_mut().stop();
     let stopped = Boot::now();
-    until("it is dead", || (!is_alive(&pid)).then_some(()));
+    dies(&pid);
     assert!(Boot::now().since(stopped) < Duration::from_secs(2), "the lease was over");
     run.done().after_a_warning().says(79, &["`job`", "lease"]);
 }
 
 #[test]
-fn a_stuck_stderr_changes_nothing_of_this() {
-    use std::os::fd::AsFd;
+fn a_blocked_stderr_does_not_delay_the_stop() {
     let stage = Stage::new();
-    let (reader, writer) = nix::unistd::pipe().unwrap();
-    nix::fcntl::fcntl(writer.as_fd(), nix::fcntl::FcntlArg::F_SETFL(nix::fcntl::OFlag::O_NONBLOCK)).unwrap();
-    while nix::unistd::write(writer.as_fd(), &[b'x'; 4096]).is_ok() {}
-    nix::fcntl::fcntl(writer.as_fd(), nix::fcntl::FcntlArg::F_SETFL(nix::fcntl::OFlag::empty())).unwrap();
+    let (_reader, writer) = full_pipe();
     let mut command = stage.run("job", &["-v", "--ttl", "2s", "--", "sh", "-c", BEATS]);
     let mut child = command.0.stdout(std::process::Stdio::null()).stderr(writer).spawn().unwrap();
     let pid = stage.written("pid");
     stage.server().freeze();
     let frozen = Boot::now();
-    until("it is dead", || (!is_alive(&pid)).then_some(()));
+    dies(&pid);
     assert!(Boot::now().since(frozen) < Duration::from_secs(2), "the lease was over");
     let status = within(Duration::from_secs(10), || child.try_wait().unwrap());
     assert_eq!(status.and_then(|status| status.code()), Some(79));
     stage.server().thaw();
-    drop(reader);
 }
 
 #[test]
@@ -160,12 +152,11 @@ fn a_frozen_acquire_leaves_no_ghost() {
     stage.server().freeze();
     stage.run("job", &["-n", "--store-timeout", "700ms", "--", "touch", "ran"]).done().code(69);
     let waiter = stage.run("job", &["--", "touch", "ran"]).start();
-    let asked = Boot::now() + Duration::from_millis(900);
-    until("it has asked", || (Boot::now() >= asked).then_some(()));
+    sleep(Duration::from_millis(900)); // A frozen server cannot confirm that the ask arrived.
     waiter.signal(Signal::SIGTERM);
     waiter.done().died(Signal::SIGTERM);
     stage.server().thaw();
-    // Whatever was sent is processed before this answer.
+    // The server processes all earlier requests before this one.
     stage.run("job", &["-n", "--", "true"]).done().is(0, "");
     assert!(!stage.path("ran").exists());
     assert!(!stage.is_held("job"));
@@ -188,27 +179,19 @@ fn force_release_now_passes_the_key_at_once_and_removes_foreign_ones() {
     assert!(!stage.is_held("job"));
 }
 
-/// As `rlock run -- sudo cmd`: the command makes itself somebody whom rlock may not signal.
+/// Like `rlock run -- sudo cmd`: the command becomes a user whom rlock may not signal.
 #[test]
-fn what_has_risen_above_rlock_is_named_and_rlock_ends_all_the_same() {
-    assert!(geteuid().is_root(), "this test must run as root: it makes a program that others run as root");
+fn a_privileged_process_is_named_and_rlock_exits_anyway() {
     let stage = Stage::new();
-    fs::set_permissions(stage.dir.path(), Permissions::from_mode(0o777)).unwrap();
-    copied(env!("CARGO_BIN_EXE_rlock"), &stage.path("rlock"));
-    copied("/usr/bin/setpriv", &stage.path("rise"));
-    fs::set_permissions(stage.path("rise"), Permissions::from_mode(0o4755)).unwrap();
-    let rise = "./rise --reuid=0 --regid=0 --clear-groups sh -c 'echo $$ > risen; exec sleep 100'";
-    for (line, how) in [(format!("exec {rise}"), "first"), (format!("{rise} & echo $$ > below; wait"), "child")] {
+    install_rise(&stage);
+    for (line, how) in [(format!("exec {RISE}"), "first"), (format!("{RISE} & echo $$ > below; wait"), "child")] {
         let own =
             ["--reuid=64340", "--clear-groups", "./rlock", "run", "-kjob", "--ttl=2s", "--report=report", "-c", &line];
         let mut run = stage.through("setpriv", &own).start();
-        let risen = stage.written("risen");
-        until("it is called sleep", || {
-            (fs::read_to_string(format!("/proc/{risen}/comm")).ok()? == "sleep\n").then_some(())
-        });
-        let keeper = kit::children(&run.pid().to_string()).remove(0);
+        let risen = risen(&stage);
+        let keeper = run.keeper();
         stage.server().freeze();
-        until("rlock ends", || run.is_over().then_some(()));
+        until("rlock ends", || run.is_over());
         stage.server().thaw();
         let done = run.done().code(79);
         let lines: Vec<_> = done.stderr.lines().collect();
@@ -217,13 +200,13 @@ fn what_has_risen_above_rlock_is_named_and_rlock_ends_all_the_same() {
         assert!(named > 0, "{how}: nobody is named in {lines:?}");
         assert!(stage.written("report").contains(&format!("\"unkilled\":[{risen}]")), "{}", stage.written("report"));
         assert!(is_alive(&risen), "{how}: it was stopped, and this test shows nothing");
-        until("the keeper ends too", || (!is_alive(&keeper)).then_some(()));
+        dies(&keeper);
         if how == "child" {
-            assert!(!is_alive(&stage.written("below")), "what could be stopped runs on");
+            assert!(!is_alive(&stage.written("below")), "a killable process survived");
         }
         kit::send(&risen, Signal::SIGKILL);
         fs::remove_file(stage.path("risen")).unwrap();
         fs::remove_file(stage.path("report")).unwrap();
-        until("the key has lapsed", || (!stage.is_held("job")).then_some(()));
+        stage.freed("job");
     }
 }

@@ -1,19 +1,21 @@
-//! The binary as users run it, on real stores. Every test has a store and a directory of its own, and waits for
-//! facts; none sleeps and hopes. What must be the same on every store is written once and runs on each.
+//! The binary as users run it, on real stores. Each test has its own store and directory, and waits for facts rather
+//! than sleeping. Tests of behaviour that all stores share are written once and run on each.
 
-#![allow(clippy::unwrap_used, reason = "a test ends where something is not as it must be")]
-#![allow(clippy::print_stdout, reason = "what was measured, and what was left out")]
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+#![allow(clippy::print_stdout, reason = "measurements and skipped cases")]
 #![allow(clippy::duplicate_mod, reason = "the same tests run on each store")]
 
 mod look;
 mod tmux;
+
+const RLOCK: &str = env!("CARGO_BIN_EXE_rlock");
 
 /// On a Redis server.
 #[path = "."]
 mod redis {
     pub(crate) type Stage = kit::Stage<kit::Redis>;
 
-    /// What bounds a run: `--max-runtime`, `--hold-at-least`, `--jitter`.
+    /// Time bounds: `--max-runtime`, `--hold-at-least`, `--jitter`.
     mod bounds;
     /// SIGKILL, SIGSTOP and signals to anybody at random instants.
     mod chance;
@@ -27,7 +29,7 @@ mod redis {
     mod kills;
     /// Renewal and release.
     mod lease;
-    /// The last word of a wait.
+    /// Leaving the queue promptly.
     mod leaving;
     /// Other programs' lock libraries on the same key.
     mod libraries;
@@ -41,31 +43,31 @@ mod redis {
     mod lost;
     /// A search of a large server.
     mod many;
-    /// What nothing new is needed for.
+    /// Renewal and release without new connections, logins or threads.
     mod open;
-    /// `force-release` of a holder that lives.
+    /// `force-release` of a live holder.
     mod passing;
     /// Lines that are meant to be pasted into a shell.
     mod pasting;
-    /// Proxies, and what takes no MULTI and no SCAN.
+    /// Proxies, and servers without MULTI and SCAN.
     mod proxies;
-    /// Order, and what a wait says.
+    /// Queue order, and the messages of a wait.
     mod queue;
-    /// What `run` refuses before it asks, and how it says so.
+    /// Usage errors and their messages.
     mod refused;
     /// A command that rlock may not signal.
     mod risen;
-    /// What only a server can do: other programs' keys, rights, logins, silence.
+    /// Behaviour specific to a server: other programs' keys, ACLs, logins, timeouts.
     mod server;
-    /// Signals to rlock, to the command and to both; what is left after a stop signal.
+    /// Signals to rlock, to the command and to both; leftover processes after a stop signal.
     mod signals;
-    /// What is at the URL and is no Redis, or does not want us.
+    /// Peers that are not Redis, or that deny access.
     mod strangers;
     /// Streams that are closed, full or not read.
     mod streams;
     /// Descriptors, environment, dispositions, secrets.
     mod surroundings;
-    /// Errors of system calls at random places.
+    /// Randomly injected system call errors.
     mod syscalls;
     /// Job control, the keyboard's signals and pagers on a real terminal.
     mod terminal;
@@ -77,11 +79,11 @@ mod local {
     pub(crate) type Stage = kit::Stage<kit::Directory>;
 
     mod bounds;
-    /// What shells complete.
+    /// Shell completion.
     mod completing;
-    /// What is done to the directory: a full disk, limits, removal, another boot.
+    /// Damage to the directory: a full disk, limits, removal, corrupt records.
     mod damage;
-    /// What only the local store can do: it hears of deaths.
+    /// Behaviour specific to the local store, which detects dead processes.
     mod directory;
     mod exit_codes;
     mod hosts;
@@ -93,7 +95,7 @@ mod local {
     /// Containers that share a directory, but not the boot id or the clock.
     mod namespaces;
     mod passing;
-    /// The way to the directory: who could change it, and the modes of what is made.
+    /// The directory's path: who could tamper with it, and the modes of new files.
     mod path;
     mod queue;
     mod refused;
@@ -102,6 +104,6 @@ mod local {
     mod surroundings;
     mod syscalls;
     mod terminal;
-    /// Whose directory it is, and where.
+    /// Ownership and default location of the directory.
     mod users;
 }

@@ -1,17 +1,14 @@
 use std::os::unix::process::CommandExt as _;
 
-use kit::PATIENCE;
-use rlock::claim::{Ask, ClaimId, Limit, Op};
+use kit::{Calls as _, PATIENCE};
+use nix::sys::signal::Signal;
+use rlock::claim::Ask;
 use rlock::clock::Boot;
-use rlock::key::Key;
-use rlock::net::cancel::Cancel;
-use rlock::store::Options;
-use rlock::stores::{self, Url};
 
 use super::Stage;
 use crate::tmux::{Terminal, raw};
 
-/// A server with a million keys of another program's.
+/// A server with a million unrelated keys.
 fn many() -> Stage {
     let stage = Stage::new();
     for part in 0..4 {
@@ -22,10 +19,9 @@ fn many() -> Stage {
 }
 
 #[test]
-fn a_long_search_shows_how_far_it_is_on_a_terminal_and_nothing_elsewhere() {
+fn a_long_search_shows_progress_only_on_a_terminal() {
     let stage = many();
-    let holder = stage.run("job", &["--", "sleep", "100"]).start();
-    stage.held("job");
+    let _holder = stage.holder("job", &["--", "sleep", "100"]);
     let text = raw(&stage, "exec $R list", 0);
     let (progress, table) = text.rsplit_once("\x1b[J\r").expect("a line that is wiped");
     assert!(progress.contains(" of 100000"), "{progress:?}");
@@ -33,14 +29,13 @@ fn a_long_search_shows_how_far_it_is_on_a_terminal_and_nothing_elsewhere() {
     assert!(!raw(&stage, "TERM=dumb exec $R list", 0).contains("searched"));
     let done = stage.rlock(["list", "job*"]).done().code(0);
     assert!(done.stderr.is_empty() && done.stdout.contains("\njob  "), "{done:?}");
-    drop(holder);
 }
 
 #[test]
-fn ctrl_c_ends_a_long_search_at_once_and_leaves_nothing_of_it() {
+fn ctrl_c_ends_a_long_search_at_once_and_erases_its_progress() {
     let stage = many();
     let terminal = Terminal::open(&stage);
-    // A shell ends its loop only when it sees the signal, not a code.
+    // A shell leaves its loop only if the child dies of the signal, not for an exit code.
     terminal.line("for i in 1 2; do $R list; echo again; done");
     terminal.shows("rlock: searched ");
     terminal.key("C-c");
@@ -53,20 +48,11 @@ fn ctrl_c_ends_a_long_search_at_once_and_leaves_nothing_of_it() {
 #[test]
 fn a_reader_that_has_seen_enough_ends_a_list_quietly() {
     let stage = Stage::new();
-    let url = Url::parse(&stage.url()).unwrap();
-    let mut store = stores::open(&url, &Options::default(), &Cancel::new().unwrap());
+    let (mut store, _) = kit::open(&stage.url());
     // More than a pipe holds.
     for number in 0..300 {
-        let ask = Ask {
-            id: ClaimId::from_bits(number),
-            limit: Limit::EXCLUSIVE,
-            ttl_ms: 600_000,
-            process: true,
-            wait: false,
-            record: String::new(),
-        };
-        let key = Key::parse(&format!("{number:0500}")).unwrap();
-        store.obey(&key, &Op::Ask(ask), Boot::now() + PATIENCE).unwrap();
+        let ask = Ask { ttl_ms: 600_000, ..kit::ask(number, false) };
+        store.ask(&kit::key(&format!("{number:0500}")), &ask, Boot::now() + PATIENCE).unwrap();
     }
     for line in ["$R list | head -1", "$R list --json | head -1 | cut -c 1-6"] {
         let done = stage.through("bash", &["-c", &format!("{line}; echo ${{PIPESTATUS[0]}}")]).done().code(0);
@@ -76,12 +62,12 @@ fn a_reader_that_has_seen_enough_ends_a_list_quietly() {
 }
 
 #[test]
-fn a_search_that_is_not_watched_dies_of_its_signals() {
+fn a_search_without_a_terminal_dies_of_its_signals() {
     let stage = many();
     let mut list = stage.rlock(["list"]);
     list.0.process_group(0);
     let list = list.start();
-    list.signal(nix::sys::signal::Signal::SIGINT);
-    let done = list.done().died(nix::sys::signal::Signal::SIGINT);
+    list.signal(Signal::SIGINT);
+    let done = list.done().died(Signal::SIGINT);
     assert!(done.stdout.is_empty() && done.stderr.is_empty(), "{done:?}");
 }

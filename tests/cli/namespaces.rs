@@ -1,34 +1,31 @@
-use super::users::in_a_world_of_its_own;
+use super::users::in_sandbox;
 
-/// A directory that two boot ids share. What `other` runs sees another boot id, as a system container does.
+/// A directory shared by two boot ids. Commands run by `other` see a different one, as in a system container.
 const TWO_BOOTS: &str = "export RLOCK_URL=local:$PWD/locks; echo another > boot; \
     other() { unshare --mount --propagation private sh -c \
-        'mount --bind boot /proc/sys/kernel/random/boot_id && exec \"$@\"' sh \"$@\"; }; \
-    here() { \"$@\"; }; mkfifo go; \
-    hold() { $1 ./rlock run -k job --ttl 24h -- sh -c 'echo in > in; read x < go'; }; \
-    is_in() { until [ -s in ]; do sleep 0.01; done; rm in; }; \
-    n() { $1 ./rlock run -q -n -k job -- echo $2; echo $?; }; ";
+    'mount --bind boot /proc/sys/kernel/random/boot_id && exec \"$@\"' sh \"$@\"; }; ";
 
-/// A clock that is 1,000 days ahead, as one that was carried over from another machine.
+/// A boot clock 1,000 days ahead, as in a container migrated from another machine.
 const TWO_CLOCKS: &str = "export RLOCK_URL=local:$PWD/locks; \
     other() { unshare --time --boottime 86400000 --fork \"$@\"; }; \
-    other true 2> none || { echo left out; exit 0; }; \
-    here() { \"$@\"; }; mkfifo go; \
+    other true 2> none || { echo left out; exit 0; }; ";
+
+const FUNCTIONS: &str = "here() { \"$@\"; }; mkfifo go; \
     hold() { $1 ./rlock run -k job --ttl 24h -- sh -c 'echo in > in; read x < go'; }; \
     is_in() { until [ -s in ]; do sleep 0.01; done; rm in; }; \
     n() { $1 ./rlock run -q -n -k job -- echo $2; echo $?; }; ";
 
 fn run(world: &str, script: &str) -> Option<(String, String)> {
-    let (_, out, err) = in_a_world_of_its_own(&format!("{world}{script}"))?;
+    let (_, out, err) = in_sandbox(&format!("{world}{FUNCTIONS}{script}"))?;
     if out == "left out\n" {
-        println!("left out: this kernel has no time namespaces, or they are not allowed here");
+        println!("skipped: this kernel has no time namespaces, or they are not allowed here");
         return None;
     }
     Some((out, err))
 }
 
 #[test]
-fn who_has_another_boot_id_is_refused_beside_one_that_lives_and_is_not_kept_out_by_the_dead() {
+fn another_boot_id_is_refused_by_live_claims_but_not_by_dead_ones() {
     for (holder, caller) in [("here", "other"), ("other", "here")] {
         let script = format!(
             "hold {holder} & is_in; n {caller} WRONG; \
@@ -46,16 +43,16 @@ fn who_has_another_boot_id_is_refused_beside_one_that_lives_and_is_not_kept_out_
 }
 
 #[test]
-fn what_is_waited_for_under_another_boot_id_is_not_taken_in_between() {
+fn another_boot_id_cannot_take_the_key_during_a_hand_over() {
     let script = "hold here & is_in; hold here & until ./rlock inspect job | grep -q waiting; do sleep 0.01; done; \
                   n other WRONG; echo x > go; is_in; n other WRONG; echo x > go; wait; n other next";
     let Some((out, err)) = run(TWO_BOOTS, script) else { return };
     assert_eq!(out, "78\n78\nnext\n0\n", "{err}");
 }
 
-/// No process of another boot lives on after a true restart, and what was kept without one has lapsed.
+/// No process survives a real reboot, and a lock kept without a process expires with it.
 #[test]
-fn after_a_restart_of_the_machine_what_was_held_and_kept_is_free() {
+fn a_reboot_frees_held_and_kept_keys() {
     let script = "hold here & is_in; rlock=$(pgrep -P $! rlock || echo $!); keeper=$(pgrep -P $rlock rlock); \
                   kill -9 $rlock; wait; while [ -e /proc/$keeper ]; do sleep 0.01; done; \
                   other ./rlock inspect job; n other next; \
@@ -68,7 +65,7 @@ fn after_a_restart_of_the_machine_what_was_held_and_kept_is_free() {
 }
 
 #[test]
-fn who_has_another_clock_meets_the_others_and_counts_as_they_do() {
+fn time_namespaces_share_locks_and_agree_on_leases() {
     for (holder, caller) in [("here", "other"), ("other", "here")] {
         let script = format!(
             "hold {holder} & is_in; n {caller} WRONG; n {holder} WRONG; \
@@ -85,10 +82,10 @@ fn who_has_another_clock_meets_the_others_and_counts_as_they_do() {
     }
 }
 
-/// rlock and its keeper are killed at one stroke, so that neither can end anything: a process that has changed user lives on, and
-/// so does what it has started. Where rlock is PID 1 of a namespace the kernel ends them.
+/// If rlock and its keeper are killed together, a process that changed user survives with its children, unless rlock is
+/// PID 1 of a namespace: then the kernel kills them.
 #[test]
-fn what_outlives_rlock_and_its_keeper_dies_where_rlock_is_pid_1() {
+fn survivors_of_rlock_and_its_keeper_die_if_rlock_is_pid_1() {
     let script = "export RLOCK_URL=local:$PWD/locks; mkdir -m 777 free; \
         alone() { $1 ./rlock run -k job -- setpriv --reuid=54321 --regid=54321 --clear-groups \
             sh -c 'setsid sleep 1000 & echo > free/up; exec sleep 1000' & started=$!; \
@@ -99,6 +96,6 @@ fn what_outlives_rlock_and_its_keeper_dies_where_rlock_is_pid_1() {
         alone ''; until ./rlock run -q -n -k job -- true; do sleep 0.01; done; \
         for one in $left; do case $(ps -o stat= -p $one) in Z* | '') ;; *) echo lives;; esac; kill -9 $one; done; \
         alone 'unshare --pid --fork --mount-proc'; for one in $left; do kill -0 $one || echo dead; done";
-    let Some((_, out, err)) = in_a_world_of_its_own(script) else { return };
+    let Some((_, out, err)) = in_sandbox(script) else { return };
     assert_eq!(out, "lives\nlives\ndead\ndead\n", "{err}");
 }

@@ -2,11 +2,11 @@ use kit::{Done, pasted};
 
 use super::Stage;
 
-/// Names that a shell would read otherwise, if it got them as they are.
+/// Names that a shell would misread without quoting.
 const NAMES: [&str; 8] =
     ["-n", "--", "a;b|c&(d)<e>#~!", "it's", "$HOME `id` \"x\\", "~root", "*", "-5%\\ \u{200b}'\u{2028}"];
 
-/// What stands between two parts of what was said.
+/// The text between two markers in stderr.
 #[track_caller]
 fn between<'a>(done: &'a Done, before: &str, after: &str) -> &'a str {
     let (_, rest) = done.stderr.split_once(before).unwrap_or_else(|| panic!("no {before:?}: {done:?}"));
@@ -14,7 +14,7 @@ fn between<'a>(done: &'a Done, before: &str, after: &str) -> &'a str {
 }
 
 #[test]
-fn a_line_that_looks_at_a_key_names_that_key() {
+fn suggested_rlock_commands_quote_the_key() {
     let stage = Stage::new();
     for name in NAMES {
         stage.redis::<()>(&["SET", name, "x"]);
@@ -24,10 +24,7 @@ fn a_line_that_looks_at_a_key_names_that_key() {
         stage.rlock(&inspect[1..]).done().code(0);
         let force = pasted(between(&busy, "only its program or `", "` ends that"));
         assert_eq!(force.last().unwrap(), name);
-        stage
-            .rlock(force[1..2].iter().map(String::as_str).chain(["-y"]).chain(force[2..].iter().map(String::as_str)))
-            .done()
-            .code(0);
+        stage.rlock([&force[1..2], &["-y".into()], &force[2..]].concat()).done().code(0);
         assert!(!stage.is_held(name));
     }
     let free = stage.rlock(["inspect", "--", "-*"]).done().code(1);

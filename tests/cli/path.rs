@@ -6,9 +6,9 @@ use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 
 use super::Stage;
-use super::users::in_a_world_of_its_own;
+use super::users::in_sandbox;
 
-/// Runs rlock at each of these directories of the world; what came of each.
+/// Runs rlock on each of these store paths in a sandbox; returns each exit code and output.
 fn at_each(set_up: &str, paths: &[&str]) -> Option<Vec<(String, String)>> {
     let mut script = format!(
         "set -e; {set_up}set +e; try() {{ RLOCK_URL=local:$PWD/$1 \"$2\" ./rlock run -k job -n -- true 2>&1; echo $?; }}; \
@@ -18,7 +18,7 @@ fn at_each(set_up: &str, paths: &[&str]) -> Option<Vec<(String, String)>> {
         let (path, who) = path.split_once(' ').unwrap_or((path, "as_root"));
         let _ = write!(script, "try {path} {who}; ");
     }
-    let (_, out, err) = in_a_world_of_its_own(&script)?;
+    let (_, out, err) = in_sandbox(&script)?;
     assert_eq!(err, "", "{out}");
     let mut told = Vec::new();
     let mut text = String::new();
@@ -61,9 +61,9 @@ fn a_path_that_others_can_change_is_refused_and_names_who_could() {
     }
 }
 
-/// A distribution that gives each user a group of their own makes homes, and what is in them, writable by it.
+/// Distributions with per-user groups make homes and their contents group-writable.
 #[test]
-fn a_home_is_used_as_distributions_make_it_and_no_other() {
+fn a_home_is_accepted_only_if_no_other_user_can_change_it() {
     let script = "cp /etc/group group; echo tom:x:54321: >> group; cp group group.shared; \
         sed -i 's/^tom:.*/tom:x:54321:daemon/' group.shared; mount --bind group /etc/group; export RLOCK_URL=local:; \
         n() { as_tom ./rlock run -k job -n -- echo $1; echo $?; }; \
@@ -73,7 +73,7 @@ fn a_home_is_used_as_distributions_make_it_and_no_other() {
         chmod 777 real; n WRONG; chmod 755 real; mkdir -m 1777 open; ln -s $PWD/real/tom open/tom; \
         sed -i \"s#^tom:.*#tom:x:54321:54321::$PWD/open/tom:/bin/sh#\" passwd; umount /etc/passwd; mount --bind passwd /etc/passwd; n by-roots-link; \
         chown -h 1 open/tom; n WRONG; find real -name keys";
-    let Some((_, out, err)) = in_a_world_of_its_own(script) else { return };
+    let Some((_, out, err)) = in_sandbox(script) else { return };
     let expected =
         "private\n0\nprivate\n0\n78\nown\n0\nlinked\n0\n78\nby-roots-link\n0\n78\nreal/tom/.local/state/rlock/keys\n";
     assert_eq!(out, expected, "{err}");
@@ -85,16 +85,16 @@ fn a_home_is_used_as_distributions_make_it_and_no_other() {
 }
 
 #[test]
-fn whatever_is_made_has_its_mode_under_every_umask() {
+fn new_files_have_the_right_mode_under_every_umask() {
     let script = "\
         for as in as_tom env; do for u in 000 022 077 0277 0777; do at=$as$u; mkdir -m 755 $at; \
         [ $as = env ] || chown 54321 $at; \
         (umask $u; RLOCK_URL=local:$PWD/$at/a/b $as ./rlock run -k job --report $at/report -- sh -c \"umask\"); stat -c %a $at/report; rm -f $at/report; \
         (umask 022; RLOCK_URL=local:$PWD/$at/a/b $as ./rlock run -k job -- find $PWD/$at/a -printf '%m %y\\n' | LC_ALL=C sort | uniq -c); \
         done; done";
-    let Some((_, out, err)) = in_a_world_of_its_own(script) else { return };
+    let Some((_, out, err)) = in_sandbox(script) else { return };
     assert_eq!(err, "");
-    // The path's two, claims, its FIFO, keys, the key's, and its two files.
+    // Two path components, claims/ with its FIFO, keys/, and the key's directory with its two files.
     let made = "      2 600 f\n      1 600 p\n      5 700 d\n";
     let reports = [("0000", "666"), ("0022", "644"), ("0077", "600"), ("0277", "600"), ("0777", "600")];
     let once = reports.map(|(umask, report)| format!("{umask}\n{report}\n{made}")).concat();
@@ -112,20 +112,20 @@ fn a_store_that_was_made_under_a_strict_umask_works_later() {
         mkdir -p tom/archive/old; chown -R 54321 tom/archive; chmod 500 tom/archive; \
         for at in archive archive/n; do RLOCK_URL=local:$PWD/tom/$at n WRONG; stat -c %a tom/archive; done";
     let script = format!("mkfifo tom/go; chmod 666 tom/go; {script}");
-    let Some((_, out, err)) = in_a_world_of_its_own(&script) else { return };
+    let Some((_, out, err)) = in_sandbox(&script) else { return };
     let expected = "empty\n0\n0\n0\n500\n0\n300\n0\n400\n0\n75\n1\nafter\n0\n600 f\n700 d\n78\n500\n78\n500\n";
     assert_eq!(out, expected, "{err}");
     let lines: Vec<_> = err.lines().collect();
     let [busy, itself, below] = lines[..] else { panic!("{err}") };
     assert!(busy.contains("`job` is held by tom@"), "{busy}");
-    // It is not rlock's: no word of changing it.
+    // The directory is not rlock's, so the message must not suggest changing it.
     for line in [itself, below] {
         assert!(line.contains("Permission denied") && !line.contains("chmod"), "{line}");
     }
 }
 
 #[test]
-fn a_parent_that_cannot_be_is_told_of_at_once() {
+fn an_impossible_parent_is_reported_at_once() {
     let stage = Stage::new();
     for (path, words) in [
         ("/proc/rlock/locks", "no directory can be made in /proc;"),
@@ -141,7 +141,7 @@ fn a_parent_that_cannot_be_is_told_of_at_once() {
 }
 
 #[test]
-fn what_is_no_file_is_no_record() {
+fn a_record_must_be_a_regular_file() {
     let stage = Stage::new();
     stage.run("job", &["--", "true"]).done().is(0, "");
     let folder = stage.place.path().join("keys/job");
@@ -158,7 +158,7 @@ fn what_is_no_file_is_no_record() {
                 _ => {
                     let device = fs::metadata(null).map(|null| std::os::unix::fs::MetadataExt::rdev(&null)).unwrap();
                     if nix::sys::stat::mknod(&path, nix::sys::stat::SFlag::S_IFCHR, Mode::S_IRWXU, device).is_err() {
-                        println!("left out: only root can make a device, where that is allowed");
+                        println!("skipped: only root can make a device, where that is allowed");
                         fs::write(&path, &whole).unwrap();
                         continue;
                     }

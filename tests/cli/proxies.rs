@@ -1,15 +1,13 @@
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
-use std::thread::spawn;
 
-use kit::{Killed, Server, free_port, until};
+use kit::{Fate, Killed, Proxy, Server, free_port, until};
 
 use super::Stage;
 
-/// A twemproxy before three servers, each of which has a part of the keys.
+/// A twemproxy that shards keys across three servers.
 struct Twemproxy {
     _child: Killed,
     url: String,
@@ -23,9 +21,9 @@ impl Twemproxy {
         let servers = [Server::start(), Server::start()];
         let dir = tempfile::tempdir().unwrap();
         let ports = [stage.server().port(), servers[0].port(), servers[1].port()];
-        // By the names it decides where a key is: the same in every run.
+        // twemproxy shards by server name, so keys land alike in every run.
         let [one, two, three] = ports.map(|port| format!("127.0.0.1:{port}:1"));
-        // Between our look and its bind another process can take a port.
+        // Another process may take a port before twemproxy binds it.
         for _ in 0..5 {
             let port = free_port();
             let config = format!(
@@ -49,7 +47,7 @@ impl Twemproxy {
         panic!("twemproxy does not start");
     }
 
-    /// What redis-cli says to these words. The redis crate's client says first who it is, which twemproxy does not take.
+    /// Runs redis-cli. The redis crate would first identify itself, which twemproxy rejects.
     fn ask(&self, words: &[&str]) -> String {
         let port = self.url.rsplit(':').next().unwrap();
         let output = Command::new("redis-cli").args(["-p", port]).args(words).output().unwrap();
@@ -57,19 +55,17 @@ impl Twemproxy {
     }
 }
 
-/// What looks at a key and lets go of it works at `url`, and `list` says what it needs.
+/// Inspecting and releasing work at `url`, and `list` explains what it needs.
 fn all_but_list_works(stage: &Stage, url: &str) {
     let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", url);
     let run = |key: &str, args: &[&str]| stage.run(key, args).env("RLOCK_URL", url);
-    let inspect = |key: &str| -> serde_json::Value {
-        serde_json::from_str(&rlock(&["inspect", "--json", key]).done().stdout).unwrap()
-    };
+    let inspect = |key: &str| rlock(&["inspect", "--json", key]).done().json().remove(0);
     let held = |key: &str| until("it is held", || inspect(key)["holders"][0]["pid"].as_i64());
 
     let holder = run("job", &["--", "sleep", "100"]).start();
     assert_eq!(held("job"), i64::from(holder.pid().as_raw()));
     let waiter = run("job", &["-q", "--", "true"]).start();
-    until("it waits", || (inspect("job")["queue"][0]["pid"] == waiter.pid().as_raw()).then_some(()));
+    until("it waits", || inspect("job")["queue"][0]["pid"] == waiter.pid().as_raw());
     let ms = rlock(&["ttl", "--ms", "job"]).done().code(0).stdout;
     assert!((1..=30_000).contains(&ms.trim().parse::<u32>().unwrap()), "{ms}");
     rlock(&["list"]).done().says(78, &["SCAN, which list needs", "name the server behind it with --url"]);
@@ -86,12 +82,12 @@ fn all_but_list_works(stage: &Stage, url: &str) {
 }
 
 #[test]
-fn a_twemproxy_is_looked_through() {
+fn all_but_list_works_through_a_twemproxy() {
     let stage = Stage::new();
     let proxy = Twemproxy::before(&stage);
     all_but_list_works(&stage, &proxy.url);
     let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", &proxy.url);
-    // A run looks at what is not rlock's once, and names it.
+    // A run looks at a foreign key once and describes it.
     for words in [&["HSET", "hash", "a", "b"][..], &["RPUSH", "list", "a"], &["SET", "string", "a"]] {
         proxy.ask(words);
     }
@@ -103,85 +99,41 @@ fn a_twemproxy_is_looked_through() {
     rlock(&["force-release", "--yes", "--now", "hash"]).done().says(0, &["a hash of another program's", "removed"]);
 }
 
-/// A twemproxy sends a side key that is asked for by name to whatever server that name belongs to.
+/// twemproxy routes a direct request for a side key by that key's own name.
 #[test]
 fn a_side_key_is_read_where_its_lock_is_kept() {
     let stage = Stage::new();
     let proxy = Twemproxy::before(&stage);
     let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", &proxy.url);
-    // Chosen so that both are not on one server, by the names of the servers.
+    // Chosen to hash to different servers.
     let (key, queue) = ("job", "job:rlock1:queue:{job}");
     let _holder = rlock(&["run", "-k", key, "--", "sleep", "100"]).start();
-    until("it is held", || (proxy.ask(&["EXISTS", key]) == "1").then_some(()));
+    until("it is held", || proxy.ask(&["EXISTS", key]) == "1");
     let _waiter = rlock(&["run", "-q", "-k", key, "--", "true"]).start();
     let waits = "return redis.call('ZCARD', KEYS[1] .. ':rlock1:queue:{job}')";
-    until("it waits", || (proxy.ask(&["EVAL", waits, "1", key]) == "1").then_some(()));
+    until("it waits", || proxy.ask(&["EVAL", waits, "1", key]) == "1");
     assert_eq!(proxy.ask(&["ZCARD", queue]), "0", "the key was chosen wrongly");
     assert!(rlock(&["inspect", key]).done().code(0).stdout.contains("queue   1. "));
 }
 
-/// As a proxy that answers with an error what it does not take.
+/// Like a proxy that replies with an error to unsupported commands.
 #[test]
-fn a_server_without_multi_and_scan_is_looked_at() {
+fn all_but_list_works_without_multi_and_scan() {
     let lines = ["MULTI", "EXEC", "SCAN"].map(|word| format!("rename-command {word} \"\""));
     let stage = Stage::on(Server::with(&lines.each_ref().map(String::as_str)));
     let url = stage.url();
     all_but_list_works(&stage, &url);
 }
 
-/// What becomes of a request.
-enum Fate {
-    Passed,
-    /// The connection is closed on it.
-    Cut,
-    Answered(&'static str),
-}
-
-/// The URL of a way to the server on which `judge` says what becomes of each request, by the number of its connection.
-fn way(stage: &Stage, user: &str, judge: impl Fn(usize, &[u8]) -> Fate + Send + Sync + 'static) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("redis://{user}{}", listener.local_addr().unwrap());
-    let (server, judge) = (stage.server().port(), Arc::new(judge));
-    spawn(move || {
-        for (at, mut client) in listener.incoming().flatten().enumerate() {
-            let mut server = TcpStream::connect(("127.0.0.1", server)).unwrap();
-            let (mut answers, mut back) = (server.try_clone().unwrap(), client.try_clone().unwrap());
-            spawn(move || {
-                let _ = std::io::copy(&mut answers, &mut back);
-                let _ = back.shutdown(Shutdown::Both);
-            });
-            let judge = Arc::clone(&judge);
-            spawn(move || {
-                let mut bytes = [0; 1 << 14];
-                while let Ok(count @ 1..) = client.read(&mut bytes) {
-                    let done = match judge(at, &bytes[..count]) {
-                        Fate::Passed => server.write_all(&bytes[..count]),
-                        Fate::Answered(answer) => client.write_all(answer.as_bytes()),
-                        Fate::Cut => break,
-                    };
-                    if done.is_err() {
-                        break;
-                    }
-                }
-                for end in [client, server] {
-                    let _ = end.shutdown(Shutdown::Both);
-                }
-            });
-        }
-    });
-    url
-}
-
 fn has(request: &[u8], word: &str) -> bool {
     String::from_utf8_lossy(request).contains(&format!("\r\n{word}\r\n"))
 }
 
-/// Who looks may have no right to run a script, and needs none after a connection that was merely ended.
+/// A read-only user may be unable to run scripts, so a closed connection must not trigger the script fallback.
 #[test]
-fn a_connection_that_was_ended_is_not_taken_for_a_proxy() {
+fn a_closed_connection_is_not_mistaken_for_a_proxy() {
     let stage = Stage::new();
-    let _holder = stage.run("job", &["--", "sleep", "100"]).start();
-    stage.held("job");
+    let _holder = stage.holder("job", &["--", "sleep", "100"]);
     let rights = ["+@read", "+multi", "+exec", "+time", "+scan", "+ping", "-@scripting"];
     let user = ["ACL", "SETUSER", "looker", "on", ">pw", "~*"];
     stage.redis::<()>(&[&user[..], &rights].concat());
@@ -189,50 +141,47 @@ fn a_connection_that_was_ended_is_not_taken_for_a_proxy() {
     for count in 0..3 {
         for words in [&["inspect", "job"][..], &["ttl", "job"], &["list"]] {
             let words = [&["--password-file", "pw"], words].concat();
-            let url =
-                way(
-                    &stage,
-                    "looker@",
-                    move |at, request| {
-                        if at < count && !has(request, "AUTH") { Fate::Cut } else { Fate::Passed }
-                    },
-                );
+            let proxy = Proxy::on_requests(stage.server().port(), move |connection, request| {
+                if connection <= count && !has(request, "AUTH") { Fate::Close } else { Fate::Pass }
+            });
+            let url = format!("redis://looker@127.0.0.1:{}", proxy.port());
             let done = stage.rlock(&words).env("RLOCK_URL", url).done().code(0);
             assert!(!done.stdout.is_empty() && done.stderr.is_empty(), "{count}, {words:?}: {done:?}");
         }
     }
 }
 
-/// The answers are those of Redis 5.0.14.
+/// The replies are those of Redis 5.0.14.
 #[test]
-fn a_server_older_than_redis_6_is_told_of_once_and_works() {
+fn a_server_older_than_redis_6_works_with_one_warning() {
     let (no_info, info) = ("-NOPERM no\r\n", "$37\r\n# Server\r\nredis_version:5.0.14\r\nx:y\r\n\r\n");
     for (about, name) in [(info, "is Redis 5.0.14, older than Redis 6.0: "), (no_info, "is older than Redis 6.0: ")] {
         let stage = Stage::new();
         // How often each claim has listened.
         let pops: Arc<Mutex<BTreeMap<String, usize>>> = Arc::default();
         let counts = Arc::clone(&pops);
-        let url = way(&stage, "", move |_, request| {
+        let proxy = Proxy::on_requests(stage.server().port(), move |_, request| {
             if has(request, "BLPOP") {
                 let list = String::from_utf8_lossy(request).split("\r\n").nth(4).unwrap().to_owned();
                 *counts.lock().unwrap().entry(list).or_default() += 1;
-                return Fate::Answered("-ERR timeout is not an integer or out of range\r\n");
+                return Fate::Reply("-ERR timeout is not an integer or out of range\r\n");
             }
-            if has(request, "INFO") { Fate::Answered(about) } else { Fate::Passed }
+            if has(request, "INFO") { Fate::Reply(about) } else { Fate::Pass }
         });
-        nix::unistd::mkfifo(&stage.path("go"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let url = proxy.url();
+        stage.fifo("go");
         let holder = stage.run("job", &["--", "sh", "-c", "read x < go"]).env("RLOCK_URL", &url).start();
         stage.held("job");
         let waiter = stage.run("job", &["-q", "--", "true"]).env("RLOCK_URL", &url).start();
         until("both have listened again and again", || {
             let pops = pops.lock().unwrap();
-            (pops.len() == 2 && pops.values().all(|count| *count > 1)).then_some(())
+            pops.len() == 2 && pops.values().all(|count| *count > 1)
         });
         for words in [&["inspect", "job"][..], &["ttl", "job"], &["list"]] {
             let done = stage.rlock(words).env("RLOCK_URL", &url).done().code(0);
             assert_eq!(done.stderr, "", "{words:?}");
         }
-        std::fs::write(stage.path("go"), "x\n").unwrap();
+        stage.go();
         let way_out = "use Redis 6.0 or Valkey 7.2, or newer";
         holder.done().says(0, &[name, "a key passes up to 1s late", way_out]);
         waiter.done().says(0, &[name, way_out]);

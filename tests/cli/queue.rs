@@ -1,6 +1,6 @@
+use std::thread::sleep;
 use std::time::Duration;
 
-use kit::until;
 use rlock::clock::Boot;
 
 use super::Stage;
@@ -8,19 +8,15 @@ use super::Stage;
 #[test]
 fn a_hundred_waiters_run_in_order_and_no_two_at_once() {
     let stage = Stage::new();
-    nix::unistd::mkfifo(&stage.path("go"), nix::sys::stat::Mode::S_IRWXU).unwrap();
-    let holder = stage.run("job", &["--", "sh", "-c", "read x < go"]).start();
-    stage.held("job");
+    let holder = stage.holder_until_go(&[]);
     let waiters: Vec<_> = (1..=100)
         .map(|at| {
-            // mkdir is the judge: it fails where somebody is inside.
+            // mkdir detects an overlap: it fails if another command is inside.
             let line = format!("mkdir inside || echo OVERLAP >> order; echo {at} $RLOCK_TOKEN >> order; rmdir inside");
-            let waiter = stage.run("job", &["-q", "--", "sh", "-c", &line]).start();
-            stage.waiting("job", at);
-            waiter
+            stage.waiter("job", at, &["-q", "--", "sh", "-c", &line])
         })
         .collect();
-    std::fs::write(stage.path("go"), "x\n").unwrap();
+    stage.go();
     for run in waiters.into_iter().chain([holder]) {
         run.done().code(0);
     }
@@ -37,11 +33,10 @@ fn a_hundred_waiters_run_in_order_and_no_two_at_once() {
 #[test]
 fn a_wait_says_who_is_in_the_way() {
     let stage = Stage::new();
-    let holder = stage.run("job", &["--", "sleep", "100"]).start();
-    stage.held("job");
+    let holder = stage.holder("job", &["--", "sleep", "100"]);
     let pid = holder.pid().to_string();
     stage.run("job", &["-w", "1500ms", "-qq", "--", "true"]).done().is(75, "");
-    // Once it leaves only the line that ends a run.
+    // A single -q leaves only the final line.
     stage.run("job", &["-w", "1500ms", "-q", "--", "true"]).done().says(75, &["`job` is held by", "not run"]);
     stage.run("job", &["-n", "-q", "--", "true"]).done().says(75, &["`job` is held by", "not run"]);
     stage.run("job", &["--skip", "--", "true"]).done().is(0, "");
@@ -55,19 +50,14 @@ fn a_wait_says_who_is_in_the_way() {
 }
 
 #[test]
-fn after_a_wait_that_was_told_of_it_says_that_it_is_over() {
+fn the_end_of_a_reported_wait_is_reported_too() {
     let stage = Stage::new();
     let wait = |args: &[&str]| {
-        let line = "while ! [ -e go ]; do sleep 0.01; done";
-        let holder = stage.run("job", &["--", "sh", "-c", line]).start();
-        stage.held("job");
-        let waiter = stage.run("job", &[args, &["--", "true"]].concat()).start();
-        stage.waiting("job", 1);
-        let asked = Boot::now();
-        until("it is told of", || (Boot::now().since(asked) > Duration::from_secs(2)).then_some(()));
-        std::fs::write(stage.path("go"), "").unwrap();
+        let holder = stage.holder_until_go(&[]);
+        let waiter = stage.waiter("job", 1, &[args, &["--", "true"]].concat());
+        sleep(Duration::from_secs(2)); // Long enough for the wait to be reported.
+        stage.go();
         holder.done().code(0);
-        std::fs::remove_file(stage.path("go")).unwrap();
         waiter.done().code(0).stderr
     };
     let said = wait(&[]);
@@ -78,7 +68,7 @@ fn after_a_wait_that_was_told_of_it_says_that_it_is_over() {
 }
 
 #[test]
-fn a_wait_is_told_of_once_a_minute_whoever_holds_the_key_and_however_the_queue_moves() {
+fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
     let stage = Stage::new();
     let began = Boot::now();
     let before: Vec<_> = (0..8)
@@ -104,10 +94,9 @@ fn a_wait_is_told_of_once_a_minute_whoever_holds_the_key_and_however_the_queue_m
 }
 
 #[test]
-fn a_store_that_answers_is_not_silent_however_short_its_time_for_that() {
+fn a_short_store_timeout_does_not_fire_while_the_store_replies() {
     let stage = Stage::new();
-    let _holder = stage.run("job", &["--", "sleep", "100"]).start();
-    stage.held("job");
+    let _holder = stage.holder("job", &["--", "sleep", "100"]);
     for timeout in ["1s", "1300ms"] {
         stage.run("job", &["--store-timeout", timeout, "-w", "2500ms", "-qq", "--", "touch", "ran"]).done().is(75, "");
     }

@@ -3,6 +3,7 @@ use std::fs;
 use kit::rlock;
 
 use super::Stage;
+use crate::RLOCK;
 
 #[test]
 fn times_out_of_range_are_refused_with_the_range() {
@@ -22,7 +23,7 @@ fn times_out_of_range_are_refused_with_the_range() {
 }
 
 #[test]
-fn keys_are_refused_for_what_is_wrong_with_them() {
+fn invalid_keys_are_refused() {
     let stage = Stage::new();
     for key in ["", "a\nb", "a}b", "{}a", "x:rlock1:y", &"x".repeat(513)] {
         stage.run(key, &["--", "touch", "ran"]).done().says(64, &["key"]);
@@ -52,7 +53,7 @@ fn usage_errors_are_one_line_that_ends_in_what_to_try() {
 }
 
 #[test]
-fn what_nobody_sees_in_a_url_or_a_path_is_named() {
+fn invisible_characters_in_a_url_or_path_are_named() {
     let stage = Stage::new();
     let (url, dir) = (stage.url(), stage.path("d").display().to_string());
     let file = stage.path("config.toml");
@@ -95,7 +96,7 @@ fn what_nobody_sees_in_a_url_or_a_path_is_named() {
 }
 
 #[test]
-fn an_option_given_twice_counts_as_its_last() {
+fn the_last_of_a_repeated_option_wins() {
     let stage = Stage::new();
     let holder = stage.run("job", &["--", "sh", "-c", "echo in > in; exec sleep 60"]).start();
     stage.written("in");
@@ -103,7 +104,7 @@ fn an_option_given_twice_counts_as_its_last() {
         ["-n", "-n", "-q", "-q", "-E", "3", "--ttl", "nonsense", "--ttl", "9s", "-E", "4", "--", "touch", "ran"];
     stage.run("job", &twice).done().is(4, "");
     let last = ["--signal", "NOPE", "--signal", "INT", "--label", "first", "--label", "last", "--", "sh", "-c"];
-    let look = format!("{} inspect other", env!("CARGO_BIN_EXE_rlock"));
+    let look = format!("{RLOCK} inspect other");
     let seen = stage.run("other", &[&last[..], &[&look]].concat()).done().code(0).stdout;
     assert!(seen.contains("last") && !seen.contains("first"), "{seen}");
     stage.rlock(["--url", "local:/a", "--url", "local:/b", "list"]).done().says(64, &["several --url"]);
@@ -120,14 +121,14 @@ fn several_urls_are_refused_on_both_sides_of_the_subcommand() {
         let what = format!("--url is given before `{}` and after it; several will mean a quorum", sub[0]);
         stage.rlock(words.concat()).done().says(64, &[&what, "not offered yet"]);
     }
-    // Of the other options the last counts, on whichever side it stands.
+    // For other options the last one wins, on either side of the subcommand.
     let last = ["--store-timeout", "nonsense", "run", "-k", "job", "--store-timeout", "9s", "--", "true"];
     stage.rlock(last).done().is(0, "");
     assert!(!stage.path("ran").exists());
 }
 
 #[test]
-fn a_value_with_a_dash_is_told_how_to_be_given() {
+fn a_value_with_a_leading_dash_gets_a_hint() {
     let stage = Stage::new();
     for (option, best) in [("-k", "--key"), ("--key", "--key"), ("--label", "--label"), ("-w", "--wait")] {
         for word in ["-x", "-n", "--no-such"] {
@@ -141,7 +142,7 @@ fn a_value_with_a_dash_is_told_how_to_be_given() {
 }
 
 #[test]
-fn a_socket_that_no_kernel_takes_is_refused_before_it_is_tried() {
+fn an_overlong_socket_path_is_refused_before_connecting() {
     let most = format!("unix:///proc/{}", "x".repeat(101));
     let more = format!("{most}x");
     let run = ["run", "-k", "job", "--store-timeout", "100ms", "--", "true"];
@@ -155,7 +156,7 @@ fn a_socket_that_no_kernel_takes_is_refused_before_it_is_tried() {
 }
 
 #[test]
-fn a_wrong_url_is_told_where_it_came_from() {
+fn the_error_for_a_bad_url_names_its_source() {
     rlock(["run", "--url", "http://x", "-k", "job", "--", "true"]).done().says(64, &["--url"]);
     rlock(["run", "-k", "job", "--", "true"]).env("RLOCK_URL", "http://x").done().says(78, &["RLOCK_URL"]);
     let secret = rlock(["run", "--url", "redis://:geheim@127.0.0.1:1", "-k", "job", "--", "true"]).done().code(64);

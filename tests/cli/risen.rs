@@ -1,4 +1,4 @@
-//! A command that makes itself somebody whom rlock may not signal, as `rlock run -- sudo cmd`.
+//! A command that becomes a user whom rlock may not signal, like `rlock run -- sudo cmd`.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -8,45 +8,50 @@ use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
 use super::Stage;
+use crate::RLOCK;
 
-/// Becomes root and notes its pid in `risen`, then sleeps.
-const RISE: &str = "./rise --reuid=0 --regid=0 --clear-groups sh -c 'echo $$ > risen; exec sleep 100'";
+/// Becomes root, writes its pid to `risen` and sleeps.
+pub(super) const RISE: &str = "./rise --reuid=0 --regid=0 --clear-groups sh -c 'echo $$ > risen; exec sleep 100'";
 
-/// Runs this line of sh under rlock as a user of no account, in whose directory `rise` is a program that becomes root;
-/// rlock's words go to `said`.
-fn run(stage: &Stage, args: &[&str], line: &str) -> Running {
-    assert!(geteuid().is_root(), "this test must run as root: it makes a program that others run as root");
+/// Opens the stage's directory to all users, and puts rlock and the setuid-root program `rise` into it.
+pub(super) fn install_rise(stage: &Stage) {
+    assert!(geteuid().is_root(), "this test must run as root: it creates a setuid program");
     fs::set_permissions(stage.dir.path(), Permissions::from_mode(0o777)).unwrap();
-    copied(env!("CARGO_BIN_EXE_rlock"), &stage.path("rlock"));
+    copied(RLOCK, &stage.path("rlock"));
     copied("/usr/bin/setpriv", &stage.path("rise"));
     fs::set_permissions(stage.path("rise"), Permissions::from_mode(0o4755)).unwrap();
+}
+
+/// Runs a shell line under rlock as an unprivileged user, with stderr in the file `said`.
+fn run(stage: &Stage, args: &[&str], line: &str) -> Running {
+    install_rise(stage);
     let shell = ["--reuid=64340", "--clear-groups", "sh", "-c", "exec ./rlock \"$@\" 2> said", "sh"];
     stage.through("setpriv", &[&shell[..], &["run", "-kjob"], args, &["-c", line]].concat()).start()
 }
 
-fn risen(stage: &Stage) -> String {
+pub(super) fn risen(stage: &Stage) -> String {
     let risen = stage.written("risen");
     let name = || fs::read_to_string(format!("/proc/{risen}/comm")).ok();
     until("it is called sleep", || (name()? == "sleep\n").then_some(()));
     risen
 }
 
-/// Waits until the key was renewed twice from now on, while `risen` lives.
+/// Waits for two more renewals, and asserts that `risen` is still alive.
 fn renewed(stage: &Stage, risen: &str) {
     for _ in 0..2 {
         let before = stage.held("job").until_ms;
-        until("it is renewed", || (stage.held("job").until_ms > before).then_some(()));
+        until("it is renewed", || stage.held("job").until_ms > before);
     }
     assert!(is_alive(risen), "it was stopped, and this test shows nothing");
 }
 
-/// Waits until rlock says something that has `part`.
+/// Waits until rlock prints a line that contains `part`.
 fn says(stage: &Stage, part: &str) {
     let said = || stage.lines("said").iter().any(|line| line.contains(part));
-    until(&format!("it says {part:?}"), || said().then_some(()));
+    until(&format!("it says {part:?}"), said);
 }
 
-/// rlock has said exactly these lines, of which each has its part.
+/// Asserts that rlock printed exactly one line for each of `parts`.
 #[track_caller]
 fn said(stage: &Stage, parts: &[&str]) {
     let lines = stage.lines("said");
@@ -57,15 +62,15 @@ fn said(stage: &Stage, parts: &[&str]) {
 const KEPT: &str = "`job`: the key stays held, and its lease renewed, until what cannot be stopped has ended";
 
 #[test]
-fn a_signal_that_cannot_be_passed_on_is_said_once_with_the_way_out() {
+fn a_signal_that_cannot_be_forwarded_is_reported_once_with_advice() {
     let stage = Stage::new();
     let run = run(&stage, &[], &format!("exec {RISE}"));
     let risen = risen(&stage);
     for signal in [Signal::SIGUSR1, Signal::SIGTERM, Signal::SIGTERM, Signal::SIGINT] {
         run.signal(signal);
     }
-    // It is passed on by whoever may.
-    until("rlock has had all", || {
+    // Then deliver the signal ourselves, as root.
+    until("rlock has read all signals", || {
         let status = fs::read_to_string(format!("/proc/{}/status", run.pid())).ok()?;
         status.lines().any(|line| line == "ShdPnd:\t0000000000000000").then_some(())
     });
@@ -77,7 +82,7 @@ fn a_signal_that_cannot_be_passed_on_is_said_once_with_the_way_out() {
 }
 
 #[test]
-fn after_max_runtime_the_key_is_held_until_what_cannot_be_ended_has_ended() {
+fn after_max_runtime_the_key_is_held_until_unkillable_processes_exit() {
     for line in [format!("exec {RISE}"), format!("{RISE} & wait")] {
         let stage = Stage::new();
         let run = run(&stage, &["--ttl=2s", "--max-runtime=1s", "--kill-after=100ms"], &line);
@@ -93,7 +98,7 @@ fn after_max_runtime_the_key_is_held_until_what_cannot_be_ended_has_ended() {
 }
 
 #[test]
-fn after_a_stop_signal_too() {
+fn after_a_stop_signal_the_key_is_held_until_unkillable_processes_exit() {
     let stage = Stage::new();
     let run = run(&stage, &["--ttl=2s", "--kill-after=100ms"], &format!("{RISE} & echo $$ > first; wait"));
     let (risen, first) = (risen(&stage), stage.written("first"));

@@ -1,13 +1,13 @@
 use std::os::unix::fs::PermissionsExt as _;
+use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Server, is_alive, rlock, until};
+use kit::{Fate, Proxy, Server, dies, is_alive, rlock, until};
 use nix::sys::signal::Signal;
 use redis::Value;
 use rlock::clock::Boot;
 
 use super::Stage;
-use super::open::{Fate, way};
 use crate::tmux::Terminal;
 
 #[test]
@@ -21,23 +21,21 @@ fn a_dead_store_is_69_within_the_store_timeout_and_never_75() {
     stage.server().freeze();
     let args = ["run", "-k", "job", "--store-timeout", "1s"];
     for wait in [&["-n"][..], &["-w", "300ms"], &[]] {
-        stage
-            .rlock(args.iter().chain(wait).chain(&["--", "touch", "ran"]))
-            .done()
-            .says(69, &["did not answer in time"]);
+        let done = stage.rlock(args.iter().chain(wait).chain(&["--", "touch", "ran"])).done();
+        done.says(69, &["did not answer in time"]);
     }
     stage.server().thaw();
     assert!(!stage.path("ran").exists());
 }
 
 #[test]
-fn a_wait_that_ran_out_without_a_word_of_the_store_is_69_and_in_time() {
+fn a_wait_that_expires_without_any_reply_is_69_and_on_time() {
     let stage = Stage::new();
     stage.server().freeze();
     let began = Boot::now();
     let run = stage.run("job", &["-w", "1s", "--", "touch", "ran"]).start();
-    // It has stopped asking, and waits for an answer to its last word; the key was never held.
-    until("the wait has run out", || (Boot::now().since(began) > Duration::from_millis(1_400)).then_some(()));
+    // rlock has stopped asking and awaits the reply to its drop; it never held the key.
+    until("the wait has run out", || Boot::now().since(began) > Duration::from_millis(1_400));
     stage.server().thaw();
     run.done().says(69, &["did not answer in time"]);
     assert!(!stage.path("ran").exists());
@@ -52,12 +50,10 @@ fn a_wait_that_ran_out_without_a_word_of_the_store_is_69_and_in_time() {
 #[test]
 fn nothing_is_left_without_a_ttl_and_no_queue() {
     let stage = Stage::new();
-    nix::unistd::mkfifo(&stage.path("go"), nix::sys::stat::Mode::S_IRWXU).unwrap();
-    let holder = stage.run("job", &["--", "sh", "-c", "read x < go"]).start();
-    stage.held("job");
+    let holder = stage.holder_until_go(&[]);
     let waiters: Vec<_> = (0..3).map(|_| stage.run("job", &["--", "true"]).start()).collect();
     stage.waiting("job", 3);
-    std::fs::write(stage.path("go"), "x\n").unwrap();
+    stage.go();
     for run in waiters.into_iter().chain([holder]) {
         let _ = run.done();
     }
@@ -71,8 +67,7 @@ fn nothing_is_left_without_a_ttl_and_no_queue() {
 #[test]
 fn plain_set_excludes_rlock_and_is_excluded_by_it() {
     let stage = Stage::new();
-    let run = stage.run("job", &["--", "sleep", "100"]).start();
-    stage.held("job");
+    let run = stage.holder("job", &["--", "sleep", "100"]);
     assert_eq!(stage.redis::<Value>(&["SET", "job", "x", "NX", "PX", "1000"]), Value::Nil);
     drop(run);
     stage.redis::<()>(&["DEL", "job"]);
@@ -92,8 +87,7 @@ fn plain_set_excludes_rlock_and_is_excluded_by_it() {
         assert!(done.stdout.contains(kind), "{kind}: {}", done.stdout);
     }
     // A waiter gets the key when the other program lets go, without a wake-up.
-    let waiter = stage.run("job", &["--", "true"]).start();
-    stage.waiting("job", 1);
+    let waiter = stage.waiter("job", 1, &["--", "true"]);
     stage.redis::<()>(&["DEL", "job"]);
     waiter.done().code(0);
 }
@@ -115,7 +109,7 @@ fn a_deleted_key_is_taken_again_with_its_old_token() {
 }
 
 #[test]
-fn a_free_key_is_1_and_one_without_end_is_minus_1() {
+fn a_free_key_is_1_and_one_without_expiry_is_minus_1() {
     let stage = Stage::new();
     stage.redis::<()>(&["SET", "theirs", "x"]);
     let free = stage.rlock(["inspect", "free"]).done().code(1);
@@ -125,13 +119,12 @@ fn a_free_key_is_1_and_one_without_end_is_minus_1() {
 }
 
 #[test]
-fn a_server_that_is_out_of_memory_is_looked_at_and_keeps_and_gives_locks() {
+fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
     let stage = Stage::on(Server::with(&["maxmemory-policy noeviction"]));
     let holder = stage.run("job:a", &["--ttl", "3s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
     let pid = stage.written("pid");
     stage.redis::<()>(&["RPUSH", "job:list", "x"]);
-    let waiter = stage.run("job:a", &["-q", "--", "true"]).start();
-    stage.waiting("job:a", 1);
+    let waiter = stage.waiter("job:a", 1, &["-q", "--", "true"]);
     stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
     let done = stage.rlock(["inspect", "job:a", "job:list", "job:free"]).done().code(1);
     for words in ["(sh)", "waiting", "a list of another program's with 1 element", "free"] {
@@ -141,9 +134,9 @@ fn a_server_that_is_out_of_memory_is_looked_at_and_keeps_and_gives_locks() {
     let first = stage.rlock(["ttl", "--ms", "job:a"]).done().code(0);
     assert!((1..=3000).contains(&first.stdout.trim().parse::<u32>().unwrap()), "{first:?}");
     // It is renewed beyond its ttl.
-    let until_ms = || until("it is seen", || Some(stage.held("job:a").until_ms));
+    let until_ms = || stage.held("job:a").until_ms;
     let seen = until_ms();
-    until("it is renewed", || (until_ms() > seen + 3_000).then_some(()));
+    until("it is renewed", || until_ms() > seen + 3_000);
     assert!(is_alive(&pid));
     stage.rlock(["force-release", "--yes", "job:a"]).done().code(0);
     holder.done().tells(79, &["force-release"]);
@@ -152,10 +145,9 @@ fn a_server_that_is_out_of_memory_is_looked_at_and_keeps_and_gives_locks() {
 }
 
 #[test]
-fn looking_needs_no_right_to_write() {
+fn looking_needs_no_write_permission() {
     let stage = Stage::new();
-    let _holder = stage.run("job:a", &["--", "sleep", "100"]).start();
-    stage.held("job:a");
+    let _holder = stage.holder("job:a", &["--", "sleep", "100"]);
     stage.redis::<()>(&["ACL", "SETUSER", "looker", "on", ">pw", "~*", "+@read", "+multi", "+exec", "+time"]);
     stage.secret("pw", "pw");
     let url = format!("redis://looker@127.0.0.1:{}", stage.server().port());
@@ -170,18 +162,17 @@ fn looking_needs_no_right_to_write() {
 #[test]
 fn a_lost_wake_up_costs_at_most_a_refresh() {
     let stage = Stage::new();
-    nix::unistd::mkfifo(&stage.path("go"), nix::sys::stat::Mode::S_IRWXU).unwrap();
-    // Its holder may not push: the wake-up is refused, which must not refuse the release.
+    stage.fifo("go");
+    // The holder may not RPUSH: the wake-up fails, but the release must succeed.
     stage.redis::<()>(&["ACL", "SETUSER", "mute", "on", ">pw", "~*", "+@all", "-rpush"]);
     stage.secret("pw", "pw");
     let url = format!("redis://mute@127.0.0.1:{}", stage.server().port());
     let args = ["--url", &url, "--password-file", "pw", "run", "-k", "job", "--", "sh", "-c", "read x < go"];
     let holder = stage.rlock(args).start();
     stage.held("job");
-    let waiter = stage.run("job", &["--", "sh", "-c", "echo in > in"]).start();
-    stage.waiting("job", 1);
+    let waiter = stage.waiter("job", 1, &["--", "sh", "-c", "echo in > in"]);
     let freed = rlock::clock::Boot::now();
-    std::fs::write(stage.path("go"), "x\n").unwrap();
+    stage.go();
     stage.written("in");
     let took = rlock::clock::Boot::now().since(freed);
     assert!(took < Duration::from_secs(3), "it took {took:?}: a window and its place");
@@ -190,27 +181,13 @@ fn a_lost_wake_up_costs_at_most_a_refresh() {
 }
 
 #[test]
-fn no_secret_is_in_the_commands_surroundings_or_on_its_way() {
+fn the_password_leaks_into_no_environment_command_line_or_output() {
     let stage = Stage::new();
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
     stage.secret("password", "geheim\n");
-    let run = stage
-        .run(
-            "job",
-            &[
-                "-v",
-                "--password-file",
-                "password",
-                "--report",
-                "report",
-                "--",
-                "sh",
-                "-c",
-                "env; cat /proc/$PPID/cmdline",
-            ],
-        )
-        .done()
-        .code(0);
+    let line = "env; cat /proc/$PPID/cmdline";
+    let args = ["-v", "--password-file", "password", "--report", "report", "--", "sh", "-c", line];
+    let run = stage.run("job", &args).done().code(0);
     let report = stage.lines("report").concat();
     assert!(!format!("{}{}{report}", run.stdout, run.stderr).contains("geheim"), "{run:?} {report}");
     stage.secret("password", "falsch\n");
@@ -219,7 +196,7 @@ fn no_secret_is_in_the_commands_surroundings_or_on_its_way() {
 }
 
 #[test]
-fn a_password_file_that_everybody_can_read_is_warned_of_once() {
+fn a_world_readable_password_file_causes_one_warning() {
     let stage = Stage::new();
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
     let outer = tempfile::tempdir().unwrap();
@@ -227,27 +204,31 @@ fn a_password_file_that_everybody_can_read_is_warned_of_once() {
     std::fs::write(&file, "geheim\n").unwrap();
     let set =
         |path: &std::path::Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
-    for (of_dir, of_file, is_told) in [(0o755, 0o644, true), (0o700, 0o644, false), (0o755, 0o640, false)] {
+    for (of_dir, of_file, is_reported) in [(0o755, 0o644, true), (0o700, 0o644, false), (0o755, 0o640, false)] {
         set(dir, of_dir);
         set(&file, of_file);
         let login = ["--password-file", file.to_str().unwrap()];
         for args in [&["run", "-k", "k", "--ttl", "2s", "--", "sleep", "3"][..], &["ttl", "k"], &["list"]] {
             let done = stage.rlock(login.iter().chain(args)).done();
             let told = done.stderr.matches("can be read by every user of this host (mode 644)").count();
-            assert_eq!((told, done.stderr.lines().count()), (usize::from(is_told), usize::from(is_told)), "{done:?}");
+            assert_eq!(
+                (told, done.stderr.lines().count()),
+                (usize::from(is_reported), usize::from(is_reported)),
+                "{done:?}"
+            );
         }
     }
 }
 
 #[test]
-fn a_password_file_that_belongs_to_another_url_is_told_of_where_the_login_fails() {
+fn a_failed_login_mentions_a_password_file_bound_to_another_url() {
     let stage = Stage::new();
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
     stage.secret("password", "geheim\n");
     let (file, port) = (stage.path("config.toml"), stage.server().port());
     let hint = format!("{}:1: `password-file` goes to the `url` of that file alone", file.display());
     let own = format!("url = 'redis://127.0.0.1:{port}'");
-    for (rest, url, is_told) in [
+    for (rest, url, is_reported) in [
         ("", format!("redis://127.0.0.1:{port}"), true),
         ("url = 'redis://db1'", format!("redis://127.0.0.1:{port}"), true),
         ("", format!("redis://word@127.0.0.1:{port}"), true),
@@ -256,11 +237,8 @@ fn a_password_file_that_belongs_to_another_url_is_told_of_where_the_login_fails(
         std::fs::write(&file, format!("password-file = '{}'\n{rest}\n", stage.path("password").display())).unwrap();
         for args in [&["run", "-k", "k", "--", "touch", "ran"][..], &["inspect", "k"]] {
             let refused = stage.rlock(args).env("RLOCK_URL", &url).env("RLOCK_CONFIG", &file).done().code(77).stderr;
-            assert_eq!(refused.contains(&hint), is_told, "{rest} {url}: {refused}");
-            assert!(
-                !refused.contains("word@") && !refused.contains("user word") && !refused.contains("geheim"),
-                "{refused}"
-            );
+            assert_eq!(refused.contains(&hint), is_reported, "{rest} {url}: {refused}");
+            assert!(!["word@", "user word", "geheim"].iter().any(|secret| refused.contains(secret)), "{refused}");
         }
     }
     std::fs::write(&file, format!("password-file = '{}'\n{own}\n", stage.path("password").display())).unwrap();
@@ -287,20 +265,21 @@ fn replica(stage: &Stage) -> Server {
     let port = stage.server().port().to_string();
     redis::cmd("REPLICAOF").arg("127.0.0.1").arg(port).exec(&mut replica.connect()).unwrap();
     stage.redis::<()>(&["SET", "seen", "x", "PX", "60000"]);
-    until("the replica follows", || (stage.redis::<u32>(&["WAIT", "1", "100"]) == 1).then_some(()));
+    until("the replica follows", || stage.redis::<u32>(&["WAIT", "1", "100"]) == 1);
     replica
 }
 
-/// WAIT counts what its own connection has changed: on a new one every replica has that.
+/// WAIT covers only its own connection's writes, so it succeeds trivially on a new one.
 #[test]
-fn replicas_are_not_asked_on_another_connection_than_the_one_that_was_granted() {
+fn wait_is_sent_only_on_the_connection_that_got_the_grant() {
     let stage = Stage::new();
     let replica = replica(&stage);
     replica.freeze();
     let is_grant = |answer: &[u8]| answer.windows(7).any(|word| word == b"granted");
-    let url = way(&stage, move |answer| if is_grant(answer) { Fate::Last } else { Fate::Passed });
+    let filter = move |reply: &[u8]| if is_grant(reply) { Fate::PassAndClose } else { Fate::Pass };
+    let proxy = Proxy::on_replies(stage.server().port(), filter);
     let args = ["-q", "--wait-replicas", "1", "--store-timeout", "2s", "--", "touch", "ran"];
-    stage.run("job", &args).env("RLOCK_URL", url).done().says(69, &["closed", "not run"]);
+    stage.run("job", &args).env("RLOCK_URL", proxy.url()).done().says(69, &["closed", "not run"]);
     assert!(!stage.path("ran").exists());
     replica.thaw();
 }
@@ -325,9 +304,8 @@ fn a_renewal_that_too_few_replicas_have_does_not_count() {
     let args = ["--ttl", "3s", "--wait-replicas", "1", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"];
     let run = stage.run("job", &args).start();
     let pid = stage.written("pid");
-    // Two renewals that count first.
-    let past = Boot::now() + Duration::from_secs(3);
-    until("a ttl has passed", || (Boot::now() > past).then_some(()));
+    // Let two replicated renewals happen first.
+    sleep(Duration::from_secs(3));
     assert!(is_alive(&pid));
     replica.freeze();
     run.done().after_a_warning().tells(79, &["not renewed in time", "--wait-replicas"]);
@@ -336,7 +314,7 @@ fn a_renewal_that_too_few_replicas_have_does_not_count() {
 }
 
 #[test]
-fn a_step_of_the_servers_clock_is_warned_of() {
+fn a_step_of_the_servers_clock_causes_a_warning() {
     for (ahead_ms, words) in [(3_000, "was set forward by at least 2."), (-3_000, "was set back by at least 2.")] {
         let stage = Stage::on(Server::with_own_clock(&[]));
         let line = "echo $$ > pid; while ! [ -e stop ]; do sleep 0.01; done";
@@ -344,21 +322,20 @@ fn a_step_of_the_servers_clock_is_warned_of() {
         stage.written("pid");
         let renewed = |stage: &Stage| stage.held("job").until_ms;
         let first = renewed(&stage);
-        // It can see: an unmoved clock is not warned of, though it is renewed.
-        until("it is renewed", || (renewed(&stage) > first).then_some(()));
+        // Control: a renewal under an unchanged clock causes no warning.
+        until("it is renewed", || renewed(&stage) > first);
         stage.server().set_clock(ahead_ms);
         let second = renewed(&stage);
-        until("it is renewed under the new clock", || (renewed(&stage) != second).then_some(()));
-        std::fs::write(stage.path("stop"), "").unwrap();
+        until("it is renewed under the new clock", || renewed(&stage) != second);
+        stage.write("stop", "");
         run.done().says(0, &["`job`: the clock of ", words, "time service"]);
     }
 }
 
 #[test]
-fn a_renewal_that_fails_is_told_of_once_and_when_its_reason_changes() {
+fn a_failed_renewal_is_reported_once_per_reason() {
     let mut stage = Stage::new();
-    let run = stage.run("job", &["-v", "--ttl", "9s", "--", "sleep", "100"]).start();
-    stage.held("job");
+    let run = stage.holder("job", &["-v", "--ttl", "9s", "--", "sleep", "100"]);
     stage.server_mut().stop();
     let said = run.done().code(79).stderr;
     let failed: Vec<_> = said.lines().filter(|line| line.contains("not renewed just now")).collect();
@@ -367,26 +344,24 @@ fn a_renewal_that_fails_is_told_of_once_and_when_its_reason_changes() {
 }
 
 #[test]
-fn a_wait_is_told_of_while_the_server_says_nothing() {
+fn the_status_line_updates_while_the_server_is_silent() {
     let stage = Stage::new();
-    let holder = stage.run("job", &["--ttl", "1h", "--", "sleep", "100"]).start();
-    stage.held("job");
+    let _holder = stage.holder("job", &["--ttl", "1h", "--", "sleep", "100"]);
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job -- true");
     terminal.shows("rlock: held by ");
     stage.server().freeze();
-    // What was on its way has come when the line has changed twice.
+    // After two updates of the line, no reply is still in flight.
     for _ in 0..3 {
         let line = terminal.shows("did not answer in time; tried for ");
-        until("the wait goes on", || (terminal.shows("; tried for ") != line).then_some(()));
+        until("the line changes", || terminal.shows("; tried for ") != line);
     }
     stage.server().thaw();
     terminal.shows("rlock: held by ");
-    drop(holder);
 }
 
 #[test]
-fn what_is_not_rlocks_is_told_of_as_inspect_tells_of_it() {
+fn run_and_inspect_describe_a_foreign_key_alike() {
     let stage = Stage::new();
     stage.redis::<()>(&["SET", "timed", "2b8fd0a6c3f611ee8a6a0242ac120002", "PX", "600000"]);
     stage.redis::<()>(&["SET", "endless", "2b8fd0a6c3f611ee8a6a0242ac120002"]);
@@ -416,7 +391,7 @@ fn what_is_not_rlocks_is_told_of_as_inspect_tells_of_it() {
 }
 
 #[test]
-fn a_store_that_does_not_answer_is_told_of_while_it_is_tried_and_has_its_whole_time() {
+fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
     let stage = Stage::new();
     stage.server().freeze();
     let began = Boot::now();
@@ -427,11 +402,11 @@ fn a_store_that_does_not_answer_is_told_of_while_it_is_tried_and_has_its_whole_t
     assert!(while_tried.contains("did not answer in time; tried for 2s, "), "{while_tried}");
     assert!(while_tried.ends_with(" more"), "{while_tried}");
     assert!(at_the_end.contains("; tried for 4s, not run"), "{at_the_end}");
-    // On a terminal it is one line, that goes on and is gone at the end.
+    // A terminal shows one status line, which is erased at the end.
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job --store-timeout 5s -- touch ran");
     let first = terminal.shows("; tried for ");
-    until("it goes on", || (terminal.shows("; tried for ") != first).then_some(()));
+    until("the line changes", || terminal.shows("; tried for ") != first);
     terminal.shows("; tried for 5s, not run");
     assert_eq!(terminal.screen().matches("; tried for ").count(), 1, "{}", terminal.screen());
     stage.server().thaw();
@@ -439,24 +414,22 @@ fn a_store_that_does_not_answer_is_told_of_while_it_is_tried_and_has_its_whole_t
 }
 
 #[test]
-fn a_store_that_comes_and_goes_is_told_of_once_a_minute() {
+fn a_flapping_store_is_reported_once_a_minute() {
     let stage = Stage::new();
     let began = Boot::now();
-    let holder = stage.run("job", &["--ttl", "1h", "--", "sleep", "1000"]).start();
-    stage.held("job");
+    let holder = stage.holder("job", &["--ttl", "1h", "--", "sleep", "1000"]);
     let waiter = stage.through("sh", &["-c", "exec \"$R\" run -k job -- true 2> said"]).start();
     stage.waiting("job", 1);
     let silences = || stage.lines("said").iter().filter(|line| line.contains("; tried for ")).count();
     let asks = || stage.server().calls("evalsha");
     stage.server().freeze();
-    until("it is told of", || (silences() == 1).then_some(()));
+    until("the outage is reported", || silences() == 1);
     for _ in 0..2 {
         stage.server().thaw();
         let before = asks();
-        until("the store has answered", || (asks() > before + 2).then_some(()));
+        until("the store has answered", || asks() > before + 2);
         stage.server().freeze();
-        let frozen = Boot::now();
-        until("it is silent for long", || (Boot::now().since(frozen) > Duration::from_secs(5)).then_some(()));
+        sleep(Duration::from_secs(5));
     }
     stage.server().thaw();
     holder.signal(Signal::SIGTERM);
@@ -478,7 +451,7 @@ fn a_wait_that_never_ends_by_itself_says_so_at_once() {
     let [waiting, _] = early.lines().collect::<Vec<_>>()[..] else { panic!("{early}") };
     assert!(waiting.ends_with("; waiting, position 1") && waiting.contains(words), "{early}");
     stage.run("job", &["-q", "-w", "500ms", "--", "true"]).done().says(75, &["is held by"]);
-    // On a terminal it stays above the line that changes.
+    // On a terminal the warning stays above the status line.
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job -- echo it runs; echo rc=$?");
     terminal.shows("rlock: held by ");
@@ -495,13 +468,12 @@ fn a_clock_that_is_set_back_keeps_nobody_out_for_longer_than_a_ttl() {
     let run = stage.run("job", &["--ttl", "3s", "--", "sh", "-c", line]).start();
     let pid = stage.written("pid");
     stage.server().set_clock(-300_000);
-    // rlock and its command; the keeper has nothing more to do.
-    run.signal(nix::sys::signal::Signal::SIGKILL);
-    until("the command is dead", || (!is_alive(&pid)).then_some(()));
-    // A waiter that is killed at the head costs its heartbeat, and not the step.
-    let waiter = stage.run("job", &["-q", "--", "true"]).start();
-    stage.waiting("job", 1);
-    waiter.signal(nix::sys::signal::Signal::SIGKILL);
+    // This ends rlock and its command; the keeper then has nothing left to do.
+    run.signal(Signal::SIGKILL);
+    dies(&pid);
+    // A dead waiter at the head costs its heartbeat, not the size of the clock step.
+    let waiter = stage.waiter("job", 1, &["-q", "--", "true"]);
+    waiter.signal(Signal::SIGKILL);
     stage.server().set_clock(-600_000);
     stage.run("job", &["-q", "-w", "50s", "--", "true"]).done().is(0, "");
 }

@@ -1,7 +1,8 @@
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::CommandExt;
+use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{is_alive, send, until};
+use kit::{dies, is_alive, send, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -12,23 +13,16 @@ const TRAPS: &str = "for s in TERM INT HUP QUIT USR1 USR2 WINCH; do trap \"echo 
 
 #[test]
 fn each_signal_reaches_the_command_once() {
-    for signal in [
-        Signal::SIGTERM,
-        Signal::SIGINT,
-        Signal::SIGHUP,
-        Signal::SIGQUIT,
-        Signal::SIGUSR1,
-        Signal::SIGUSR2,
-        Signal::SIGWINCH,
-    ] {
+    for name in ["TERM", "INT", "HUP", "QUIT", "USR1", "USR2", "WINCH"] {
+        let signal: Signal = format!("SIG{name}").parse().unwrap();
         let stage = Stage::new();
         let run = stage.run("job", &["--", "bash", "-c", TRAPS]).start();
         stage.written("pid");
         run.signal(signal);
-        until(&format!("{signal} arrives"), || (!stage.lines("got").is_empty()).then_some(()));
-        std::fs::write(stage.path("stop"), "").unwrap();
+        until(&format!("{signal} arrives"), || !stage.lines("got").is_empty());
+        stage.write("stop", "");
         run.done().code(0);
-        assert_eq!(stage.lines("got"), [signal.as_str().trim_start_matches("SIG")], "{signal}");
+        assert_eq!(stage.lines("got"), [name]);
     }
 }
 
@@ -39,8 +33,8 @@ fn no_forward_leaves_it_to_the_sender() {
     let pid = stage.written("pid");
     run.signal(Signal::SIGUSR1);
     send(&pid, Signal::SIGUSR2);
-    until("the direct signal arrives", || (!stage.lines("got").is_empty()).then_some(()));
-    std::fs::write(stage.path("stop"), "").unwrap();
+    until("the direct signal arrives", || !stage.lines("got").is_empty());
+    stage.write("stop", "");
     run.done().code(0);
     assert_eq!(stage.lines("got"), ["USR2"]);
 }
@@ -64,32 +58,30 @@ fn after_term_the_whole_tree_is_gone_before_the_key_is_free() {
             let alive = pids.iter().any(|pid| is_alive(pid));
             let free = !stage.is_held("job");
             assert!(!(free && alive && pids.iter().any(|pid| is_alive(pid))), "{name}: free while it runs");
-            free.then_some(())
+            free
         });
         run.done().died(Signal::SIGTERM);
     }
 }
 
 #[test]
-fn after_an_ordinary_end_what_is_left_runs_on() {
+fn leftover_processes_survive_a_normal_exit() {
     let stage = Stage::new();
     let line = "sleep 100 >&- 2>&- & echo $! > child; echo $$ > pid";
     stage.run("job", &["--report", "report", "--", "sh", "-c", line]).done().is(0, "");
     let child = stage.written("child");
     assert!(is_alive(&child));
     send(&child, Signal::SIGKILL);
-    let report: serde_json::Value = serde_json::from_str(&stage.lines("report")[0]).unwrap();
+    let report = stage.report();
     assert_eq!(report["left_running"], 1, "{report}");
 }
 
 #[test]
 fn a_signal_while_waiting_leaves_the_queue_and_runs_nothing() {
     let stage = Stage::new();
-    let _holder = stage.run("job", &["--", "sleep", "100"]).start();
-    stage.held("job");
+    let _holder = stage.holder("job", &["--", "sleep", "100"]);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGUSR1] {
-        let waiter = stage.run("job", &["--", "touch", "ran"]).start();
-        stage.waiting("job", 1);
+        let waiter = stage.waiter("job", 1, &["--", "touch", "ran"]);
         waiter.signal(signal);
         waiter.done().died(signal);
         stage.waiting("job", 0);
@@ -100,7 +92,7 @@ fn a_signal_while_waiting_leaves_the_queue_and_runs_nothing() {
 #[test]
 fn a_command_that_ends_by_itself_after_a_stop_signal_is_not_killed() {
     let stage = Stage::new();
-    // It takes longer than --kill-after: that bounds only what it leaves behind.
+    // The command outlasts --kill-after, which applies only to its leftover processes.
     let line = "trap 'sleep 1; echo clean > end; exit 5' TERM; echo $$ > pid; while :; do sleep 0.05; done";
     let run = stage.run("job", &["--kill-after", "200ms", "--", "sh", "-c", line]).start();
     stage.written("pid");
@@ -109,7 +101,7 @@ fn a_command_that_ends_by_itself_after_a_stop_signal_is_not_killed() {
     assert_eq!(stage.written("end"), "clean");
 }
 
-/// Starts it in a process group of its own.
+/// Starts a run in its own process group.
 fn in_a_group(stage: &Stage, args: &[&str]) -> kit::Running {
     let mut run = stage.run("job", args);
     run.0.process_group(0);
@@ -121,7 +113,7 @@ fn to_the_group(run: &kit::Running, signal: Signal) {
 }
 
 #[test]
-fn a_term_to_the_whole_group_kills_nobody_who_ends_by_himself() {
+fn a_term_to_the_whole_group_lets_the_command_exit_cleanly() {
     let stage = Stage::new();
     let line = "trap 'sleep 1; echo clean > end; exit 5' TERM; echo $$ > pid; while :; do sleep 0.05; done";
     let run = in_a_group(&stage, &["--kill-after", "200ms", "--", "bash", "-c", line]);
@@ -137,22 +129,22 @@ fn a_term_to_the_whole_group_ends_those_outside_it_before_the_key_is_free() {
     let line = "setsid sh -c 'echo $$ > session; exec sleep 100' & echo $$ > pid; exec sleep 100";
     let run = in_a_group(&stage, &["--", "sh", "-c", line]);
     let (session, first) = (stage.written("session"), stage.written("pid"));
-    // The first process has died of it by the time that rlock reads its own.
+    // Make the first process die of the signal before rlock reads its own copy.
     run.signal(Signal::SIGSTOP);
     to_the_group(&run, Signal::SIGTERM);
-    until("it dies", || (!is_alive(&first)).then_some(()));
-    let keeper = kit::children(&run.pid().to_string()).remove(0);
-    until("the keeper has told of it", || (kit::state(&keeper) == Some('S')).then_some(()));
+    dies(&first);
+    let keeper = run.keeper();
+    until("the keeper has reported the exit", || kit::state(&keeper) == Some('S'));
     run.signal(Signal::SIGCONT);
-    until("the key is free", || (!stage.is_held("job")).then_some(()));
+    stage.freed("job");
     assert!(!is_alive(&session), "it runs without the lock");
     run.done().died(Signal::SIGTERM);
 }
 
 #[test]
-fn a_signal_of_the_commands_own_does_not_come_back() {
+fn a_signal_sent_by_the_command_is_not_forwarded_back() {
     let stage = Stage::new();
-    // To its group, rlock with it, as the first thing that it does.
+    // The command starts by signalling its group, which includes rlock.
     let line = "trap 'echo USR1 >> got' USR1; kill -USR1 0; echo $PPID > keeper; echo $$ > pid; \
                 while ! [ -e stop ]; do sleep 0.01; done";
     let run = in_a_group(&stage, &["--", "bash", "-c", line]);
@@ -163,27 +155,26 @@ fn a_signal_of_the_commands_own_does_not_come_back() {
 }
 
 #[test]
-fn a_signal_at_any_instant_of_a_start_is_all_that_becomes_of_it() {
+fn a_signal_at_any_point_of_start_up_ends_the_run_cleanly() {
     let stage = Stage::new();
-    // From before the first ask to after the command's start, so that some cross the grant on its way.
+    // From before the first ask to after the command's start, so that some signals race the grant.
     for step in 0..160 {
         let report = stage.path(&format!("report{step}"));
         let args = ["--report", report.to_str().unwrap(), "--", "sleep", "100"];
         let run = stage.run("job", &args).start();
-        std::thread::sleep(Duration::from_micros(step * 50));
+        sleep(Duration::from_micros(step * 50));
         run.signal(Signal::SIGTERM);
         let done = run.done().died(Signal::SIGTERM);
         assert_eq!(done.stderr, "", "step {step}");
-        // One that came before rlock listens leaves no report.
-        for line in stage.lines(&format!("report{step}")) {
-            let report: serde_json::Value = serde_json::from_str(&line).unwrap();
-            assert!(["ran", "interrupted"].contains(&report["outcome"].as_str().unwrap()), "step {step}: {line}");
+        // A signal that arrives before rlock handles signals leaves no report.
+        for report in stage.reports(&format!("report{step}")) {
+            assert!(["ran", "interrupted"].contains(&report["outcome"].as_str().unwrap()), "step {step}: {report}");
         }
     }
 }
 
 #[test]
-fn what_is_left_of_a_command_that_died_of_any_signal_is_ended_before_the_key_is_free() {
+fn leftovers_of_a_signalled_command_die_before_the_key_is_free() {
     for signal in [Signal::SIGUSR1, Signal::SIGALRM, Signal::SIGABRT, Signal::SIGSEGV, Signal::SIGKILL] {
         let stage = Stage::new();
         let line = "ulimit -c 0; sleep 100 & echo $! > child; echo $$ > pid; wait";
@@ -193,9 +184,8 @@ fn what_is_left_of_a_command_that_died_of_any_signal_is_ended_before_the_key_is_
         until("the key is free", || {
             let free = !stage.is_held("job");
             assert!(!free || !is_alive(&child), "{child} runs without its key after {signal}");
-            free.then_some(())
+            free
         });
-        let done = run.done();
-        assert!(matches!(done.status.signal(), Some(number) if number == signal as i32), "{signal}: {done:?}");
+        run.done().died(signal);
     }
 }

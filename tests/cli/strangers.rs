@@ -1,5 +1,5 @@
-//! What answers and is no Redis is told of at once, with 78; what says nothing or closes may yet, and is 69; who is
-//! denied is told so, with 77. However long a store may be silent, none of the first waits for that.
+//! A peer that replies but is not Redis gives 78 at once, whatever the store timeout. A peer that is silent or closes
+//! may still recover, and gives 69. Denied access gives 77.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -10,13 +10,13 @@ use kit::{Done, Killed, free_port, rlock, until};
 
 use super::Stage;
 
-/// Runs on what is at this port, which may be silent for a day.
+/// Runs against this port with a store timeout of a day.
 fn run(port: u16, database: &str) -> Done {
     let url = format!("redis://127.0.0.1:{port}{database}");
     rlock(["run", "--store-timeout", "24h", "-k", "job", "--url", &url, "--", "touch", "/nonexistent/ran"]).done()
 }
 
-/// A server that does this with each connection.
+/// A server that calls `serve` for each connection; returns its port.
 fn server(serve: impl Fn(TcpStream) + Send + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -37,7 +37,7 @@ fn an_http_server_is_78_at_once() {
     }
 }
 
-/// OpenSSL closes without a word what is not TLS, whoever uses it.
+/// Any OpenSSL server silently closes a connection that does not speak TLS.
 #[test]
 fn a_tls_server_is_78_at_once() {
     let stage = Stage::new();
@@ -51,16 +51,15 @@ fn a_tls_server_is_78_at_once() {
     let words = ["--port", "0", "--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key, "--save", ""];
     let redis =
         Command::new("redis-server").args(words).args(["--tls-ca-cert-file", &cert]).stdout(Stdio::null()).spawn();
-    let redis = Killed(redis.unwrap());
+    let _redis = Killed(redis.unwrap());
     until("it listens", || TcpStream::connect(("127.0.0.1", port.parse().unwrap())).ok());
     for database in ["", "/3"] {
         run(port.parse().unwrap(), database).says(78, &["wants TLS", "not offered yet"]);
     }
-    drop(redis);
 }
 
 #[test]
-fn nonsense_is_78_at_once_before_a_word_and_after() {
+fn garbage_is_78_at_once_before_or_after_the_request() {
     for nonsense in [
         &b"SSH-2.0-OpenSSH_9.2\r\n"[..],
         b"220 mail.example ESMTP\r\n",
@@ -76,7 +75,7 @@ fn nonsense_is_78_at_once_before_a_word_and_after() {
                     let _ = client.read(&mut [0; 4096]);
                 }
                 let _ = client.write_all(nonsense);
-                // It stays, as one does that waits for more.
+                // Keep the connection open, like a server that expects more.
                 spawn(move || while client.read(&mut [0; 4096]).is_ok_and(|count| count > 0) {});
             });
             run(port, "").says(78, &[]);
@@ -96,7 +95,7 @@ fn silence_and_closing_are_69() {
     run(server(|mut client| drop(client.read(&mut [0; 4096])))).says(69, &["broke the connection"]);
 }
 
-/// A server without a password denies whoever comes from another host: an address that is not of the loopback's net.
+/// A server without a password denies all clients outside the loopback network.
 #[test]
 fn a_server_in_protected_mode_is_77() {
     let stage = Stage::new();

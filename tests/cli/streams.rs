@@ -1,18 +1,14 @@
-use std::fs::{File, OpenOptions};
-use std::io::Write as _;
-use std::os::fd::AsFd as _;
+use std::fs::OpenOptions;
 use std::process::Stdio;
 
-use kit::{PATIENCE, within};
-use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use kit::{Cmd, full_pipe, until};
 
 use super::Stage;
 
 #[test]
 fn streams_may_be_closed() {
     let stage = Stage::new();
-    let holder = stage.run("held", &["--", "sleep", "100"]).start();
-    stage.held("held");
+    let _holder = stage.holder("held", &["--", "sleep", "100"]);
     let runs = |line: &str| stage.through("sh", &["-c", line]).done();
     for closed in ["<&-", ">&-", "2>&-", "<&- >&-", "<&- 2>&-", ">&- 2>&-", "<&- >&- 2>&-"] {
         let run = |words: &str| runs(&format!("exec \"$R\" run {words} {closed}"));
@@ -20,7 +16,7 @@ fn streams_may_be_closed() {
         run("-k job -- /proc/no/such").code(127);
         run("-k held -n -- true").code(75);
         run("-k held -w 1200ms -- true").code(75);
-        // Nothing of ours has taken their place.
+        // None of rlock's descriptors has taken a closed stream's number.
         run("-k job -- sh -c 'for fd in 0 1 2; do readlink /proc/$$/fd/$fd; done > fds'").code(0);
         for target in stage.lines("fds") {
             let is_given = ["/dev/null", "pipe:", "/"].iter().any(|given| target.starts_with(given));
@@ -29,58 +25,41 @@ fn streams_may_be_closed() {
     }
     assert_eq!(stage.lines("report").len(), 7, "each run wrote its report, and where it should");
     runs("exec \"$R\" run -k job -- echo printed <&-").is(0, "printed\n");
-    drop(holder);
 }
 
-/// Runs what says something with this stderr, and sees that it ends as it should, which it might not if it minded.
+/// Asserts that commands that print messages still exit with the right code when given this stderr.
 #[track_caller]
-fn not_minded(stderr: &dyn Fn() -> Stdio) {
+fn tolerates_stderr(stderr: &dyn Fn() -> Stdio) {
     let stage = Stage::new();
-    let holder = stage.run("held", &["--", "sleep", "100"]).start();
-    stage.held("held");
-    for (key, args, code) in [
-        ("held", &["-n", "--", "true"][..], 75),
-        ("held", &["-w", "1200ms", "--", "true"], 75),
-        ("job", &["-v", "--", "sh", "-c", "exit 3"], 3),
-        ("job", &["--", "/proc/no/such"], 127),
-    ] {
-        let mut run = stage.run(key, args);
-        let mut child = run.0.stdout(Stdio::null()).stderr(stderr()).spawn().unwrap();
-        let status = within(PATIENCE, || child.try_wait().unwrap());
-        assert_eq!(status.and_then(|status| status.code()), Some(code), "{key} {args:?}");
-    }
-    // Each says that a pattern is none here, or where nothing is.
-    for (args, code) in [
-        (&["inspect", "free:*", "held"][..], 1),
-        (&["ttl", "free:*"], 1),
-        (&["list", "--url", "redis://127.0.0.1:1", "--store-timeout", "2s"], 69),
-        (&["force-release", "--yes", "free:*"], 0),
-        (&[], 64),
-    ] {
-        let mut child = stage.rlock(args).0.stdout(Stdio::null()).stderr(stderr()).spawn().unwrap();
-        let status = within(PATIENCE, || child.try_wait().unwrap());
-        assert_eq!(status.and_then(|status| status.code()), Some(code), "{args:?}");
-    }
-    drop(holder);
+    let _holder = stage.holder("held", &["--", "sleep", "100"]);
+    let exits_with = |mut command: Cmd, code| {
+        let mut child = command.0.stdout(Stdio::null()).stderr(stderr()).spawn().unwrap();
+        assert_eq!(until("rlock exits", || child.try_wait().unwrap()).code(), Some(code), "{:?}", command.0);
+    };
+    exits_with(stage.run("held", &["-n", "--", "true"]), 75);
+    exits_with(stage.run("held", &["-w", "1200ms", "--", "true"]), 75);
+    exits_with(stage.run("job", &["-v", "--", "sh", "-c", "exit 3"]), 3);
+    exits_with(stage.run("job", &["--", "/proc/no/such"]), 127);
+    // Each of these prints a hint or an error.
+    exits_with(stage.rlock(["inspect", "free:*", "held"]), 1);
+    exits_with(stage.rlock(["ttl", "free:*"]), 1);
+    exits_with(stage.rlock(["list", "--url", "redis://127.0.0.1:1", "--store-timeout", "2s"]), 69);
+    exits_with(stage.rlock(["force-release", "--yes", "free:*"]), 0);
+    exits_with(stage.rlock([""; 0]), 64);
 }
 
 #[test]
 fn a_full_stderr_changes_nothing() {
-    not_minded(&|| OpenOptions::new().write(true).open("/dev/full").unwrap().into());
+    tolerates_stderr(&|| OpenOptions::new().write(true).open("/dev/full").unwrap().into());
 }
 
 #[test]
 fn a_stderr_whose_reader_is_gone_changes_nothing() {
-    not_minded(&|| std::io::pipe().unwrap().1.into());
+    tolerates_stderr(&|| std::io::pipe().unwrap().1.into());
 }
 
 #[test]
 fn a_stderr_that_nobody_reads_changes_nothing() {
-    let (reader, writer) = std::io::pipe().unwrap();
-    let mut writer = File::from(std::os::fd::OwnedFd::from(writer));
-    fcntl(writer.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
-    while writer.write(&[b'x'; 4096]).is_ok() {}
-    fcntl(writer.as_fd(), FcntlArg::F_SETFL(OFlag::empty())).unwrap();
-    not_minded(&|| writer.try_clone().unwrap().into());
-    drop(reader);
+    let (_reader, writer) = full_pipe();
+    tolerates_stderr(&|| writer.try_clone().unwrap().into());
 }

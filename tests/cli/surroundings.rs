@@ -1,4 +1,4 @@
-use std::process::Stdio;
+use nix::sys::signal::Signal;
 
 use super::Stage;
 
@@ -6,21 +6,18 @@ use super::Stage;
 fn the_command_has_the_descriptors_that_rlock_was_given_and_no_more() {
     let stage = Stage::new();
     let listed = |command: &str| {
-        let mut shell = stage.run("job", &[]);
-        shell.0 = std::process::Command::new("bash");
-        shell.0.args(["-c", &format!("exec 5</dev/null 9>/dev/null; exec {command} ls /proc/self/fd")]);
-        shell.0.env("RLOCK_URL", stage.url()).env("RLOCK_CONFIG", "/dev/null").stdin(Stdio::null());
-        shell.done().code(0).stdout
+        let line = format!("exec 5</dev/null 9>/dev/null; exec {command} ls /proc/self/fd");
+        stage.through("bash", &["-c", &line]).done().code(0).stdout
     };
     let given = listed("");
     assert!(given.contains("5\n") && given.contains("9\n"), "{given}");
-    assert_eq!(listed(&format!("'{}' run -k job --", env!("CARGO_BIN_EXE_rlock"))), given);
+    assert_eq!(listed("\"$R\" run -k job --"), given);
 }
 
 #[test]
 fn stdin_is_the_commands() {
     let stage = Stage::new();
-    std::fs::write(stage.path("in"), "to the command\n").unwrap();
+    stage.write("in", "to the command\n");
     let input = std::fs::File::open(stage.path("in")).unwrap();
     stage.run("job", &["--", "cat"]).stdin(input).done().is(0, "to the command\n");
 }
@@ -46,16 +43,12 @@ fn the_environment_is_as_given_plus_three() {
 fn a_hang_up_that_was_ignored_at_entry_stays_ignored() {
     let stage = Stage::new();
     let line = "echo $$ > pid; while ! [ -e stop ]; do sleep 0.01; done; grep -E 'Sig(Ign|Blk)' /proc/self/status";
-    let mut nohup = stage.run("job", &[]);
-    nohup.0 = std::process::Command::new("nohup");
-    nohup.0.args([env!("CARGO_BIN_EXE_rlock"), "run", "-k", "job", "--", "sh", "-c", line]);
-    nohup.0.env("RLOCK_URL", stage.url()).env("RLOCK_CONFIG", "/dev/null").current_dir(stage.dir.path());
-    let run = nohup.stdin(Stdio::null()).start();
+    let run = stage.run("job", &["--", "sh", "-c", line]).under(&["nohup"]).start();
     stage.written("pid");
-    run.signal(nix::sys::signal::Signal::SIGHUP);
-    std::fs::write(stage.path("stop"), "").unwrap();
+    run.signal(Signal::SIGHUP);
+    stage.write("stop", "");
     let done = run.done().code(0);
-    // Ours, and SIGHUP: signals that were ignored here are ignored there too.
+    // The command ignores the signals that we ignore, plus SIGHUP.
     let own = std::fs::read_to_string("/proc/self/status").unwrap();
     let mask = |text: &str, name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap();
@@ -79,13 +72,12 @@ fn an_empty_environment_is_enough() {
 }
 
 #[test]
-fn in_a_session_without_a_terminal_it_is_ended_as_elsewhere() {
+fn signals_are_forwarded_in_a_session_without_a_terminal() {
     let stage = Stage::new();
     let line = "trap 'echo TERM > got; exit 6' TERM; echo $$ > pid; while :; do sleep 0.01; done";
-    let words = ["-w", env!("CARGO_BIN_EXE_rlock"), "run", "-k", "job", "--", "sh", "-c", line];
-    let run = stage.through("setsid", &words).start();
+    let run = stage.run("job", &["--", "sh", "-c", line]).under(&["setsid", "-w"]).start();
     stage.written("pid");
-    run.signal(nix::sys::signal::Signal::SIGTERM);
+    run.signal(Signal::SIGTERM);
     assert_eq!(stage.written("got"), "TERM");
     run.done().code(6);
 }

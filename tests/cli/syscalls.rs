@@ -1,7 +1,5 @@
-//! Errors of system calls, put in by strace(1) at random places. `RLOCK_ERRORS=1000` puts more of them in, `RLOCK_SEED=7`
-//! the same again.
-
-use std::process::{Command, Stdio};
+//! System call errors, injected by strace(1) at random points. `RLOCK_ERRORS=1000` runs more cases, `RLOCK_SEED=7`
+//! repeats them.
 
 use kit::{PATIENCE, Random, Running, children, is_alive, tagged, until};
 use nix::sys::signal::{Signal, kill};
@@ -10,12 +8,12 @@ use rlock::clock::Boot;
 
 use super::Stage;
 
-/// As many as take a few seconds.
+/// Enough cases for a few seconds.
 const FEW: usize = 60;
-/// Side by side: most of the time of a run is waiting.
+/// Cases that run in parallel: a run mostly waits.
 const LANES: usize = 6;
 
-/// Calls, and what they may fail with: once, or from then on.
+/// Each call with its one-off errors and its persistent errors.
 const ERRORS: &[(&str, &[&str], &[&str])] = &[
     ("poll", &["EINTR", "ENOMEM"], &["ENOMEM"]),
     ("ppoll", &["EINTR", "ENOMEM"], &["ENOMEM"]),
@@ -62,41 +60,31 @@ const ERRORS: &[(&str, &[&str], &[&str])] = &[
 struct Case {
     tag: String,
     inject: String,
-    /// A run that waits, or one whose command is told to end, or one whose command ends.
+    /// The command, which exits by itself or runs until signalled.
     line: &'static str,
 }
 
 const ENDS: &str = "echo ran > ran; sleep 0.1; exit 3";
-const IS_TOLD: &str = "echo ran > ran; while :; do sleep 0.02; done";
+const LOOPS: &str = "echo ran > ran; while :; do sleep 0.02; done";
 
 impl Case {
-    fn new(dice: &mut Random, tag: String) -> Self {
-        let (call, once, always) = dice.pick(ERRORS);
-        let from_then_on = !always.is_empty() && dice.below(3) == 0;
-        let error = dice.pick(if from_then_on { always } else { once });
-        let end = dice.pick(&[4, 12, 40]);
-        let from = 1 + dice.below(end);
+    fn new(random: &mut Random, tag: String) -> Self {
+        let (call, once, always) = random.pick(ERRORS);
+        let from_then_on = !always.is_empty() && random.below(3) == 0;
+        let error = random.pick(if from_then_on { always } else { once });
+        let end = random.pick(&[4, 12, 40]);
+        let from = 1 + random.below(end);
         let inject = format!("{call}:error={error}:when={from}{}", if from_then_on { "+" } else { "" });
-        Self { tag, inject, line: dice.pick(&[ENDS, ENDS, IS_TOLD]) }
+        Self { tag, inject, line: random.pick(&[ENDS, ENDS, LOOPS]) }
     }
 
-    /// strace, which starts rlock, and does not follow into the command.
+    /// Starts rlock under strace, which does not follow into the command.
     fn start(&self, stage: &Stage) -> Running {
         let tag = format!("RLOCK_TEST_TAG={}", self.tag);
         let words = ["--ttl", "2s", "--store-timeout", "2s", "--", "env", &tag, "sh", "-c", self.line];
-        let mut run = stage.run(&self.tag, &words);
-        let mut strace = Command::new("strace");
-        strace.args(["-f", "-qqq", "-b", "execve", "-o", "/dev/null", "-e", &format!("inject={}", self.inject)]);
-        strace.arg(run.0.get_program()).args(run.0.get_args()).stdin(Stdio::null());
-        strace.current_dir(stage.dir.path());
-        for (name, value) in run.0.get_envs() {
-            match value {
-                Some(value) => strace.env(name, value),
-                None => strace.env_remove(name),
-            };
-        }
-        run.0 = strace;
-        run.start()
+        let strace =
+            ["strace", "-f", "-qqq", "-b", "execve", "-o", "/dev/null", "-e", &format!("inject={}", self.inject)];
+        stage.run(&self.tag, &words).under(&strace).start()
     }
 
     fn play(&self, stage: &Stage) {
@@ -110,39 +98,39 @@ impl Case {
                 let look = stage.look(key);
                 let is_held = look.holders.iter().any(|held| held.id.to_string() == claim);
                 assert!(is_held || !is_alive(&pid), "{pid} runs under {claim} without its key, {look:?}: {self:?}");
-                if self.line == IS_TOLD && ran.exists() {
-                    // rlock, which strace has started; what was told before it listens is told again.
+                if self.line == LOOPS && ran.exists() {
+                    // rlock is strace's child. Repeat the signal in case it came too early.
                     for rlock in children(&run.pid().to_string()) {
                         let _ = kill(Pid::from_raw(rlock.parse().unwrap()), Signal::SIGTERM);
                     }
                 }
             }
             assert!(Boot::now().since(began) < PATIENCE, "it does not end: {self:?}");
-            (run.is_over() && tagged(key).is_empty()).then_some(())
+            run.is_over() && tagged(key).is_empty()
         });
         let done = run.done();
-        self.is_told(&done.stderr, done.status.code(), ran.exists());
-        until("the key is free", || (!stage.is_held(key)).then_some(()));
+        self.check_outcome(&done.stderr, done.status.code(), ran.exists());
+        stage.freed(key);
     }
 
-    /// One outcome, and no other than what happened.
-    fn is_told(&self, stderr: &str, code: Option<i32>, has_run: bool) {
+    /// Asserts that the reported outcome matches what happened.
+    fn check_outcome(&self, stderr: &str, code: Option<i32>, has_run: bool) {
         let lines: Vec<_> = stderr.lines().filter(|line| line.starts_with("rlock: ")).collect();
         assert!(!stderr.contains("internal error") && !stderr.contains("panicked"), "{stderr}: {self:?}");
         assert!(!(has_run && stderr.contains("not run")), "it ran: {stderr}: {self:?}");
-        // 3 is the command's own; none is its death of TERM.
+        // 3 is the command's own code; `None` means that it died of TERM.
         match code {
             Some(3) | None => assert!(has_run, "{code:?} {stderr}: {self:?}"),
-            // The C library's, before there is an rlock.
+            // The dynamic loader failed before rlock started.
             Some(127) if lines.is_empty() => assert!(!has_run, "{stderr}: {self:?}"),
-            Some(64..=79 | 124..=127) => assert!(!lines.is_empty(), "{code:?} without a word: {stderr}: {self:?}"),
+            Some(64..=79 | 124..=127) => assert!(!lines.is_empty(), "{code:?} without a message: {stderr}: {self:?}"),
             code => panic!("{code:?} {stderr}: {self:?}"),
         }
     }
 }
 
 #[test]
-fn whatever_the_system_refuses_the_tree_is_dead_before_the_key_passes_and_it_is_told_as_it_was() {
+fn after_any_syscall_error_the_tree_dies_before_the_key_passes_and_the_outcome_is_true() {
     let (seed, count) =
         (kit::seed(), kit::env_number("RLOCK_ERRORS").map_or(FEW, |count| usize::try_from(count).unwrap()));
     println!("RLOCK_SEED={seed} RLOCK_ERRORS={count}");
@@ -151,9 +139,9 @@ fn whatever_the_system_refuses_the_tree_is_dead_before_the_key_passes_and_it_is_
             scope.spawn(move || {
                 let stage = Stage::new();
                 for at in (lane..count).step_by(LANES) {
-                    let mut dice = Random::of(&[seed, at as u64]);
+                    let mut random = Random::of(&[seed, at as u64]);
                     let store = stage.url().split_once(':').unwrap().0.to_owned();
-                    Case::new(&mut dice, format!("errors:{store}:{seed}:{at}")).play(&stage);
+                    Case::new(&mut random, format!("errors:{store}:{seed}:{at}")).play(&stage);
                 }
             });
         }

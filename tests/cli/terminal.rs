@@ -1,14 +1,14 @@
 use std::fs;
 
-use kit::{Place, is_alive, send, state, until};
+use kit::{Place, dies, is_alive, send, state, until};
 use nix::sys::signal::Signal;
 
 use super::Stage;
 use crate::tmux::Terminal;
 
-/// Writes its pid, notes signals, and ends with 5 once there is `stop`. Not a shell: that takes two signals in quick
-/// succession for one.
-const NOTING: &str = r#"
+/// Writes its pid, logs signals, and exits with 5 once `stop` exists. Perl, because a shell merges two signals that
+/// arrive in quick succession.
+const LOGGER: &str = r#"
     sub note { my ($name, $text) = @_; open my $file, ">>", $name or die; print $file "$text\n"; }
     for my $signal (qw(INT TERM HUP USR1 CONT WINCH)) { $SIG{$signal} = sub { note("got", $signal) }; }
     note("keeper", getppid);
@@ -21,16 +21,16 @@ fn parent_of(pid: &str) -> String {
     stat.rsplit(')').next().unwrap().split_whitespace().nth(1).unwrap().to_owned()
 }
 
-/// Starts [`NOTING`] from the shell; its pid and rlock's.
-fn noting(terminal: &Terminal<impl Place>, args: &str) -> (String, String) {
+/// Starts [`LOGGER`] from the shell; returns its pid and rlock's.
+fn logger(terminal: &Terminal<impl Place>, args: &str) -> (String, String) {
     let stage = terminal.stage;
-    fs::write(stage.path("noting"), NOTING).unwrap();
-    terminal.line(&format!("$R run -k job {args} -- perl noting"));
+    stage.write("logger", LOGGER);
+    terminal.line(&format!("$R run -k job {args} -- perl logger"));
     (stage.written("pid"), parent_of(&stage.written("keeper")))
 }
 
 fn end(terminal: &Terminal<impl Place>, code: u8) {
-    fs::write(terminal.stage.path("stop"), "").unwrap();
+    terminal.stage.write("stop", "");
     terminal.line("echo rc=$?");
     terminal.shows(&format!("rc={code}"));
     assert!(!terminal.stage.is_held("job"));
@@ -40,34 +40,34 @@ fn end(terminal: &Terminal<impl Place>, code: u8) {
 fn ctrl_c_reaches_the_command_once_and_kills_nobody() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
-    let (_, rlock) = noting(&terminal, "--kill-after 100ms");
+    let (_, rlock) = logger(&terminal, "--kill-after 100ms");
     terminal.key("C-c");
     terminal.wrote("got", &["INT"]);
-    // rlock takes signals in the order of their numbers: when it has passed this one on, it is done with the first.
+    // rlock reads signals in numeric order: once it has forwarded USR1, it has handled INT.
     send(&rlock, Signal::SIGUSR1);
     terminal.wrote("got", &["INT", "USR1"]);
     end(&terminal, 5);
 }
 
 #[test]
-fn ctrl_c_ends_a_command_that_does_not_mind_and_rlock_dies_of_it() {
+fn ctrl_c_kills_a_command_without_a_handler_and_rlock_too() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
-    // A shell ends its loop only when it sees the signal, not a code.
+    // A shell leaves its loop only if the child dies of the signal, not for an exit code.
     terminal.line("for i in 1 2; do $R run -k job -- sh -c 'echo $$ > pid; exec sleep 100'; echo again; done");
     let pid = stage.written("pid");
     terminal.key("C-c");
-    until("it is dead", || (!is_alive(&pid)).then_some(()));
+    dies(&pid);
     terminal.line("echo rc=$?");
     terminal.shows("rc=130");
     assert!(!terminal.screen().lines().any(|line| line == "again"), "{}", terminal.screen());
 }
 
 #[test]
-fn a_job_that_is_stopped_goes_on_within_its_lease() {
+fn a_stopped_job_resumes_within_its_lease() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
-    let (pid, rlock) = noting(&terminal, "--ttl 15s");
+    let (pid, rlock) = logger(&terminal, "--ttl 15s");
     terminal.key("C-z");
     terminal.shows("[1]+  Stopped");
     let line = terminal.screen();
@@ -78,7 +78,7 @@ fn a_job_that_is_stopped_goes_on_within_its_lease() {
     terminal.wrote("got", &["CONT"]);
     send(&rlock, Signal::SIGUSR1);
     terminal.wrote("got", &["CONT", "USR1"]);
-    until("it is renewed", || (stage.held("job").until_ms > before).then_some(()));
+    until("it is renewed", || stage.held("job").until_ms > before);
     end(&terminal, 5);
 }
 
@@ -86,18 +86,18 @@ fn a_job_that_is_stopped_goes_on_within_its_lease() {
 fn a_job_that_stays_stopped_is_ended_before_its_lease_and_fg_shows_79() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
-    let (pid, rlock) = noting(&terminal, "--ttl 2s");
+    let (pid, rlock) = logger(&terminal, "--ttl 2s");
     terminal.key("C-z");
     terminal.shows("[1]+  Stopped");
     until("the command is dead", || {
         let alive = is_alive(&pid);
         let held = stage.is_held("job");
         assert!(held || !alive || !is_alive(&pid), "the key is free while the command lives");
-        (!alive).then_some(())
+        !alive
     });
-    // It had the signal, and was let go on to act on it.
+    // The command got the signal, and was resumed so that it could handle it.
     assert!(stage.lines("got").contains(&"TERM".into()), "{:?}", stage.lines("got"));
-    until("the key lapses", || (!stage.is_held("job")).then_some(()));
+    stage.freed("job");
     assert_eq!(state(&rlock), Some('T'));
     terminal.line("fg; echo rc=$?");
     terminal.shows("rc=79");
@@ -109,7 +109,7 @@ fn a_job_that_stays_stopped_is_ended_before_its_lease_and_fg_shows_79() {
 fn the_command_reads_the_terminal_and_stops_in_the_background_until_fg() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
-    fs::write(stage.path("reader"), "echo $$ > pid; read -r x; echo \"$x\" > read; exit 4").unwrap();
+    stage.write("reader", "echo $$ > pid; read -r x; echo \"$x\" > read; exit 4");
     terminal.line("$R run -k job --ttl 60s -- sh reader");
     stage.written("pid");
     terminal.line("typed");
@@ -120,8 +120,8 @@ fn the_command_reads_the_terminal_and_stops_in_the_background_until_fg() {
     let pid = stage.written("pid");
     terminal.shows("rlock: `job`: stopped; the lease ends in ");
     terminal.line("fg; echo rc=$?");
-    // What is typed while the shell still reads single keys ends in no newline.
-    until("it goes on", || (state(&pid) != Some('T')).then_some(()));
+    // Input typed while the shell is still in raw mode would not end in a newline.
+    until("the command resumes", || state(&pid) != Some('T'));
     terminal.line("again");
     assert_eq!(stage.written("read"), "again");
     terminal.shows("rc=4");
@@ -133,7 +133,7 @@ fn a_pager_beside_it_keeps_the_terminal() {
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job -- seq -f 'row %g' 1 100 | less; echo rc=${PIPESTATUS[0]}");
     terminal.shows("row 2");
-    until("the key is free", || (!stage.is_held("job")).then_some(()));
+    stage.freed("job");
     terminal.key("G");
     terminal.shows("row 100");
     terminal.key("q");
@@ -141,11 +141,11 @@ fn a_pager_beside_it_keeps_the_terminal() {
 }
 
 #[test]
-fn a_full_screen_program_stops_and_goes_on() {
+fn a_full_screen_program_stops_and_resumes() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
     let rows: Vec<_> = (1..=300).map(|n| format!("row {n}")).collect();
-    fs::write(stage.path("rows"), rows.join("\n")).unwrap();
+    stage.write("rows", rows.join("\n"));
     terminal.line("$R run -k job --ttl 60s -- less rows");
     terminal.shows("row 1");
     terminal.key("C-z");
@@ -164,7 +164,7 @@ fn a_hang_up_ends_the_command_and_frees_the_key() {
     let script = "trap 'echo HUP >> got; exit' HUP; echo $$ > pid; while :; do sleep 0.01; done";
     for leader in [false, true] {
         let stage = Stage::new();
-        fs::write(stage.path("script"), script).unwrap();
+        stage.write("script", script);
         let terminal = if leader {
             Terminal::running(&stage, "exec $R run -k job -- bash script")
         } else {
@@ -174,18 +174,17 @@ fn a_hang_up_ends_the_command_and_frees_the_key() {
         };
         let pid = stage.written("pid");
         drop(terminal);
-        until("the command ends", || (!is_alive(&pid)).then_some(()));
-        until("the key is free", || (!stage.is_held("job")).then_some(()));
+        dies(&pid);
+        stage.freed("job");
         assert!(stage.lines("got").contains(&"HUP".into()), "{:?}", stage.lines("got"));
     }
 }
 
 #[test]
-fn a_wait_is_left_by_ctrl_c_and_outlasts_ctrl_z() {
+fn a_wait_ends_on_ctrl_c_and_survives_ctrl_z() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
-    let holder = stage.run("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]).start();
-    stage.held("job");
+    let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
     terminal.line("$R run -k job -- touch wrong");
     stage.waiting("job", 1);
     terminal.key("C-c");
@@ -197,7 +196,7 @@ fn a_wait_is_left_by_ctrl_c_and_outlasts_ctrl_z() {
     terminal.key("C-z");
     terminal.shows("rlock: waiting for `job`: stopped; ");
     terminal.shows("[1]+  Stopped");
-    fs::write(stage.path("go"), "").unwrap();
+    stage.go();
     holder.done().code(0);
     let ran = || terminal.screen().lines().any(|line| line == "it runs");
     assert!(!ran());
@@ -208,10 +207,10 @@ fn a_wait_is_left_by_ctrl_c_and_outlasts_ctrl_z() {
 }
 
 #[test]
-fn a_change_of_the_window_reaches_the_command_once() {
+fn a_resize_reaches_the_command_once() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
-    let (_, rlock) = noting(&terminal, "");
+    let (_, rlock) = logger(&terminal, "");
     terminal.resize(60, 20);
     terminal.wrote("got", &["WINCH"]);
     send(&rlock, Signal::SIGUSR1);
@@ -230,15 +229,15 @@ fn a_job_in_the_background_runs_and_is_waited_for() {
 }
 
 #[test]
-fn a_script_with_job_control_runs_it_in_front_and_behind() {
+fn a_script_with_job_control_runs_it_in_foreground_and_background() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
-    // Each command is a group of its own there, and the terminal is handed to the one in front.
+    // With job control each command has its own group, and the foreground one gets the terminal.
     let script = "set -m; $R run -k job -- sh -c 'exit 4' & wait $!; echo first=$?; \
         $R run -k job -- sh -c 'read -r x; echo got $x; exit 5'; echo second=$?; \
         $R run -k job -- sleep 100 & kill -TERM %%; wait $!; echo third=$?; \
         $R run -k job -- sh -c 'echo $$ > pid; exec sleep 100'; echo again";
-    fs::write(stage.path("script"), script).unwrap();
+    stage.write("script", script);
     terminal.line("bash script; echo rc=$?");
     terminal.shows("first=4");
     terminal.line("typed");
@@ -246,24 +245,24 @@ fn a_script_with_job_control_runs_it_in_front_and_behind() {
     terminal.shows("second=5");
     terminal.shows("third=143");
     stage.written("pid");
-    // A script that sees the signal ends with it, and not one that sees a code.
+    // A script aborts only if its child dies of the signal, not for an exit code.
     terminal.key("C-c");
     terminal.shows("rc=130");
     assert!(!terminal.screen().contains("again"), "{}", terminal.screen());
     assert!(!stage.is_held("job"));
 }
 
-/// Takes the terminal for itself, as an editor does, and says what must be seen of it.
+/// Takes over the terminal like an editor, and prints a marker.
 const DRAWS: &str =
     "stty raw -echo; printf '\\033[?1049h\\033[2J\\033[?25l\\033[?1000h\\033[?2004h\\033[3;5Hfull screen';";
 
-/// What the terminal is at: the alternate screen, the cursor shown, the mouse taken.
+/// The terminal's flags: alternate screen, visible cursor, mouse reporting.
 fn flags(terminal: &Terminal<impl Place>) -> String {
     let shown = terminal.tmux(&["display-message", "-p", "#{alternate_on} #{cursor_flag} #{mouse_any_flag}"]);
     String::from_utf8({ shown }.output().unwrap().stdout).unwrap().trim_end().to_owned()
 }
 
-/// Whether the terminal echoes and reads by the line, as a command sees it.
+/// Whether a command finds the terminal in canonical mode with echo.
 fn is_sane(terminal: &Terminal<impl Place>) -> bool {
     terminal.line("stty -a > modes; echo >> modes");
     let modes = until("stty has written", || {
@@ -275,7 +274,7 @@ fn is_sane(terminal: &Terminal<impl Place>) -> bool {
 }
 
 #[test]
-fn a_program_that_is_killed_leaves_the_terminal_as_it_was_and_the_line_is_seen() {
+fn after_a_kill_the_terminal_is_restored_and_the_message_is_visible() {
     for (args, code, line) in [
         ("", 79, "rlock: `job`: the lease is lost: "),
         ("--max-runtime 1s", 124, "rlock: `job`: the command has run for 1s (--max-runtime)"),
@@ -283,13 +282,13 @@ fn a_program_that_is_killed_leaves_the_terminal_as_it_was_and_the_line_is_seen()
         let stage = Stage::new();
         let terminal = Terminal::open(&stage);
         terminal.line("echo before");
-        fs::write(stage.path("draws"), format!("trap '' TERM; {DRAWS} echo $$ > pid; sleep 100")).unwrap();
+        stage.write("draws", format!("trap '' TERM; {DRAWS} echo $$ > pid; sleep 100"));
         terminal.line(&format!("$R run -k job --kill-after 200ms {args} -- sh draws; echo rc=$?"));
         stage.written("pid");
         if code == 79 {
             terminal.shows("full screen");
             assert_eq!(flags(&terminal), "1 0 1");
-            // Somebody else's place: with --now the terminal would show it as well.
+            // Run from outside the terminal; --now would show the same there.
             stage.rlock(["force-release", "job", "--yes"]).done().code(0);
         }
         terminal.shows(&format!("rc={code}"));
@@ -302,7 +301,7 @@ fn a_program_that_is_killed_leaves_the_terminal_as_it_was_and_the_line_is_seen()
 }
 
 #[test]
-fn what_a_command_makes_of_the_terminal_and_ends_by_itself_stays() {
+fn terminal_settings_survive_a_normal_exit() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job -- stty -echo; stty -a > modes; echo >> modes");
@@ -311,29 +310,26 @@ fn what_a_command_makes_of_the_terminal_and_ends_by_itself_stays() {
 }
 
 #[test]
-fn the_terminal_of_a_program_in_front_is_let_alone_by_a_job_behind_it() {
+fn a_background_job_leaves_the_foreground_programs_terminal_alone() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job -- sleep 100 &");
     let holder = stage.held("job").id;
-    fs::write(
-        stage.path("draws"),
-        format!("{DRAWS} echo > up; until [ -e go ]; do sleep 0.01; done; stty -a > at; echo >> at"),
-    )
-    .unwrap();
+    let line = format!("{DRAWS} echo > up; until [ -e go ]; do sleep 0.01; done; stty -a > at; echo >> at");
+    stage.write("draws", line);
     terminal.line("sh draws");
     stage.written("up");
     stage.rlock(["force-release", "job", "--yes"]).done().code(0);
-    until("it is gone", || stage.look("job").holders.iter().all(|held| held.id != holder).then_some(()));
+    until("it is gone", || stage.look("job").holders.iter().all(|held| held.id != holder));
     terminal.shows("the lease is lost");
     assert_eq!(flags(&terminal), "1 0 1");
-    fs::write(stage.path("go"), "").unwrap();
+    stage.go();
     until("stty has written", || stage.lines("at").last()?.is_empty().then_some(()));
     assert!(stage.lines("at").iter().any(|line| line.contains("-icanon ")), "{:?}", stage.lines("at"));
 }
 
 #[test]
-fn a_job_behind_that_wants_the_terminal_says_so_to_its_shell() {
+fn the_shell_sees_why_a_background_job_stopped() {
     let stage = Stage::new();
     let terminal = Terminal::open(&stage);
     for (line, state) in

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use kit::{PATIENCE, Place, Stage, rlock, until, within};
+use kit::{PATIENCE, Place, Stage, until, within};
 
-/// A shell on a terminal of its own, in which `$R` is rlock on the stage's server.
+/// A shell on its own terminal, in which `$R` is rlock on the stage's store.
 pub(crate) struct Terminal<'a, P> {
     pub(crate) stage: &'a Stage<P>,
     socket: PathBuf,
@@ -16,25 +16,17 @@ impl<'a, P: Place> Terminal<'a, P> {
         Self::running(stage, "exec bash --norc --noprofile")
     }
 
-    /// With this line for tmux's shell in place of a shell.
+    /// Runs `line` instead of an interactive shell.
     pub(crate) fn running(stage: &'a Stage<P>, line: &str) -> Self {
         let terminal = Self { stage, socket: stage.path("tmux") };
         let mut tmux = terminal.tmux(&["-f", "/dev/null", "new-session", "-d", "-x", "180", "-y", "50", line]);
-        // What the harness takes out of rlock's environment and puts into it holds here too.
-        for (name, value) in stage.rlock(["run"]).0.get_envs() {
-            match value {
-                Some(value) => tmux.env(name, value),
-                None => tmux.env_remove(name),
-            };
-        }
-        tmux.env("R", rlock(["run"]).0.get_program()).env("TERM", "screen");
-        assert!(tmux.current_dir(stage.dir.path()).status().unwrap().success(), "tmux is installed and starts");
+        assert!(tmux.env("TERM", "screen").status().unwrap().success(), "tmux is installed and starts");
         terminal
     }
 
     pub(crate) fn tmux(&self, words: &[&str]) -> Command {
-        let mut tmux = Command::new("tmux");
-        tmux.arg("-S").arg(&self.socket).args(words).stdin(Stdio::null());
+        let mut tmux = self.stage.through("tmux", &["-S"]).0;
+        tmux.arg(&self.socket).args(words);
         tmux
     }
 
@@ -59,7 +51,7 @@ impl<'a, P: Place> Terminal<'a, P> {
         String::from_utf8_lossy(&shown.stdout).into_owned()
     }
 
-    /// The screen and everything that went off it at its top.
+    /// The screen and its scrollback.
     pub(crate) fn scrollback(&self) -> String {
         let shown = self.tmux(&["capture-pane", "-p", "-J", "-S", "-"]).output().unwrap();
         String::from_utf8_lossy(&shown.stdout).into_owned()
@@ -71,7 +63,7 @@ impl<'a, P: Place> Terminal<'a, P> {
         assert!(self.tmux(&["resize-window", "-x", &columns, "-y", &lines]).status().unwrap().success());
     }
 
-    /// Waits until a line of the screen has `text`, and returns it.
+    /// Waits for a screen line that contains `text`, and returns it.
     #[track_caller]
     pub(crate) fn shows(&self, text: &str) -> String {
         let mut screen = String::new();
@@ -82,15 +74,15 @@ impl<'a, P: Place> Terminal<'a, P> {
         found.unwrap_or_else(|| panic!("never shown: {text:?} on\n{screen}"))
     }
 
-    /// What `name` holds once it has a line for each of `lines`; these must be all.
+    /// Waits until `name` has enough lines, and asserts that they equal `lines`.
     #[track_caller]
     pub(crate) fn wrote(&self, name: &str, lines: &[&str]) {
-        until(&format!("{name} has {lines:?}"), || (self.stage.lines(name).len() >= lines.len()).then_some(()));
+        until(&format!("{name} has {lines:?}"), || self.stage.lines(name).len() >= lines.len());
         assert_eq!(self.stage.lines(name), lines);
     }
 }
 
-/// Everything that a line of sh writes to a terminal of its own until it ends with `code`; `$R` is rlock in it.
+/// The raw terminal output of a shell line, which must exit with `code`; `$R` is rlock.
 #[track_caller]
 pub(crate) fn raw<P: Place>(stage: &Stage<P>, line: &str, code: i32) -> String {
     let script = stage.through("script", &["-qec", line, "typescript"]);

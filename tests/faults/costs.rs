@@ -2,33 +2,25 @@ use std::time::Duration;
 
 use crate::Stage;
 
-/// Every request of rlock's is one of these.
+/// Counts all of rlock's requests.
 fn requests(stage: &Stage) -> u64 {
     ["eval", "evalsha", "blpop"].iter().map(|command| stage.server().calls(command)).sum()
 }
 
-/// Hands a key through so many waiters, and returns the requests for each hand-over, without the refreshes.
-fn for_each(waiters: usize) -> f64 {
+/// Passes a key through `waiters` runs; returns the requests per hand-over, excluding refreshes.
+fn requests_per_hand_over(waiters: usize) -> f64 {
     let stage = Stage::new();
-    nix::unistd::mkfifo(&stage.path("go"), nix::sys::stat::Mode::S_IRWXU).unwrap();
-    let holder = stage.run("job", &["--ttl", "60s", "--", "sh", "-c", "read x < go"]).start();
-    stage.value("job");
-    let running: Vec<_> = (1..=waiters)
-        .map(|at| {
-            let line = "read up rest < /proc/uptime; echo $up >> started";
-            let waiter = stage.run("job", &["-q", "--ttl", "60s", "--", "sh", "-c", line]).start();
-            stage.waiting("job", at);
-            waiter
-        })
-        .collect();
+    let holder = stage.holder_until_go(&["--ttl", "60s"]);
+    let args = ["-q", "--ttl", "60s", "--", "sh", "-c", "read up rest < /proc/uptime; echo $up >> started"];
+    let running: Vec<_> = (1..=waiters).map(|at| stage.waiter("job", at, &args)).collect();
     let before = requests(&stage);
     let freed = rlock::clock::Boot::now().since_boot();
-    std::fs::write(stage.path("go"), "x\n").unwrap();
+    stage.go();
     for run in running.into_iter().chain([holder]) {
         run.done().is(0, "");
     }
     let all = requests(&stage) - before;
-    // Who waits asks and listens at least so often.
+    // Each waiter asks and listens at least once per refresh interval.
     let waited: f64 = stage
         .lines("started")
         .iter()
@@ -41,7 +33,7 @@ fn for_each(waiters: usize) -> f64 {
 #[test]
 fn a_hand_over_costs_two_requests_or_three_however_many_wait() {
     for waiters in [10, 100] {
-        let cost = for_each(waiters);
+        let cost = requests_per_hand_over(waiters);
         println!("{waiters} waiters: {cost:.2} requests a hand-over");
         assert!(cost < 3.0, "{waiters} waiters: {cost:.2} requests a hand-over");
     }

@@ -1,25 +1,18 @@
+use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Done, Proxy, Running, Way, children, is_alive, send, until};
+use kit::{Done, Proxy, Running, Way, is_alive, send, stubborn_tree, until};
 use nix::sys::signal::Signal;
 use rlock::clock::Boot;
 use serde_json::Value;
 
 use crate::Stage;
 
-const OPEN: (Way, Way) = (Way::Open, Way::Open);
-
-/// A tree that ignores what can be ignored: its first process, one in the background and one in its own session.
-const TREE: &str = "trap '' TERM INT HUP; echo $$ > first; \
-    sh -c 'echo $$ > child; while :; do sleep 0.01; done' & \
-    setsid sh -c 'echo $$ > session; while :; do sleep 0.01; done' & \
-    while :; do sleep 0.01; done";
-
-/// Says whether one of the tree is alive when the key has passed.
+/// The next holder's command: logs any process of the old tree that is still alive.
 const NEXT: &str = "for name in first child session; do \
     grep -qs '^State:.[^ZX]' /proc/$(cat $name)/status && echo $name >> alive; done; echo next > next";
 
-/// Behind a proxy of its own.
+/// Starts a run that connects through the proxy.
 fn behind(stage: &Stage, proxy: &Proxy, args: &[&str]) -> Running {
     stage.run("job", args).env("RLOCK_URL", proxy.url()).start()
 }
@@ -28,10 +21,9 @@ fn behind(stage: &Stage, proxy: &Proxy, args: &[&str]) -> Running {
 fn cut_off_for_good(to_server: Way, to_client: Way) -> Done {
     let stage = Stage::new();
     let proxy = Proxy::before(stage.server().port());
-    let holder = behind(&stage, &proxy, &["--ttl", "2s", "--report", "report", "--", "sh", "-c", TREE]);
+    let holder = behind(&stage, &proxy, &["--ttl", "2s", "--report", "report", "--", "sh", "-c", &stubborn_tree()]);
     let pids = ["first", "child", "session"].map(|name| stage.written(name));
-    let next = stage.run("job", &["-q", "--", "sh", "-c", NEXT]).start();
-    stage.waiting("job", 1);
+    let next = stage.waiter("job", 1, &["-q", "--", "sh", "-c", NEXT]);
     proxy.set(to_server, to_client);
     stage.written("next");
     assert_eq!(stage.lines("alive"), Vec::<String>::new(), "the key has passed and they run");
@@ -41,13 +33,13 @@ fn cut_off_for_good(to_server: Way, to_client: Way) -> Done {
     let report: Value = serde_json::from_str(&report).unwrap();
     assert_eq!((&report["outcome"], &report["code"]), (&"lost".into(), &79.into()), "{report}");
     let done = holder.done();
-    // What was kept changes nothing: the key stays free.
+    // Delivering the held requests changes nothing: the key stays free.
     proxy.set(Way::Open, Way::Open);
     let free = Boot::now() + Duration::from_millis(500);
     until("half a second has passed", || {
         let held: Option<String> = stage.redis(&["GET", "job"]);
-        // A renewal may take a free key again for the instant until the drop behind it.
-        (Boot::now() >= free && held.is_none()).then_some(())
+        // A late renewal may retake the free key until the drop behind it arrives.
+        Boot::now() >= free && held.is_none()
     });
     done
 }
@@ -82,10 +74,10 @@ fn a_keeper_that_is_killed_after_the_loss_does_not_hide_it() {
     stage.written("in");
     proxy.set(Way::Lost, Way::Lost);
     stage.written("got");
-    let keeper = children(&holder.pid().to_string()).remove(0);
+    let keeper = holder.keeper();
     send(&keeper, Signal::SIGKILL);
     holder.done().code(79);
-    let report: Value = serde_json::from_str(&stage.lines("report")[0]).unwrap();
+    let report = stage.report();
     assert_eq!((&report["outcome"], &report["code"]), (&"lost".into(), &79.into()), "{report}");
     assert!(report["why"].as_str().unwrap().contains("the lease is lost"), "{report}");
 }
@@ -105,15 +97,13 @@ fn a_cut_below_the_tolerance_is_not_noticed() {
                 let held = Boot::now();
                 let holder = behind(&stage, &proxy, &["--ttl", TTL, "--report", "report", "--", "sleep", "8"]);
                 stage.value("job");
-                // The worst that a cut can begin with is the renewal, 3 s after the grant.
-                let begin = held + Duration::from_millis(2_800);
-                until("a renewal is near", || (Boot::now() >= begin).then_some(()));
+                // The worst time for a cut to begin is just before the renewal, 3 s after the grant.
+                sleep((held + Duration::from_millis(2_800)).left());
                 proxy.set(to_server, to_client);
-                let end = Boot::now() + BELOW;
-                until("the cut is over", || (Boot::now() >= end).then_some(()));
-                proxy.set(OPEN.0, OPEN.1);
+                sleep(BELOW);
+                proxy.set(Way::Open, Way::Open);
                 holder.done().is(0, "");
-                let report: Value = serde_json::from_str(&stage.lines("report")[0]).unwrap();
+                let report = stage.report();
                 assert_eq!((&report["outcome"], &report["why"]), (&"ran".into(), &Value::Null), "{report}");
                 assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
             });
@@ -125,20 +115,17 @@ fn a_cut_below_the_tolerance_is_not_noticed() {
 fn a_line_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
     let stage = Stage::new();
     let proxy = Proxy::before(stage.server().port());
-    nix::unistd::mkfifo(&stage.path("go"), nix::sys::stat::Mode::S_IRWXU).unwrap();
-    let holder = stage.run("job", &["--", "sh", "-c", "read x < go"]).start();
-    stage.value("job");
+    let holder = stage.holder_until_go(&[]);
     let first = behind(&stage, &proxy, &["--", "sh", "-c", "echo first >> order; echo in > in"]);
     stage.waiting("job", 1);
-    let second = stage.run("job", &["--", "sh", "-c", "echo second >> order"]).start();
-    stage.waiting("job", 2);
-    until("both listen", || (blocked(&stage) == 3).then_some(()));
+    let second = stage.waiter("job", 2, &["--", "sh", "-c", "echo second >> order"]);
+    until("both listen", || blocked(&stage) == 3);
     proxy.set(Way::Lost, Way::Lost);
-    until("the line is dead", || (blocked(&stage) <= 3).then_some(()));
-    std::fs::write(stage.path("go"), "x\n").unwrap();
+    until("the line is dead", || blocked(&stage) <= 3);
+    stage.go();
     let freed = Boot::now();
-    // A connection that is made from now on is a good one.
-    std::thread::sleep(Duration::from_millis(50));
+    // Later connections work again.
+    sleep(Duration::from_millis(50));
     proxy.set(Way::Open, Way::Open);
     stage.written("in");
     let took = Boot::now().since(freed);
@@ -155,18 +142,18 @@ fn blocked(stage: &Stage) -> u64 {
 }
 
 #[test]
-fn a_holder_whose_line_broke_hears_at_once_all_the_same() {
+fn a_holder_whose_connection_broke_still_notices_force_release_at_once() {
     let stage = Stage::new();
     let proxy = Proxy::before(stage.server().port());
     let line = "trap 'echo TERM > got; exit 0' TERM; echo in > in; while :; do sleep 0.05; done";
     let holder = behind(&stage, &proxy, &["--ttl", "10m", "--", "sh", "-c", line]);
     stage.written("in");
-    until("it listens", || (blocked(&stage) == 1).then_some(()));
+    until("it listens", || blocked(&stage) == 1);
     proxy.cut();
     let asked = Boot::now();
     stage.rlock(["force-release", "job", "--yes"]).done().code(0);
     let took = Boot::now().since(asked);
-    assert!(took < Duration::from_secs(10), "it heard of it after {took:?}");
+    assert!(took < Duration::from_secs(10), "the holder noticed after {took:?}");
     assert_eq!(stage.written("got"), "TERM");
     holder.done().code(79);
 }
@@ -194,12 +181,12 @@ fn a_server_that_drips_is_69_within_the_store_timeout() {
     }
     assert!(!stage.path("ran").exists());
     proxy.set(Way::Open, Way::Open);
-    until("nothing of them is left", || (!stage.redis::<bool>(&["EXISTS", "job"])).then_some(()));
+    until("no claim remains", || !stage.redis::<bool>(&["EXISTS", "job"]));
     assert!(stage.server().calls("evalsha") > 0);
 }
 
 #[test]
-fn a_ttl_too_short_for_the_line_is_told_of_once_and_a_single_slow_answer_is_not() {
+fn a_ttl_too_short_for_the_latency_warns_once_but_a_single_slow_reply_does_not() {
     let slow = Way::Slow(Duration::from_millis(40));
     for always in [true, false] {
         let stage = Stage::new();

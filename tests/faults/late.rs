@@ -7,25 +7,27 @@ use serde_json::Value;
 
 use crate::Stage;
 
-/// What holds the key, and who waits: all that a message could change.
-fn state(stage: &Stage) -> (Option<String>, Vec<String>) {
-    (stage.redis(&["GET", "job"]), stage.redis(&["ZRANGE", "job:rlock1:queue:{job}", "0", "-1"]))
+/// The holder's id and the queue: everything that a late request could change.
+fn state(stage: &Stage) -> (Option<Value>, Vec<String>) {
+    let value: Option<String> = stage.redis(&["GET", "job"]);
+    let id = value.map(|text| serde_json::from_str::<Value>(&text).unwrap()["id"].clone());
+    (id, stage.redis(&["ZRANGE", "job:rlock1:queue:{job}", "0", "-1"]))
 }
 
-/// Lets what was kept pass, and waits until the server has carried it out.
+/// Delivers the held requests, and waits until the server has executed them.
 fn deliver(stage: &Stage, proxy: &Proxy) {
     let count = || stage.server().calls("eval") + stage.server().calls("evalsha");
     let before = count();
     proxy.set(Way::Open, Way::Open);
-    until("something late arrives", || (count() > before).then_some(()));
-    // And then nothing more for a while.
+    until("something late arrives", || count() > before);
+    // Then wait for a quiet period.
     let mut last = (count(), Boot::now());
     until("all of it has arrived", || {
         let now = count();
         if now != last.0 {
             last = (now, Boot::now());
         }
-        (Boot::now().since(last.1) > Duration::from_millis(300)).then_some(())
+        Boot::now().since(last.1) > Duration::from_millis(300)
     });
 }
 
@@ -37,29 +39,20 @@ fn an_ask_that_arrives_after_its_run_gave_up_admits_and_removes_nobody() {
             let proxy = Proxy::before(stage.server().port());
             proxy.set(Way::Held, Way::Open);
             let holder = held.then(|| {
-                let holder = stage.run("job", &["--ttl", "20s", "--", "sleep", "100"]).start();
-                stage.value("job");
-                let waiter = stage.run("job", &["--", "true"]).start();
-                stage.waiting("job", 1);
-                (holder, waiter)
+                let holder = stage.holder("job", &["--ttl", "20s", "--", "sleep", "100"]);
+                (holder, stage.waiter("job", 1, &["--", "true"]))
             });
             let before = state(&stage);
             let args = [wait, &["--store-timeout", "1s", "--", "touch", "ran"]].concat();
             let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
             if refuses {
-                // Then the last word can go only where the ask is.
-                until("it has asked", || (proxy.made() > 0).then_some(()));
+                // This forces the drop onto the connection that carries the ask.
+                until("it has asked", || proxy.made() > 0);
                 proxy.refuse();
             }
             run.done().says(69, &["tried for"]);
             deliver(&stage, &proxy);
-            let same = |value: &(Option<String>, Vec<String>)| {
-                let id = |value: &Option<String>| {
-                    value.as_deref().map(|text| serde_json::from_str::<Value>(text).unwrap()["id"].clone())
-                };
-                (id(&value.0), value.1.clone())
-            };
-            assert_eq!(same(&state(&stage)), same(&before), "{wait:?}, refuses: {refuses}, held: {held}");
+            assert_eq!(state(&stage), before, "{wait:?}, refuses: {refuses}, held: {held}");
             assert!(!stage.path("ran").exists());
             drop(holder);
         }
@@ -72,7 +65,7 @@ fn an_ask_that_arrives_after_its_run_was_told_to_stop_leaves_nothing() {
     let proxy = Proxy::before(stage.server().port());
     proxy.set(Way::Held, Way::Open);
     let run = stage.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", proxy.url()).start();
-    until("it has asked", || (proxy.made() > 0).then_some(()));
+    until("it has asked", || proxy.made() > 0);
     run.signal(Signal::SIGTERM);
     run.done().died(Signal::SIGTERM);
     deliver(&stage, &proxy);
@@ -88,14 +81,14 @@ fn a_renewal_that_arrives_after_the_end_revives_nothing() {
         let args = ["--ttl", "2s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"];
         let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
         stage.written("pid");
-        // Its renewal is then what comes next on this line.
-        until("it listens", || stage.redis::<String>(&["INFO", "clients"]).contains("blocked_clients:1").then_some(()));
+        // From then on, the next request is the renewal.
+        until("it listens", || stage.redis::<String>(&["INFO", "clients"]).contains("blocked_clients:1"));
         proxy.set(Way::Held, Way::Open);
         if refuses {
             proxy.refuse();
         }
         run.done().code(79);
-        until("the key has lapsed", || (!stage.redis::<bool>(&["EXISTS", "job"])).then_some(()));
+        until("the key has expired", || !stage.redis::<bool>(&["EXISTS", "job"]));
         let next = next.then(|| {
             let next = stage.run("job", &["--ttl", "20s", "--", "sleep", "100"]).start();
             (stage.value("job"), next)
@@ -109,19 +102,19 @@ fn a_renewal_that_arrives_after_the_end_revives_nothing() {
 }
 
 #[test]
-fn a_release_whose_answers_are_lost_is_one_and_says_nothing_false() {
+fn a_release_whose_reply_is_lost_succeeds_silently() {
     let stage = Stage::new();
     let proxy = Proxy::before(stage.server().port());
     let args = ["--report", "report", "--", "sh", "-c", "echo in > in; while ! [ -e stop ]; do sleep 0.01; done"];
     let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
     stage.written("in");
     proxy.set(Way::Open, Way::Lost);
-    std::fs::write(stage.path("stop"), "").unwrap();
-    until("it is released", || (!stage.redis::<bool>(&["EXISTS", "job"])).then_some(()));
-    // The first try's answer is lost for good, and the next one's comes.
+    stage.write("stop", "");
+    until("it is released", || !stage.redis::<bool>(&["EXISTS", "job"]));
+    // The first try's reply is lost; the retry's gets through.
     proxy.set(Way::Open, Way::Open);
     run.done().is(0, "");
-    let report: Value = serde_json::from_str(&stage.lines("report")[0]).unwrap();
+    let report = stage.report();
     assert_eq!((&report["outcome"], &report["why"]), (&"ran".into(), &Value::Null), "{report}");
 }
 
@@ -133,13 +126,13 @@ fn a_command_that_ends_while_a_renewal_is_under_way_is_released_without_a_false_
     let args = ["--ttl", "6s", "--report", "report", "--", "sh", "-c", line];
     let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
     stage.written("in");
-    // A renewal every 2 s; each takes 150 ms to get there, and 150 ms for its answer.
+    // A renewal every 2 s, with 150 ms of latency each way.
     proxy.set(Way::Slow(Duration::from_millis(150)), Way::Slow(Duration::from_millis(150)));
     let renewals = stage.server().calls("evalsha");
-    until("a renewal has arrived", || (stage.server().calls("evalsha") > renewals).then_some(()));
-    std::fs::write(stage.path("stop"), "").unwrap();
+    until("a renewal has arrived", || stage.server().calls("evalsha") > renewals);
+    stage.write("stop", "");
     run.done().is(0, "");
     assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
-    let report: Value = serde_json::from_str(&stage.lines("report")[0]).unwrap();
+    let report = stage.report();
     assert_eq!((&report["outcome"], &report["why"]), (&"ran".into(), &Value::Null), "{report}");
 }

@@ -1,15 +1,15 @@
-//! Faults of the network and of the server, met by the binary as users run it: cut off, slow, frozen, started again,
-//! emptied, full, and changed under its feet. Every test has a server, and where it needs one a proxy, of its own.
+//! The binary under network and server faults: cut off, slow, frozen, restarted, flushed, full, reconfigured. Each test
+//! has its own server and, if needed, its own proxy.
 
-#![allow(clippy::unwrap_used, reason = "a test ends where something is not as it must be")]
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 type Stage = kit::Stage<kit::Redis>;
 
-/// What the server counts for each hand-over.
+/// Requests per hand-over, as counted by the server.
 mod costs;
 /// Cut off from the server: both ways or one, for longer and for less than the tolerance.
 mod cut;
-/// Messages that arrive after whoever sent them has given up.
+/// Requests that arrive after their sender has given up.
 mod late;
-/// A server that is emptied, started again, frozen, full, demoted, or that changes who may do what.
+/// A server that is flushed, restarted, frozen, full or demoted, or whose ACLs change.
 mod upheaval;

@@ -1,34 +1,26 @@
+use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Server, until, within};
+use kit::{OBEYS, Server, within};
+use nix::sys::signal::Signal;
 use rlock::clock::Boot;
 use serde_json::Value;
 
 use crate::Stage;
 
-/// Notes TERM and ends by itself.
-const OBEYS: &str = "trap 'echo TERM > got; exit 0' TERM; echo in > in; while :; do sleep 0.05; done";
-
-fn pause(time: Duration) {
-    let end = Boot::now() + time;
-    until("a while has passed", || (Boot::now() >= end).then_some(()));
-}
-
-/// A run that holds for 5 s, a waiter behind it, and what happens meanwhile: neither may notice.
+/// Injects a fault while one run holds for 5 s and another waits; neither may notice.
 fn is_not_noticed(mut stage: Stage, what: &str, meanwhile: impl FnOnce(&mut Stage)) {
     let holder =
         stage.run("job", &["--ttl", "9s", "--report", "report", "--", "sh", "-c", "echo in > in; sleep 5"]).start();
     stage.written("in");
     let token = token(&stage.value("job"));
-    let waiter = stage.run("job", &["-q", "--", "sh", "-c", "echo $RLOCK_TOKEN > next"]).start();
-    stage.waiting("job", 1);
+    let waiter = stage.waiter("job", 1, &["-q", "--", "sh", "-c", "echo $RLOCK_TOKEN > next"]);
     meanwhile(&mut stage);
-    let done = holder.done();
-    assert_eq!((done.status.code(), done.stderr.as_str()), (Some(0), ""), "{what}: {done:?}");
-    let done = waiter.done();
-    assert_eq!((done.status.code(), done.stderr.as_str()), (Some(0), ""), "{what}: {done:?}");
+    for done in [holder.done(), waiter.done()] {
+        assert_eq!((done.status.code(), done.stderr.as_str()), (Some(0), ""), "{what}: {done:?}");
+    }
     assert!(stage.written("next").parse::<u64>().unwrap() > token, "{what}");
-    let report: Value = serde_json::from_str(&stage.lines("report")[0]).unwrap();
+    let report = stage.report();
     assert_eq!((&report["outcome"], &report["why"]), (&"ran".into(), &Value::Null), "{what}: {report}");
     let left: Vec<String> = stage.redis(&["KEYS", "job:rlock1:[qwh]*"]);
     assert_eq!((stage.redis::<bool>(&["EXISTS", "job"]), left), (false, vec![]), "{what}");
@@ -39,59 +31,40 @@ fn token(value: &str) -> u64 {
 }
 
 #[test]
-fn what_a_server_may_go_through_unnoticed() {
+fn brief_server_faults_go_unnoticed() {
     std::thread::scope(|scope| {
-        scope.spawn(|| {
-            is_not_noticed(Stage::new(), "every connection is closed again and again", |stage| {
-                for _ in 0..60 {
-                    stage.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
-                    pause(Duration::from_millis(50));
-                }
-            });
+        let case = |what, config: &'static [&str], fault: fn(&mut Stage)| {
+            scope.spawn(move || is_not_noticed(Stage::on(Server::with(config)), what, fault));
+        };
+        case("all connections are closed repeatedly", &[], |stage| {
+            for _ in 0..60 {
+                stage.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+                sleep(Duration::from_millis(50));
+            }
         });
-        scope.spawn(|| {
-            is_not_noticed(Stage::new(), "the script is forgotten again and again", |stage| {
-                for _ in 0..300 {
-                    stage.redis::<()>(&["SCRIPT", "FLUSH"]);
-                    pause(Duration::from_millis(10));
-                }
-            });
+        case("the script is flushed repeatedly", &[], |stage| {
+            for _ in 0..300 {
+                stage.redis::<()>(&["SCRIPT", "FLUSH"]);
+                sleep(Duration::from_millis(10));
+            }
         });
-        scope.spawn(|| {
-            is_not_noticed(Stage::new(), "out of memory", |stage| {
-                stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
-            });
+        case("out of memory", &[], |stage| stage.redis(&["CONFIG", "SET", "maxmemory", "1"]));
+        case("clients are paused", &[], |stage| stage.redis(&["CLIENT", "PAUSE", "2500"]));
+        case("a slow script", &["lua-time-limit 20"], |stage| {
+            let slow = "local t = redis.call('TIME')[1] + 3; while tonumber(redis.call('TIME')[1]) < t do end";
+            stage.redis::<Option<String>>(&["EVAL", slow, "0"]);
         });
-        scope.spawn(|| {
-            is_not_noticed(Stage::new(), "clients are paused", |stage| {
-                stage.redis::<()>(&["CLIENT", "PAUSE", "2500"]);
-            });
+        case("a replica for a while", &[], |stage| {
+            stage.redis::<()>(&["REPLICAOF", "127.0.0.1", "1"]);
+            sleep(Duration::from_millis(2_500));
+            stage.redis::<()>(&["REPLICAOF", "NO", "ONE"]);
         });
-        scope.spawn(|| {
-            is_not_noticed(Stage::new(), "a slow script", |stage| {
-                stage.redis::<()>(&["CONFIG", "SET", "lua-time-limit", "20"]);
-                let slow = "local t = redis.call('TIME')[1] + 3; while tonumber(redis.call('TIME')[1]) < t do end";
-                stage.redis::<Option<String>>(&["EVAL", slow, "0"]);
-            });
-        });
-        scope.spawn(|| {
-            is_not_noticed(Stage::new(), "a replica for a while", |stage| {
-                stage.redis::<()>(&["REPLICAOF", "127.0.0.1", "1"]);
-                pause(Duration::from_millis(2_500));
-                stage.redis::<()>(&["REPLICAOF", "NO", "ONE"]);
-            });
-        });
-        scope.spawn(|| {
-            let kept = Server::with(&["appendonly yes", "appendfsync always"]);
-            is_not_noticed(Stage::on(kept), "killed and started again with its data", |stage| {
-                stage.restart();
-            });
-        });
+        case("killed and restarted with its data", &["appendonly yes", "appendfsync always"], Stage::restart);
     });
 }
 
 #[test]
-fn a_right_that_is_taken_away_and_given_back_is_not_missed() {
+fn a_briefly_revoked_permission_goes_unnoticed() {
     let stage = Stage::new();
     stage.redis::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all"]);
     stage.secret("pw", "pw");
@@ -103,7 +76,7 @@ fn a_right_that_is_taken_away_and_given_back_is_not_missed() {
     stage.redis::<()>(&["ACL", "SETUSER", "app", "-evalsha", "-eval", "-blpop"]);
     stage.rlock(login.iter().chain(&["run", "-k", "job", "-n", "--", "true"])).done().says(77, &["app", "ACL SETUSER"]);
     // The renewal is due after 2 s and is refused until then; the signal would come after 4.8 s.
-    pause(Duration::from_millis(2_600));
+    sleep(Duration::from_millis(2_600));
     stage.redis::<()>(&["ACL", "SETUSER", "app", "+@all"]);
     holder.done().is(0, "");
     assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
@@ -120,7 +93,7 @@ fn a_new_password_is_read_from_the_file_while_the_lock_is_held() {
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "new"]);
     stage.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     stage.rlock(args.iter().chain(&["true"])).done().says(77, &["refuses the login", "password file"]);
-    pause(Duration::from_secs(1));
+    sleep(Duration::from_secs(1));
     stage.secret("pw", "new\n");
     holder.done().is(0, "");
     assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
@@ -130,7 +103,7 @@ fn a_new_password_is_read_from_the_file_while_the_lock_is_held() {
 fn a_demoted_server_ends_the_command_in_time_and_says_why() {
     let stage = Stage::new();
     let holder = stage.run("job", &["--ttl", "2s", "--", "sh", "-c", OBEYS]).start();
-    stage.written("in");
+    stage.written("pid");
     let lease = Duration::from_millis(stage.redis(&["PTTL", "job"]));
     let demoted = Boot::now();
     stage.redis::<()>(&["REPLICAOF", "127.0.0.1", "1"]);
@@ -140,15 +113,15 @@ fn a_demoted_server_ends_the_command_in_time_and_says_why() {
 }
 
 #[test]
-fn a_server_that_came_back_empty_is_told_at_once_who_holds() {
+fn a_holder_restores_its_claim_at_once_after_an_empty_restart() {
     let mut stage = Stage::new();
     let holder = stage.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
-    stage.written("in");
+    stage.written("pid");
     let token_before = token(&stage.value("job"));
     stage.restart();
     let value = within(Duration::from_secs(15), || stage.redis::<Option<String>>(&["GET", "job"]));
     assert_eq!(value.map(|value| token(&value)), Some(token_before), "the next renewal is due after 200 s");
-    holder.signal(nix::sys::signal::Signal::SIGTERM);
+    holder.signal(Signal::SIGTERM);
     holder.done().is(0, "");
 }
 
@@ -156,10 +129,10 @@ fn a_server_that_came_back_empty_is_told_at_once_who_holds() {
 fn a_server_that_came_back_with_another_holder_stops_the_command_at_once() {
     let mut stage = Stage::new();
     let holder = stage.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
-    stage.written("in");
+    stage.written("pid");
     stage.server_mut().stop();
     stage.restart();
-    // Whoever is first after the loss has it; the test is, mostly.
+    // The first writer after the restart gets the key; usually that is the test.
     let taken: Option<String> = stage.redis(&["SET", "job", "theirs", "NX"]);
     if taken.is_none() {
         stage.redis::<()>(&["SET", "job", "theirs"]);
@@ -172,10 +145,10 @@ fn a_server_that_came_back_with_another_holder_stops_the_command_at_once() {
 }
 
 #[test]
-fn force_release_now_is_heard_at_once() {
+fn force_release_now_is_noticed_at_once() {
     let stage = Stage::new();
     let holder = stage.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
-    stage.written("in");
+    stage.written("pid");
     let asked = Boot::now();
     stage.rlock(["force-release", "job", "--yes", "--now"]).done().says(0, &["was held by", "two may run"]);
     holder.done().tells(79, &["`job`"]);
@@ -184,7 +157,7 @@ fn force_release_now_is_heard_at_once() {
 }
 
 #[test]
-fn what_stands_in_the_way_is_named() {
+fn a_side_key_of_the_wrong_type_is_named() {
     for side in ["queue", "gone", "token"] {
         let stage = Stage::new();
         stage.redis::<()>(&["RPUSH", &format!("job:rlock1:{side}:{{job}}"), "x"]);
@@ -193,28 +166,20 @@ fn what_stands_in_the_way_is_named() {
     }
 }
 
-/// A side key that is lost, on its own, costs no more than the order of those who wait.
+/// Losing any single side key costs at most the order of the waiters.
 #[test]
 fn every_side_key_may_be_lost() {
     std::thread::scope(|scope| {
         for side in ["queue", "waiters", "holders", "token", "gone", "log"] {
             scope.spawn(move || {
                 let stage = Stage::new();
-                let line = "exec 9>>judge; flock -n 9 || echo overlap >> bad; echo $RLOCK_TOKEN >> tokens; sleep";
-                let run =
-                    |time: &str| stage.run("job", &["-q", "--ttl", "2s", "--", "sh", "-c", &format!("{line} {time}")]);
-                let holder = run("2.5").start();
-                stage.value("job");
-                let waiters: Vec<_> = (1..=3)
-                    .map(|at| {
-                        let waiter = run("0.2").start();
-                        stage.waiting("job", at);
-                        waiter
-                    })
-                    .collect();
+                let line = "exec 9>>judge; flock -n 9 || echo overlap >> bad; echo $RLOCK_TOKEN >> tokens; sleep $1";
+                let args = |seconds| ["-q", "--ttl", "2s", "--", "sh", "-c", line, "sh", seconds];
+                let holder = stage.holder("job", &args("2.5"));
+                let waiters = [1, 2, 3].map(|at| stage.waiter("job", at, &args("0.2")));
                 for _ in 0..12 {
                     stage.redis::<()>(&["DEL", &format!("job:rlock1:{side}:{{job}}")]);
-                    pause(Duration::from_millis(250));
+                    sleep(Duration::from_millis(250));
                 }
                 for run in waiters.into_iter().chain([holder]) {
                     run.done().is(0, "");

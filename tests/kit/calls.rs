@@ -1,4 +1,4 @@
-//! A store's operations, each with the answer that belongs to it, and what tests ask of it besides.
+//! A store's operations as methods, each returning its own reply type.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-/* Preloaded into a server, it moves the server's wall clock by the nanoseconds that stand, as eight bytes, in the file
-   RLOCK_TEST_CLOCK. (libfaketime does not start under jemalloc, which asks for the time before all is ready.) */
+/* Preloaded into a server, shifts its wall clock by the 64-bit count of nanoseconds in the file RLOCK_TEST_CLOCK.
+   (libfaketime does not start under jemalloc, which reads the clock before initialisation is complete.) */
 
 #define _GNU_SOURCE
 #include <fcntl.h>

@@ -5,6 +5,7 @@
 
 mod calls;
 mod ops;
+mod process;
 mod proxy;
 mod random;
 pub mod record;
@@ -14,6 +15,7 @@ mod wait;
 
 pub use calls::*;
 pub use ops::*;
+pub use process::*;
 pub use proxy::*;
 pub use random::*;
 pub use server::*;

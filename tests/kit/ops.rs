@@ -1,4 +1,4 @@
-//! What the tests of the connection share.
+//! Shorthands for opening a store and building its operations.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{Server, promptly};
 
 pub const TTL: Duration = Duration::from_secs(30);
 
-/// A store at `url`, and its cancel.
+/// A store at `url`, and its cancel handle.
 pub fn open(url: &str) -> (Box<dyn Store>, Cancel) {
     let cancel = Cancel::new().unwrap();
     (stores::open(&Url::parse(url).unwrap(), &Options::default(), &cancel), cancel)
@@ -36,7 +36,7 @@ pub fn renew(bits: u128) -> Renew {
     Renew { id: id(bits), limit: Limit::EXCLUSIVE, ttl_ms: 30_000, process: true, number: None, record: String::new() }
 }
 
-/// A limit for what is expected to be answered.
+/// A deadline for a request that should succeed.
 pub fn ample() -> Boot {
     Boot::now() + Duration::from_secs(10)
 }
@@ -45,7 +45,7 @@ pub fn after(ms: u64) -> Boot {
     Boot::now() + Duration::from_millis(ms)
 }
 
-/// The server closes the store's connection: its next request begins on a new one.
+/// Makes the server close the store's connection, so that the next request reconnects.
 pub fn cut(server: &Server, store: &dyn Store) {
     redis::cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut server.connect()).unwrap();
     promptly("the connection is closed", || !store.line().is_up);

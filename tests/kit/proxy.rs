@@ -1,4 +1,4 @@
-//! A proxy between rlock and its server, to cut, hold, slow down and lose what passes, each way by itself.
+//! A proxy between rlock and its server that cuts, holds, delays or loses traffic, separately for each direction.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -6,55 +6,77 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
 
-/// What becomes of what is sent one way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What happens to the traffic in one direction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Way {
-    /// It passes.
+    /// Forwarded at once.
+    #[default]
     Open,
-    /// It passes so much later.
+    /// Forwarded after this delay.
     Slow(Duration),
-    /// It passes a byte at a time, so long after the one before.
+    /// Forwarded byte by byte at this interval.
     Drip(Duration),
-    /// It is kept, and passes when the way is open again, whether or not its sender still waits.
+    /// Buffered until the way reopens, then delivered even if the sender has given up.
     Held,
-    /// It is lost, and so is everything that the same connection sends this way later.
+    /// Discarded, with all later traffic of that connection in this direction.
     Lost,
 }
 
-#[derive(Debug)]
+/// What a filter does with one chunk of traffic.
+pub enum Fate {
+    Pass,
+    Drop,
+    Close,
+    PassAndClose,
+    /// Sends this back instead of forwarding the chunk.
+    Reply(&'static str),
+}
+
+/// Takes the connection's number (from 1), whether the chunk goes to the server, and the chunk.
+type Filter = Arc<dyn Fn(usize, bool, &[u8]) -> Fate + Send + Sync>;
+
+#[derive(Debug, Default)]
 struct Ways {
     to_server: Way,
     to_client: Way,
-    /// Connections that were made before this number of them are cut, at both ends.
+    /// Connections with a lower number are closed at both ends.
     cut_before: usize,
     made: usize,
     refuses: bool,
-    /// The ends of connections that were lost: to both they are open and say nothing more.
+    /// The sockets of lost connections, kept so that both peers see them as open but silent.
     lost: Vec<(TcpStream, TcpStream)>,
     is_over: bool,
 }
 
-/// A proxy before a server.
+/// A proxy in front of a server.
 pub struct Proxy {
     port: u16,
     ways: Arc<(Mutex<Ways>, Condvar)>,
 }
 
 impl Proxy {
-    /// Before the server at this port of 127.0.0.1; everything passes.
+    /// Forwards everything to this port of 127.0.0.1.
     pub fn before(server: u16) -> Self {
+        Self::on_replies(server, |_| Fate::Pass)
+    }
+
+    /// A proxy that filters requests; the filter also gets the connection's number, counted from 1.
+    pub fn on_requests(server: u16, filter: impl Fn(usize, &[u8]) -> Fate + Send + Sync + 'static) -> Self {
+        Self::start(
+            server,
+            Arc::new(move |at, to_server, chunk| if to_server { filter(at, chunk) } else { Fate::Pass }),
+        )
+    }
+
+    /// A proxy that filters replies.
+    pub fn on_replies(server: u16, filter: impl Fn(&[u8]) -> Fate + Send + Sync + 'static) -> Self {
+        Self::start(server, Arc::new(move |_, to_server, chunk| if to_server { Fate::Pass } else { filter(chunk) }))
+    }
+
+    fn start(server: u16, filter: Filter) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let ways = Ways {
-            to_server: Way::Open,
-            to_client: Way::Open,
-            cut_before: 0,
-            made: 0,
-            refuses: false,
-            lost: Vec::new(),
-            is_over: false,
-        };
-        let ways = Arc::new((Mutex::new(ways), Condvar::new()));
+        let ways = Arc::new((Mutex::new(Ways::default()), Condvar::new()));
         let shared = Arc::clone(&ways);
         thread::spawn(move || {
             for client in listener.incoming() {
@@ -76,7 +98,7 @@ impl Proxy {
                 for to_server in [true, false] {
                     let (client, upstream) = (client.try_clone().unwrap(), upstream.try_clone().unwrap());
                     let (from, to) = if to_server { (client, upstream) } else { (upstream, client) };
-                    let pipe = Pipe { ways: Arc::clone(&shared), to_server, number, to };
+                    let pipe = Pipe { ways: Arc::clone(&shared), filter: Arc::clone(&filter), to_server, number, to };
                     thread::spawn(move || pipe.pass(from));
                 }
             }
@@ -101,7 +123,7 @@ impl Proxy {
         self.ways.1.notify_all();
     }
 
-    /// Ends every connection that there is.
+    /// Closes all current connections.
     pub fn cut(&self) {
         let mut ways = self.ways.0.lock().unwrap();
         ways.cut_before = ways.made + 1;
@@ -109,12 +131,12 @@ impl Proxy {
         self.ways.1.notify_all();
     }
 
-    /// Ends those that were lost, as the ends themselves would after a while.
+    /// Closes the lost connections, as their peers eventually would.
     pub fn forget_the_lost(&self) {
         self.ways.0.lock().unwrap().lost.clear();
     }
 
-    /// Closes every connection that is made from now on at once; those that there are stay.
+    /// Closes each new connection immediately; existing ones stay.
     pub fn refuse(&self) {
         self.ways.0.lock().unwrap().refuses = true;
     }
@@ -135,14 +157,15 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.cut();
         self.ways.0.lock().unwrap().is_over = true;
-        // So that it looks.
+        // Wakes the accepting thread.
         let _ = TcpStream::connect(("127.0.0.1", self.port));
     }
 }
 
-/// One way of one connection.
+/// One direction of one connection.
 struct Pipe {
     ways: Arc<(Mutex<Ways>, Condvar)>,
+    filter: Filter,
     to_server: bool,
     number: usize,
     to: TcpStream,
@@ -150,39 +173,25 @@ struct Pipe {
 
 impl Pipe {
     fn pass(mut self, mut from: TcpStream) {
-        // So that a cut is noticed while nothing comes.
+        // Lets an idle connection notice a cut.
         from.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
         let mut buffer = [0; 16 << 10];
-        let mut is_lost = false;
-        loop {
-            let count = match from.read(&mut buffer) {
-                Ok(0) => break,
-                Ok(count) => count,
-                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                    match self.now() {
-                        None => break,
-                        Some(Way::Lost) => is_lost = true,
-                        Some(_) => {}
-                    }
-                    if is_lost {
-                        break;
-                    }
-                    continue;
-                }
-                Err(_) => break,
+        let is_lost = loop {
+            let (way, count) = match from.read(&mut buffer) {
+                Ok(count @ 1..) => (self.hold(), count),
+                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => (self.now(), 0),
+                _ => break false,
             };
-            match self.hold() {
-                None => break,
-                Some(Way::Lost) => is_lost = true,
-                Some(_) => {}
+            if way == Some(Way::Lost) {
+                break true;
             }
-            if is_lost || self.send(&buffer[..count]).is_none() {
-                break;
+            if way.is_none() || count > 0 && self.relay(&mut from, &buffer[..count]).is_none() {
+                break false;
             }
-        }
+        };
         let mut ways = self.ways.0.lock().unwrap();
         if is_lost && self.way(&ways).is_some() {
-            // To the other end a connection that was lost is one that says nothing more.
+            // To the peer, a lost connection just goes silent.
             let pair = (from, self.to.try_clone().unwrap());
             ways.lost.push(pair);
             return;
@@ -191,7 +200,20 @@ impl Pipe {
         let _ = (self.to.shutdown(Shutdown::Write), from.shutdown(Shutdown::Read));
     }
 
-    /// Sends it as the way wants it just now; none where the connection is over.
+    /// Applies the filter to a chunk; `None` if the connection is closed.
+    fn relay(&mut self, from: &mut TcpStream, chunk: &[u8]) -> Option<()> {
+        match (self.filter)(self.number, self.to_server, chunk) {
+            Fate::Pass => return self.send(chunk),
+            Fate::Drop => return Some(()),
+            Fate::Reply(reply) => return from.write_all(reply.as_bytes()).ok(),
+            Fate::PassAndClose => self.send(chunk)?,
+            Fate::Close => {}
+        }
+        let _ = (from.shutdown(Shutdown::Both), self.to.shutdown(Shutdown::Both));
+        None
+    }
+
+    /// Forwards bytes as the current way demands; `None` if the connection is closed.
     fn send(&mut self, bytes: &[u8]) -> Option<()> {
         match self.now()? {
             Way::Slow(by) => thread::sleep(by),
@@ -208,7 +230,7 @@ impl Pipe {
         self.to.write_all(bytes).ok()
     }
 
-    /// Waits until the way is not held; none where the connection was cut.
+    /// Blocks while the way is held; `None` if the connection was cut.
     fn hold(&self) -> Option<Way> {
         let mut ways = self.ways.0.lock().unwrap();
         loop {

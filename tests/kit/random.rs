@@ -1,4 +1,4 @@
-//! Numbers that follow from a seed.
+//! Seeded random numbers.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// From 0 up to below `bound`; 0 for a bound of 0.
+    /// A number in `0..bound`; 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.bits() % bound }
     }
@@ -47,7 +47,7 @@ impl Random {
         self.below(count) == 0
     }
 
-    /// True so many times in a million.
+    /// True with a probability of `ppm` in a million.
     pub fn ppm(&mut self, ppm: u64) -> bool {
         self.below(1_000_000) < ppm
     }

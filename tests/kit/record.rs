@@ -1,5 +1,4 @@
-//! A key's record as it lies in its directory: read beside the store, and changed as time, a clock that was set or a
-//! new boot would change it.
+//! Direct access to a key's record in a local store, to simulate elapsed time, a clock step or a reboot.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +6,7 @@ use std::path::Path;
 use rlock::claim::State;
 use serde_json::Value;
 
-/// The turn and the text of the newer of the two files that are whole.
+/// The write count and text of the newest intact copy.
 fn newest(folder: &Path) -> Option<(u64, String)> {
     let read = |name: &str| {
         let all = fs::read(folder.join(name)).ok()?;
@@ -27,17 +26,17 @@ fn sum_of(turn: u64, text: &str) -> u64 {
     words.fold(0xcbf2_9ce4_8422_2325, |sum, word| (sum ^ word).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// What stands in the record; none where there is none.
+/// The record's content, if there is a record.
 pub fn read(folder: &Path) -> Option<Value> {
     newest(folder).map(|(_, text)| serde_json::from_str(&text).expect("JSON"))
 }
 
-/// The rule's part of it.
+/// The rule's state within the record.
 pub fn state(folder: &Path) -> State {
     read(folder).map(|record| serde_json::from_value(record["state"].clone()).expect("a state")).unwrap_or_default()
 }
 
-/// Changes what stands in the record.
+/// Edits the record in place.
 pub fn change(folder: &Path, change: impl FnOnce(&mut Value)) {
     let (turn, text) = newest(folder).expect("a record");
     let mut record = serde_json::from_str(&text).expect("JSON");

@@ -1,4 +1,4 @@
-//! Real servers for tests: a `redis-server` of its own in a directory of its own, ended by pid when it is dropped.
+//! A private `redis-server` in a temporary directory, killed on drop.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -28,12 +28,12 @@ impl Server {
         Self::with(&[])
     }
 
-    /// The same with further lines of configuration.
+    /// A server with extra configuration lines.
     pub fn with(lines: &[&str]) -> Self {
         Self::at(lines, false)
     }
 
-    /// The same, and [`Server::set_clock`] sets its wall clock; its other clocks go on.
+    /// A server whose wall clock [`Server::set_clock`] can shift; its other clocks are unaffected.
     pub fn with_own_clock(lines: &[&str]) -> Self {
         Self::at(lines, true)
     }
@@ -43,7 +43,7 @@ impl Server {
         let lines = lines.iter().map(|&line| line.to_owned()).collect();
         let mut server = Self { dir, lines, has_own_clock, port: 0, child: None };
         server.set_clock(0);
-        // Between our look and its bind another process can take the port.
+        // Another process may take the port before the server binds it.
         for _ in 0..5 {
             server.port = free_port();
             if server.spawn() {
@@ -73,13 +73,13 @@ impl Server {
         format!("redis://127.0.0.1:{}", self.port)
     }
 
-    /// A connection of the redis crate, for what a test does beside rlock. Panics where the server does not answer.
+    /// A direct connection for the test itself. Panics if the server does not reply.
     pub fn connect(&self) -> redis::Connection {
         let client = redis::Client::open(self.unix_url()).expect("a URL");
         client.get_connection_with_timeout(Duration::from_secs(10)).expect("a connection")
     }
 
-    /// How often it has run `command`, in scripts or not.
+    /// How often the server has run `command`, including from scripts.
     pub fn calls(&self, command: &str) -> u64 {
         let info: String = redis::cmd("INFO").arg("commandstats").query(&mut self.connect()).expect("INFO");
         let start = format!("cmdstat_{command}:calls=");
@@ -87,7 +87,7 @@ impl Server {
         calls.unwrap_or_default()
     }
 
-    /// What it has written to its log.
+    /// The server's log.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
@@ -98,39 +98,39 @@ impl Server {
         Pid::from_raw(i32::try_from(child.id()).expect("a pid"))
     }
 
-    /// Stops it as a machine that hangs: connections stay, nothing is answered.
+    /// Simulates a hung machine: connections stay open, but get no replies.
     pub fn freeze(&self) {
         kill(self.pid(), Signal::SIGSTOP).expect("SIGSTOP");
     }
 
-    /// Lets it go on.
+    /// Resumes a frozen server.
     pub fn thaw(&self) {
         kill(self.pid(), Signal::SIGCONT).expect("SIGCONT");
     }
 
-    /// Sets its wall clock so many milliseconds ahead of this host's.
+    /// Sets the server's wall clock `ahead_ms` ahead of this host's.
     pub fn set_clock(&self, ahead_ms: i64) {
         let clock = File::options().create(true).truncate(false).write(true).open(self.dir.path().join("clock"));
         // In place: the server has it mapped.
         clock.and_then(|clock| clock.write_all_at(&(ahead_ms * 1_000_000).to_ne_bytes(), 0)).expect("the clock");
     }
 
-    /// Kills it. Its directory and port stay for [`Server::restart`].
+    /// Kills the server, but keeps its directory and port for [`Server::restart`].
     pub fn stop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It fails only where the process has ended already.
+            // Fails only if the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 
-    /// Kills it, if it runs, and starts it again on the same port.
+    /// Kills the server if it is running, and restarts it on the same port.
     pub fn restart(&mut self) {
         self.stop();
         assert!(self.spawn(), "redis-server does not start again: {}", self.log());
     }
 
-    /// Whether it came up.
+    /// Returns whether the server came up.
     fn spawn(&mut self) -> bool {
         let path = self.dir.path();
         let mut config = format!(
@@ -160,7 +160,7 @@ impl Server {
         self.answers()
     }
 
-    /// Builds what shifts the clock. Where Rust programs are built there is a C compiler: it links them.
+    /// Builds the library that shifts the clock. A C compiler is always present: rustc links with it.
     fn clock_library(&self) -> PathBuf {
         let library = self.dir.path().join("clock.so");
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/clock.c");
@@ -170,7 +170,7 @@ impl Server {
         library
     }
 
-    /// Waits for PONG, or for the end of the process.
+    /// Waits for PONG, or for the process to exit.
     fn answers(&mut self) -> bool {
         let until = Boot::now() + Duration::from_secs(10);
         let client = redis::Client::open(self.unix_url()).expect("a URL");
@@ -180,7 +180,7 @@ impl Server {
                 .and_then(|mut connection| redis::cmd("PING").query::<String>(&mut connection));
             match pong {
                 Ok(_) => return true,
-                // It answers, and wants a password.
+                // The server is up, but wants a password.
                 Err(error) if error.code().is_some_and(|code| code != "LOADING") => return true,
                 Err(_) => {}
             }
@@ -201,7 +201,7 @@ impl Drop for Server {
     }
 }
 
-/// A port of 127.0.0.1 that nobody listens on just now. A cluster's own port, 10000 above it, is one too.
+/// A currently unused port on 127.0.0.1, low enough that the cluster bus port (10000 higher) is valid too.
 pub fn free_port() -> u16 {
     loop {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");

@@ -1,47 +1,46 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::{Command, Stdio};
 use std::thread;
+use std::thread::sleep;
 use std::time::Duration;
 
-use kit::Calls as _;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use rlock::claim::{Answer, ClaimId, Limit, Renew, Renewal};
+use kit::{Calls as _, Done, ample, key, promptly, send};
+use nix::sys::signal::Signal;
+use rlock::claim::{Answer, ClaimId, Renew, Renewal};
 use rlock::clock::Boot;
 
-use super::server::{Ended, Server, key, soon, until};
+use super::server::Server;
 
 const DB1: &str = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump""#;
 const ID: ClaimId = ClaimId::from_bits(1);
 const TTL: Duration = Duration::from_secs(60);
 
-/// Renews until told to stop, then takes `dying` to let go.
+/// Renews until condemned, then releases after `dying`.
 fn obey(server: &Server, dying: Duration) {
     let mut store = server.open();
-    let renew =
-        Renew { id: ID, limit: Limit::EXCLUSIVE, ttl_ms: 60_000, process: true, number: None, record: String::new() };
-    until("it is told to stop", || store.renew(&key("k"), &renew, soon()) == Ok(Renewal::Condemned));
+    let renew = Renew { ttl_ms: 60_000, ..kit::renew(1) };
+    promptly("it is told to stop", || store.renew(&key("k"), &renew, ample()) == Ok(Renewal::Condemned));
     assert!(!server.look("k").is_free());
-    thread::sleep(dying);
-    store.drop_claim(&key("k"), ID, TTL, soon()).unwrap();
+    sleep(dying);
+    store.drop_claim(&key("k"), ID, TTL, ample()).unwrap();
 }
 
 #[test]
 fn a_free_key_was_not_held() {
     let server = Server::start();
-    server.rlock(&["force-release", "k"]).is(0, "`k` was not held");
-    server.rlock(&["force-release", "k", "--claim", &ID.to_string()]).is(0, "`k` was not held");
+    server.rlock(&["force-release", "k"]).notes(0, "`k` was not held");
+    server.rlock(&["force-release", "k", "--claim", &ID.to_string()]).notes(0, "`k` was not held");
     let json = server.rlock(&["force-release", "k", "--json"]).json();
     assert_eq!((&json[0]["outcome"], &json[0]["code"]), (&"not_held".into(), &0.into()));
 }
 
 #[test]
-fn nobody_there_to_ask_is_64() {
+fn confirmation_without_a_terminal_is_64() {
     let server = Server::start();
     server.ask("k", 1, 60_000, DB1);
     let ended = server.rlock(&["force-release", "k"]);
-    ended.is(64, "`k` is held by backup@db1 pid 4121 (pg_dump) for");
-    ended.is(64, "give --yes");
+    ended.notes(64, "`k` is held by backup@db1 pid 4121 (pg_dump) for");
+    ended.notes(64, "give --yes");
     assert_eq!(server.look("k").condemned, []);
 }
 
@@ -57,18 +56,18 @@ fn the_holder_is_told_to_stop_and_then_the_key_passes() {
         assert!(Boot::now().since(start) >= dying, "it did not wait");
         ended
     });
-    ended.is(0, "`k` was held by backup@db1 pid 4121 (pg_dump) for");
-    ended.is(0, "s; it is free");
-    assert!(!ended.err.contains("lease"), "{ended:?}");
+    ended.notes(0, "`k` was held by backup@db1 pid 4121 (pg_dump) for");
+    ended.notes(0, "s; it is free");
+    assert!(!ended.stderr.contains("lease"), "{ended:?}");
     assert!(server.look("k").is_free());
 }
 
 #[test]
-fn a_holder_that_is_gone_lapses_with_its_lease() {
+fn a_dead_holder_expires_with_its_lease() {
     let server = Server::start();
     server.ask("k", 1, 2_000, DB1);
-    server.rlock(&["force-release", "k", "-y", "-w", "0.3"]).is(75, "`k` is still held by backup@db1");
-    server.rlock(&["force-release", "k", "-y", "-q"]).is(0, "; it is free");
+    server.rlock(&["force-release", "k", "-y", "-w", "0.3"]).notes(75, "`k` is still held by backup@db1");
+    server.rlock(&["force-release", "k", "-y", "-q"]).notes(0, "; it is free");
     assert!(server.look("k").is_free());
 }
 
@@ -76,37 +75,37 @@ fn a_holder_that_is_gone_lapses_with_its_lease() {
 fn it_says_whom_it_waits_for_and_how_long() {
     let server = Server::start();
     server.ask("k", 1, 6_000, DB1);
-    // A terminal is kept up to date, and nothing of that is left.
+    // A terminal gets a status line, which is erased afterwards.
     let ended = server.on_terminal(&["force-release", "k", "-y"], "");
-    assert!(ended.out.matches("s for backup@db1 pid 4121 (pg_dump) to stop, lease ").count() > 1, "{ended:?}");
-    let (_, last) = ended.out.rsplit_once("\x1b[J\r").unwrap();
+    assert!(ended.stdout.matches("s for backup@db1 pid 4121 (pg_dump) to stop, lease ").count() > 1, "{ended:?}");
+    let (_, last) = ended.stdout.rsplit_once("\x1b[J\r").unwrap();
     assert!(last.contains("`k` was held by") && last.contains("it is free"), "{ended:?}");
     server.ask("k", 2, 9_000, DB1);
-    until("it has missed a renewal", || {
+    promptly("it has missed a renewal", || {
         let shown = server.rlock(&["inspect", "--json", "k"]).json().remove(0);
         shown["holders"][0]["not_renewed_ms"].is_u64()
     });
     let ended = server.rlock(&["force-release", "k", "-y"]);
-    let [waiting, passed] = &ended.err.lines().collect::<Vec<_>>()[..] else { panic!("{ended:?}") };
+    let [waiting, passed] = &ended.stderr.lines().collect::<Vec<_>>()[..] else { panic!("{ended:?}") };
     assert!(waiting.starts_with("rlock: waited "), "{ended:?}");
     let who = "s for backup@db1 pid 4121 (pg_dump) to stop, lease ";
     assert!(waiting.contains(who) && waiting.contains("s left, holds `k`; it was not renewed before"), "{ended:?}");
-    assert!(ended.code == Some(0) && passed.ends_with("; it is free"), "{ended:?}");
+    assert!(ended.status.code() == Some(0) && passed.ends_with("; it is free"), "{ended:?}");
 }
 
 #[test]
-fn several_keys_are_taken_away_each_in_its_turn() {
+fn several_keys_are_released_in_turn() {
     let server = Server::start();
     server.ask("a", 1, 2_000, DB1);
     server.ask("b", 2, 60_000, DB1);
     server.ask("c", 3, 2_000, DB1);
     server.cli(&["SET", "s", "x"]);
-    // Where one cannot be asked about, nothing is taken away.
-    server.rlock(&["force-release", "free", "a", "b"]).is(64, "`a` is held by");
+    // If one key cannot be confirmed, none is released.
+    server.rlock(&["force-release", "free", "a", "b"]).notes(64, "`a` is held by");
     assert_eq!(server.look("a").condemned, []);
     let ended = server.rlock(&["force-release", "-yq", "-w", "9", "free", "a", "s", "c"]);
-    let lines: Vec<_> = ended.err.lines().collect();
-    assert_eq!((ended.code, lines.len()), (Some(1), 4), "{ended:?}");
+    let lines: Vec<_> = ended.stderr.lines().collect();
+    assert_eq!((ended.status.code(), lines.len()), (Some(1), 4), "{ended:?}");
     for (line, part) in lines.iter().zip(["`free` was not held", "`a` was held by", "`s` is held by", "`c` was "]) {
         assert!(line.contains(part), "{part:?} in {ended:?}");
     }
@@ -114,20 +113,20 @@ fn several_keys_are_taken_away_each_in_its_turn() {
     let json = ended.json();
     let outcomes: Vec<_> = json.iter().map(|one| (one["key"].as_str().unwrap(), one["code"].as_u64())).collect();
     assert_eq!(outcomes, [("s", Some(1)), ("b", Some(75)), ("free", Some(0))], "{ended:?}");
-    assert_eq!(ended.code, Some(75));
+    assert_eq!(ended.status.code(), Some(75));
 }
 
 #[test]
-fn of_several_keys_all_are_asked_about_first() {
+fn all_keys_are_confirmed_before_any_is_released() {
     let server = Server::start();
     for (key, id) in [("a", 1), ("b", 2), ("c", 3)] {
         server.ask(key, id, 60_000, DB1);
     }
     let ended = server.on_terminal(&["force-release", "--now", "a", "b", "c"], "y\nn\ny\n");
-    let (asked, done) = ended.out.split_at(ended.out.rfind("[y/N]").unwrap());
+    let (asked, done) = ended.stdout.split_at(ended.stdout.rfind("[y/N]").unwrap());
     assert!(asked.matches("[y/N]").count() == 2 && !asked.contains("passed on"), "{ended:?}");
     assert!(done.contains("`b` is left alone") && done.matches("passed on").count() == 2, "{ended:?}");
-    assert_eq!(ended.code, Some(1), "{ended:?}");
+    assert_eq!(ended.status.code(), Some(1), "{ended:?}");
     assert!(server.look("a").is_free() && !server.look("b").is_free() && server.look("c").is_free());
 }
 
@@ -137,13 +136,13 @@ fn a_mark_that_the_store_lost_is_set_again() {
     server.ask("k", 1, 60_000, DB1);
     let ended = thread::scope(|scope| {
         scope.spawn(|| {
-            until("it is marked", || !server.look("k").condemned.is_empty());
+            promptly("it is marked", || !server.look("k").condemned.is_empty());
             assert_eq!(server.cli(&["DEL", "k:rlock1:gone:{k}"]), "1");
             obey(&server, Duration::ZERO);
         });
         server.rlock(&["force-release", "k", "-y"])
     });
-    ended.is(0, "; it is free");
+    ended.notes(0, "; it is free");
 }
 
 #[test]
@@ -153,29 +152,21 @@ fn it_says_to_whom_the_key_has_passed() {
     server.ask("k", 2, 60_000, r#""host":"db2","pid":7,"user":"deploy","cmd":"make""#);
     let ended = thread::scope(|scope| {
         scope.spawn(|| {
-            until("the next one holds", || {
+            promptly("the next one holds", || {
                 let record = r#""host":"db2","pid":7,"user":"deploy","cmd":"make""#;
                 matches!(server.ask("k", 2, 60_000, record), Answer::Granted { .. })
             });
         });
         server.rlock(&["force-release", "k", "-y"])
     });
-    ended.is(0, "; it has passed to deploy@db2 pid 7 (make)");
+    ended.notes(0, "; it has passed to deploy@db2 pid 7 (make)");
 }
 
 #[test]
-fn a_removal_whose_answer_was_late_is_one() {
+fn a_removal_with_a_late_reply_is_reported_as_done() {
     let server = Server::start();
     server.cli(&["SET", "s", "x"]);
-    let line = format!("'{}' force-release s --now", env!("CARGO_BIN_EXE_rlock"));
-    let mut child = std::process::Command::new("script")
-        .args(["--quiet", "--return", "--command", &line, "/dev/null"])
-        .env("RLOCK_URL", server.url())
-        .env("RLOCK_CONFIG", "/dev/null")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child = server.start_on_terminal(&["force-release", "s", "--now"]);
     let (mut typed, mut screen_end) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
     let mut screen = String::new();
     let mut shows = |part: &str| {
@@ -187,23 +178,23 @@ fn a_removal_whose_answer_was_late_is_one() {
         }
     };
     shows("[y/N]");
-    server.freeze();
+    server.0.freeze();
     typed.write_all(b"y\n").unwrap();
     shows("trying for another");
-    server.thaw();
+    server.0.thaw();
     shows("`s` was held by a string of another program's; removed");
     assert_eq!(child.wait().unwrap().code(), Some(0));
     assert_eq!(server.cli(&["EXISTS", "s"]), "0");
 }
 
 #[test]
-fn only_the_claim_that_was_named() {
+fn only_the_named_claim_is_removed() {
     let server = Server::start();
     server.ask("k", 1, 60_000, DB1);
     server.ask("k", 2, 60_000, "");
     let name = |id| ClaimId::from_bits(id).to_string();
-    server.rlock(&["force-release", "k", "-y", "--claim", &name(3)]).is(1, "not by that claim; left alone");
-    server.rlock(&["force-release", "k", "-y", "--claim", &name(2)]).is(0, "waited for `k`; removed");
+    server.rlock(&["force-release", "k", "-y", "--claim", &name(3)]).notes(1, "not by that claim; left alone");
+    server.rlock(&["force-release", "k", "-y", "--claim", &name(2)]).notes(0, "waited for `k`; removed");
     assert_eq!(server.ask("k", 2, 60_000, ""), Answer::Gone);
     let look = server.look("k");
     assert!(look.queue.is_empty() && look.condemned.is_empty() && look.holders[0].id == ID);
@@ -217,22 +208,22 @@ fn now_passes_the_key_in_the_same_step() {
     let ended = server.rlock(&["force-release", "k", "--yes", "--now", "--json"]);
     let json = ended.json();
     assert_eq!(
-        (ended.code, &json[0]["outcome"], &json[0]["holders"][0]["host"]),
+        (ended.status.code(), &json[0]["outcome"], &json[0]["holders"][0]["host"]),
         (Some(0), &"passed_at_once".into(), &"db1".into())
     );
     assert_eq!(server.look("k").holders[0].id, ClaimId::from_bits(2));
     server.ask("other", 3, 60_000, DB1);
-    server.rlock(&["force-release", "other", "-y", "--now"]).is(0, "two may run side by side");
+    server.rlock(&["force-release", "other", "-y", "--now"]).notes(0, "two may run side by side");
 }
 
 #[test]
-fn the_command_that_is_shown_removes_it_there_and_nowhere_else() {
+fn the_suggested_command_deletes_only_in_the_right_database() {
     let server = Server::start();
     server.cli(&["RPUSH", "l", "x"]);
     server.cli(&["-n", "3", "RPUSH", "l", "x"]);
     let url = format!("{}?db=3", server.url());
-    let ended: Ended = server.command(&["--url", &url, "force-release", "l", "-y", "--now"]).output().unwrap().into();
-    let (_, command) = ended.err.split_once("to remove it: ").unwrap();
+    let ended: Done = server.command(&["--url", &url, "force-release", "l", "-y", "--now"]).output().unwrap().into();
+    let (_, command) = ended.stderr.split_once("to remove it: ").unwrap();
     let (command, _) = command.rsplit_once(')').unwrap();
     let removed = Command::new("sh").args(["-c", command]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&removed.stdout).trim(), "1", "{command}");
@@ -240,15 +231,15 @@ fn the_command_that_is_shown_removes_it_there_and_nowhere_else() {
 }
 
 #[test]
-fn what_is_not_rlocks_goes_only_with_now() {
+fn a_foreign_key_is_removed_only_with_now() {
     let server = Server::start();
     server.cli(&["SET", "s", "x"]);
     server.cli(&["RPUSH", "l", "x"]);
-    server.rlock(&["force-release", "s", "-y"]).is(1, "left alone; --now removes it");
-    server.rlock(&["force-release", "l", "-y", "--now"]).is(1, "redis-cli ");
+    server.rlock(&["force-release", "s", "-y"]).notes(1, "left alone; --now removes it");
+    server.rlock(&["force-release", "l", "-y", "--now"]).notes(1, "redis-cli ");
     assert_eq!(server.cli(&["EXISTS", "s", "l"]), "2");
-    server.rlock(&["force-release", "s", "--now"]).is(64, "give --yes");
-    server.rlock(&["force-release", "s", "-y", "--now"]).is(0, "`s` was held by a string");
+    server.rlock(&["force-release", "s", "--now"]).notes(64, "give --yes");
+    server.rlock(&["force-release", "s", "-y", "--now"]).notes(0, "`s` was held by a string");
     assert_eq!(server.cli(&["EXISTS", "s", "l"]), "1");
 }
 
@@ -258,35 +249,33 @@ fn on_a_terminal_it_shows_the_holder_and_asks() {
     server.ask("k", 1, 60_000, DB1);
     for no in ["n\n", "\n"] {
         let ended = server.on_terminal(&["force-release", "k"], no);
-        assert_eq!(ended.code, Some(1), "{ended:?}");
+        assert_eq!(ended.status.code(), Some(1), "{ended:?}");
         assert!(
-            ended.out.contains("is held by backup@db1 pid 4121 (pg_dump)") && ended.out.contains("[y/N]"),
+            ended.stdout.contains("is held by backup@db1 pid 4121 (pg_dump)") && ended.stdout.contains("[y/N]"),
             "{ended:?}"
         );
-        assert!(ended.out.contains("`k` is left alone"), "{ended:?}");
+        assert!(ended.stdout.contains("`k` is left alone"), "{ended:?}");
     }
     assert_eq!(server.look("k").condemned, []);
     let ended = server.on_terminal(&["force-release", "k", "--now"], "y\n");
-    assert!(ended.code == Some(0) && ended.out.contains("passed on at once"), "{ended:?}");
+    assert!(ended.status.code() == Some(0) && ended.stdout.contains("passed on at once"), "{ended:?}");
     assert!(server.look("k").is_free());
 }
 
 #[test]
-fn a_signal_ends_the_wait_and_it_says_what_it_leaves() {
+fn a_signal_ends_the_wait_and_the_holder_stays_condemned() {
     let server = Server::start();
     server.ask("k", 1, 60_000, DB1);
     let signalled = |signal| {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_rlock"));
-        command.args(["force-release", "k", "-yv"]).env("RLOCK_URL", server.url()).env("RLOCK_CONFIG", "/dev/null");
-        let mut child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        // It says so after it has taken the signal and the mark is answered.
+        let mut command = kit::rlock(["force-release", "k", "-yv"]).env("RLOCK_URL", server.url()).0;
+        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
+        // This line appears once the signal handler is installed and the mark is acknowledged.
         let mut said = BufReader::new(child.stderr.take().unwrap());
         let mut line = String::new();
         said.read_line(&mut line).unwrap();
         assert!(line.contains("told to stop; its lease has"), "{line}");
-        kill(Pid::from_raw(child.id().cast_signed()), signal).unwrap();
-        let ended = Ended::from(child.wait_with_output().unwrap());
-        assert_eq!(ended.signal, Some(signal as i32), "{ended:?}");
+        send(&child.id().to_string(), signal);
+        Done::from(child.wait_with_output().unwrap()).died(signal);
         let mut rest = String::new();
         said.read_to_string(&mut rest).unwrap();
         rest

@@ -1,6 +1,8 @@
 use std::process::Stdio;
 
-use super::server::{Server, until};
+use kit::promptly;
+
+use super::server::Server;
 
 const DB1: &str = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump","label":"nightly""#;
 const DB2: &str = r#""host":"db2","pid":7,"user":"app","cmd":"sh""#;
@@ -13,8 +15,8 @@ fn inspect_shows_who_holds_and_who_waits() {
     server.ask("job:a", 3, 60_000, "");
     let shown = server.rlock(&["inspect", "job:a"]);
     let token = server.look("job:a").holders[0].number;
-    assert_eq!((shown.code, shown.err.as_str()), (Some(0), ""), "{shown:?}");
-    let lines: Vec<&str> = shown.out.lines().collect();
+    assert_eq!((shown.status.code(), shown.stderr.as_str()), (Some(0), ""), "{shown:?}");
+    let lines: Vec<&str> = shown.stdout.lines().collect();
     assert_eq!(lines[0], "job:a");
     assert_eq!(lines[1], format!("  store   {}", server.url()));
     assert_eq!(lines[2], "  held by backup@db1 pid 4121 (pg_dump, nightly)");
@@ -31,9 +33,9 @@ fn inspect_is_1_when_one_is_free_and_json_is_one_object_a_line() {
     let server = Server::start();
     server.ask("a", 1, 60_000, DB1);
     server.ask("a", 2, 60_000, DB2);
-    server.rlock(&["inspect", "b"]).printed(1, &format!("b\n  store   {}\n  free\n", server.url()));
+    server.rlock(&["inspect", "b"]).is(1, &format!("b\n  store   {}\n  free\n", server.url()));
     let shown = server.rlock(&["inspect", "--json", "a", "b"]);
-    assert_eq!(shown.code, Some(1));
+    assert_eq!(shown.status.code(), Some(1));
     let [a, b] = &shown.json()[..] else { panic!("{shown:?}") };
     assert_eq!((&a["v"], &a["key"], &a["free"]), (&1.into(), &"a".into(), &false.into()));
     let holder = &a["holders"][0];
@@ -47,47 +49,47 @@ fn inspect_is_1_when_one_is_free_and_json_is_one_object_a_line() {
 }
 
 #[test]
-fn inspect_tells_of_a_holder_that_has_missed_its_renewals() {
+fn inspect_shows_missed_renewals() {
     let server = Server::start();
-    // Every 2 s it would renew, and lives 4 s beyond what it missed.
+    // The holder should renew every 2 s, so its lease outlasts a missed renewal by 4 s.
     server.ask("dead", 1, 6_000, DB1);
     server.ask("alive", 2, 60_000, DB1);
     let holder = |key| server.rlock(&["inspect", "--json", key]).json().remove(0)["holders"][0].clone();
     let alive = holder("alive");
     assert_eq!((&alive["not_renewed_ms"], &alive["renew_every_ms"]), (&().into(), &20_000.into()));
     let mut dead = holder("dead");
-    until("it is seen", || {
+    promptly("the missed renewal shows", || {
         dead = holder("dead");
         !dead["not_renewed_ms"].is_null() || dead.is_null()
     });
     assert!(dead["not_renewed_ms"].as_u64().is_some_and(|ms| ms > 2_400) && dead["renew_every_ms"] == 2_000, "{dead}");
-    let shown = server.rlock(&["inspect", "dead"]).out;
+    let shown = server.rlock(&["inspect", "dead"]).stdout;
     let lease = shown.lines().find(|line| line.starts_with("  lease ")).unwrap_or_else(|| panic!("{shown}"));
     assert!(lease.contains(" left of 6s; not renewed for ") && lease.ends_with("s, it renews every 2s"), "{lease}");
-    assert!(!server.rlock(&["inspect", "alive"]).out.contains("not renewed"));
-    server.rlock(&["force-release", "dead"]).is(64, "s, it renews every 2s; nobody is there to confirm");
+    assert!(!server.rlock(&["inspect", "alive"]).stdout.contains("not renewed"));
+    server.rlock(&["force-release", "dead"]).notes(64, "s, it renews every 2s; nobody is there to confirm");
 }
 
 #[test]
-fn a_pattern_that_is_no_key_leads_to_list() {
+fn a_pattern_given_as_a_key_suggests_list() {
     let server = Server::start();
     for words in [&["inspect", "job:*"][..], &["ttl", "job:*"], &["force-release", "job:*"]] {
         let ended = server.rlock(words);
         let hint = "rlock: `job:*` is a key here, not a pattern (see: rlock list 'job:*')\n";
-        assert!(ended.err.contains(hint), "{words:?}: {ended:?}");
+        assert!(ended.stderr.contains(hint), "{words:?}: {ended:?}");
     }
     server.ask("job:*", 1, 60_000, DB1);
     for words in [&["inspect", "job:*", "none"][..], &["ttl", "job:*", "none"], &["force-release", "job:*", "-yw0"]] {
         let ended = server.rlock(words);
-        assert!(!ended.err.contains("pattern"), "{words:?}: {ended:?}");
+        assert!(!ended.stderr.contains("pattern"), "{words:?}: {ended:?}");
     }
     let ended = server.rlock(&["ttl", "--", "-[a]"]);
-    let (_, hint) = ended.err.trim_end().trim_end_matches(')').split_once("(see: rlock ").unwrap();
+    let (_, hint) = ended.stderr.trim_end().trim_end_matches(')').split_once("(see: rlock ").unwrap();
     assert_eq!(hint, "list -- '-[a]'");
 }
 
 #[test]
-fn what_is_not_rlocks_is_shown_for_what_it_is() {
+fn a_foreign_key_is_described() {
     let server = Server::start();
     server.cli(&["SET", "s", "x", "PX", "50000"]);
     server.cli(&["HSET", "h", "7d1b3f0e-8f0a-4e5b-9d53-0a5a1c1f2b3c:1", "1"]);
@@ -97,13 +99,16 @@ fn what_is_not_rlocks_is_shown_for_what_it_is() {
         [("s", "a string of another"), ("h", "Redisson"), ("l", "a list of another"), ("n", "newer rlock")]
     {
         let shown = server.rlock(&["inspect", key]);
-        assert!(shown.code == Some(0) && shown.out.contains("held by") && shown.out.contains(what), "{shown:?}");
+        assert!(
+            shown.status.code() == Some(0) && shown.stdout.contains("held by") && shown.stdout.contains(what),
+            "{shown:?}"
+        );
         let json = server.rlock(&["inspect", "--json", key]).json();
         assert!(json[0]["foreign"]["what"].as_str().is_some_and(|told| told.contains(what)), "{json:?}");
     }
-    server.rlock(&["ttl", "--ms", "h"]).printed(0, "-1\n");
-    server.rlock(&["ttl", "h"]).printed(0, "without end\n");
-    assert!(server.rlock(&["ttl", "s"]).out.starts_with('4'));
+    server.rlock(&["ttl", "--ms", "h"]).is(0, "-1\n");
+    server.rlock(&["ttl", "h"]).is(0, "without end\n");
+    assert!(server.rlock(&["ttl", "s"]).stdout.starts_with('4'));
 }
 
 #[test]
@@ -125,25 +130,28 @@ fn nothing_that_moves_a_cursor_is_printed_raw() {
         &["--url", "x\u{1b}[2J", "list"],
     ] {
         let shown = server.rlock(words);
-        for c in (shown.out + &shown.err).chars().filter(|c| *c != '\n') {
+        for c in (shown.stdout + &shown.stderr).chars().filter(|c| *c != '\n') {
             assert!(!c.is_control() && c != '\u{202e}', "{words:?} printed {c:?}");
         }
     }
     let shown = server.rlock(&["inspect", "a"]);
-    assert!(shown.out.contains(r"\u{202e}u@\x1b[2Jdb1 (c\nd, \x07)"), "{shown:?}");
+    assert!(shown.stdout.contains(r"\u{202e}u@\x1b[2Jdb1 (c\nd, \x07)"), "{shown:?}");
 }
 
 #[test]
-fn ttl_prints_what_is_left() {
+fn ttl_prints_the_remaining_time() {
     let server = Server::start();
     server.ask("a", 1, 60_000, DB1);
-    let left: u64 = server.rlock(&["ttl", "--ms", "a"]).out.trim().parse().unwrap();
+    let left: u64 = server.rlock(&["ttl", "--ms", "a"]).stdout.trim().parse().unwrap();
     assert!((30_000..=60_000).contains(&left), "{left}");
-    assert!(server.rlock(&["ttl", "a"]).out.ends_with("s\n"));
-    server.rlock(&["ttl", "b"]).printed(1, "free\n");
-    server.rlock(&["ttl", "--ms", "b"]).printed(1, "-2\n");
+    assert!(server.rlock(&["ttl", "a"]).stdout.ends_with("s\n"));
+    server.rlock(&["ttl", "b"]).is(1, "free\n");
+    server.rlock(&["ttl", "--ms", "b"]).is(1, "-2\n");
     let both = server.rlock(&["ttl", "a", "bcd"]);
-    assert!(both.code == Some(1) && both.out.starts_with("a    ") && both.out.ends_with("bcd  free\n"), "{both:?}");
+    assert!(
+        both.status.code() == Some(1) && both.stdout.starts_with("a    ") && both.stdout.ends_with("bcd  free\n"),
+        "{both:?}"
+    );
     let json = server.rlock(&["ttl", "--json", "a", "b"]).json();
     assert!(json[0]["left_ms"].is_u64() && json[1]["left_ms"].is_null() && json[1]["free"] == true, "{json:?}");
 }
@@ -151,15 +159,18 @@ fn ttl_prints_what_is_left() {
 #[test]
 fn list_shows_the_keys_in_order() {
     let server = Server::start();
-    server.rlock(&["list"]).printed(0, "");
+    server.rlock(&["list"]).is(0, "");
     server.ask("job:b", 1, 60_000, DB1);
     server.ask("job:b", 2, 60_000, DB2);
     server.ask("job:a", 3, 60_000, DB2);
     server.ask("other", 4, 60_000, "");
     server.cli(&["SET", "foreign", "x"]);
     let all = server.rlock(&["list"]);
-    let rows: Vec<Vec<&str>> =
-        all.out.lines().map(|line| line.split("  ").filter(|cell| !cell.is_empty()).map(str::trim).collect()).collect();
+    let rows: Vec<Vec<&str>> = all
+        .stdout
+        .lines()
+        .map(|line| line.split("  ").filter(|cell| !cell.is_empty()).map(str::trim).collect())
+        .collect();
     assert_eq!(rows[0], ["KEY", "HOLDER", "HELD", "LEFT", "WAITERS"]);
     assert_eq!((rows[1][0], rows[1][1], rows[1][4]), ("job:a", "app@db2 pid 7 (sh)", "0"));
     assert_eq!((rows[2][0], rows[2][1], rows[2][4]), ("job:b", "backup@db1 pid 4121 (pg_dump, nightly)", "1"));

@@ -1,0 +1,317 @@
+//! Starting rlock, checking how it exited, and observing processes.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs;
+use std::io::{PipeReader, PipeWriter, Read, Write as _};
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
+
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+
+use crate::{PATIENCE, until, within};
+
+/// A command that logs TERM in `got` and exits.
+pub const OBEYS: &str = "trap 'echo TERM > got; exit 0' TERM; echo $$ > pid; while :; do sleep 0.05; done";
+
+/// A command with a background child and a child in its own session. Each writes its pid and loops forever.
+pub const TREE: &str = "echo $$ > first; \
+    sh -c 'echo $$ > child; while :; do sleep 0.01; done' & \
+    setsid sh -c 'echo $$ > session; while :; do sleep 0.01; done' & \
+    while :; do sleep 0.01; done";
+
+/// A [`TREE`] that ignores stop signals.
+pub fn stubborn_tree() -> String {
+    format!("trap '' TERM INT HUP; {TREE}")
+}
+
+/// The path of the rlock under test. Cargo gives it only to test targets, which it builds in `deps/` beside rlock.
+pub fn binary() -> PathBuf {
+    let beside_us = || std::env::current_exe().unwrap().parent().unwrap().with_file_name("rlock");
+    std::env::var_os("CARGO_BIN_EXE_rlock").map_or_else(beside_us, PathBuf::from)
+}
+
+/// A process that is killed on drop.
+pub struct Killed(pub Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// `rlock` with these arguments, no inherited `RLOCK_*` variables and no input.
+pub fn rlock<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Cmd {
+    let mut command = Command::new(binary());
+    command.args(args).stdin(Stdio::null());
+    for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_CLAIM", "RLOCK_KEY", "RLOCK_TOKEN"] {
+        command.env_remove(name);
+    }
+    // The host's configuration must not affect a test.
+    command.env("RLOCK_CONFIG", "/dev/null");
+    Cmd(command)
+}
+
+/// A command that has not been started.
+#[must_use]
+pub struct Cmd(pub Command);
+
+impl Cmd {
+    /// Another program with this command's environment and directory.
+    pub(crate) fn sibling(&self, program: &str) -> Self {
+        let mut other = Command::new(program);
+        for (name, value) in self.0.get_envs() {
+            match value {
+                Some(value) => other.env(name, value),
+                None => other.env_remove(name),
+            };
+        }
+        if let Some(dir) = self.0.get_current_dir() {
+            other.current_dir(dir);
+        }
+        Self(other).stdin(Stdio::null())
+    }
+
+    /// Prefixes the command with a wrapper such as `nohup` or `setsid --wait`.
+    pub fn under(self, wrapper: &[&str]) -> Self {
+        let mut outer = self.sibling(wrapper[0]);
+        outer.0.args(&wrapper[1..]).arg(self.0.get_program()).args(self.0.get_args());
+        outer
+    }
+
+    pub fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
+        self.0.env(name, value);
+        self
+    }
+
+    pub fn stdin(mut self, from: impl Into<Stdio>) -> Self {
+        self.0.stdin(from);
+        self
+    }
+
+    /// Starts the command and captures its output.
+    #[track_caller]
+    pub fn start(mut self) -> Running {
+        let child = self.0.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        Running(Killed(child))
+    }
+
+    /// Runs the command to completion.
+    #[track_caller]
+    pub fn done(self) -> Done {
+        self.start().done()
+    }
+}
+
+/// A running command, killed on drop.
+pub struct Running(Killed);
+
+impl Running {
+    pub fn pid(&self) -> Pid {
+        Pid::from_raw(i32::try_from(self.0.0.id()).unwrap())
+    }
+
+    #[track_caller]
+    pub fn signal(&self, signal: Signal) {
+        kill(self.pid(), signal).unwrap();
+    }
+
+    /// The pid of rlock's keeper, which must have been forked already.
+    pub fn keeper(&self) -> String {
+        children(&self.pid().to_string()).remove(0)
+    }
+
+    /// Whether the command has exited.
+    pub fn is_over(&mut self) -> bool {
+        self.0.0.try_wait().unwrap().is_some()
+    }
+
+    /// Waits for the exit and ignores the status.
+    #[track_caller]
+    pub fn ended(mut self) {
+        let child = &mut self.0.0;
+        assert!(within(PATIENCE, || child.try_wait().unwrap()).is_some(), "it did not end");
+    }
+
+    /// Waits for the exit. The output must fit into a pipe.
+    #[track_caller]
+    pub fn done(mut self) -> Done {
+        let child = &mut self.0.0;
+        let Some(status) = within(PATIENCE, || child.try_wait().unwrap()) else {
+            let _ = child.kill();
+            let (out, err) = (read(child.stdout.take()), read(child.stderr.take()));
+            panic!("it did not end; stdout: {out}; stderr: {err}");
+        };
+        // A leftover process may still hold the pipes, so do not wait for EOF.
+        Done { status, stdout: read(child.stdout.take()), stderr: read(child.stderr.take()) }
+    }
+}
+
+/// A pipe so full that the next write blocks.
+pub fn full_pipe() -> (PipeReader, PipeWriter) {
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    fcntl(&writer, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
+    while writer.write(&[b'x'; 4096]).is_ok() {}
+    fcntl(&writer, FcntlArg::F_SETFL(OFlag::empty())).unwrap();
+    (reader, writer)
+}
+
+/// Reads a pipe's current content without blocking.
+fn read(pipe: Option<impl Read + std::os::fd::AsFd>) -> String {
+    let Some(mut pipe) = pipe else { return String::new() };
+    fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
+    let mut bytes = Vec::new();
+    let _ = pipe.read_to_end(&mut bytes);
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// A finished command.
+#[derive(Debug)]
+pub struct Done {
+    pub status: ExitStatus,
+    pub stdout: String,
+    pub stderr: String,
+}
+
+impl From<Output> for Done {
+    fn from(output: Output) -> Self {
+        let text = |bytes| String::from_utf8(bytes).expect("rlock prints UTF-8");
+        Self { status: output.status, stdout: text(output.stdout), stderr: text(output.stderr) }
+    }
+}
+
+pub(crate) fn json_lines(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
+}
+
+impl Done {
+    /// Parses stdout as one JSON value per line.
+    pub fn json(&self) -> Vec<Value> {
+        json_lines(&self.stdout)
+    }
+
+    /// Asserts the exit code, the exact stdout and an empty stderr.
+    #[track_caller]
+    pub fn is(self, code: i32, stdout: &str) {
+        assert_eq!(
+            (self.status.code(), self.stdout.as_str(), self.stderr.as_str()),
+            (Some(code), stdout, ""),
+            "{self:?}"
+        );
+    }
+
+    /// Asserts the exit code, and that stderr is a single `rlock: ` line that contains all of `words`.
+    #[track_caller]
+    pub fn says(&self, code: i32, words: &[&str]) {
+        assert_eq!(self.status.code(), Some(code), "{self:?}");
+        let line = self.stderr.strip_suffix('\n').unwrap_or("");
+        assert!(line.starts_with("rlock: ") && !line.contains('\n'), "not one line: {self:?}");
+        for word in words {
+            assert!(line.contains(word), "no {word:?} in {line:?}");
+        }
+    }
+
+    /// Like [`Done::says`], and stdout must be empty.
+    #[track_caller]
+    pub fn notes(&self, code: i32, part: &str) {
+        self.says(code, &[part]);
+        assert_eq!(self.stdout, "", "{self:?}");
+    }
+
+    /// Like [`Done::says`], but ignores lines that the command printed.
+    #[track_caller]
+    pub fn tells(mut self, code: i32, words: &[&str]) {
+        self.stderr = self
+            .stderr
+            .lines()
+            .filter(|line| line.starts_with("rlock: "))
+            .fold(String::new(), |all, line| all + line + "\n");
+        self.says(code, words);
+    }
+
+    /// Asserts that stderr starts with the warning about failing renewals, and strips that line.
+    #[track_caller]
+    pub fn after_a_warning(mut self) -> Self {
+        let (warning, rest) = self.stderr.split_once('\n').unwrap_or_default();
+        assert!(warning.contains("not renewed for ") && warning.ends_with(" unless the store answers"), "{self:?}");
+        self.stderr = rest.to_owned();
+        self
+    }
+
+    /// Asserts death by this signal.
+    #[track_caller]
+    pub fn died(self, signal: Signal) -> Self {
+        assert_eq!(self.status.signal(), Some(signal as i32), "{self:?}");
+        self
+    }
+
+    /// Asserts the exit code.
+    #[track_caller]
+    pub fn code(self, code: i32) -> Self {
+        assert_eq!(self.status.code(), Some(code), "{self:?}");
+        self
+    }
+}
+
+/// Copies a program with cp(1). If we wrote it ourselves, a child forked by another test could inherit the descriptor,
+/// and starting the copy would fail with ETXTBSY until that child execs.
+#[track_caller]
+pub fn copied(program: &str, to: &Path) {
+    assert!(Command::new("cp").arg(program).arg(to).status().unwrap().success());
+}
+
+/// Whether a process with this pid runs; a zombie does not.
+pub fn is_alive(pid: &str) -> bool {
+    state(pid).is_some_and(|state| !matches!(state, 'Z' | 'X'))
+}
+
+/// Waits until a process is dead.
+#[track_caller]
+pub fn dies(pid: &str) {
+    until(&format!("{pid} is dead"), || !is_alive(pid));
+}
+
+/// The state letter of a process.
+pub fn state(pid: &str) -> Option<char> {
+    let stat = fs::read_to_string(Path::new("/proc").join(pid).join("stat")).ok()?;
+    stat.rsplit(')').next()?.trim_start().chars().next()
+}
+
+/// Splits a suggested command line into words, as a POSIX shell does.
+#[track_caller]
+pub fn pasted(line: &str) -> Vec<String> {
+    let read = Command::new("dash").args(["-c", &format!("printf '%s\\0' {line}")]).output().unwrap();
+    assert!(read.status.success() && read.stderr.is_empty(), "{line}: {read:?}");
+    String::from_utf8(read.stdout).unwrap().split_terminator('\0').map(str::to_owned).collect()
+}
+
+/// Sends a signal to a process, which must exist.
+#[track_caller]
+pub fn send(pid: &str, signal: Signal) {
+    kill(Pid::from_raw(pid.parse().unwrap()), signal).unwrap();
+}
+
+/// The pids of the direct children of a process.
+pub fn children(pid: &str) -> Vec<String> {
+    let Ok(tasks) = fs::read_dir(format!("/proc/{pid}/task")) else { return Vec::new() };
+    let lists = tasks.flatten().filter_map(|task| fs::read_to_string(task.path().join("children")).ok());
+    lists.flat_map(|list| list.split_whitespace().map(str::to_owned).collect::<Vec<_>>()).collect()
+}
+
+/// Maps the pid of each live process with `RLOCK_TEST_TAG=tag` in its environment to its claim. Excludes the keeper.
+pub fn tagged(tag: &str) -> BTreeMap<String, String> {
+    let tag = format!("RLOCK_TEST_TAG={tag}");
+    let all = fs::read_dir("/proc").unwrap().flatten().filter_map(|name| name.file_name().into_string().ok());
+    let tagged = all.filter_map(|pid| {
+        let environ = fs::read(format!("/proc/{pid}/environ")).ok()?;
+        let words: Vec<_> = environ.split(|byte| *byte == 0).filter_map(|word| str::from_utf8(word).ok()).collect();
+        let claim = words.iter().find_map(|word| word.strip_prefix("RLOCK_CLAIM="))?.split('@').next()?;
+        words.contains(&tag.as_str()).then(|| (pid, claim.to_owned()))
+    });
+    tagged.filter(|(pid, _)| is_alive(pid)).collect()
+}
