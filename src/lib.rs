@@ -16,7 +16,7 @@
 //! |---|---|
 //! | `main.rs` | the process: its words, its end |
 //! | `lib.rs` | this map; from the command line to an exit |
-//! | `command.rs` | the subcommands that look: `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs` |
+//! | `command.rs` | the subcommands that look: `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
 //! | `run.rs` | the main job: `run/event_loop.rs` is the one loop, `run/next.rs` decides what it does, by the words of `run/events.rs`, `run/account.rs` is what it says and reports, |
 //! | `nest.rs` | a run inside a run |
 //! | `report.rs` | every line rlock prints: `report/voice.rs` speaks, `report/lines.rs`, `report/run_lines.rs` and `report/view.rs` word it, `report/who.rs` names a holder, `report/terminal.rs` is the terminal as it was, `report/silence.rs` tells of a store that does not answer, `report/outcome.rs` is `--report` |
@@ -94,8 +94,8 @@ pub fn main(words: impl IntoIterator<Item = OsString>) -> Exit {
 }
 
 fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
-    if let cli::TaskArgs::Completions(completions) = &cli.task {
-        return command::completions::completions(completions.shell);
+    if let cli::TaskArgs::Completions { shell } = &cli.task {
+        return command::completions::completions(*shell);
     }
     let (settings, task) = Settings::read(cli)?;
     match task {

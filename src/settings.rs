@@ -1,7 +1,6 @@
-//! From what was typed, the environment and the file to what is meant: every default and every rule between options.
+//! Merges the command line, the environment, the config file and the defaults, in that order of precedence.
 //!
-//! The order is option, environment, file, default. [`Settings::read`] does the reading, `resolve` the deciding. The file
-//! takes the long options of [`file_keys`]: the global ones and those of `run`, but for the few that can have no default.
+//! [`Settings::read`] does the I/O and `resolve` makes the decisions. [`file_keys`] lists the options the file accepts.
 
 mod duration;
 mod file;
@@ -24,78 +23,78 @@ use crate::stores::{self, Url};
 use file::File;
 pub use file::{DEFAULT_PATH, file_keys};
 use resolve::resolve;
-use sources::Origin;
+use sources::Setting;
 
-/// What holds for every subcommand.
+/// Settings shared by all subcommands.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where claims live.
+    /// The store to use.
     pub store: StoreSettings,
-    /// How rlock speaks.
+    /// Output format and verbosity.
     pub output: Output,
-    /// What is to be said before anything else.
+    /// A warning to print before any other output.
     pub warning: Option<String>,
 }
 
-/// Where claims live.
+/// Which store to use, and how.
 #[derive(Clone, Debug)]
 pub struct StoreSettings {
-    /// The store.
+    /// The store's address.
     pub url: Url,
-    /// Nothing names a store, so it is the local one, in a directory that this user has.
+    /// No store is configured, so rlock defaults to this user's local directory.
     pub unconfigured: bool,
-    /// What it is told when it is opened.
+    /// Passed to the store when it is opened.
     pub options: Options,
-    /// How long it may be silent.
+    /// How long the store may fail to respond.
     pub timeout: Duration,
 }
 
 impl StoreSettings {
-    /// The store, which connects at its first request.
+    /// Opens the store. It connects on the first request.
     pub fn open(&self, cancel: &Cancel) -> Box<dyn Store> {
         stores::open(&self.url, &self.options, cancel)
     }
 }
 
-/// How rlock speaks.
+/// Output format and verbosity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Output {
     /// JSON instead of tables.
     pub json: bool,
-    /// Waits are not told of from 1 on, nor that the lock was busy from 2 on.
+    /// 1 suppresses messages about waiting; 2 also suppresses the busy message.
     pub quiet: u8,
-    /// More lines.
+    /// Also report transient events.
     pub verbose: bool,
 }
 
-/// What to do.
+/// A subcommand with its validated arguments.
 #[derive(Clone, Debug)]
 pub enum Task {
     /// Run a command under the lock.
     Run(Box<RunSettings>),
     /// Show these keys.
     Inspect(Vec<Key>),
-    /// List the keys that the glob matches, or all.
+    /// List the keys that match the glob, or all keys.
     List(Option<String>),
     /// Print the leases of these keys.
     Ttl {
         /// The keys.
         keys: Vec<Key>,
-        /// As bare milliseconds.
+        /// Print plain milliseconds.
         ms: bool,
     },
     /// Take keys away.
     ForceRelease(ForceReleaseSettings),
 }
 
-/// What `run` does.
+/// The settings of `run`.
 #[derive(Clone, Debug)]
 pub struct RunSettings {
-    /// What is locked.
+    /// The key to lock.
     pub key: Key,
-    /// The lease.
+    /// The length of the lease.
     pub ttl: Duration,
-    /// How long to wait for the lock.
+    /// How long to wait for the lock: zero for not at all, `None` for no limit.
     pub wait: Option<Duration>,
     /// The exit code when the lock is busy.
     pub busy_code: u8,
@@ -109,9 +108,9 @@ pub struct RunSettings {
     pub max_runtime: Option<Duration>,
     /// How long after the command's start the lock is kept, if the command ends sooner.
     pub hold_at_least: Option<Duration>,
-    /// The longest random delay before the lock is asked for.
+    /// The longest random delay before the first ask.
     pub jitter: Duration,
-    /// A word for people.
+    /// A note shown next to the holder.
     pub label: Option<String>,
     /// Where the report goes.
     pub report: Option<ReportTarget>,
@@ -130,7 +129,7 @@ pub enum ReportTarget {
     Fd(i32),
 }
 
-/// What is run.
+/// The command to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// A line for `/bin/sh -c`.
@@ -139,27 +138,26 @@ pub enum Command {
     Argv(Vec<OsString>),
 }
 
-/// What `force-release` does.
+/// The settings of `force-release`.
 #[derive(Clone, Debug)]
 pub struct ForceReleaseSettings {
-    /// What is locked.
+    /// The keys to release.
     pub keys: Vec<Key>,
-    /// Only this claim.
+    /// Act only on this claim.
     pub claim: Option<ClaimId>,
-    /// Without a question.
+    /// Skip the confirmation.
     pub yes: bool,
-    /// Pass the key on at once.
+    /// Release without waiting for the holder to stop.
     pub now: bool,
-    /// How long to wait until it has passed; none for the lease's end and 2 s.
+    /// How long to wait for the release; `None` for 2 s past the lease's expiry.
     pub wait: Option<Duration>,
 }
 
 impl Settings {
-    /// Reads the file and decides. Errors are 64 where the command line is wrong, else 78.
+    /// Reads the config file and resolves every setting. Errors are 64 if the command line is at fault, otherwise 78.
     pub fn read(cli: &Cli) -> Result<(Self, Task), Error> {
         if let Some(path) = &cli.global.config {
-            let from_environment = cli.global.config_from_environment.then_some(Origin::Environment("RLOCK_CONFIG"));
-            from_environment.unwrap_or_else(|| Origin::Option("--config".into())).check(path.as_os_str())?;
+            Setting::global("config", path, cli.global.config_from_environment).checked()?;
         }
         let file = File::read(cli.global.config.as_deref())?;
         let (mut settings, task) = resolve(cli, &file)?;

@@ -1,4 +1,4 @@
-//! Words and figures for people: escaping, cutting, quoting, durations, instants.
+//! Text for people: escaping, truncation, quoting, durations and timestamps.
 
 use std::fmt::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
@@ -6,61 +6,40 @@ use std::time::{Duration, UNIX_EPOCH};
 use percent_encoding::percent_decode_str;
 use unicode_width::UnicodeWidthChar as _;
 
-/// The last millisecond that RFC 3339 can write, in the year 9999.
+/// The last millisecond that RFC 3339 can represent, in the year 9999.
 const LAST_INSTANT_MS: u64 = 253_402_300_799_999;
 
-/// `text` with everything escaped that could move the cursor, hide or reorder what stands beside it. Escaping what is
-/// escaped already changes nothing.
+/// Escapes every character that could move the cursor, or hide or reorder nearby text. Idempotent.
 pub fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        push_escaped(&mut out, c);
-    }
-    out
+    shown(text, usize::MAX)
 }
 
-/// `text` escaped, and cut to `most` characters of the original.
+/// Escapes `text` and truncates it to `most` characters of the original.
 pub fn shown(text: &str, most: usize) -> String {
     let mut out = String::new();
     for (at, c) in text.chars().enumerate() {
-        if at == most {
-            out.push('…');
-            break;
+        match c {
+            _ if at == most => return out + "…",
+            _ if c.is_ascii_control() => out.extend((c as u8).escape_ascii().map(char::from)),
+            _ if is_unseen(c) => out.extend(c.escape_unicode()),
+            _ => out.push(c),
         }
-        push_escaped(&mut out, c);
     }
     out
 }
 
-/// Bytes as text: valid UTF-8 escaped as by [`shown`], every other byte as `\xff`; cut to about `most` characters.
+/// Like [`shown`], with invalid UTF-8 written as `\xff`. Truncates to about `most` characters.
 pub fn shown_bytes(bytes: &[u8], most: usize) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
-        for byte in chunk.invalid() {
-            let _ = write!(text, "\\x{byte:02x}");
-        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
     }
     shown(&text, most)
 }
 
-fn push_escaped(out: &mut String, c: char) {
-    match c {
-        '\n' => out.push_str("\\n"),
-        '\r' => out.push_str("\\r"),
-        '\t' => out.push_str("\\t"),
-        c if c.is_ascii_control() => {
-            let _ = write!(out, "\\x{:02x}", u32::from(c));
-        }
-        c if c.is_control() || is_deceptive(c) => {
-            let _ = write!(out, "\\u{{{:x}}}", u32::from(c));
-        }
-        c => out.push(c),
-    }
-}
-
-/// Characters that are not seen themselves and change what is, or look like nothing: Unicode's default ignorables (soft
-/// hyphen, joiners, fillers, bidi marks, zero widths, variation selectors, tags), line separators, the empty Braille cell.
+/// Whether `c` is invisible or alters the text around it: Unicode's default ignorables (soft hyphen, joiners, fillers,
+/// bidi marks, zero widths, variation selectors, tags), line separators and the blank Braille cell.
 fn is_deceptive(c: char) -> bool {
     matches!(c,
         '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}'
@@ -69,15 +48,13 @@ fn is_deceptive(c: char) -> bool {
         | '\u{1bca0}'..='\u{1bca3}' | '\u{1d173}'..='\u{1d17a}' | '\u{e0000}'..='\u{e0fff}')
 }
 
-/// JSON in which what [`escape`] escapes is escaped as JSON does it: a terminal shows it as harmless text, and a reader
-/// gets what was meant.
+/// Applies JSON escapes to the characters that [`escape`] covers: safe on a terminal, and unchanged for a parser.
 pub fn safe_json(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
-    let mut units = [0; 2];
     for c in json.chars() {
-        // JSON has them inside strings only, those below space escaped already.
-        if c.is_control() || is_deceptive(c) {
-            for unit in c.encode_utf16(&mut units) {
+        // These occur only inside strings, where the serializer has already escaped those below U+0020.
+        if is_unseen(c) {
+            for unit in c.encode_utf16(&mut [0; 2]) {
                 let _ = write!(out, "\\u{unit:04x}");
             }
         } else {
@@ -87,37 +64,28 @@ pub fn safe_json(json: &str) -> String {
     out
 }
 
-/// `text` cut at a character's border to at most `most` bytes.
+/// Truncates `text` to at most `most` bytes, at a character boundary.
 pub fn cut(text: &str, most: usize) -> &str {
     let end = (0..=most.min(text.len())).rev().find(|at| text.is_char_boundary(*at));
     &text[..end.unwrap_or_default()]
 }
 
-/// How many columns of a terminal `text` takes, by the measure that terminals have: each character by itself.
+/// The width of `text` in columns, measured per character as terminals do.
 pub fn columns(text: &str) -> usize {
-    text.chars().map(columns_of).sum()
+    text.chars().filter_map(char::width).sum()
 }
 
-/// `text`, cut to what takes at most `most` columns of a terminal.
+/// Truncates `text` to at most `most` columns, including the ellipsis.
 pub fn fitted(text: &str, most: usize) -> String {
     if columns(text) <= most {
         return text.to_owned();
     }
-    let mut left = most.saturating_sub(columns_of('…'));
-    let fits = |c: &char| {
-        let rest = left.checked_sub(columns_of(*c));
-        left = rest.unwrap_or_default();
-        rest.is_some()
-    };
-    text.chars().take_while(fits).chain(['…'].into_iter().take(most)).collect()
+    let prefixes = text.char_indices().map(|(end, _)| &text[..end]);
+    prefixes.take_while(|prefix| columns(prefix) < most).last().map_or(String::new(), |prefix| format!("{prefix}…"))
 }
 
-fn columns_of(c: char) -> usize {
-    c.width().unwrap_or_default()
-}
-
-/// `text`, which does not end in a newline, as one word of the command line of any POSIX shell. What a terminal must not
-/// get is left to printf: `$'…'` is not known to each of them.
+/// Quotes `text`, which must not end in a newline, as one word for any POSIX shell. Characters that are unsafe on a
+/// terminal go through printf, because not every shell supports `$'…'`.
 pub fn quoted(text: &str) -> String {
     if text.chars().any(is_unseen) {
         return printed(text);
@@ -136,7 +104,7 @@ fn printed(text: &str) -> String {
             '\'' => format.push_str(r"'\''"),
             '\\' => format.push_str(r"\\"),
             '%' => format.push_str("%%"),
-            // At the beginning it would be an option of printf's.
+            // printf would take a leading dash for an option.
             c if is_unseen(c) || c == '-' && at == 0 => {
                 for byte in c.encode_utf8(&mut [0; 4]).bytes() {
                     let _ = write!(format, "\\{byte:03o}");
@@ -152,7 +120,7 @@ fn is_unseen(c: char) -> bool {
     c.is_control() || is_deceptive(c)
 }
 
-/// A duration in two units at most, never more than it is: `300ms`, `3.3s`, `21s`, `2m10s`, `12m`, `1h2m`, `3d4h`.
+/// Formats a duration in at most two units, rounding down: `300ms`, `3.3s`, `21s`, `2m10s`, `12m`, `1h2m`, `3d4h`.
 pub fn short(duration: Duration) -> String {
     let (ms, s) = (duration.as_millis(), duration.as_secs());
     let two = |big: u64, big_unit: &str, small: u64, small_unit: &str| {
@@ -170,18 +138,18 @@ pub fn short(duration: Duration) -> String {
     }
 }
 
-/// [`short`] of milliseconds.
+/// [`short`] for milliseconds.
 pub fn short_ms(ms: u64) -> String {
     short(Duration::from_millis(ms))
 }
 
-/// Milliseconds since 1970 as an instant of RFC 3339 in UTC.
+/// Formats milliseconds since 1970 as an RFC 3339 timestamp in UTC.
 pub fn instant(ms: u64) -> String {
     let at = UNIX_EPOCH + Duration::from_millis(ms.min(LAST_INSTANT_MS));
     humantime::format_rfc3339_millis(at).to_string()
 }
 
-/// The path that a part of a URL names; or the rest of a sentence "the URL …".
+/// Decodes the path of a URL. The error completes the sentence "the URL …".
 pub fn decode_path(text: &str) -> Result<std::path::PathBuf, String> {
     let path = decode(text).ok_or("has a path with a bad percent-encoding")?;
     if path.chars().any(char::is_control) {
@@ -190,7 +158,7 @@ pub fn decode_path(text: &str) -> Result<std::path::PathBuf, String> {
     Ok(path.into())
 }
 
-/// The text with `%41` written out; none where that is not UTF-8, has a NUL, or where a `%` begins no pair of digits.
+/// Percent-decodes `text`. Returns `None` for invalid UTF-8, a NUL, or a `%` without two hex digits.
 pub fn decode(text: &str) -> Option<String> {
     let is_pair = |pair: &[u8]| pair.iter().all(u8::is_ascii_hexdigit);
     let mut signs = text.match_indices('%');
@@ -201,7 +169,7 @@ pub fn decode(text: &str) -> Option<String> {
     (!decoded.contains('\0')).then(|| decoded.into_owned())
 }
 
-/// A blank at an end, or a control character anywhere: the end of a sentence that begins with what has it.
+/// Describes leading or trailing whitespace, or any control character, as a phrase such as "ends in a tab".
 pub fn unseen(text: &str) -> Option<String> {
     let is_blank = |c: &char| c.is_whitespace() || c.is_control();
     let (first, last) = (text.chars().next().filter(is_blank), text.chars().next_back().filter(is_blank));
@@ -226,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_is_harmless_and_means_the_same() {
+    fn safe_json_is_printable_and_round_trips() {
         let text = "a\u{1b}[31m\u{9b}2J\u{202e}b\u{7f}\u{e0041}ü\n";
         let safe = safe_json(&serde_json::to_string(text).unwrap());
         assert!(!safe.chars().any(|c| c.is_control() || is_deceptive(c)) && safe.contains('ü'), "{safe}");
@@ -241,11 +209,9 @@ mod tests {
         for c in "\u{ad}\u{34f}\u{115f}\u{1160}\u{3164}\u{ffa0}\u{2800}\u{e0100}\u{180b}\u{fe00}".chars() {
             assert_eq!(escape(&c.to_string()), format!("\\u{{{:x}}}", u32::from(c)));
         }
-        // An emoji keeps the selector that gives it its colours, and a family its joiners.
-        assert_eq!(
-            escape("\u{2764}\u{fe0f} \u{1f468}\u{200d}\u{1f469}"),
-            "\u{2764}\u{fe0f} \u{1f468}\u{200d}\u{1f469}"
-        );
+        // Emoji keep their colour selector and their joiners.
+        let emoji = "\u{2764}\u{fe0f} \u{1f468}\u{200d}\u{1f469}";
+        assert_eq!(escape(emoji), emoji);
         assert_eq!(escape("schlüssel 鍵 'a' \\"), "schlüssel 鍵 'a' \\");
         assert_eq!(escape(&escape("\x1b")), escape("\x1b"));
         assert_eq!(shown_bytes(b"ok\xff\xfe\x1b", 80), r"ok\xff\xfe\x1b");
@@ -253,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn long_text_is_cut() {
+    fn long_text_is_truncated() {
         assert_eq!(shown("abcdef", 6), "abcdef");
         assert_eq!(shown("abcdefg", 6), "abcdef…");
         assert_eq!(shown("\x1b\x1b\x1b", 2), r"\x1b\x1b…");
@@ -262,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_terminal_shows_is_cut_by_its_columns() {
+    fn text_is_fitted_by_terminal_columns() {
         assert_eq!((columns("job"), columns("鍵:備份"), columns("e\u{301}")), (3, 7, 1));
         for (text, most, cut) in [
             ("abcdef", 6, "abcdef"),

@@ -1,13 +1,12 @@
-//! What users type. The doc comments here are the help and the man pages. Values are taken as text, and `settings.rs`
-//! gives them their meaning.
+//! The options. Their doc comments are the help and the man pages. Values stay text here; `settings.rs` interprets them.
 
 #![allow(
     clippy::doc_markdown,
     rustdoc::bare_urls,
     rustdoc::broken_intra_doc_links,
-    reason = "these texts are read as help, where a backquote is noise"
+    reason = "these comments are printed as help, where backticks are noise"
 )]
-#![allow(clippy::struct_excessive_bools, reason = "a switch of the command line is a bool")]
+#![allow(clippy::struct_excessive_bools, reason = "a command-line flag is a bool")]
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -16,61 +15,61 @@ use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum, ValueHint};
 
 /// Run a command while holding a lock that other hosts respect.
 ///
-/// rlock takes a lock on a store (a Redis server, or a directory of this host), runs a command while it holds it, and
-/// gives it back. The lock is a lease that rlock keeps renewing; should that ever fail, the command is dead before the
-/// lock can pass to anybody else. What rlock itself has to say goes to stderr, one line an event, and has an exit code
-/// of its own.
+/// rlock acquires a lock in a store (a Redis server, or a directory on this host), runs a command, and releases the
+/// lock. The lock is a lease that rlock keeps renewing; if renewal fails, the command is dead before anyone else can
+/// get the lock. rlock's own messages go to stderr, one line per event, and its errors have their own exit codes.
 #[derive(Debug, Parser)]
 #[command(name = "rlock", version, disable_help_subcommand = true, args_override_self = true, after_long_help = AFTER_HELP, next_line_help = false)]
 pub struct Cli {
-    /// The options that stand before or after the subcommand.
+    /// Options accepted before or after the subcommand.
     #[command(flatten)]
     pub global: Global,
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub task: TaskArgs,
 }
 
-/// The options of every subcommand.
+/// Options shared by all subcommands.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
     /// The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]
     ///
-    /// local: is a directory of this host, one for each user: /run/rlock for root, .local/state/rlock in the home of
-    /// others. It is taken where nothing names a store, and a line says so; RLOCK_URL=local: silences that line.
-    /// A password is taken from RLOCK_URL or the file (redis://USER:PASSWORD@HOST) or from --password-file, and
-    /// refused here, where every user of the host could read it.
-    // Several will be a quorum, which the last one alone must not stand for.
+    /// local: is a per-user directory on this host: /run/rlock for root, ~/.local/state/rlock for everyone else. If no
+    /// store is configured, rlock uses it and prints a notice; RLOCK_URL=local: silences the notice. Put a password in
+    /// RLOCK_URL or the config file (redis://USER:PASSWORD@HOST), or use --password-file. This option rejects passwords,
+    /// because every user of the host can read a command line.
+    // Append, so that a repeated --url (a future quorum) is detected instead of overridden.
     #[arg(long, global = true, value_name = "URL", value_hint = ValueHint::Other, env = "RLOCK_URL", hide_env_values = true, action = ArgAction::Append)]
     pub url: Option<OsString>,
     /// Whether the URL came from the environment.
     #[arg(skip)]
     pub url_from_environment: bool,
-    /// The file of defaults [default: /etc/rlock/config.toml]
+    /// The config file [default: /etc/rlock/config.toml]
     ///
-    /// TOML, for example `url = "redis://db1"`, under the names of these long options: conflict-exit-code, hold-at-least,
-    /// jitter, json, kill-after, label, max-runtime, no-forward, nonblock, on-lost, password-file, quiet, report, signal,
-    /// store-timeout, ttl, url, verbose, wait, wait-replicas. Those of `run` are its alone. The order is: option,
-    /// environment, file, default. There is no file per user, so that a run by hand meets the same store as cron.
+    /// A TOML file (for example `url = "redis://db1"`) with defaults for these long options: conflict-exit-code,
+    /// hold-at-least, jitter, json, kill-after, label, max-runtime, no-forward, nonblock, on-lost, password-file, quiet,
+    /// report, signal, store-timeout, ttl, url, verbose, wait, wait-replicas. Options of `run` apply only to `run`. The
+    /// command line overrides the environment, which overrides the file. There is no per-user file, so a manual run uses
+    /// the same store as cron.
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath, env = "RLOCK_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
-    /// Whether the file's name came from the environment.
+    /// Whether the config path came from the environment.
     #[arg(skip)]
     pub config_from_environment: bool,
-    /// How long the store may be silent before rlock gives up with 69 [default: 30s]
+    /// Exit 69 if the store does not respond for this long [default: 30s]
     #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub store_timeout: Option<String>,
-    /// Read the store's password from this file, again at every connect
+    /// Read the store's password from this file on every connect
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub password_file: Option<PathBuf>,
-    /// Print one JSON object a line instead of a table
+    /// Print one JSON object per line instead of a table
     #[arg(long, global = true)]
     pub json: bool,
-    /// Do not say that the lock is waited for; given twice (-qq), nor that it was busy
+    /// Suppress messages about waiting; -qq also suppresses the busy message
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub quiet: u8,
-    /// Say also what passes by itself: renewals that failed, locks that were restored
+    /// Also report transient events, such as failed renewals and restored locks
     #[arg(short, long, global = true)]
     pub verbose: bool,
 }
@@ -80,99 +79,118 @@ pub struct Global {
 pub enum TaskArgs {
     /// Run a command while holding the lock.
     ///
-    /// Waits for the lock unless -n is given, runs the command, and gives the lock back. The command keeps stdin, stdout,
-    /// stderr, its terminal and its exit code. It finds RLOCK_KEY, RLOCK_TOKEN (a number that only grows for a key, for a
-    /// resource that can refuse an older one) and RLOCK_CLAIM in its environment.
+    /// Waits for the lock unless -n is given, runs the command, and releases the lock. The command keeps its stdin, stdout,
+    /// stderr, terminal and exit code. Its environment gains RLOCK_KEY, RLOCK_CLAIM and RLOCK_TOKEN (a fencing token: it
+    /// only increases for a key, so a resource can reject an older one).
     ///
-    /// If rlock is killed, its keeper ends the command. If both are killed, the kernel kills the command's first process, but
-    /// not one that has changed user, and nothing that it has started. All die with rlock where it is the main process
-    /// of a systemd service, and where it is PID 1: in a container, or under `unshare --pid --fork --mount-proc rlock run`.
+    /// If rlock is killed, a helper process, the keeper, kills the command. If both are killed, the kernel kills the
+    /// command's first process (unless it has changed user) but none of its descendants. They all die with rlock if it is
+    /// the main process of a systemd service, or PID 1: in a container, or under `unshare --pid --fork --mount-proc rlock run`.
     Run(Box<RunArgs>),
-    /// Show who holds a key and who waits for it.
+    /// Show who holds a key and who is waiting for it.
     ///
-    /// Ends with 1 when one of the keys is free. A lock that is not rlock's is shown for what it is.
-    Inspect(Inspect),
-    /// List the keys that an rlock holds or waits for.
+    /// Exits 1 if any of the keys is free. Also describes locks held by other programs.
+    #[command(after_long_help = AFTER_INSPECT)]
+    Inspect {
+        /// The keys
+        #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+        keys: Vec<OsString>,
+    },
+    /// List the keys that rlock holds or is waiting for.
     ///
-    /// A key that another program holds is listed only where an rlock waits for it; `inspect` shows it.
-    List(List),
-    /// Print how long the lease of a key still runs.
+    /// A key held by another program is listed only while an rlock is waiting for it; `inspect` always shows it.
+    #[command(after_long_help = "Examples:\n  rlock list\n  rlock list 'job:*'")]
+    List {
+        /// List only keys that match this glob: * ? [a-z]
+        #[arg(value_hint = ValueHint::Other)]
+        pattern: Option<OsString>,
+    },
+    /// Print the time left on a key's lease.
     ///
-    /// A holder that lives renews its lease, so this is not when the key will be free. Ends with 1 when one of the keys
-    /// is free.
-    Ttl(Ttl),
+    /// A live holder renews its lease, so this does not predict when the key will be free. Exits 1 if any key is free.
+    #[command(after_long_help = "Examples:\n  rlock ttl job:backup\n  rlock ttl --ms job:backup")]
+    Ttl {
+        /// The keys
+        #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+        keys: Vec<OsString>,
+        /// Print milliseconds: -1 for a lock that never expires, -2 for a free key
+        #[arg(long)]
+        ms: bool,
+    },
     /// Take keys away from their holders.
     ///
-    /// Shows the holder and asks. Then the holder's rlock is told to stop its command; the key passes when the command is
-    /// dead, or when the lease of a holder that does not answer runs out. Waits until the key has passed. Of several keys
-    /// all are asked about first; then each is taken away in its turn, and the greatest exit code counts.
+    /// Shows the holder, asks for confirmation, tells the holder's rlock to stop its command, and waits. The key is
+    /// released once the command is dead or, if the holder does not respond, when its lease expires. With several keys,
+    /// all prompts come first, the keys are then released in order, and the highest exit code wins.
     ForceRelease(ForceRelease),
-    /// Print the completions of a shell.
-    Completions(Completions),
+    /// Print a shell completion script.
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
 }
 
-/// What `run` takes.
+/// The arguments of `run`.
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_RUN, override_usage = "rlock run [OPTIONS] -k <KEY> [--] <COMMAND>...\n       rlock run [OPTIONS] -k <KEY> -c <STRING>")]
 pub struct RunArgs {
-    /// What to lock: 1 to 512 bytes of text
+    /// The key to lock: 1 to 512 bytes of text
     #[arg(short, long = "key", value_name = "KEY", required = true, value_hint = ValueHint::Other)]
     pub keys: Vec<OsString>,
-    /// How long the lease runs unless renewed, 2s to 24h [default: 30s]
+    /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
     ///
-    /// rlock renews it every third of this. It is how long others wait when this host dies, and how long the store
-    /// may be away before the command is stopped. 5s and more is advised. A command with thousands of processes takes long
-    /// to die, and is killed that much earlier: 8,000 processes and threads want a ttl of 3s, 30,000 one of 10s, 90,000
-    /// one of 30s; of more not all may be dead when the lease ends.
+    /// rlock renews the lease every third of the ttl. The ttl bounds how long others wait if this host dies, and how long
+    /// the store can be down before the command is stopped. Use 5s or more. A command with thousands of processes takes
+    /// longer to die, so it is killed earlier: 8,000 processes and threads need a ttl of 3s, 30,000 need 10s and 90,000
+    /// need 30s. Beyond that, some may still be alive when the lease expires.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
-    /// Do not wait: end with 75 when the lock is held
+    /// Do not wait: exit 75 if the lock is held
     #[arg(short, long, visible_alias = "nb", conflicts_with = "wait")]
     pub nonblock: bool,
-    /// Wait at most this long for the lock, then end with 75 [default: for ever]
+    /// Wait at most this long for the lock, then exit 75 [default: forever]
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, visible_alias = "timeout")]
     pub wait: Option<String>,
-    /// Take the lock exclusively, which is the default
+    /// Take an exclusive lock (the default)
     #[arg(short = 'x', long, short_alias = 'e')]
     pub exclusive: bool,
     /// The exit code when the lock is busy [default: 75]
     #[arg(short = 'E', long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub conflict_exit_code: Option<String>,
-    /// Do nothing, silently and with exit code 0, when the lock is held: -n -qq -E 0, the form for cron
+    /// Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0
     #[arg(long, conflicts_with_all = ["wait", "conflict_exit_code"])]
     pub skip: bool,
     /// What to do when the lease is about to be lost [default: terminate]
     #[arg(long, value_name = "WHAT")]
     pub on_lost: Option<OnLostArg>,
-    /// The first signal of --on-lost terminate [default: TERM]
+    /// The signal that --on-lost terminate sends first [default: TERM]
     #[arg(long, value_name = "SIGNAL", value_hint = ValueHint::Other)]
     pub signal: Option<String>,
     /// The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub kill_after: Option<String>,
-    /// Stop the command when it has run this long, then end with 124 [default: never]
+    /// Stop the command after this long and exit 124 [default: never]
     ///
-    /// Its whole tree gets the signal of --signal and, after --kill-after, KILL; then the lock is given back.
-    /// A process that runs as somebody else (sudo) cannot be stopped: the lock is held until it has ended. `sudo rlock run`
-    /// can stop it.
+    /// The whole process tree gets --signal, then KILL after --kill-after, and the lock is released. rlock cannot stop a
+    /// process that runs as another user (sudo), and holds the lock until it exits. Use `sudo rlock run` instead.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub max_runtime: Option<String>,
-    /// Keep the lock until this long after the command's start, also when it ends sooner [default: 0]
+    /// Keep the lock this long after the command starts, even if it exits sooner [default: 0]
     ///
-    /// rlock ends with the command; the lease then runs out by itself. For a job that several hosts start at about the
-    /// same time, and that is to run once.
+    /// rlock exits with the command and leaves the lease to expire. Use this for a job that several hosts start at about
+    /// the same time but that should run only once.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub hold_at_least: Option<String>,
-    /// Wait a random time, at most this long, before asking for the lock [default: 0]
+    /// Sleep for a random time up to this long before requesting the lock [default: 0]
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub jitter: Option<String>,
-    /// Hold the lock only while this many of the server's replicas have it too, else end with 69 [default: 0]
+    /// Require this many replicas to acknowledge the lock, or exit 69 [default: 0]
     ///
-    /// Redis only. A renewal that too few replicas have in time does not count, and the command is stopped before the
-    /// lease ends. It narrows what a failover can lose, and cannot rule it out.
+    /// Redis only. A renewal counts only if enough replicas acknowledge it in time; otherwise the command is stopped
+    /// before the lease expires. This makes losing a lock in a failover less likely, but not impossible.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub wait_replicas: Option<String>,
-    /// A word for people, shown beside the holder
+    /// A note shown next to the holder
     #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
     pub label: Option<OsString>,
     /// Append the outcome as one line of JSON to a file, or write it to an open descriptor
@@ -180,13 +198,13 @@ pub struct RunArgs {
     pub report: Option<OsString>,
     /// Do not forward signals to the command
     ///
-    /// For a sender that signals the whole process group, so that the command gets each signal once.
+    /// Use this if the sender signals the whole process group, so that the command gets each signal only once.
     #[arg(long)]
     pub no_forward: bool,
-    /// Run this with /bin/sh
+    /// Run this string with /bin/sh
     #[arg(short = 'c', value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
     pub shell: Option<OsString>,
-    /// The command and its arguments, passed on as they are
+    /// The command and its arguments, passed verbatim
     #[arg(value_name = "COMMAND", trailing_var_arg = true, required_unless_present = "shell", value_hint = ValueHint::CommandWithArguments)]
     pub command: Vec<OsString>,
 }
@@ -194,76 +212,36 @@ pub struct RunArgs {
 /// What to do when the lease is about to be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum OnLostArg {
-    /// The signal, then KILL: the command is dead before the lock can pass
+    /// Send --signal, then KILL: the command is dead before anyone else gets the lock
     Terminate,
-    /// KILL at once
+    /// Send KILL immediately
     Kill,
-    /// Say so and let the command go on without the lock
+    /// Print a warning and let the command continue without the lock
     Warn,
 }
 
-/// What `inspect` takes.
-#[derive(Debug, Args)]
-#[command(
-    after_long_help = "Examples:\n  rlock inspect job:backup\n  rlock inspect --json job:backup | jq -r .holders[].host"
-)]
-pub struct Inspect {
-    /// What is locked
-    #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
-    pub keys: Vec<OsString>,
-}
-
-/// What `list` takes.
-#[derive(Debug, Args)]
-#[command(after_long_help = "Examples:\n  rlock list\n  rlock list 'job:*'")]
-pub struct List {
-    /// Only the keys that this glob matches: * ? [a-z]
-    #[arg(value_name = "PATTERN", value_hint = ValueHint::Other)]
-    pub pattern: Option<OsString>,
-}
-
-/// What `ttl` takes.
-#[derive(Debug, Args)]
-#[command(after_long_help = "Examples:\n  rlock ttl job:backup\n  rlock ttl --ms job:backup")]
-pub struct Ttl {
-    /// What is locked
-    #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
-    pub keys: Vec<OsString>,
-    /// In milliseconds: -1 for a lock without end, -2 for a free key
-    #[arg(long)]
-    pub ms: bool,
-}
-
-/// What `force-release` takes.
+/// The arguments of `force-release`.
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_FORCE_RELEASE)]
 pub struct ForceRelease {
-    /// What is locked
+    /// The keys
     #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
     pub keys: Vec<OsString>,
-    /// Only if this claim holds the key or waits for it, as `inspect` shows it
+    /// Act only on this holding or waiting claim, as shown by `inspect`
     #[arg(long, value_name = "CLAIM", value_hint = ValueHint::Other)]
     pub claim: Option<String>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,
-    /// Pass the key on at once, while the holder's command may still run: two may run side by side
+    /// Release the key without waiting for the holder's command to stop: two commands may overlap
     #[arg(long)]
     pub now: bool,
-    /// How long to wait for the key to pass [default: until the lease ends and 2s]
+    /// How long to wait for the release [default: until 2s after the lease expires]
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, conflicts_with = "now")]
     pub wait: Option<String>,
 }
 
-/// What `completions` takes.
-#[derive(Debug, Args)]
-pub struct Completions {
-    /// Which shell
-    #[arg(value_name = "SHELL")]
-    pub shell: Shell,
-}
-
-/// The shells that have completions.
+/// The shells that have a completion script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Shell {
     /// bash
@@ -285,9 +263,12 @@ Examples:
 
 `rlock run --help` lists the exit codes.";
 
+const AFTER_INSPECT: &str =
+    "Examples:\n  rlock inspect job:backup\n  rlock inspect --json job:backup | jq -r .holders[].host";
+
 const AFTER_RUN: &str = "\
 Exit codes:
-  the command's own; rlock dies of the signal that the command died of
+  the command's own; if a signal killed the command, rlock dies of the same signal
   64   usage, or a question that nobody is there to answer
   69   the store is unreachable or failing
   70   a fault of rlock's own
@@ -308,24 +289,22 @@ Examples:
 
 const AFTER_FORCE_RELEASE: &str = "\
 Exit codes:
-  0    the key has passed, or was not held
-  1    left alone: held by another claim, not confirmed, or not rlock's and without --now
-  64   nobody is there to answer: give --yes
-  75   the key has not passed within -w
+  0    the key was released, or was not held
+  1    left alone: held by another claim, not confirmed, or another program's lock without --now
+  64   no terminal to confirm on: use --yes
+  75   the key was not released within -w
 
 Examples:
   rlock force-release job:backup
   rlock force-release --yes --claim 0123456789abcdef0123456789abcdef job:backup";
 
-/// What stands for an option of flock(1) that rlock has not.
+/// Advice for a flock(1) option that rlock lacks.
 pub(super) fn flock_hint(option: &str) -> Option<&'static str> {
     Some(match option {
-        "-s" | "--shared" => "shared locks are not offered yet, a lock is exclusive",
-        "-u" | "--unlock" => {
-            "the lock is given back when the command ends; rlock force-release KEY takes it away before"
-        }
-        "-o" | "--close" => "leave it out, the command never inherits the lock",
-        "-F" | "--no-fork" => "leave it out, rlock stays beside the command to renew the lock and to give it back",
+        "-s" | "--shared" => "shared locks are not supported yet",
+        "-u" | "--unlock" => "the lock is released when the command exits, or earlier by rlock force-release KEY",
+        "-o" | "--close" => "omit it, the command never inherits the lock",
+        "-F" | "--no-fork" => "omit it, rlock must keep running to renew and release the lock",
         _ => return None,
     })
 }
@@ -337,12 +316,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_definition_holds_together() {
+    fn the_definition_is_consistent() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn no_help_text_shows_the_environment() {
+    fn help_hides_the_values_of_environment_variables() {
         let help = Cli::command().render_long_help().to_string();
         assert!(help.contains("[env: RLOCK_URL]"), "{help}");
     }

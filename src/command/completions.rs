@@ -1,5 +1,4 @@
-//! `rlock completions`: what a shell needs to complete rlock's words, the keys that are held, and the words of the
-//! wrapped command.
+//! `rlock completions`: shell scripts that complete rlock's options, held keys and the wrapped command.
 
 use clap::CommandFactory as _;
 use clap_complete::shells::{Bash, Fish, Zsh};
@@ -8,17 +7,17 @@ use crate::cli::{Cli, Shell};
 use crate::exit::{Code, Exit};
 use crate::report;
 
-/// For sed: the keys in what `list --json` prints, one a line. Without two backslashes in a row, which fish would take
-/// for one. A key that has to be written with `\u` is left out: nobody could type it.
+/// A sed script that extracts one key per line from `list --json`. It avoids double backslashes, which fish would
+/// collapse, and skips keys that contain a `\u` escape, which nobody could type.
 const KEYS: &str = r#"s/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :key; s/[\](["\])/\1/g; p"#;
 
-/// Prints the completions of `shell`.
+/// Prints the completion script for `shell`.
 pub fn completions(shell: Shell) -> anyhow::Result<Exit> {
     report::print(&script(shell))?;
     Ok(Code::Ok.exit())
 }
 
-/// The completions of `shell`.
+/// The completion script for `shell`.
 pub fn script(shell: Shell) -> String {
     let (mut command, mut out) = (Cli::command(), Vec::new());
     match shell {
@@ -33,7 +32,7 @@ pub fn script(shell: Shell) -> String {
         Shell::Zsh => {
             let keyed = made
                 .replace(":KEY:' \\", ":KEY:_rlock_keys' \\")
-                .replace(" -- What is locked:' \\", " -- What is locked:_rlock_keys' \\")
+                .replace(" -- The keys:' \\", " -- The keys:_rlock_keys' \\")
                 .replace(":SIGNAL:' \\", ":SIGNAL:_signals' \\")
                 .replace("    (rlock)\n", "    (rlock)\n        local -A _rlock_opt_args=(\"${(@kv)opt_args}\")\n");
             keyed.replacen("_rlock() {", &(words(include_str!("completions/words.zsh")) + "\n_rlock() {"), 1)
@@ -53,14 +52,13 @@ pub fn script(shell: Shell) -> String {
     }
 }
 
-/// The options that take a value, as they are typed.
+/// Every spelling of every option that takes a value.
 fn valued(command: &clap::Command) -> Vec<String> {
     let all = std::iter::once(command).chain(command.get_subcommands()).flat_map(clap::Command::get_arguments);
     let mut names = Vec::new();
     for option in all.filter(|arg| !arg.is_positional() && arg.get_action().takes_values()) {
-        names
-            .extend(option.get_short_and_visible_aliases().unwrap_or_default().iter().map(|short| format!("-{short}")));
-        names.extend(option.get_long_and_visible_aliases().unwrap_or_default().iter().map(|long| format!("--{long}")));
+        names.extend(option.get_short_and_visible_aliases().iter().flatten().map(|short| format!("-{short}")));
+        names.extend(option.get_long_and_visible_aliases().iter().flatten().map(|long| format!("--{long}")));
     }
     names.sort();
     names.dedup();

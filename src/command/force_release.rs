@@ -1,7 +1,7 @@
 //! `rlock force-release`: takes keys away from their holders.
 //!
-//! What is shown and confirmed is a claim, by its id; whoever came to hold the key since is left alone. The holder is
-//! told to stop its command, and only when that is dead, or its lease has run out, does the key pass.
+//! The user sees and confirms specific claims, by id; any claim that acquires the key later is left alone. The holder
+//! is told to stop its command, and the key is released only once the command is dead or the lease has expired.
 
 mod stop;
 
@@ -10,125 +10,126 @@ use std::io::{BufRead as _, BufReader, IsTerminal as _, Write as _};
 
 use serde::Serialize;
 
-use super::{Client, json};
+use super::client::{Client, catch_sigint};
 use crate::claim::{ClaimId, Entry, Op};
 use crate::exit::{Code, Error, Exit};
 use crate::key::Key;
-use crate::report::{ForeignView, HolderView, inspect_hint};
+use crate::report::{ForeignView, HolderView, KeyView, inspect_hint};
 use crate::settings::{ForceReleaseSettings, Settings};
 use crate::store::{Foreign, Look, StoreError};
 use crate::text::{escape, quoted, shown};
 
-/// What is to be taken away.
+/// What to remove from a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Target {
     /// Nothing holds the key.
     Nothing,
-    /// Another claim than the one that was named.
+    /// The holder is not the claim given with `--claim`.
     Another,
-    /// These hold it.
+    /// The claims that hold the key.
     Holders(Vec<Entry>),
-    /// The one that was named waits.
+    /// The claim given with `--claim` is only waiting.
     Waiter(Entry),
-    /// What is not rlock's holds it.
+    /// Another program holds the key.
     Foreign(Foreign),
 }
 
-/// How it ended.
+/// The result for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum ReleaseOutcome {
-    /// Its holder has let it go, or its lease has run out.
+enum Verdict {
+    /// The holder released the key, or its lease expired.
     Passed,
-    /// It was taken away with `--now`; the holder's command may still have run.
+    /// The key was released with `--now`; the holder's command may still have been running.
     PassedAtOnce,
-    /// Nobody held it.
+    /// The key was already free.
     NotHeld,
-    /// The claim that was named only waited, and was removed from the queue.
+    /// The given claim was only waiting, and was removed from the queue.
     WaiterRemoved,
-    /// What was not rlock's was removed.
+    /// Another program's lock was removed.
     ForeignRemoved,
-    /// Nothing was done: another claim holds it, it was not confirmed, or it is not rlock's and `--now` was not given.
+    /// Nothing was done: another claim holds the key, the user declined, or another program's lock needs `--now`.
     LeftAlone,
-    /// Its holder still had it when the time was over.
+    /// The holder still had the key when the wait timed out.
     NotPassed,
 }
 
-impl ReleaseOutcome {
-    fn code(self) -> u8 {
-        match self {
-            Self::LeftAlone => Code::No.number(),
-            Self::NotPassed => Code::Busy.number(),
-            Self::Passed | Self::PassedAtOnce | Self::NotHeld | Self::WaiterRemoved | Self::ForeignRemoved => {
-                Code::Ok.number()
-            }
-        }
-    }
-}
-
-/// How it ended, and the line that says so.
-type Ended = (ReleaseOutcome, String);
+/// A verdict and the message that explains it.
+type Explained = (Verdict, String);
 
 #[derive(Serialize)]
 struct ReleaseView<'a> {
-    /// The version of this form.
+    /// The format version.
     v: u8,
-    /// What was to be taken away.
+    /// The key.
     key: &'a str,
     /// The store, without secrets.
     store: &'a str,
-    /// What became of it.
-    outcome: ReleaseOutcome,
-    /// The exit code of this key.
+    /// One of the outcomes below.
+    outcome: Verdict,
+    /// The exit code for this key.
     code: u8,
-    /// The line that says so.
+    /// The outcome as a message.
     why: &'a str,
-    /// Those who held it, as `rlock inspect --json` shows them.
+    /// The holders beforehand, as in `rlock inspect --json`.
     holders: &'a [HolderView],
-    /// What held it and is not rlock's, likewise.
+    /// Another program's lock on the key, as in `rlock inspect --json`.
     foreign: Option<&'a ForeignView>,
 }
 
-/// Takes the keys away, each in its turn, after all were asked about: whoever answers questions need not stay. 0 when all
-/// have passed or were not held, 1 when one was left alone, 75 when one has not passed; of several the greatest.
+/// Confirms all keys first, so that the user need not stay, then releases them in order. Exits with the highest code of
+/// any key: 0 if released or not held, 1 if left alone, 75 if the wait timed out.
 pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let cases = force.keys.iter().map(|key| Case::open(&mut client, force, key)).collect::<anyhow::Result<Vec<_>>>()?;
-    // From here on there may be something to say when a signal comes.
-    if cases.iter().any(Case::is_to_be_waited_for) {
-        stop::take_sigint(&client)?;
+    // An interrupted wait must report whether the holder was told to stop.
+    if !force.now && cases.iter().any(|case| matches!(case.target, Target::Holders(_)) && !case.is_declined) {
+        catch_sigint(&client.cancel)?;
     }
     let mut worst = Code::Ok.number();
     for case in &cases {
         let (outcome, why) = case.carry_out(&mut client)?;
-        case.tell(&client, settings, outcome, &why)?;
-        worst = worst.max(outcome.code());
+        let code = match outcome {
+            Verdict::LeftAlone => Code::No.number(),
+            Verdict::NotPassed => Code::Busy.number(),
+            _ => Code::Ok.number(),
+        };
+        let KeyView { key, store, holders, foreign, .. } = &case.view;
+        if outcome == Verdict::NotHeld {
+            client.note_default_store();
+            client.hint_at_list(key);
+        }
+        if settings.output.json {
+            let view = ReleaseView { v: 1, key, store, outcome, code, why: &why, holders, foreign: foreign.as_ref() };
+            client.print([view], String::new)?;
+        } else {
+            client.voice.say(&why);
+        }
+        worst = worst.max(code);
     }
     Ok(Exit::Code(worst))
 }
 
-/// One key that is to be taken away, as it was shown, and what was answered.
+/// One key to release, as the user saw it, and the user's answer.
 struct Case<'a> {
     key: &'a Key,
     force: &'a ForceReleaseSettings,
     target: Target,
-    holders: Vec<HolderView>,
-    foreign: Option<ForeignView>,
-    /// What holds it, and the same once it no longer does.
+    view: KeyView,
+    /// The key as it appears in messages.
+    name: String,
+    /// The holder as described while it holds the key, and afterwards.
     is: String,
     was: String,
-    /// What came of a question that was not answered with yes.
-    declined: Option<Ended>,
+    is_declined: bool,
 }
 
 impl<'a> Case<'a> {
-    /// Looks, and asks.
-    fn open(client: &mut Client, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
+    /// Looks at the key and asks for confirmation.
+    fn open(client: &mut Client<'_>, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
         let look = client.look(key)?;
-        let view = |held: &Entry| HolderView::new(held, look.condemned.contains(&held.id), look.now_ms);
-        let holders: Vec<HolderView> = look.holders.iter().map(view).collect();
-        let foreign = look.foreign.as_ref().map(ForeignView::new);
-        let (is, was) = match (&holders[..], &foreign) {
+        let (view, name) = (client.view(key, &look), shown(key.as_str(), 120));
+        let (is, was) = match (&view.holders[..], &view.foreign) {
             ([first, more @ ..], _) => {
                 let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
                 (first.line() + &more, first.past() + &more)
@@ -136,173 +137,100 @@ impl<'a> Case<'a> {
             ([], Some(foreign)) => (foreign.line(), foreign.what.clone()),
             ([], None) => (String::new(), String::new()),
         };
-        let target = target(&look, force.claim);
-        let mut case = Self { key, force, target, holders, foreign, is, was, declined: None };
-        case.declined = case.ask()?;
-        Ok(case)
+        let case = Self { key, force, target: target(&look, force.claim), view, name, is, was, is_declined: false };
+        Ok(Self { is_declined: !force.yes && !case.confirm()?, ..case })
     }
 
-    fn shown(&self) -> String {
-        shown(self.key.as_str(), 120)
-    }
-
-    /// None for yes, and where there is nothing to ask; else what came of it.
-    fn ask(&self) -> Result<Option<Ended>, Error> {
-        let held = format!("`{}` is held by {}", self.shown(), self.is);
-        match &self.target {
-            Target::Waiter(waiter) => {
-                self.confirm(&format!("claim {} waits for `{}`", waiter.id, self.shown()), "Remove it from the queue?")
-            }
-            Target::Holders(targets) if !may_run(targets) => self.confirm(&held, "Free the key?"),
-            Target::Holders(_) if self.force.now => {
-                self.confirm(&held, "Pass the key on at once, while the command may still run?")
-            }
-            Target::Holders(_) => self.confirm(&held, "Stop the command and free the key?"),
-            Target::Foreign(found) if self.force.now && !found.seen.is_empty() => {
-                self.confirm(&held, "Remove it, whatever it protects?")
-            }
-            Target::Foreign(_) | Target::Nothing | Target::Another => Ok(None),
-        }
-    }
-
-    fn confirm(&self, shown: &str, question: &str) -> Result<Option<Ended>, Error> {
-        if self.force.yes {
-            return Ok(None);
-        }
-        let Some(answer) = answer(&format!("rlock: {}\n{question} [y/N] ", escape(shown))) else {
-            return Err(Code::Usage.error(format!("{shown}; nobody is there to confirm: give --yes")));
+    /// Returns true if the user agrees or nothing needs confirming. Fails with 64 if there is no terminal.
+    fn confirm(&self) -> Result<bool, Error> {
+        let question = match &self.target {
+            Target::Waiter(_) => "Remove it from the queue?",
+            Target::Holders(targets) if !may_run(targets) => "Free the key?",
+            Target::Holders(_) if self.force.now => "Pass the key on at once, while the command may still run?",
+            Target::Holders(_) => "Stop the command and free the key?",
+            Target::Foreign(found) if self.force.now && !found.seen.is_empty() => "Remove it, whatever it protects?",
+            Target::Foreign(_) | Target::Nothing | Target::Another => return Ok(true),
         };
-        let is_yes = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
-        Ok((!is_yes).then(|| (ReleaseOutcome::LeftAlone, format!("`{}` is left alone", self.shown()))))
+        let state = match &self.target {
+            Target::Waiter(waiter) => format!("claim {} waits for `{}`", waiter.id, self.name),
+            _ => format!("`{}` is held by {}", self.name, self.is),
+        };
+        let answer = prompt(&format!("rlock: {}\n{question} [y/N] ", escape(&state)))
+            .ok_or_else(|| Code::Usage.error(format!("{state}; nobody is there to confirm: give --yes")))?;
+        Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
     }
 
-    fn is_to_be_waited_for(&self) -> bool {
-        matches!(self.target, Target::Holders(_)) && !self.force.now && self.declined.is_none()
+    fn carry_out(&self, client: &mut Client<'_>) -> anyhow::Result<Explained> {
+        let Self { name, is, was, .. } = self;
+        Ok(match &self.target {
+            _ if self.is_declined => (Verdict::LeftAlone, format!("`{name}` is left alone")),
+            Target::Nothing => (Verdict::NotHeld, format!("`{name}` was not held")),
+            Target::Another => (Verdict::LeftAlone, format!("`{name}` is held by {is}, not by that claim; left alone")),
+            Target::Foreign(found) => self.remove_foreign(client, found)?,
+            &Target::Waiter(Entry { id, ttl_ms, .. }) => {
+                client.obey(self.key, &Op::Drop { id, ttl_ms })?;
+                (Verdict::WaiterRemoved, format!("claim {id} waited for `{name}`; removed"))
+            }
+            Target::Holders(targets) if self.force.now => {
+                for &Entry { id, ttl_ms, .. } in targets {
+                    // Condemning wakes the holder immediately; it would notice a drop only at its next renewal.
+                    client.obey(self.key, &Op::Condemn { id, ttl_ms })?;
+                    client.obey(self.key, &Op::Drop { id, ttl_ms })?;
+                }
+                let overlap = "two may run side by side until that command is stopped";
+                let risk = if may_run(targets) { overlap } else { "its command had ended" };
+                (Verdict::PassedAtOnce, format!("`{name}` was held by {was}; passed on at once: {risk}"))
+            }
+            Target::Holders(targets) => stop::stop_and_wait(client, self, targets)?,
+        })
     }
 
-    fn carry_out(&self, client: &mut Client) -> anyhow::Result<Ended> {
-        if let Some(declined) = &self.declined {
-            return Ok(declined.clone());
-        }
-        let key = self.shown();
-        match &self.target {
-            Target::Nothing => Ok((ReleaseOutcome::NotHeld, format!("`{key}` was not held"))),
-            Target::Another => Ok((
-                ReleaseOutcome::LeftAlone,
-                format!("`{key}` is held by {}, not by that claim; left alone", self.is),
-            )),
-            Target::Foreign(found) => self.remove_foreign(client, found),
-            Target::Waiter(waiter) => self.remove(client, waiter),
-            Target::Holders(targets) if self.force.now => self.pass_at_once(client, targets),
-            Target::Holders(targets) => stop::stop_and_wait(client, self, targets),
-        }
-    }
-
-    fn tell(&self, client: &Client, settings: &Settings, outcome: ReleaseOutcome, why: &str) -> anyhow::Result<()> {
-        if outcome == ReleaseOutcome::NotHeld {
-            client.say_where();
-            client.hint_at_list([self.key]);
-        }
-        if !settings.output.json {
-            client.voice.say(why);
-            return Ok(());
-        }
-        client.print(&json(&ReleaseView {
-            v: 1,
-            key: self.key.as_str(),
-            store: &client.name(),
-            outcome,
-            code: outcome.code(),
-            why,
-            holders: &self.holders,
-            foreign: self.foreign.as_ref(),
-        })?)?;
-        Ok(())
-    }
-
-    fn remove_foreign(&self, client: &mut Client, found: &Foreign) -> anyhow::Result<Ended> {
-        let key = self.shown();
+    fn remove_foreign(&self, client: &mut Client<'_>, found: &Foreign) -> anyhow::Result<Explained> {
+        let Self { key, name, is, was, .. } = self;
+        let left_alone = |why: String| Ok((Verdict::LeftAlone, format!("`{name}` {why}")));
         if !self.force.now {
-            let hint =
-                if found.seen.is_empty() { String::new() } else { "; --now removes it, whatever it protects".into() };
-            return Ok((ReleaseOutcome::LeftAlone, format!("`{key}` is held by {}; left alone{hint}", self.is)));
+            let hint = if found.seen.is_empty() { "" } else { "; --now removes it, whatever it protects" };
+            return left_alone(format!("is held by {is}; left alone{hint}"));
         }
         if found.seen.is_empty() {
-            let cli = client.at.url.redis_cli(client.at.options.password_file.is_some());
-            let hint = cli.map(|cli| format!(" (to remove it: {cli} DEL {})", quoted(self.key.as_str())));
-            return Ok((
-                ReleaseOutcome::LeftAlone,
-                format!(
-                    "`{key}` is held by {}, which rlock does not remove; left alone{}",
-                    self.is,
-                    hint.unwrap_or_default()
-                ),
-            ));
+            let cli = client.settings.url.redis_cli(client.settings.options.password_file.is_some());
+            let hint =
+                cli.map(|cli| format!(" (to remove it: {cli} DEL {})", quoted(key.as_str()))).unwrap_or_default();
+            return left_alone(format!("is held by {is}, which rlock does not remove; left alone{hint}"));
         }
-        // A try without an answer may have removed it, and then the next one finds nothing to remove.
+        // An unanswered attempt may have removed the lock, in which case the retry finds nothing.
         let mut is_unsure = false;
-        let removed = client.ask(|store, by| {
-            let answer = store.remove_foreign(self.key, found, by);
-            is_unsure |= matches!(answer, Err(StoreError::Indeterminate(_)));
-            answer
+        let removed = client.request(|store, by| {
+            let reply = store.remove_foreign(key, found, by);
+            is_unsure |= matches!(reply, Err(StoreError::Indeterminate(_)));
+            reply
         })?;
-        if removed || is_unsure && client.look(self.key)?.foreign.is_none() {
-            Ok((ReleaseOutcome::ForeignRemoved, format!("`{key}` was held by {}; removed", self.was)))
-        } else {
-            Ok((
-                ReleaseOutcome::LeftAlone,
-                format!("`{key}` has changed since it was shown; left alone ({})", inspect_hint(self.key.as_str())),
-            ))
+        if removed || is_unsure && client.look(key)?.foreign.is_none() {
+            return Ok((Verdict::ForeignRemoved, format!("`{name}` was held by {was}; removed")));
         }
-    }
-
-    fn remove(&self, client: &mut Client, waiter: &Entry) -> anyhow::Result<Ended> {
-        let drop = Op::Drop { id: waiter.id, ttl_ms: waiter.ttl_ms };
-        client.ask(|store, by| store.obey(self.key, &drop, by))?;
-        Ok((ReleaseOutcome::WaiterRemoved, format!("claim {} waited for `{}`; removed", waiter.id, self.shown())))
-    }
-
-    fn pass_at_once(&self, client: &mut Client, targets: &[Entry]) -> anyhow::Result<Ended> {
-        for held in targets {
-            let (id, ttl_ms) = (held.id, held.ttl_ms);
-            // A mark calls its holder at once; of the drop it would hear only with its next renewal.
-            for op in [Op::Condemn { id, ttl_ms }, Op::Drop { id, ttl_ms }] {
-                client.ask(|store, by| store.obey(self.key, &op, by))?;
-            }
-        }
-        let then = if may_run(targets) {
-            "passed on at once: two may run side by side until that command is stopped"
-        } else {
-            "passed on at once: its command had ended"
-        };
-        Ok((ReleaseOutcome::PassedAtOnce, format!("`{}` was held by {}; {then}", self.shown(), self.was)))
+        left_alone(format!("has changed since it was shown; left alone ({})", inspect_hint(key.as_str())))
     }
 }
 
-/// Whether there is a command behind one of them: a key may also be kept after its command has ended.
+/// Whether any target still has a command. `--hold-at-least` keeps a key after its command has exited.
 fn may_run(targets: &[Entry]) -> bool {
     targets.iter().any(|held| held.process)
 }
 
 fn target(look: &Look, claim: Option<ClaimId>) -> Target {
-    match (claim, &look.foreign) {
-        (None, Some(foreign)) => Target::Foreign(foreign.clone()),
-        (None, None) if look.holders.is_empty() => Target::Nothing,
-        (None, None) => Target::Holders(look.holders.clone()),
-        (Some(id), _) => {
-            let of = |entries: &[Entry]| entries.iter().find(|entry| entry.id == id).cloned();
-            match (of(&look.holders), of(&look.queue)) {
-                (Some(held), _) => Target::Holders(vec![held]),
-                (None, Some(waiter)) => Target::Waiter(waiter),
-                (None, None) if look.is_free() => Target::Nothing,
-                (None, None) => Target::Another,
-            }
-        }
+    let named = |entries: &[Entry]| entries.iter().find(|entry| Some(entry.id) == claim).cloned();
+    match (named(&look.holders), named(&look.queue), &look.foreign) {
+        (Some(holder), ..) => Target::Holders(vec![holder]),
+        (_, Some(waiter), _) => Target::Waiter(waiter),
+        _ if look.is_free() => Target::Nothing,
+        _ if claim.is_some() => Target::Another,
+        (.., Some(foreign)) => Target::Foreign(foreign.clone()),
+        (.., None) => Target::Holders(look.holders.clone()),
     }
 }
 
-/// The answer of whoever sits at the terminal; none where there is no terminal.
-fn answer(question: &str) -> Option<String> {
+/// Asks on the terminal and returns the answer, or `None` if there is no terminal.
+fn prompt(question: &str) -> Option<String> {
     let mut line = String::new();
     if let Ok(mut terminal) = OpenOptions::new().read(true).write(true).open("/dev/tty") {
         terminal.write_all(question.as_bytes()).ok()?;
@@ -320,18 +248,10 @@ fn answer(question: &str) -> Option<String> {
 mod tests {
     use super::*;
     use crate::claim::Limit;
+
     fn entry(id: u128) -> Entry {
-        let (limit, record) = (Limit::EXCLUSIVE, String::new());
-        Entry {
-            id: ClaimId::from_bits(id),
-            limit,
-            process: true,
-            number: 1,
-            since_ms: 0,
-            until_ms: 9,
-            ttl_ms: 9,
-            record,
-        }
+        let (id, limit, record) = (ClaimId::from_bits(id), Limit::EXCLUSIVE, String::new());
+        Entry { id, limit, process: true, number: 1, since_ms: 0, until_ms: 9, ttl_ms: 9, record }
     }
 
     fn found(claim: Option<u128>, look: &Look) -> Target {
@@ -339,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_named_is_a_target() {
+    fn a_named_claim_is_the_only_target() {
         let foreign = Foreign { kind: "hash".into(), what: "a hash".into(), value: vec![], left: None, seen: vec![] };
         let free = Look::default();
         let held = Look { holders: vec![entry(1)], queue: vec![entry(2)], ..Look::default() };

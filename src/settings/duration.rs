@@ -3,56 +3,37 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use humantime::DurationError::{self, NumberOverflow};
+
 use crate::text::unseen;
 
 /// A year, the longest wait.
 pub(super) const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// The duration that `text` says, or why it is refused, with the range: the rest of a sentence that begins with its
-/// name.
+/// Parses a duration within `range`. The error follows the option's name in a message, and states the range.
 pub(super) fn parse(text: &str, range: &RangeInclusive<Duration>) -> Result<Duration, String> {
     let accepted = || format!("from {} to {}", exact(*range.start()), exact(*range.end()));
     if let Some(what) = unseen(text).filter(|_| !text.trim().is_empty()) {
         return Err(format!("`{text}` {what}; take it out, and give a duration {}", accepted()));
     }
     match read(text) {
-        Read::Value(value) if range.contains(&value) => Ok(value),
-        Read::Value(_) | Read::TooLarge => Err(format!("`{text}` is out of range; give a duration {}", accepted())),
-        Read::Nonsense => Err(format!("`{text}` is no duration; give one {}, as in 90, 0.5, 30s or 1m30s", accepted())),
+        Ok(value) if range.contains(&value) => Ok(value),
+        Ok(_) | Err(NumberOverflow) => Err(format!("`{text}` is out of range; give a duration {}", accepted())),
+        Err(_) => Err(format!("`{text}` is no duration; give one {}, as in 90, 0.5, 30s or 1m30s", accepted())),
     }
 }
 
-enum Read {
-    Value(Duration),
-    TooLarge,
-    Nonsense,
-}
-
-fn read(text: &str) -> Read {
-    if text.bytes().any(|b| b.is_ascii_digit()) && text.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
-        return seconds(text);
-    }
-    match humantime::parse_duration(text) {
-        Ok(value) => Read::Value(value),
-        Err(humantime::DurationError::NumberOverflow) => Read::TooLarge,
-        Err(_) => Read::Nonsense,
-    }
-}
-
-/// Bare seconds; digits beyond nanoseconds are left out.
-fn seconds(text: &str) -> Read {
+/// Reads bare seconds, truncated to nanoseconds, and leaves everything else to humantime.
+fn read(text: &str) -> Result<Duration, DurationError> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    if fraction.contains('.') {
-        return Read::Nonsense;
+    if matches!(text, "" | ".") || !whole.bytes().chain(fraction.bytes()).all(|b| b.is_ascii_digit()) {
+        return humantime::parse_duration(text);
     }
     let nanos = format!("{fraction:0<9}")[..9].parse().unwrap_or_default();
-    match if whole.is_empty() { Ok(0) } else { whole.parse() } {
-        Ok(whole) => Read::Value(Duration::new(whole, nanos)),
-        Err(_) => Read::TooLarge,
-    }
+    Ok(Duration::new(format!("0{whole}").parse().map_err(|_| NumberOverflow)?, nanos))
 }
 
-/// A bound as people would type it.
+/// Formats a bound as a user would type it: `24h`, not `1day`.
 fn exact(duration: Duration) -> String {
     let hours = duration.as_secs() / 3600;
     if hours > 0 && duration == Duration::from_secs(hours * 3600) {
@@ -70,7 +51,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_reads_back(secs in 0..YEAR.as_secs(), nanos in 0..1_000_000_000_u32) {
+        fn durations_round_trip(secs in 0..YEAR.as_secs(), nanos in 0..1_000_000_000_u32) {
             let time = Duration::new(secs, nanos);
             for text in [humantime::format_duration(time).to_string(), format!("{secs}.{nanos:09}")] {
                 prop_assert_eq!(parse(&text, &ANY), Ok(time), "{}", text);
@@ -78,7 +59,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_is_too_strange(text in prop_oneof![".{0,20}", "[0-9.]{0,25}", "[0-9]{1,22}[a-zµ]{0,6} ?[0-9]{0,3}[a-z]?"]) {
+        fn any_text_parses_or_is_explained(text in prop_oneof![".{0,20}", "[0-9.]{0,25}", "[0-9]{1,22}[a-zµ]{0,6} ?[0-9]{0,3}[a-z]?"]) {
             match parse(&text, &TTL) {
                 Ok(time) => prop_assert!(TTL.contains(&time)),
                 Err(why) => {
@@ -123,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blank_at_an_end_is_named() {
+    fn surrounding_whitespace_is_named() {
         for (text, what) in [
             ("1m ", "ends in a blank"),
             (" 1m", "begins with a blank"),

@@ -1,4 +1,4 @@
-//! The one file of defaults: TOML under the long options' names. Unknown keys are errors with file and line.
+//! The config file: TOML keyed by long option names. Errors, including unknown keys, name the file and line.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,10 +10,10 @@ use toml::de::{DeTable, DeValue};
 use crate::exit::{Code, Error};
 use crate::file::open_regular;
 
-/// What `/dev/null` is on Linux: the way to have no file.
+/// The device number of `/dev/null` on Linux. `--config /dev/null` disables the config file.
 const NULL_DEVICE: u64 = nix::sys::stat::makedev(1, 3);
 
-/// Where the file is looked for.
+/// The default location of the config file.
 pub const DEFAULT_PATH: &str = "/etc/rlock/config.toml";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,9 +27,8 @@ enum Kind {
     Url,
 }
 
-/// The keys of the file: every long option that can have a default, with an example of a value. Those that cannot are
-/// `--key` and `--config`, without which there is no run and no file, `--exclusive`, which is the default, and `--skip`,
-/// which stands for three others.
+/// Every long option that can have a default, with an example value. That excludes `--key` (required), `--config`
+/// (names this file), `--exclusive` (already the default) and `--skip` (shorthand for three others).
 const KEYS: &[(&str, Kind, &str)] = &[
     ("conflict-exit-code", Kind::Number, "75"),
     ("hold-at-least", Kind::Duration, "\"50s\""),
@@ -53,12 +52,16 @@ const KEYS: &[(&str, Kind, &str)] = &[
     ("wait-replicas", Kind::Number, "1"),
 ];
 
-/// The long options that the file takes, each with an example of a value as it is written there.
+/// The options that the file accepts, each with an example value in TOML.
 pub fn file_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
     KEYS.iter().map(|(name, _, example)| (*name, *example))
 }
 
-/// The file's values as text, each with its line.
+fn lookup(name: &str) -> Option<(Kind, &'static str)> {
+    KEYS.iter().find(|(known, ..)| *known == name).map(|(_, kind, example)| (*kind, *example))
+}
+
+/// The file's values as text, each with its line number.
 #[derive(Debug, Default)]
 pub(super) struct File {
     path: PathBuf,
@@ -66,36 +69,29 @@ pub(super) struct File {
 }
 
 impl File {
-    /// Reads the file. A default that is missing is empty; a `chosen` one that is missing is an error.
+    /// Reads the file. The default file may be absent; a `chosen` one must exist.
     pub(super) fn read(chosen: Option<&Path>) -> Result<Self, Error> {
         let path = chosen.unwrap_or(Path::new(DEFAULT_PATH));
-        match read(path) {
-            Ok(text) if chosen.is_none() && text.is_empty() => Err(Code::Config.error(format!(
-                "{} is empty, as a full disk leaves a file; write it anew, with url = \"local:\" to lock on this host \
-                 alone",
-                path.display()
-            ))),
-            Ok(text) => Self::parse(path, &text),
-            Err(_) if chosen.is_none() && !is_there(path) => Ok(Self::default()),
-            Err(error) => {
-                // Without the file this host would lock alone: nobody is told to remove it.
-                let todo = if chosen.is_some() {
-                    "correct --config or RLOCK_CONFIG".into()
-                } else if let Some((link, target)) = dangling(path) {
-                    format!(
-                        "{} is a link to {}, where nothing is: mount or make that",
-                        link.display(),
-                        target.display()
-                    )
-                } else {
-                    "let this user read it, or write it anew".into()
-                };
-                Err(Code::Config.error(format!("cannot read {}: {error}; {todo}", path.display())))
+        let error = match read(path) {
+            Ok(text) if chosen.is_none() && text.is_empty() => {
+                let advice = "write it anew, with url = \"local:\" to lock on this host alone";
+                return Err(
+                    Code::Config.error(format!("{DEFAULT_PATH} is empty, as a full disk leaves a file; {advice}"))
+                );
             }
-        }
+            Ok(text) => return Self::parse(path, &text),
+            Err(_) if chosen.is_none() && is_absent(path) => return Ok(Self::default()),
+            Err(error) => error,
+        };
+        // Never advise removing the file: without it, this host would lock only locally.
+        let advice = match chosen {
+            Some(_) => "correct --config or RLOCK_CONFIG".into(),
+            None => dangling(path).unwrap_or("let this user read it, or write it anew".into()),
+        };
+        Err(Code::Config.error(format!("cannot read {}: {error}; {advice}", path.display())))
     }
 
-    /// The values in `text`, the content of `path`.
+    /// Parses `text`, the contents of `path`.
     pub(super) fn parse(path: &Path, text: &str) -> Result<Self, Error> {
         let at = |line: usize, why: &str| Code::Config.error(format!("{}:{line}: {why}", path.display()));
         let table = DeTable::parse(text).map_err(|error| {
@@ -108,19 +104,17 @@ impl File {
         for (name, value) in table.get_ref() {
             let line = line_of(text, name.span().start);
             let name = name.get_ref().as_ref();
-            let Some((_, kind, example)) = KEYS.iter().find(|(known, ..)| *known == name) else {
-                return Err(at(line, &unknown(name)));
-            };
-            let wrong = |why| at(line, &format!("`{name}` {why}; write for example: {name} = {example}"));
-            let value = text_of(*kind, value.get_ref()).map_err(wrong)?;
+            let (kind, example) = lookup(name).ok_or_else(|| at(line, &unknown(name)))?;
+            let wrong = |want| at(line, &format!("`{name}` must be {want}; write for example: {name} = {example}"));
+            let value = text_of(kind, value.get_ref()).map_err(wrong)?;
             values.insert(name.to_owned(), (value, line));
         }
         Ok(Self { path: path.to_owned(), values })
     }
 
-    /// The text of a value, and where it stands.
+    /// A value's text, and its location for error messages.
     pub(super) fn get(&self, name: &str) -> Option<(&str, String)> {
-        debug_assert!(KEYS.iter().any(|(known, ..)| *known == name), "{name} is not a key of the file");
+        debug_assert!(lookup(name).is_some(), "{name} is not a config key");
         let (text, line) = self.values.get(name)?;
         Some((text, format!("{}:{line}: `{name}`", self.path.display())))
     }
@@ -131,81 +125,69 @@ impl File {
     }
 }
 
-/// The file's text. Nothing is read that could have no end or no writer.
 fn read(path: &Path) -> io::Result<String> {
     let is_null = path.metadata().is_ok_and(|stat| stat.file_type().is_char_device() && stat.rdev() == NULL_DEVICE);
     if is_null { Ok(String::new()) } else { io::read_to_string(open_regular(path)?) }
 }
 
-/// Whether something stands in the file's or its directory's place. Only where nothing does is the host not configured: a
-/// link into a volume that is not mounted would have it lock alone.
-fn is_there(path: &Path) -> bool {
-    let is_nothing = |path: &Path| {
-        let about = path.symlink_metadata();
-        about.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-    };
-    !is_nothing(path) || path.parent().is_some_and(|parent| !is_nothing(parent) && !parent.is_dir())
+/// Whether the host is really unconfigured. A dangling link in place of the file or its directory does not count: an
+/// unmounted volume would otherwise make the host lock only locally.
+fn is_absent(path: &Path) -> bool {
+    let is_missing = |path: &Path| path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    is_missing(path) && path.parent().is_none_or(|parent| is_missing(parent) || parent.is_dir())
 }
 
-/// The link that leads nowhere, and where it leads, if the file or its directory is one.
-fn dangling(path: &Path) -> Option<(PathBuf, PathBuf)> {
-    let mut ways = path.parent().into_iter().chain([path]);
-    let link = ways.find(|way| way.metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound))?;
-    Some((link.to_owned(), link.read_link().ok()?))
+/// Advice if the file or its directory is a dangling link.
+fn dangling(path: &Path) -> Option<String> {
+    let mut paths = path.parent().into_iter().chain([path]);
+    let link = paths.find(|path| path.metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound))?;
+    let target = link.read_link().ok()?;
+    Some(format!("{} is a link to {}, where nothing is: mount or make that", link.display(), target.display()))
 }
 
 fn line_of(text: &str, at: usize) -> usize {
     text.bytes().take(at).filter(|b| *b == b'\n').count() + 1
 }
 
-/// What to write instead of a line that is no TOML, where it begins with a known key.
+/// Suggests a replacement for a line that is not valid TOML.
 fn remedy(line: &str, why: &str) -> String {
     let name = line.split('=').next().unwrap_or_default().trim();
-    match KEYS.iter().find(|(known, ..)| *known == name) {
-        Some((name, _, example)) => {
-            let once = if why.contains("duplicate") { " it once" } else { "" };
-            format!("; at `{name}`: write{once}, for example: {name} = {example}")
-        }
+    let once = if why.contains("duplicate") { " it once" } else { "" };
+    match lookup(name) {
+        Some((_, example)) => format!("; at `{name}`: write{once}, for example: {name} = {example}"),
         None => "; a line is a key and a value, for example: url = \"redis://db1\"".into(),
     }
 }
 
 fn unknown(name: &str) -> String {
     let hyphens = name.replace('_', "-");
-    if KEYS.iter().any(|(known, ..)| *known == hyphens) {
+    if lookup(&hyphens).is_some() {
         return format!("unknown key `{name}`; write `{hyphens}`");
     }
     let known = file_keys().map(|(known, _)| known).collect::<Vec<_>>().join(", ");
-    // A URL may have a password in it.
-    if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_ ".contains(&byte)) {
-        return format!(
-            "unknown key, which is not shown since it may be a URL; the file takes these long options: {known}"
-        );
-    }
-    format!("unknown key `{name}`; the file takes these long options: {known}")
+    // A URL may contain a password.
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_ ".contains(&byte));
+    let name = if is_plain { &format!(" `{name}`") } else { ", which is not shown since it may be a URL" };
+    format!("unknown key{name}; the file takes these long options: {known}")
 }
 
-fn text_of(kind: Kind, value: &DeValue<'_>) -> Result<String, String> {
-    let wants = match (kind, value) {
-        (Kind::Text | Kind::Duration | Kind::Url, DeValue::String(text)) => return Ok(text.to_string()),
-        (Kind::Duration | Kind::Number, DeValue::Integer(number)) if number.radix() == 10 => {
-            return Ok(number.as_str().to_owned());
-        }
-        (Kind::Duration, DeValue::Float(number)) => return Ok(number.as_str().to_owned()),
-        (Kind::Switch, DeValue::Boolean(on)) => return Ok(on.to_string()),
-        (Kind::Url, DeValue::Array(urls)) => {
-            return match urls.iter().map(toml::Spanned::get_ref).collect::<Vec<_>>()[..] {
-                [DeValue::String(url)] => Ok(url.to_string()),
-                _ => Err("must be one URL; several, a quorum, are not offered yet".into()),
-            };
-        }
-        (Kind::Text, _) => "a string in quotes",
-        (Kind::Duration, _) => "a duration, in quotes, or a number of seconds",
-        (Kind::Number, _) => "a whole number",
-        (Kind::Switch, _) => "true or false",
-        (Kind::Url, _) => "a URL in quotes",
-    };
-    Err(format!("must be {wants}"))
+/// The value as text, or a description of the expected type.
+fn text_of(kind: Kind, value: &DeValue<'_>) -> Result<String, &'static str> {
+    match (kind, value) {
+        (Kind::Text | Kind::Duration | Kind::Url, DeValue::String(text)) => Ok(text.to_string()),
+        (Kind::Duration | Kind::Number, DeValue::Integer(number)) if number.radix() == 10 => Ok(number.as_str().into()),
+        (Kind::Duration, DeValue::Float(number)) => Ok(number.as_str().into()),
+        (Kind::Switch, DeValue::Boolean(on)) => Ok(on.to_string()),
+        (Kind::Url, DeValue::Array(urls)) => match urls.iter().map(toml::Spanned::get_ref).collect::<Vec<_>>()[..] {
+            [DeValue::String(url)] => Ok(url.to_string()),
+            _ => Err("one URL; a quorum is not supported yet"),
+        },
+        (Kind::Text, _) => Err("a string in quotes"),
+        (Kind::Duration, _) => Err("a duration, in quotes, or a number of seconds"),
+        (Kind::Number, _) => Err("a whole number"),
+        (Kind::Switch, _) => Err("true or false"),
+        (Kind::Url, _) => Err("a URL in quotes"),
+    }
 }
 
 #[cfg(test)]
@@ -217,7 +199,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_is_too_strange(text in prop_oneof![
+        fn any_text_parses_or_is_explained(text in prop_oneof![
             ".{0,60}",
             "((ttl|url|json|wait|x) ?= ?(true|[0-9]{1,4}|'[a-z]{0,3}'|\\[('a',?){0,2}\\]|\\{|.{0,4})(#.{0,3})?\n){0,5}",
             "(\\[[a-z.]{0,5}\\]\n|\"\"\"|'{3}|[a-z]=\\{[a-z]=1\\}|\n){0,8}",
@@ -279,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_toml_is_shown_how_to_write_it() {
+    fn a_syntax_error_comes_with_an_example() {
         for (text, end) in [
             ("url = redis://h\n", "at `url`: write, for example: url = \"redis://db1\""),
             ("ttl = 3\nttl = 4\n", "at `ttl`: write it once, for example: ttl = \"30s\""),
@@ -314,10 +296,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_chosen_file_must_be_there() {
-        let missing = Path::new("/proc/nonexistent/rlock.toml");
-        assert!(
-            File::read(Some(missing)).unwrap_err().to_string().contains("cannot read /proc/nonexistent/rlock.toml")
-        );
+    fn a_chosen_file_must_exist() {
+        let error = File::read(Some(Path::new("/proc/nonexistent/rlock.toml"))).unwrap_err();
+        assert!(error.to_string().contains("cannot read /proc/nonexistent/rlock.toml"));
     }
 }

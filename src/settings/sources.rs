@@ -1,4 +1,4 @@
-//! A value, and where it came from.
+//! Finds an option's value and remembers its source for error messages.
 
 use std::ffi::OsStr;
 use std::ops::RangeInclusive;
@@ -9,56 +9,77 @@ use super::file::File;
 use crate::exit::{Code, Error};
 use crate::text::unseen;
 
-/// Where a value came from: it names the value in errors and decides their code.
-pub(super) enum Origin {
-    Option(String),
-    Environment(&'static str),
-    File(String),
+/// An unparsed value from the command line, the environment or the config file.
+pub(super) struct Setting<'a> {
+    pub(super) text: &'a OsStr,
+    /// How errors refer to the value: by option, by variable, or by file and line.
+    pub(super) name: String,
+    /// The exit code if the value is invalid: 64 on the command line, otherwise 78.
+    pub(super) code: Code,
 }
 
-impl Origin {
-    pub(super) fn name(&self) -> String {
-        match self {
-            Self::Option(name) | Self::File(name) => name.clone(),
-            Self::Environment(name) => (*name).into(),
+impl<'a> Setting<'a> {
+    /// A value from the command line.
+    pub(super) fn typed(name: &str, text: &'a impl AsRef<OsStr>) -> Self {
+        Self { text: text.as_ref(), name: name.into(), code: Code::Usage }
+    }
+
+    /// The value of `--name`, which clap may have taken from `RLOCK_NAME`.
+    pub(super) fn global(name: &str, text: &'a impl AsRef<OsStr>, from_environment: bool) -> Self {
+        if from_environment {
+            return Self { text: text.as_ref(), name: format!("RLOCK_{}", name.to_uppercase()), code: Code::Config };
         }
+        Self::typed(&format!("--{name}"), text)
     }
 
-    /// The error that begins with the value's name.
-    pub(super) fn wrong(&self, why: &str) -> Error {
-        let text = format!("{}{why}", self.name());
-        if matches!(self, Self::Option(_)) { Code::Usage.error(text) } else { Code::Config.error(text) }
+    pub(super) fn is_typed(&self) -> bool {
+        self.code == Code::Usage
     }
 
-    /// Refuses a URL or a path with what nobody sees in it: with that it is another one, which nobody has meant.
-    pub(super) fn check(&self, text: &OsStr) -> Result<(), Error> {
-        unseen(&text.to_string_lossy()).map_or(Ok(()), |what| Err(self.wrong(&format!(" {what}; take it out"))))
+    pub(super) fn error(&self, why: &str) -> Error {
+        self.code.error(format!("{} {why}", self.name))
+    }
+
+    /// Rejects invisible characters, which would make a URL or path name something that the user did not intend.
+    pub(super) fn checked(&self) -> Result<&'a OsStr, Error> {
+        unseen(&self.text.to_string_lossy()).map_or(Ok(self.text), |what| Err(self.error(&(what + "; take it out"))))
+    }
+
+    pub(super) fn utf8(&self) -> Result<&'a str, Error> {
+        self.text.to_str().ok_or_else(|| self.error("is not valid UTF-8; write it in UTF-8"))
+    }
+
+    /// Applies `parse`; on failure, the error quotes the value and continues with `why`.
+    pub(super) fn parse<T>(&self, parse: impl Fn(&str) -> Option<T>, why: &str) -> Result<T, Error> {
+        parse(self.utf8()?).ok_or_else(|| self.error(&format!("`{}` {why}", self.text.display())))
+    }
+
+    pub(super) fn duration(&self, range: &RangeInclusive<Duration>) -> Result<Duration, Error> {
+        duration::parse(self.utf8()?, range).map_err(|why| self.error(&why))
     }
 }
 
-/// Values of the command line, else of the file.
+/// Looks options up on the command line first, then in the config file.
 #[derive(Clone, Copy)]
 pub(super) struct Sources<'a> {
-    /// The file.
     pub(super) file: &'a File,
 }
 
-impl Sources<'_> {
-    pub(super) fn text(self, name: &str, typed: Option<&str>) -> Option<(String, Origin)> {
-        match typed {
-            Some(text) => Some((text.to_owned(), Origin::Option(format!("--{name}")))),
-            None => self.file.get(name).map(|(text, place)| (text.to_owned(), Origin::File(place))),
-        }
+impl<'a> Sources<'a> {
+    pub(super) fn get(self, name: &str, typed: Option<&'a impl AsRef<OsStr>>) -> Option<Setting<'a>> {
+        typed.map(|text| Setting::typed(&format!("--{name}"), text)).or_else(|| self.in_file(name))
+    }
+
+    pub(super) fn in_file(self, name: &str) -> Option<Setting<'a>> {
+        self.file.get(name).map(|(text, name)| Setting { text: text.as_ref(), name, code: Code::Config })
     }
 
     pub(super) fn duration(
         self,
         name: &str,
-        typed: Option<&str>,
+        typed: Option<&'a String>,
         range: &RangeInclusive<Duration>,
-    ) -> Result<Option<(Duration, Origin)>, Error> {
-        let Some((text, from)) = self.text(name, typed) else { return Ok(None) };
-        let value = duration::parse(&text, range).map_err(|why| from.wrong(&format!(" {why}")))?;
-        Ok(Some((value, from)))
+    ) -> Result<Option<Duration>, Error> {
+        self.get(name, typed).map(|given| given.duration(range)).transpose()
     }
 }

@@ -12,7 +12,7 @@ pub(crate) const WAITER: Type = ("report/view.rs", "struct WaiterView");
 pub(crate) const FOREIGN: Type = ("report/view.rs", "struct ForeignView");
 pub(crate) const TTL: Type = ("command/ttl.rs", "struct TtlView");
 pub(crate) const RELEASE: Type = ("command/force_release.rs", "struct ReleaseView");
-pub(crate) const OUTCOMES_OF_RELEASE: Type = ("command/force_release.rs", "enum ReleaseOutcome");
+pub(crate) const OUTCOMES_OF_RELEASE: Type = ("command/force_release.rs", "enum Verdict");
 const WHO: Type = ("report/who.rs", "struct Who");
 
 /// The fields or variants of a type: how each is written in JSON, and what it is.

@@ -1,8 +1,7 @@
 
-# Above is what clap knows: the options and their values. Below are the keys that are held and the wrapped command,
-# which are not words of rlock's.
+# The generated part above completes options and their values. The rest completes held keys and the wrapped command.
 
-# Prints the words of the wrapped command before the cursor; fails where there is no command yet.
+# Prints the words of the wrapped command before the cursor; fails if there is no command yet.
 function __rlock_command
     set -l words (commandline -opc)
     set -e words[1]
@@ -20,7 +19,7 @@ function __rlock_command
                 string join \n -- $words
                 return 0
             case @VALUED@
-                # Its value is what the cursor is at.
+                # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]
             case '-*'
@@ -33,7 +32,7 @@ function __rlock_command
                 end
         end
     end
-    # The word at the cursor may be its first.
+    # The word at the cursor may start the command.
     test "$sub" = run; and not string match -q -- '-*' (commandline -ct)
 end
 
@@ -49,7 +48,7 @@ function __rlock_complete_command
     complete -C (string join ' ' -- (string escape -- (__rlock_command)) (commandline -ct))
 end
 
-# The keys that are held or waited for, one a line.
+# Prints the keys that have a holder or a waiter, one per line.
 function __rlock_keys
     set -l words (commandline -opc)
     set -l store (string match -r -- '^--(?:url|config|password-file)=.*' $words)

@@ -1,10 +1,10 @@
-# The keys that are held or waited for. They are not words of rlock's, as the options below are.
+# Completes the keys that have a holder or a waiter. The generated part below completes the options.
 (( $+functions[_rlock_keys] )) ||
 _rlock_keys() {
     local option value
     local -a expl keys store
     for option in --url --config --password-file; do
-        # After the subcommand, or before it.
+        # The option may come after or before the subcommand.
         value=${opt_args[$option]:-$_rlock_opt_args[$option]}
         if [[ -n $value ]]; then
             store+=($option ${(Q)value})

@@ -1,128 +1,88 @@
-//! Having a holder stop, and waiting until the key has passed.
+//! Tells holders to stop, and waits until they release the key.
 
 use std::time::Duration;
 
-use super::{Case, Ended, ReleaseOutcome};
+use super::{Case, Explained, Verdict};
 use crate::claim::{Condemnation, Entry, Op, Said};
 use crate::clock::Boot;
-use crate::command::{Client, Interrupted, LAST_WORDS};
-use crate::exit::{Code, Error};
+use crate::command::client::{Client, Interrupted};
 use crate::report::{HolderView, Who, inspect_hint, stopping};
 use crate::store::{Look, Wanted};
-use crate::stores;
-use crate::text::{short, shown};
-use crate::timing;
+use crate::text::{short_ms, shown};
+use crate::{stores, timing};
 
-/// What is waited beyond the lease's end.
-const BEYOND: Duration = Duration::from_secs(2);
+/// How long past the lease's expiry to wait by default.
+const PAST_EXPIRY: Duration = Duration::from_secs(2);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// From when on a wait is told of: on a terminal by a live line, elsewhere by one line.
+/// When to report the wait: with a live line on a terminal, otherwise with a single line.
 const FIRST_LIVE: Duration = Duration::from_secs(1);
 const FIRST_LINE: Duration = Duration::from_secs(2);
 
-/// Has SIGINT end what is waited for, so that there is a last word.
-pub(super) fn take_sigint(client: &Client) -> Result<(), Error> {
-    let cancel = client.cancel.clone();
-    ctrlc::set_handler(move || cancel.fire()).map_err(|error| Code::Os.error(format!("cannot take SIGINT: {error}")))
-}
-
-/// Has the holders stop; ends when none of them holds the key, or when that took too long.
-pub(super) fn stop_and_wait(client: &mut Client, case: &Case<'_>, targets: &[Entry]) -> anyhow::Result<Ended> {
+/// Condemns the targets, and returns when none of them holds the key or the wait times out.
+pub(super) fn stop_and_wait(client: &mut Client<'_>, case: &Case<'_>, targets: &[Entry]) -> anyhow::Result<Explained> {
     stores::check(client.store.as_ref(), Wanted::Condemn)?;
-    let key = case.shown();
-    let mut told = false;
-    let passed = wait(client, case, targets, &mut told);
-    client.voice.finish(LAST_WORDS);
-    if passed.as_ref().is_err_and(anyhow::Error::is::<Interrupted>) {
+    let (Case { name, was, .. }, mut told) = (case, false);
+    let released = wait(client, case, targets, &mut told);
+    client.flush();
+    if released.as_ref().is_err_and(anyhow::Error::is::<Interrupted>) {
         let line = if told {
-            format!("no longer waited for; the holder of `{key}` was told to stop all the same")
+            format!("no longer waited for; the holder of `{name}` was told to stop all the same")
         } else {
             let hint = inspect_hint(case.key.as_str());
-            format!("no longer waited for; whether the holder of `{key}` was told to stop is not known ({hint})")
+            format!("no longer waited for; whether the holder of `{name}` was told to stop is not known ({hint})")
         };
         client.voice.say(&line);
     }
-    Ok(if let Some(look) = passed? {
-        (ReleaseOutcome::Passed, format!("`{key}` was held by {}; {}", case.was, became(&look)))
-    } else {
+    let Some(look) = released? else {
         let hint = "its command has not ended; wait for its lease to end, or give --now and two may run side by side";
-        (ReleaseOutcome::NotPassed, format!("`{key}` is still held by {}; {hint}", case.was))
-    })
-}
-
-/// What became of a key that its holder let go.
-fn became(look: &Look) -> String {
-    match (&look.holders[..], &look.foreign) {
+        return Ok((Verdict::NotPassed, format!("`{name}` is still held by {was}; {hint}")));
+    };
+    let now = match (&look.holders[..], &look.foreign) {
         ([next, ..], _) => format!("it has passed to {}", Who::from_members(&next.record).shown()),
         ([], Some(foreign)) => format!("it is now {}", shown(&foreign.what, 120)),
         ([], None) => "it is free".into(),
-    }
+    };
+    Ok((Verdict::Passed, format!("`{name}` was held by {was}; {now}")))
 }
 
-/// Condemns the targets and waits until none of them holds: the look that shows it, none when the time is over first.
-/// `told` becomes true once a holder's condemnation is answered.
-fn wait(client: &mut Client, case: &Case<'_>, targets: &[Entry], told: &mut bool) -> anyhow::Result<Option<Look>> {
+/// Returns the first look without any target, or `None` on timeout. Sets `told` once the store acknowledges a condemn.
+fn wait(client: &mut Client<'_>, case: &Case<'_>, targets: &[Entry], told: &mut bool) -> anyhow::Result<Option<Look>> {
     let start = Boot::now();
-    let mut end = start + case.force.wait.unwrap_or(BEYOND);
-    let mut unmarked: Vec<Entry> = targets.to_vec();
-    let mut pause = FIRST_PAUSE;
-    let mut telling = Telling { case, start, is_told: false };
+    let mut end = start + case.force.wait.unwrap_or(PAST_EXPIRY);
+    let (mut unmarked, mut pause, mut is_reported) = (targets.to_vec(), FIRST_PAUSE, false);
     loop {
-        for held in unmarked.drain(..) {
-            let condemn = Op::Condemn { id: held.id, ttl_ms: held.ttl_ms };
+        for Entry { id, ttl_ms, .. } in unmarked {
             let sent = Boot::now();
-            let said = client.ask(|store, by| store.obey(case.key, &condemn, by))?;
+            let said = client.obey(case.key, &Op::Condemn { id, ttl_ms })?;
             *told = true;
             if let (Said::Condemn(Condemnation::Marked { left_ms }), None) = (said, case.force.wait) {
-                end = end.max(sent + Duration::from_millis(left_ms) + BEYOND);
-                client.voice.say_verbose(&format!(
-                    "told to stop; its lease has {} left",
-                    short(Duration::from_millis(left_ms))
-                ));
+                end = end.max(sent + Duration::from_millis(left_ms) + PAST_EXPIRY);
+                client.voice.say_verbose(&format!("told to stop; its lease has {} left", short_ms(left_ms)));
             }
         }
-        let most = client.timeout.min(end.left().max(Duration::from_secs(1)));
-        let look = client.ask_within(most, |store, by| store.look(case.key, by))?;
-        let still: Vec<&Entry> =
-            look.holders.iter().filter(|held| targets.iter().any(|target| target.id == held.id)).collect();
-        let Some(first) = still.first() else { return Ok(Some(look)) };
+        let timeout = client.settings.timeout.min(end.left().max(Duration::from_secs(1)));
+        let look = client.request_within(timeout, |store, by| store.look(case.key, by))?;
+        let remaining = look.holders.iter().filter(|held| targets.iter().any(|target| target.id == held.id));
+        let Some(first) = remaining.clone().next() else { return Ok(Some(look)) };
         if end.left().is_zero() {
             return Ok(None);
         }
-        telling.tell(client, first, look.now_ms);
-        // The store may have lost a mark, with its data or to a failover.
-        unmarked = still.into_iter().filter(|held| !look.condemned.contains(&held.id)).cloned().collect();
-        client.pause(pause.min(end.left()))?;
-        pause = timing::backoff(pause, LONGEST_PAUSE);
-    }
-}
-
-/// What is said while a holder is waited for.
-struct Telling<'a> {
-    case: &'a Case<'a>,
-    start: Boot,
-    is_told: bool,
-}
-
-impl Telling<'_> {
-    fn tell(&mut self, client: &Client, held: &Entry, now_ms: u64) {
-        let waited = Boot::now().since(self.start);
-        let is_live = client.voice.can_be_live();
-        if waited < if is_live { FIRST_LIVE } else { FIRST_LINE } || self.is_told && !is_live {
-            return;
-        }
-        // As it was before it was told: from then on nobody renews.
-        let before = self.case.holders.iter().find(|holder| holder.claim == held.id);
-        let not_renewed = before.and_then(|holder| holder.not_renewed_ms).is_some();
-        let line = stopping(self.case.key.as_str(), &HolderView::new(held, true, now_ms), waited, not_renewed);
-        if is_live {
+        // Judge missed renewals by the first look: a condemned holder stops renewing anyway.
+        let was_late = case.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());
+        let (holder, waited) = (HolderView::new(first, true, look.now_ms), Boot::now().since(start));
+        let line = stopping(case.key.as_str(), &holder, waited, was_late);
+        if waited >= FIRST_LIVE && client.voice.can_be_live() {
             client.voice.live(&line);
-        } else {
-            self.is_told = true;
+        } else if waited >= FIRST_LINE && !is_reported {
+            is_reported = true;
             client.voice.say_waiting(&line);
         }
+        // The store may have lost a mark through data loss or a failover.
+        unmarked = remaining.filter(|held| !look.condemned.contains(&held.id)).cloned().collect();
+        client.sleep(pause.min(end.left()))?;
+        pause = timing::backoff(pause, LONGEST_PAUSE);
     }
 }

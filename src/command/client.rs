@@ -1,0 +1,162 @@
+//! What the subcommands share: requests with retries, and printing the results.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::claim::{Op, Said};
+use crate::clock::Boot;
+use crate::exit::{Code, Error, Exit};
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::net::poll::{self, Woken};
+use crate::report::{self, KeyView, Voice, store_error};
+use crate::settings::{Settings, StoreSettings};
+use crate::store::StoreError::{Cancelled, HostExhausted, Indeterminate, Unavailable};
+use crate::store::{Look, Reply, Store};
+use crate::text::{safe_json, short};
+use crate::{sys, timing};
+
+/// The longest pause between retries.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long to wait for a blocked stderr.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// SIGINT interrupted the subcommand.
+#[derive(Clone, Copy, Debug)]
+pub struct Interrupted;
+
+impl fmt::Display for Interrupted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("interrupted")
+    }
+}
+
+impl std::error::Error for Interrupted {}
+
+/// Makes SIGINT fire `cancel` instead of killing the process.
+pub(super) fn catch_sigint(cancel: &Cancel) -> Result<(), Error> {
+    let cancel = cancel.clone();
+    ctrlc::set_handler(move || cancel.fire()).map_err(|error| Code::Os.error(format!("cannot catch SIGINT: {error}")))
+}
+
+/// A store whose requests are retried until it replies or `--store-timeout` expires.
+pub(super) struct Client<'a> {
+    pub(super) store: Box<dyn Store>,
+    pub(super) settings: &'a StoreSettings,
+    pub(super) cancel: Cancel,
+    pub(super) voice: Voice,
+}
+
+impl<'a> Client<'a> {
+    pub(super) fn open(settings: &'a Settings) -> Result<Self, Error> {
+        // Exceeding the file size limit should be an ordinary error. No child is spawned that could inherit this.
+        sys::set_disposition(libc::SIGXFSZ, true).map_err(|e| Code::Os.error(format!("cannot ignore SIGXFSZ: {e}")))?;
+        let cancel = Cancel::new().map_err(|error| Code::Os.error(format!("cannot create an eventfd: {error}")))?;
+        let voice = Voice::new(settings.output);
+        if let Some(warning) = &settings.warning {
+            voice.say(warning);
+        }
+        Ok(Self { store: settings.store.open(&cancel), settings: &settings.store, cancel, voice })
+    }
+
+    pub(super) fn request<T>(&mut self, send: impl FnMut(&mut dyn Store, Boot) -> Reply<T>) -> anyhow::Result<T> {
+        self.request_within(self.settings.timeout, send)
+    }
+
+    /// Retries transient errors until `timeout`. Each attempt gets more time than the last, for slow links.
+    pub(super) fn request_within<T>(
+        &mut self,
+        timeout: Duration,
+        mut send: impl FnMut(&mut dyn Store, Boot) -> Reply<T>,
+    ) -> anyhow::Result<T> {
+        let start = Boot::now();
+        let end = start + timeout;
+        let (mut limit, mut pause, mut is_reported) = (timing::LONGEST_TRY, timing::FIRST_PAUSE, false);
+        loop {
+            let error = match send(self.store.as_mut(), (Boot::now() + limit).min(end)) {
+                Ok(reply) => return Ok(reply),
+                Err(Cancelled) => return Err(Interrupted.into()),
+                Err(error @ (Indeterminate(_) | Unavailable(_) | HostExhausted(_))) => error,
+                Err(error) => return Err(store_error(&error, timeout).into()),
+            };
+            if !is_reported && end.left() > pause && Boot::now().since(start) >= Duration::from_secs(1) {
+                is_reported = true;
+                self.voice.say(&format!("{error}; trying for another {}", short(end.left())));
+            }
+            self.sleep(pause.min(end.left()))?;
+            if end.left().is_zero() {
+                return Err(store_error(&error, timeout).into());
+            }
+            (pause, limit) = (timing::backoff(pause, LONGEST_PAUSE), timing::backoff(limit, timeout));
+        }
+    }
+
+    pub(super) fn sleep(&self, time: Duration) -> Result<(), Interrupted> {
+        if poll::wait(&[], &self.cancel, Boot::now() + time) == Woken::Cancelled { Err(Interrupted) } else { Ok(()) }
+    }
+
+    pub(super) fn obey(&mut self, key: &Key, op: &Op) -> anyhow::Result<Said> {
+        self.request(|store, by| store.obey(key, op, by))
+    }
+
+    pub(super) fn look(&mut self, key: &Key) -> anyhow::Result<Look> {
+        self.request(|store, by| store.look(key, by))
+    }
+
+    pub(super) fn view(&self, key: &Key, look: &Look) -> KeyView {
+        KeyView::new(key.as_str(), &self.store.name(), look)
+    }
+
+    pub(super) fn views(&mut self, keys: &[Key]) -> anyhow::Result<Vec<KeyView>> {
+        keys.iter().map(|key| self.look(key).map(|look| self.view(key, &look))).collect()
+    }
+
+    /// Prints one line per item of `json` with `--json`, otherwise `text`. Pending notices go out first.
+    pub(super) fn print(
+        &self,
+        json: impl IntoIterator<Item: Serialize>,
+        text: impl FnOnce() -> String,
+    ) -> anyhow::Result<()> {
+        let lines = json.into_iter().map(|item| serde_json::to_string(&item).map(|line| safe_json(&line) + "\n"));
+        let text = if self.voice.output().json { lines.collect::<Result<_, _>>()? } else { text() };
+        self.flush();
+        Ok(report::print(&text)?)
+    }
+
+    /// Suggests why keys are unexpectedly free. Returns exit code 1 if any is free, otherwise 0.
+    pub(super) fn explain_free(&self, views: &[KeyView]) -> Exit {
+        if !views.iter().any(|view| view.free) {
+            return Code::Ok.exit();
+        }
+        self.note_default_store();
+        views.iter().filter(|view| view.free && view.queue.is_empty()).for_each(|view| self.hint_at_list(&view.key));
+        Code::No.exit()
+    }
+
+    /// Names the store if none is configured, for users whose search came up empty.
+    pub(super) fn note_default_store(&self) {
+        if self.settings.unconfigured {
+            self.voice.say(&report::unconfigured(&self.store.name()));
+        }
+    }
+
+    /// Suggests `rlock list` if a free key looks like a glob.
+    pub(super) fn hint_at_list(&self, key: &str) {
+        if key.contains(['*', '?', '[']) {
+            self.voice.say(&report::list_hint(key));
+        }
+    }
+
+    pub(super) fn flush(&self) {
+        self.voice.finish(FLUSH_TIMEOUT);
+    }
+}
+
+impl Drop for Client<'_> {
+    fn drop(&mut self) {
+        self.flush();
+    }
+}
