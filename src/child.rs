@@ -1,13 +1,11 @@
-//! The command: finding it, how it ended, and the tree of processes that grows from it.
+//! The command: its lookup in PATH, its exit status, and its process tree.
 
 mod tree;
 
-use std::env;
 use std::ffi::{OsStr, OsString};
-use std::fs;
-use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::{env, fs, io};
 
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, faccessat};
@@ -18,18 +16,18 @@ use crate::exit::{Code, Error};
 pub(crate) use tree::signal;
 pub use tree::{Survivor, Tree, Why};
 
-/// Where commands are looked for when PATH is not set, as the C library does.
+/// The C library's search path if PATH is unset.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
 
-/// The longest part shown of PATH.
+/// How many characters of PATH an error shows.
 const MOST_SHOWN: usize = 120;
 
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ending {
-    /// With this code, 0 to 255.
+    /// It exited with this code, 0 to 255.
     Code(i32),
-    /// Of this signal.
+    /// It was killed by this signal.
     Signal(i32),
 }
 
@@ -41,10 +39,10 @@ pub struct Program {
 }
 
 impl Program {
-    /// The command of these words, the first of which names it. The words are passed on as they are.
+    /// Looks up the first word as execvp(3) would. The arguments are passed on verbatim.
     pub fn find(argv: Vec<OsString>) -> Result<Self, Error> {
         let name = argv.first().map(OsString::as_os_str).unwrap_or_default();
-        let path = find(name)?;
+        let path = find_in(name, &env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into()))?;
         Ok(Self { path, argv })
     }
 
@@ -53,22 +51,22 @@ impl Program {
         Self::find(vec!["/bin/sh".into(), "-c".into(), text])
     }
 
-    /// The file that is run.
+    /// The file to execute.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The words it is given, its name first.
+    /// The arguments, starting with the command's name.
     pub fn argv(&self) -> &[OsString] {
         &self.argv
     }
 
-    /// Its name for people, without its directory and arguments.
+    /// The file name for display, without directory or arguments.
     pub fn name(&self) -> String {
         self.path.file_name().unwrap_or(self.path.as_os_str()).to_string_lossy().into_owned()
     }
 
-    /// Why it could not be started after all, from the `errno` of the attempt.
+    /// The error for a fork or exec that failed with `errno`.
     pub fn not_started(&self, errno: i32) -> Error {
         let (path, reason) = (self.path.display(), io::Error::from_raw_os_error(errno));
         match errno {
@@ -83,20 +81,13 @@ impl Program {
     }
 }
 
-/// The file that execvp(3) would run for `name`.
-pub fn find(name: &OsStr) -> Result<PathBuf, Error> {
-    let path = env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into());
-    find_in(name, &path)
-}
-
 fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
     let shown = name.display();
-    // A command line that was quoted as one word.
-    let has_blank = name.as_bytes().contains(&b' ');
-    let hint = if has_blank { "; for a line of shell give -c before it" } else { "" };
+    // The user may have quoted a whole command line as one word.
+    let hint = if name.as_bytes().contains(&b' ') { "; to run a shell command, put -c before it" } else { "" };
     if name.as_bytes().contains(&b'/') {
         let file = PathBuf::from(name);
-        return match look_at(&file) {
+        return match inspect(&file) {
             Candidate::Program => Ok(file),
             Candidate::Nothing => {
                 Err(Code::NotFound.error(format!("`{shown}` does not exist; check the path of the command{hint}")))
@@ -109,19 +100,17 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
         // An empty entry is the working directory.
         let directory = if directory.is_empty() { Path::new(".") } else { Path::new(OsStr::from_bytes(directory)) };
         let file = directory.join(name);
-        match look_at(&file) {
+        match inspect(&file) {
             Candidate::Program => return Ok(file),
             Candidate::Nothing => {}
             Candidate::Unusable(why) => unusable = unusable.or(Some((file, why))),
         }
     }
-    let chars: Vec<char> = path.to_string_lossy().chars().collect();
-    let searched: String = if chars.len() > MOST_SHOWN {
-        let (begin, end) = (&chars[..MOST_SHOWN / 2], &chars[chars.len() - MOST_SHOWN / 2..]);
-        begin.iter().chain(['…'].iter()).chain(end).collect()
-    } else {
-        chars.iter().collect()
-    };
+    let mut chars: Vec<char> = path.to_string_lossy().chars().collect();
+    if chars.len() > MOST_SHOWN {
+        chars.splice(MOST_SHOWN / 2..chars.len() - MOST_SHOWN / 2, ['…']);
+    }
+    let searched = String::from_iter(chars);
     Err(match unusable {
         Some((file, why)) => Code::CannotRun.error(format!("`{}` cannot be run: {why}", file.display())),
         None => Code::NotFound
@@ -135,7 +124,7 @@ enum Candidate {
     Nothing,
 }
 
-fn look_at(file: &Path) -> Candidate {
+fn inspect(file: &Path) -> Candidate {
     match fs::metadata(file) {
         Ok(meta) if meta.is_dir() => Candidate::Unusable("it is a directory".into()),
         Ok(_) => match faccessat(AT_FDCWD, file, AccessFlags::X_OK, AtFlags::AT_EACCESS) {
@@ -159,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_search_goes_as_execvp_goes() {
+    fn the_search_matches_execvp() {
         let dir = tempfile::tempdir().unwrap();
         let (a, b) = (dir.path().join("a"), dir.path().join("b"));
         fs::create_dir_all(a.join("both")).unwrap();
@@ -172,7 +161,7 @@ mod tests {
         let path: OsString = format!("/proc/no/such:{}::{}", a.display(), b.display()).into();
         let look = |name: &str| find_in(name.as_ref(), &path);
 
-        assert_eq!(look("later"), Ok(b.join("later")), "what cannot be run is passed over");
+        assert_eq!(look("later"), Ok(b.join("later")), "a file that cannot be run is skipped");
         assert_eq!(look("both"), Ok(b.join("both")), "so is a directory");
         assert!(
             look("plain")
@@ -185,11 +174,11 @@ mod tests {
         assert_eq!(look("dangling").unwrap_err().code, Code::NotFound);
         assert_eq!(look("").unwrap_err().code, Code::NotFound);
         let line = look("echo hi").unwrap_err().to_string();
-        assert!(line.contains("give -c before it"), "{line}");
+        assert!(line.contains("put -c before it"), "{line}");
         let line =
             find_in("missing".as_ref(), "/proc/no/such/directory:".repeat(100).as_ref()).unwrap_err().to_string();
         assert!(line.contains('…') && line.chars().count() < 200, "{line}");
-        assert_eq!(find_in("src".as_ref(), "".as_ref()).unwrap_err().code.number(), 126, "an empty entry is here");
+        assert_eq!(find_in("src".as_ref(), "".as_ref()).unwrap_err().code.number(), 126, "an empty entry means `.`");
     }
 
     #[test]

@@ -1,7 +1,6 @@
-//! Time as a lease sees it: `CLOCK_BOOTTIME`, which goes on while the machine sleeps.
+//! The clock for leases: `CLOCK_BOOTTIME`, which keeps running during suspend.
 //!
-//! `std::time::Instant` stands still in suspend, so a lease timed with it seems to have time left when it has long
-//! passed to somebody else.
+//! `std::time::Instant` does not, so a lease timed with it could look valid long after the key has passed on.
 
 use std::ops::Add;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -9,24 +8,23 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use nix::poll::PollTimeout;
 use nix::time::{ClockId, clock_gettime};
 
-/// An instant of `CLOCK_BOOTTIME`, as the time since the machine was started.
+/// An instant of `CLOCK_BOOTTIME`, as the time since boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Boot(Duration);
 
 impl Boot {
-    /// The present instant.
+    /// The current instant.
     pub fn now() -> Self {
-        // The clock exists on every Linux that rlock runs on; a zero would only end leases early.
-        let now = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from);
-        Self(now)
+        // Every supported kernel has this clock; a zero would only end leases early.
+        Self(clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from))
     }
 
-    /// The instant `since_boot` after the machine was started.
+    /// The instant this long after boot.
     pub const fn at(since_boot: Duration) -> Self {
         Self(since_boot)
     }
 
-    /// The time since the machine was started.
+    /// The time since boot.
     pub const fn since_boot(self) -> Duration {
         self.0
     }
@@ -36,12 +34,12 @@ impl Boot {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// The time from now to this instant, zero if it is past.
+    /// The time from now to this instant, zero if it has passed.
     pub fn left(self) -> Duration {
         self.since(Self::now())
     }
 
-    /// The instant `by` before this one, the machine's start at the earliest.
+    /// The instant `by` before this one, saturating at boot.
     #[must_use]
     pub const fn before(self, by: Duration) -> Self {
         Self(self.0.saturating_sub(by))
@@ -56,21 +54,29 @@ impl Add<Duration> for Boot {
     }
 }
 
-/// `left` for `poll`, in whole milliseconds and never less: a time cut short would make the last millisecond before an
-/// instant a loop without a rest. What `poll` cannot express is its longest, 24 days.
+/// `left` as a `poll` timeout, at most 24 days. Rounds up: rounding down would spin through the last millisecond.
 pub fn poll_timeout(left: Duration) -> PollTimeout {
     PollTimeout::try_from(left + Duration::from_millis(1)).unwrap_or(PollTimeout::MAX)
 }
 
-/// A time in whole milliseconds, as it is stored and reported.
+/// A duration in whole milliseconds, as stored and reported.
 pub fn ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The wall clock in milliseconds since 1970: to show to people, never to decide by.
+/// A duration in whole microseconds.
+pub fn us(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// The wall clock, as the time since 1970. It can jump, so it must not time a lease.
+pub fn wall() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// [`wall`] in milliseconds.
 pub fn wall_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    ms(since)
+    ms(wall())
 }
 
 #[cfg(test)]

@@ -1,19 +1,17 @@
-//! The keeper: the process between rlock and the command that ends the command's tree when rlock cannot.
+//! The keeper: the process between rlock and the command that kills the command's tree when rlock cannot.
 //!
-//! It is forked before any thread or connection exists, and is the parent of the command. rlock tells it the two
-//! instants of the lease in a word of shared memory, where the newest is always the only one: a queue could be full
-//! of old ones after the keeper was stopped. Everything else goes over a socket pair. The keeper acts a little later
-//! than rlock would, and at once when the socket closes, which is how it learns that rlock is dead.
+//! The keeper is forked before any thread or connection exists, and is the command's parent. rlock publishes the
+//! lease's two instants in one word of shared memory: a queue could fill with stale ones while the keeper is stopped.
+//! All other messages use a socket pair. The keeper acts slightly later than rlock would, or at once if the socket
+//! closes, which means that rlock has died.
 //!
-//! This file is rlock's end; `keeper/serve.rs` is the keeper's.
+//! This file is rlock's side; `keeper/serve.rs` is the keeper's.
 
 mod serve;
 
 use std::fs;
-use std::io::{
-    self,
-    ErrorKind::{BrokenPipe, ConnectionReset},
-};
+use std::io;
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -29,56 +27,56 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::child::{Ending, Program, Survivor, Tree};
-use crate::clock::Boot;
+use crate::clock::{self, Boot};
 use crate::exit::{Code, Error};
 use crate::signal::AtEntry;
 use crate::sys;
 
-/// When the command's tree is to be stopped.
+/// When the command's tree must be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Instants {
-    /// When the first signal is due; none where there is none (`--on-lost kill`), or where it has been sent.
+    /// When the first signal is due; `None` with `--on-lost kill`, or once it has been sent.
     pub signal_at: Option<Boot>,
     /// When KILL is due.
     pub kill_at: Boot,
 }
 
-/// How long a new keeper may take to be ready, in milliseconds.
+/// How long a new keeper may take to become ready, in milliseconds.
 const READY_WITHIN_MS: u16 = 5000;
 
-/// What the keeper is forked with.
+/// The keeper's configuration, fixed at the fork.
 #[derive(Clone, Debug)]
 pub struct Spec {
     /// The command.
     pub program: Program,
-    /// What the command gets of signals.
+    /// The signal mask and dispositions that the command inherits.
     pub at_entry: AtEntry,
     /// The first signal (`--signal`).
     pub signal: i32,
-    /// Descriptors that it keeps open until it ends, after the command's tree. The command does not get them.
+    /// Descriptors that the keeper holds open until it exits, after the tree. The command does not inherit them.
     pub keep: Vec<RawFd>,
 }
 
-/// What the command's environment has more, and less, than rlock's.
+/// How the command's environment differs from rlock's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Environment {
-    /// Names with their values.
+    /// Variables to set.
     pub set: Vec<(String, String)>,
-    /// Names that are taken away.
+    /// Variables to remove.
     pub unset: Vec<String>,
 }
 
-/// What the keeper says.
+/// A message from the keeper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeeperEvent {
-    /// The command runs; this is its first process, whose pid stays its own until [`Keeper::done`].
+    /// The command is running.
     Started {
-        /// The first process.
+        /// Its first process. The pid cannot be reused before [`Keeper::done`].
         pid: i32,
     },
-    /// The command could not be started. See [`Program::not_started`]. ETIME: the first instant had passed.
+    /// The command could not be started. See [`Program::not_started`].
     NotStarted {
-        /// Why.
+        /// The cause. ETIME means that the first instant had already passed.
         errno: i32,
     },
     /// The first process was stopped.
@@ -86,70 +84,70 @@ pub enum KeeperEvent {
         /// By this signal.
         signal: i32,
     },
-    /// The first process goes on.
+    /// The first process was resumed.
     Continued,
-    /// The first process ended.
+    /// The first process exited or was killed.
     Ended(Ending),
     /// The first instant passed: the keeper has sent the first signal to the whole tree.
     Signalled {
-        /// Those that it may not signal.
+        /// The processes that the keeper is not permitted to signal.
         left: Vec<Survivor>,
     },
     /// The second instant passed: the keeper has killed the whole tree.
     Killed {
-        /// Those that are still there, at most 16 of them. It is said again when they have changed.
+        /// Up to 16 survivors. The event is repeated when they change.
         left: Vec<Survivor>,
     },
-    /// The keeper is dead. Said once, and the last; [`Keeper::tree`] is now what rlock itself must end.
+    /// The keeper has died. This is the last event; rlock must now kill [`Keeper::tree`] itself.
     Gone,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Instruction {
     Spawn(Environment),
-    Look,
+    Reload,
     Done,
 }
 
-/// rlock's end of the keeper.
+/// rlock's handle on the keeper.
 #[derive(Debug)]
 pub struct Keeper {
     pid: Pid,
     socket: OwnedFd,
-    /// Ends with the keeper, and then lets us go on if we are stopped: nobody else would end the tree.
-    _line: OwnedFd,
+    /// A pipe that closes when the keeper dies and then resumes us if we are stopped: only we can still kill the tree.
+    _lifeline: OwnedFd,
     slot: Slot,
     first: Option<Pid>,
     /// The first process is dead.
     has_ended: bool,
+    /// The children that this process had before the keeper.
     unrelated_children: Vec<Pid>,
-    /// It was told to start the command, and has not said what came of it.
+    /// The keeper was asked to start the command and has not replied yet.
     is_starting: bool,
     gone: bool,
 }
 
 impl Keeper {
-    /// Forks the keeper, and makes this process the one that orphans fall to when it dies. To be called after
-    /// [`crate::signal::Signals::block_all`] and [`sys::take_fd`], while there is one thread and no connection. It is of
-    /// use after [`Keeper::wait_ready`].
+    /// Forks the keeper and makes this process a subreaper, to inherit the tree if the keeper dies. Call it after
+    /// [`crate::signal::Signals::block_all`] and [`sys::take_fd`], before any other thread or any connection exists.
     pub fn fork(spec: Spec) -> Result<Self, Error> {
         check_proc()?;
         prctl::set_child_subreaper(true).map_err(failed)?;
         let (ours, theirs) =
             socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC).map_err(failed)?;
-        let (our_line, their_line) = pipe2(OFlag::O_CLOEXEC).map_err(failed)?;
+        let (our_pipe, their_pipe) = pipe2(OFlag::O_CLOEXEC).map_err(failed)?;
         let slot = Slot::new().map_err(failed)?;
         let unrelated_children = crate::proc::children_of(getpid());
         let Some(pid) = sys::fork().map_err(failed)? else {
-            drop((ours, our_line));
-            serve::serve(spec, theirs, their_line, slot);
+            drop((ours, our_pipe));
+            serve::serve(spec, theirs, their_pipe, slot);
         };
-        drop((theirs, their_line));
-        sys::sigcont_on_hangup(our_line.as_fd()).map_err(failed)?;
+        drop((theirs, their_pipe));
+        sys::sigcont_on_hangup(our_pipe.as_fd()).map_err(failed)?;
         Ok(Self {
             pid,
             socket: ours,
-            _line: our_line,
+            _lifeline: our_pipe,
             slot,
             first: None,
             has_ended: false,
@@ -159,25 +157,20 @@ impl Keeper {
         })
     }
 
-    /// Waits until it is ready, which must be known before anything else is asked of it.
+    /// Waits until the keeper is ready. Call it before any other method.
     pub fn wait_ready(&self) -> Result<(), Error> {
-        self.heard_ready().map_err(failed)
-    }
-
-    fn heard_ready(&self) -> io::Result<()> {
         let mut fds = [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)];
-        if poll(&mut fds, PollTimeout::from(READY_WITHIN_MS))? == 0 {
-            return Err(io::ErrorKind::TimedOut.into());
+        if poll(&mut fds, PollTimeout::from(READY_WITHIN_MS)).map_err(failed)? == 0 {
+            return Err(failed(io::ErrorKind::TimedOut));
         }
         match receive::<Result<(), i32>>(&self.socket) {
-            Incoming::Message(Ok(())) => Ok(()),
-            Incoming::Message(Err(errno)) => Err(io::Error::from_raw_os_error(errno)),
-            Incoming::Nothing | Incoming::End => Err(io::Error::other("it was killed")),
+            Incoming::Message(ready) => ready.map_err(|errno| failed(io::Error::from_raw_os_error(errno))),
+            Incoming::Nothing | Incoming::End => Err(failed(io::Error::other("it was killed"))),
         }
     }
 
-    /// Lets it start the command. [`KeeperEvent::Started`] or [`KeeperEvent::NotStarted`] follows. `BrokenPipe` and
-    /// `ConnectionReset`: it is gone, and nothing more will be heard of it.
+    /// Asks the keeper to start the command; [`KeeperEvent::Started`] or [`KeeperEvent::NotStarted`] follows. After
+    /// `BrokenPipe` or `ConnectionReset` the keeper is dead and there are no more events.
     pub fn spawn(&mut self, environment: Environment) -> io::Result<()> {
         let sent = transmit(&self.socket, &Instruction::Spawn(environment));
         self.is_starting = sent.is_ok();
@@ -185,30 +178,30 @@ impl Keeper {
         sent
     }
 
-    /// Tells it the instants, or that there are none, and when the lease ends: so long it stays, should rlock be dead
-    /// and something of the tree be not its to end. Never blocks, and the newest always counts, however long the
-    /// keeper was stopped. Once rlock has sent the first signal itself, `signal_at` must be none.
+    /// Sets or clears the instants, and the end of the lease: if rlock dies, a keeper that cannot kill the whole tree
+    /// stays until then. Never blocks, and the latest values win however long the keeper was stopped. Once rlock has
+    /// sent the first signal itself, `signal_at` must be `None`.
     pub fn set_instants(&self, instants: Option<Instants>, ends_at: Option<Boot>) {
         self.slot.set_end(ends_at);
-        if self.slot.set(instants) && transmit(&self.socket, &Instruction::Look).is_err() {
-            self.slot.seen();
+        if self.slot.set(instants) && transmit(&self.socket, &Instruction::Reload).is_err() {
+            self.slot.clear_pending();
         }
     }
 
-    /// Lets it go on, should somebody have stopped it: it would hide the command's start and its end.
+    /// Sends SIGCONT: a stopped keeper would report neither the command's start nor its exit.
     pub fn resume(&self) {
-        // Where it fails, the keeper is dead.
+        // Fails only if the keeper is dead.
         let _ = sys::kill(self.pid, libc::SIGCONT);
     }
 
-    /// Lets it go on if it was stopped. For SIGCHLD, which tells of that.
+    /// Resumes the keeper if it has been stopped. Call it on SIGCHLD.
     pub fn resume_if_stopped(&self) {
         if matches!(sys::wait_child(Some(self.pid), WaitPidFlag::WSTOPPED), Ok(Some(_))) {
             self.resume();
         }
     }
 
-    /// What it says next, if anything. Never blocks.
+    /// The next event, if any. Never blocks.
     pub fn try_recv(&mut self) -> Option<KeeperEvent> {
         if self.gone {
             return None;
@@ -230,34 +223,34 @@ impl Keeper {
         }
     }
 
-    /// Lets it end quietly. What the command left running goes on; a first process that still runs dies. Its pid is
-    /// for [`reap_exited`].
+    /// Tells the keeper to exit, and returns its pid for [`reap_exited`]. The command's first process dies if it is
+    /// still running; its other processes live on.
     pub fn done(self) -> Pid {
-        // Where it fails, the keeper is dead.
+        // Fails only if the keeper is dead.
         let _ = transmit(&self.socket, &Instruction::Done);
         self.resume();
         self.pid
     }
 
-    /// Whether it is dead.
+    /// Whether the keeper is known to be dead.
     pub fn is_gone(&self) -> bool {
         self.gone
     }
 
-    /// The keeper's pid, which stays its own as long as this value exists.
+    /// The keeper's pid, which cannot be reused while this value exists.
     pub fn pid(&self) -> Pid {
         self.pid
     }
 
-    /// The command's tree as rlock sees it: what is below the keeper, and below rlock, to whom it falls when the keeper
-    /// dies: that may be now, while the tree is being killed. While the command is being started the keeper is part of
-    /// it: a keeper that is stopped would start the command later.
+    /// The command's tree: the descendants of the keeper and of rlock, which inherits them if the keeper dies, possibly
+    /// in the middle of a kill. While the command is starting, the tree includes the keeper: a stopped keeper would
+    /// start the command later.
     pub fn tree(&self) -> Tree {
         let tree = self.own_children().without(&self.unrelated_children);
         if self.gone || self.is_starting { tree } else { tree.through(self.pid) }
     }
 
-    /// How many of the command's tree live.
+    /// The number of live processes in the command's tree.
     pub fn count(&self) -> usize {
         self.tree().count(self.first.filter(|_| self.has_ended && !self.gone))
     }
@@ -267,11 +260,10 @@ impl Keeper {
         self.first.map_or_else(|| crate::proc::parent_of(pid) == Some(self.pid), |first| pid == first)
     }
 
-    /// Reaps rlock's children that ended: orphans that fell to it, and what it had before the keeper. For SIGCHLD.
+    /// Reaps inherited orphans and unrelated children that have exited. Call it on SIGCHLD.
     pub fn reap(&mut self) {
-        for (pid, _) in self.own_children().reap() {
-            self.unrelated_children.retain(|child| *child != pid);
-        }
+        let reaped = self.own_children().reap();
+        self.unrelated_children.retain(|child| !reaped.contains(child));
     }
 
     fn own_children(&self) -> Tree {
@@ -285,8 +277,8 @@ impl AsFd for Keeper {
     }
 }
 
-/// Reaps the keeper `pid`, which was let go, and all that fell to us through it: not every PID 1 of a container reaps
-/// what others leave. Whether the keeper is gone; SIGCHLD comes when it is.
+/// After [`Keeper::done`], reaps the keeper `pid` and the zombies inherited from it: not every container's PID 1 reaps
+/// orphans. Returns whether the keeper has exited; if not, try again on SIGCHLD.
 pub fn reap_exited(pid: Pid) -> bool {
     let mut is_gone = false;
     while let Ok(Some((reaped, _))) = sys::wait_child(None, WaitPidFlag::WEXITED) {
@@ -300,19 +292,19 @@ fn failed(error: impl Into<io::Error>) -> Error {
         .error(format!("cannot start the process that guards the command: {} (see ulimit -u, -n and -i)", error.into()))
 }
 
-/// The tree is read from /proc, with our numbers.
+/// The tree is read from /proc, which must therefore belong to our PID namespace.
 fn check_proc() -> Result<(), Error> {
     let own = fs::read_link("/proc/self").ok();
     if own.is_some_and(|own| own.as_os_str() == getpid().to_string().as_str()) {
         return Ok(());
     }
     Err(Code::Os.error(
-        "/proc is not mounted, or is that of another PID namespace; rlock finds the command's processes there: mount it \
+        "/proc is not mounted, or belongs to another PID namespace; rlock needs it to track the command: mount it \
          (docker and `unshare --mount-proc` do)",
     ))
 }
 
-/// The word that rlock writes and the keeper reads, whether the keeper was told to look, and when the lease ends.
+/// The memory shared with the keeper: the packed instants, whether a reload is pending, and the end of the lease.
 #[derive(Clone, Copy, Debug)]
 struct Slot(&'static [AtomicU64; 3]);
 
@@ -321,7 +313,7 @@ impl Slot {
         sys::shared_words().map(Self)
     }
 
-    /// Whether the keeper must be told: it has not looked since it was told last, otherwise.
+    /// Returns whether the keeper needs a wake-up, which it does unless one is already pending.
     fn set(self, instants: Option<Instants>) -> bool {
         self.0[0].store(instants.map_or(0, pack), Ordering::SeqCst);
         self.0[1].swap(1, Ordering::SeqCst) == 0
@@ -331,29 +323,29 @@ impl Slot {
         self.0[2].store(ends_at.map_or(0, whole_ms), Ordering::SeqCst);
     }
 
-    /// Whether the lease has ended, as far as is known.
+    /// Whether the lease has expired, going by the last end that rlock published.
     fn has_ended(self) -> bool {
         whole_ms(Boot::now()) >= self.0[2].load(Ordering::SeqCst)
     }
 
-    fn seen(self) {
+    fn clear_pending(self) {
         self.0[1].store(0, Ordering::SeqCst);
     }
 
     fn get(self) -> Option<Instants> {
-        self.seen();
+        self.clear_pending();
         unpack(self.0[0].load(Ordering::SeqCst))
     }
 }
 
-/// Milliseconds between the two instants: 25 bits, 9 hours, where `--kill-after` can be 8 at most.
+/// Milliseconds between the two instants: 25 bits hold 9 hours, and `--kill-after` is at most 8.
 const GRACE_BITS: u32 = 25;
 const GRACE_MAX: u64 = (1 << GRACE_BITS) - 1;
-/// Milliseconds since the machine's start: the other 39 bits, 17 years.
+/// Milliseconds since boot: the other 39 bits hold 17 years.
 const KILL_MAX: u64 = (1 << (64 - GRACE_BITS)) - 1;
 
-/// Both instants in one word, so that no reader ever sees half of a change; never 0, which stands for none. A grace
-/// of 0 stands for no first signal.
+/// Packs both instants into one word, so that updates are atomic. The result is never 0, which means no instants. A
+/// grace of 0 means no first signal.
 fn pack(instants: Instants) -> u64 {
     let kill = whole_ms(instants.kill_at).clamp(1, KILL_MAX);
     let grace = instants.signal_at.map_or(0, |at| kill.saturating_sub(whole_ms(at)).min(GRACE_MAX));
@@ -361,7 +353,7 @@ fn pack(instants: Instants) -> u64 {
 }
 
 fn whole_ms(at: Boot) -> u64 {
-    u64::try_from(at.since_boot().as_millis()).unwrap_or(u64::MAX)
+    clock::ms(at.since_boot())
 }
 
 fn unpack(word: u64) -> Option<Instants> {
@@ -386,14 +378,14 @@ fn receive<T: DeserializeOwned>(socket: &OwnedFd) -> Incoming<T> {
                 Err(_) => continue,
             },
             Err(Errno::EAGAIN) => Incoming::Nothing,
-            // The other end closed with messages unread: ours may still hold some, and come next.
+            // ECONNRESET: the peer closed with unread messages. Our own queue may still hold some.
             Err(Errno::ECONNRESET | Errno::EINTR) => continue,
             Err(_) => Incoming::End,
         };
     }
 }
 
-/// The next message, which is as long as it says: most are far shorter than the longest. Empty at the end.
+/// The next message; empty at end of file. Peeks at the length first: most messages are far shorter than the longest.
 fn receive_bytes(socket: &OwnedFd) -> nix::Result<Vec<u8>> {
     let peek = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_PEEK | MsgFlags::MSG_TRUNC;
     let mut bytes = vec![0; recv(socket.as_raw_fd(), &mut [], peek)?];
@@ -421,15 +413,15 @@ mod tests {
         }
         assert_eq!(unpack(0), None);
         let past = Instants { signal_at: None, kill_at: at(0) };
-        assert_eq!(unpack(pack(past)).unwrap().kill_at, at(1), "an instant long past is not none");
+        assert_eq!(unpack(pack(past)).unwrap().kill_at, at(1), "instant 0 must not read as no instants");
         let far = Instants { signal_at: Some(at(0)), kill_at: Boot::at(Duration::MAX) };
         assert!(unpack(pack(far)).unwrap().kill_at > at(500_000_000_000));
         let same = Instants { signal_at: Some(at(7)), kill_at: at(7) };
-        assert_eq!(unpack(pack(same)).unwrap().signal_at, None, "with no time between them, KILL alone is left");
+        assert_eq!(unpack(pack(same)).unwrap().signal_at, None, "without a grace there is only KILL");
     }
 
     #[test]
-    fn it_is_told_to_look_once_until_it_has() {
+    fn at_most_one_wake_up_is_pending() {
         let slot = Slot::new().unwrap();
         let instants = Instants { signal_at: None, kill_at: Boot::at(Duration::from_secs(5)) };
         assert!(slot.set(Some(instants)));

@@ -1,14 +1,14 @@
-//! What /proc tells of processes: who is whose child, and how each is. Linux.
+//! The state, parent and children of processes, from Linux's /proc.
 
 use std::collections::HashMap;
-use std::fs;
-use std::io;
+use std::path::Path;
+use std::{fs, io};
 
 use nix::unistd::{Pid, getpid};
 
-/// What /proc/PID/stat says.
+/// The fields of /proc/PID/stat that rlock uses.
 pub(crate) struct Stat {
-    /// The name as the kernel has it.
+    /// The kernel's name for the process.
     pub(crate) comm: String,
     state: u8,
     parent: Pid,
@@ -20,7 +20,7 @@ impl Stat {
         Self::parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
     }
 
-    /// `pid (comm) state parent …`, the number of threads being the 20th; the name may hold anything.
+    /// Parses `pid (comm) state parent …`. The thread count is field 20; `comm` may contain any byte.
     fn parse(text: &[u8]) -> Option<Self> {
         let open = text.iter().position(|byte| *byte == b'(')?;
         let close = text.iter().rposition(|byte| *byte == b')')?;
@@ -33,13 +33,13 @@ impl Stat {
         Some(Self { comm, state, parent, threads })
     }
 
-    /// A process whose first thread has ended looks like a zombie, and runs.
+    /// A process whose main thread has exited shows as a zombie although its other threads still run.
     pub(crate) fn is_dead(&self) -> bool {
         self.state == b'Z' && self.threads <= 1
     }
 }
 
-/// The parent of `pid`, also of one that is dead and not reaped.
+/// The parent of `pid`, which may be a zombie.
 pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
     Stat::of(pid).map(|stat| stat.parent)
 }
@@ -49,37 +49,38 @@ pub(crate) fn is_stopped(pid: Pid) -> bool {
     Stat::of(pid).is_some_and(|stat| stat.state == b'T')
 }
 
-/// Whether the kernel lists the children of a thread, which is much cheaper than to look at every process.
+/// Whether the kernel lists each thread's children, which is much cheaper than scanning every process.
 pub(crate) fn has_children_files() -> bool {
     let own = getpid();
     fs::exists(format!("/proc/{own}/task/{own}/children")).unwrap_or(true)
 }
 
-/// The children of `pid`, the dead who are not reaped too.
+/// The children of `pid`, including zombies.
 pub(crate) fn children_of(pid: Pid) -> Vec<Pid> {
     let by_parent = || Ok(all_by_parent()?.remove(&pid).unwrap_or_default());
     if has_children_files() { listed_children(pid) } else { by_parent() }.unwrap_or_default()
 }
 
 pub(crate) fn children_of_first_thread(pid: Pid) -> io::Result<Vec<Pid>> {
-    let list = there(fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")))?.unwrap_or_default();
-    Ok(list.split_ascii_whitespace().filter_map(parse_pid).collect())
+    read_children(Path::new(&format!("/proc/{pid}/task/{pid}")))
 }
 
-/// An error is one of looking: who is gone has no children.
+/// The children of all threads of `pid`. A process that is gone has none; an error means that /proc could not be read.
 pub(crate) fn listed_children(pid: Pid) -> io::Result<Vec<Pid>> {
-    let Some(threads) = there(fs::read_dir(format!("/proc/{pid}/task")))? else { return Ok(Vec::new()) };
     let mut children = Vec::new();
-    for thread in threads {
-        let Some(thread) = there(thread)? else { break };
-        let list = there(fs::read_to_string(thread.path().join("children")))?.unwrap_or_default();
-        children.extend(list.split_ascii_whitespace().filter_map(parse_pid));
+    for thread in unless_gone(fs::read_dir(format!("/proc/{pid}/task")))?.into_iter().flatten() {
+        let Some(thread) = unless_gone(thread)? else { break };
+        children.extend(read_children(&thread.path())?);
     }
     Ok(children)
 }
 
-/// None for what is gone.
-fn there<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+fn read_children(thread: &Path) -> io::Result<Vec<Pid>> {
+    let list = unless_gone(fs::read_to_string(thread.join("children")))?.unwrap_or_default();
+    Ok(list.split_ascii_whitespace().filter_map(parse_pid).collect())
+}
+
+fn unless_gone<T>(read: io::Result<T>) -> io::Result<Option<T>> {
     match read {
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => Ok(None),
         read => read.map(Some),
@@ -106,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stat_line_is_read_whatever_the_name() {
+    fn a_stat_line_is_parsed_whatever_the_name() {
         let line = b"42 (a) b (c) Z 7 42 42 0 -1 4 0 0 0 0 0 0 0 0 20 0 3 0 100 0";
         let stat = Stat::parse(line).unwrap();
         assert_eq!((stat.comm.as_str(), stat.state, stat.parent.as_raw(), stat.threads), ("a) b (c", b'Z', 7, 3));

@@ -1,7 +1,6 @@
-//! Signals: all blocked and read from a descriptor, so that no call is interrupted and the sender is known; their
-//! names; and dying of one.
+//! Signals. All are blocked and read from a signalfd, so no system call is interrupted and the sender is known.
 //!
-//! Signals are plain numbers here, since nix's type knows no real-time ones.
+//! They are plain numbers here because nix's type cannot represent real-time signals.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -15,32 +14,32 @@ use nix::unistd::{Pid, getpid, getsid};
 use crate::exit::{Code, Error};
 use crate::sys;
 
-/// How signals stood when rlock was started: what the command is given.
+/// The signal mask and the ignored signals that rlock started with, which the command inherits.
 #[derive(Clone, Copy, Debug)]
 pub struct AtEntry {
     pub(crate) mask: SigSet,
     pub(crate) ignored: u64,
 }
 
-/// A signal that arrived.
+/// A received signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Received {
     /// Its number.
     pub signal: i32,
     /// How it was sent, the `si_code` of sigaction(2).
     pub code: i32,
-    /// The process that sent it; none where the kernel did, or a process of another PID namespace.
+    /// The sender; `None` for the kernel or a process in another PID namespace.
     pub sender: Option<Pid>,
 }
 
 impl Received {
-    /// Whether it is the kernel's word about a descriptor of ours ([`sys::sigcont_on_hangup`]).
+    /// Whether the kernel sent it because of [`sys::sigcont_on_hangup`].
     pub fn is_from_descriptor(&self) -> bool {
         self.signal == libc::SIGCONT && self.code > 0 && self.code != libc::SI_KERNEL
     }
 
-    /// Whether the terminal sent it, and so gave it to the whole group already. A hang-up that reaches the session's
-    /// leader, and the CONT that follows it, are meant for it alone.
+    /// Whether the terminal sent it, in which case the whole process group already has it. The exception is a session
+    /// leader's HUP and the CONT that follows, which only the leader gets.
     pub fn is_from_terminal(&self) -> bool {
         let to_leader = || getsid(None) == Ok(getpid());
         self.code == libc::SI_KERNEL
@@ -52,7 +51,7 @@ impl Received {
     }
 }
 
-/// The signals of this process, from a descriptor that can be polled.
+/// This process's signals, as a descriptor that can be polled.
 #[derive(Debug)]
 pub struct Signals {
     fd: SignalFd,
@@ -60,9 +59,9 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Blocks every signal for this thread and for all that it starts. To be called once, before any other thread
-    /// exists. What was ignored stays ignored (`nohup`) and is never read; so does SIGPIPE, which here is only ever an
-    /// echo of a write of our own. SIGCHLD is always on, else the kernel would reap the command.
+    /// Blocks every signal in this thread and the threads it starts. Call it once, before any other thread exists.
+    /// Ignored signals stay ignored (`nohup`) and are never read; so does SIGPIPE, which only our own writes cause.
+    /// SIGCHLD is never ignored, or the kernel would reap the command.
     pub fn block_all() -> Result<Self, Error> {
         let ignored = sys::ignored_at_entry();
         let blocked = !(ignored & !sys::bit(libc::SIGCHLD)) & !sys::bit(libc::SIGPIPE);
@@ -75,7 +74,7 @@ impl Signals {
         Ok(Self { fd, at_entry: AtEntry { mask, ignored } })
     }
 
-    /// The next signal that has arrived, if there is one. Never blocks.
+    /// The next pending signal, if any. Never blocks.
     pub fn read(&self) -> Option<Received> {
         let info = self.fd.read_signal().ok().flatten()?;
         let sent = matches!(info.ssi_code, libc::SI_USER | libc::SI_QUEUE | libc::SI_TKILL) && info.ssi_pid != 0;
@@ -83,7 +82,7 @@ impl Signals {
         Some(Received { signal: info.ssi_signo.cast_signed(), code: info.ssi_code, sender })
     }
 
-    /// How signals stood at entry.
+    /// The signal state that rlock started with.
     pub fn at_entry(&self) -> AtEntry {
         self.at_entry
     }
@@ -99,10 +98,10 @@ fn failed(what: &str, error: impl Into<io::Error>) -> Error {
     Code::Os.error(format!("cannot {what}: {}", error.into()))
 }
 
-/// The number of the signal that `text` names: `TERM`, `SIGTERM` or `15`, in any case.
+/// Parses a signal: `TERM`, `SIGTERM` or `15`, case-insensitively.
 pub fn parse(text: &str) -> Option<i32> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
-        // The C library keeps 32 and 33 for itself.
+        // The C library reserves 32 and 33.
         return text.parse().ok().filter(|number| matches!(number, 1..32 | 34..=sys::LAST_SIGNAL));
     }
     let upper = text.to_ascii_uppercase();
@@ -110,59 +109,49 @@ pub fn parse(text: &str) -> Option<i32> {
     full.parse::<Signal>().ok().map(|signal| signal as i32)
 }
 
-/// The name of a signal, `SIGTERM`; `signal 35` for those that have none.
+/// The name of a signal, such as `SIGTERM`, or `signal 35` if it has none.
 pub fn name(signal: i32) -> String {
     Signal::try_from(signal).map_or_else(|_| format!("signal {signal}"), |known| known.as_str().to_owned())
 }
 
-/// Whether it asks rlock to stop what it runs and end.
+/// Whether the signal asks rlock to stop the command and exit.
 pub fn is_stop(signal: i32) -> bool {
     matches!(signal, libc::SIGTERM | libc::SIGINT | libc::SIGHUP | libc::SIGQUIT)
 }
 
-/// Whether rlock passes it on to the command. Not those that cannot be received, and not those that are about rlock
-/// itself: SIGCHLD of its children, SIGPIPE of its writes.
+/// Whether rlock forwards the signal to the command. KILL and STOP cannot be caught; CHLD and PIPE concern rlock.
 pub fn is_forwardable(signal: i32) -> bool {
     (1..=sys::LAST_SIGNAL).contains(&signal)
         && !matches!(signal, libc::SIGKILL | libc::SIGSTOP | libc::SIGCHLD | libc::SIGPIPE)
 }
 
-/// Whether a terminal stops a job with it. SIGSTOP is somebody's decision about one process.
+/// Whether a terminal uses the signal to stop a job. SIGSTOP, by contrast, is aimed at one process.
 pub fn is_job_control(signal: i32) -> bool {
     matches!(signal, libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU)
 }
 
-/// Whether it ends a process that does not handle it.
+/// Whether the signal's default action terminates the process.
 pub fn is_deadly(signal: i32) -> bool {
-    !matches!(
-        signal,
-        libc::SIGCHLD
-            | libc::SIGCONT
-            | libc::SIGURG
-            | libc::SIGWINCH
-            | libc::SIGSTOP
-            | libc::SIGTSTP
-            | libc::SIGTTIN
-            | libc::SIGTTOU
-    )
+    !is_job_control(signal)
+        && !matches!(signal, libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH | libc::SIGSTOP)
 }
 
-/// Dies of `signal`, as the command did, so that a shell sees a signal and not a code: an interactive shell ends its
-/// loop only then. Without a core, which would be rlock's. Returns where it does not kill: PID 1 is spared.
+/// Dies of `signal` as the command did: an interactive shell breaks out of a loop on a signal, but not on an exit code.
+/// Dumps no core, which would only be rlock's. Returns if the signal does not kill, as for PID 1.
 pub fn die_of(signal: i32) {
-    // Each of these only makes the death less exact when it fails.
+    // If any of these calls fails, the imitation is merely less exact.
     let _ = prctl::set_dumpable(false);
     if let Ok((_, most)) = getrlimit(Resource::RLIMIT_CORE) {
         let _ = setrlimit(Resource::RLIMIT_CORE, 0, most);
     }
-    // Refused for SIGKILL, which needs no more than to be sent.
+    // Fails for SIGKILL, which only needs to be sent.
     let _ = sys::set_disposition(signal, false);
     let _ = sys::raise(signal);
     let _ = sys::signal_set(sys::bit(signal)).thread_unblock();
 }
 
-/// Stops this process of `signal`, as the command was stopped; returns when it goes on. Where nobody is there to let it go
-/// on, it goes on at once, as every job does there.
+/// Stops this process with the signal that stopped the command, and returns when resumed. In an orphaned process group
+/// the kernel discards the signal, as for any job, and this returns at once.
 pub fn stop_self(signal: i32) {
     let was_ignored = sys::ignored_at_entry() & sys::bit(signal) != 0;
     let set = sys::signal_set(sys::bit(signal));
@@ -192,14 +181,14 @@ mod tests {
     }
 
     #[test]
-    fn every_named_signal_is_read_back() {
+    fn every_signal_name_round_trips() {
         for signal in Signal::iterator() {
             assert_eq!(parse(&name(signal as i32)), Some(signal as i32));
         }
     }
 
     #[test]
-    fn only_the_terminals_own_signals_count_as_given_to_the_group() {
+    fn only_terminal_signals_count_as_sent_to_the_group() {
         let from_kernel = |signal| Received { signal, code: libc::SI_KERNEL, sender: None };
         assert!(from_kernel(libc::SIGINT).is_from_terminal());
         assert!(!from_kernel(libc::SIGTERM).is_from_terminal());
@@ -208,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kinds_of_signals() {
+    fn signals_are_classified() {
         assert!(is_stop(libc::SIGHUP) && !is_stop(libc::SIGUSR1));
         assert!(is_forwardable(libc::SIGUSR1) && is_forwardable(40) && is_forwardable(libc::SIGCONT));
         assert!(!is_forwardable(libc::SIGKILL) && !is_forwardable(libc::SIGCHLD) && !is_forwardable(0));

@@ -1,22 +1,21 @@
-//! What std and nix do not offer as safe calls. The only file with `unsafe`; every function here is safe to call.
+//! Safe wrappers for the system calls that std and nix lack. This is the only file with `unsafe`.
 
 #![allow(unsafe_code, reason = "this is the one place for it")]
 
-use std::fs;
-use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::ptr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::{fs, io, ptr};
 
 use libc::{c_int, c_uint};
+use nix::errno::Errno;
 use nix::sys::signal::SigSet;
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::Pid;
 
-/// The greatest number of a signal.
+/// The highest signal number.
 pub const LAST_SIGNAL: i32 = 64;
 
 static IGNORED_AT_ENTRY: AtomicU64 = AtomicU64::new(0);
@@ -25,7 +24,7 @@ static IGNORED_AT_ENTRY: AtomicU64 = AtomicU64::new(0);
 extern "C" fn note_dispositions() {
     for signal in 1..=LAST_SIGNAL {
         let mut old = MaybeUninit::<libc::sigaction>::uninit();
-        // SAFETY: without a new action the call only writes the present one into `old`, which has room for it.
+        // SAFETY: without a new action, the call only writes the current one to `old`, which is large enough.
         let known = unsafe { libc::sigaction(signal, ptr::null(), old.as_mut_ptr()) } == 0;
         // SAFETY: the call succeeded, so `old` was written.
         if known && unsafe { old.assume_init() }.sa_sigaction == libc::SIG_IGN {
@@ -34,17 +33,16 @@ extern "C" fn note_dispositions() {
     }
 }
 
-// SAFETY: the section holds pointers to functions that the C library calls before `main`; this is one. It uses
-// nothing of Rust's runtime.
+// SAFETY: the section holds function pointers that libc calls before `main`. This function needs no Rust runtime.
 #[used]
 #[unsafe(link_section = ".init_array")]
 static NOTE_DISPOSITIONS: extern "C" fn() = note_dispositions;
 
-/// Has all threads share one heap. glibc gives each its own, of 64 MiB of addresses, to keep them from waiting for each
-/// other, which the few small pieces of two threads never do.
+/// Makes all threads share one malloc arena. glibc reserves 64 MiB of address space per thread to avoid contention,
+/// which the few small allocations of two threads never cause.
 pub fn share_heap() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: the call sets a number in the allocator. A failure leaves the heaps as they were.
+    // SAFETY: the call only sets an allocator parameter, and changes nothing on failure.
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, 1);
     }
@@ -60,18 +58,18 @@ pub fn ignored_at_entry() -> u64 {
     IGNORED_AT_ENTRY.load(Ordering::Relaxed)
 }
 
-/// Gives `signal` its default disposition, or ignores it.
+/// Ignores `signal`, or restores its default disposition.
 pub fn set_disposition(signal: i32, ignore: bool) -> io::Result<()> {
     let handler = if ignore { libc::SIG_IGN } else { libc::SIG_DFL };
-    // SAFETY: neither value runs code of ours.
+    // SAFETY: neither value installs a handler.
     let old = unsafe { libc::signal(signal, handler) };
     if old == libc::SIG_ERR { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// The set of these signals, one [`bit`] each. nix's own sets know no real-time signals.
+/// The set of these signals, one [`bit`] each. nix cannot add real-time signals to a set.
 pub fn signal_set(bits: u64) -> SigSet {
     let mut set = MaybeUninit::uninit();
-    // SAFETY: `sigemptyset` initialises the set; `sigaddset` refuses the numbers that the C library keeps for itself.
+    // SAFETY: `sigemptyset` initialises the set; `sigaddset` rejects the numbers that the C library reserves.
     unsafe {
         libc::sigemptyset(set.as_mut_ptr());
         for signal in (1..=LAST_SIGNAL).filter(|signal| bits & bit(*signal) != 0) {
@@ -81,9 +79,9 @@ pub fn signal_set(bits: u64) -> SigSet {
     }
 }
 
-/// Sends `signal` to a process; 0 only asks whether that is possible.
+/// Sends `signal` to a process. Signal 0 only checks that the process exists and may be signalled.
 pub fn kill(pid: Pid, signal: i32) -> io::Result<()> {
-    // Zero and below name groups and everybody: never what is meant here.
+    // Zero and negative pids address groups or all processes, which no caller intends.
     if pid.as_raw() <= 0 {
         return Err(io::Error::from_raw_os_error(libc::ESRCH));
     }
@@ -93,12 +91,12 @@ pub fn kill(pid: Pid, signal: i32) -> io::Result<()> {
 
 /// Sends `signal` to the calling thread.
 pub fn raise(signal: i32) -> io::Result<()> {
-    // SAFETY: no handler of ours is installed for any signal.
+    // SAFETY: we install no signal handlers.
     check(unsafe { libc::raise(signal) })
 }
 
-/// Forks: the child's pid in the parent, none in the child. Refused in a process with more than one thread, whose
-/// child could run almost nothing. The child must end by [`exit_now`], and never return.
+/// Forks, and returns the child's pid in the parent and `None` in the child, which must leave through [`exit_now`].
+/// Fails in a multi-threaded process, whose child could safely call almost nothing.
 pub fn fork() -> io::Result<Option<Pid>> {
     if fs::read_dir("/proc/self/task")?.count() != 1 {
         return Err(io::Error::other("there is more than one thread"));
@@ -111,11 +109,11 @@ pub fn fork() -> io::Result<Option<Pid>> {
     }
 }
 
-/// Lets this thread run before every ordinary one: `SCHED_RR` at its least priority. One that has a real-time policy
-/// already keeps it. Refused without `CAP_SYS_NICE` and `RLIMIT_RTPRIO`, and not asked for under a seccomp filter, which
-/// may kill whoever asks (systemd's `SystemCallFilter=~@resources` does).
+/// Moves this thread to the lowest `SCHED_RR` priority, unless it already has a real-time policy. Fails without
+/// `CAP_SYS_NICE` or `RLIMIT_RTPRIO`. Does nothing under a seccomp filter, which may kill the caller (systemd's
+/// `SystemCallFilter=~@resources` does).
 pub fn raise_priority() -> io::Result<()> {
-    // SAFETY: the calls only answer questions.
+    // SAFETY: both calls are read-only queries.
     let (policy, filter) = unsafe { (libc::sched_getscheduler(0), libc::prctl(libc::PR_GET_SECCOMP)) };
     if filter != 0 || !matches!(policy, libc::SCHED_OTHER | libc::SCHED_BATCH | libc::SCHED_IDLE) {
         return Ok(());
@@ -127,32 +125,32 @@ pub fn raise_priority() -> io::Result<()> {
     Ok(())
 }
 
-/// Takes back [`raise_priority`], where that was granted. A process that had a real-time policy of its own keeps it.
+/// Undoes [`raise_priority`], if that changed the policy.
 pub fn restore_priority() {
     if PRIORITY_RAISED.swap(false, Ordering::Relaxed) {
         let none = libc::sched_param { sched_priority: 0 };
-        // SAFETY: the call reads `none`, which outlives it. A failure leaves the priority as it was.
+        // SAFETY: the call reads `none`, which outlives it, and changes nothing on failure.
         unsafe { libc::sched_setscheduler(0, libc::SCHED_OTHER, &raw const none) };
     }
 }
 
 static PRIORITY_RAISED: AtomicBool = AtomicBool::new(false);
 
-/// Ends the process at once, without what std does at the end (flushing, destructors): for a forked child.
+/// Exits at once, without flushing buffers or running destructors: for a forked child.
 pub fn exit_now(code: i32) -> ! {
     // SAFETY: the call only ends the process.
     unsafe { libc::_exit(code) }
 }
 
-/// Lets the child of `command`, before it becomes the program, take this signal mask, ignore the signals in `ignored`
-/// and be killed when `parent`, the thread that spawns it, ends.
+/// Makes the child of `command`, before the exec, set this signal mask, ignore the signals in `ignored`, and ask to be
+/// killed when `parent`, the spawning thread, exits.
 pub fn before_exec(command: &mut Command, mask: SigSet, ignored: u64, parent: Pid) {
     let before = move || {
-        // SAFETY: these calls may be made between fork and exec, and touch no memory but the set.
+        // SAFETY: these calls are async-signal-safe and touch no memory except the mask.
         unsafe {
             check(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))?;
             if libc::getppid() != parent.as_raw() {
-                // It died before the line above.
+                // The parent died before the prctl took effect.
                 return Err(io::Error::from_raw_os_error(libc::ESRCH));
             }
             for signal in (1..=LAST_SIGNAL).filter(|signal| ignored & bit(*signal) != 0) {
@@ -161,26 +159,25 @@ pub fn before_exec(command: &mut Command, mask: SigSet, ignored: u64, parent: Pi
             check(libc::sigprocmask(libc::SIG_SETMASK, mask.as_ref(), ptr::null_mut()))
         }
     };
-    // SAFETY: `before` allocates nothing, takes no lock, and calls only what may be called after a fork.
+    // SAFETY: `before` does not allocate or lock, and makes only async-signal-safe calls.
     unsafe { command.pre_exec(before) };
 }
 
-/// What happened to a child.
+/// A change in a child's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It ended with this code.
+    /// It exited with this code.
     Exited(i32),
-    /// It died of this signal.
+    /// It was killed by this signal.
     Killed(i32),
     /// It was stopped by this signal.
     Stopped(i32),
-    /// It goes on.
+    /// It was resumed.
     Continued,
 }
 
-/// The next change of child `which` (none for any), of the kinds in `flags`; none if there is nothing new, or no such
-/// child. Never blocks. nix's own fails for a child that died of a real-time signal. An error means that nothing is known
-/// of any child, nor ever will be.
+/// Non-blocking `waitid` for child `which` (`None` for any). Returns `None` if nothing has changed or there is no such
+/// child. An error is permanent: no child's state can be read. nix's version fails on a death by real-time signal.
 pub fn wait_child(which: Option<Pid>, flags: WaitPidFlag) -> io::Result<Option<(Pid, Change)>> {
     let (kind, id) = which.map_or((libc::P_ALL, 0), |pid| (libc::P_PID, pid.as_raw().unsigned_abs()));
     let mut info = MaybeUninit::<libc::siginfo_t>::zeroed();
@@ -188,15 +185,11 @@ pub fn wait_child(which: Option<Pid>, flags: WaitPidFlag) -> io::Result<Option<(
     let done = unsafe { libc::waitid(kind, id, info.as_mut_ptr(), (flags | WaitPidFlag::WNOHANG).bits()) };
     // SAFETY: all zeros is a valid value, which the call may have replaced.
     let info = unsafe { info.assume_init() };
-    // SAFETY: both are fields of what waitid writes, or still zero.
+    // SAFETY: waitid has written both fields, or they are still zero.
     let (pid, status) = unsafe { (info.si_pid(), info.si_status()) };
     if done != 0 {
         let error = io::Error::last_os_error();
-        let is_borne = matches!(error.raw_os_error(), Some(libc::ECHILD | libc::EINTR));
-        return if is_borne { Ok(None) } else { Err(error) };
-    }
-    if pid == 0 {
-        return Ok(None);
+        return if matches!(error.raw_os_error(), Some(libc::ECHILD | libc::EINTR)) { Ok(None) } else { Err(error) };
     }
     let change = match info.si_code {
         libc::CLD_EXITED => Change::Exited(status),
@@ -204,19 +197,18 @@ pub fn wait_child(which: Option<Pid>, flags: WaitPidFlag) -> io::Result<Option<(
         libc::CLD_CONTINUED => Change::Continued,
         _ => Change::Stopped(status),
     };
-    Ok(Some((Pid::from_raw(pid), change)))
+    Ok((pid != 0).then_some((Pid::from_raw(pid), change)))
 }
 
-/// Takes over the descriptor `number` that the process was started with: a copy that is not passed on. The number
-/// itself is not passed on either, unless it is one of the standard three. An error (EBADF) where the process was not
-/// given it; to be called before anything else is opened.
+/// Takes over the inherited descriptor `number` and returns a close-on-exec copy. The original becomes close-on-exec
+/// too, unless it is a standard stream. Fails with EBADF if it was not inherited. Call it before opening anything else.
 pub fn take_fd(number: RawFd) -> io::Result<OwnedFd> {
     // SAFETY: an unknown number only makes the call fail.
     let flags = unsafe { libc::fcntl(number, libc::F_GETFD) };
     if flags == -1 || flags & libc::FD_CLOEXEC != 0 {
         return Err(io::Error::from_raw_os_error(libc::EBADF));
     }
-    // SAFETY: the number is open, as just seen, and nothing closes it here.
+    // SAFETY: the descriptor is open, as just checked, and nothing closes it here.
     let copy = unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned()?;
     if number > libc::STDERR_FILENO {
         // SAFETY: the call changes one flag of an open descriptor.
@@ -225,8 +217,8 @@ pub fn take_fd(number: RawFd) -> io::Result<OwnedFd> {
     Ok(copy)
 }
 
-/// Closes every descriptor above the standard three, but those in `keep`. For a forked child that uses nothing else:
-/// whatever owns a closed descriptor must never be touched again.
+/// Closes every descriptor except the standard streams and those in `keep`. For a forked child: values that own a
+/// closed descriptor must never be used or dropped afterwards.
 pub fn close_all_but(keep: &[RawFd]) {
     let mut kept: Vec<c_uint> = keep.iter().filter_map(|fd| c_uint::try_from(*fd).ok()).collect();
     kept.sort_unstable();
@@ -241,7 +233,7 @@ pub fn close_all_but(keep: &[RawFd]) {
 }
 
 fn close_range(first: c_uint, last: c_uint) {
-    // SAFETY: the caller of `close_all_but` has said that nobody uses these any more.
+    // SAFETY: the caller of `close_all_but` promises that these descriptors are no longer used.
     if unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } == 0 {
         return;
     }
@@ -255,8 +247,7 @@ fn close_range(first: c_uint, last: c_uint) {
     }
 }
 
-/// Three words that this process and the children it forks from now on share, both 0 at first. They stay until the
-/// last of them has ended.
+/// Three zeroed words of memory, shared with all children forked from now on and never unmapped.
 pub fn shared_words() -> io::Result<&'static [AtomicU64; 3]> {
     let size = size_of::<[AtomicU64; 3]>();
     let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_ANONYMOUS);
@@ -272,8 +263,8 @@ pub fn shared_words() -> io::Result<&'static [AtomicU64; 3]> {
 /// `fcntl`'s `F_SETSIG`, which the libc crate does not have.
 const F_SETSIG: c_int = 10;
 
-/// Has the kernel send SIGCONT to this process, so that it goes on even if it is stopped, when something happens at
-/// `fd`: at the read end of a pipe that nobody writes to, when its last writer has ended.
+/// Makes the kernel send us SIGCONT, which resumes even a stopped process, on any I/O event at `fd`. For the read end
+/// of a pipe that is never written, the only event is the last writer closing it.
 pub fn sigcont_on_hangup(fd: BorrowedFd<'_>) -> io::Result<()> {
     let fd = fd.as_raw_fd();
     // SAFETY: these calls change how an open descriptor signals, and touch no memory.
@@ -282,6 +273,11 @@ pub fn sigcont_on_hangup(fd: BorrowedFd<'_>) -> io::Result<()> {
         check(libc::fcntl(fd, F_SETSIG, libc::SIGCONT))?;
         check(libc::fcntl(fd, libc::F_SETFL, libc::O_ASYNC | libc::O_NONBLOCK))
     }
+}
+
+/// The error's number; EIO if it did not come from the operating system.
+pub fn errno_of(error: &io::Error) -> Errno {
+    error.raw_os_error().map_or(Errno::EIO, Errno::from_raw)
 }
 
 fn check(result: c_int) -> io::Result<()> {

@@ -1,85 +1,75 @@
-//! The tree of a process: who is in it now, a signal to all of it, and its end.
+//! A process tree: listing, signalling and killing all its members.
 //!
-//! A process that leaves its parent, its group or its session stays in the tree, because the root is a subreaper:
-//! orphans become its children. So the tree is exactly what /proc shows below the root.
+//! A process cannot escape by leaving its parent, group or session, because the root is a subreaper and inherits all
+//! orphans. The tree is therefore exactly the root's descendants in /proc.
 
 use std::collections::{HashSet, VecDeque};
-use std::io;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, getpid};
 use serde::{Deserialize, Serialize};
 
-use super::Ending;
 use crate::clock::Boot;
 use crate::proc::{Stat, all_by_parent, children_of, children_of_first_thread, has_children_files, listed_children};
-use crate::sys::{self, Change};
+use crate::sys;
 
-/// The pause between two looks at a tree that is dying.
+/// The pause between two scans of a dying tree.
 const PAUSE: Duration = Duration::from_millis(1);
-
-/// So few are looked at one by one.
+/// A tree of up to this many processes is small enough to check one by one.
 const FEW: usize = 32;
-
-/// How long a large tree is let alone for each process and thread in it: twice what the kernel takes to end one (9,000
-/// threads of 1,000 processes in 100 ms).
+/// How long a large tree is left to die, per process and thread: twice what the kernel needs (9,000 threads in 1,000
+/// processes took 100 ms).
 const DYING: Duration = Duration::from_micros(25);
-
-/// By how many of a large tree is judged whether it is dead.
+/// How many processes of a large tree are checked to estimate whether it has died.
 const SAMPLE: usize = 16;
-
-/// How often the root is asked for those who fell to it while the tree was looked through.
+/// How often one scan lists the root's children, to catch processes that were orphaned meanwhile.
 const MOST_PASSES: u32 = 4;
-
-/// How many who ended are reaped before all are listed.
-const MOST_BY_CHANCE: usize = 4;
-
-/// How often in a row it may be found as large as before.
+/// How many zombies are found with `waitid` before switching to a list of all children.
+const MOST_BY_WAITID: usize = 4;
+/// How many bulk kills in a row may fail to shrink the tree.
 const MOST_IN_VAIN: u32 = 4;
+/// How many scans may be spent on confirming that a tree is empty.
+const MOST_SCANS: u32 = 50;
 
-/// How often a tree is looked at to be sure that nobody is in it.
-const MOST_LOOKS: u32 = 50;
-
-/// A process that is still there, for people.
+/// A process that could not be stopped, for messages and the report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survivor {
     /// Its pid.
     pub pid: i32,
-    /// Its name as the kernel has it, or `?`.
+    /// The kernel's name for it, or `?`.
     pub comm: String,
-    /// Why it is still there.
+    /// Why it survives.
     pub why: Why,
 }
 
-/// Why a process is still there.
+/// Why a process survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Why {
-    /// It runs as somebody else: we may not signal it.
+    /// It belongs to another user, so we may not signal it.
     NotPermitted,
-    /// It was killed and has not died yet, as in uninterruptible sleep.
+    /// It was signalled but has not died yet, for example in uninterruptible sleep.
     NotDead,
 }
 
-/// What repeated looks at a tree have shown.
+/// The result of the latest scan, compared with the scan before.
 #[derive(Default)]
 struct ScanHistory {
-    /// Who was dead in the last look.
+    /// The zombies; `None` before the first scan.
     dead: Option<HashSet<Pid>>,
-    /// Who was alive in it.
     alive: HashSet<Pid>,
-    /// That look has missed nobody.
-    is_whole: bool,
-    /// It has shown nobody new alive.
+    /// The scan cannot have missed a process.
+    is_complete: bool,
+    /// The scan found no new live process.
     is_settled: bool,
 }
 
-/// All processes below one, without that one.
+/// The descendants of a process, excluding the process itself.
 #[derive(Clone, Debug)]
 pub struct Tree {
     root: Pid,
-    /// A child of the root that is not in the tree, though what is below it is.
+    /// See [`Tree::through`].
     through: Option<Pid>,
     except: Vec<Pid>,
     kept: Vec<Pid>,
@@ -91,115 +81,114 @@ impl Tree {
         Self { root, through: None, except: Vec::new(), kept: Vec::new() }
     }
 
-    /// Without this child of the root, and with what is below it. When it dies, that falls to the root.
+    /// Excludes this child of the root but not its descendants, which the root inherits if the child dies.
     #[must_use]
     pub fn through(self, child: Pid) -> Self {
         Self { through: Some(child), ..self }
     }
 
-    /// Without these processes and what is below them.
+    /// Excludes these processes and their descendants.
     #[must_use]
     pub fn without(mut self, except: &[Pid]) -> Self {
         self.except.extend(except);
         self
     }
 
-    /// With children that are never reaped here, so that their pids stay theirs.
+    /// Never reaps these children, so that their pids cannot be reused.
     #[must_use]
     pub fn keeping(mut self, kept: impl IntoIterator<Item = Pid>) -> Self {
         self.kept.extend(kept);
         self
     }
 
-    /// Those that live now, parents before their children.
-    pub fn members(&self) -> Vec<Pid> {
-        let found = self.walk(0).0.into_iter();
-        found.filter(|found| !found.is_dead && is_there(&found.sent)).map(|found| found.pid).collect()
+    /// The live processes, parents before their children.
+    fn members(&self) -> Vec<Pid> {
+        let found = self.scan(0).0.into_iter();
+        found.filter(|(pid, sent)| sent.is_some() && !is_dead(*pid)).map(|(pid, _)| pid).collect()
     }
 
-    /// Sends `signal` to all of them once, and lets those that are stopped go on, so that they can act on it. Those
-    /// that we may not signal are returned.
+    /// Sends `signal` to every process once, then SIGCONT so that stopped ones can handle it. Returns the processes
+    /// that we may not signal.
     pub fn signal(&self, signal: i32) -> Vec<Survivor> {
         let mut left = Vec::new();
-        // All are found before the first has it: a parent that dies of it would hide its children from us.
+        // List them all first: a parent that dies of the signal would hide its children.
         for pid in self.members() {
-            match sys::kill(pid, signal) {
-                Err(error) if is_forbidden(&error) => left.push(Survivor::of(pid, Why::NotPermitted)),
-                // It may have ended meanwhile.
-                _ => {
-                    let _ = sys::kill(pid, libc::SIGCONT);
-                }
+            match self::signal(pid, signal) {
+                Some(forbidden) => left.push(forbidden),
+                // The process may have exited meanwhile.
+                None => drop(sys::kill(pid, libc::SIGCONT)),
             }
         }
         left
     }
 
-    /// How many live now. None only when it is certain that nobody does. Where the one that is known to be `dead`, and
-    /// is not reaped, is the only one who is, a single look is enough.
+    /// The number of live processes; 0 only if the tree is certainly empty. If `dead`, a known zombie, is the only
+    /// zombie, one scan is enough.
     pub fn count(&self, dead: Option<Pid>) -> usize {
         let mut history = ScanHistory { dead: dead.map(|dead| HashSet::from([dead])), ..ScanHistory::default() };
-        for _ in 0..MOST_LOOKS {
+        for _ in 0..MOST_SCANS {
             let left = self.send_all(0, &mut history);
-            if history.is_whole || !left.is_empty() {
+            if history.is_complete || !left.is_empty() {
                 return left.len();
             }
         }
-        // They come and go faster than we look.
+        // Processes fork and exit faster than we can scan.
         1
     }
 
-    /// Kills all of them, again and again until nobody is left, those that we may not signal excepted, or until
-    /// `until`. What is left then is returned. It looks once at least.
+    /// Sends KILL repeatedly until only processes that we may not signal remain, or until `until`. Scans at least once.
+    /// Returns the survivors.
     pub fn kill(&self, until: Boot) -> Vec<Survivor> {
-        self.strike_many(until);
+        self.kill_in_bulk(until);
         let mut history = ScanHistory::default();
         loop {
             let began = Boot::now();
             let left = self.send_all(libc::SIGKILL, &mut history);
             self.reap();
-            let is_done = history.is_whole && left.iter().all(|(_, why)| *why == Why::NotPermitted);
+            let is_done = history.is_complete && left.iter().all(|(_, why)| *why == Why::NotPermitted);
             if is_done || Boot::now() >= until {
                 return left.into_iter().map(|(pid, why)| Survivor::of(pid, why)).collect();
             }
-            // They need the processors to die: whoever looks leaves them at least as long as a look takes.
+            // Dying takes CPU time: yield for at least as long as the scan took.
             if history.is_settled {
                 thread::sleep(PAUSE.max(Boot::now().since(began)));
             }
         }
     }
 
-    /// Kills a large tree and lets it die before it is looked at: to read what /proc says of thousands who are dying takes
-    /// the locks and the processors that they need for it (1,000 processes of 9 threads were dead after 850 ms, and
-    /// after 150 ms when nobody looked). It ends when few are left, or they do not become fewer.
-    fn strike_many(&self, until: Boot) {
+    /// Kills a large tree and lets it die undisturbed: reading /proc for thousands of dying processes takes the locks
+    /// and CPU time that they need (1,000 processes of 9 threads died in 850 ms, or 150 ms undisturbed). Returns once
+    /// the tree is small or stops shrinking.
+    fn kill_in_bulk(&self, until: Boot) {
         let (mut least, mut in_vain) = (usize::MAX, 0);
         while in_vain < MOST_IN_VAIN {
-            let struck = self.strike_first();
+            let signalled = self.quick_kill();
             self.reap();
-            if struck.len() <= FEW || Boot::now() >= until {
+            if signalled.len() <= FEW || Boot::now() >= until {
                 return;
             }
-            in_vain = if struck.len() < least { 0 } else { in_vain + 1 };
-            least = least.min(struck.len());
-            let_die(&struck, until);
+            in_vain = if signalled.len() < least { 0 } else { in_vain + 1 };
+            least = least.min(signalled.len());
+            let_die(&signalled, until);
         }
     }
 
-    /// Sends `signal` to all that live, and says who they are.
+    /// Sends `signal` to the whole tree and returns the live processes.
     fn send_all(&self, signal: i32, history: &mut ScanHistory) -> Vec<(Pid, Why)> {
         let (mut left, mut dead, mut is_steady) = (Vec::new(), HashSet::new(), true);
-        let (found, seen) = self.walk(signal);
-        for Scanned { pid, is_dead, sent } in found {
+        // Signal them all before reading any state: reading takes the CPU time that they need to die, and a short-lived
+        // process would be gone by then.
+        let (found, is_listed) = self.scan(signal);
+        for (pid, sent) in found {
             match sent {
-                _ if is_dead => drop(dead.insert(pid)),
-                Ok(()) => left.push((pid, Why::NotDead)),
-                Err(error) if is_forbidden(&error) => left.push((pid, Why::NotPermitted)),
-                Err(_) => is_steady = false,
+                _ if is_dead(pid) => drop(dead.insert(pid)),
+                Some(why) => left.push((pid, why)),
+                None => is_steady = false,
             }
         }
-        // A process may fork and end while we look, and its child be missed. Who was dead in the look before this
-        // one has no such child. And a list is not whole out of which somebody was reaped while it was read.
-        history.is_whole = is_steady && seen.is_ok() && history.dead.as_ref().is_some_and(|were| dead.is_subset(were));
+        // A process that forks and exits during a scan can hide its child, but not if it was already dead in the
+        // previous scan. A list of children is also unreliable if one of them was reaped while we read it.
+        history.is_complete = is_steady && is_listed && history.dead.as_ref().is_some_and(|were| dead.is_subset(were));
         history.dead = Some(dead);
         let alive = left.iter().map(|(pid, _)| *pid).collect();
         history.is_settled = is_steady && history.alive.is_superset(&alive);
@@ -207,21 +196,21 @@ impl Tree {
         left
     }
 
-    /// Whether [`Tree::reap`] may find somebody, if we are the root.
+    /// Whether [`Tree::reap`] may find a zombie, assuming that we are the root.
     pub fn has_dead(&self) -> bool {
         matches!(sys::wait_child(None, WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT), Ok(Some(_)))
     }
 
-    /// Reaps our children that ended, if we are the root: the orphans of the tree among them.
-    pub fn reap(&self) -> Vec<(Pid, Ending)> {
+    /// If we are the root, reaps our dead children, including the tree's orphans, and returns their pids.
+    pub fn reap(&self) -> Vec<Pid> {
         if self.root != getpid() {
             return Vec::new();
         }
         let mut reaped = Vec::new();
         while let Ok(Some((pid, _))) = sys::wait_child(None, WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
-            // Who is kept stands in front of the others for ever. And the kernel looks at all children to find one that
-            // ended: of 1,000 it found each in 0.8 ms, while they needed its locks to die.
-            if self.kept.contains(&pid) || reaped.len() == MOST_BY_CHANCE {
+            // waitid would return a kept child each time and hide the rest. It also walks all children on each call:
+            // with 1,000 that took 0.8 ms, under locks that they needed to die.
+            if self.kept.contains(&pid) || reaped.len() == MOST_BY_WAITID {
                 let others = children_of(self.root).into_iter().filter(|child| !self.kept.contains(child));
                 reaped.extend(others.filter_map(reap_one));
                 break;
@@ -231,74 +220,68 @@ impl Tree {
         reaped
     }
 
-    /// Everybody below the root, also the dead who are not reaped, each with what became of sending `signal` to it, and
-    /// whether all could be looked for. The signal goes out to all before anything else is asked: looking at those who
-    /// must die takes the time, and the processors, that they need for it; and some live no longer than that.
-    fn walk(&self, signal: i32) -> (Vec<Scanned>, io::Result<()>) {
-        // Who only looks, and misses somebody, looks again.
-        let passes = if signal == 0 { 1 } else { MOST_PASSES };
-        let (struck, seen) = self.strike(signal, listed_children, passes);
-        let look = |(pid, sent)| Scanned { pid, is_dead: Stat::of(pid).is_some_and(|stat| stat.is_dead()), sent };
-        (struck.into_iter().map(look).collect(), seen)
+    /// [`Tree::walk`] over the children of all threads.
+    fn scan(&self, signal: i32) -> (Vec<Signalled>, bool) {
+        // A caller that only probes will scan again if it misses a process.
+        self.walk(signal, listed_children, if signal == 0 { 1 } else { MOST_PASSES })
     }
 
-    /// Sends KILL to everybody below the root that is found at a glance: the children of first threads, which almost
-    /// all are. Who was found. All are found before the first is killed: to look through a tree that dies takes four
-    /// times as long. And before who wakes up to die: 1,000 processes of 9 threads let their killer go on so seldom
-    /// that the last had its signal after 70 to 150 ms.
-    fn strike_first(&self) -> Vec<Pid> {
-        // Whoever may not is as good as the machine is idle.
+    /// Kills and returns the processes that are cheap to find: the children of main threads, which is nearly all. Lists
+    /// them first, because walking a dying tree takes four times as long. Runs at raised priority: 1,000 processes of 9
+    /// threads, waking up to die, preempted the sender so often that the last signal went out after 70 to 150 ms.
+    fn quick_kill(&self) -> Vec<Pid> {
+        // Without the privilege, our latency depends on the load.
         let _ = sys::raise_priority();
-        let found: Vec<_> =
-            self.strike(0, children_of_first_thread, MOST_PASSES).0.into_iter().map(|(pid, _)| pid).collect();
+        let (found, _) = self.walk(0, children_of_first_thread, MOST_PASSES);
+        let found: Vec<_> = found.into_iter().map(|(pid, _)| pid).collect();
         for pid in &found {
-            // Who may not be killed, or is gone, is seen by who looks.
+            // The full scan that follows deals with failures.
             let _ = sys::kill(*pid, libc::SIGKILL);
         }
-        // What follows is to look, and must not keep those from the processors who have to die.
+        // From here on we only watch, and must not starve the dying processes.
         sys::restore_priority();
         found
     }
 
-    /// Sends `signal` to everybody below the root and looks at nobody. What became of each, and whether all could be
-    /// looked for: of those who could not nothing is known.
-    fn strike(&self, signal: i32, list: Lister, passes: u32) -> (Vec<Struck>, io::Result<()>) {
-        let (mut struck, mut seen) = (Vec::new(), Ok(()));
+    /// Sends `signal` to every descendant, zombies included, without reading its state. Also returns whether every list
+    /// of children could be read; if not, processes may be missing.
+    fn walk(&self, signal: i32, list: fn(Pid) -> io::Result<Vec<Pid>>, passes: u32) -> (Vec<Signalled>, bool) {
+        let (mut signalled, mut is_listed) = (Vec::new(), true);
         let by_parent = if has_children_files() { None } else { Some(all_by_parent()) };
-        let by_parent = by_parent.map(|map| map.unwrap_or_else(|error| blind(&mut seen, error)));
-        let mut known: HashSet<Pid> = self.except.iter().copied().collect();
-        known.insert(self.root);
-        known.extend(self.through);
+        let by_parent = by_parent.map(|map| map.inspect_err(|_| is_listed = false).unwrap_or_default());
+        let mut known: HashSet<Pid> = self.roots().chain(self.except.iter().copied()).collect();
         let mut parents = VecDeque::new();
-        // Whose parent died while we looked has fallen to the root.
+        // A process whose parent died during one pass is a child of the root in the next.
         for _ in 0..passes {
-            let before = struck.len();
-            // The root comes last: what falls to it meanwhile is not missed.
-            parents.extend(self.through.into_iter().chain([self.root]));
+            let before = signalled.len();
+            parents.extend(self.roots());
             while let Some(parent) = parents.pop_front() {
                 let children = match &by_parent {
-                    None => list(parent).unwrap_or_else(|error| blind(&mut seen, error)),
+                    None => list(parent).inspect_err(|_| is_listed = false).unwrap_or_default(),
                     Some(map) => map.get(&parent).cloned().unwrap_or_default(),
                 };
                 for pid in children.into_iter().filter(|child| known.insert(*child)) {
-                    struck.push((pid, sys::kill(pid, signal)));
+                    signalled.push((pid, send(pid, signal)));
                     parents.push_back(pid);
                 }
             }
-            if struck.len() == before {
+            if signalled.len() == before {
                 break;
             }
         }
-        (struck, seen)
+        (signalled, is_listed)
     }
 
-    /// How many processes and threads there are, at a glance: what the kernel has to end, should the tree be killed.
-    /// `most` where they are more, or could not be counted until `until`.
+    /// Where a walk starts. The root comes last, so that orphans it inherits meanwhile are not missed.
+    fn roots(&self) -> impl Iterator<Item = Pid> {
+        self.through.into_iter().chain([self.root])
+    }
+
+    /// A quick count of processes and threads: the kernel's workload if the tree is killed. Returns `most` if there are
+    /// more, or if counting has not finished by `until`.
     pub fn tasks(&self, most: usize, until: Boot) -> usize {
-        let roots = || self.through.into_iter().chain([self.root]);
-        let (mut tasks, mut known, mut parents) =
-            (0, roots().collect::<HashSet<_>>(), roots().collect::<VecDeque<_>>());
-        known.extend(&self.except);
+        let mut known: HashSet<Pid> = self.roots().chain(self.except.iter().copied()).collect();
+        let (mut tasks, mut parents) = (0, self.roots().collect::<VecDeque<_>>());
         let list = if has_children_files() { children_of_first_thread } else { |pid| Ok(children_of(pid)) };
         while let Some(parent) = parents.pop_front() {
             for pid in list(parent).unwrap_or_default().into_iter().filter(|child| known.insert(*child)) {
@@ -313,19 +296,8 @@ impl Tree {
     }
 }
 
-/// Lists the children of a process.
-type Lister = fn(Pid) -> io::Result<Vec<Pid>>;
-
-/// A process that a signal was sent to, and whether it could be.
-type Struck = (Pid, io::Result<()>);
-
-/// A process that was found in a tree.
-struct Scanned {
-    pid: Pid,
-    is_dead: bool,
-    /// An error too where it was gone by then, or is not ours to signal.
-    sent: io::Result<()>,
-}
+/// A process and the result of [`send`].
+type Signalled = (Pid, Option<Why>);
 
 impl Survivor {
     fn of(pid: Pid, why: Why) -> Self {
@@ -334,45 +306,37 @@ impl Survivor {
     }
 }
 
-/// Waits until some of many who were killed are dead, but no longer than all of them may take, nor beyond `until`.
-fn let_die(struck: &[Pid], until: Boot) {
-    let sample: Vec<Pid> = struck.iter().step_by(struck.len().div_ceil(SAMPLE)).copied().collect();
+/// Waits until a sample of the killed processes is dead, at most as long as all of them should need, or until `until`.
+fn let_die(signalled: &[Pid], until: Boot) {
+    let sample: Vec<Pid> = signalled.iter().step_by(signalled.len().div_ceil(SAMPLE)).copied().collect();
     let alive = || sample.iter().filter_map(|pid| Stat::of(*pid)).filter(|stat| !stat.is_dead());
     let threads: u32 = alive().map(|stat| stat.threads).sum();
-    let each = u32::try_from(struck.len() / sample.len()).unwrap_or(u32::MAX);
+    let each = u32::try_from(signalled.len() / sample.len()).unwrap_or(u32::MAX);
     let by = until.min(Boot::now() + DYING.saturating_mul(threads.saturating_mul(each)));
     while Boot::now() < by && alive().next().is_some() {
         thread::sleep(PAUSE);
     }
 }
 
-fn is_there(sent: &io::Result<()>) -> bool {
-    sent.as_ref().err().is_none_or(is_forbidden)
-}
-
-fn is_forbidden(error: &io::Error) -> bool {
-    error.raw_os_error() == Some(libc::EPERM)
-}
-
-fn reap_one(pid: Pid) -> Option<(Pid, Ending)> {
-    let (pid, change) = sys::wait_child(Some(pid), WaitPidFlag::WEXITED).ok()??;
-    match change {
-        Change::Exited(code) => Some((pid, Ending::Code(code))),
-        Change::Killed(signal) => Some((pid, Ending::Signal(signal))),
-        Change::Stopped(_) | Change::Continued => None,
+/// Sends `signal` to `pid`. Returns why the process may still be there, or `None` if it is gone.
+fn send(pid: Pid, signal: i32) -> Option<Why> {
+    match sys::kill(pid, signal) {
+        Ok(()) => Some(Why::NotDead),
+        Err(error) => (error.raw_os_error() == Some(libc::EPERM)).then_some(Why::NotPermitted),
     }
 }
 
-/// Sends `signal` to `pid` alone, and says who it is if we may not.
-pub(crate) fn signal(pid: Pid, signal: i32) -> Option<Survivor> {
-    let sent = sys::kill(pid, signal);
-    sent.is_err_and(|error| is_forbidden(&error)).then(|| Survivor::of(pid, Why::NotPermitted))
+fn is_dead(pid: Pid) -> bool {
+    Stat::of(pid).is_some_and(|stat| stat.is_dead())
 }
 
-/// Nothing, and why nothing is known.
-fn blind<T: Default>(seen: &mut io::Result<()>, error: io::Error) -> T {
-    *seen = Err(error);
-    T::default()
+fn reap_one(pid: Pid) -> Option<Pid> {
+    sys::wait_child(Some(pid), WaitPidFlag::WEXITED).ok()?.map(|(pid, _)| pid)
+}
+
+/// Sends `signal` to `pid` only. Returns the process if we may not signal it.
+pub(crate) fn signal(pid: Pid, signal: i32) -> Option<Survivor> {
+    (send(pid, signal) == Some(Why::NotPermitted)).then(|| Survivor::of(pid, Why::NotPermitted))
 }
 
 #[cfg(test)]
@@ -382,7 +346,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_ways_to_look_find_the_same() {
+    fn both_ways_of_listing_children_agree() {
         let script = "sleep 100 & sleep 100 & echo ready; wait";
         let mut shell = Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
         let pid = Pid::from_raw(i32::try_from(shell.id()).unwrap());
