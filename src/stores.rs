@@ -56,7 +56,7 @@ impl Url {
     /// so.
     pub fn is_somewhere(&self) -> bool {
         match &self.0 {
-            Place::Local(address) => address.is_known(),
+            Place::Local(address) => address.no_home.is_none(),
             Place::Redis(_) => true,
         }
     }

@@ -16,6 +16,11 @@ impl ClaimId {
         Self(bits)
     }
 
+    /// The bits of the id.
+    pub const fn bits(self) -> u128 {
+        self.0
+    }
+
     /// The id that `text` writes: exactly 32 lower-case hexadecimal digits.
     pub fn parse(text: &str) -> Option<Self> {
         let plain = text.len() == 32 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));

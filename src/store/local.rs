@@ -1,11 +1,10 @@
-//! The local store: a directory of this host, and the rule of `claim.rs` run on what lies in it.
+//! The local store: the rule of `claim.rs`, applied to files in a directory on this host.
 //!
-//! Every operation finds the key's directory, locks it, reads the record, runs the rule, writes the record, and unlocks;
-//! then it wakes whom the rule has served. Nothing is kept open in between but the claim's own FIFO, by which the
-//! kernel tells others that its processes are dead (`local/fifo.rs`).
+//! Every operation locks the key's directory, reads the record, runs the rule, writes the record, unlocks, and wakes
+//! the claims that were served. Only each claim's FIFO stays open between operations (`local/fifo.rs`).
 //!
-//! The store's clock is the machine's `CLOCK_BOOTTIME`, put where the wall clock stood when the key's record was begun. So leases
-//! are not touched when somebody sets the clock, and numbers still grow over a lost record.
+//! The store's clock is `CLOCK_BOOTTIME`, aligned with the wall clock when the key's record was created. Setting the
+//! wall clock therefore affects no lease, and tokens keep growing even if a record is lost.
 
 mod fifo;
 mod folder;
@@ -18,7 +17,7 @@ mod resume;
 mod root;
 mod saved;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
@@ -28,275 +27,216 @@ use self::fifo::{Fifos, Liveness, OwnFifo, is_ready};
 use self::folder::{Access, Folder, name_of};
 use self::host::Host;
 pub(crate) use self::location::Location;
+use self::path::FileId;
 use self::saved::Saved;
-use super::{Can, Find, Foreign, Limits, Line, Listed, Look, Reply, Store, StoreError, glob};
+use super::{Can, Find, Foreign, Limits, Line, Listed, Look, Reply, Store, glob};
 use crate::claim::{Answer, ClaimId, Dropped, Entry, Event, Op, Renewal, Said, State, What};
 use crate::clock::{self, Boot};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::net::poll::{self, Woken};
 use crate::timing;
 
-/// How soon a claim notices that its directory was removed, and a condemnation that no FIFO tells of.
-const NOTICE: Duration = Duration::from_secs(1);
-/// How long a waiter whose directory was removed lets the holder take its lock again first.
-const SPARE: Duration = NOTICE.saturating_mul(2);
-/// How many holders the head of a queue watches; the end of another is seen at the next refresh.
+/// How soon a claim notices that its directory was deleted, or a condemnation that its FIFO could not report.
+const RECHECK: Duration = Duration::from_secs(1);
+/// After the directory was deleted, how long a waiter leaves the holder to restore its claim.
+const HEAD_START: Duration = RECHECK.saturating_mul(2);
+/// How many holders the first waiter watches. It notices the death of any other at its next refresh.
 const MOST_WATCHED: usize = 32;
-/// Waiters behind the head rest longer, each place by so much: the whole queue must not keep the key's directory busy.
+/// Each position in the queue adds this to the refresh interval, so that a long queue does not hog the directory lock.
 const REFRESH_PER_PLACE: Duration = Duration::from_millis(20);
-/// Below the heartbeat, with time for the operation.
+/// Shorter than the heartbeat, with time to spare for the operation.
 const LONGEST_REFRESH: Duration = Duration::from_secs(6);
+/// One drop in this many, chosen by its random claim id, also cleans up the store.
+const SWEEP_EVERY: u128 = 256;
 
-/// The store's clock and the wall clock at one instant: what people are shown is told by the latter, also when it was
-/// set since.
-#[derive(Clone, Copy)]
-struct Clocks {
-    store_ms: u64,
-    wall_ms: u64,
-}
-
-impl Clocks {
-    fn of(saved: &Saved, host: &Host) -> Self {
-        Self { store_ms: saved.now_us(host) / 1000, wall_ms: clock::wall_ms() }
-    }
-
-    fn shown(self, mut entry: Entry) -> Entry {
-        let shift = |ms: u64| self.wall_ms.saturating_add(ms).saturating_sub(self.store_ms);
-        (entry.since_ms, entry.until_ms) = (shift(entry.since_ms), shift(entry.until_ms));
-        entry
-    }
-
-    fn all_shown(self, entries: Vec<Entry>) -> Vec<Entry> {
-        entries.into_iter().map(|entry| self.shown(entry)).collect()
-    }
-}
-
-/// The store of one user.
+/// One user's local store.
 pub(crate) struct Local {
     location: Location,
     cancel: Cancel,
-    /// Which start of the machine this is, once it was read.
+    /// Read on first use.
     host: Option<Host>,
-    /// The claims that this store has enrolled or carried out an operation for.
+    /// The claims that this store has enrolled or run an operation for.
     claims: HashMap<ClaimId, Tracked>,
-    /// When a directory's record was first found broken, by the directory's device and number.
-    broken: HashMap<(u64, u64), Boot>,
+    /// Wake-ups that [`Store::wait`], which returns one at a time, has yet to report.
+    pending: VecDeque<ClaimId>,
+    /// When each directory's record was first found broken.
+    broken: HashMap<FileId, Boot>,
 }
 
-/// What the store remembers of a claim between two of its operations.
+/// The state of a claim between two of its operations.
 #[derive(Default)]
 struct Tracked {
-    /// The claim's own FIFO, once it is enrolled.
+    /// Set once the claim is enrolled.
     fifo: Option<OwnFifo>,
-    /// The last ask was answered with a place in the queue.
+    /// The last ask left the claim in the queue.
     is_waiting: bool,
-    /// The claims ahead whose end makes room for this one.
+    /// The claims ahead whose death makes room for this one.
     watched: Vec<ClaimId>,
-    /// The device and number of the key's directory at the last operation.
-    directory: Option<(u64, u64)>,
+    /// The key's directory as of the last operation.
+    directory: Option<FileId>,
     /// When this waiter first found that its directory had been replaced.
-    missed: Option<Boot>,
-    /// The key's record when this claim last held the key alone.
-    alone: Option<Saved>,
+    replaced_at: Option<Boot>,
+    /// While the claim holds exclusively: enough to rebuild a broken record.
+    backup: Option<Saved>,
 }
 
 impl Tracked {
-    /// Whether this asking claim, which finds an empty record, lets the holder ask first. An empty record where it stood
-    /// in a queue means that the directory was deleted under the holder too, who notices within [`NOTICE`] and takes the
-    /// lock again.
-    fn leaves_key_to_holder(&mut self) -> bool {
-        self.is_waiting && !(*self.missed.get_or_insert_with(Boot::now) + SPARE).left().is_zero()
+    /// Whether an ask that finds an empty record must hold back. If the claim was queued, the directory was deleted,
+    /// and the holder needs up to [`RECHECK`] to notice and restore its own claim.
+    fn yields_to_holder(&mut self) -> bool {
+        self.is_waiting && Boot::now() < *self.replaced_at.get_or_insert_with(Boot::now) + HEAD_START
     }
 
-    /// The answer to an operation of claim `id`, with the times that people are shown.
-    fn heard(&mut self, id: ClaimId, done: Done) -> Said {
-        let Done { said, saved, clocks, mended } = done;
-        match said {
-            Said::Ask(answer) => {
-                self.watched.clear();
-                self.is_waiting = matches!(answer, Answer::Waiting { .. });
-                Said::Ask(match answer {
-                    Answer::Waiting { lapse_ms, count, holders, .. } => {
-                        let (position, lapse_ms) = self.place(id, &saved.state, lapse_ms);
-                        Answer::Waiting { position, lapse_ms, count, holders: clocks.all_shown(holders) }
-                    }
-                    Answer::Busy { count, holders } => Answer::Busy { count, holders: clocks.all_shown(holders) },
-                    answer => answer,
-                })
-            }
-            Said::Renew(Renewal::Renewed { left_ms, restored }) => {
-                Said::Renew(Renewal::Renewed { left_ms, restored: restored || mended })
-            }
-            Said::Drop(Dropped::Held(entry)) => Said::Drop(Dropped::Held(Box::new(clocks.shown(*entry)))),
-            Said::Drop(Dropped::Waited(entry)) => Said::Drop(Dropped::Waited(Box::new(clocks.shown(*entry)))),
-            said => said,
+    /// Chooses the claims to watch after an ask, and updates the answer: dead claims may have been expired since.
+    fn note_answer(&mut self, id: ClaimId, answer: &mut Answer, state: &State) {
+        self.watched.clear();
+        self.is_waiting = matches!(answer, Answer::Waiting { .. });
+        let Answer::Waiting { position, lapse_ms, .. } = answer else { return };
+        if let Some(at) = state.queue.iter().position(|waiter| waiter.id == id) {
+            let ahead = if at == 0 { &state.holders[..] } else { &state.queue[at - 1..at] };
+            self.watched.extend(ahead.iter().filter(|entry| entry.process).map(|entry| entry.id).take(MOST_WATCHED));
+            *position = at + 1;
+        } else {
+            // The claim has been served: make it ask again at once.
+            (*position, *lapse_ms) = (1, Some(0));
         }
     }
-
-    /// The place of waiter `id` in the queue as it was written, and the time to the next end of a lease. Dead waiters may
-    /// have left the queue since the answer.
-    fn place(&mut self, id: ClaimId, state: &State, lapse_ms: Option<u64>) -> (usize, Option<u64>) {
-        let Some(at) = state.queue.iter().position(|waiter| waiter.id == id) else {
-            // It was served meanwhile, and asks again at once.
-            return (1, Some(0));
-        };
-        let ahead = if at == 0 { &state.holders[..] } else { &state.queue[at - 1..at] };
-        self.watched.extend(ahead.iter().filter(|entry| entry.process).map(|entry| entry.id).take(MOST_WATCHED));
-        (at + 1, lapse_ms)
-    }
-}
-
-/// An operation that was carried out.
-struct Done {
-    said: Said,
-    saved: Saved,
-    clocks: Clocks,
-    /// The record was broken, and its only holder has written it anew.
-    mended: bool,
 }
 
 impl Local {
     pub(crate) fn new(location: Location, cancel: Cancel) -> Self {
-        Self { location, cancel, host: None, claims: HashMap::new(), broken: HashMap::new() }
+        Self { location, cancel, host: None, claims: HashMap::new(), pending: VecDeque::new(), broken: HashMap::new() }
     }
 
-    /// Carries out one operation on a key.
-    fn change(&mut self, key: &Key, by: Boot, op: &Op, claim: &mut Tracked) -> Reply<Done> {
-        let id = op.id();
-        let asker = matches!(op, Op::Ask(_)).then_some(id);
-        let host = self.host()?;
-        let folder = self.locked(key, by, &host)?;
+    /// Runs one operation on a key.
+    fn change(&mut self, key: &Key, by: Boot, op: &Op, claim: &mut Tracked) -> Reply<Said> {
+        let (id, host) = (op.id(), self.host()?);
+        let folder = self.lock_or_create(key, by, &host)?;
         claim.directory = Some(folder.identity);
-        let mut record = self.read(&folder, Access::Change)?;
-        let fifos = Fifos::open(&folder.root);
-        let known = claim.alone.as_ref().filter(|_| record.is_broken()).cloned();
-        let mended = known.is_some();
-        let mut saved = match known {
-            Some(known) => known,
-            None => self.saved(&folder, &record, Some(key), &host, &fifos)?,
+        let (mut record, fifos) = self.read(&folder, Access::Change)?;
+        let is_rebuilt = record.is_broken();
+        let mut saved = match &claim.backup {
+            Some(backup) if is_rebuilt && backup.key == key.as_str() => backup.clone(),
+            _ => self.decode(&folder, &record, Some(key), &fifos)?,
         };
-        if asker.is_some() && saved.state == State::default() && claim.leaves_key_to_holder() {
-            let what = format!("the directory of `{key}` was removed under the lock");
-            return Err(StoreError::Unavailable(format!("{}: {what}", self.location)));
+        if matches!(op, Op::Ask(_)) && saved.state == State::default() && claim.yields_to_holder() {
+            return Err(self.location.unavailable(format!("the directory of `{key}` was removed while in use")));
         }
-        claim.missed = None;
-        let now_us = saved.now_us(&host);
-        let mut over = saved.expire_dead(&fifos, asker, now_us);
-        let mut step = saved.state.at(now_us);
-        let said = step.obey(op);
-        let mut events = step.events;
-        // Who gave back what it had just been given makes room for one behind it whose pulse was not felt.
-        while events.last().is_some_and(|event| event.what == What::Served) {
-            let dead = saved.expire_dead(&fifos, None, now_us);
-            if dead.is_empty() {
-                break;
+        claim.replaced_at = None;
+
+        let (mut said, events, mut ended) = saved.obey(op, &fifos, saved.now_us(&host));
+        let is_refused = matches!(said, Said::Ask(Answer::Busy { .. } | Answer::Gone));
+        if is_refused || matches!(op, Op::Drop { .. } | Op::Finish { .. }) {
+            ended.push(id);
+            // The owner's operations are sequential, so none can arrive after this one.
+            if claim.fifo.is_some() {
+                saved.remove_tombstone(id);
             }
-            over.extend(dead);
-            let mut step = saved.state.at(now_us);
-            step.serve();
-            events.extend(step.events);
         }
-        let is_over = matches!(
-            (op, &said),
-            (_, Said::Ask(Answer::Busy { .. } | Answer::Gone)) | (Op::Drop { .. } | Op::Finish { .. }, _)
-        );
-        // The owner does one thing after another: nothing of the claim comes after an end that its owner is told of.
-        if is_over && claim.fifo.is_some() {
-            saved.forget(id);
-        }
-        let text = text_of(&saved)?;
+        let text = saved.encode()?;
         if text != record.text {
-            record.write(folder.fd(), &text).map_err(|errno| self.location.failed("cannot write a record", errno))?;
+            record.write(&folder.fd, &text).map_err(self.location.cannot("write a record"))?;
         }
+
+        // Unlock first: a woken claim needs the directory at once.
         drop(folder);
-        claim.alone = claim.fifo.as_ref().and_then(|_| saved.alone(id));
-        // After the lock is free: a claim that is woken wants it at once.
-        for Event { what, entry } in &events {
-            let is_news = *what == What::Condemned || *what == What::Served && entry.id != id;
-            if is_news {
+        for Event { what, entry } in events {
+            if what == What::Condemned || what == What::Served && entry.id != id {
                 fifos.wake(entry.id);
             }
         }
-        over.extend(is_over.then_some(id));
-        for id in over {
-            fifos.remove(id);
+        fifos.remove(ended);
+        claim.backup = claim.fifo.as_ref().and_then(|_| saved.backup_for(id));
+        match &mut said {
+            Said::Ask(answer) => claim.note_answer(id, answer, &saved.state),
+            Said::Renew(Renewal::Renewed { restored, .. }) => *restored |= is_rebuilt,
+            _ => {}
         }
-        Ok(Done { said, clocks: Clocks::of(&saved, &host), saved, mended })
+        to_wall_clock(entries_of(&mut said), saved.now_us(&host) / 1000, clock::wall_ms());
+        Ok(said)
     }
 
-    /// The key's directory, made where it is missing.
-    fn locked(&self, key: &Key, by: Boot, host: &Host) -> Reply<Folder> {
+    fn lock_or_create(&self, key: &Key, by: Boot, host: &Host) -> Reply<Folder> {
         let name = name_of(key);
         loop {
             if let Some(folder) = Folder::lock(&self.location, &name, Access::Change, by, &self.cancel)? {
                 return Ok(folder);
             }
-            Folder::make(&self.location, &name, &text_of(&Saved::new(host, key.as_str(), 0))?)?;
+            Folder::create(&self.location, &name, &Saved::new(host, key.as_str(), 0).encode()?)?;
             if by.left().is_zero() {
-                let what = "the directory is removed again and again; see who does that";
-                return Err(StoreError::Unavailable(format!("{}: {what}", self.location)));
+                return Err(self.location.unavailable("the directory keeps being removed; find out what removes it"));
             }
         }
     }
 
-    /// To be read first while nothing else is open: descriptors may be few.
+    /// Call this before opening anything else: descriptors may be scarce.
     fn host(&mut self) -> Reply<Host> {
-        match &self.host {
-            Some(host) => Ok(host.clone()),
-            None => Ok(self.host.insert(Host::read(&self.location)?).clone()),
+        let host = self.host.take().map_or_else(|| Host::read(&self.location), Ok)?;
+        Ok(self.host.insert(host).clone())
+    }
+
+    /// Whether other processes can still find the claim's FIFO, and the key's directory has not been replaced.
+    fn can_be_woken(&self, key: &Key, id: ClaimId) -> bool {
+        let Some(Tracked { fifo: Some(fifo), directory, .. }) = self.claims.get(&id) else { return false };
+        !fifo.is_unlinked() && (directory.is_none() || Folder::identity_of(&self.location, key) == *directory)
+    }
+
+    /// Blocks until some of `claims` should check their key, or until `until`. Returns all of those: a claim whose FIFO
+    /// was deleted qualifies every time, and must not hide the others.
+    fn listen(&self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<VecDeque<ClaimId>> {
+        let fifos = self.location.open(false)?.map(|root| Fifos::open(&root)).unwrap_or_default();
+        let (mut fds, mut watched) = (Vec::new(), Vec::new());
+        for (&id, claim) in claims.iter().filter_map(|(_, id)| self.claims.get_key_value(id)) {
+            fds.extend(claim.fifo.as_ref().map(|fifo| (id, fifo.0.as_fd())));
+            for ahead in &claim.watched {
+                match fifos.liveness(*ahead) {
+                    Liveness::Dead => return Ok([id].into()),
+                    Liveness::Alive(fd) => watched.push((id, fd)),
+                    Liveness::Unknown => {}
+                }
+            }
+        }
+        // The write end of a FIFO is never readable; it reports an error once the last reader is gone.
+        fds.extend(watched.iter().map(|(id, fd)| (*id, fd.as_fd())));
+        let polled: Vec<_> = fds.iter().map(|(_, fd)| (fd as &dyn AsFd, PollFlags::POLLIN)).collect();
+        let is_woken = |id| fds.iter().any(|(owner, fd)| *owner == id && is_ready(*fd));
+        loop {
+            folder::wait(&polled, &self.cancel, until.min(Boot::now() + RECHECK))?;
+            let due = claims.iter().filter(|(key, id)| is_woken(*id) || !self.can_be_woken(key, *id));
+            let due: VecDeque<_> = due.map(|(_, id)| *id).collect();
+            if !due.is_empty() || until.left().is_zero() {
+                return Ok(due);
+            }
         }
     }
 
-    /// Whether others still find the claim's FIFO, and its key's directory is the one that it left.
-    fn can_be_woken(&self, key: &Key, id: ClaimId) -> bool {
-        let Some(claim) = self.claims.get(&id) else { return false };
-        let is_moved =
-            claim.directory.is_some() && Folder::identity_at(&self.location, &name_of(key)) != claim.directory;
-        !is_moved && claim.fifo.as_ref().is_some_and(|fifo| !fifo.is_lost())
-    }
-
-    /// What stands in a directory, with its key; none where there is no record.
+    /// The key stored in directory `name` and its state; `None` if there is no such directory.
     fn look_in(&mut self, name: &str, key: Option<&Key>, by: Boot) -> Reply<Option<(String, Look)>> {
         let host = self.host()?;
         let Some(folder) = Folder::lock(&self.location, name, Access::Look, by, &self.cancel)? else { return Ok(None) };
-        let record = self.read(&folder, Access::Look)?;
-        let fifos = Fifos::open(&folder.root);
-        let saved = self.saved(&folder, &record, key, &host, &fifos)?;
-        let clocks = Clocks::of(&saved, &host);
+        let (record, fifos) = self.read(&folder, Access::Look)?;
+        let saved = self.decode(&folder, &record, key, &fifos)?;
+        let (store_ms, now_ms) = (saved.now_us(&host) / 1000, clock::wall_ms());
         drop(folder);
-        let now_ms = clocks.store_ms;
         let State { number, mut holders, mut queue, traces } = saved.state;
         for entries in [&mut holders, &mut queue] {
-            entries.retain(|entry| entry.until_ms > now_ms && !(entry.process && fifos.is_dead(entry.id)));
+            entries.retain(|entry| entry.until_ms > store_ms && !(entry.process && fifos.is_dead(entry.id)));
+            to_wall_clock(entries, store_ms, now_ms);
         }
-        let condemned = traces.iter().filter(|trace| trace.condemned && trace.until_ms > now_ms).map(|trace| trace.id);
-        let look = Look {
-            more: 0,
-            condemned: condemned.filter(|id| holders.iter().any(|held| held.id == *id)).collect(),
-            holders: clocks.all_shown(holders),
-            queue: clocks.all_shown(queue),
-            number,
-            foreign: None,
-            now_ms: clocks.wall_ms,
-            whose: None,
-        };
-        Ok(Some((saved.key, look)))
+        let marked = traces.iter().filter(|trace| trace.condemned && trace.until_ms > store_ms).map(|trace| trace.id);
+        let condemned = marked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
+        Ok(Some((saved.key, Look { holders, queue, condemned, number, now_ms, ..Look::default() })))
     }
 
-    /// Removes the directories of keys that nothing is left of, and FIFOs of the dead. Nobody waits for it to end, and
-    /// what it does not get now it gets later.
+    /// Removes the directories of idle keys and the FIFOs of dead claims. Best effort: a later sweep gets the rest.
     fn sweep(&mut self) {
-        let Ok(host) = self.host() else { return };
+        let (Ok(host), Ok(Some(root))) = (self.host(), self.location.open(false)) else { return };
         for name in Folder::names(&self.location).unwrap_or_default() {
-            // A directory in use is not waited for.
-            let Ok(Some(folder)) = Folder::lock(&self.location, &name, Access::Change, Boot::now(), &self.cancel)
-            else {
-                continue;
-            };
-            let Ok(record) = self.read(&folder, Access::Look) else { continue };
-            let fifos = Fifos::open(&folder.root);
-            let Ok(mut saved) = self.saved(&folder, &record, None, &host, &fifos) else { continue };
+            // The deadline is now, which skips directories that are in use.
+            let locked = Folder::lock(&self.location, &name, Access::Change, Boot::now(), &self.cancel);
+            let Ok(Some(folder)) = locked else { continue };
+            let Ok((record, fifos)) = self.read(&folder, Access::Look) else { continue };
+            let Ok(mut saved) = self.decode(&folder, &record, None, &fifos) else { continue };
             let now_us = saved.now_us(&host);
             saved.expire_dead(&fifos, None, now_us);
             saved.state.at(now_us).serve();
@@ -304,10 +244,8 @@ impl Local {
                 folder.remove();
             }
         }
-        if let Ok(Some(root)) = self.location.open(false) {
-            Fifos::open(&root).sweep();
-        }
-        Folder::sweep(&self.location);
+        Fifos::open(&root).sweep();
+        Folder::sweep(&root);
     }
 }
 
@@ -324,11 +262,11 @@ impl Store for Local {
     }
 
     fn enrol(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
-        // The first ask reports what is wrong with the directory.
+        // The first ask will report any problem with the directory.
         let root = self.location.open(true).ok()??;
         let claim = self.claims.entry(id).or_default();
-        claim.fifo = OwnFifo::make(&root, id).ok();
-        claim.fifo.as_ref().map(AsFd::as_fd)
+        claim.fifo = OwnFifo::create(&root, id).ok().or(claim.fifo.take());
+        claim.fifo.as_ref().map(|fifo| fifo.0.as_fd())
     }
 
     fn name(&self) -> String {
@@ -341,10 +279,9 @@ impl Store for Local {
 
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
         let mut claim = self.claims.remove(&op.id()).unwrap_or_default();
-        let said = self.change(key, by, op, &mut claim).map(|done| claim.heard(op.id(), done));
+        let said = self.change(key, by, op, &mut claim);
         self.claims.insert(op.id(), claim);
-        // One in 256 looks after what others left.
-        if said.is_ok() && matches!(op, Op::Drop { id, .. } if id.to_string().ends_with("00")) {
+        if said.is_ok() && matches!(op, Op::Drop { id, .. } if id.bits() % SWEEP_EVERY == 0) {
             self.sweep();
         }
         said
@@ -353,7 +290,7 @@ impl Store for Local {
     fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
         let found = self.look_in(&name_of(key), Some(key), by)?;
         let look = found.map_or_else(|| Look { now_ms: clock::wall_ms(), ..Look::default() }, |(_, look)| look);
-        Ok(Look { whose: Some(self.location.whose()?), ..look })
+        Ok(Look { whose: Some(self.location.whose()), ..look })
     }
 
     fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
@@ -365,8 +302,7 @@ impl Store for Local {
             }
             let Some((key, look)) = self.look_in(&name, None, Boot::now() + step)? else { continue };
             let is_wanted = pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
-            let is_idle = look.is_free() && look.queue.is_empty();
-            if let (true, false, Ok(key)) = (is_wanted, is_idle, Key::parse(&key))
+            if let (true, Ok(key)) = (is_wanted && !look.is_unknown(), Key::parse(&key))
                 && !each(Find::Key(Box::new(Listed { key, look })))
             {
                 break;
@@ -380,47 +316,18 @@ impl Store for Local {
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
-        let fifos = self.location.open(false)?.map(|root| Fifos::open(&root));
-        let mut fds: Vec<(ClaimId, BorrowedFd<'_>)> = Vec::new();
-        let mut watched = Vec::new();
-        for (_, id) in claims {
-            let Some(claim) = self.claims.get(id) else { continue };
-            fds.extend(claim.fifo.as_ref().map(|fifo| (*id, fifo.as_fd())));
-            for ahead in &claim.watched {
-                match fifos.as_ref().map_or(Liveness::Unknown, |fifos| fifos.liveness(*ahead)) {
-                    Liveness::Dead => return Ok(Some(*id)),
-                    Liveness::Alive(fd) => watched.push((*id, fd)),
-                    Liveness::Unknown => {}
-                }
-            }
+        self.pending.retain(|pending| claims.iter().any(|(_, id)| id == pending));
+        if self.pending.is_empty() {
+            self.pending = self.listen(claims, until)?;
         }
-        // The write end of a FIFO is never readable; it has an error once the last reader is gone.
-        fds.extend(watched.iter().map(|(id, fd)| (*id, fd.as_fd())));
-        let polled: Vec<(&dyn AsFd, PollFlags)> =
-            fds.iter().map(|(_, fd)| (fd as &dyn AsFd, PollFlags::POLLIN)).collect();
-        loop {
-            let notice = Boot::now() + NOTICE;
-            match poll::wait(&polled, &self.cancel, notice.min(until)) {
-                Woken::Cancelled => return Err(StoreError::Cancelled),
-                Woken::Ready => {
-                    let called = fds.iter().find(|(_, fd)| is_ready(*fd)).map(|(id, _)| *id);
-                    if let Some(fifo) = called.and_then(|id| self.claims.get(&id)?.fifo.as_ref()) {
-                        fifo.drain();
-                    }
-                    return Ok(called);
-                }
-                Woken::Late => {}
-            }
-            if let Some((_, id)) = claims.iter().find(|(key, id)| !self.can_be_woken(key, *id)) {
-                return Ok(Some(*id));
-            }
-            if until.left().is_zero() {
-                return Ok(None);
-            }
+        let woken = self.pending.pop_front();
+        if let Some(fifo) = woken.and_then(|id| self.claims.get(&id)?.fifo.as_ref()) {
+            fifo.drain();
         }
+        Ok(woken)
     }
 
-    /// Only the head looks after leases: the kernel tells the others of deaths.
+    /// Only the first waiter wakes when a lease expires: the others learn of deaths from the kernel.
     fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
         let behind = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
         let refresh = (timing::REFRESH + REFRESH_PER_PLACE.saturating_mul(behind)).min(LONGEST_REFRESH);
@@ -428,6 +335,17 @@ impl Store for Local {
     }
 }
 
-fn text_of(saved: &Saved) -> Reply<Vec<u8>> {
-    serde_json::to_vec(saved).map_err(|error| StoreError::Config(error.to_string()))
+fn entries_of(said: &mut Said) -> &mut [Entry] {
+    match said {
+        Said::Ask(Answer::Waiting { holders, .. } | Answer::Busy { holders, .. }) => holders,
+        Said::Drop(Dropped::Held(entry) | Dropped::Waited(entry)) => std::slice::from_mut(entry),
+        _ => &mut [],
+    }
+}
+
+/// Converts store times for display, given both clocks at one instant: they differ once the wall clock has been set.
+fn to_wall_clock(entries: &mut [Entry], store_ms: u64, wall_ms: u64) {
+    for ms in entries.iter_mut().flat_map(|entry| [&mut entry.since_ms, &mut entry.until_ms]) {
+        *ms = wall_ms.saturating_add(*ms).saturating_sub(store_ms);
+    }
 }

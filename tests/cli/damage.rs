@@ -227,8 +227,8 @@ fn a_directory_that_rlock_may_not_use_is_78_and_one_line() {
     fs::create_dir(&root).unwrap();
     fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).unwrap();
     let name = stage.url();
-    stage.run("job", &["--", "touch", "ran"]).done().says(78, &[&name, "own in it, as in local:"]);
-    stage.rlock(["list"]).done().says(78, &[&name, "own in it, as in local:"]);
+    stage.run("job", &["--", "touch", "ran"]).done().says(78, &[&name, "directory in it, as in local:"]);
+    stage.rlock(["list"]).done().says(78, &[&name, "directory in it, as in local:"]);
     fs::remove_dir(&root).unwrap();
     std::os::unix::fs::symlink(stage.dir.path(), &root).unwrap();
     stage.run("job", &["--", "touch", "ran"]).done().says(78, &[&name, "symbolic link"]);
@@ -384,7 +384,7 @@ fn an_unusable_path_fails_at_once_with_one_line() {
     let long = format!("/{}", "x".repeat(300));
     for (path, words) in [
         ("/dev/null/locks", "`null` is not a directory"),
-        (&long, "name a shorter one"),
+        (&long, "use a shorter path"),
         ("/proc/1/root/tmp/locks", "`root` is a symbolic link"),
     ] {
         let url = format!("local:{path}");

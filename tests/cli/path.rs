@@ -42,11 +42,11 @@ fn a_path_that_others_can_change_is_refused_and_names_who_could() {
         ("all/n", "everybody may write /all (mode 777)"),
         ("all/mine/n", "everybody may write /all (mode 777)"),
         ("all/mine", "everybody may write /all (mode 777)"),
-        ("toms/n", "tom, whose it is, may write /toms (mode 755)"),
-        ("toms/mine/n", "tom, whose it is, may write /toms"),
+        ("toms/n", "tom, the owner, may write /toms (mode 755)"),
+        ("toms/mine/n", "tom, the owner, may write /toms"),
         ("groups/n", "the group daemon may write /groups (mode 775)"),
         ("groups/mine/n", "the group daemon may write /groups"),
-        ("sticky/toms/n", "tom, whose it is, may write /sticky/toms"),
+        ("sticky/toms/n", "tom, the owner, may write /sticky/toms"),
         ("all/n as_tom", "everybody may write /all"),
     ];
     let fine = ["sticky/n", "sticky/mine/n", "both/n", "sticky/tom as_tom", "toms/n as_tom", "sticky/toms/m as_tom"];
@@ -166,7 +166,7 @@ fn a_record_must_be_a_regular_file() {
             }
             for args in [&["run", "-k", "job", "--store-timeout", "1h", "--", "touch", "ran"][..], &["inspect", "job"]]
             {
-                stage.rlock(args).done().says(78, &["a record", "what is not rlock's stands"]);
+                stage.rlock(args).done().says(78, &["a record", "it is not rlock's"]);
             }
             if kind == "directory" { fs::remove_dir(&path) } else { fs::remove_file(&path) }.unwrap();
             fs::write(&path, &whole).unwrap();

@@ -70,7 +70,7 @@ fn two_users_share_no_locks_and_cannot_use_each_others_directory() {
     let lines: Vec<_> = err.lines().collect();
     let [tom, root] = lines[..] else { panic!("{err}") };
     assert!(tom.starts_with("rlock: local:/run/rlock: "), "{tom}");
-    assert!(root.contains("tom, whose it is, may write /tom "), "{root}");
+    assert!(root.contains("tom, the owner, may write /tom "), "{root}");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_user_with_an_unwritable_home_gets_advice() {
                   RLOCK_URL=local:/var/tmp/rlock-54321 as_tom ./rlock run -k job -- echo hi; rm -r /var/tmp/rlock-54321";
     let Some((_, out, err)) = in_sandbox(script) else { return };
     assert_eq!(out, "78\nhi\n", "{err}");
-    assert!(err.contains("Permission denied; name a directory of this user's own, as in RLOCK_URL=local:/var/tmp/"));
+    assert!(err.contains("Permission denied; use a directory that this user owns, as in RLOCK_URL=local:/var/tmp/"));
 }
 
 #[test]

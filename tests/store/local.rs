@@ -222,6 +222,20 @@ fn each_claim_of_a_store_lives_and_ends_by_itself() {
     promptly("nobody keeps it", || other.look(&b, soon()).expect("a look").is_free());
 }
 
+/// A holder that is not woken does not restore its claim, and a waiter takes the key two seconds later.
+#[test]
+fn every_claim_of_a_store_is_woken_when_the_directory_is_deleted() {
+    let place = Place::new();
+    let mut store = place.open();
+    for (name, claim) in [("a", 1), ("b", 2), ("b", 2)] {
+        assert!(store.enrol(id(claim)).is_some(), "enrolling again must not close the FIFO");
+        granted(store.as_mut(), name, claim);
+    }
+    fs::remove_dir_all(place.root()).expect("a removal");
+    let woken = [(); 2].map(|()| store.wait(&[(&key("a"), id(1)), (&key("b"), id(2))], soon()));
+    assert_eq!(woken, [Ok(Some(id(1))), Ok(Some(id(2)))]);
+}
+
 #[test]
 fn dead_waiters_leave_the_queue_and_the_one_behind_them_hears_of_it() {
     let place = Place::new();
@@ -435,7 +449,7 @@ fn a_directory_that_is_not_ours_alone_is_refused() {
     fs::create_dir(place.root()).expect("a directory");
     let mode = |mode| fs::set_permissions(place.root(), fs::Permissions::from_mode(mode)).expect("chmod");
     mode(0o755);
-    config(&place, &["mode 755", "own in it, as in local:"]);
+    config(&place, &["mode 755", "directory in it, as in local:"]);
     mode(0o710);
     config(&place, &["mode 710"]);
     mode(0o700);
@@ -476,7 +490,7 @@ fn a_newer_layout_and_the_key_of_another_are_left_alone() {
     let place = Place::new();
     granted(place.open().as_mut(), "job", 1);
     record::change(&place.folder("job"), |record| record["key"] = "other".into());
-    config(&place, &["the key `other` stands where `job` would"]);
+    config(&place, &["the key `other` collides with `job`"]);
     for name in ["a", "b"] {
         fs::write(place.folder("job").join(name), format!("rlock2 {:4096}", "")).expect("a file");
     }

@@ -1,116 +1,71 @@
-//! How it is seen that a claim's processes are dead, and how they are woken: one FIFO for each claim.
+//! One FIFO per claim, which shows whether the claim's processes are alive and wakes them.
 //!
-//! rlock opens it for reading and writing, and its keeper keeps the same open file; the kernel closes it when the last
-//! of them is gone, however they ended. Others open it for writing: that is refused at once where no reader is left
-//! (dead), tells by an error in `poll` when the last one goes, and writing a byte wakes the owner. So one descriptor
-//! serves for all three, nobody asks again and again, and no process number is ever trusted. A lock of the file would
-//! tell as much, but only to a thread that blocks for it.
+//! rlock opens the FIFO read-write and shares it with its keeper; the kernel closes it when both are gone, however they
+//! exit. Other processes open it for writing: the open fails if no reader remains, `poll` reports an error when the
+//! last reader exits, and writing a byte wakes the owner. So nothing busy-waits and no pid is ever trusted. A file lock
+//! would also report the death, but only to a thread that blocks on it.
 
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::os::fd::{BorrowedFd, OwnedFd};
 
-use nix::dir::Dir;
 use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, openat};
+use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::stat::{FchmodatFlags, Mode, SFlag, fchmodat, fstat, fstatat};
-use nix::sys::time::TimeValLike;
-use nix::time::{ClockId, clock_gettime};
+use nix::sys::stat::{FchmodatFlags, SFlag, fchmodat, fstat};
 use nix::unistd::{UnlinkatFlags, mkfifoat, read, unlinkat, write};
 
-use super::path::{STEP, make_in, mend, open_own};
+use super::path::{CLAIMS, FILE_MODE, TRAVERSE, create_dir, is_stale, names_in, open_dir, open_file};
 use crate::claim::ClaimId;
 
-/// Where they are.
-const FOLDER: &str = "claims";
-/// A FIFO that nobody reads is swept when it is so old, in seconds: a new one is not opened yet.
-const SWEPT_AFTER: i64 = 60;
-
-/// Its mode, whatever the umask.
-const MODE: Mode = Mode::S_IRUSR.union(Mode::S_IWUSR);
-
-const PEER: OFlag = OFlag::O_WRONLY.union(OFlag::O_NONBLOCK).union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
-
-/// Where everybody's are, to be shown.
-pub(super) fn folder(root: &Path) -> String {
-    root.join(FOLDER).display().to_string()
-}
-
-/// Where a claim's FIFO is, to be shown.
-pub(super) fn path(root: &Path, id: ClaimId) -> String {
-    root.join(FOLDER).join(id.to_string()).display().to_string()
-}
-
-/// What the kernel says of a claim.
+/// The state of a claim's processes according to the kernel.
 pub(super) enum Liveness {
-    /// Its processes are dead.
     Dead,
-    /// One of them lives; the descriptor gets an error in `poll` when the last one is dead.
+    /// At least one is alive. `poll` reports an error on the descriptor when the last one exits.
     Alive(OwnedFd),
-    /// It was never announced, or its FIFO was removed: only its lease and its heartbeat count.
+    /// The claim was never enrolled, or its FIFO was deleted: only its lease and heartbeat count.
     Unknown,
 }
 
-/// Our own claim's FIFO.
-#[derive(Debug)]
-pub(super) struct OwnFifo(OwnedFd);
+/// The owner's end of a claim's FIFO.
+pub(super) struct OwnFifo(pub(super) OwnedFd);
 
 impl OwnFifo {
-    /// Announces a claim.
-    pub(super) fn make(root: &OwnedFd, id: ClaimId) -> Result<Self, Errno> {
-        make_in(root, FOLDER)?;
-        let folder = open_own(root, FOLDER, STEP)?;
-        let name = id.to_string();
-        mkfifoat(&folder, name.as_str(), MODE)?;
-        fchmodat(&folder, name.as_str(), MODE, FchmodatFlags::FollowSymlink)?;
-        let flags = OFlag::O_RDWR | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        openat(&folder, name.as_str(), flags, Mode::empty()).map(Self)
+    pub(super) fn create(root: &OwnedFd, id: ClaimId) -> nix::Result<Self> {
+        create_dir(root, CLAIMS)?;
+        let (folder, name) = (open_dir(root, CLAIMS, TRAVERSE)?, id.to_string());
+        mkfifoat(&folder, name.as_str(), FILE_MODE)?;
+        fchmodat(&folder, name.as_str(), FILE_MODE, FchmodatFlags::FollowSymlink)?;
+        open_file(&folder, &name, OFlag::O_RDWR, SFlag::S_IFIFO).map(Self)
     }
 
-    /// Whether others can no longer find it.
-    pub(super) fn is_lost(&self) -> bool {
+    pub(super) fn is_unlinked(&self) -> bool {
         fstat(&self.0).is_ok_and(|stat| stat.st_nlink == 0)
     }
 
-    /// Forgets the wake-ups that came.
+    /// Discards the wake-ups received so far.
     pub(super) fn drain(&self) {
-        let mut bytes = [0; 64];
-        while let Ok(64) = read(&self.0, &mut bytes) {}
+        while let Ok(64) = read(&self.0, &mut [0; 64]) {}
     }
 }
 
-impl AsFd for OwnFifo {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
-    }
-}
-
-/// Whether a descriptor is readable or has an error, now.
+/// Whether a descriptor is readable or has an error. Never blocks.
 pub(super) fn is_ready(fd: BorrowedFd<'_>) -> bool {
     matches!(poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], PollTimeout::ZERO), Ok(1..))
 }
 
-/// Everybody's FIFOs.
+/// The directory of all FIFOs, if it could be opened.
+#[derive(Default)]
 pub(super) struct Fifos(Option<OwnedFd>);
 
 impl Fifos {
     pub(super) fn open(root: &OwnedFd) -> Self {
-        Self(open_own(root, FOLDER, STEP).ok())
+        Self(open_dir(root, CLAIMS, TRAVERSE).ok())
     }
 
-    /// Feels a claim's pulse.
     pub(super) fn liveness(&self, id: ClaimId) -> Liveness {
-        let Some(folder) = &self.0 else { return Liveness::Unknown };
-        let name = id.to_string();
-        let open = || openat(folder, name.as_str(), PEER, Mode::empty());
-        let opened = match open() {
-            Err(Errno::EACCES) if mend(folder, &name, SFlag::S_IFIFO, MODE) => open(),
-            opened => opened,
-        };
-        match opened {
-            Ok(fd) => Liveness::Alive(fd),
-            Err(Errno::ENXIO) => Liveness::Dead,
-            Err(_) => Liveness::Unknown,
+        match self.0.as_ref().map(|folder| open_file(folder, &id.to_string(), OFlag::O_WRONLY, SFlag::S_IFIFO)) {
+            Some(Ok(fd)) => Liveness::Alive(fd),
+            Some(Err(Errno::ENXIO)) => Liveness::Dead,
+            _ => Liveness::Unknown,
         }
     }
 
@@ -118,37 +73,27 @@ impl Fifos {
         matches!(self.liveness(id), Liveness::Dead)
     }
 
-    /// Wakes whoever waits or holds under this claim.
+    /// Wakes the owner of a claim.
     pub(super) fn wake(&self, id: ClaimId) {
         if let Liveness::Alive(fd) = self.liveness(id) {
-            // A full FIFO wakes as well.
+            // If the FIFO is full, a wake-up is already pending.
             let _ = write(fd, b"!");
         }
     }
 
-    /// Removes the FIFO of a claim that has ended.
-    pub(super) fn remove(&self, id: ClaimId) {
-        if let Some(folder) = &self.0 {
-            // It has none where no process stood behind it.
+    /// Removes the FIFOs of claims that have ended.
+    pub(super) fn remove(&self, ids: impl IntoIterator<Item = ClaimId>) {
+        let Some(folder) = &self.0 else { return };
+        for id in ids {
+            // A claim without a process has no FIFO.
             let _ = unlinkat(folder, id.to_string().as_str(), UnlinkatFlags::NoRemoveDir);
         }
     }
 
-    /// Removes what was left by those that were killed before they had asked, or after their lease had lapsed.
+    /// Removes the FIFOs of processes that were killed before their first ask or after their lease had expired.
     pub(super) fn sweep(&self) {
         let Some(folder) = &self.0 else { return };
-        let Ok(mut entries) = Dir::openat(folder, ".", OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty()) else {
-            return;
-        };
-        let now = clock_gettime(ClockId::CLOCK_REALTIME).map_or(0, |now| now.num_seconds());
-        let names =
-            entries.iter().flatten().filter_map(|entry| entry.file_name().to_str().ok().and_then(ClaimId::parse));
-        for id in names.collect::<Vec<_>>() {
-            let name = id.to_string();
-            let made = fstatat(folder, name.as_str(), AtFlags::AT_SYMLINK_NOFOLLOW);
-            if made.is_ok_and(|stat| stat.st_ctime + SWEPT_AFTER < now) && self.is_dead(id) {
-                self.remove(id);
-            }
-        }
+        let stale = names_in(folder, ".").unwrap_or_default().into_iter().filter(|name| is_stale(folder, name));
+        self.remove(stale.filter_map(|name| ClaimId::parse(&name)).filter(|id| self.is_dead(*id)));
     }
 }

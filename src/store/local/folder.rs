@@ -1,303 +1,202 @@
-//! A key's directory: found by the key's name, locked for one operation, removed when nothing is left to keep.
+//! A key's directory: named after the key, locked for one operation at a time, removed once the key is idle.
 //!
-//! It is made under another name and gets its own when its first record stands in it. So there is none without a record
-//! but one that was damaged, and that is told from a key that nobody has used.
+//! The directory is created under a temporary name and renamed once it contains its first record. A directory without
+//! a record is therefore always damaged, never merely unused.
 
 use std::fmt::Write as _;
-use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use nix::dir::Dir;
 use nix::errno::Errno;
-use nix::fcntl::{AtFlags, Flock, FlockArg, OFlag, renameat};
-use nix::poll::{PollFd, PollFlags, ppoll};
-use nix::sys::eventfd::{EfdFlags, EventFd};
-use nix::sys::stat::{Mode, fstat, fstatat};
-use nix::sys::time::TimeSpec;
+use nix::fcntl::{Flock, FlockArg, renameat};
+use nix::poll::PollFlags;
+use nix::sys::stat::fstat;
 use nix::unistd::{UnlinkatFlags, gettid, unlinkat};
 
 use super::location::Location;
-use super::path::{STEP, make_in, open_own};
-use super::record::Record;
+use super::path::{FileId, KEYS, READ_DIR, TRAVERSE, create_dir, file_id, is_stale, names_in, open_dir};
+use super::record::{Record, fnv1a};
 use super::resume;
-use crate::clock::{self, Boot};
+use crate::clock::Boot;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::poll::{self, Woken};
 use crate::store::{Reply, StoreError};
-use crate::text::quoted;
+use crate::{sys, timing};
 
-/// Where they are.
-const FOLDERS: &str = "keys";
-/// How one is opened to be locked.
-const FOLDER: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW);
-/// One that never got its name is swept when it is so old, in seconds.
-const SWEPT_AFTER: i64 = 60;
-/// A longer name ends in a sum of the key instead: file systems take 255 bytes.
+/// Longer names are cut and end in a hash of the key: file systems allow 255 bytes.
 const LONGEST_NAME: usize = 200;
-
-/// The pauses while another's operation is waited for, which takes a fraction of a millisecond.
-const FIRST_PAUSE: Duration = Duration::from_micros(20);
-const LONGEST_PAUSE: Duration = Duration::from_micros(640);
-/// In a longer wait, when it is first looked whether anything goes on, and the longest time between two looks.
-const FIRST_LOOK: Duration = Duration::from_millis(20);
-const LONGEST_LOOK: Duration = Duration::from_secs(1);
-/// What a thread that only waits needs.
+/// The pauses between non-blocking attempts to lock. Another process's operation takes a fraction of a millisecond.
+const PAUSES_US: [u64; 6] = [20, 40, 80, 160, 320, 640];
+/// During a longer wait: the first and the longest interval between checks that other processes make progress.
+const FIRST_CHECK: Duration = Duration::from_millis(20);
+const LONGEST_CHECK: Duration = Duration::from_secs(1);
+/// Enough stack for a thread that only calls `flock`, in bytes.
 const STACK: usize = 64 * 1024;
 
-const CANNOT_LOCK: &str = "cannot lock a key's directory";
-
-/// What a directory is wanted for.
+/// Whether a directory is locked shared, to read, or exclusively, to write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
-    /// To look.
     Look,
-    /// To change what it holds.
     Change,
 }
+
+type Locked = Flock<OwnedFd>;
 
 /// A locked directory.
 pub(super) struct Folder {
     pub(super) root: OwnedFd,
     parent: OwnedFd,
-    name: String,
-    fd: Flock<OwnedFd>,
-    /// Its device and number.
-    pub(super) identity: (u64, u64),
+    pub(super) name: String,
+    pub(super) fd: Locked,
+    pub(super) identity: FileId,
 }
 
 impl Folder {
-    /// Finds and locks the directory called `name`, if there is one.
-    pub(super) fn lock(at: &Location, name: &str, want: Access, by: Boot, cancel: &Cancel) -> Reply<Option<Self>> {
-        pause(cancel, Duration::ZERO)?;
+    /// Opens and locks the directory `name`, if it exists.
+    pub(super) fn lock(at: &Location, name: &str, access: Access, by: Boot, cancel: &Cancel) -> Reply<Option<Self>> {
+        wait(&[], cancel, Boot::now())?;
         loop {
             let Some(root) = at.open(false)? else { return Ok(None) };
-            let found = open_own(&root, FOLDERS, STEP).and_then(|parent| {
-                let fd = open_own(&parent, name, FOLDER)?;
-                Ok((parent, fd))
-            });
-            match found {
-                Ok((parent, fd)) => {
-                    let stat = fstat(&fd).map_err(|errno| at.failed("cannot look at a key's directory", errno))?;
-                    let identity = (stat.st_dev, stat.st_ino);
-                    let fd = lock(at, fd, identity, want, by, cancel)?;
-                    // It may have been removed while it was waited for, and another stands in its place.
-                    let there = fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW);
-                    if there.is_ok_and(|there| (there.st_dev, there.st_ino) == identity) {
-                        return Ok(Some(Self { root, parent, name: name.to_owned(), fd, identity }));
-                    }
-                }
+            let opened = open_dir(&root, KEYS, TRAVERSE).and_then(|keys| Ok((open_dir(&keys, name, READ_DIR)?, keys)));
+            let (fd, parent) = match opened {
                 Err(Errno::ENOENT) => return Ok(None),
-                Err(errno) => return Err(at.failed("cannot open a key's directory", errno)),
+                opened => opened.map_err(at.cannot("open a key's directory"))?,
+            };
+            let stat = fstat(&fd).map_err(at.cannot("stat a key's directory"))?;
+            let identity = (stat.st_dev, stat.st_ino);
+            let fd = lock(at, fd, identity, access, by, cancel)?;
+            // The directory may have been removed or replaced while we waited.
+            if file_id(&parent, name) == Some(identity) {
+                return Ok(Some(Self { root, parent, name: name.to_owned(), fd, identity }));
             }
         }
     }
 
-    /// Makes the directory called `name`, with a first record in it, unless another is faster or removes it meanwhile.
-    pub(super) fn make(at: &Location, name: &str, first: &[u8]) -> Reply<()> {
+    /// Creates the directory `name` with its first record. Losing a race with a creation or a removal is not an error.
+    pub(super) fn create(at: &Location, name: &str, first: &[u8]) -> Reply<()> {
         let Some(root) = at.open(true)? else { return Ok(()) };
-        let made = make_in(&root, FOLDERS).and_then(|()| open_own(&root, FOLDERS, STEP)).and_then(|parent| {
-            let unnamed = format!(".{}.{}", gettid(), Boot::now().since_boot().as_nanos());
-            make_in(&parent, unnamed.as_str())?;
-            let fd = open_own(&parent, &unnamed, FOLDER)?;
-            let named =
-                Record::default().write(&fd, first).and_then(|()| renameat(&parent, unnamed.as_str(), &parent, name));
-            named.inspect_err(|_| empty(&parent, &unnamed, &fd))
+        let created = create_dir(&root, KEYS).and_then(|()| open_dir(&root, KEYS, TRAVERSE)).and_then(|keys| {
+            let draft = format!(".{}.{}", gettid(), Boot::now().since_boot().as_nanos());
+            create_dir(&keys, draft.as_str())?;
+            let fd = open_dir(&keys, &draft, READ_DIR)?;
+            let named = Record::default().write(&fd, first).and_then(|()| renameat(&keys, draft.as_str(), &keys, name));
+            named.inspect_err(|_| remove(&keys, &draft, &fd))
         });
-        match made {
-            Ok(()) | Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOENT) => Ok(()),
-            Err(errno) => Err(at.failed("cannot make a key's directory", errno)),
+        match created {
+            Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOENT) => Ok(()),
+            created => created.map_err(at.cannot("create a key's directory")),
         }
     }
 
-    pub(super) fn fd(&self) -> &OwnedFd {
-        &self.fd
-    }
-
-    /// Removes it with what it holds. Who waits for its lock finds it gone and looks for it anew.
+    /// Removes the directory and its record. Processes that are waiting for the lock notice and start over.
     pub(super) fn remove(self) {
-        empty(&self.parent, &self.name, &self.fd);
+        remove(&self.parent, &self.name, &self.fd);
     }
 
-    /// Where it is, to be shown.
-    pub(super) fn shown(&self, at: &Location) -> Reply<String> {
-        Ok(at.path()?.join(FOLDERS).join(&self.name).display().to_string())
-    }
-
-    /// Removes what was left by those that were killed before it had its name.
-    pub(super) fn sweep(at: &Location) {
-        let Some(parent) = at.open(false).ok().flatten().and_then(|root| open_own(&root, FOLDERS, STEP).ok()) else {
-            return;
-        };
-        for name in Self::all_names(at).unwrap_or_default().iter().filter(|name| name.starts_with('.')) {
-            let made =
-                fstatat(&parent, name.as_str(), AtFlags::AT_SYMLINK_NOFOLLOW).map_or(i64::MAX, |stat| stat.st_ctime);
-            if made.saturating_add(SWEPT_AFTER) < i64::try_from(clock::wall_ms() / 1000).unwrap_or(0)
-                && let Ok(fd) = open_own(&parent, name, FOLDER)
-            {
-                empty(&parent, name, &fd);
-            }
+    /// Removes the temporary directories of processes that were killed before the rename.
+    pub(super) fn sweep(root: &OwnedFd) {
+        let Ok(keys) = open_dir(root, KEYS, TRAVERSE) else { return };
+        let names = names_in(&keys, ".").unwrap_or_default();
+        for name in names.iter().filter(|name| name.starts_with('.') && is_stale(&keys, name)) {
+            let Ok(fd) = open_dir(&keys, name, READ_DIR) else { continue };
+            remove(&keys, name, &fd);
         }
     }
 
-    /// The names of all directories.
+    /// The directory names of all keys.
     pub(super) fn names(at: &Location) -> Reply<Vec<String>> {
-        let mut names = Self::all_names(at)?;
-        names.retain(|name| !name.starts_with('.'));
-        Ok(names)
-    }
-
-    fn all_names(at: &Location) -> Reply<Vec<String>> {
-        let failed = |errno| at.failed("cannot list the keys", errno);
-        let Some(root) = at.open(false)? else { return Ok(Vec::new()) };
-        let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        let mut entries = match Dir::openat(&root, FOLDERS, flags, Mode::empty()) {
-            Err(Errno::ENOENT) => return Ok(Vec::new()),
-            opened => opened.map_err(failed)?,
-        };
-        let mut names = Vec::new();
-        for entry in entries.iter() {
-            let entry = entry.map_err(failed)?;
-            names
-                .extend(entry.file_name().to_str().ok().filter(|name| !matches!(*name, "." | "..")).map(str::to_owned));
+        match at.open(false)?.map(|root| names_in(&root, KEYS)) {
+            None | Some(Err(Errno::ENOENT)) => Ok(Vec::new()),
+            Some(Err(errno)) => Err(at.failed("list the keys", errno)),
+            Some(Ok(names)) => Ok(names.into_iter().filter(|name| !name.starts_with('.')).collect()),
         }
-        Ok(names)
     }
 
-    /// The device and number of the directory that now stands at a name.
-    pub(super) fn identity_at(at: &Location, name: &str) -> Option<(u64, u64)> {
-        let parent = open_own(&at.open(false).ok()??, FOLDERS, STEP).ok()?;
-        let stat = fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok()?;
-        Some((stat.st_dev, stat.st_ino))
+    /// The identity of the key's current directory.
+    pub(super) fn identity_of(at: &Location, key: &Key) -> Option<FileId> {
+        let keys = open_dir(&at.open(false).ok()??, KEYS, TRAVERSE).ok()?;
+        file_id(&keys, &name_of(key))
     }
 }
 
-fn empty(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
+fn remove(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
     Record::remove(fd);
-    // It stays where something else lies in it.
+    // A directory that contains anything else stays.
     let _ = unlinkat(parent, name, UnlinkatFlags::RemoveDir);
 }
 
-/// A lock that is waited for with an end: a process that is frozen in the middle of its operation keeps it.
+/// `flock` with a deadline: a process that is frozen in the middle of an operation keeps the lock.
 ///
-/// Most are free at once or in a moment. For a longer wait a thread stands in the kernel's queue, which is fair and
-/// wakes one at a time: a thousand waiters that looked again and again would leave nothing of the processors to the one
-/// that has the lock.
-fn lock(
-    at: &Location,
-    mut fd: OwnedFd,
-    identity: (u64, u64),
-    want: Access,
-    by: Boot,
-    cancel: &Cancel,
-) -> Reply<Flock<OwnedFd>> {
-    let (soon, queued) = match want {
+/// The lock is usually free within moments. For a longer wait a thread joins the kernel's queue, which is fair and
+/// wakes one waiter at a time: a thousand polling waiters would starve the lock's holder of CPU.
+fn lock(at: &Location, mut fd: OwnedFd, identity: FileId, access: Access, by: Boot, cancel: &Cancel) -> Reply<Locked> {
+    let failed = at.cannot("lock a key's directory");
+    let (nonblocking, blocking) = match access {
         Access::Look => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
         Access::Change => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
     };
-    let mut rest = FIRST_PAUSE;
-    while rest <= LONGEST_PAUSE {
-        match Flock::lock(fd, soon) {
-            Ok(locked) => return Ok(locked),
+    for pause in PAUSES_US.map(Duration::from_micros) {
+        match Flock::lock(fd, nonblocking) {
             Err((back, Errno::EWOULDBLOCK | Errno::EINTR)) => fd = back,
-            Err((_, errno)) => return Err(at.failed(CANNOT_LOCK, errno)),
+            locked => return locked.map_err(|(_, errno)| failed(errno)),
         }
-        pause(cancel, rest.min(by.left()))?;
-        rest *= 2;
+        wait(&[], cancel, by.min(Boot::now() + pause))?;
     }
-    let mut progress = Record::written_at(&fd);
-    let mut look = FIRST_LOOK;
-    let standing = QueuedLock::start(&fd, queued).map_err(|errno| at.failed(CANNOT_LOCK, errno))?;
+    let (mut last_write, mut interval) = (Record::written_at(&fd), FIRST_CHECK);
+    let (done, result) = lock_in_thread(&fd, blocking).map_err(|error| failed(sys::errno_of(&error)))?;
     loop {
-        if let Some(locked) = standing.wait(look.min(by.left()), cancel)? {
-            return locked.map_err(|errno| at.failed(CANNOT_LOCK, errno));
+        wait(&[(&done, PollFlags::POLLIN)], cancel, by.min(Boot::now() + interval))?;
+        if let Ok(locked) = result.try_recv() {
+            return locked.map_err(failed);
         }
         if by.left().is_zero() {
-            let path = quoted(&at.path()?.join(FOLDERS).display().to_string());
-            return Err(StoreError::Unavailable(format!(
-                "{at}: another rlock is in the middle of an operation and does not go on; was it stopped or frozen? \
-                 (fuser -v {path}/*)"
-            )));
+            let why = "another rlock is stuck in the middle of an operation; was it stopped or frozen?";
+            return Err(at.unavailable(format!("{why} (fuser -v {}/*)", at.quoted(KEYS))));
         }
         let written = Record::written_at(&fd);
-        if written == progress {
+        if written == last_write {
             resume::holders_of(identity);
         }
-        progress = written;
-        look = (look * 2).min(LONGEST_LOOK);
+        (last_write, interval) = (written, timing::backoff(interval, LONGEST_CHECK));
     }
 }
 
-/// A thread that waits in the kernel's queue for a lock. If nobody waits for it any more it lets the lock go at once.
-struct QueuedLock {
-    bell: Arc<EventFd>,
-    locked: Receiver<Result<Flock<OwnedFd>, Errno>>,
+/// Starts a thread that blocks in `flock`. The returned eventfd fires once the result can be received.
+fn lock_in_thread(fd: &OwnedFd, kind: FlockArg) -> io::Result<(Cancel, Receiver<nix::Result<Locked>>)> {
+    let (fd, done, (sender, result)) = (fd.try_clone()?, Cancel::new()?, mpsc::channel());
+    let notifier = done.clone();
+    thread::Builder::new().name("lock".into()).stack_size(STACK).spawn(move || {
+        // If the caller has given up, the failed send drops the lock and so releases it.
+        let _ = sender.send(Flock::lock(fd, kind).map_err(|(_, errno)| errno));
+        notifier.fire();
+    })?;
+    Ok((done, result))
 }
 
-impl QueuedLock {
-    fn start(fd: &OwnedFd, kind: FlockArg) -> Result<Self, Errno> {
-        let code = |error: io::Error| Errno::from_raw(error.raw_os_error().unwrap_or(libc::EAGAIN));
-        let fd = fd.try_clone().map_err(code)?;
-        let bell = Arc::new(EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?);
-        let (sender, locked) = mpsc::channel();
-        let ringer = Arc::clone(&bell);
-        let stand = move || {
-            let locked = Flock::lock(fd, kind).map_err(|(_, errno)| errno);
-            // It comes back where it was given up, and is unlocked.
-            let _ = sender.send(locked);
-            // It only counts: it cannot be full.
-            let _ = ringer.write(1);
-        };
-        thread::Builder::new().name("lock".into()).stack_size(STACK).spawn(stand).map_err(code)?;
-        Ok(Self { bell, locked })
-    }
-
-    fn wait(&self, time: Duration, cancel: &Cancel) -> Reply<Option<Result<Flock<OwnedFd>, Errno>>> {
-        let (cancel, bell) = (cancel.as_fd(), self.bell.as_fd());
-        let mut fds = [PollFd::new(cancel, PollFlags::POLLIN), PollFd::new(bell, PollFlags::POLLIN)];
-        // A failure is a turn for nothing.
-        let _ = ppoll(&mut fds, Some(TimeSpec::from_duration(time)), None);
-        if fds[0].any() == Some(true) {
-            return Err(StoreError::Cancelled);
-        }
-        Ok(self.locked.try_recv().ok())
-    }
+/// [`poll::wait`], with cancellation as an error.
+pub(super) fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, until: Boot) -> Reply<()> {
+    if poll::wait(fds, cancel, until) == Woken::Cancelled { Err(StoreError::Cancelled) } else { Ok(()) }
 }
 
-fn pause(cancel: &Cancel, time: Duration) -> Reply<()> {
-    let mut fds = [PollFd::new(cancel.as_fd(), PollFlags::POLLIN)];
-    match ppoll(&mut fds, Some(TimeSpec::from_duration(time)), None) {
-        Ok(1..) => Err(StoreError::Cancelled),
-        _ => Ok(()),
-    }
-}
-
-/// The name of a key's directory: the key itself as far as it is plain, everything else percent-encoded.
+/// The name of a key's directory: the key, percent-encoded. The lower-case hex digits are part of the stored format.
 pub(super) fn name_of(key: &Key) -> String {
     let mut name = String::new();
     for byte in key.as_str().bytes() {
-        let is_plain =
-            byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b':') || byte == b'.' && !name.is_empty();
-        if is_plain {
+        if byte.is_ascii_alphanumeric() || b"-_:".contains(&byte) || byte == b'.' && !name.is_empty() {
             name.push(char::from(byte));
         } else {
             let _ = write!(name, "%{byte:02x}");
         }
     }
     if name.len() > LONGEST_NAME {
+        // A tilde, which no other name contains, and 16 digits.
         name.truncate(LONGEST_NAME - 17);
-        // No other name has a tilde.
-        let _ = write!(name, "~{:016x}", sum_of(key));
+        let _ = write!(name, "~{:016x}", fnv1a(key.as_str().bytes().map(u64::from)));
     }
     name
-}
-
-/// FNV-1a.
-fn sum_of(key: &Key) -> u64 {
-    key.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, |sum, byte| (sum ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]
@@ -309,14 +208,9 @@ mod tests {
     }
 
     #[test]
-    fn every_key_has_a_name_of_its_own_that_a_file_may_have() {
-        for (key, wanted) in [
-            ("job:backup", "job:backup"),
-            ("a b/c", "a%20b%2fc"),
-            (".", "%2e"),
-            ("..", "%2e."),
-            ("ü~%", "%c3%bc%7e%25"),
-        ] {
+    fn every_key_has_a_distinct_valid_file_name() {
+        assert_eq!(name("job:backup"), "job:backup");
+        for (key, wanted) in [("a b/c", "a%20b%2fc"), (".", "%2e"), ("..", "%2e."), ("ü~%", "%c3%bc%7e%25")] {
             assert_eq!(name(key), wanted);
         }
         let long = ["x".repeat(512), "x".repeat(511), "ü".repeat(256), format!("{}y", "x".repeat(511))];

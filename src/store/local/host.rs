@@ -1,53 +1,45 @@
-//! What the times of a record are told by: which start of the machine, and its clock.
+//! The boot and the clock that a record's times refer to.
 //!
-//! Containers can share a directory and not these. A namespace of mounts can show another boot id; then nothing tells
-//! how two clocks compare. A time namespace sets `CLOCK_BOOTTIME` ahead or back by an offset that the kernel tells, so
-//! taking it off gives everybody on the machine the same clock, whatever namespace they are in.
+//! Containers that share a directory may disagree on both. A mount namespace can show another boot id, and then the
+//! clocks cannot be compared. A time namespace shifts `CLOCK_BOOTTIME` by an offset that the kernel reports;
+//! subtracting the offset gives every namespace on the machine the same clock.
 
-use std::fs;
-use std::io;
-use std::time::Duration;
-
-use nix::errno::Errno;
+use std::{fs, io};
 
 use super::location::Location;
-use crate::clock::Boot;
+use crate::clock::{self, Boot};
 use crate::store::{Reply, StoreError};
+use crate::sys;
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// The clocks of the time namespace that children are born in.
+/// The clock offsets of the time namespace for our children.
 const OFFSETS: &str = "/proc/self/timens_offsets";
-/// This process's time namespace, and that of its children: another only between an `unshare` and the next fork.
+/// Our time namespace and our children's. They differ only between an `unshare` and the next fork.
 const NAMESPACES: [&str; 2] = ["/proc/self/ns/time", "/proc/self/ns/time_for_children"];
 
-/// The machine as it was started.
+/// The current boot of this machine.
 #[derive(Clone, Debug)]
 pub(super) struct Host {
-    /// The name of this boot.
+    /// The boot id.
     pub(super) boot: String,
     /// How far this namespace's `CLOCK_BOOTTIME` is ahead of the machine's.
     ahead_us: i64,
 }
 
 impl Host {
-    /// To be read first while nothing else is open: descriptors may be few.
     pub(super) fn read(location: &Location) -> Reply<Self> {
-        let told = |what: &str, path: &str, error: &io::Error| {
-            let errno = Errno::from_raw(error.raw_os_error().unwrap_or(libc::EIO));
-            let none = || StoreError::Config(format!("{what}: {path}: {error}"));
-            StoreError::of_os(location, what, errno).unwrap_or_else(none)
+        let failed = |what: &str, path: &str, error: io::Error| {
+            let exhausted = StoreError::of_os(location, what, sys::errno_of(&error));
+            exhausted.unwrap_or_else(|| StoreError::Config(format!("{what}: {path}: {error}")))
         };
-        let boot = fs::read_to_string(BOOT_ID);
-        let boot = boot.map_err(|error| told("cannot tell one boot from another", BOOT_ID, &error))?;
-        let ahead_us = ahead_us().map_err(|error| told("cannot tell one clock from another", OFFSETS, &error))?;
+        let boot = fs::read_to_string(BOOT_ID).map_err(|error| failed("cannot read the boot id", BOOT_ID, error))?;
+        let ahead_us = ahead_us().map_err(|error| failed("cannot read the clock offset", OFFSETS, error))?;
         Ok(Self { boot: boot.trim().to_owned(), ahead_us })
     }
 
-    /// The time since the machine was started, as every namespace of it agrees.
-    pub(super) fn since_boot(&self) -> Duration {
-        let ahead = Duration::from_micros(self.ahead_us.unsigned_abs());
-        let here = Boot::now().since_boot();
-        if self.ahead_us > 0 { here.saturating_sub(ahead) } else { here + ahead }
+    /// Microseconds since boot, the same in every time namespace.
+    pub(super) fn uptime_us(&self) -> u64 {
+        clock::us(Boot::now().since_boot()).saturating_add_signed(self.ahead_us.saturating_neg())
     }
 }
 
@@ -59,9 +51,9 @@ fn ahead_us() -> io::Result<i64> {
     };
     let [here, below] = NAMESPACES.map(fs::read_link);
     if here? != below? {
-        return Err(io::Error::other("it is another time namespace's than this process's; start rlock by a fork"));
+        return Err(io::Error::other("it describes another time namespace; fork before starting rlock"));
     }
-    boottime_us(&text).ok_or_else(|| io::Error::other("it has no line for boottime that can be read"))
+    boottime_us(&text).ok_or_else(|| io::Error::other("it has no valid boottime line"))
 }
 
 /// The offset of `CLOCK_BOOTTIME`: seconds, which may be negative, and nanoseconds, which are not.
@@ -77,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_are_read() {
+    fn offsets_are_parsed() {
         for (boottime, us) in [
             ("0         0", Some(0)),
             ("100         5000", Some(100_000_005)),
@@ -86,11 +78,8 @@ mod tests {
             ("x 0", None),
             ("1", None),
         ] {
-            assert_eq!(
-                boottime_us(&format!("monotonic           7         0\nboottime   {boottime}\n")),
-                us,
-                "{boottime}"
-            );
+            let offsets = format!("monotonic           7         0\nboottime   {boottime}\n");
+            assert_eq!(boottime_us(&offsets), us, "{boottime}");
         }
         assert_eq!(boottime_us("monotonic 0 0\n"), None);
     }

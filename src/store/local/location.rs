@@ -1,138 +1,137 @@
-//! Where the local store is: one directory of this host for each user, theirs alone.
+//! The location of the local store, one private directory per user, and the errors that name it.
 //!
-//! The directory is chosen by the user's number alone and never by the environment, so that a run by hand meets the
-//! runs of cron. It is looked at afresh for every operation: nothing that happened to it meanwhile goes unnoticed.
+//! The default depends only on the uid, never on the environment, so a manual run uses the same directory as cron.
 
-use std::fmt;
+use std::fmt::{self, Display};
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::unistd::{Uid, User, geteuid};
 
-use crate::store::{Reply, StoreError};
-use crate::text::decode_path;
+use crate::store::StoreError;
+use crate::text::{decode_path, quoted};
 
-/// root's directory.
-const OF_ROOT: &str = "/run/rlock";
-/// Everybody else's, below their home.
-const OF_USER: &str = ".local/state/rlock";
+/// The default for root.
+const FOR_ROOT: &str = "/run/rlock";
+/// The default for other users, relative to their home.
+const FOR_USER: &str = ".local/state/rlock";
+/// The advice for an unusable directory.
+pub(super) const USE_DEDICATED: &str = "use a dedicated directory";
 
-/// A directory, or why there is none.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The directory of a local store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Location {
-    path: Result<PathBuf, String>,
-    /// The beginning of the path that the administrator has chosen.
+    pub(super) path: PathBuf,
+    /// The user's home if `path` was derived from it, else empty.
     pub(super) home: PathBuf,
-    /// It is the user's own, and nobody has named it.
-    pub(super) is_own: bool,
+    /// The URL named no path.
+    pub(super) is_default: bool,
+    /// The error for a user who has no home, and so no `path`. It is reported on first use, like any other store error.
+    pub(crate) no_home: Option<String>,
 }
 
 impl Location {
-    /// This user's own directory.
+    /// This user's default directory.
     pub(crate) fn own() -> Self {
-        let user = geteuid();
+        let (user, default) = (geteuid(), Self { is_default: true, ..Self::default() });
         if user.is_root() {
-            return Self { path: Ok(OF_ROOT.into()), home: PathBuf::new(), is_own: true };
+            return Self { path: FOR_ROOT.into(), ..default };
         }
-        let home = home(user).map_err(|why| format!("local: {why}; {}", way_out(user)));
-        Self { path: home.clone().map(|home| home.join(OF_USER)), home: home.unwrap_or_default(), is_own: true }
+        match home(user) {
+            Ok(home) => Self { path: home.join(FOR_USER), home, ..default },
+            Err(why) => Self { no_home: Some(format!("local: {why}; {}", advice_for(user))), ..default },
+        }
     }
 
-    /// The directory that `rest`, the URL after `local:`, names; or the rest of a sentence "the URL …".
+    /// Parses the part of a URL after `local:`. An error completes the sentence "the URL …".
     pub(crate) fn parse(rest: &str) -> Result<Self, String> {
         if rest.is_empty() {
             return Ok(Self::own());
         }
         if rest.contains(['?', '#']) {
-            return Err("has a `?` or a `#`, which mean nothing in local:/path; write %3F or %23 where they are part \
-                        of the path"
-                .into());
+            return Err("has a `?` or a `#`, which local:/path does not take; in a path, write %3F or %23".into());
         }
         let path = decode_path(rest)?;
         let is_plain = path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
         if !is_plain || !path.is_absolute() || path == Path::new("/") {
-            return Err("names no directory of its own; write the whole path, as in local:/var/lib/rlock".into());
+            return Err("names no dedicated directory; write the whole path, as in local:/var/lib/rlock".into());
         }
-        Ok(Self { path: Ok(path), home: PathBuf::new(), is_own: false })
+        Ok(Self { path, ..Self::default() })
     }
 
-    /// Whose it is, for people: a store of one user's has nothing of another's.
-    pub(crate) fn whose(&self) -> Reply<String> {
-        Ok(format!("{}'s directory {}", user_name(geteuid()), self.path()?.display()))
+    /// The owner and the path, for display: one user's store does not show another user's keys.
+    pub(super) fn whose(&self) -> String {
+        format!("{}'s directory {}", user_name(geteuid()), self.path.display())
     }
 
-    /// Whether there is a directory at all.
-    pub(crate) fn is_known(&self) -> bool {
-        self.path.is_ok()
+    /// The full path of an entry in the store, quoted for a shell.
+    pub(super) fn quoted(&self, entry: &str) -> String {
+        quoted(&self.path.join(entry).to_string_lossy())
     }
 
-    /// The path.
-    pub(crate) fn path(&self) -> Reply<&Path> {
-        self.path.as_deref().map_err(|why| StoreError::Config(why.clone()))
+    /// An error that retrying will not fix.
+    pub(super) fn config(&self, text: impl Display) -> StoreError {
+        StoreError::Config(format!("{self}: {text}"))
     }
 
-    /// What a failed call means for the operation.
-    pub(crate) fn failed(&self, what: &str, errno: Errno) -> StoreError {
-        if let Some(trouble) = StoreError::of_os(self, what, errno) {
-            return trouble;
-        }
-        let desc = errno.desc();
+    /// An error that is worth a retry.
+    pub(super) fn unavailable(&self, text: impl Display) -> StoreError {
+        StoreError::Unavailable(format!("{self}: {text}"))
+    }
+
+    /// [`Self::failed`], for `map_err`.
+    pub(super) fn cannot(&self, action: &str) -> impl Fn(Errno) -> StoreError {
+        move |errno| self.failed(action, errno)
+    }
+
+    /// Classifies a failed system call and adds advice. `action` follows the word "cannot".
+    pub(super) fn failed(&self, action: &str, errno: Errno) -> StoreError {
+        let (what, desc) = (format!("cannot {action}"), errno.desc());
+        let config = |advice: &str| self.config(format!("{what}: {desc}; {advice}"));
         match errno {
-            Errno::ENOSPC | Errno::EDQUOT => {
-                StoreError::Unavailable(format!("{self}: {what}: the disk is full ({desc}); make room on it"))
-            }
-            Errno::EROFS => StoreError::Config(format!(
-                "{self}: {what}: {desc}; name a directory on a disk that can be written, or see why its mount cannot"
-            )),
-            Errno::EACCES | Errno::EPERM if self.is_own => {
-                StoreError::Config(format!("{self}: {what}: {desc}; {}", way_out(geteuid())))
-            }
-            Errno::EACCES | Errno::EPERM => StoreError::Config(format!(
-                "{self}: {what}: {desc}; name a directory of rlock's own where this user may write"
-            )),
-            // No waiting would mend these.
+            Errno::ENOSPC | Errno::EDQUOT => self.unavailable(format!("{what}: the disk is full ({desc}); free space")),
+            Errno::EROFS => config("use a directory on a writable disk, or check why its mount is read-only"),
+            Errno::EACCES | Errno::EPERM if self.is_default => config(&advice_for(geteuid())),
+            Errno::EACCES | Errno::EPERM => config(&format!("{USE_DEDICATED} that this user can write to")),
             Errno::EFBIG => StoreError::ProcessLimit(format!("{self}: {what}: {desc}; raise `ulimit -f`")),
-            Errno::ENAMETOOLONG => StoreError::Config(format!("{self}: {what}: {desc}; name a shorter one")),
-            Errno::ELOOP | Errno::ENOTDIR | Errno::EISDIR => StoreError::Config(format!(
-                "{self}: {what}: {desc}; what is not rlock's stands in its place, name a directory of rlock's own"
-            )),
+            Errno::ENAMETOOLONG => config("use a shorter path"),
+            Errno::ELOOP | Errno::ENOTDIR | Errno::EISDIR => config(&format!("it is not rlock's, {USE_DEDICATED}")),
             Errno::EINVAL | Errno::EMLINK | Errno::ENODEV | Errno::ENOSYS | Errno::EOPNOTSUPP => {
-                StoreError::Config(format!("{self}: {what}: {desc}; name a directory of rlock's own on a local disk"))
+                config(&format!("{USE_DEDICATED} on a local disk"))
             }
-            _ => StoreError::Unavailable(format!("{self}: {what}: {desc}")),
+            _ => StoreError::of_os(self, &what, errno).unwrap_or_else(|| self.unavailable(format!("{what}: {desc}"))),
         }
     }
 }
 
-impl fmt::Display for Location {
+impl Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("local:")?;
-        self.path.as_ref().map_or(Ok(()), |path| path.display().fmt(f))
+        write!(f, "local:{}", self.path.display())
     }
 }
 
-/// What a user without a home of use can write. Others cannot move what this user makes in a directory that is sticky.
-pub(crate) fn way_out(user: Uid) -> String {
+/// The advice for a user whose default directory is unusable. /var/tmp is safe because it is sticky.
+pub(super) fn advice_for(user: Uid) -> String {
     if user.is_root() {
-        return "see to it, or name a server".into();
+        return "fix that, or use a server".into();
     }
-    format!("name a directory of this user's own, as in RLOCK_URL=local:/var/tmp/rlock-{user}, or a server")
+    format!("use a directory that this user owns, as in RLOCK_URL=local:/var/tmp/rlock-{user}, or a server")
 }
 
 pub(super) fn user_name(user: Uid) -> String {
     User::from_uid(user).ok().flatten().map_or_else(|| format!("user {user}"), |user| user.name)
 }
 
-/// The home of the password database.
+/// The user's home according to the password database.
 fn home(user: Uid) -> Result<PathBuf, String> {
     let known = User::from_uid(user).map_err(|errno| format!("cannot look up user {user}: {}", errno.desc()))?;
     let home = known.ok_or_else(|| format!("user {user} is in no password database and has no home"))?.dir;
     if home.as_os_str().is_empty() {
         return Err(format!("user {user} has no home in the password database"));
     }
-    let is_there = fs::metadata(&home).map_err(|error| format!("the home {} cannot be used: {error}", home.display()));
-    is_there.map(|_| home)
+    fs::metadata(&home).map_err(|error| format!("the home {} cannot be used: {error}", home.display()))?;
+    Ok(home)
 }
 
 #[cfg(test)]
@@ -140,16 +139,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_read() {
-        for (rest, shown) in
-            [("/x", "local:/x"), ("/a%20b/c", "local:/a b/c"), ("/x/", "local:/x/"), ("//x", "local:/x")]
-        {
-            let location = Location::parse(rest).expect(rest);
-            assert_eq!(
-                location.path(),
-                Location::parse(shown.strip_prefix("local:").unwrap()).unwrap().path(),
-                "{rest}"
-            );
+    fn paths_are_parsed() {
+        for (rest, path) in [("/x", "/x"), ("/a%20b/c", "/a b/c"), ("/x/", "/x/"), ("//x", "/x")] {
+            assert_eq!(Location::parse(rest).expect(rest).path, Path::new(path));
         }
         for rest in ["x", "/", "/x?db=1", "/x#y", "/%zz", "/a/../b", "./x", "/%00"] {
             assert!(Location::parse(rest).is_err(), "{rest}");

@@ -1,14 +1,13 @@
-//! The way from / to a directory, one name at a time, each opened in the directory that was opened before it: what was
-//! checked is what is used, whatever happens to the path meanwhile.
+//! Safe path resolution. Each component is opened relative to the previous one, so the directory that was checked is
+//! the one that is used, even if the path changes meanwhile.
 //!
-//! Who may write a directory may move away what stands in it, under a held lock, and put something else in its place;
-//! the next one would lock there. So every directory on the way is ours or root's, and writable by nobody else unless it
-//! is sticky, where only the owner of a thing moves it.
+//! Anyone who can write to a directory can replace its entries while a key is held, and the next rlock would lock the
+//! replacement. So every ancestor must belong to us or root, and be writable by nobody else unless it is sticky.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Component, PathBuf};
 use std::sync::OnceLock;
 
 use nix::dir::Dir;
@@ -17,167 +16,141 @@ use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, open, openat, readlinkat};
 use nix::sys::stat::{FchmodatFlags, FileStat, Mode, SFlag, fchmodat, fstat, fstatat, mkdirat};
 use nix::unistd::{Gid, Group, Uid, User, geteuid};
 
-use super::location::{Location, user_name, way_out};
-use crate::store::{Reply, StoreError};
+use super::location::{Location, USE_DEDICATED, advice_for, user_name};
+use crate::clock;
+use crate::store::Reply;
 
-/// How a directory is opened that only stands in a path.
-pub(super) const STEP: OFlag = OFlag::O_PATH.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
-/// What is ours is nobody else's.
-pub(super) const OURS: Mode = Mode::S_IRWXU;
-/// So many links in a home's path are followed, as the kernel does.
+/// The subdirectory with one directory per key.
+pub(super) const KEYS: &str = "keys";
+/// The subdirectory with one FIFO per claim.
+pub(super) const CLAIMS: &str = "claims";
+/// Opens a directory to list or lock it.
+pub(super) const READ_DIR: OFlag = OFlag::O_DIRECTORY.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
+/// Opens a directory only to reach its entries.
+pub(super) const TRAVERSE: OFlag = READ_DIR.union(OFlag::O_PATH);
+/// The modes of our directories and files, whatever the umask.
+pub(super) const DIR_MODE: Mode = Mode::S_IRWXU;
+pub(super) const FILE_MODE: Mode = Mode::S_IRUSR.union(Mode::S_IWUSR);
+/// How many symbolic links are followed in a home's path: the kernel's limit.
 const MOST_LINKS: usize = 40;
-/// What stands in a directory that rlock has used.
-const CONTENT: [&str; 2] = ["keys", "claims"];
+/// The advice for an unsafe path.
+const USE_SAFE: &str = "use a directory that only this user and root can move, as in RLOCK_URL=local:/path";
 
-/// Opens the directory at `path`, made where it is missing if `make` says so; none where it is missing and not made. The
-/// names of `home`, the beginning of the path that the administrator has chosen, may be links, and are not made.
-pub(super) fn walk(location: &Location, path: &Path, home: &Path, make: bool) -> Reply<Option<OwnedFd>> {
-    let homes = home.components().count();
-    let names = path.components().enumerate().skip(1).map(|(at, name)| (name.as_os_str().to_owned(), at < homes));
+/// A device and an inode number.
+pub(super) type FileId = (u64, u64);
+
+/// Opens the store's directory. If it is missing, creates it or returns `None`, depending on `create`. Components of
+/// the home, which the administrator chose, may be symbolic links and are never created.
+pub(super) fn walk(location: &Location, create: bool) -> Reply<Option<OwnedFd>> {
+    let home_depth = location.home.iter().count();
+    let names = location.path.iter().enumerate().skip(1).map(|(depth, name)| (name.to_owned(), depth < home_depth));
     let mut todo: Vec<(OsString, bool)> = names.collect();
     todo.reverse();
-    let root = open("/", STEP, Mode::empty()).map_err(|errno| location.failed("cannot open /", errno))?;
+    let root = open("/", TRAVERSE, Mode::empty()).map_err(location.cannot("open /"))?;
     let mut walk = Walk { location, at: root, path: "/".into(), links: 0 };
-    walk.guard(&walk.stat(&walk.at)?)?;
-    while let Some((name, is_homes)) = todo.pop() {
-        let is_last = todo.is_empty();
-        match walk.step(&name, make && !is_homes)? {
-            None if is_homes => {
-                return Err(walk.wrong(&format!("the home {} is not there; {}", home.display(), way_out(geteuid()))));
+    walk.check_ancestor(&walk.stat(&walk.at)?)?;
+    while let Some((name, in_home)) = todo.pop() {
+        let Some(next) = walk.open(&name, create && !in_home)? else {
+            let why = format!("the home {} does not exist; {}", location.home.display(), advice_for(geteuid()));
+            return if in_home { Err(location.config(why)) } else { Ok(None) };
+        };
+        let stat = walk.stat(&next)?;
+        let refuse = |why: &str| Err(location.config(format!("`{}` {why}", name.display())));
+        match kind(&stat) {
+            SFlag::S_IFDIR if todo.is_empty() => walk.at = next,
+            SFlag::S_IFDIR => {
+                walk.at = next;
+                walk.path.push(&name);
+                walk.check_ancestor(&stat)?;
             }
-            None => return Ok(None),
-            Some(Next::Directory(_)) if is_last => {}
-            Some(Next::Directory(stat)) => walk.guard(&stat)?,
-            Some(Next::Link(link)) if is_homes => todo.extend(walk.follow(&link)?.into_iter().rev()),
-            Some(Next::Link(_)) => {
-                let name = name.display();
-                return Err(walk.wrong(&format!(
-                    "`{name}` is a symbolic link, and rlock follows none; write the path that it leads to"
-                )));
-            }
-            Some(Next::Else) => {
-                let name = name.display();
-                return Err(walk.wrong(&format!("`{name}` is not a directory; name a directory of rlock's own")));
-            }
+            SFlag::S_IFLNK if in_home => todo.extend(walk.follow(&next, stat.st_uid)?.into_iter().rev()),
+            SFlag::S_IFLNK => return refuse("is a symbolic link, which rlock does not follow; use the real path"),
+            _ => return refuse(&format!("is not a directory; {USE_DEDICATED}")),
         }
     }
     Ok(Some(walk.at))
 }
 
-/// What stands at a name; a directory was entered.
-enum Next {
-    Directory(FileStat),
-    Link(OwnedFd),
-    Else,
-}
-
 struct Walk<'a> {
     location: &'a Location,
+    /// The current directory, and its path for messages.
     at: OwnedFd,
-    /// Where that is.
     path: PathBuf,
     links: usize,
 }
 
 impl Walk<'_> {
-    fn step(&mut self, name: &OsStr, make: bool) -> Reply<Option<Next>> {
-        let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        let next = match self.with_rights(|at| openat(at, name, flags, Mode::empty())) {
-            Err(Errno::ENOENT) if !make => return Ok(None),
-            Err(Errno::ENOENT) => {
-                match self.with_rights(|at| make_in(at, name)) {
-                    Ok(()) => {}
-                    // A living directory in which nothing can be made, as in /proc; else it was removed just now.
-                    Err(Errno::ENOENT) if self.stat(&self.at)?.st_nlink > 0 => {
-                        let at = self.path.display();
-                        return Err(self.wrong(&format!(
-                            "no directory can be made in {at}; name a directory of rlock's own on a disk"
-                        )));
-                    }
-                    Err(errno) => {
-                        let what = format!("cannot make the directory `{}` in {}", name.display(), self.path.display());
-                        return Err(self.location.failed(&what, errno));
-                    }
+    fn open(&self, name: &OsStr, create: bool) -> Reply<Option<OwnedFd>> {
+        let open = |at: &OwnedFd| openat(at, name, TRAVERSE - OFlag::O_DIRECTORY, Mode::empty());
+        let (location, path) = (self.location, self.path.display());
+        let next = match self.with_repair(open) {
+            Err(Errno::ENOENT) if !create => return Ok(None),
+            Err(Errno::ENOENT) => match self.with_repair(|at| create_dir(at, name)) {
+                Ok(()) => open(&self.at),
+                // The parent was not just removed, so it accepts no new entries, like /proc.
+                Err(Errno::ENOENT) if self.stat(&self.at)?.st_nlink > 0 => {
+                    let why = format!("no directory can be made in {path}; {USE_DEDICATED} on a disk");
+                    return Err(location.config(why));
                 }
-                openat(&self.at, name, flags, Mode::empty())
-            }
+                Err(errno) => return Err(location.failed(&format!("create `{}` in {path}", name.display()), errno)),
+            },
             opened => opened,
         };
-        let next = next.map_err(|errno| self.location.failed("cannot open the directory", errno))?;
-        let stat = self.stat(&next)?;
-        Ok(Some(match kind(&stat) {
-            SFlag::S_IFDIR => {
-                self.at = next;
-                self.path.push(name);
-                Next::Directory(stat)
-            }
-            SFlag::S_IFLNK => Next::Link(next),
-            _ => Next::Else,
-        }))
+        next.map(Some).map_err(location.cannot("open the directory"))
     }
 
-    /// The names that a link leads over. In a sticky directory its owner could change it.
-    fn follow(&mut self, link: &OwnedFd) -> Reply<Vec<(OsString, bool)>> {
-        let failed = |errno| self.location.failed("cannot read a link of the home's path", errno);
-        let owner = self.stat(link)?.st_uid;
+    /// The components of a link's target. The link's `owner` matters: they can replace it even in a sticky directory.
+    fn follow(&mut self, link: &OwnedFd, owner: u32) -> Reply<Vec<(OsString, bool)>> {
+        let failed = self.location.cannot("read a link in the home's path");
         if !is_ours_or_roots(owner) {
             let (at, owner) = (self.path.display(), user_name(Uid::from_raw(owner)));
-            return Err(self
-                .wrong(&format!("a link in {at} belongs to {owner}, who may change where the home is; {ELSEWHERE}")));
+            let why = format!("a link in {at} belongs to {owner}, who could redirect the home; {USE_SAFE}");
+            return Err(self.location.config(why));
         }
         self.links += 1;
         if self.links > MOST_LINKS {
             return Err(failed(Errno::ELOOP));
         }
-        let target = PathBuf::from(readlinkat(link, "").map_err(failed)?);
+        let target = PathBuf::from(readlinkat(link, "").map_err(&failed)?);
         if target.is_absolute() {
-            self.at = open("/", STEP, Mode::empty()).map_err(failed)?;
-            self.path = "/".into();
+            (self.at, self.path) = (open("/", TRAVERSE, Mode::empty()).map_err(failed)?, "/".into());
         }
         let names = target.components().filter(|part| !matches!(part, Component::RootDir | Component::CurDir));
         Ok(names.map(|part| (part.as_os_str().to_owned(), true)).collect())
     }
 
-    /// Whether nobody else may change what stands here.
-    fn guard(&self, stat: &FileStat) -> Reply<()> {
-        let mode = Mode::from_bits_truncate(stat.st_mode);
+    /// Refuses the current directory if another user can replace its entries.
+    fn check_ancestor(&self, stat: &FileStat) -> Reply<()> {
+        let (mode, gid) = (Mode::from_bits_truncate(stat.st_mode), Gid::from_raw(stat.st_gid));
         let is_open_to = |others: Mode| mode.intersects(others) && !mode.contains(Mode::S_ISVTX);
         let who = if !is_ours_or_roots(stat.st_uid) {
-            format!("{}, whose it is,", user_name(Uid::from_raw(stat.st_uid)))
+            format!("{}, the owner,", user_name(Uid::from_raw(stat.st_uid)))
         } else if is_open_to(Mode::S_IWOTH) {
             "everybody".into()
-        } else if is_open_to(Mode::S_IWGRP) && !is_private(Gid::from_raw(stat.st_gid)) {
-            format!("the group {}", group_name(Gid::from_raw(stat.st_gid)))
+        } else if is_open_to(Mode::S_IWGRP) && !is_private(gid) {
+            format!("the group {}", Group::from_gid(gid).ok().flatten().map_or(gid.to_string(), |group| group.name))
         } else {
             return Ok(());
         };
         let (at, mode) = (self.path.display(), mode.bits());
-        Err(self.wrong(&format!(
-            "{who} may write {at} (mode {mode:o}) and so move the directory away under a held lock; {ELSEWHERE}"
-        )))
+        let why = format!("{who} may write {at} (mode {mode:o}) and could move the directory while a lock is held");
+        Err(self.location.config(format!("{why}; {USE_SAFE}")))
     }
 
-    /// Does it, and once more with the rights that a directory lacks which rlock made under a strict umask.
-    fn with_rights<T>(&self, act: impl Fn(&OwnedFd) -> Result<T, Errno>) -> Result<T, Errno> {
+    /// Runs `act` on the current directory, and retries after [`repair_umask`] if access is denied.
+    fn with_repair<T>(&self, act: impl Fn(&OwnedFd) -> nix::Result<T>) -> nix::Result<T> {
         match act(&self.at) {
-            Err(Errno::EACCES) if give_rights(&self.at) => act(&self.at),
+            Err(Errno::EACCES) if repair_umask(&self.at) => act(&self.at),
             done => done,
         }
     }
 
     fn stat(&self, fd: &OwnedFd) -> Reply<FileStat> {
-        fstat(fd).map_err(|errno| self.location.failed("cannot look at the directory", errno))
-    }
-
-    fn wrong(&self, text: &str) -> StoreError {
-        StoreError::Config(format!("{}: {text}", self.location))
+        fstat(fd).map_err(self.location.cannot("stat the directory"))
     }
 }
 
-/// The way out where a path is not safe.
-const ELSEWHERE: &str = "name one that only this user and root may move, as in RLOCK_URL=local:/path";
-
-fn kind(stat: &FileStat) -> SFlag {
+pub(super) fn kind(stat: &FileStat) -> SFlag {
     SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits())
 }
 
@@ -185,19 +158,15 @@ fn is_ours_or_roots(user: u32) -> bool {
     user == 0 || user == geteuid().as_raw()
 }
 
-fn group_name(group: Gid) -> String {
-    Group::from_gid(group).ok().flatten().map_or_else(|| group.to_string(), |group| group.name)
-}
-
-/// Whether nobody is in the group but us or root. Where each user has a group of their own, homes and what is made in
-/// them under umask 002 are writable by that group, and by no other user.
+/// Whether the group's only member is us or root. With per-user groups and umask 002, homes and their contents are
+/// group-writable although no other user can write to them.
 fn is_private(group: Gid) -> bool {
     static GROUPS: OnceLock<Vec<Gid>> = OnceLock::new();
-    // Asked for once: a directory service may be slow.
+    // Cached: a directory service may be slow.
     GROUPS.get_or_init(|| [geteuid(), Uid::from_raw(0)].into_iter().filter_map(own_group).collect()).contains(&group)
 }
 
-/// The group that has a user's name and nobody else in it.
+/// The user's primary group, if it has the user's name and no other member.
 fn own_group(user: Uid) -> Option<Gid> {
     let user = User::from_uid(user).ok()??;
     let group = Group::from_gid(user.gid).ok()??;
@@ -210,52 +179,75 @@ fn own_group(user: Uid) -> Option<Gid> {
     (is_own && !others).then_some(group.gid)
 }
 
-/// Makes a directory of ours, whatever the umask.
-pub(super) fn make_in(parent: &OwnedFd, name: &(impl nix::NixPath + ?Sized)) -> Result<(), Errno> {
-    match mkdirat(parent, name, OURS) {
-        // Nobody else can have put something in its place: the parent was checked.
-        Ok(()) => fchmodat(parent, name, OURS, FchmodatFlags::FollowSymlink),
-        // Another may have been faster.
+/// Creates a directory with [`DIR_MODE`], unless it exists.
+pub(super) fn create_dir(parent: &OwnedFd, name: &(impl nix::NixPath + ?Sized)) -> nix::Result<()> {
+    match mkdirat(parent, name, DIR_MODE) {
+        // No other user can have swapped in a link: the parent was checked.
+        Ok(()) => fchmodat(parent, name, DIR_MODE, FchmodatFlags::FollowSymlink),
         Err(Errno::EEXIST) => Ok(()),
         Err(errno) => Err(errno),
     }
 }
 
-/// Gives a thing of rlock's in a directory of rlock's the mode that it should have; false where it is not ours.
-pub(super) fn mend(parent: &OwnedFd, name: &str, is: SFlag, mode: Mode) -> bool {
-    let stat = fstatat(parent, name, AtFlags::AT_SYMLINK_NOFOLLOW);
-    stat.is_ok_and(|stat| kind(&stat) == is && stat.st_uid == geteuid().as_raw())
+/// Sets the mode of an entry inside the store. Returns false unless the entry is ours and of the `expected` type.
+fn repair(parent: &OwnedFd, name: &str, expected: SFlag, mode: Mode) -> bool {
+    lstat(parent, name).is_some_and(|stat| kind(&stat) == expected && stat.st_uid == geteuid().as_raw())
         && fchmodat(parent, name, mode, FchmodatFlags::FollowSymlink).is_ok()
 }
 
-/// Opens a directory of rlock's in one of rlock's.
-pub(super) fn open_own(parent: &OwnedFd, name: &str, flags: OFlag) -> Result<OwnedFd, Errno> {
-    let open = || openat(parent, name, flags | OFlag::O_CLOEXEC, Mode::empty());
-    let is_mended = || mend(parent, name, SFlag::S_IFDIR, OURS);
+/// Opens a directory inside the store, repairing its mode if necessary.
+pub(super) fn open_dir(parent: &OwnedFd, name: &str, flags: OFlag) -> nix::Result<OwnedFd> {
+    let open = || openat(parent, name, flags, Mode::empty());
+    let repaired = || repair(parent, name, SFlag::S_IFDIR, DIR_MODE);
     match open() {
-        Err(Errno::EACCES) if is_mended() => open(),
-        Ok(fd) if !fstat(&fd)?.st_mode & OURS.bits() != 0 && is_mended() => open(),
+        Err(Errno::EACCES) if repaired() => open(),
+        Ok(fd) if !fstat(&fd)?.st_mode & DIR_MODE.bits() != 0 && repaired() => open(),
         opened => opened,
     }
 }
 
-/// Gives us our rights to a directory that is ours alone and lacks some: one that rlock has made under a strict umask.
-/// So it has nothing in it, or what rlock puts there; any other is left as it is.
-pub(super) fn give_rights(fd: &OwnedFd) -> bool {
+/// Opens a file or FIFO inside the store without blocking. Repairs its mode if access to the `expected` type is denied.
+pub(super) fn open_file(parent: &OwnedFd, name: &str, access: OFlag, expected: SFlag) -> nix::Result<OwnedFd> {
+    let flags = access | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
+    match openat(parent, name, flags, FILE_MODE) {
+        Err(Errno::EACCES) if repair(parent, name, expected, FILE_MODE) => openat(parent, name, flags, FILE_MODE),
+        opened => opened,
+    }
+}
+
+/// Adds the owner's missing permissions to a directory that rlock created under a strict umask: one that is ours,
+/// private, and either empty or in use as a store. Any other keeps its mode. Returns whether the mode changed.
+pub(super) fn repair_umask(fd: &OwnedFd) -> bool {
     let Ok(stat) = fstat(fd) else { return false };
     let mode = Mode::from_bits_truncate(stat.st_mode);
-    let is_strict = !mode.contains(OURS) && !mode.intersects(Mode::S_IRWXG | Mode::S_IRWXO);
-    if stat.st_uid != geteuid().as_raw() || !is_strict {
-        return false;
-    }
-    // A descriptor that only stands in a path takes no mode itself.
+    let is_strict = !mode.contains(DIR_MODE) && !mode.intersects(Mode::S_IRWXG | Mode::S_IRWXO);
+    // fchmod does not accept an O_PATH descriptor.
     let at = format!("/proc/self/fd/{}", fd.as_raw_fd());
     let set = |mode| fchmodat(AT_FDCWD, at.as_str(), mode, FchmodatFlags::FollowSymlink).is_ok();
-    let is_rlocks = |dir: &mut Dir| {
-        let names: Vec<_> = dir.iter().flatten().map(|entry| entry.file_name().to_owned()).collect();
-        let is_used = CONTENT.iter().any(|name| names.iter().any(|found| found.to_bytes() == name.as_bytes()));
-        is_used || names.iter().all(|name| matches!(name.to_bytes(), b"." | b".."))
-    };
-    let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-    set(OURS) && (Dir::openat(fd, ".", flags, Mode::empty()).is_ok_and(|mut dir| is_rlocks(&mut dir)) || !set(mode))
+    if stat.st_uid != geteuid().as_raw() || !is_strict || !set(DIR_MODE) {
+        return false;
+    }
+    // The directory can only be listed now, so undo the change if it turns out not to be rlock's.
+    let is_rlocks = |names: Vec<String>| names.is_empty() || names.iter().any(|name| name == KEYS || name == CLAIMS);
+    names_in(fd, ".").is_ok_and(is_rlocks) || !set(mode)
+}
+
+/// The entries of a directory, without `.` and `..`.
+pub(super) fn names_in(parent: &OwnedFd, name: &str) -> nix::Result<Vec<String>> {
+    let entries = Dir::openat(parent, name, READ_DIR, Mode::empty())?.into_iter();
+    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    names.filter(|name| !matches!(name.as_deref(), Ok("." | ".."))).collect()
+}
+
+pub(super) fn lstat(parent: &OwnedFd, name: &str) -> Option<FileStat> {
+    fstatat(parent, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok()
+}
+
+pub(super) fn file_id(parent: &OwnedFd, name: &str) -> Option<FileId> {
+    lstat(parent, name).map(|stat| (stat.st_dev, stat.st_ino))
+}
+
+/// Whether an entry is over a minute old, so that its creator cannot still be about to open or rename it.
+pub(super) fn is_stale(parent: &OwnedFd, name: &str) -> bool {
+    lstat(parent, name).is_some_and(|stat| stat.st_ctime.saturating_add(60) < clock::wall().as_secs().cast_signed())
 }

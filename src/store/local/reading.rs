@@ -1,88 +1,61 @@
-//! What the record of a key says, and what is said where it cannot be read: never that the key is free.
+//! Reading and validating a key's record. An unreadable record is an error, never a free key.
 
-use super::fifo::{self, Fifos};
+use super::fifo::Fifos;
 use super::folder::{Access, Folder};
-use super::host::Host;
-use super::record::{NEWER, NO_FILE, Record};
+use super::location::USE_DEDICATED;
+use super::path::{CLAIMS, KEYS};
+use super::record::{NEWER, NOT_A_FILE, Record};
 use super::saved::Saved;
-use super::{Local, NOTICE};
+use super::{Local, RECHECK};
 use crate::clock::Boot;
 use crate::key::Key;
-use crate::store::{Reply, StoreError};
-use crate::text::{quoted, shown};
+use crate::store::Reply;
+use crate::text::shown;
 
 impl Local {
-    pub(super) fn read(&self, folder: &Folder, want: Access) -> Reply<Record> {
-        Record::read(folder.fd(), want == Access::Change).map_err(|errno| match errno {
-            NEWER => {
-                StoreError::Config(format!("{}: a newer rlock keeps its locks here; update this one", self.location))
-            }
-            NO_FILE => StoreError::Config(format!(
-                "{}: what is not rlock's stands where a record should be; name a directory of rlock's own",
-                self.location
-            )),
-            errno => self.location.failed("cannot open a record", errno),
-        })
+    /// Reads the record of a locked directory, and opens the FIFOs that show which of its claims are alive.
+    pub(super) fn read(&self, folder: &Folder, access: Access) -> Reply<(Record, Fifos)> {
+        let at = &self.location;
+        match Record::read(&folder.fd, access == Access::Change) {
+            Ok(record) => Ok((record, Fifos::open(&folder.root))),
+            Err(NEWER) => Err(at.config("a newer rlock keeps its locks here; update this one")),
+            Err(NOT_A_FILE) => Err(at.config(format!("cannot open a record: it is not rlock's, {USE_DEDICATED}"))),
+            Err(errno) => Err(at.failed("open a record", errno)),
+        }
     }
 
-    /// What a record says now: of another boot only its number is left, unless somebody has outlived that.
-    pub(super) fn saved(
-        &mut self,
-        folder: &Folder,
-        record: &Record,
-        key: Option<&Key>,
-        host: &Host,
-        fifos: &Fifos,
-    ) -> Reply<Saved> {
-        let name = key.map_or("", Key::as_str);
+    /// Parses and validates a record. Of a record from an earlier boot, only the last token is kept.
+    pub(super) fn decode(&mut self, dir: &Folder, record: &Record, key: Option<&Key>, fifos: &Fifos) -> Reply<Saved> {
+        let (host, at) = (self.host()?, &self.location);
+        let unreadable = |why: &str| {
+            let (path, claims) = (at.quoted(&format!("{KEYS}/{}", dir.name)), at.quoted(CLAIMS));
+            let advice = format!("remove that directory when nobody holds it (see: fuser -v {claims}/*)");
+            format!("the record in {path} {why}, so its key may be held; {advice}")
+        };
         if record.is_broken() {
-            return Err(self.broken(folder)?);
+            // At first, allow a retry: the directory may be halfway through being removed.
+            let since = *self.broken.entry(dir.identity).or_insert_with(Boot::now);
+            let why = unreadable("is gone or broken");
+            return Err(if Boot::now() < since + RECHECK { at.unavailable(why) } else { at.config(why) });
         }
+        self.broken.remove(&dir.identity);
         let saved: Saved = serde_json::from_slice(&record.text)
-            .map_err(|error| self.unreadable(folder, &format!("cannot be read: {error}")).unwrap_or_else(|why| why))?;
+            .map_err(|error| at.config(unreadable(&format!("cannot be read: {error}"))))?;
         if !saved.is_sane() {
-            return Err(self.unreadable(folder, "has numbers that no rlock writes")?);
+            return Err(at.config(unreadable("has numbers that are out of range")));
         }
-        if key.is_some_and(|key| saved.key != key.as_str()) {
-            let other = shown(&saved.key, 40);
-            return Err(StoreError::Config(format!(
-                "{}: the key `{other}` stands where `{name}` would; give one of them another name",
-                self.location
-            )));
+        let stored = shown(&saved.key, 40);
+        if let Some(key) = key.filter(|key| saved.key != key.as_str()) {
+            return Err(at.config(format!("the key `{stored}` collides with `{}`; rename one of them", key.as_str())));
         }
         if saved.boot == host.boot {
             return Ok(saved);
         }
-        match saved.survivor(fifos) {
-            None => Ok(Saved::new(host, &saved.key, saved.state.number)),
-            Some(entry) => Err(StoreError::Config(format!(
-                "{}: `{}` is in use under another boot id, as of a container that shares this directory, and its times \
-                 cannot be told from here; give each a directory of its own, or name a server (who: fuser -v {})",
-                self.location,
-                shown(&saved.key, 40),
-                quoted(&fifo::path(self.location.path()?, entry.id)),
-            ))),
-        }
-    }
-
-    /// A directory whose record is gone may be one that is being removed, which takes a moment.
-    fn broken(&mut self, folder: &Folder) -> Reply<StoreError> {
-        let since = *self.broken.entry(folder.identity).or_insert_with(Boot::now);
-        let trouble = self.unreadable(folder, "is gone or broken")?;
-        Ok(match trouble {
-            StoreError::Config(text) if !(since + NOTICE).left().is_zero() => StoreError::Unavailable(text),
-            trouble => trouble,
-        })
-    }
-
-    /// Whoever holds the key still holds it, and nobody can tell who that is.
-    fn unreadable(&self, folder: &Folder, why: &str) -> Reply<StoreError> {
-        let (at, claims) = (folder.shown(&self.location)?, fifo::folder(self.location.path()?));
-        let (at, claims) = (quoted(&at), quoted(&claims));
-        Ok(StoreError::Config(format!(
-            "{}: the record in {at} {why}, so its key may be held; remove that directory when nobody holds it (see: \
-             fuser -v {claims}/*)",
-            self.location
+        let Some(live) = saved.live_claim(fifos) else { return Ok(Saved::new(&host, &saved.key, saved.state.number)) };
+        Err(at.config(format!(
+            "`{stored}` is in use under another boot id, probably by a container that shares this directory, so lease \
+             times cannot be compared; give each its own directory, or use a server (who: fuser -v {})",
+            at.quoted(&format!("{CLAIMS}/{}", live.id)),
         )))
     }
 }

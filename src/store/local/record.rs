@@ -1,177 +1,156 @@
-//! A key's record: two files that are written one after the other, so that one of them is always whole.
+//! A key's record: two copies, written one after the other so that one is always intact.
 //!
-//! A writer may be killed in the middle of the first write; then the other file, one operation older, is what holds: the
-//! operation was never answered. When it is answered both say the same, and one that is spoilt by others is not missed.
-//! Writing in place also needs no room on the disk: both files are made as long as the
-//! record at once, so that a running command's lease can be renewed, and released, on a full disk.
+//! If a writer is killed during the first write, the older copy applies: the operation was never answered. After an
+//! answer the copies are equal, so damage to one loses nothing. Both are preallocated and overwritten in place, so that
+//! a running command's lease can be renewed and released on a full disk.
 
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 
 use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, openat, posix_fallocate};
-use nix::sys::stat::{Mode, SFlag, fchmod, fstat, fstatat};
+use nix::fcntl::{OFlag, posix_fallocate};
+use nix::sys::stat::{SFlag, fchmod, fstat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
-use super::path::mend;
+use super::path::{FILE_MODE, kind, lstat, open_file};
+use crate::sys;
 
-/// The two files.
+/// The file names of the two copies.
 const NAMES: [&str; 2] = ["a", "b"];
-/// The layout's name and number.
+/// The format's name and version.
 const LAYOUT: &[u8] = b"rlock1 ";
-/// The length of the first line: layout, turn, length, sum.
+/// The length of the header line: layout, generation, length, checksum.
 const HEAD: usize = LAYOUT.len() + 17 + 9 + 17;
-/// The longest text that is read: more than ten thousand waiters with full records.
+/// The longest text in bytes: enough for over ten thousand waiters with records of the maximum size.
 const LONGEST: usize = 32 << 20;
-/// Files grow by so much.
+/// Files grow in steps of this many bytes.
 const BLOCK: u64 = 4096;
-
-/// What is wrong with a record that is not merely broken: it belongs to a newer rlock.
+/// The error for a record that a newer rlock wrote.
 pub(super) const NEWER: Errno = Errno::ENOTSUP;
-
-/// A file's mode, whatever the umask.
-const MODE: Mode = Mode::S_IRUSR.union(Mode::S_IWUSR);
-/// Something else stands where one of the files should be. No call that is made here fails like this.
-pub(super) const NO_FILE: Errno = Errno::ENOTBLK;
+/// The error for a copy that is not a regular file. No system call used here returns it.
+pub(super) const NOT_A_FILE: Errno = Errno::ENOTBLK;
 
 /// A record as it was read.
 #[derive(Debug, Default)]
 pub(super) struct Record {
-    /// How often it was written; 0 where there is none.
-    turn: u64,
-    /// Which file has it.
+    /// How many times the record has been written; 0 if no copy is intact.
+    generation: u64,
+    /// The index of the copy that `text` came from.
     at: usize,
-    /// Its text.
     pub(super) text: Vec<u8>,
-    /// Those of the two files that are there.
+    /// The copies that exist.
     files: [Option<File>; 2],
 }
 
 impl Record {
-    /// Reads the record in `folder`: the newer of those that are whole, or a broken one. It can be written where `write`
-    /// says so.
-    pub(super) fn read(folder: &OwnedFd, write: bool) -> Result<Self, Errno> {
-        let how = if write { OFlag::O_RDWR } else { OFlag::O_RDONLY };
-        let (mut newest, mut files) = (Self::default(), [None, None]);
+    /// Reads the newest intact copy in `folder`. If there is none, the result [is broken](Self::is_broken).
+    pub(super) fn read(folder: &OwnedFd, writable: bool) -> nix::Result<Self> {
+        let mut record = Self::default();
         for (at, name) in NAMES.iter().enumerate() {
-            let file = match open_file(folder, name, how) {
+            let file = match open_copy(folder, name, if writable { OFlag::O_RDWR } else { OFlag::O_RDONLY }) {
                 Err(Errno::ENOENT) => continue,
                 file => file?,
             };
-            if let Some(read) = Self::read_one(&file, at)?.filter(|read| read.turn > newest.turn) {
-                newest = read;
+            if let Some((generation, text)) = read_copy(&file)?.filter(|(found, _)| *found > record.generation) {
+                record = Self { generation, at, text, ..record };
             }
-            files[at] = Some(file);
+            record.files[at] = Some(file);
         }
-        Ok(Self { files, ..newest })
+        Ok(record)
     }
 
-    /// Whether neither file is whole. No writer leaves that behind: a key's directory comes with its first record.
+    /// Whether neither copy is intact. No writer can cause that: a key's directory is created with its first record.
     pub(super) fn is_broken(&self) -> bool {
-        self.turn == 0
+        self.generation == 0
     }
 
-    fn read_one(file: &File, at: usize) -> Result<Option<Self>, Errno> {
-        let mut head = [0; HEAD];
-        if file.read_exact_at(&mut head, 0).is_err() {
-            return Ok(None);
-        }
-        let Some(rest) = head.strip_prefix(LAYOUT) else {
-            let is_newer = head.starts_with(b"rlock") && head[5].is_ascii_digit() && head[5] > b'1';
-            return if is_newer { Err(NEWER) } else { Ok(None) };
-        };
-        let word = |from: usize, to: usize| u64::from_str_radix(std::str::from_utf8(&rest[from..to]).ok()?, 16).ok();
-        let (Some(turn), Some(length), Some(sum)) = (word(0, 16), word(17, 25), word(26, 42)) else { return Ok(None) };
-        let is_there = length <= fstat(file)?.st_size.unsigned_abs();
-        let (Ok(length @ ..=LONGEST), true) = (usize::try_from(length), is_there) else { return Ok(None) };
-        let mut text = vec![0; length];
-        // After the last turn of all there would be none; rlock does not get so far.
-        let whole = file.read_exact_at(&mut text, HEAD as u64).is_ok() && sum == sum_of(turn, &text) && turn < u64::MAX;
-        Ok(whole.then_some(Self { turn, at, text, files: [None, None] }))
-    }
-
-    /// Writes `text` after this record, of `folder`. Where it fails, this record stands.
-    pub(super) fn write(&mut self, folder: &OwnedFd, text: &[u8]) -> Result<(), Errno> {
+    /// Writes `text` as the next generation. On error, this one remains in force.
+    pub(super) fn write(&mut self, folder: &OwnedFd, text: &[u8]) -> nix::Result<()> {
         if text.len() > LONGEST {
             return Err(Errno::EFBIG);
         }
-        let (turn, at) = (self.turn + 1, if self.is_broken() { 0 } else { 1 - self.at });
-        let mut all = LAYOUT.to_vec();
-        all.extend(format!("{turn:016x} {:08x} {:016x}\n", text.len(), sum_of(turn, text)).bytes());
-        all.extend(text);
-        for (name, file) in NAMES.iter().zip(&mut self.files) {
-            let file = match file {
-                Some(file) => file,
-                None => file.insert(open_file(folder, name, OFlag::O_RDWR | OFlag::O_CREAT)?),
-            };
-            make_room(file, all.len() as u64)?;
+        let (generation, first) = (self.generation + 1, if self.is_broken() { 0 } else { 1 - self.at });
+        let head = format!("{generation:016x} {:08x} {:016x}\n", text.len(), checksum(generation, text));
+        let (bytes, mut files) = ([LAYOUT, head.as_bytes(), text].concat(), Vec::new());
+        for (name, slot) in NAMES.iter().zip(&mut self.files) {
+            let file = slot.take().map_or_else(|| open_copy(folder, name, OFlag::O_RDWR | OFlag::O_CREAT), Ok)?;
+            preallocate(&file, bytes.len() as u64)?;
+            files.push(slot.insert(file));
         }
-        let write = |at: usize| {
-            let file = self.files[at].as_ref().ok_or(Errno::EBADF)?;
-            file.write_all_at(&all, 0).map_err(|error| Errno::from_raw(error.raw_os_error().unwrap_or(libc::EIO)))
-        };
-        write(at)?;
-        // It is written; a second file that fails is written next time.
-        let _ = write(1 - at);
+        files[first].write_all_at(&bytes, 0).map_err(|error| sys::errno_of(&error))?;
+        // The write has taken effect. If the second copy fails, the next write catches it up.
+        let _ = files[1 - first].write_all_at(&bytes, 0);
         Ok(())
     }
 
-    /// When the two files were last written, in nanoseconds; only to see whether anybody writes.
-    pub(super) fn written_at(folder: &OwnedFd) -> [i64; 2] {
-        NAMES.map(|name| {
-            let stat = fstatat(folder, name, AtFlags::AT_SYMLINK_NOFOLLOW);
-            stat.map_or(0, |stat| stat.st_mtime.wrapping_mul(1_000_000_000).wrapping_add(stat.st_mtime_nsec))
-        })
+    /// The modification times of both copies, to detect whether any process is writing.
+    pub(super) fn written_at(folder: &OwnedFd) -> [Option<(i64, i64)>; 2] {
+        NAMES.map(|name| lstat(folder, name).map(|stat| (stat.st_mtime, stat.st_mtime_nsec)))
     }
 
-    /// Removes whatever there is.
     pub(super) fn remove(folder: &OwnedFd) {
         for name in NAMES {
-            // What cannot be removed keeps its directory.
+            // On error, the directory just stays too.
             let _ = unlinkat(folder, name, UnlinkatFlags::NoRemoveDir);
         }
     }
 }
 
-/// Opens one of the two. What is no file is not waited for, nor written to.
-fn open_file(folder: &OwnedFd, name: &str, how: OFlag) -> Result<File, Errno> {
-    let flags = how | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
-    let open = || openat(folder, name, flags, MODE);
-    let fd = match open() {
-        Err(Errno::EACCES) if mend(folder, name, SFlag::S_IFREG, MODE) => open()?,
-        // A socket, or a device that is not there.
-        Err(Errno::ENXIO) => return Err(NO_FILE),
-        opened => opened?,
+/// The generation and text of a copy, if it is intact.
+fn read_copy(file: &File) -> nix::Result<Option<(u64, Vec<u8>)>> {
+    let mut head = [0; HEAD];
+    let Ok(()) = file.read_exact_at(&mut head, 0) else { return Ok(None) };
+    let Some(rest) = head.strip_prefix(LAYOUT) else {
+        return if head.starts_with(b"rlock") && matches!(head[5], b'2'..=b'9') { Err(NEWER) } else { Ok(None) };
     };
+    let fields = [0..16, 17..25, 26..42].map(|field| u64::from_str_radix(str::from_utf8(&rest[field]).ok()?, 16).ok());
+    let [Some(generation), Some(length), Some(sum)] = fields else { return Ok(None) };
+    let fits = length <= fstat(file)?.st_size.unsigned_abs();
+    let (Ok(length @ ..=LONGEST), true) = (usize::try_from(length), fits) else { return Ok(None) };
+    let mut text = vec![0; length];
+    let is_intact = file.read_exact_at(&mut text, HEAD as u64).is_ok() && sum == checksum(generation, &text);
+    // The last generation would have no successor; rlock never gets that far.
+    Ok((is_intact && generation < u64::MAX).then_some((generation, text)))
+}
+
+/// Opens a copy. Refuses anything but a regular file, without blocking on it or writing to it.
+fn open_copy(folder: &OwnedFd, name: &str, access: OFlag) -> nix::Result<File> {
+    let opened = open_file(folder, name, access, SFlag::S_IFREG);
+    // ENXIO: a socket, or a device node without a device.
+    let fd = opened.map_err(|errno| if errno == Errno::ENXIO { NOT_A_FILE } else { errno })?;
     let stat = fstat(&fd)?;
-    if stat.st_mode & SFlag::S_IFMT.bits() != SFlag::S_IFREG.bits() {
-        return Err(NO_FILE);
+    if kind(&stat) != SFlag::S_IFREG {
+        return Err(NOT_A_FILE);
     }
-    if stat.st_mode & 0o7777 != MODE.bits() {
-        // It fails only for one that is not ours.
-        let _ = fchmod(&fd, MODE);
+    if stat.st_mode & 0o7777 != FILE_MODE.bits() {
+        // Fails only if the file is not ours.
+        let _ = fchmod(&fd, FILE_MODE);
     }
     Ok(fd.into())
 }
 
-fn make_room(file: impl AsFd, length: u64) -> Result<(), Errno> {
+fn preallocate(file: impl AsFd, length: u64) -> nix::Result<()> {
     let room = length.next_multiple_of(BLOCK);
     if fstat(&file)?.st_size.unsigned_abs() >= room {
         return Ok(());
     }
     match posix_fallocate(file, 0, i64::try_from(room).unwrap_or(i64::MAX)) {
-        // A file system that cannot set room aside.
+        // The file system does not support preallocation.
         Err(Errno::EOPNOTSUPP | Errno::EINVAL) => Ok(()),
         done => done,
     }
 }
 
-/// FNV-1a, over eight bytes at a time: it need not withstand an enemy, only tell a torn write.
-fn sum_of(turn: u64, text: &[u8]) -> u64 {
+/// Hashes eight bytes at a time. It only has to detect torn writes, not tampering.
+fn checksum(generation: u64, text: &[u8]) -> u64 {
     let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
-    // With the length: the last word is filled up with zeros, which stand behind the text in its file.
-    let words = [turn, text.len() as u64].into_iter().chain(text.chunks(8).map(word));
+    // Include the length: the last word is padded with zeros, and zeros also follow the text in the file.
+    fnv1a([generation, text.len() as u64].into_iter().chain(text.chunks(8).map(word)))
+}
+
+/// The 64-bit FNV-1a hash.
+pub(super) fn fnv1a(words: impl Iterator<Item = u64>) -> u64 {
     words.fold(0xcbf2_9ce4_8422_2325, |sum, word| (sum ^ word).wrapping_mul(0x0100_0000_01b3))
 }
 
@@ -188,14 +167,14 @@ mod tests {
     }
 
     #[test]
-    fn the_last_whole_record_counts() {
+    fn the_newest_intact_copy_wins() {
         let (dir, fd) = folder();
         assert!(Record::read(&fd, true).unwrap().is_broken());
         for text in ["one", "two", "three", &"long".repeat(5000), "", "before"] {
             Record::read(&fd, true).unwrap().write(&fd, text.as_bytes()).unwrap();
             assert_eq!(Record::read(&fd, true).unwrap().text, text.as_bytes());
         }
-        // A write that was cut off at any byte leaves the one before.
+        // A write that is cut off at any byte leaves an intact copy.
         let mut before = Record::read(&fd, true).unwrap();
         let [path, other] = [1 - before.at, before.at].map(|at| dir.path().join(NAMES[at]));
         let [old, others] = [&path, &other].map(|path| std::fs::read(path).unwrap());
@@ -203,7 +182,7 @@ mod tests {
         let whole = std::fs::read(&path).unwrap();
         assert_eq!(whole, std::fs::read(&other).unwrap());
         for torn in 0..HEAD + 4 {
-            // The second of the two, then the first.
+            // Tear the second write, then the first.
             std::fs::write(&other, [&whole[..torn], &others[torn..]].concat()).unwrap();
             assert_eq!(Record::read(&fd, true).unwrap().text, b"last", "{torn}");
             std::fs::write(&other, &others).unwrap();
@@ -216,19 +195,19 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_layout_is_not_taken_for_a_broken_one() {
+    fn a_newer_layout_is_not_mistaken_for_a_broken_record() {
         let (dir, fd) = folder();
         std::fs::write(dir.path().join("a"), format!("rlock2 {:4096}", "")).unwrap();
         assert_eq!(Record::read(&fd, true).unwrap_err(), NEWER);
     }
 
     #[test]
-    fn a_length_that_is_announced_takes_no_memory() {
+    fn a_huge_length_in_the_header_allocates_nothing() {
         let (dir, fd) = folder();
         let text = b"whole";
-        let head = |turn: u64, length: usize| format!("rlock1 {turn:016x} {length:08x} {:016x}\n", sum_of(turn, text));
+        let head = |nth: u64, length: usize| format!("rlock1 {nth:016x} {length:08x} {:016x}\n", checksum(nth, text));
         std::fs::write(dir.path().join("a"), [head(1, 5).as_bytes(), text].concat()).unwrap();
-        // As large as it says, without a block on the disk.
+        // A sparse file as large as its header claims.
         std::fs::write(dir.path().join("b"), head(2, 0xffff_ffff)).unwrap();
         File::options().write(true).open(dir.path().join("b")).unwrap().set_len(5 << 30).unwrap();
         let began = resident();
@@ -239,7 +218,7 @@ mod tests {
         assert_eq!(Record::read(&fd, true).unwrap().text, b"next");
     }
 
-    /// The most memory that this process has had, in bytes.
+    /// The peak resident memory of this process, in bytes.
     fn resident() -> u64 {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
@@ -248,7 +227,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_broken_the_record_is_one_that_was_written(at in 0..HEAD + 13, byte: u8, both: bool) {
+        fn corruption_never_yields_a_text_that_was_not_written(at in 0..HEAD + 13, byte: u8, both: bool) {
             let (dir, fd) = folder();
             for text in ["the first one", "the second one"] {
                 Record::read(&fd, true).unwrap().write(&fd, text.as_bytes()).unwrap();
@@ -267,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_that_is_broken_is_seen() {
+    fn a_corrupt_length_is_detected() {
         let (dir, fd) = folder();
         Record::read(&fd, true).unwrap().write(&fd, b"fourteen bytes").unwrap();
         for name in NAMES {
@@ -279,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn both_files_have_the_room_of_the_record() {
+    fn both_copies_are_preallocated() {
         let (dir, fd) = folder();
         Record::read(&fd, true).unwrap().write(&fd, &[b'x'; 5000]).unwrap();
         for name in NAMES {

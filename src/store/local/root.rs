@@ -1,4 +1,4 @@
-//! The store's directory, opened: ours, closed to others, and on a disk of this host.
+//! Opening the store's directory. Every operation checks again that it is ours, private, and on a local disk.
 
 use std::fs;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -7,54 +7,44 @@ use nix::sys::stat::fstat;
 use nix::sys::statfs::fstatfs;
 use nix::unistd::{Uid, geteuid};
 
-use super::location::{Location, user_name};
-use super::path::{OURS, give_rights, walk};
+use super::location::{Location, USE_DEDICATED, user_name};
+use super::path::{DIR_MODE, repair_umask, walk};
 use crate::store::{Reply, StoreError};
 use crate::text::quoted;
 
 impl Location {
-    /// The directory, made where it is missing if `make` says so; none where it is missing and not made.
-    pub(crate) fn open(&self, make: bool) -> Reply<Option<OwnedFd>> {
-        let Some(root) = walk(self, self.path()?, &self.home, make)? else { return Ok(None) };
-        self.check(&root)?;
-        Ok(Some(root))
-    }
-
-    /// Ours, closed to others, and on a disk of this host.
-    fn check(&self, root: &OwnedFd) -> Reply<()> {
-        let stat = fstat(root).map_err(|errno| self.failed("cannot look at the directory", errno))?;
-        let wrong = |text: String| Err(StoreError::Config(format!("{self}: {text}")));
+    /// Opens and checks the directory. If it is missing, creates it or returns `None`, depending on `create`.
+    pub(super) fn open(&self, create: bool) -> Reply<Option<OwnedFd>> {
+        if let Some(why) = &self.no_home {
+            return Err(StoreError::Config(why.clone()));
+        }
+        let Some(root) = walk(self, create)? else { return Ok(None) };
+        let stat = fstat(&root).map_err(self.cannot("stat the directory"))?;
         if stat.st_uid != geteuid().as_raw() {
             let (owner, us) = (user_name(Uid::from_raw(stat.st_uid)), user_name(geteuid()));
-            return wrong(format!("the directory belongs to {owner}, not to {us}; name a directory of rlock's own"));
+            return Err(self.config(format!("the directory belongs to {owner}, not to {us}; {USE_DEDICATED}")));
         }
-        if stat.st_mode & 0o077 != 0 {
-            let (mode, path) = (stat.st_mode & 0o7777, self.path()?.display());
-            let todo = if self.is_own {
-                format!("chmod 700 {}", quoted(&path.to_string()))
-            } else if stat.st_mode & 0o022 != 0 {
-                "name a directory of rlock's own elsewhere".into()
-            } else {
-                format!("name a directory of rlock's own in it, as in local:{path}/rlock")
+        let mode = stat.st_mode & 0o7777;
+        if mode & 0o077 != 0 {
+            let advice = match (self.is_default, mode & 0o022) {
+                (true, _) => format!("chmod 700 {}", quoted(&self.path.to_string_lossy())),
+                (false, 0) => format!("{USE_DEDICATED} in it, as in {self}/rlock"),
+                (false, _) => format!("{USE_DEDICATED} elsewhere"),
             };
-            return wrong(format!("the directory is open to others (mode {mode:o}); {todo}"));
+            return Err(self.config(format!("the directory is open to others (mode {mode:o}); {advice}")));
         }
-        if !stat.st_mode & OURS.bits() != 0 {
-            // Where that fails, what cannot be done in it says why.
-            give_rights(root);
+        if !mode & DIR_MODE.bits() != 0 {
+            // If this fails, the first access that is denied reports the error.
+            repair_umask(&root);
         }
-        let kind = fstatfs(root).map_err(|errno| self.failed("cannot look at the file system", errno))?;
-        match shared(i128::from(kind.filesystem_type().0), || mount_type(root)) {
-            Some(kind) => wrong(format!(
-                "the directory is on {kind}, whose locks reach beyond this host or not even there; name a directory on \
-                 a local disk, or a server"
-            )),
-            None => Ok(()),
-        }
+        let magic = fstatfs(&root).map_err(self.cannot("stat the file system"))?.filesystem_type().0;
+        let Some(kind) = shared(i128::from(magic), || mount_type(&root)) else { return Ok(Some(root)) };
+        let why = format!("the directory is on {kind}, where file locks are unreliable or shared with other hosts");
+        Err(self.config(format!("{why}; use a directory on a local disk, or a server")))
     }
 }
 
-/// File systems that other hosts write too, or that a program may bring from anywhere.
+/// The `statfs` magic numbers of file systems that other hosts can write to.
 const SHARED: [(i128, &str); 17] = [
     (0x6969, "NFS"),
     (0x517b, "SMB"),
@@ -75,13 +65,13 @@ const SHARED: [(i128, &str); 17] = [
     (0xbacb_acbc, "a VMware share"),
 ];
 const FUSE: i128 = 0x6573_5546;
-/// Of those that programs bring, the ones that keep their files on a disk of this host.
+/// A FUSE file system can be backed by anything. These are known to use a local disk.
 const OF_THIS_HOST: [&str; 6] =
     ["fuseblk", "fuse.fuse-overlayfs", "fuse.gocryptfs", "fuse.encfs", "fuse.mergerfs", "fuse.bindfs"];
 
-/// The name of a file system that is not this host's alone.
+/// The name of the file system, if other hosts may share it.
 fn shared(kind: i128, mount_type: impl FnOnce() -> Option<String>) -> Option<String> {
-    // Some machines know these numbers as negative ones.
+    // The magic number is sign-extended on some architectures.
     let kind = kind & 0xffff_ffff;
     if kind != FUSE {
         return SHARED.iter().find(|(shared, _)| *shared == kind).map(|(_, name)| (*name).to_owned());
@@ -90,7 +80,7 @@ fn shared(kind: i128, mount_type: impl FnOnce() -> Option<String>) -> Option<Str
     (!OF_THIS_HOST.contains(&mount_type.as_str())).then_some(mount_type)
 }
 
-/// The type that an open directory is mounted with.
+/// The file system type of the mount that contains `directory`.
 fn mount_type(directory: impl AsFd) -> Option<String> {
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", directory.as_fd().as_raw_fd())).ok()?;
     let mount = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim();
@@ -104,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_this_hosts_alone_is_known_by_its_number_and_its_type() {
+    fn shared_file_systems_are_recognised_by_magic_number_and_mount_type() {
         let of = |kind, mounted: &str| shared(kind, || Some(mounted.to_owned()));
         assert_eq!(of(0x6969, ""), Some("NFS".into()));
         assert_eq!(of(-11_317_950, ""), Some("CIFS".into()), "as a negative number");

@@ -1,46 +1,47 @@
-//! What is kept of a key, and what the kernel knows of it better.
-
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+//! The stored state of a key, and its reconciliation with the processes that are actually alive.
 
 use serde::{Deserialize, Serialize};
 
 use super::fifo::{Fifos, Liveness};
 use super::host::Host;
-use crate::claim::{ClaimId, Entry, State};
-use crate::clock::wall_ms;
+use crate::claim::{ClaimId, Entry, Event, Op, Said, State, What};
+use crate::clock::{us, wall, wall_ms};
+use crate::store::{Reply, StoreError};
 use crate::timing;
 
-/// The greatest number in a record: as far as every language counts exactly.
+/// The greatest number in a record. Up to here, every JSON parser represents integers exactly.
 const GREATEST: u64 = (1 << 53) - 1;
 
-/// What is kept of a key.
+/// The content of a key's record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Saved {
-    /// The boot that its times belong to.
+    /// The boot id that the times refer to.
     pub(super) boot: String,
     pub(super) key: String,
-    /// The wall clock, in microseconds, when the machine was started, as it seemed to be when the record was begun.
+    /// The wall-clock time of that boot in microseconds, as computed when the record was created.
     pub(super) origin_us: u64,
     pub(super) state: State,
 }
 
 impl Saved {
     pub(super) fn new(host: &Host, key: &str, number: u64) -> Self {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let origin = wall.saturating_sub(host.since_boot());
-        let state = State { number, ..State::default() };
-        Self { boot: host.boot.clone(), key: key.to_owned(), origin_us: us(origin), state }
+        let origin_us = us(wall()).saturating_sub(host.uptime_us());
+        Self { boot: host.boot.clone(), key: key.to_owned(), origin_us, state: State { number, ..State::default() } }
     }
 
-    /// What a claim that holds the key alone knows of it for certain.
-    pub(super) fn alone(&self, id: ClaimId) -> Option<Self> {
+    pub(super) fn encode(&self) -> Reply<Vec<u8>> {
+        serde_json::to_vec(self).map_err(|error| StoreError::Config(error.to_string()))
+    }
+
+    /// If claim `id` holds exclusively: the part of the record that no other claim can change.
+    pub(super) fn backup_for(&self, id: ClaimId) -> Option<Self> {
         let [held] = &self.state.holders[..] else { return None };
         let state = State { number: self.state.number, holders: vec![held.clone()], ..State::default() };
         let is_alone = held.id == id && held.limit.is_exclusive();
         is_alone.then(|| Self { boot: self.boot.clone(), key: self.key.clone(), state, ..*self })
     }
 
-    /// Whether every number is one that rlock could have written: then no sum of two runs over.
+    /// Whether every number is in the range that rlock writes, so that adding two cannot overflow.
     pub(super) fn is_sane(&self) -> bool {
         let State { number, holders, queue, traces } = &self.state;
         let entries = holders.iter().chain(queue);
@@ -50,12 +51,12 @@ impl Saved {
     }
 
     pub(super) fn now_us(&self, host: &Host) -> u64 {
-        self.origin_us + us(host.since_boot())
+        self.origin_us + host.uptime_us()
     }
 
-    /// Who of another boot's record is no memory of a machine that was started again since: a process that lives, or
-    /// may live where no pulse tells and the wall clock is all there is.
-    pub(super) fn survivor(&self, fifos: &Fifos) -> Option<&Entry> {
+    /// For a record with another boot id: a claim that is still alive, which shows that there was no reboot. A claim
+    /// without a FIFO is judged by the wall clock.
+    pub(super) fn live_claim(&self, fifos: &Fifos) -> Option<&Entry> {
         let lives = |entry: &Entry| match fifos.liveness(entry.id) {
             Liveness::Alive(_) => true,
             Liveness::Dead => false,
@@ -65,45 +66,55 @@ impl Saved {
         holders.iter().chain(queue).find(|entry| entry.process && lives(entry))
     }
 
-    /// Ends the leases of holders whose processes are dead, and takes dead waiters out of the queue: those at its head,
-    /// up to the first that lives, and those right before `asker`, which watches the nearest that lives. Who was buried.
-    pub(super) fn expire_dead(&mut self, fifos: &Fifos, asker: Option<ClaimId>, clock_us: u64) -> Vec<ClaimId> {
-        let now_ms = clock_us / 1000;
-        let is_dead = |entry: &Entry| entry.process && fifos.is_dead(entry.id);
-        let mut buried = Vec::new();
-        for held in self.state.holders.iter_mut().filter(|held| is_dead(held)) {
-            held.until_ms = held.until_ms.min(now_ms);
-            buried.push(held.id);
+    /// Runs the rule on the live claims. Returns its answer, its events, and the claims that were found dead.
+    pub(super) fn obey(&mut self, op: &Op, fifos: &Fifos, now_us: u64) -> (Said, Vec<Event>, Vec<ClaimId>) {
+        let mut expired = self.expire_dead(fifos, matches!(op, Op::Ask(_)).then(|| op.id()), now_us);
+        let mut step = self.state.at(now_us);
+        let (said, mut events) = (step.obey(op), step.events);
+        // The rule may have granted the key to a dead process: repeat until the new holder is alive.
+        while events.last().is_some_and(|event| event.what == What::Served) {
+            let dead = self.expire_dead(fifos, None, now_us);
+            if dead.is_empty() {
+                break;
+            }
+            expired.extend(dead);
+            let mut step = self.state.at(now_us);
+            step.serve();
+            events.extend(step.events);
         }
-        let queue = &mut self.state.queue;
-        while queue.first().is_some_and(is_dead) {
-            buried.push(queue.remove(0).id);
-        }
-        let place = asker.and_then(|asker| queue.iter().position(|waiter| waiter.id == asker)).unwrap_or(queue.len());
-        let mut before = if asker.is_some() { place } else { 0 };
-        while before > 0 && is_dead(&queue[before - 1]) {
-            before -= 1;
-            buried.push(queue.remove(before).id);
-        }
-        buried
+        (said, events, expired)
     }
 
-    /// Takes back the tombstone of a claim whose last message was answered. With those of a minute and a ttl, a key
-    /// that is taken often had a record of hundreds of KiB, which every operation reads and writes.
-    pub(super) fn forget(&mut self, id: ClaimId) {
+    /// Expires the leases of dead holders. Removes the dead waiters at the head of the queue and those directly ahead
+    /// of `asker`, which then watches the nearest live one. Returns the claims expired.
+    pub(super) fn expire_dead(&mut self, fifos: &Fifos, asker: Option<ClaimId>, now_us: u64) -> Vec<ClaimId> {
+        let is_dead = |entry: &Entry| entry.process && fifos.is_dead(entry.id);
+        let (State { holders, queue, .. }, mut expired) = (&mut self.state, Vec::new());
+        for held in holders.iter_mut().filter(|held| is_dead(held)) {
+            held.until_ms = held.until_ms.min(now_us / 1000);
+            expired.push(held.id);
+        }
+        while queue.first().is_some_and(is_dead) {
+            expired.push(queue.remove(0).id);
+        }
+        let end = asker.map_or(0, |asker| queue.iter().position(|waiter| waiter.id == asker).unwrap_or(queue.len()));
+        let start = queue[..end].iter().rposition(|waiter| !is_dead(waiter)).map_or(0, |live| live + 1);
+        expired.extend(queue.drain(start..end).map(|waiter| waiter.id));
+        expired
+    }
+
+    /// For a claim whose last request was answered. Kept for a minute plus a ttl, such tombstones grew the record of a
+    /// busy key to hundreds of KiB, which every operation reads and writes.
+    pub(super) fn remove_tombstone(&mut self, id: ClaimId) {
         let holds = self.state.holders.iter().any(|held| held.id == id);
         self.state.traces.retain(|trace| trace.id != id || holds);
     }
 
-    /// Whether nothing is left that anybody could miss but the number, which the clock stands in for: not for one that
-    /// was given just now, since the wall clock may have been set back a little since this record was begun.
+    /// Whether the record can be deleted: it contains only the last token, and the clock will yield a greater one. A
+    /// recent token is kept, because the wall clock may have been set back a little since the record was created.
     pub(super) fn is_idle(&self, now_us: u64) -> bool {
         let State { number, holders, queue, traces } = &self.state;
         let is_old = number.saturating_add(us(timing::TOMBSTONE)) < now_us;
         holders.is_empty() && queue.is_empty() && traces.is_empty() && is_old
     }
-}
-
-fn us(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
