@@ -75,7 +75,7 @@ uninstall_all() {
             printf '%s\n' "$to"
         fi
     done)
-    [ -n "$found" ] || fail "nothing of rlock's is under $prefix"
+    [ -n "$found" ] || fail "rlock is not installed under $prefix"
     printf '%s\n' "$found" | while read -r to; do
         rm -f "$prefix/$to" || fail "cannot remove $prefix/$to"
         say "removed $prefix/$to"
@@ -95,7 +95,7 @@ while [ $# -gt 0 ]; do
             usage
             exit 0
             ;;
-        *) fail "unknown word $1; try: ./install.sh --help" ;;
+        *) fail "unknown argument $1; try: ./install.sh --help" ;;
     esac
     shift
 done

@@ -65,7 +65,7 @@ impl Global {
 
 /// Using only the last URL would pass one server off as a quorum.
 fn several_urls(what: &str) -> Stop {
-    Stop::Usage(format!("{what}; several will mean a quorum, which is not offered yet: give one"))
+    Stop::Usage(format!("{what}; several will mean a quorum, which is not supported yet: give one"))
 }
 
 /// Why parsing ended without a task, and the text to print.
@@ -146,7 +146,7 @@ fn dashed(command: &clap::Command, words: &[OsString], error: &clap::Error, help
     let bare = word.trim_start_matches('-');
     let word = format!("{}{}", &word[..word.len() - bare.len()], quoted(bare));
     Some(Stop::Usage(format!(
-        "{option} has no value, for {word} begins with a dash and is taken for an option; if it is the value, write \
+        "{option} has no value, because {word} begins with a dash and is taken for an option; if it is the value, write \
          {option}={word}; try: {help}"
     )))
 }
@@ -183,7 +183,7 @@ fn stop(error: &clap::Error, help: &str) -> Stop {
                 && let Some(hint) =
                     options::flock_hint(option).filter(|_| matches!(help, "rlock --help" | "rlock run --help"))
             {
-                return Stop::Usage(format!("{option} is flock's: {hint}; try: rlock run --help"));
+                return Stop::Usage(format!("{option} is a flock option: {hint}; try: rlock run --help"));
             }
         }
         _ => {}
@@ -266,7 +266,7 @@ mod tests {
             for before in ["--url a", "-v --url=a", "--config run --url list"] {
                 let line = usage(&format!("{before} {sub} {rest}"));
                 assert!(line.starts_with(&format!("--url is given before `{sub}` and after it")), "{line}");
-                assert!(line.ends_with("quorum, which is not offered yet: give one"), "{line}");
+                assert!(line.ends_with("quorum, which is not supported yet: give one"), "{line}");
             }
         }
         for line in ["--url a list", "--url a run -k k -- x --url b", "-v list --url a"] {
@@ -298,7 +298,7 @@ mod tests {
                 for typed in short.chain(long.map(|long| format!("--{long}"))) {
                     for word in ["-v", "-Z", "--json", "--no-such"] {
                         let line = usage(&format!("{name} {typed} {word} -- x"));
-                        let begin = format!("{best} has no value, for {word} begins with a dash");
+                        let begin = format!("{best} has no value, because {word} begins with a dash");
                         let end = format!("write {best}={word}; try: rlock {name} --help");
                         assert!(line.starts_with(&begin) && line.ends_with(&end), "{typed} {word}: {line}");
                         count += 1;
@@ -313,7 +313,7 @@ mod tests {
             }
         }
         assert!(count > 100, "{count}");
-        assert!(usage("--config -x list").contains("--config has no value, for -x"));
+        assert!(usage("--config -x list").contains("--config has no value, because -x"));
         let spaced = parse(["rlock", "run", "-k", "-a b", "x"]);
         assert!(matches!(spaced, Err(Stop::Usage(line)) if line.contains("write --key=-'a b'")));
         assert_eq!(run("-c=-x").shell.unwrap(), "-x");
@@ -355,7 +355,7 @@ mod tests {
         assert_eq!(run("-E 0 x").conflict_exit_code.unwrap(), "0");
         for option in ["-s", "--shared", "-u", "--unlock", "-o", "--close", "-F", "--no-fork"] {
             for line in [usage(&format!("run -k k {option} x")), usage(&format!("{option} /lock x"))] {
-                assert!(line.starts_with(&format!("{option} is flock's: ")), "{line}");
+                assert!(line.starts_with(&format!("{option} is a flock option: ")), "{line}");
                 assert!(line.ends_with("; try: rlock run --help"), "{line}");
             }
             assert!(!usage(&format!("ttl k {option}")).contains("flock"), "{option}");

@@ -153,7 +153,7 @@ pub fn instant(ms: u64) -> String {
 pub fn decode_path(text: &str) -> Result<std::path::PathBuf, String> {
     let path = decode(text).ok_or("has a path with a bad percent-encoding")?;
     if path.chars().any(char::is_control) {
-        return Err("has a path with a control character, as %0A is one".into());
+        return Err("has a path with a control character, such as %0A".into());
     }
     Ok(path.into())
 }
@@ -182,7 +182,7 @@ fn named(c: char) -> String {
     match c {
         ' ' => "a blank".into(),
         '\n' => "a newline".into(),
-        '\r' => "a carriage return (\\r), as files of Windows have it".into(),
+        '\r' => "a carriage return (\\r), as in Windows line endings".into(),
         '\t' => "a tab".into(),
         c if c.is_control() => format!("the control character {}", escape(&c.to_string())),
         c => format!("the blank U+{:04X}", u32::from(c)),

@@ -156,7 +156,7 @@ impl<'a> Case<'a> {
             _ => format!("`{}` is held by {}", self.name, self.is),
         };
         let answer = prompt(&format!("rlock: {}\n{question} [y/N] ", escape(&state)))
-            .ok_or_else(|| Code::Usage.error(format!("{state}; nobody is there to confirm: give --yes")))?;
+            .ok_or_else(|| Code::Usage.error(format!("{state}; no terminal to confirm on: give --yes")))?;
         Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
     }
 

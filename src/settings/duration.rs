@@ -14,12 +14,12 @@ pub(super) const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 pub(super) fn parse(text: &str, range: &RangeInclusive<Duration>) -> Result<Duration, String> {
     let accepted = || format!("from {} to {}", exact(*range.start()), exact(*range.end()));
     if let Some(what) = unseen(text).filter(|_| !text.trim().is_empty()) {
-        return Err(format!("`{text}` {what}; take it out, and give a duration {}", accepted()));
+        return Err(format!("`{text}` {what}; remove it, and give a duration {}", accepted()));
     }
     match read(text) {
         Ok(value) if range.contains(&value) => Ok(value),
         Ok(_) | Err(NumberOverflow) => Err(format!("`{text}` is out of range; give a duration {}", accepted())),
-        Err(_) => Err(format!("`{text}` is no duration; give one {}, as in 90, 0.5, 30s or 1m30s", accepted())),
+        Err(_) => Err(format!("`{text}` is not a duration; give one {}, as in 90, 0.5, 30s or 1m30s", accepted())),
     }
 }
 
@@ -121,7 +121,7 @@ mod tests {
         for text in ["", " ", "x", "-1", "-1s", "1e3", "1.2.3", ".", "..", "inf", "NaN", "30 seconds ago", "0x10", "+5"]
         {
             let why = parse(text, &TTL).unwrap_err();
-            assert!(why.contains("no duration") && why.contains("from 2s to 24h"), "{text}: {why}");
+            assert!(why.contains("not a duration") && why.contains("from 2s to 24h"), "{text}: {why}");
         }
     }
 }

@@ -74,9 +74,9 @@ impl File {
         let path = chosen.unwrap_or(Path::new(DEFAULT_PATH));
         let error = match read(path) {
             Ok(text) if chosen.is_none() && text.is_empty() => {
-                let advice = "write it anew, with url = \"local:\" to lock on this host alone";
+                let advice = "rewrite it, with url = \"local:\" to lock on this host alone";
                 return Err(
-                    Code::Config.error(format!("{DEFAULT_PATH} is empty, as a full disk leaves a file; {advice}"))
+                    Code::Config.error(format!("{DEFAULT_PATH} is empty, perhaps because the disk was full; {advice}"))
                 );
             }
             Ok(text) => return Self::parse(path, &text),
@@ -86,7 +86,7 @@ impl File {
         // Never advise removing the file: without it, this host would lock only locally.
         let advice = match chosen {
             Some(_) => "correct --config or RLOCK_CONFIG".into(),
-            None => dangling(path).unwrap_or("let this user read it, or write it anew".into()),
+            None => dangling(path).unwrap_or("let this user read it, or recreate it".into()),
         };
         Err(Code::Config.error(format!("cannot read {}: {error}; {advice}", path.display())))
     }
@@ -142,7 +142,7 @@ fn dangling(path: &Path) -> Option<String> {
     let mut paths = path.parent().into_iter().chain([path]);
     let link = paths.find(|path| path.metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound))?;
     let target = link.read_link().ok()?;
-    Some(format!("{} is a link to {}, where nothing is: mount or make that", link.display(), target.display()))
+    Some(format!("{} is a link to {}, which does not exist: mount or create it", link.display(), target.display()))
 }
 
 fn line_of(text: &str, at: usize) -> usize {

@@ -65,15 +65,15 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
     match sources.get("password-file", global.password_file.as_ref()) {
         Some(path) if path.is_typed() || is_own() => options.password_file = Some(PathBuf::from(path.checked()?)),
         Some(Setting { name, .. }) if given.is_some() && !url.has_password() => {
-            let advice = "name this server there, or give the --password-file";
-            options.login_hint = Some(format!("{name} goes to the `url` of that file alone: {advice}"));
+            let advice = "name this server there, or give --password-file";
+            options.login_hint = Some(format!("{name} applies only to the `url` in that file: {advice}"));
         }
         _ => {}
     }
     if let TaskArgs::Run(run) = task
         && let Some(replicas) = sources.get("wait-replicas", run.wait_replicas.as_ref())
     {
-        options.replicas = replicas.parse(|text| text.parse().ok(), "is no number of replicas; give 0, 1, 2, …")?;
+        options.replicas = replicas.parse(|text| text.parse().ok(), "is not a number of replicas; give 0, 1, 2, …")?;
     }
     // A user without a lock directory gets an error instead of the notice about locking locally.
     let unconfigured = given.is_none() && url.is_somewhere();
@@ -95,7 +95,9 @@ fn url(given: &Setting<'_>, from_environment: bool) -> Result<Url, Error> {
 }
 
 fn run(args: &RunArgs, sources: Sources<'_>) -> Result<RunSettings, Error> {
-    let [word] = &args.keys[..] else { return Err(Code::Usage.error("several -k are not offered yet; give one key")) };
+    let [word] = &args.keys[..] else {
+        return Err(Code::Usage.error("several -k are not supported yet; give one key"));
+    };
     let ttl = sources.duration("ttl", args.ttl.as_ref(), &TTL)?.unwrap_or(DEFAULT_TTL);
     // Zero disables a bound, as in timeout(1).
     let is_set = |bound: &Duration| !bound.is_zero();
@@ -105,12 +107,12 @@ fn run(args: &RunArgs, sources: Sources<'_>) -> Result<RunSettings, Error> {
         wait: wait(args, sources)?,
         busy_code: match sources.get("conflict-exit-code", args.conflict_exit_code.as_ref()) {
             _ if args.skip => Code::Ok.number(),
-            Some(code) => code.parse(|text| text.parse().ok(), "is no exit code; give 0 to 255")?,
+            Some(code) => code.parse(|text| text.parse().ok(), "is not an exit code; give 0 to 255")?,
             None => Code::Busy.number(),
         },
         on_lost: on_lost(args, sources)?,
         signal: match sources.get("signal", args.signal.as_ref()) {
-            Some(name) => name.parse(signal::parse, "is no signal; give a name or a number, as in TERM or 15")?,
+            Some(name) => name.parse(signal::parse, "is not a signal; give a name or a number, as in TERM or 15")?,
             None => libc::SIGTERM,
         },
         grace: grace(args, sources, ttl)?,
@@ -128,7 +130,9 @@ fn wait(args: &RunArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error>
     let nonblock = sources.file.is_on("nonblock");
     match sources.get("wait", args.wait.as_ref()) {
         _ if args.nonblock || args.skip => Ok(Some(Duration::ZERO)),
-        Some(wait) if nonblock && !wait.is_typed() => Err(wait.error("and `nonblock` exclude each other; keep one")),
+        Some(wait) if nonblock && !wait.is_typed() => {
+            Err(wait.error("and `nonblock` are mutually exclusive; keep one"))
+        }
         Some(wait) => wait.duration(&WAIT).map(Some),
         None => Ok(nonblock.then_some(Duration::ZERO)),
     }
@@ -164,7 +168,7 @@ fn report(given: &Setting<'_>) -> Result<ReportTarget, Error> {
         None => return Ok(ReportTarget::File(text.into())),
         Some((_, Ok(fd @ 3..))) => return Ok(ReportTarget::Fd(fd)),
         Some((fd, Ok(0..=2))) => &format!("fd:{fd} belongs to the command; open another, as in: --report fd:3 3>>FILE"),
-        Some((fd, _)) => &format!("fd:{fd} is no descriptor; give fd:3 or higher"),
+        Some((fd, _)) => &format!("fd:{fd} is not a descriptor; give fd:3 or higher"),
     };
     Err(given.error(why))
 }

@@ -42,7 +42,7 @@ impl<'a> Setting<'a> {
 
     /// Rejects invisible characters, which would make a URL or path name something that the user did not intend.
     pub(super) fn checked(&self) -> Result<&'a OsStr, Error> {
-        unseen(&self.text.to_string_lossy()).map_or(Ok(self.text), |what| Err(self.error(&(what + "; take it out"))))
+        unseen(&self.text.to_string_lossy()).map_or(Ok(self.text), |what| Err(self.error(&(what + "; remove it"))))
     }
 
     pub(super) fn utf8(&self) -> Result<&'a str, Error> {

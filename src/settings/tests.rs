@@ -72,8 +72,8 @@ fn durations_must_be_in_range() {
         let why = format!("--ttl `{text}` is out of range; give a duration from 2s to 24h");
         rejected(&format!("--ttl {text}"), "", Usage, &why);
     }
-    rejected("--ttl -1", "", Usage, "--ttl `-1` is no duration");
-    rejected("--ttl soon", "", Usage, "--ttl `soon` is no duration; give one from 2s to 24h");
+    rejected("--ttl -1", "", Usage, "--ttl `-1` is not a duration");
+    rejected("--ttl soon", "", Usage, "--ttl `soon` is not a duration; give one from 2s to 24h");
     rejected("", "\nttl = 1\n", Config, "/f.toml:2: `ttl` `1` is out of range");
     rejected("--store-timeout 0", "", Usage, "--store-timeout `0` is out of range; give a duration from 100ms to 24h");
     rejected("-w 400d", "", Usage, "--wait `400d` is out of range");
@@ -96,7 +96,7 @@ fn waiting_can_be_limited_or_turned_off() {
     }
     assert_eq!((run("-w 1.5", "").wait, run("", "wait = 7").wait), (Some(S(3) / 2), Some(S(7))));
     assert_eq!((run("", "nonblock = false").wait, run("-w 3", "nonblock = true").wait), (None, Some(S(3))));
-    rejected("", "nonblock = true\nwait = 7", Config, "/f.toml:2: `wait` and `nonblock` exclude each other");
+    rejected("", "nonblock = true\nwait = 7", Config, "/f.toml:2: `wait` and `nonblock` are mutually exclusive");
 }
 
 #[test]
@@ -108,17 +108,17 @@ fn skip_is_nonblock_quiet_and_code_0() {
 
 #[test]
 fn errors_name_the_source_and_the_accepted_values() {
-    rejected("-E 256", "", Usage, "--conflict-exit-code `256` is no exit code; give 0 to 255");
-    rejected("-E -1", "", Usage, "--conflict-exit-code `-1` is no exit code");
-    rejected("", "conflict-exit-code = 256", Config, "/f.toml:1: `conflict-exit-code` `256` is no exit code");
-    rejected("--signal FOO", "", Usage, "--signal `FOO` is no signal; give a name or a number");
+    rejected("-E 256", "", Usage, "--conflict-exit-code `256` is not an exit code; give 0 to 255");
+    rejected("-E -1", "", Usage, "--conflict-exit-code `-1` is not an exit code");
+    rejected("", "conflict-exit-code = 256", Config, "/f.toml:1: `conflict-exit-code` `256` is not an exit code");
+    rejected("--signal FOO", "", Usage, "--signal `FOO` is not a signal; give a name or a number");
     rejected("", "on-lost = 'cry'", Config, "/f.toml:1: `on-lost` `cry` is unknown; give terminate, kill or warn");
     rejected("--report ''", "", Usage, "--report is empty");
-    rejected("--report fd:x", "", Usage, "--report fd:x is no descriptor");
-    rejected("--report fd:-1", "", Usage, "--report fd:-1 is no descriptor");
+    rejected("--report fd:x", "", Usage, "--report fd:x is not a descriptor");
+    rejected("--report fd:-1", "", Usage, "--report fd:-1 is not a descriptor");
     rejected("--report fd:2", "", Usage, "--report fd:2 belongs to the command");
     assert_eq!(run("--report fd:3", "").report, Some(ReportTarget::Fd(3)));
-    rejected("-k b", "", Usage, "several -k are not offered yet; give one key");
+    rejected("-k b", "", Usage, "several -k are not supported yet; give one key");
     rejected("--url gopher://h", "", Usage, "--url: the URL ");
     rejected("RLOCK_URL=gopher://h", "", Config, "RLOCK_URL: the URL ");
     rejected("", "\nurl = 'gopher://h'", Config, "/f.toml:2: `url`: the URL ");

@@ -119,7 +119,7 @@ fn several_urls_are_refused_on_both_sides_of_the_subcommand() {
     for sub in [&["run", "-k", "job"][..], &["list"], &["inspect", "job"]] {
         let words = [&["--url", &url], sub, &["--url", &other], &["touch", "ran"][..2 * usize::from(sub.len() == 3)]];
         let what = format!("--url is given before `{}` and after it; several will mean a quorum", sub[0]);
-        stage.rlock(words.concat()).done().says(64, &[&what, "not offered yet"]);
+        stage.rlock(words.concat()).done().says(64, &[&what, "not supported yet"]);
     }
     // For other options the last one wins, on either side of the subcommand.
     let last = ["--store-timeout", "nonsense", "run", "-k", "job", "--store-timeout", "9s", "--", "true"];
@@ -132,7 +132,8 @@ fn a_value_with_a_leading_dash_gets_a_hint() {
     let stage = Stage::new();
     for (option, best) in [("-k", "--key"), ("--key", "--key"), ("--label", "--label"), ("-w", "--wait")] {
         for word in ["-x", "-n", "--no-such"] {
-            let (what, way) = (format!("{best} has no value, for {word} begins"), format!("write {best}={word}; try:"));
+            let (what, way) =
+                (format!("{best} has no value, because {word} begins"), format!("write {best}={word}; try:"));
             let words = ["run", option, word, "--", "touch", "ran"];
             stage.rlock(words).done().says(64, &[&what, &way]);
         }

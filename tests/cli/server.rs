@@ -226,7 +226,7 @@ fn a_failed_login_mentions_a_password_file_bound_to_another_url() {
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
     stage.secret("password", "geheim\n");
     let (file, port) = (stage.path("config.toml"), stage.server().port());
-    let hint = format!("{}:1: `password-file` goes to the `url` of that file alone", file.display());
+    let hint = format!("{}:1: `password-file` applies only to the `url` in that file", file.display());
     let own = format!("url = 'redis://127.0.0.1:{port}'");
     for (rest, url, is_reported) in [
         ("", format!("redis://127.0.0.1:{port}"), true),

@@ -62,7 +62,7 @@ fn it_installs_replaces_and_removes() {
     assert!(removed.status.success() && said(&removed).contains("removed"), "{removed:?}");
     assert_eq!(files_below(&prefix), [prefix.join("bin/other")]);
     let none = install(&prefix, &["--uninstall"]);
-    assert!(!none.status.success() && said(&none).contains("nothing of rlock's is under"), "{none:?}");
+    assert!(!none.status.success() && said(&none).contains("rlock is not installed under"), "{none:?}");
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_clean_clone_has_all_it_installs_and_man_shows_it() {
 fn it_fails_in_one_line() {
     let dir = tempfile::tempdir().unwrap();
     for (words, part) in [
-        (&["--frob"][..], "unknown word --frob"),
+        (&["--frob"][..], "unknown argument --frob"),
         (&["--binary"], "--binary needs a FILE"),
         (&["--binary", "/proc/nonexistent/rlock"], "there is no program /proc/nonexistent/rlock"),
     ] {

@@ -20,7 +20,7 @@ fn rlock(words: &[&str], environment: &[(&str, &str)]) -> Done {
 
 #[test]
 fn a_wrong_command_line_is_64_and_one_line() {
-    rlock(&["run", "-k", "a", "-s", "x"], &[]).notes(64, "-s is flock's: shared locks are not offered yet");
+    rlock(&["run", "-k", "a", "-s", "x"], &[]).notes(64, "-s is a flock option: shared locks are not supported yet");
     rlock(&["inspect"], &[]).notes(64, "try: rlock inspect --help");
     rlock(&["run", "-k", "a", "--tll", "3s", "x"], &[])
         .notes(64, "a similar argument exists: '--ttl'; try: rlock run --help");
@@ -82,7 +82,8 @@ fn a_wrong_configuration_is_78() {
     rlock(&["--password-file", "/proc/nonexistent/x", "list"], &[("RLOCK_URL", "redis://h")])
         .notes(78, "/proc/nonexistent/x");
     std::fs::write(file, "url = 'redis://h'\n\nttl = 'soon'\n").unwrap();
-    rlock(&["--config", file, "run", "-k", "k", "x"], &[]).notes(78, &format!("{file}:3: `ttl` `soon` is no duration"));
+    rlock(&["--config", file, "run", "-k", "k", "x"], &[])
+        .notes(78, &format!("{file}:3: `ttl` `soon` is not a duration"));
 }
 
 #[test]
