@@ -6,12 +6,12 @@ usage() {
     cat <<'END'
 usage: [PREFIX=DIR] ./install.sh [--binary FILE] [--uninstall]
 
-Builds rlock and installs the program, its man pages and its completions under PREFIX: /usr/local for root, else
-~/.local. Files are replaced by rename, so a running rlock is not disturbed.
+Builds rlock and installs the binary, man pages and completions under PREFIX (default: /usr/local for root, otherwise
+~/.local). Files are replaced atomically, so a running rlock is not disturbed.
 
-  --binary FILE  install this program, built before, instead of building one
-  --uninstall    remove what was installed
-  --help         print this
+  --binary FILE  install this prebuilt binary instead of building one
+  --uninstall    remove the installed files
+  --help         print this help
 END
 }
 
@@ -24,7 +24,7 @@ fail() {
     exit 1
 }
 
-# Every file beside the program: where it is here, and where it goes.
+# Prints the source and destination of every file except the binary.
 files() {
     for page in man/*.1; do
         printf '%s %s\n' "$page" "share/man/man1/${page##*/}"
@@ -36,13 +36,13 @@ files() {
 
 build() {
     command -v cargo >/dev/null || fail "cargo is not in PATH; install Rust (https://rustup.rs), or give --binary FILE"
-    say "building (some minutes the first time)"
+    say "building (a few minutes the first time)"
     target=${CARGO_TARGET_DIR:-target}
     cargo build --release --locked --bin rlock --target-dir "$target" || fail "the build failed; nothing was installed"
     binary=$target/release/rlock
 }
 
-# By rename: whoever opens the file has the old one or the new one, whole.
+# Installs by rename, so that readers never see a partial file.
 put() {
     from=$1 to=$prefix/$2 mode=$3
     mkdir -p "${to%/*}" || fail "cannot make ${to%/*}; choose another PREFIX"
@@ -100,7 +100,7 @@ while [ $# -gt 0 ]; do
     shift
 done
 
-# A relative FILE is relative to where the user stands.
+# Resolve relative paths before changing directory.
 case $binary in
     '' | /*) ;;
     *) binary=$PWD/$binary ;;

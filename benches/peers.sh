@@ -9,7 +9,7 @@ set -euo pipefail
 
 readonly SERVER=10.9.0.1 RUNS=${RUNS:-100}
 readonly TOOLS=(flock local redis etcdctl consul) BREAKS=(cut KILL TERM STOP)
-# How long the next holder is waited for, and both are watched, in seconds.
+# How long to wait for the next holder, and to watch both, in seconds.
 readonly PATIENCE=90 WATCH=30
 self=$(realpath "$0")
 
@@ -74,12 +74,12 @@ network() {
     ip -n away link set lo up
 }
 
-# Runs on and on, and says when.
+# Runs forever, logging timestamps.
 ticks() {
     echo "while :; do date +%s%3N >>$dir/$1; sleep 0.05; done"
 }
 
-# Breaks the first holder while a second waits, and tells what both commands did.
+# Injects a fault into the first holder while a second waits, and reports what both commands did.
 broken() {
     local tool=$1 how=$2 lock first at next left
     read -ra lock <<<"$(words "$tool")"
@@ -116,7 +116,7 @@ broken() {
     fi
 }
 
-# Whether a command that said this runs on.
+# Whether this timestamp is recent enough for its command to be alive.
 is_fresh() {
     (($1 > $(date +%s%3N) - 1000))
 }
@@ -145,7 +145,7 @@ costs() {
     done
 }
 
-# In namespaces that end with everything in them.
+# Runs in fresh namespaces, so that every process dies on exit.
 inside() {
     unshare --mount --net --pid --fork --kill-child --mount-proc --propagation private "$self" --inside "$rlock" "$@"
 }
@@ -154,7 +154,7 @@ if [[ ${1:-} == --inside ]]; then
     rlock=$2
     shift 2
     dir=$(mktemp -d)
-    # The commands that run on write until the namespace ends.
+    # Surviving commands keep writing until the namespace is gone.
     trap 'rm -rf "$dir" 2>/dev/null || true' EXIT
     chmod 700 "$dir"
     network

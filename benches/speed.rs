@@ -1,10 +1,10 @@
-//! How fast rlock is, as ratios against flock(1) in the same run: `cargo bench`. Absolute times are this machine's and
-//! this minute's; only what stands in one row may be compared. The least is what the program takes, as far as a busy
-//! host lets it be seen; the median is what this host makes of it.
+//! How fast rlock is, as ratios against flock(1) in the same run: `cargo bench`. Absolute times depend on the machine
+//! and its load, so compare only within a row. The minimum approximates the program's own cost; the median includes
+//! the host's noise.
 //!
 //! Needs redis-server and flock. `cargo bench -- 1000` adds the rows with a thousand waiters.
 
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints, and ends where something is wrong")]
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints, and panics on errors")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,13 +21,13 @@ use rlock::stores::{self, Url};
 
 /// Runs of each command in the first table.
 const RUNS: usize = 300;
-/// Keys that these take turns with: a key that is taken a hundred times a second has a longer record than others.
+/// Keys to rotate through: a key acquired a hundred times a second has an unusually long record.
 const KEYS: usize = 20;
 /// Hand-overs of each size in the second table, at least, and drains that they are spread over, at least.
 const HAND_OVERS: usize = 200;
 const DRAINS: usize = 5;
 
-/// What locks.
+/// The tool under test.
 #[derive(Clone, Copy)]
 enum Kind {
     Flock,
@@ -94,7 +94,7 @@ impl Bench {
         head("");
         let mut times = [const { Vec::new() }; 3];
         for round in 0..RUNS {
-            // Whoever comes after the same one each time would be helped or harmed by it.
+            // A fixed order would bias each tool by its predecessor.
             for at in (0..3).map(|at| (at + round) % 3) {
                 let kind = Kind::ALL[at];
                 let mut command = self.locked(kind, &format!("one-{}", round % KEYS), &["true"]);
@@ -148,7 +148,7 @@ impl Bench {
         Boot::now().since(began)
     }
 
-    /// What the server counts while a queue drains. The refreshes of those who wait are in it.
+    /// Counts Redis requests while a queue drains, including the waiters' refreshes.
     fn requests(&self, sizes: &[usize]) {
         println!("\nRequests that Redis counts for one hand-over, refreshes included\n");
         println!("{:>10}{:>12}{:>14}", "waiters", "requests", "server's CPU");
@@ -160,7 +160,7 @@ impl Bench {
         }
     }
 
-    /// Requests and microseconds of the server's work since the counters were set to nought.
+    /// Requests and microseconds of the server's work since the counters were reset.
     fn counted(&self) -> (u64, u64) {
         let info: String = self.query(&["INFO", "commandstats"]);
         let sum = |field: &str, names: &[&str]| {
@@ -202,7 +202,7 @@ impl Bench {
     }
 }
 
-/// Waits until so many wait for the key, and half a second more for those who were still telling so.
+/// Waits until `size` waiters are queued, plus half a second for requests in flight.
 fn queued(url: &str, key: &str, size: usize) {
     let (url, key) = (Url::parse(url).unwrap(), Key::parse(key).unwrap());
     let mut store = stores::open(&url, &Options::default(), &Cancel::new().unwrap());
@@ -210,7 +210,7 @@ fn queued(url: &str, key: &str, size: usize) {
     std::thread::sleep(Duration::from_millis(500));
 }
 
-/// Waits until no process has used a processor for 300 ms: what waits for a file's lock tells nobody.
+/// Waits until no process has used a processor for 300 ms: flock's waiters do not announce themselves.
 fn settle(children: &[Child]) {
     let used = || -> u64 {
         let files = children

@@ -601,21 +601,20 @@ else
     complete -F _rlock -o bashdefault -o default rlock
 fi
 
-# Above is what clap knows: the options and their values. Below are the keys that are held and the wrapped command,
-# which are not words of rlock's.
+# The generated part above completes options and their values. The rest completes held keys and the wrapped command.
 
-# The keys that are held or waited for, one a line; the words are options that name the store.
+# Prints the keys that have a holder or a waiter, one per line. The arguments are options that select the store.
 _rlock_keys() {
     timeout --foreground 2 rlock --store-timeout 1s "$@" list --json 2>/dev/null | sed -En 's/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :key; s/[\](["\])/\1/g; p'
 }
 
-# Offers the held keys that begin with the word at the cursor, each as it would be typed.
+# Offers the held keys that begin with the word at the cursor, quoted for the shell.
 _rlock_offer_keys() {
     local cur=$1 typed key char head=''
     shift
-    # No key is the name of a file.
+    # Keys are not file names.
     compopt +o default +o bashdefault
-    # Bash replaces the word from the last character at which it divides words.
+    # Bash replaces only the text after the last word-break character.
     for char in : = @; do
         if [[ $COMP_WORDBREAKS == *"$char"* && $cur == *"$char"* ]]; then
             key=${cur%"${cur##*"$char"}"}
@@ -641,7 +640,7 @@ _rlock_offer_keys() {
     done < <(_rlock_keys "$@")
 }
 
-# Completes the words from this one on, counted as bash divides them, as a command line of their own.
+# Completes the words from the given index of COMP_WORDS onwards as a separate command line.
 _rlock_offer_command() {
     local offset=$1 cur=$2
     if declare -F _comp_command_offset >/dev/null; then
@@ -656,7 +655,7 @@ _rlock_offer_command() {
 _rlock_words() {
     local valued=' --claim --config --conflict-exit-code --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --report --signal --store-timeout --timeout --ttl --url --wait --wait-replicas -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
     COMPREPLY=()
-    # Bash divides words at : and =, too; what was typed as one word is one again.
+    # Bash also splits words at : and =; join them again.
     for ((i = 0; i <= COMP_CWORD; i++)); do
         word=${COMP_WORDS[i]}
         if [[ i -eq 0 || $line == [[:blank:]]* ]]; then

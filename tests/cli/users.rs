@@ -192,7 +192,7 @@ fn an_unreadable_configuration_is_an_error_and_removal_is_not_suggested() {
     let lines: Vec<_> = err.lines().collect();
     let [_, _, file, directory, .., empty] = lines[..] else { panic!("{err}") };
     assert!(lines.len() == 8 && !err.contains("remove"), "{err}");
-    assert!(file.contains("/etc/rlock/config.toml is a link to /mnt/gone/config.toml, where nothing is"), "{file}");
-    assert!(directory.contains("/etc/rlock is a link to /mnt/gone, where nothing is"), "{directory}");
+    assert!(file.contains("/etc/rlock/config.toml is a link to /mnt/gone/config.toml, which does not exist"), "{file}");
+    assert!(directory.contains("/etc/rlock is a link to /mnt/gone, which does not exist"), "{directory}");
     assert!(empty.contains("is empty"), "{empty}");
 }

@@ -1,4 +1,4 @@
-//! The fields of what rlock writes as JSON, as the source documents them: the manual cannot forget one.
+//! Extracts the JSON fields and their doc comments from the source, so that the manual cannot omit one.
 
 use super::root;
 
@@ -45,7 +45,7 @@ pub(crate) fn documented((file, name): Type) -> Vec<(String, String)> {
     found
 }
 
-/// A type of Rust's as JSON has it.
+/// The JSON type of a Rust type.
 fn in_json(kind: &str) -> String {
     let inner = |name: &str| kind.strip_prefix(name)?.strip_suffix('>');
     match kind {
@@ -70,7 +70,7 @@ fn snake(name: &str) -> String {
 }
 
 #[test]
-fn what_the_manual_names_is_what_is_written() {
+fn the_manual_lists_exactly_the_serialized_fields() {
     use rlock::key::Key;
     use rlock::report::{KeyView, Report};
     use rlock::store::Look;

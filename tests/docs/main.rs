@@ -1,4 +1,4 @@
-//! What is checked in and can be made from the program is what the program makes: completions, man pages, the
+//! Checks that the generated files in the repository are up to date: the completions, the man pages and the
 //! README's blocks. `RLOCK_BLESS=1 cargo test --test docs current` rewrites them.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
@@ -26,36 +26,36 @@ const COMPLETIONS: [(Shell, &str, &str); 3] = [
 ];
 
 const ENVIRONMENT: [(&str, &str); 9] = [
-    ("RLOCK_URL", "The store, where --url does not name it. May have a password."),
-    ("RLOCK_CONFIG", "The file of defaults, where --config does not name it."),
-    ("RLOCK_KEY", "Set for the command: what is locked."),
+    ("RLOCK_URL", "The store, unless --url is given. May contain a password."),
+    ("RLOCK_CONFIG", "The config file, unless --config is given."),
+    ("RLOCK_KEY", "Set for the command: the locked key."),
     (
         "RLOCK_TOKEN",
-        "Set for the command: a number that grows with every grant of the key. A resource that refuses a \
-      smaller one than it has seen is safe from a holder that was late.",
+        "Set for the command: a fencing token that increases with every grant of the key. A resource that rejects \
+         tokens lower than one it has seen is safe from stale holders.",
     ),
-    ("RLOCK_CLAIM", "Set for the command: the claims that are held, the outermost first, each as id@key."),
-    ("TERM", "With dumb, or unset, what changes on a terminal is told in single lines, without colour."),
-    ("NO_COLOR", "When it is set and not empty, nothing has a colour."),
-    ("COLUMNS", "The width of the help, where it does not go to a terminal."),
-    ("PATH", "Where the command is looked for."),
+    ("RLOCK_CLAIM", "Set for the command: the held claims, outermost first, each as id@key."),
+    ("TERM", "If dumb or unset, progress is printed as plain lines, without colour."),
+    ("NO_COLOR", "If set and not empty, disables colour."),
+    ("COLUMNS", "The width of the help if the output is not a terminal."),
+    ("PATH", "The search path for the command."),
 ];
 
-/// What a duration is, wherever one is typed.
-const DURATIONS: &str = "A duration is a number of seconds, with a fraction or without (30, 0.5), or numbers with \
-    their units, which are added (500ms, 90s, 1m30s, 2h, 1d12h): us, ms, s, m, h, d or w, and no blank within unless in \
-    quotes. There are no negative ones. Each option has bounds, which its error names; 0 means no \
-    bound for --max-runtime, and no wait at all for --wait. In the file it is a string (\"30s\") or a number of seconds.";
+/// The DURATIONS section of the man pages.
+const DURATIONS: &str = "A duration is a number of seconds (30, 0.5) or a sum of numbers with units (500ms, 90s, \
+    1m30s, 2h, 1d12h). The units are us, ms, s, m, h, d and w. Quote a duration that contains spaces. Durations cannot \
+    be negative, and each option has a range, which its error message states. 0 means no limit for --max-runtime, and \
+    no waiting for --wait. In the config file, use a string (\"30s\") or a number of seconds.";
 
-/// What holds for everything that is written as JSON.
-const JSON: &str = "One object stands on each line. What ends in _ms is a number of milliseconds, what ends in _at an \
-    instant of RFC 3339 in UTC. Later versions only add fields.";
+/// Conventions shared by all JSON output.
+const JSON: &str = "Each line is one object. Fields ending in _ms are milliseconds; fields ending in _at are RFC 3339 \
+    timestamps in UTC. Later versions only add fields.";
 
 fn root(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-/// The file is `text`, or becomes it.
+/// Asserts that the file contains `text`, after writing it if `RLOCK_BLESS` is set.
 #[track_caller]
 fn is_current(path: &str, text: &str) {
     if std::env::var_os("RLOCK_BLESS").is_some() {
@@ -71,7 +71,7 @@ fn is_current(path: &str, text: &str) {
 }
 
 #[test]
-fn the_completions_are_current_and_their_shells_take_them() {
+fn the_completions_are_current_and_valid() {
     for (shell, path, program) in COMPLETIONS {
         is_current(path, &script(shell));
         let checked = Command::new(program).arg("-n").arg(root(path)).output();
@@ -130,7 +130,7 @@ fn page(command: &clap::Command) -> String {
     table(&mut page, "ENVIRONMENT", &ENVIRONMENT.map(|(name, text)| (name.to_owned(), text)));
     let keys: Vec<_> = file_keys().map(|(name, example)| format!("{name} = {example}")).collect();
     let file = format!(
-        "Defaults, as TOML under the names of these long options, each with an example: {}. Unknown keys are errors.",
+        "A TOML file with defaults for these long options, shown with example values: {}. Unknown keys are errors.",
         keys.join("; ")
     );
     table(&mut page, "FILES", &[(DEFAULT_PATH.to_owned(), &file)]);
@@ -147,7 +147,7 @@ fn page(command: &clap::Command) -> String {
     page
 }
 
-/// How each command is typed: what stands as it is in bold, what is to be filled in in italics.
+/// The SYNOPSIS section: literals in bold, placeholders in italics.
 fn synopsis(command: &clap::Command) -> String {
     let with_subs: Vec<&clap::Command> = command.get_subcommands().collect();
     let each = if with_subs.is_empty() { vec![command] } else { with_subs };
@@ -179,7 +179,7 @@ fn styled(word: &str) -> String {
     format!("\\f{font}{}\\fR", roff(word))
 }
 
-/// The option with the other ways to type it.
+/// Appends an option's aliases to its help.
 fn with_aliases(arg: clap::Arg) -> clap::Arg {
     let long = arg.get_all_aliases().unwrap_or_default().into_iter().map(|name| format!("--{name}"));
     let short = arg.get_all_short_aliases().unwrap_or_default().into_iter().map(|name| format!("-{name}"));
@@ -190,7 +190,7 @@ fn with_aliases(arg: clap::Arg) -> clap::Arg {
     }
 }
 
-/// What a command writes as JSON, each field and each outcome.
+/// Documents the fields and outcomes of a subcommand's JSON output.
 fn json(page: &mut String, name: &str) {
     let mut part = |heading: &str, of: fields::Type| {
         let _ = writeln!(page, ".PP\n{}", roff(heading));
@@ -201,18 +201,18 @@ fn json(page: &mut String, name: &str) {
     let heading = if name == "run" { "REPORT" } else { "JSON" };
     match name {
         "run" => {
-            part(&format!("{JSON} --report appends one when the run is over, whatever became of it."), fields::REPORT);
+            part(&format!("{JSON} --report appends one at the end of the run, whatever the outcome."), fields::REPORT);
             outcomes(page);
         }
         "inspect" | "list" => {
-            part(&format!("{JSON} With --json it is one for each key."), fields::KEY);
-            part("Each of holders:", fields::HOLDER);
-            part("Each of queue:", fields::WAITER);
-            part("What foreign has:", fields::FOREIGN);
+            part(&format!("{JSON} With --json there is one object per key."), fields::KEY);
+            part("Each element of holders:", fields::HOLDER);
+            part("Each element of queue:", fields::WAITER);
+            part("The fields of foreign:", fields::FOREIGN);
         }
-        "ttl" => part(&format!("{JSON} With --json it is one for each key."), fields::TTL),
+        "ttl" => part(&format!("{JSON} With --json there is one object per key."), fields::TTL),
         "force-release" => {
-            part(&format!("{JSON} With --json it is one for each key."), fields::RELEASE);
+            part(&format!("{JSON} With --json there is one object per key."), fields::RELEASE);
             part("The outcomes:", fields::OUTCOMES_OF_RELEASE);
         }
         _ => return,
@@ -239,7 +239,7 @@ fn exit_codes() -> impl Iterator<Item = (u8, &'static str)> {
     exit::TABLE.iter().map(|(code, _, text)| (code.number(), *text)).filter(|(code, _)| *code < 128)
 }
 
-/// The codes of a subcommand that does not tell its own.
+/// The exit codes of a subcommand whose help does not list them.
 fn codes(name: &str) -> Vec<(String, &'static str)> {
     let is_its = |code: u8| match name {
         "rlock" => true,
@@ -284,8 +284,8 @@ fn the_help_and_the_exit_codes_in_the_readme_are_current() {
     let help = command.find_subcommand_mut("run").unwrap().clone().term_width(100).render_help().to_string();
     let text = replaced(&readme, "help", &format!("```text\n{}\n```", help.trim_end()));
     let mut rows = "| code | meaning |\n|---|---|\n| as is | the command ran: its own code |\n\
-                    | signal | the command died of a signal: rlock dies of the same (128 + n where it cannot); a signal \
-                    while waiting: of that |\n"
+                    | signal | a signal killed the command: rlock dies of the same signal (or exits 128 + n), as it does if \
+                    signalled while waiting |\n"
         .to_owned();
     for (code, text) in exit_codes() {
         let _ = writeln!(rows, "| {code} | {text} |");
@@ -293,7 +293,7 @@ fn the_help_and_the_exit_codes_in_the_readme_are_current() {
     is_current("README.md", &replaced(&text, "exit codes", rows.trim_end()));
 }
 
-/// `text` with what stands between the two marks of `name` replaced.
+/// Replaces the text between the two markers for `name`.
 fn replaced(text: &str, name: &str, by: &str) -> String {
     let (begin, end) = (format!("<!-- {name} -->\n"), format!("\n<!-- end of {name} -->"));
     let (before, rest) = text.split_once(&begin).unwrap_or_else(|| panic!("the README lacks {begin:?}"));
@@ -302,7 +302,7 @@ fn replaced(text: &str, name: &str, by: &str) -> String {
 }
 
 #[test]
-fn the_help_of_run_tells_every_exit_code_as_the_table_does() {
+fn the_help_of_run_matches_the_exit_code_table() {
     let command = Cli::command();
     let after = command.find_subcommand("run").unwrap().get_after_long_help().unwrap().to_string();
     for (code, text) in exit_codes().filter(|(code, _)| *code > 1) {

@@ -1,5 +1,5 @@
-//! Every command in the README does what the README says. Each section is followed from its top to its end, as it stands,
-//! on a fresh host. A block that is no test's is not allowed.
+//! Runs every command in the README and checks the result. Each section runs verbatim, top to bottom, on a fresh host.
+//! A block that no test covers is an error.
 
 #![allow(clippy::print_stdout, reason = "what was left out")]
 
@@ -22,7 +22,7 @@ fn file(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(name)).unwrap()
 }
 
-/// What is wrong with a page; None where no world can be made to see it.
+/// The failures on a page, or `None` if namespaces are unavailable.
 fn wrong(page: &str) -> Option<Vec<String>> {
     let sections = sections(page);
     let try_out = |section: &Section| {
@@ -52,7 +52,7 @@ fn every_command_does_what_the_page_says() {
 }
 
 #[test]
-fn what_is_not_run_here_is_run_elsewhere() {
+fn ci_runs_the_blocks_skipped_here() {
     let ci = file(".ci/run");
     for (line, reason) in steps::ELSEWHERE {
         assert!(ci.lines().any(|own| own == line), "{line} ({reason}) is not a line of .ci/run");
@@ -60,9 +60,9 @@ fn what_is_not_run_here_is_run_elsewhere() {
 }
 
 #[test]
-fn every_rlock_in_the_text_can_be_typed() {
+fn every_inline_command_parses() {
     let page = file("README.md");
-    // The parser takes no quotes; what has some stands in the table, which is run.
+    // Quotes need a shell. Commands that have them are in the flock table, which is executed.
     let is_whole = |code: &str| code.starts_with("rlock ") && !code.contains(['…', '\'']);
     let commands = inline_code(&page).into_iter().filter(|(_, code)| is_whole(code));
     let mut count = 0;
@@ -75,7 +75,7 @@ fn every_rlock_in_the_text_can_be_typed() {
 }
 
 #[test]
-fn a_slip_anywhere_is_seen() {
+fn planted_mistakes_are_caught() {
     for (slip, part) in [
         ("```sh\nrlock rnu -k job -- true\n```", "rlock rnu"),
         ("```sh\ntrue\nrlock run -k job -- echo $UNSET\n```", "UNSET"),

@@ -1,6 +1,6 @@
-//! The README as its parts: sections with fenced blocks and tables.
+//! Parses the README into sections, fenced blocks and tables.
 
-/// What stands below one `##` heading.
+/// The content under one `##` heading.
 #[derive(Debug)]
 pub(crate) struct Section {
     pub(crate) title: String,
@@ -16,7 +16,7 @@ pub(crate) struct Block {
     pub(crate) line: usize,
     /// The first word of the fence.
     pub(crate) language: String,
-    /// The rest of the fence: the file that the block is.
+    /// The rest of the fence: the path to write the block to.
     pub(crate) file: String,
     pub(crate) text: String,
 }
@@ -53,14 +53,14 @@ fn section(title: &str) -> Section {
     Section { title: title.to_owned(), blocks: Vec::new(), rows: Vec::new() }
 }
 
-/// The cells of a table's row, their code without its marks.
+/// The cells of a table row, without backticks.
 fn cells(row: &str) -> Vec<String> {
     let row = row.replace("\\|", "\0");
     let cells = row.trim_matches('|').split('|');
     cells.map(|cell| cell.trim().trim_matches('`').replace('\0', "|")).collect()
 }
 
-/// The code within the text, outside of blocks, with its line.
+/// Inline code spans, with their line numbers.
 pub(crate) fn inline_code(page: &str) -> Vec<(usize, String)> {
     let mut is_block = false;
     let mut found = Vec::new();

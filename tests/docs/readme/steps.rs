@@ -1,4 +1,4 @@
-//! What is run for each kind of block and table.
+//! Turns each kind of block and table into a script.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use super::world::Step;
 /// Blocks that cannot be run here, and why. They are lines of `.ci/run`.
 pub(crate) const ELSEWHERE: [(&str, &str); 1] = [("tests/run.sh", "it runs this test")];
 
-/// A lock is taken, waited for, looked at and taken away, with what is configured.
+/// Acquires, waits for, inspects and force-releases a lock, using the config file.
 const EVERYTHING: &str = "
 rlock list
 rlock run -q -k job:all -- sleep 600 &
@@ -20,7 +20,7 @@ rlock force-release --yes job:all
 wait $!
 ";
 
-/// Everything that a section shows, in its order.
+/// The steps of a section, in order.
 pub(crate) fn of(section: &Section) -> Result<Vec<Step>, String> {
     let mut steps = Vec::new();
     for block in &section.blocks {
@@ -33,7 +33,7 @@ pub(crate) fn of(section: &Section) -> Result<Vec<Step>, String> {
             "crontab" => steps.push(crontab(block)?),
             "ini" => steps.extend(unit(block)?),
             "yaml" => steps.push(yaml(block)?),
-            // Made from the program; tests/docs holds it.
+            // Generated, and checked by the docs tests.
             "text" if section.title == "Reference" => {}
             other => return Err(format!("line {line}: no test runs a block of {other:?}")),
         }
@@ -43,7 +43,7 @@ pub(crate) fn of(section: &Section) -> Result<Vec<Step>, String> {
     Ok(steps)
 }
 
-/// `redis-cli` ends with 0 also when the server refuses. What is echoed at the end is seen.
+/// Scans the output for errors, since `redis-cli` exits 0 on them, and for the text of a final `echo`.
 fn shell(block: &Block) -> Step {
     let is_error = |line: &str| ["ERR ", "NOPERM ", "WRONGPASS ", "(error)"].iter().any(|word| line.starts_with(word));
     let echoed = block.text.rsplit_once("-- echo ").map(|(_, word)| word.trim_end().to_owned());
@@ -56,7 +56,7 @@ fn shell(block: &Block) -> Step {
     })
 }
 
-/// The scripts of the world say so when they run.
+/// Counts the lines that the stub scripts print when they run.
 fn ran(times: usize) -> impl Fn(&str) -> Result<(), String> {
     move |out| {
         let found = out.matches(" ran\n").count();
@@ -64,7 +64,7 @@ fn ran(times: usize) -> impl Fn(&str) -> Result<(), String> {
     }
 }
 
-/// What a person sees who types the lines with a `$`. After one that ends in `&` its lock is waited for.
+/// Replays the `$` lines and compares the transcript. After a background command, waits until it holds its lock.
 fn console(block: &Block) -> Step {
     let mut script = "set +eu\nlast=0\n".to_owned();
     for line in block.text.lines().filter_map(|line| line.strip_prefix("$ ")) {
@@ -81,7 +81,7 @@ fn console(block: &Block) -> Step {
     })
 }
 
-/// Without what differs from run to run: numbers, their units, claims, the width of columns.
+/// Masks the parts that vary between runs: numbers, units, claims and column widths.
 fn plain(text: &str) -> String {
     let mut out = String::new();
     for line in text.lines() {
@@ -96,7 +96,7 @@ fn plain(text: &str) -> String {
     out
 }
 
-/// The block becomes its file.
+/// A script that writes the block to its file.
 fn written(block: &Block) -> Result<String, String> {
     let file = &block.file;
     let (folder, _) = file.rsplit_once('/').ok_or(format!("line {}: the file has no name", block.line))?;
@@ -158,7 +158,7 @@ fn yaml(block: &Block) -> Result<Step, String> {
     Ok(Step::new(block.line, script).checked(ran(count)))
 }
 
-/// A step, and the same when its command takes long and the runner signals the step's shell, alone.
+/// Runs a step, then reruns it with a slow command and signals only its shell, as a runner does to cancel.
 const CANCELLED: &str = r#"bash -e ./step
 mkdir cancelled
 printf '#!/bin/sh\necho $$ > pid\nexec sleep 600\n' > cancelled/deploy.sh
@@ -176,7 +176,7 @@ rm -r cancelled
 fn pair(line: usize, cells: &[String]) -> Step {
     let [flock, rlock, held] = cells else { panic!("line {line}: {cells:?}") };
     let (most, codes) = if held == "waits" { (1, "124 124".to_owned()) } else { (60, held.replace(" → ", " ")) };
-    // A script that takes an unset name for a fault must be able to use the right one.
+    // The rlock form must also work under `set -u`.
     let script = format!(
         r"export RLOCK_URL=local:
 cat > flock.sh <<'END'

@@ -1,5 +1,5 @@
-//! A fresh host to follow a page on: a host name, a network, processes, a `/run`, an `/etc` and a `/usr/local/bin` of
-//! its own, with a Redis server called db1. Everything in it ends with it.
+//! A throwaway host for the README's commands, with its own host name, network, processes, `/run`, `/etc` and
+//! `/usr/local/bin`, and a Redis server called db1.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -7,8 +7,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Nothing in a world may take longer, in seconds: a build is the longest.
-const PATIENCE: &str = "1200";
+/// The timeout for a world, in seconds; long enough for a build.
+const TIMEOUT: &str = "1200";
 
 /// Before the first step. `$AT` is the world's directory.
 const SET_UP: &str = r#"
@@ -26,19 +26,19 @@ PATH="/usr/local/bin:$PATH"
 soon redis-cli -h db1 PING > $AT/ping
 "#;
 
-/// Waits for a fact.
+/// Retries a command until it succeeds.
 const SOON: &str = "end=$(($(date +%s) + 60))
 until \"$@\" 2>&1; do [ \"$(date +%s)\" -lt $end ] || exit 1; sleep 0.05; done";
 
-/// What is wrong with what a step printed, if anything is.
+/// Validates a step's output.
 type Check = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
-/// A command to follow, and where it stands on the page.
+/// A script, and its line in the README.
 pub(crate) struct Step {
     pub(crate) line: usize,
-    /// For sh, that stops at the first failure.
+    /// Run with `sh -eu`.
     pub(crate) script: String,
-    /// Whether what it printed is as the page says.
+    /// Compares the output with the README.
     pub(crate) check: Check,
 }
 
@@ -52,16 +52,16 @@ impl Step {
     }
 }
 
-/// Where a world begins.
+/// A world's working directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// A folder with the scripts that a page speaks of.
+    /// A directory with stubs of the scripts that the README mentions.
     Work,
     /// This checkout.
     Checkout,
 }
 
-/// Follows the steps in a new world; the first that fails, with its line. None where no world can be made.
+/// Runs the steps in a new world and returns the first failure, or `None` if namespaces are unavailable.
 pub(crate) fn follow(place: Place, steps: &[Step]) -> Option<Result<(), String>> {
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path();
@@ -72,7 +72,7 @@ pub(crate) fn follow(place: Place, steps: &[Step]) -> Option<Result<(), String>>
         let _ = writeln!(driver, "echo {number} > $AT/now\nsh -eu $AT/{number}.sh > $AT/{number}.out 2>&1");
     }
     let mut command = Command::new("timeout");
-    command.args(["--signal=KILL", PATIENCE, "unshare", "--mount", "--net", "--pid", "--uts", "--fork"]);
+    command.args(["--signal=KILL", TIMEOUT, "unshare", "--mount", "--net", "--pid", "--uts", "--fork"]);
     command.args(["--kill-child", "--mount-proc", "--propagation", "private", "sh", "-c", &driver]);
     let output = environment(&mut command, at).stdin(Stdio::null()).output().unwrap();
     let read = |name: String| fs::read_to_string(at.join(name)).unwrap_or_default();
@@ -92,7 +92,7 @@ pub(crate) fn follow(place: Place, steps: &[Step]) -> Option<Result<(), String>>
     Some(Ok(()))
 }
 
-/// The programs that pages speak of, and the folder to stand in.
+/// Installs rlock and the stubs, and returns the working directory.
 fn place_in(at: &Path, place: Place) -> PathBuf {
     for folder in ["bin", "home", "redis", "work"] {
         fs::create_dir(at.join(folder)).unwrap();
@@ -113,7 +113,7 @@ fn program(path: &Path, script: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-/// Nothing of the user's, but the tools.
+/// Isolates the command from the user's environment, except for the toolchain.
 fn environment<'a>(command: &'a mut Command, at: &Path) -> &'a mut Command {
     let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
     for (name, folder) in [("CARGO_HOME", ".cargo"), ("RUSTUP_HOME", ".rustup")] {
