@@ -17,7 +17,7 @@ use rlock::clock::Boot;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
 use rlock::store::Options;
-use rlock::stores::{self, Url};
+use rlock::stores::Url;
 
 /// Runs of each command in the first table.
 const RUNS: usize = 300;
@@ -205,7 +205,7 @@ impl Bench {
 /// Waits until `size` waiters are queued, plus half a second for requests in flight.
 fn queued(url: &str, key: &str, size: usize) {
     let (url, key) = (Url::parse(url).unwrap(), Key::parse(key).unwrap());
-    let mut store = stores::open(&url, &Options::default(), &Cancel::new().unwrap());
+    let mut store = url.open(&Options::default(), &Cancel::new().unwrap());
     until(|| store.look(&key, Boot::now() + Duration::from_secs(10)).is_ok_and(|look| look.queue.len() == size));
     std::thread::sleep(Duration::from_millis(500));
 }

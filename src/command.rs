@@ -9,5 +9,3 @@ pub mod force_release;
 pub mod inspect;
 pub mod list;
 pub mod ttl;
-
-pub use client::Interrupted;

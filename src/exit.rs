@@ -49,6 +49,11 @@ pub const TABLE: &[(Code, &str, &str)] = &[
 ];
 
 impl Code {
+    /// The kind of `error`. One without an [`Error`] inside is a bug in rlock.
+    pub fn of(error: &anyhow::Error) -> Self {
+        error.downcast_ref::<Error>().map_or(Self::Software, |error| error.code)
+    }
+
     /// The exit code.
     pub const fn number(self) -> u8 {
         self as u8

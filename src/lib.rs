@@ -5,7 +5,7 @@
 //! 1. The command is dead before its lease can pass to another (with `--on-lost terminate` or `kill`).
 //! 2. Nobody releases, renews or steals a lock that is not theirs, except `force-release --now`, which says whose it
 //!    was.
-//! 3. The outcome is never ambiguous: the command's status passes through, what is rlock's has its own code and line,
+//! 3. The outcome is never ambiguous: the command's status passes through, rlock's failures have their own codes,
 //!    and a report tells them apart for certain.
 //!
 //! # The map
@@ -17,9 +17,9 @@
 //! | `main.rs` | the process: its words, its end |
 //! | `lib.rs` | this map; from the command line to an exit |
 //! | `command.rs` | the subcommands that look: `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
-//! | `run.rs` | the main job: `run/event_loop.rs` is the one loop, `run/next.rs` decides what it does, by the words of `run/events.rs`, `run/account.rs` is what it says and reports, |
+//! | `run.rs` | the main job: `run/setup.rs` prepares it, `run/supervisor.rs` decides in terms of `run/events.rs`, `run/event_loop.rs` acts, `run/account.rs` reports |
 //! | `nest.rs` | a run inside a run |
-//! | `report.rs` | every line rlock prints: `report/voice.rs` speaks, `report/lines.rs`, `report/run_lines.rs` and `report/view.rs` word it, `report/who.rs` names a holder, `report/terminal.rs` is the terminal as it was, `report/silence.rs` tells of a store that does not answer, `report/outcome.rs` is `--report` |
+//! | `report.rs` | output: `report/notice.rs` lists every line (with `report/incident.rs`, `report/eviction.rs`, `report/phrases.rs`), `report/progress.rs` times those of a wait, `report/voice.rs` writes them, `report/terminal.rs` restores the terminal; `report/view.rs` shows a key, `report/who.rs` a holder; `report/outcome.rs` is `--report` |
 //! | `settings.rs` | what was typed becomes what is meant: `settings/resolve.rs`, `settings/sources.rs`, `settings/duration.rs`, `settings/file.rs`, `settings/password.rs` looks at a password file |
 //! | `cli.rs` | reads the command line, or says what is wrong with it; `cli/options.rs` is what can be typed, and its comments are the help and the man pages |
 //! | `stores.rs` | THE LIST of stores: which scheme names which, and how it is opened |
@@ -69,28 +69,28 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use cli::{Cli, Stop};
-use exit::{Code, Error, Exit};
-use report::Voice;
+use exit::{Code, Exit};
+use report::{Notice, Voice};
 use settings::{Output, Settings, Task};
 
-/// How long the last words may take, should nobody read them.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+/// How long a blocked stderr may delay the exit.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Does what the command line says, and how it ended.
+/// Runs the command line and returns how the process should end.
 pub fn main(words: impl IntoIterator<Item = OsString>) -> Exit {
     tell_panics();
     let done = catch_unwind(AssertUnwindSafe(|| match cli::parse(words) {
         Ok(cli) => dispatch(&cli),
         Err(Stop::Shown(text)) => report::print(&text).map(|()| Code::Ok.exit()).map_err(Into::into),
         Err(Stop::Nothing(help)) => {
-            report::print_unasked(help, LAST_WORDS);
+            report::print_unasked(help, FLUSH_TIMEOUT);
             Ok(Code::Usage.exit())
         }
         Err(Stop::Usage(line)) => Err(Code::Usage.error(line).into()),
         Err(Stop::Config(line)) => Err(Code::Config.error(line).into()),
     }));
-    // The hook has told of a panic.
-    done.map_or(Code::Software.exit(), |done| done.unwrap_or_else(|error| told(&error)))
+    // The hook has reported any panic.
+    done.map_or(Code::Software.exit(), |done| done.unwrap_or_else(|error| fail(&error)))
 }
 
 fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
@@ -107,29 +107,29 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
     }
 }
 
-/// Says why it failed, and gives the exit that belongs to it.
-fn told(error: &anyhow::Error) -> Exit {
-    if error.is::<command::Interrupted>() {
-        return Exit::Signal(nix::libc::SIGINT);
+/// Prints the error and returns its exit.
+fn fail(error: &anyhow::Error) -> Exit {
+    if Code::of(error) == Code::Interrupted {
+        return Exit::Signal(libc::SIGINT);
     }
-    say(&format!("{error:#}"));
-    error.downcast_ref::<Error>().map_or(Code::Software, |error| error.code).exit()
+    say(&Notice::Error(error));
+    Code::of(error).exit()
 }
 
-/// From now on a panic is one line like any other.
+/// Installs a hook that prints a panic as one ordinary line.
 pub fn tell_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
         let payload = panic.payload();
         let text = payload.downcast_ref::<&str>().copied();
         let what = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("panic");
-        say(&format!("internal error at {place}: {what}; please report it"));
+        say(&Notice::Panic { place: &place, what });
     }));
 }
 
-/// A last line, that no stuck stderr holds up.
-fn say(line: &str) {
+/// Prints a last line without blocking on stderr.
+fn say(notice: &Notice<'_>) {
     let voice = Voice::new(Output::default());
-    voice.say(line);
-    voice.finish(LAST_WORDS);
+    voice.say(notice);
+    voice.finish(FLUSH_TIMEOUT);
 }

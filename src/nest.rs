@@ -17,7 +17,7 @@ pub struct Nest {
 }
 
 impl Nest {
-    /// What the variable's value says. A word that is not a claim's is left out: it names nothing.
+    /// Parses the variable's value, skipping words that are not claims.
     pub fn read(value: Option<&OsStr>) -> Self {
         let text = value.and_then(OsStr::to_str).unwrap_or_default();
         Self { words: text.split(',').filter(|word| id(word).is_some()).map(str::to_owned).collect() }
@@ -28,7 +28,7 @@ impl Nest {
         self.words.iter().any(|word| id(word) == Some(claim))
     }
 
-    /// The variable's value for a command that runs under one claim more.
+    /// The variable's value for a command that also runs under `claim`.
     pub fn with(&self, claim: ClaimId, key: &Key) -> String {
         let own = format!("{claim}@{}", utf8_percent_encode(key.as_str(), ESCAPED));
         self.words.iter().map(String::as_str).chain([own.as_str()]).collect::<Vec<_>>().join(",")
@@ -39,7 +39,7 @@ fn id(word: &str) -> Option<ClaimId> {
     word.split_once('@').and_then(|(id, _)| ClaimId::parse(id))
 }
 
-/// What stands as it is in the key of a claim: `A-Za-z0-9._:/-`.
+/// Everything in a key but `A-Za-z0-9._:/-` is percent-encoded.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b':').remove(b'/').remove(b'-');
 
 #[cfg(test)]

@@ -1,56 +1,54 @@
 //! Every line rlock prints, and the report of `run`.
 //!
-//! What did not originate in rlock is escaped and cut before anybody sees it, and every line is escaped once more as
-//! a whole when it is written.
+//! Text that did not originate in rlock is escaped and cut, and each line is escaped again as a whole when written.
 
-mod lines;
+mod eviction;
+mod incident;
+mod notice;
 mod outcome;
-mod run_lines;
-mod silence;
+mod phrases;
+mod progress;
 mod terminal;
 mod view;
 mod voice;
 mod who;
 
-use std::io::{ErrorKind, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::sync::mpsc::channel;
 use std::thread::Builder;
 use std::time::Duration;
 
 use crate::exit::{Code, Error};
 
-pub use lines::{Waiting, busy, held, inspect_hint, list_hint, stopping, store_error, unconfigured};
+pub use eviction::Eviction;
+pub use incident::Incident;
+pub use notice::{Level, Notice};
 pub use outcome::{Report, ReportFile};
-pub use run_lines::{
-    at_risk, cannot_stop, clock_jumped, delayed, hopeless, keeper_gone, kept, lost, not_kept, not_passed_on,
-    not_renewed, obtained, outlived, overran, removed, restored, short_ttl, silent, stopped, thread_gone, unreleased,
-    was_not_ours,
-};
-pub use silence::Silence;
+pub use phrases::{and_more, inspect_hint, ticked};
+pub use progress::WaitProgress;
 pub use terminal::Terminal;
 pub use view::{ForeignView, HolderView, KeyView, WaiterView, aligned};
 pub use voice::Voice;
 pub use who::Who;
 
-/// Prints help that nobody asked for to stderr, and leaves a stderr behind that does not take it `within` that time.
-/// There is nobody to tell where that fails.
-pub fn print_unasked(text: String, within: Duration) {
-    let (done, written) = channel();
-    let write = move || {
-        let _ = std::io::stderr().write_all(text.as_bytes());
-        let _ = done.send(());
-    };
-    if Builder::new().spawn(write).is_ok() {
-        let _ = written.recv_timeout(within);
-    }
+/// Runs `work`, which may block for ever, on a thread that is abandoned after `limit`.
+fn within<T: Send + 'static>(limit: Duration, work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    let (done, result) = channel();
+    Builder::new().spawn(move || done.send(work()).is_ok())?;
+    result.recv_timeout(limit).map_err(|_| ErrorKind::TimedOut)?
 }
 
-/// Prints what was asked for to stdout. A reader that went away is no error.
+/// Prints unrequested help to stderr, giving up after `limit`. A failure has nowhere to be reported.
+pub fn print_unasked(text: String, limit: Duration) {
+    let _ = within(limit, move || io::stderr().write_all(text.as_bytes()));
+}
+
+/// Prints requested output to stdout. A closed pipe is not an error.
 pub fn print(text: &str) -> Result<(), Error> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(Code::Os.error(format!("cannot write to stdout: {error}; see whether its disk is full")))
+            Err(Code::Os.error(format!("cannot write to stdout: {error}; check whether its disk is full")))
         }
         _ => Ok(()),
     }

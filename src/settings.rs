@@ -19,7 +19,7 @@ use crate::hold::lease::OnLost;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::store::{Options, Store};
-use crate::stores::{self, Url};
+use crate::stores::Url;
 use file::File;
 pub use file::{DEFAULT_PATH, file_keys};
 use resolve::resolve;
@@ -52,7 +52,7 @@ pub struct StoreSettings {
 impl StoreSettings {
     /// Opens the store. It connects on the first request.
     pub fn open(&self, cancel: &Cancel) -> Box<dyn Store> {
-        stores::open(&self.url, &self.options, cancel)
+        self.url.open(&self.options, cancel)
     }
 }
 

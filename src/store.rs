@@ -1,7 +1,7 @@
 //! The port: what rlock asks of a store, and what a store can answer. It names no store.
 //!
-//! An `Err` never means *no*: "held by another" and "gone" are answers. [`StoreError::Indeterminate`] means *not known*: the
-//! operation may or may not have been done. Every operation may be repeated with the same claim id.
+//! An `Err` never means *no*: "held by another" and "gone" are answers. After [`StoreError::Indeterminate`] the
+//! operation may or may not have happened. Every operation may be repeated with the same claim id.
 
 mod glob;
 pub mod local;
@@ -17,7 +17,9 @@ use nix::errno::Errno;
 
 use crate::claim::{ClaimId, Entry, Limit, Op, Said};
 use crate::clock::Boot;
+use crate::exit::{Code, Error};
 use crate::key::Key;
+use crate::net::cancel::Cancel;
 use crate::text::short;
 use crate::timing;
 
@@ -27,21 +29,21 @@ pub const LONGEST_RECORD: usize = 1024;
 /// What a store can do.
 #[derive(Clone, Copy, Debug)]
 pub struct Can {
-    /// The least lease it keeps.
+    /// The shortest lease.
     pub least_ttl: Duration,
-    /// The greatest lease it keeps.
+    /// The longest lease.
     pub greatest_ttl: Duration,
-    /// Which limits it keeps.
+    /// The kinds of lock.
     pub limits: Limits,
     /// Whether a claim can be condemned.
     pub condemn: bool,
     /// Whether a claim outlives the process that asked for it.
     pub detached: bool,
-    /// Whether it has replicas that can be waited for.
+    /// Whether `--wait-replicas` works.
     pub replicas: bool,
 }
 
-/// The limits that a store keeps.
+/// The kinds of lock that a store supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limits {
     /// One holder only.
@@ -52,10 +54,10 @@ pub enum Limits {
     Any,
 }
 
-/// What is to be had of a store.
+/// What a subcommand needs from a store.
 #[derive(Clone, Copy, Debug)]
 pub enum Wanted {
-    /// A claim with this limit and lease; `detached` where it is to outlive its process, and on so many replicas.
+    /// To hold a claim.
     Claim {
         /// Its limit.
         limit: Limit,
@@ -66,12 +68,12 @@ pub enum Wanted {
         /// How many replicas must have it.
         replicas: u32,
     },
-    /// To have a holder stop.
+    /// To make a holder stop.
     Condemn,
 }
 
 impl Can {
-    /// Why `wanted` cannot be had, and the way out; none where it can.
+    /// Why the store cannot provide `wanted`, and what to do instead; `None` if it can.
     pub fn refusal(&self, wanted: Wanted) -> Option<String> {
         let Wanted::Claim { limit, ttl, detached, replicas } = wanted else {
             return (!self.condemn).then(|| "it cannot stop a holder; wait for the lease to end, or give --now".into());
@@ -102,26 +104,42 @@ impl Can {
 /// Why there is no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreError {
-    /// No answer in time, or the connection failed: not known whether it was done. Asking again is safe.
+    /// A timeout or a broken connection: the operation may have happened. A retry is safe.
     Indeterminate(String),
-    /// The store answered that it cannot do this just now; nothing was done. Asking again may help.
+    /// The store declined for now and did nothing. A retry may help.
     Unavailable(String),
-    /// This host has no more of what it takes (descriptors, memory, threads); nothing was done. Asking again may help.
+    /// This host is out of descriptors, memory or threads; nothing was done. A retry may help.
     HostExhausted(String),
-    /// A limit of this process is in the way, which no waiting lifts; nothing was done.
+    /// A resource limit of this process prevents the operation, and no retry will help.
     ProcessLimit(String),
-    /// It was done, but fewer replicas have it in time than `--wait-replicas` asks for.
+    /// The operation happened, but reached fewer replicas in time than `--wait-replicas` demands.
     NotReplicated(String),
-    /// The login or a right is missing; the text says what to add.
+    /// The login failed or a permission is missing; the text says what to add.
     Refused(String),
-    /// This is not a store that can do what was asked.
+    /// The store cannot do what was asked.
     Config(String),
     /// The cancel fired before there was an answer.
     Cancelled,
 }
 
 impl StoreError {
-    /// This host's refusal to do `what` for the store called `name`, if `errno` is one that says so.
+    /// Whether a retry may succeed.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Indeterminate(_) | Self::Unavailable(_) | Self::HostExhausted(_))
+    }
+
+    /// How rlock ends if this error is final.
+    pub fn code(&self) -> Code {
+        match self {
+            Self::Indeterminate(_) | Self::Unavailable(_) | Self::NotReplicated(_) => Code::Unavailable,
+            Self::HostExhausted(_) | Self::ProcessLimit(_) => Code::Os,
+            Self::Refused(_) => Code::Refused,
+            Self::Config(_) => Code::Config,
+            Self::Cancelled => Code::Interrupted,
+        }
+    }
+
+    /// The error for failing to do `what` on the store `name`, if `errno` means that this host ran out of something.
     fn of_os(name: &impl fmt::Display, what: &str, errno: Errno) -> Option<Self> {
         let limits = match errno {
             Errno::EMFILE | Errno::ENFILE => "ulimit -n",
@@ -129,6 +147,12 @@ impl StoreError {
             _ => return None,
         };
         Some(Self::HostExhausted(format!("{name}: {what}: {} (see {limits})", io::Error::from(errno))))
+    }
+}
+
+impl From<StoreError> for Error {
+    fn from(error: StoreError) -> Self {
+        error.code().error(error.to_string())
     }
 }
 
@@ -153,25 +177,35 @@ pub type Reply<T> = Result<T, StoreError>;
 /// What a look finds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Look {
-    /// Those who hold; a lease that ran out is left out.
+    /// The holders whose leases have not expired.
     pub holders: Vec<Entry>,
-    /// How many more hold.
+    /// How many further holders there are.
     pub more: usize,
-    /// Those who wait, oldest first; those whose heartbeat ran out are left out.
+    /// The waiters whose heartbeats have not expired, oldest first.
     pub queue: Vec<Entry>,
-    /// Those of them that are condemned.
+    /// The condemned claims among both.
     pub condemned: Vec<ClaimId>,
-    /// The last number given, 0 if none is known.
+    /// The last grant number, or 0 if unknown.
     pub number: u64,
-    /// What holds the key, if that is not rlock's.
+    /// Another program's lock on the key.
     pub foreign: Option<Foreign>,
     /// The store's clock, in milliseconds since 1970.
     pub now_ms: u64,
-    /// Whose keys these are, where not everybody who names the store has the same: "root's directory /run/rlock".
+    /// Whose keys these are, if the store keeps them per user: "root's directory /run/rlock".
     pub whose: Option<String>,
 }
 
 impl Look {
+    /// The same holders at a later `now_ms` of the store's clock.
+    #[must_use]
+    pub fn at(&self, now_ms: u64) -> Self {
+        let mut later = Self { now_ms, ..self.clone() };
+        if let Some(Foreign { left: Some(left), .. }) = &mut later.foreign {
+            *left = left.saturating_sub(Duration::from_millis(now_ms.saturating_sub(self.now_ms)));
+        }
+        later
+    }
+
     /// Whether nobody holds the key.
     pub fn is_free(&self) -> bool {
         self.holders.is_empty() && self.foreign.is_none()
@@ -203,90 +237,113 @@ pub struct Foreign {
 pub struct Listed {
     /// The key.
     pub key: Key,
-    /// What is known of it.
+    /// Its state.
     pub look: Look,
 }
 
-/// What a search tells on its way.
+/// One result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Find {
     /// A key that somebody holds or waits for.
     Key(Box<Listed>),
-    /// So many of the store's keys were looked through, about, and so many there are, if that is known.
+    /// Progress: roughly how many keys were scanned, and the total if known.
     Searched(u64, Option<u64>),
 }
 
-/// What a store is told beside its place.
+/// A store's settings other than its URL.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The file from which the password is read at each connection, where the URL has none.
+    /// The file to read the password from at each login, if the URL has none.
     pub password_file: Option<PathBuf>,
-    /// What to say besides where a login without a password is refused.
+    /// A hint to add if a login without a password is refused.
     pub login_hint: Option<String>,
-    /// A grant and a renewal count only when so many replicas have them; else they answer [`StoreError::NotReplicated`].
+    /// How many replicas must have a grant or a renewal; fewer is [`StoreError::NotReplicated`].
     pub replicas: u32,
 }
 
-/// What a store knows of its line to the server.
+/// The state of a store's connection to its server.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Line {
     /// The last measured time from a request to its answer.
     pub round_trip: Option<Duration>,
     /// Whether the next request goes over a connection that has answered before.
     pub is_up: bool,
-    /// The server's clock at its last answer, in milliseconds since 1970, and when that came; none where there is no
-    /// clock but this host's.
+    /// The server's clock in its last reply, in milliseconds since 1970, and when that reply arrived. `None` if the
+    /// store uses this host's clock.
     pub clock: Option<(u64, Boot)>,
-    /// The store's clock now, in milliseconds since 1970, as its last answer tells: to show to people.
+    /// An estimate of the store's clock now, in milliseconds since 1970, for display.
     pub now_ms: u64,
 }
 
-/// A store of claims. Requests end at `by`, an instant of the local clock, with or without an answer; a
-/// [`StoreError::Cancelled`] ends them sooner. Not shared between threads: each has a store of its own.
+/// A parsed URL of one kind of store. `Display` names the store for messages; neither it nor `Debug` shows a secret.
+pub trait Site: fmt::Debug + fmt::Display + Send + Sync {
+    /// Opens the store, which connects at its first request. `cancel` ends its requests and waits.
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store>;
+
+    /// Identifies the server and the user that a password would go to; `None` if the store has no login.
+    fn login(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether the URL contains a password.
+    fn has_password(&self) -> bool {
+        false
+    }
+
+    /// What to check once retries have ended in `error`, unless the error's text says so.
+    fn advice(&self, _error: &StoreError) -> Option<&'static str> {
+        None
+    }
+
+    /// A shell command that deletes a foreign key which rlock will not remove.
+    fn removal_command(&self, _key: &Key, _options: &Options) -> Option<String> {
+        None
+    }
+}
+
+/// A store of claims. Every request returns by the local instant `by`, or sooner with [`StoreError::Cancelled`]. Each
+/// thread opens its own store.
 pub trait Store: Send {
-    /// Its name for messages and reports, without secrets.
+    /// The name for messages and reports, without secrets.
     fn name(&self) -> String;
 
-    /// What it can do. Asked in [`crate::stores::check`] alone.
+    /// The store's capabilities. Only [`crate::stores::check`] reads them.
     fn can(&self) -> Can;
 
-    /// The line to it.
+    /// The state of the connection.
     fn line(&self) -> Line;
 
-    /// Carries out one operation of the rule. A drop that gets no answer is also sent after every earlier request for the
-    /// key that got none, on the same connection, so that it comes later than they do.
+    /// Carries out one operation of the rule. An unanswered drop is also sent on every connection that has an
+    /// unanswered request for the key, so that the server sees the drop last.
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said>;
 
-    /// Blocks until something may have changed for one of these claims, and says for which, or until `until`. A hint,
-    /// nothing more. An error ends it sooner, and then nobody listened: whatever was to be heard may have been missed.
+    /// Blocks until one of these claims is woken, and returns it, or until `until`. A wake-up is only a hint. After an
+    /// error, wake-ups may have been missed.
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>>;
 
-    /// Plain reads; changes nothing and needs no right to write.
+    /// Reads the key's state. Changes nothing and needs no write permission.
     fn look(&mut self, key: &Key, by: Boot) -> Reply<Look>;
 
-    /// Calls `each` with every key that `pattern` (a glob; none for all) matches and that somebody holds or waits
-    /// for, in no order, and with how far the search is, until it returns false. A step that takes longer than `step`
-    /// without an answer ends it.
+    /// Calls `each` with progress and, in any order, with every held or awaited key that matches the glob `pattern`,
+    /// until it returns false. Fails if one request takes longer than `step`.
     fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()>;
 
-    /// Removes what is not rlock's, only if it is still what was shown. False where it has changed.
+    /// Removes another program's lock if it still equals `shown`. Returns false if it has changed.
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool>;
 
-    /// Announces a claim before its process forks its keeper and asks for the key. A store that hears from the kernel
-    /// when a claim's processes are dead returns the descriptor by which it does; whoever acts for the claim keeps a
-    /// copy of it, and the claim ends with the last of them. Where that cannot be had, the lease alone counts.
+    /// Registers a claim before the keeper is forked. A store that learns from the kernel when a claim's processes are
+    /// dead returns a descriptor: each of them keeps a copy, and the claim ends when the last copy closes. Otherwise
+    /// only the lease counts.
     fn enrol(&mut self, _id: ClaimId) -> Option<BorrowedFd<'_>> {
         None
     }
 
-    /// How long the waiter at this place of the queue rests at most before it asks again; `lapse` is the time to the next
-    /// end of a holder's lease.
+    /// The longest that a waiter at `position` sleeps between asks; `lapse` is the time until the next lease expires.
     fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
         timing::rest(position, lapse)
     }
 
-    /// What is to be told of the store as it turned out to be: it does its work, but not as well as it might. Once told it
-    /// is not told again.
+    /// Takes a pending warning that the store works, but less well than it could.
     fn warning(&mut self) -> Option<String> {
         None
     }
@@ -297,7 +354,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_store_cannot_do_is_refused_with_the_reason() {
+    fn an_unsupported_request_is_refused_with_the_reason() {
         let can = Can {
             least_ttl: Duration::from_secs(10),
             greatest_ttl: Duration::from_secs(60),

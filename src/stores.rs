@@ -1,104 +1,66 @@
 //! The list of stores: which scheme names which, and how each is opened.
 
+use std::ops::Deref;
+use std::sync::Arc;
+
 use crate::exit::{Code, Error};
-use crate::net::cancel::Cancel;
-use crate::store::local::{self, Local};
-use crate::store::redis::{self, Redis};
-use crate::store::{Options, Store, Wanted};
+use crate::store::{Site, Store, Wanted, local, redis};
 
-/// Where a store is, as the user wrote it. Its `Debug` form has no secrets.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Url(Place);
+/// Parses the rest of a URL after its prefix.
+type Parse = fn(&str) -> Result<Url, String>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
-    Local(local::Location),
-    Redis(redis::Address),
-}
+/// One line for each form of URL; the first prefix that matches wins.
+const STORES: &[(&[&str], Parse)] = &[
+    (&["local://"], |_| Err("names a host, but the local store has none; write local: or local:/path".into())),
+    (&["local:"], |rest| local::Location::parse(rest).map(Url::new)),
+    (&["redis://", "valkey://"], |rest| redis::Address::parse_tcp(rest).map(Url::new)),
+    (&["unix://", "redis+unix://", "valkey+unix://"], |rest| redis::Address::parse_unix(rest).map(Url::new)),
+];
 
-/// Schemes that are known and not there yet.
+/// Schemes that are planned but not supported yet.
 const LATER: [&str; 7] = ["rediss", "valkeys", "redis+sentinel", "redis+cluster", "etcd", "zk", "consul"];
-
-/// What can be written instead.
 const FORMS: &str = "write local:, redis://host:6379 or unix:///path";
 
+/// The URL of any store.
+#[derive(Clone, Debug)]
+pub struct Url(Arc<dyn Site>);
+
 impl Url {
-    /// The local store in this user's own directory.
-    pub fn local() -> Self {
-        Self(Place::Local(local::Location::own()))
+    fn new(site: impl Site + 'static) -> Self {
+        Self(Arc::new(site))
     }
 
-    /// The place that `text` names, or why it names none: the rest of the sentence "the URL …". It repeats no part of
-    /// the text that could be a password.
+    /// This user's default local store, and whether it can exist: a user without a home has none.
+    pub fn local() -> (Self, bool) {
+        let own = local::Location::own();
+        let exists = own.no_home.is_none();
+        (Self::new(own), exists)
+    }
+
+    /// Parses a URL. The error completes the sentence "the URL …" and repeats nothing that could be a password.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let (scheme, rest) = text.split_once(':').unwrap_or(("", text));
-        let place = match (scheme, rest.strip_prefix("//")) {
-            ("local", None) if text.contains(':') => local::Location::parse(rest).map(Place::Local),
-            ("redis" | "valkey", Some(rest)) => redis::Address::parse_tcp(rest).map(Place::Redis),
-            ("unix" | "redis+unix" | "valkey+unix", Some(rest)) => redis::Address::parse_unix(rest).map(Place::Redis),
-            ("local", Some(_)) => {
-                Err("names a host, which the local store has not; write local: or local:/path".into())
+        for (prefixes, parse) in STORES {
+            if let Some(rest) = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)) {
+                return parse(rest);
             }
-            (scheme, _) if LATER.contains(&scheme) => {
-                Err(format!("has the scheme `{scheme}`, which is not there yet; {FORMS}"))
-            }
-            _ => Err(format!("begins with no scheme that is known; {FORMS}")),
-        };
-        place.map(Self)
-    }
-
-    /// Whether it is a directory of this host.
-    pub fn is_local(&self) -> bool {
-        matches!(self.0, Place::Local(_))
-    }
-
-    /// Whether it names a place at all: a user without a home has no directory of their own, and the first request says
-    /// so.
-    pub fn is_somewhere(&self) -> bool {
-        match &self.0 {
-            Place::Local(address) => address.no_home.is_none(),
-            Place::Redis(_) => true,
         }
+        Err(match text.split_once(':').filter(|(scheme, _)| LATER.contains(scheme)) {
+            Some((scheme, _)) => format!("has the scheme `{scheme}`, which is not supported yet; {FORMS}"),
+            None => format!("has no known scheme; {FORMS}"),
+        })
     }
 
-    /// Whether it names the same server, and the same user there. No directory has users.
-    pub fn has_login_of(&self, other: &Self) -> bool {
-        match (&self.0, &other.0) {
-            (Place::Redis(one), Place::Redis(other)) => one.has_login_of(other),
-            _ => false,
-        }
-    }
-
-    /// The beginning of a command line that reaches the server with redis-cli; none for a directory.
-    pub fn redis_cli(&self, is_password: bool) -> Option<String> {
-        match &self.0 {
-            Place::Local(_) => None,
-            Place::Redis(address) => Some(address.redis_cli(is_password)),
-        }
-    }
-
-    /// Whether it has a password in it.
-    pub fn has_password(&self) -> bool {
-        match &self.0 {
-            Place::Local(_) => false,
-            Place::Redis(address) => address.has_password(),
-        }
-    }
-
-    /// The place for messages, without user and password.
+    /// The store's name for messages, without user and password.
     pub fn name(&self) -> String {
-        match &self.0 {
-            Place::Local(address) => address.to_string(),
-            Place::Redis(address) => address.to_string(),
-        }
+        self.0.to_string()
     }
 }
 
-/// The store at `url`, which connects at its first request. `cancel` ends its requests and waits.
-pub fn open(url: &Url, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
-    match &url.0 {
-        Place::Local(address) => Box::new(Local::new(address.clone(), cancel.clone())),
-        Place::Redis(address) => Box::new(Redis::new(address.clone(), options, cancel.clone())),
+impl Deref for Url {
+    type Target = dyn Site;
+
+    fn deref(&self) -> &Self::Target {
+        self.0.as_ref()
     }
 }
 
@@ -115,10 +77,8 @@ mod tests {
     #[test]
     fn the_local_store_has_a_directory_and_no_host() {
         let url = Url::parse("local:/x").expect("a URL");
-        assert_eq!((url.name().as_str(), url.is_local(), url.has_password()), ("local:/x", true, false));
-        assert!(
-            Url::parse("local:").expect("a URL") == Url::local() && !Url::parse("redis://a").expect("one").is_local()
-        );
+        assert_eq!((url.name().as_str(), url.has_password()), ("local:/x", false));
+        assert_eq!(Url::parse("local:").expect("a URL").name(), Url::local().0.name());
         for bad in ["local://host/x", "local:///x", "local:x", "local:/x?db=1"] {
             assert!(Url::parse(bad).unwrap_err().contains("local:/"), "{bad}");
         }
@@ -140,7 +100,7 @@ mod tests {
         }
         for later in ["rediss://db1", "redis+sentinel://a,b/x", "etcd://a", "zk://a", "consul://a"] {
             let told = Url::parse(later).unwrap_err();
-            assert!(told.contains("not there yet") && told.contains(later.split(':').next().unwrap()), "{told}");
+            assert!(told.contains("not supported yet") && told.contains(later.split(':').next().unwrap()), "{told}");
         }
         for bad in
             ["", "db1:6379", "local", "redis:", "redis:/db1", "http://db1", "hunter2", "hunter2:x@db1", "hunter2://"]

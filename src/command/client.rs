@@ -1,6 +1,5 @@
 //! What the subcommands share: requests with retries, and printing the results.
 
-use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -11,11 +10,11 @@ use crate::exit::{Code, Error, Exit};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::report::{self, KeyView, Voice, store_error};
+use crate::report::{self, KeyView, Notice, Voice};
 use crate::settings::{Settings, StoreSettings};
-use crate::store::StoreError::{Cancelled, HostExhausted, Indeterminate, Unavailable};
+use crate::store::StoreError::Cancelled;
 use crate::store::{Look, Reply, Store};
-use crate::text::{safe_json, short};
+use crate::text::safe_json;
 use crate::{sys, timing};
 
 /// The longest pause between retries.
@@ -23,18 +22,6 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long to wait for a blocked stderr.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// SIGINT interrupted the subcommand.
-#[derive(Clone, Copy, Debug)]
-pub struct Interrupted;
-
-impl fmt::Display for Interrupted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("interrupted")
-    }
-}
-
-impl std::error::Error for Interrupted {}
 
 /// Makes SIGINT fire `cancel` instead of killing the process.
 pub(super) fn catch_sigint(cancel: &Cancel) -> Result<(), Error> {
@@ -57,7 +44,7 @@ impl<'a> Client<'a> {
         let cancel = Cancel::new().map_err(|error| Code::Os.error(format!("cannot create an eventfd: {error}")))?;
         let voice = Voice::new(settings.output);
         if let Some(warning) = &settings.warning {
-            voice.say(warning);
+            voice.say(&Notice::Warning(warning));
         }
         Ok(Self { store: settings.store.open(&cancel), settings: &settings.store, cancel, voice })
     }
@@ -78,24 +65,29 @@ impl<'a> Client<'a> {
         loop {
             let error = match send(self.store.as_mut(), (Boot::now() + limit).min(end)) {
                 Ok(reply) => return Ok(reply),
-                Err(Cancelled) => return Err(Interrupted.into()),
-                Err(error @ (Indeterminate(_) | Unavailable(_) | HostExhausted(_))) => error,
-                Err(error) => return Err(store_error(&error, timeout).into()),
+                Err(error) if error.is_transient() => error,
+                Err(error) => return Err(Error::from(error).into()),
             };
             if !is_reported && end.left() > pause && Boot::now().since(start) >= Duration::from_secs(1) {
                 is_reported = true;
-                self.voice.say(&format!("{error}; trying for another {}", short(end.left())));
+                self.voice.say(&Notice::Retrying(&error, end.left()));
             }
             self.sleep(pause.min(end.left()))?;
             if end.left().is_zero() {
-                return Err(store_error(&error, timeout).into());
+                let notice =
+                    Notice::NotDone { last: &error, within: timeout, advice: self.settings.url.advice(&error) };
+                return Err(error.code().error(notice.to_string()).into());
             }
             (pause, limit) = (timing::backoff(pause, LONGEST_PAUSE), timing::backoff(limit, timeout));
         }
     }
 
-    pub(super) fn sleep(&self, time: Duration) -> Result<(), Interrupted> {
-        if poll::wait(&[], &self.cancel, Boot::now() + time) == Woken::Cancelled { Err(Interrupted) } else { Ok(()) }
+    pub(super) fn sleep(&self, time: Duration) -> Result<(), Error> {
+        if poll::wait(&[], &self.cancel, Boot::now() + time) == Woken::Cancelled {
+            Err(Cancelled.into())
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn obey(&mut self, key: &Key, op: &Op) -> anyhow::Result<Said> {
@@ -139,14 +131,14 @@ impl<'a> Client<'a> {
     /// Names the store if none is configured, for users whose search came up empty.
     pub(super) fn note_default_store(&self) {
         if self.settings.unconfigured {
-            self.voice.say(&report::unconfigured(&self.store.name()));
+            self.voice.say(&Notice::Unconfigured(&self.store.name()));
         }
     }
 
     /// Suggests `rlock list` if a free key looks like a glob.
     pub(super) fn hint_at_list(&self, key: &str) {
         if key.contains(['*', '?', '[']) {
-            self.voice.say(&report::list_hint(key));
+            self.voice.say(&Notice::NotAPattern(key));
         }
     }
 

@@ -14,10 +14,10 @@ use super::client::{Client, catch_sigint};
 use crate::claim::{ClaimId, Entry, Op};
 use crate::exit::{Code, Error, Exit};
 use crate::key::Key;
-use crate::report::{ForeignView, HolderView, KeyView, inspect_hint};
+use crate::report::{Eviction, ForeignView, HolderView, KeyView, Notice, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
 use crate::store::{Foreign, Look, StoreError};
-use crate::text::{escape, quoted, shown};
+use crate::text::{escape, shown};
 
 /// What to remove from a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ enum Verdict {
 }
 
 /// A verdict and the message that explains it.
-type Explained = (Verdict, String);
+type Explained<'a> = (Verdict, Eviction<'a>);
 
 #[derive(Serialize)]
 struct ReleaseView<'a> {
@@ -100,10 +100,11 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
             client.hint_at_list(key);
         }
         if settings.output.json {
+            let why = case.notice(why).to_string();
             let view = ReleaseView { v: 1, key, store, outcome, code, why: &why, holders, foreign: foreign.as_ref() };
             client.print([view], String::new)?;
         } else {
-            client.voice.say(&why);
+            client.voice.say(&case.notice(why));
         }
         worst = worst.max(code);
     }
@@ -131,10 +132,10 @@ impl<'a> Case<'a> {
         let (view, name) = (client.view(key, &look), shown(key.as_str(), 120));
         let (is, was) = match (&view.holders[..], &view.foreign) {
             ([first, more @ ..], _) => {
-                let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+                let more = and_more(more.len());
                 (first.line() + &more, first.past() + &more)
             }
-            ([], Some(foreign)) => (foreign.line(), foreign.what.clone()),
+            ([], Some(foreign)) => (foreign.line.clone(), foreign.what.clone()),
             ([], None) => (String::new(), String::new()),
         };
         let case = Self { key, force, target: target(&look, force.claim), view, name, is, was, is_declined: false };
@@ -160,16 +161,20 @@ impl<'a> Case<'a> {
         Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
     }
 
-    fn carry_out(&self, client: &mut Client<'_>) -> anyhow::Result<Explained> {
-        let Self { name, is, was, .. } = self;
+    fn notice<'b>(&'b self, eviction: Eviction<'b>) -> Notice<'b> {
+        Notice::ForceRelease(self.key.as_str(), eviction)
+    }
+
+    fn carry_out(&self, client: &mut Client<'_>) -> anyhow::Result<Explained<'_>> {
+        let Self { is, was, .. } = self;
         Ok(match &self.target {
-            _ if self.is_declined => (Verdict::LeftAlone, format!("`{name}` is left alone")),
-            Target::Nothing => (Verdict::NotHeld, format!("`{name}` was not held")),
-            Target::Another => (Verdict::LeftAlone, format!("`{name}` is held by {is}, not by that claim; left alone")),
+            _ if self.is_declined => (Verdict::LeftAlone, Eviction::Declined),
+            Target::Nothing => (Verdict::NotHeld, Eviction::NotHeld),
+            Target::Another => (Verdict::LeftAlone, Eviction::OtherClaim { is }),
             Target::Foreign(found) => self.remove_foreign(client, found)?,
             &Target::Waiter(Entry { id, ttl_ms, .. }) => {
                 client.obey(self.key, &Op::Drop { id, ttl_ms })?;
-                (Verdict::WaiterRemoved, format!("claim {id} waited for `{name}`; removed"))
+                (Verdict::WaiterRemoved, Eviction::WaiterRemoved(id))
             }
             Target::Holders(targets) if self.force.now => {
                 for &Entry { id, ttl_ms, .. } in targets {
@@ -177,26 +182,20 @@ impl<'a> Case<'a> {
                     client.obey(self.key, &Op::Condemn { id, ttl_ms })?;
                     client.obey(self.key, &Op::Drop { id, ttl_ms })?;
                 }
-                let overlap = "two may run side by side until that command is stopped";
-                let risk = if may_run(targets) { overlap } else { "its command had ended" };
-                (Verdict::PassedAtOnce, format!("`{name}` was held by {was}; passed on at once: {risk}"))
+                (Verdict::PassedAtOnce, Eviction::PassedAtOnce { was, may_run: may_run(targets) })
             }
             Target::Holders(targets) => stop::stop_and_wait(client, self, targets)?,
         })
     }
 
-    fn remove_foreign(&self, client: &mut Client<'_>, found: &Foreign) -> anyhow::Result<Explained> {
-        let Self { key, name, is, was, .. } = self;
-        let left_alone = |why: String| Ok((Verdict::LeftAlone, format!("`{name}` {why}")));
+    fn remove_foreign(&self, client: &mut Client<'_>, found: &Foreign) -> anyhow::Result<Explained<'_>> {
+        let (Self { key, is, was, .. }, is_removable) = (self, !found.seen.is_empty());
         if !self.force.now {
-            let hint = if found.seen.is_empty() { "" } else { "; --now removes it, whatever it protects" };
-            return left_alone(format!("is held by {is}; left alone{hint}"));
+            return Ok((Verdict::LeftAlone, Eviction::Foreign { is, is_removable }));
         }
-        if found.seen.is_empty() {
-            let cli = client.settings.url.redis_cli(client.settings.options.password_file.is_some());
-            let hint =
-                cli.map(|cli| format!(" (to remove it: {cli} DEL {})", quoted(key.as_str()))).unwrap_or_default();
-            return left_alone(format!("is held by {is}, which rlock does not remove; left alone{hint}"));
+        if !is_removable {
+            let by_hand = client.settings.url.removal_command(key, &client.settings.options);
+            return Ok((Verdict::LeftAlone, Eviction::Unremovable { is, by_hand }));
         }
         // An unanswered attempt may have removed the lock, in which case the retry finds nothing.
         let mut is_unsure = false;
@@ -206,9 +205,9 @@ impl<'a> Case<'a> {
             reply
         })?;
         if removed || is_unsure && client.look(key)?.foreign.is_none() {
-            return Ok((Verdict::ForeignRemoved, format!("`{name}` was held by {was}; removed")));
+            return Ok((Verdict::ForeignRemoved, Eviction::ForeignRemoved { was }));
         }
-        left_alone(format!("has changed since it was shown; left alone ({})", inspect_hint(key.as_str())))
+        Ok((Verdict::LeftAlone, Eviction::Changed))
     }
 }
 

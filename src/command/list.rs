@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::client::{Client, Interrupted, catch_sigint};
+use super::client::{Client, catch_sigint};
 use crate::clock::Boot;
 use crate::exit::{Code, Exit};
 use crate::key::Key;
-use crate::report::{KeyView, aligned};
+use crate::report::{KeyView, Notice, aligned};
 use crate::settings::Settings;
 use crate::store::{Find, Look};
 use crate::sys;
@@ -44,8 +44,7 @@ fn search(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<BTre
                     let _ = catch_sigint(&cancel);
                 }
                 (redraw_at, is_drawn) = (Boot::now() + PROGRESS_EVERY, true);
-                let of = all.map(|all| format!(" of {all}")).unwrap_or_default();
-                voice.live(&format!("searched {searched}{of} keys, found {}", found.len()));
+                voice.live(&Notice::Searching { searched, all, found: found.len() });
                 return !cancel.is_fired();
             }
             Find::Searched(..) => {}
@@ -57,7 +56,7 @@ fn search(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<BTre
         voice.finish(PROGRESS_AFTER);
         // Restore the default action, so that Ctrl-C works while a pager blocks our output.
         sys::set_disposition(libc::SIGINT, false).map_err(|e| Code::Os.error(format!("cannot reset SIGINT: {e}")))?;
-        anyhow::ensure!(!cancel.is_fired(), Interrupted);
+        anyhow::ensure!(!cancel.is_fired(), Code::Interrupted.error("interrupted"));
     }
     done.map(|()| found)
 }

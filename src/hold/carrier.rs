@@ -1,5 +1,5 @@
-//! The thread of one store: it sends, listens and rests as its claims want it, so that the thread that owns the deadline
-//! never waits for a store.
+//! The thread of one store. It sends, listens and sleeps for its claimants, so that the main thread, which owns the
+//! deadline, never waits for a store.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,11 +21,11 @@ use crate::store::{Store, StoreError};
 /// A claim and its key.
 pub(crate) type Member = (Key, Claimant);
 
-/// The thread's own end.
+/// The thread's state.
 struct Carrier {
     store: Box<dyn Store>,
     members: Vec<Member>,
-    /// Who sent last.
+    /// The member that sent last.
     last: usize,
     cancel: Cancel,
     orders: Receiver<(usize, Order)>,
@@ -33,70 +33,71 @@ struct Carrier {
     notifier: Notifier,
 }
 
-/// The other end, for the thread that owns the deadline.
+/// The main thread's side of the carrier.
 pub(crate) struct Handle {
     orders: Sender<(usize, Order)>,
     news: Receiver<(usize, News)>,
     notifier: Cancel,
     cancel: Cancel,
     party: Party,
-    /// What the party tells and nobody has read.
+    /// The party's unread news.
     told: VecDeque<News>,
+    is_over: bool,
 }
 
-/// Notifies of each word, and once more when the thread ends, however it ends.
+/// Wakes the main thread for each piece of news, and when the carrier ends, even by a panic.
 struct Notifier(Cancel);
 
-impl Notifier {
-    fn notify(&self) {
+impl Drop for Notifier {
+    fn drop(&mut self) {
         self.0.fire();
     }
 }
 
-impl Drop for Notifier {
-    fn drop(&mut self) {
-        self.notify();
-    }
-}
-
-/// Starts the thread of a store, whose `cancel` it is, for `party`, which has these members.
+/// Starts the thread that serves the `members` of `party`. `cancel` is the one that `store` was opened with.
 pub(crate) fn start(store: Box<dyn Store>, members: Vec<Member>, cancel: Cancel, party: Party) -> io::Result<Handle> {
     let notifier = Cancel::new()?;
     let (order_to, orders) = channel();
     let (news, news_from) = channel();
-    let cancel_for = cancel.clone();
+    let (cancel_for, told) = (cancel.clone(), VecDeque::new());
     let last = members.len() - 1;
     let mut carrier = Carrier { store, members, last, cancel, orders, news, notifier: Notifier(notifier.clone()) };
     thread::Builder::new().name("renewal".into()).spawn(move || while carrier.turn() {})?;
-    Ok(Handle { orders: order_to, news: news_from, notifier, cancel: cancel_for, party, told: VecDeque::new() })
+    Ok(Handle { orders: order_to, news: news_from, notifier, cancel: cancel_for, party, told, is_over: false })
 }
 
 impl Handle {
-    /// Gives an order to all; what the thread does at that moment ends at once.
+    /// Gives an order to every member, and interrupts the carrier's current request or wait.
     pub(crate) fn order(&mut self, order: Order) {
         let wants = self.party.order(order);
         self.carry_out(wants);
     }
 
-    /// Has all leave the queue or release, and waits for that until `by`.
+    /// Orders every member to leave the queue or release, and waits for that until `by`.
     pub(crate) fn give_up(&mut self, by: Boot) {
         self.order(Order::Release { by, keep_until: None });
         while self.news.recv_timeout(by.left()).is_ok() {}
     }
 
-    /// The next word: `Ok(None)` if there is none now, an error if the thread is gone and all was read.
-    pub(crate) fn next(&mut self) -> Result<Option<News>, ThreadGone> {
-        while self.told.is_empty() {
+    /// The next news, if there is any; an error, once, if the thread ended before its last word.
+    pub(crate) fn next(&mut self) -> Option<Result<News, ThreadGone>> {
+        while !self.is_over {
+            if let Some(news) = self.told.pop_front() {
+                self.is_over = matches!(news, News::NotObtained(_) | News::Released(_));
+                return Some(Ok(news));
+            }
             match self.news.try_recv() {
                 Ok((member, news)) => {
                     let wants = self.party.heard(member, news, Boot::now());
                     self.carry_out(wants);
                 }
-                Err(TryRecvError::Empty) => return Ok(None),
-                Err(TryRecvError::Disconnected) => return Err(ThreadGone),
+                Err(error) => {
+                    self.is_over = error == TryRecvError::Disconnected;
+                    return self.is_over.then_some(Err(ThreadGone));
+                }
             }
         }
-        Ok(self.told.pop_front())
+        None
     }
 
     fn carry_out(&mut self, wants: Vec<Wants>) {
@@ -105,7 +106,7 @@ impl Handle {
             match one {
                 Wants::Tell(news) => self.told.push_back(news),
                 Wants::Order(member, order) => {
-                    // Without a thread there is nobody to obey; the supervisor hears of that.
+                    // If the thread is gone, `next` reports that.
                     let _ = self.orders.send((member, order));
                     has_ordered = true;
                 }
@@ -116,15 +117,14 @@ impl Handle {
         }
     }
 
-    /// To be called before reading: from now on it notifies of what comes.
+    /// Resets the descriptor. Call it before reading the news.
     pub(crate) fn clear(&self) {
         self.notifier.clear();
     }
-}
 
-impl AsFd for Handle {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.notifier.as_fd()
+    /// The descriptor that becomes readable when there is news; `None` after the last.
+    pub(crate) fn fd(&self) -> Option<BorrowedFd<'_>> {
+        (!self.is_over).then(|| self.notifier.as_fd())
     }
 }
 
@@ -133,7 +133,7 @@ impl AsFd for Handle {
 pub(crate) struct ThreadGone;
 
 impl Carrier {
-    /// One request or one wait. Whoever sent last is served last. False when nothing more is due.
+    /// Performs one request or one wait, serving the members round-robin. Returns false when all are finished.
     fn turn(&mut self) -> bool {
         let now = Boot::now();
         let line = self.store.line();
@@ -170,7 +170,7 @@ impl Carrier {
         true
     }
 
-    /// Sends the request of one. A line that is silent is so for all: what others would send just now counts as tried.
+    /// Sends one member's request. A silent store is silent for all, so the others' due requests fail with it.
     fn send(&mut self, at: usize, request: &Request, by: Boot) {
         self.last = at;
         let (key, _) = &self.members[at];
@@ -180,7 +180,7 @@ impl Carrier {
             Request::Look => self.store.look(key, by).map(Heard::Look),
         };
         let (times, line) = ((sent, Boot::now()), self.store.line());
-        let failed = reply.as_ref().err().filter(|trouble| matches!(trouble, StoreError::Indeterminate(_))).cloned();
+        let failed = reply.as_ref().err().filter(|error| matches!(error, StoreError::Indeterminate(_))).cloned();
         let is_interrupted = matches!(reply, Err(StoreError::Cancelled));
         let store = &self.store;
         let rest = |position, lapse| store.rest(position, lapse);
@@ -196,14 +196,14 @@ impl Carrier {
         }
     }
 
-    /// Listens for those members. It is then that a store turns out to be one that does not call.
+    /// Waits for a wake-up for any of these members. A store finds out here whether it can deliver wake-ups.
     fn listen(&mut self, listeners: &[usize], until: Boot) {
         let claims: Vec<(&Key, ClaimId)> =
             listeners.iter().map(|at| (&self.members[*at].0, self.members[*at].1.id())).collect();
         let called = self.store.wait(&claims, until);
         if let Some(warning) = self.store.warning() {
             let _ = self.news.send((listeners[0], News::Warning(warning)));
-            self.notifier.notify();
+            self.notifier.0.fire();
         }
         let now = Boot::now();
         let is_interrupted = matches!(called, Err(StoreError::Cancelled));
@@ -216,14 +216,14 @@ impl Carrier {
         }
     }
 
-    /// Does nothing until then, or until an order comes.
+    /// Sleeps until then, or until an order arrives.
     fn rest(&mut self, until: Option<Boot>) {
         if poll::wait(&[], &self.cancel, until.unwrap_or(Boot::at(Duration::MAX))) == Woken::Cancelled {
             self.interrupted();
         }
     }
 
-    /// Makes the store usable again, and passes the order on that came. A main thread that is gone means: end.
+    /// Clears the cancel and delivers the pending orders. If the main thread is gone, all members stop.
     fn interrupted(&mut self) {
         self.cancel.clear();
         let now = Boot::now();
@@ -243,7 +243,7 @@ impl Carrier {
             for news in claimant.news() {
                 // A main thread that no longer listens is about to end.
                 let _ = self.news.send((at, news));
-                self.notifier.notify();
+                self.notifier.0.fire();
             }
         }
     }
@@ -258,7 +258,7 @@ mod tests {
     use crate::hold::claimant::Terms;
     use crate::store::{Can, Find, Foreign, Line, Look, Reply};
 
-    /// A store that gives one answer to all, and whom it was given.
+    /// A store that fails every request with one error, and records which claims asked.
     struct Deaf(StoreError, Arc<Mutex<Vec<ClaimId>>>);
 
     impl Store for Deaf {
@@ -296,8 +296,8 @@ mod tests {
         }
     }
 
-    /// Three claims at once on such a store, after so many turns: who has sent, and how often each has told of silence.
-    fn after(turns: usize, trouble: StoreError) -> (Vec<ClaimId>, [usize; 3]) {
+    /// Runs three claims for `turns`. Returns the senders, and how often each claim reported silence.
+    fn after(turns: usize, error: StoreError) -> (Vec<ClaimId>, [usize; 3]) {
         let sent = Arc::new(Mutex::new(Vec::new()));
         let member = |at: u128| {
             let (id, limit, record) = (ClaimId::from_bits(at), Limit::EXCLUSIVE, String::new());
@@ -308,7 +308,7 @@ mod tests {
         let (_orders, orders) = channel();
         let (news, heard) = channel();
         let notifier = Notifier(Cancel::new().unwrap());
-        let (store, members) = (Box::new(Deaf(trouble, Arc::clone(&sent))), (0..3).map(member).collect());
+        let (store, members) = (Box::new(Deaf(error, Arc::clone(&sent))), (0..3).map(member).collect());
         let mut carrier = Carrier { store, members, last: 2, cancel: Cancel::new().unwrap(), orders, news, notifier };
         assert!((0..turns).all(|_| carrier.turn()));
         let mut silences = [0; 3];

@@ -1,8 +1,7 @@
-//! One claim, from its first ask to its last word: what is due next, as pure decisions over instants.
+//! One claim, from its first ask to its last word, as a pure state machine.
 //!
-//! [`Claimant::next`] says what is due; [`Claimant::heard`] and [`Claimant::listened`] take what came of it, and
-//! [`Claimant::interrupted`] what the thread that owns the deadline wants. `carrier.rs` carries it out on a store, the
-//! simulator on a simulated one.
+//! [`Claimant::next`] says what is due, [`Claimant::heard`] and [`Claimant::listened`] take the result, and
+//! [`Claimant::interrupted`] takes the main thread's orders. The carrier drives the machine, and so does the simulator.
 
 mod asking;
 mod holding;
@@ -19,12 +18,12 @@ use crate::clock::{Boot, ms};
 use crate::store::{Line, Look, Reply, StoreError};
 use crate::timing;
 
-/// What a claim asks for, and how long.
+/// What a claim asks for, and how patiently.
 #[derive(Clone, Debug)]
 pub struct Terms {
-    /// What is asked.
+    /// The request.
     pub ask: Ask,
-    /// How long to wait for the key; none for ever. Zero with `ask.wait` false.
+    /// How long to wait for the key; `None` is for ever. Zero if `ask.wait` is false.
     pub wait: Option<Duration>,
     /// How long the store may be silent.
     pub store_timeout: Duration,
@@ -59,37 +58,37 @@ pub enum Heard {
 /// What is due.
 #[derive(Debug)]
 pub enum Due {
-    /// Nothing before this instant.
+    /// Sleep until this instant.
     Rest(Boot),
-    /// This request, whose answer counts until the instant.
+    /// Send this request, and time out at this instant.
     Send(Request, Boot),
-    /// To hear until this instant whether something may have changed.
+    /// Listen for a wake-up until this instant.
     Listen(Boot),
-    /// To wait for an order.
+    /// Wait for an order.
     Await,
-    /// Nothing more.
+    /// The claim is finished.
     Over,
 }
 
-/// What follows on a look at a key that something foreign holds.
+/// The step after a look at a foreign holder.
 #[derive(Clone, Copy, Debug)]
 enum Then {
-    /// The wait goes on: at this place, until then.
+    /// Keep waiting at this position, and ask again at `until`.
     Wait { position: usize, until: Boot },
-    /// It ends.
+    /// Give up.
     Leave,
 }
 
 #[derive(Debug)]
 enum Phase {
-    /// Others of its set are asked for first.
+    /// Earlier members of the party must be granted first.
     Ahead,
     Asking,
     LookingAtForeign {
         began: Boot,
         then: Then,
     },
-    /// The wait is over; the drop is on its way until `by`.
+    /// The wait is over; the drop times out at `by`.
     Leaving {
         end: End,
         by: Boot,
@@ -108,37 +107,37 @@ enum Phase {
     Over,
 }
 
-/// The claim.
+/// The state of one claim.
 #[derive(Debug)]
 pub struct Claimant {
     terms: Terms,
     phase: Phase,
-    /// Nothing is due before.
+    /// Nothing is due before this instant.
     not_before: Boot,
-    /// Until when it listens before the next ask.
+    /// When listening ends and the next ask is due.
     listen: Option<Boot>,
     began: Boot,
     /// When the store last answered an ask; the beginning if it never did.
     answered: Boot,
     has_asked: bool,
-    /// Something of this claim may be in the store: it waits there, or a request was never answered.
-    may_be_known: bool,
+    /// The store may know this claim: it is queued there, or a request went unanswered.
+    may_be_queued: bool,
     pause: Duration,
-    /// The limit of a try while no round trip was ever measured: it doubles, so that a slow store is heard at last.
+    /// The timeout of a try until a round trip has been measured. It doubles, so that a slow store gets through.
     first_try_limit: Duration,
     /// The store has said that the key is held.
     heard_busy: bool,
-    /// How often a grant was answered too late to be used.
+    /// How many grants arrived too late to be used.
     late: u32,
     last: StoreError,
-    /// Who holds the key, or what.
+    /// The current holders.
     held: Look,
-    /// When the store was last asked what it is that is foreign.
+    /// When a foreign holder was last looked at.
     looked: Option<Boot>,
     pace: Pace,
-    /// How long the try that is under way may take.
+    /// The timeout of the current try.
     limit: Duration,
-    /// The round trips by which the line is judged.
+    /// The first round trips, for the warning about a short ttl.
     round_trips: Vec<Option<Duration>>,
     clock: StoreClock,
     news: Vec<News>,
@@ -157,7 +156,7 @@ impl Claimant {
             began,
             answered: began,
             has_asked: false,
-            may_be_known: false,
+            may_be_queued: false,
             pause: timing::FIRST_PAUSE,
             first_try_limit: timing::waiter_try_limit(None, false),
             heard_busy: false,
@@ -172,7 +171,7 @@ impl Claimant {
         }
     }
 
-    /// The same for a claim whose turn comes later: it waits for [`Order::Ask`]. Its wait runs from `began` all the same.
+    /// A claim that waits for [`Order::Ask`] before it asks. Its `--wait` still counts from `began`.
     pub fn ahead(terms: Terms, began: Boot) -> Self {
         Self { phase: Phase::Ahead, ..Self::new(terms, began) }
     }
@@ -182,7 +181,7 @@ impl Claimant {
         self.terms.ask.id
     }
 
-    /// What there is to tell, once.
+    /// Takes the pending news.
     pub fn news(&mut self) -> Vec<News> {
         mem::take(&mut self.news)
     }
@@ -199,7 +198,7 @@ impl Claimant {
                     return Due::Listen(until);
                 }
                 self.listen = None;
-                if let Some(end) = self.is_over(now, line) {
+                if let Some(end) = self.timed_out(now, line) {
                     self.leave(end, now);
                     return self.next(now, line);
                 }
@@ -210,7 +209,8 @@ impl Claimant {
             Phase::Holding { number } => {
                 let number = *number;
                 if now < self.pace.due() {
-                    // Nobody has listened since the last answer, and whoever closed the line may have forgotten the claim.
+                    // The connection is down, so a wake-up may be lost, and a restarted server may have forgotten the
+                    // claim.
                     if !line.is_up {
                         self.pace.listener_lost(now);
                     }
@@ -234,8 +234,7 @@ impl Claimant {
         }
     }
 
-    /// A request that was sent at `sent` came to this. `rest` says how long the waiter at a place rests at most, from the
-    /// time to the next end of a holder's lease.
+    /// Takes the reply to the request sent at `sent`. `rest` is [`Store::rest`](crate::store::Store::rest).
     pub fn heard(
         &mut self,
         (sent, now): (Boot, Boot),
@@ -249,32 +248,31 @@ impl Claimant {
                 match reply {
                     Ok(Heard::Said(Said::Ask(answer))) => self.answered(sent, now, line, rest, answer),
                     Ok(_) => {}
-                    Err(trouble) => self.not_answered(sent, now, trouble),
+                    Err(error) => self.not_answered(sent, now, error),
                 }
             }
             Phase::LookingAtForeign { .. } => self.looked(now, line, reply),
             Phase::Leaving { is_repeated, .. } => {
-                // An order may cut it off: it is sent once more.
+                // If an order interrupts the drop, send it once more.
                 let is_first = !mem::replace(is_repeated, true);
-                let trouble = reply.err();
-                if !is_first || trouble != Some(StoreError::Cancelled) {
-                    self.left(now, trouble);
+                let error = reply.err();
+                if !is_first || error != Some(StoreError::Cancelled) {
+                    self.dropped(now, error);
                 }
             }
             Phase::Holding { .. } => match reply {
                 Ok(Heard::Said(Said::Renew(renewal))) => self.renewed(sent, line, renewal),
                 Ok(_) | Err(StoreError::Cancelled) => {}
-                // Not known is not lost, and a refused login may be a password that is just being changed: the deadline
-                // decides.
-                Err(trouble) => {
+                // An error is not a loss: even a refused login may be a password rotation. The deadline decides.
+                Err(error) => {
                     self.pace.failed(sent, now, self.limit);
-                    self.news.push(News::NotRenewed(trouble.to_string()));
-                    self.judge(line);
-                    self.watch(line);
+                    self.news.push(News::NotRenewed(error.to_string()));
+                    self.check_round_trips(line);
+                    self.check_clock(line);
                 }
             },
             Phase::LookingAtLoss(loss) => {
-                let look = if let Ok(Heard::Look(look)) = reply { Some(look) } else { None };
+                let look = if let Ok(Heard::Look(look)) = reply { Some(Box::new(look)) } else { None };
                 self.news.push(News::Lost(*loss, look));
                 self.phase = Phase::Lost;
             }
@@ -283,24 +281,20 @@ impl Claimant {
         }
     }
 
-    /// It has listened until now, at most until `until`: whether something may have changed for this claim.
+    /// Takes the result of listening, which was to last `until`: whether this claim was woken.
     pub fn listened(&mut self, now: Boot, until: Boot, called: Reply<bool>) {
         let is_asking = matches!(self.phase, Phase::Asking);
         let listened_to = self.listen.take().unwrap_or(until);
         match called {
             Ok(true) if !is_asking => self.pace.hurry(now),
-            // Another claim's call, or the end of a turn: it goes on listening.
+            // The wake-up or the timeout was another claim's: keep listening.
             Ok(false) if is_asking && now < listened_to => self.listen = Some(listened_to),
             Ok(_) | Err(StoreError::Cancelled) => {}
-            Err(StoreError::Refused(text)) if is_asking => self.leave(End::Refused(text), now),
-            Err(StoreError::Config(text)) if is_asking => self.leave(End::Config(text), now),
-            Err(StoreError::ProcessLimit(text)) if is_asking => self.leave(End::Limit(text), now),
+            Err(error) if is_asking && !error.is_transient() => self.leave(End::Failed(error), now),
             Err(_) if is_asking => self.not_before = listened_to,
-            // A wake-up is only a hint: without it the next renewal tells.
-            Err(StoreError::Refused(_) | StoreError::Config(_) | StoreError::ProcessLimit(_)) => {
-                self.not_before = self.pace.due();
-            }
-            // The store may have been started again without what it knew, and a call may have been lost.
+            // A wake-up is only a hint; the next renewal brings the same news.
+            Err(error) if !error.is_transient() => self.not_before = self.pace.due(),
+            // The server may have restarted without its data, and a wake-up may be lost.
             Err(_) => {
                 self.pace.listener_lost(now);
                 self.not_before = self.pace.due();
@@ -308,7 +302,7 @@ impl Claimant {
         }
     }
 
-    /// Whatever it waited for was interrupted: by this order, or by nothing that concerns it.
+    /// The current request or wait was interrupted, by this order or by none for this claim.
     pub fn interrupted(&mut self, order: Option<Order>, now: Boot) {
         let is_delayed = matches!(self.phase, Phase::Asking) && !self.has_asked;
         let Some(order) = order else {
@@ -320,10 +314,10 @@ impl Claimant {
         self.not_before = now;
         match (&self.phase, order) {
             (Phase::Ahead, Order::Ask) => (self.phase, self.answered) = (Phase::Asking, now),
-            (Phase::Asking | Phase::LookingAtForeign { .. }, Order::Leave) => self.ends(End::GivenUp),
+            (Phase::Asking | Phase::LookingAtForeign { .. }, Order::Leave) => self.end(End::GivenUp),
             (Phase::Asking | Phase::LookingAtForeign { .. }, Order::Release { .. }) => {
                 // The interrupted request may have reached the store.
-                self.may_be_known = self.has_asked;
+                self.may_be_queued = self.has_asked;
                 self.leave(End::GivenUp, now);
             }
             (Phase::Ahead, _) | (Phase::Holding { .. } | Phase::LookingAtLoss(_) | Phase::Lost, Order::Leave) => {

@@ -1,7 +1,7 @@
-//! When to signal, when to kill: the whole life of a lease as pure decisions over instants.
+//! When to signal and when to kill: the life of a lease as a pure state machine.
 //!
-//! [`Lease`] knows the deadline and says what must be done to the command; it lives on the thread that owns the deadline,
-//! which never does anything without a time limit.
+//! [`Lease`] knows the deadline and says what to do to the command. It lives on the main thread, which never blocks
+//! without a timeout.
 //!
 //! The one formula: **deadline = send time of the answered request + min(left, ttl) − margin**. A request without an
 //! answer moves nothing.
@@ -23,23 +23,23 @@ pub enum OnLost {
     Warn,
 }
 
-/// What a lease is timed by.
+/// The timing of a lease.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     /// How long a renewal lasts.
     pub ttl: Duration,
     /// The time between the first signal and KILL.
     pub grace: Duration,
-    /// What to do when it is about to be lost.
+    /// What to do when the lease is about to be lost.
     pub on_lost: OnLost,
 }
 
 /// Why a lease is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// It could not be renewed in time.
+    /// No renewal succeeded in time.
     Late,
-    /// The store says that the claim holds no more.
+    /// The store says that the claim no longer holds.
     Gone,
     /// Somebody condemned the claim (`force-release`).
     Condemned,
@@ -48,11 +48,11 @@ pub enum Loss {
 /// What must be done to the command now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Say that the lease will be lost: renewed last by a request of `since`, it ends for the command at `ends`.
+    /// Warn that the lease will be lost.
     AtRisk {
-        /// When the last request that was answered had been sent.
+        /// When the last answered request was sent.
         since: Boot,
-        /// When the first of what follows is due.
+        /// When the `--on-lost` action is due.
         ends: Boot,
     },
     /// The whole tree gets the signal.
@@ -64,14 +64,14 @@ pub enum Act {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum LeaseState {
     Held,
     /// The first signal is out: there is no way back.
     Signalled {
         loss: Loss,
         kill_at: Boot,
     },
-    /// Nothing more is to be done.
+    /// Nothing is left to do.
     Over,
 }
 
@@ -80,19 +80,19 @@ enum Phase {
 pub struct Lease {
     plan: Plan,
     deadline: Boot,
-    /// When the last request that was answered had been sent.
+    /// When the last answered request was sent.
     sent: Boot,
-    /// It was said that this is long ago.
-    is_told: bool,
-    /// How many processes and threads the command's tree had when it was counted last.
+    /// [`Act::AtRisk`] was returned since the last renewal.
+    has_warned: bool,
+    /// The number of processes and threads in the command's tree at the last count.
     tasks: usize,
-    phase: Phase,
+    state: LeaseState,
 }
 
 impl Lease {
-    /// The lease that a request sent at `sent` was answered with: `left` of it were left then.
+    /// The lease granted to the request sent at `sent`, with `left` remaining at the store.
     pub fn granted(plan: Plan, sent: Boot, left: Duration) -> Self {
-        Self { plan, deadline: plan.deadline(sent, left), sent, is_told: false, tasks: 0, phase: Phase::Held }
+        Self { plan, deadline: plan.deadline(sent, left), sent, has_warned: false, tasks: 0, state: LeaseState::Held }
     }
 
     /// The instant after which nobody may act as holder.
@@ -105,27 +105,27 @@ impl Lease {
         self.deadline + timing::margin(self.plan.ttl)
     }
 
-    /// Whether the command may still be started or go on: no signal is due.
+    /// Whether the command may still start or continue: no signal is due.
     pub fn is_held(&self, now: Boot) -> bool {
-        self.phase == Phase::Held && now < self.first_due()
+        self.state == LeaseState::Held && now < self.first_due()
     }
 
     /// A renewal that was sent at `sent` was answered. It never shortens the lease and never takes back a signal.
     pub fn renewed(&mut self, sent: Boot, left: Duration) {
         self.deadline = self.deadline.max(self.plan.deadline(sent, left));
         if sent > self.sent {
-            (self.sent, self.is_told) = (sent, false);
+            (self.sent, self.has_warned) = (sent, false);
         }
     }
 
-    /// The command's tree has so many processes and threads: the more, the earlier it must be killed to be dead in time.
+    /// Records the number of processes and threads in the tree. A larger tree must be killed earlier.
     pub fn counted(&mut self, tasks: usize) {
         self.tasks = tasks;
     }
 
-    /// The store's definite word that the lease is lost.
+    /// The store confirmed that the lease is lost.
     pub fn lost(&mut self, loss: Loss, now: Boot) -> Option<Act> {
-        if self.phase != Phase::Held {
+        if self.state != LeaseState::Held {
             return None;
         }
         match self.plan.on_lost {
@@ -135,37 +135,37 @@ impl Lease {
         }
     }
 
-    /// What is due at `now`. To be asked first after every pause, before anything else.
+    /// What is due at `now`. Call this first after every pause.
     pub fn due(&mut self, now: Boot) -> Option<Act> {
-        match self.phase {
-            Phase::Held if now < self.first_due() => self.at_risk(now),
-            Phase::Held => match self.plan.on_lost {
+        match self.state {
+            LeaseState::Held if now < self.first_due() => self.at_risk(now),
+            LeaseState::Held => match self.plan.on_lost {
                 OnLost::Warn => Some(self.over(Act::Warn(Loss::Late))),
                 OnLost::Terminate if now < self.kill_by_deadline() => Some(self.signal(Loss::Late, now)),
                 OnLost::Terminate | OnLost::Kill => Some(self.over(Act::Kill(Loss::Late))),
             },
-            Phase::Signalled { loss, kill_at } if now >= kill_at => Some(self.over(Act::Kill(loss))),
-            Phase::Signalled { .. } | Phase::Over => None,
+            LeaseState::Signalled { loss, kill_at } if now >= kill_at => Some(self.over(Act::Kill(loss))),
+            LeaseState::Signalled { .. } | LeaseState::Over => None,
         }
     }
 
     /// When [`Lease::due`] has something to say next.
     pub fn next_at(&self) -> Option<Boot> {
-        match self.phase {
-            Phase::Held if self.is_told => Some(self.first_due()),
-            Phase::Held => Some(self.risk_at()),
-            Phase::Signalled { kill_at, .. } => Some(kill_at),
-            Phase::Over => None,
+        match self.state {
+            LeaseState::Held if self.has_warned => Some(self.first_due()),
+            LeaseState::Held => Some(self.risk_at()),
+            LeaseState::Signalled { kill_at, .. } => Some(kill_at),
+            LeaseState::Over => None,
         }
     }
 
-    /// What the keeper is to do should rlock not be able to; none where nothing is to be done.
+    /// When the keeper must act if rlock cannot; `None` if it never must.
     pub fn instants(&self) -> Option<Instants> {
-        match (self.phase, self.plan.on_lost) {
-            (Phase::Signalled { kill_at, .. }, _) => Some(Instants { signal_at: None, kill_at }),
-            (Phase::Over, _) | (_, OnLost::Warn) => None,
-            (Phase::Held, OnLost::Kill) => Some(Instants { signal_at: None, kill_at: self.kill_by_deadline() }),
-            (Phase::Held, OnLost::Terminate) => {
+        match (self.state, self.plan.on_lost) {
+            (LeaseState::Signalled { kill_at, .. }, _) => Some(Instants { signal_at: None, kill_at }),
+            (LeaseState::Over, _) | (_, OnLost::Warn) => None,
+            (LeaseState::Held, OnLost::Kill) => Some(Instants { signal_at: None, kill_at: self.kill_by_deadline() }),
+            (LeaseState::Held, OnLost::Terminate) => {
                 Some(Instants { signal_at: Some(self.first_due()), kill_at: self.kill_by_deadline() })
             }
         }
@@ -179,18 +179,18 @@ impl Lease {
         }
     }
 
-    /// The last sixth of the time from the last renewal to the first signal: for a ttl of 30 s after 20 s, with 4 left.
-    /// A renewal was due at a third of the ttl, and tried ever since.
+    /// The warning comes a sixth before the first signal, counted from the last renewal: at 20 s of a 30 s ttl, with 4
+    /// s left. By then renewals have been failing since ttl/3.
     fn risk_at(&self) -> Boot {
         let first_due = self.first_due();
         first_due.before(first_due.since(self.sent) / 6)
     }
 
     fn at_risk(&mut self, now: Boot) -> Option<Act> {
-        if self.is_told || now < self.risk_at() {
+        if self.has_warned || now < self.risk_at() {
             return None;
         }
-        self.is_told = true;
+        self.has_warned = true;
         Some(Act::AtRisk { since: self.sent, ends: self.first_due() })
     }
 
@@ -198,15 +198,15 @@ impl Lease {
         self.deadline.before(timing::slack(self.plan.ttl, self.tasks))
     }
 
-    /// KILL follows at the signal + grace, whatever a renewal says later, and in no case after the deadline allows.
+    /// KILL follows after the grace, whatever later renewals say, and never later than the deadline allows.
     fn signal(&mut self, loss: Loss, now: Boot) -> Act {
         let kill_at = (now + self.plan.grace).min(self.kill_by_deadline().max(now));
-        self.phase = Phase::Signalled { loss, kill_at };
+        self.state = LeaseState::Signalled { loss, kill_at };
         Act::Signal(loss)
     }
 
     fn over(&mut self, act: Act) -> Act {
-        self.phase = Phase::Over;
+        self.state = LeaseState::Over;
         act
     }
 }
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_at_risk_is_told_of_once_until_it_is_renewed() {
+    fn a_lease_at_risk_is_reported_once_until_it_is_renewed() {
         let mut lease = lease(OnLost::Terminate);
         // 24,398 − 24,398/6 = 20,331.67.
         assert!(lease.next_at() > Some(at(20_331)) && lease.next_at() < Some(at(20_332)));
@@ -317,14 +317,14 @@ mod tests {
     }
 
     #[test]
-    fn a_late_word_of_loss_never_postpones_the_kill() {
+    fn late_news_of_a_loss_never_postpones_the_kill() {
         let mut lease = lease(OnLost::Terminate);
         assert_eq!(lease.lost(Loss::Gone, at(29_000)), Some(Act::Signal(Loss::Gone)));
         assert_eq!(lease.next_at(), Some(at(29_398)));
     }
 
     #[test]
-    fn kill_skips_the_signal_and_warn_only_says() {
+    fn kill_skips_the_signal_and_warn_only_warns() {
         let mut kill = lease(OnLost::Kill);
         assert_eq!(kill.instants(), Some(Instants { signal_at: None, kill_at: at(29_398) }));
         assert_eq!(kill.due(at(29_398)), Some(Act::Kill(Loss::Late)));

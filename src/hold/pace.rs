@@ -1,15 +1,15 @@
-//! When a claim is renewed next, and how tries that fail follow each other.
+//! The schedule of renewals and their retries.
 
 use std::time::Duration;
 
 use crate::clock::Boot;
 use crate::timing;
 
-/// When the renewal thread tries next, and how long a try may take.
+/// The schedule of one claim.
 #[derive(Clone, Debug)]
 pub(super) struct Pace {
     ttl: Duration,
-    /// When the last try that was answered had been sent.
+    /// When the last answered try was sent.
     sent: Boot,
     due: Boot,
     pause: Duration,
@@ -26,7 +26,7 @@ impl Pace {
         self.due
     }
 
-    /// When the last try that was answered had been sent.
+    /// When the last answered try was sent.
     pub(super) fn sent(&self) -> Boot {
         self.sent
     }
@@ -36,8 +36,8 @@ impl Pace {
         self.due = self.due.min(now);
     }
 
-    /// At `now` the listener was lost, and a condemnation may have been missed: the next try comes soon, a second after the
-    /// last one at the earliest. Tries that fail have their own pace.
+    /// The listener was lost, so a condemnation may have been missed: renew soon, but at least a second after the last
+    /// renewal. Failing tries keep their backoff.
     pub(super) fn listener_lost(&mut self, now: Boot) {
         if self.pause == timing::FIRST_PAUSE {
             let soon = (now + timing::FIRST_PAUSE).max(self.sent + timing::REFRESH);
@@ -50,8 +50,8 @@ impl Pace {
         *self = Self::new(self.ttl, sent);
     }
 
-    /// A try that began at `began` got no answer; one may take `limit`. A try that waited its whole limit is followed by
-    /// the next at once, one that failed sooner by a pause that doubles up to the limit.
+    /// The try that `began` then failed. After a timeout the next follows at once; after a quick failure there is a
+    /// pause that doubles up to `limit`.
     pub(super) fn failed(&mut self, began: Boot, now: Boot, limit: Duration) {
         self.due = now.max(began + self.pause);
         self.pause = timing::backoff(self.pause, limit);

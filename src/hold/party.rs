@@ -1,5 +1,5 @@
-//! Claims that are held together or not at all: taken one after the other, lost with the first that is lost, given back
-//! in reverse. To the rest of a run they are one claim, whose lease ends with the first that ends.
+//! Claims that are held together or not at all: taken in order, all lost if one is lost, released in reverse. The rest
+//! of a run sees one claim, whose lease is the shortest of all.
 
 use std::mem;
 use std::time::Duration;
@@ -11,20 +11,19 @@ use crate::timing;
 
 /// What a party wants done.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "a few of them live for a moment")]
 pub enum Wants {
-    /// The member is to be told this.
+    /// Give this member an order.
     Order(usize, Order),
-    /// The rest of the run is to hear this.
+    /// Pass this news to the rest of the run.
     Tell(News),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Member {
+enum Standing {
     /// Not asked for yet.
     Ahead,
     Asking,
-    /// Held, by an answer whose request was sent then and that left it so long.
+    /// Held; the last answered request was `sent` then and had `left` of the lease.
     Held {
         number: u64,
         sent: Boot,
@@ -34,30 +33,30 @@ enum Member {
     Over,
 }
 
-/// The set.
+/// The state of a set of claims.
 #[derive(Debug)]
 pub struct Party {
-    members: Vec<Member>,
+    members: Vec<Standing>,
     ttl: Duration,
-    /// How long the store of a member that is held may be silent while others are asked for.
+    /// How long a held member's store may be silent while later members wait.
     store_timeout: Duration,
-    /// How it ends without the whole set.
+    /// Why the party gave up.
     end: Option<End>,
     /// The rest of the run was told of the grant.
     is_granted: bool,
     is_lost: bool,
-    /// All were told to give up, or to release.
+    /// All members were ordered to give up or release.
     is_ordered: bool,
     release: Release,
-    /// What the rest of the run hears after the grant.
+    /// Warnings that wait for the grant.
     kept_back: Vec<News>,
 }
 
 impl Party {
-    /// A party of so many, in the order in which they are taken; the first is asked for.
+    /// A party of `count` members, numbered in the order of taking. The first is already asking.
     pub fn of(count: usize, ttl: Duration, store_timeout: Duration) -> Self {
-        let mut members = vec![Member::Ahead; count];
-        members[0] = Member::Asking;
+        let mut members = vec![Standing::Ahead; count];
+        members[0] = Standing::Asking;
         Self {
             members,
             ttl,
@@ -75,15 +74,15 @@ impl Party {
     pub fn heard(&mut self, at: usize, news: News, now: Boot) -> Vec<Wants> {
         match news {
             News::Granted { number, sent, left } => {
-                self.members[at] = Member::Held { number, sent, left };
-                let next = self.members.iter().position(|one| *one == Member::Ahead);
+                self.members[at] = Standing::Held { number, sent, left };
+                let next = self.members.iter().position(|one| *one == Standing::Ahead);
                 let Some(next) = next else { return self.starts(at, now) };
-                self.members[next] = Member::Asking;
+                self.members[next] = Standing::Asking;
                 vec![Wants::Order(next, Order::Ask)]
             }
             News::Renewed { sent, left, restored } => {
-                let Member::Held { number, .. } = self.members[at] else { return Vec::new() };
-                self.members[at] = Member::Held { number, sent, left };
+                let Standing::Held { number, .. } = self.members[at] else { return Vec::new() };
+                self.members[at] = Standing::Held { number, sent, left };
                 match self.least() {
                     Some((_, sent, left)) if self.is_granted => {
                         vec![Wants::Tell(News::Renewed { sent, left, restored })]
@@ -92,7 +91,7 @@ impl Party {
                 }
             }
             News::NotRenewed(why) if !self.is_granted => {
-                let Member::Held { sent, .. } = self.members[at] else { return Vec::new() };
+                let Standing::Held { sent, .. } = self.members[at] else { return Vec::new() };
                 let after = now.since(sent);
                 let is_silent = after >= self.store_timeout;
                 if is_silent {
@@ -106,7 +105,7 @@ impl Party {
                 Vec::new()
             }
             News::Lost(..) => {
-                self.members[at] = Member::Lost;
+                self.members[at] = Standing::Lost;
                 match (self.is_granted, mem::replace(&mut self.is_lost, true)) {
                     (true, false) => vec![Wants::Tell(news)],
                     (true, true) => Vec::new(),
@@ -114,11 +113,11 @@ impl Party {
                 }
             }
             News::NotObtained(end) => {
-                self.members[at] = Member::Over;
+                self.members[at] = Standing::Over;
                 self.gives_up(end, now)
             }
             News::Released(release) => {
-                self.members[at] = Member::Over;
+                self.members[at] = Standing::Over;
                 if badness(&release) > badness(&self.release) {
                     self.release = release;
                 }
@@ -128,28 +127,28 @@ impl Party {
         }
     }
 
-    /// The run's order to all. Those that hold and are to leave say no more.
+    /// Passes the run's order to every member. After [`Order::Leave`], held members send no more news.
     pub fn order(&mut self, order: Order) -> Vec<Wants> {
         let wants = self.orders(order);
         if order == Order::Leave {
-            let silent = |one: &&mut Member| matches!(one, Member::Held { .. } | Member::Lost);
-            self.members.iter_mut().filter(silent).for_each(|one| *one = Member::Over);
+            let silent = |one: &&mut Standing| matches!(one, Standing::Held { .. } | Standing::Lost);
+            self.members.iter_mut().filter(silent).for_each(|one| *one = Standing::Over);
         }
         wants
     }
 
     fn orders(&mut self, order: Order) -> Vec<Wants> {
         self.is_ordered = true;
-        self.members.iter_mut().filter(|one| **one == Member::Ahead).for_each(|one| *one = Member::Over);
-        // Whose carrier has not come to it says by itself that it is over.
+        self.members.iter_mut().filter(|one| **one == Standing::Ahead).for_each(|one| *one = Standing::Over);
+        // A member that has begun to ask reports its own end.
         (0..self.members.len()).rev().map(|at| Wants::Order(at, order)).collect()
     }
 
-    /// The member's answer was the last that was missed. The others' leases must be as fresh as that of a single claim
-    /// whose command is started: a renewal that is overdue is waited for.
+    /// Announces the grant if every member holds. The other leases must be as fresh as a single claim's would be, so an
+    /// overdue renewal delays the start.
     fn starts(&mut self, at: usize, now: Boot) -> Vec<Wants> {
-        let is_ready = |(other, one): (usize, &Member)| match one {
-            Member::Held { sent, .. } => other == at || now.since(*sent) < timing::renew_every(self.ttl),
+        let is_ready = |(other, one): (usize, &Standing)| match one {
+            Standing::Held { sent, .. } => other == at || now.since(*sent) < timing::renew_every(self.ttl),
             _ => false,
         };
         if self.end.is_some() || !self.members.iter().enumerate().all(is_ready) {
@@ -160,11 +159,11 @@ impl Party {
         granted.into_iter().chain(self.kept_back.drain(..)).map(Wants::Tell).collect()
     }
 
-    /// The first member's number, and the answer whose lease ends first.
+    /// The first member's number, and the lease that ends first.
     fn least(&self) -> Option<(u64, Boot, Duration)> {
         let held = || {
             self.members.iter().filter_map(|one| match one {
-                Member::Held { number, sent, left } => Some((*number, *sent, *left)),
+                Standing::Held { number, sent, left } => Some((*number, *sent, *left)),
                 _ => None,
             })
         };
@@ -180,7 +179,7 @@ impl Party {
     }
 
     fn is_over(&mut self) -> Option<Wants> {
-        if self.members.iter().any(|one| *one != Member::Over) {
+        if self.members.iter().any(|one| *one != Standing::Over) {
             return None;
         }
         let release = mem::replace(&mut self.release, Release::Done);
@@ -192,7 +191,7 @@ impl Party {
     }
 }
 
-/// Of several releases the worst is told.
+/// Ranks releases; the party reports the worst.
 fn badness(release: &Release) -> u8 {
     match release {
         Release::Done => 0,

@@ -1,31 +1,31 @@
-//! Sees a step of the store's clock, which ends every lease sooner or later than its holder counts.
+//! Detects a step of the store's clock, which makes leases expire sooner or later than their holders expect.
 //!
-//! The store read its clock somewhere between a request and its answer, so each answer tells within what bounds that
-//! clock is ahead of this host's. Bounds that lie apart by more than two clocks can drift are a step.
+//! The store reads its clock between a request and the reply, so each reply bounds the offset to this host's clock. A
+//! gap between two such ranges that drift cannot explain is a step.
 
 use std::time::Duration;
 
 use crate::clock::Boot;
 
-/// By how much the store's clock is ahead of this host's, in milliseconds.
+/// Bounds on how far the store's clock is ahead of this host's, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 struct Ahead {
     least: i64,
     most: i64,
 }
 
-/// The store's clock as its answers tell it.
+/// The store's clock as seen in its replies.
 #[derive(Debug, Default)]
 pub(super) struct StoreClock {
     last: Option<Ahead>,
 }
 
 impl StoreClock {
-    /// A request sent at `sent` was answered at `heard`, and the store's clock stood at `now_ms`. Returns by how many
-    /// milliseconds it has jumped since the last answer, if by more than `tolerated`: below that the margin covers it.
+    /// Takes the store's `now_ms` from a request that was `sent` and `heard` then. Returns the jump since the last
+    /// reply in milliseconds, if it exceeds `tolerated`, which the margin covers.
     pub(super) fn saw(&mut self, sent: Boot, heard: Boot, now_ms: u64, tolerated: Duration) -> Option<i64> {
         let ahead_of = |here: Boot| signed(u128::from(now_ms)) - signed(here.since_boot().as_millis());
-        // The grain of both clocks is a millisecond.
+        // Both clocks have a resolution of one millisecond.
         let now = Ahead { least: ahead_of(heard) - 1, most: ahead_of(sent) + 1 };
         let last = self.last.replace(now)?;
         let jump = if now.least > last.most { now.least - last.most } else { (now.most - last.least).min(0) };

@@ -1,18 +1,16 @@
-//! The report of `run`: one JSON object on one line, with which no outcome can be mistaken for another.
+//! The report of `run`: one line of JSON that states the outcome unambiguously.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
-use std::sync::mpsc;
-use std::thread::Builder;
 use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use serde::Serialize;
 
-use super::{HolderView, Who};
+use super::{HolderView, Who, within};
 use crate::claim::ClaimId;
 use crate::clock::wall_ms;
 use crate::exit::{Code, Error};
@@ -27,41 +25,41 @@ const LIMIT: Duration = Duration::from_secs(2);
 /// The report. Fields are only ever added.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// The version of this form.
+    /// The format version.
     pub v: u8,
     /// How the run ended. With --on-lost warn it can be lost although `code` is the command's own.
     pub outcome: Code,
     /// The exit code, as a shell shows it.
     pub code: u8,
-    /// The signal that the command or the wait ended by.
+    /// The signal that ended the command or the wait.
     pub signal: Option<i32>,
-    /// What was locked.
+    /// The key.
     pub key: String,
     /// This run's claim.
     pub claim: Option<ClaimId>,
-    /// Its fencing token.
+    /// The fencing token.
     pub token: Option<u64>,
     /// The store, without secrets.
     pub store: String,
-    /// How long the lock was waited for.
+    /// How long the run waited for the lock.
     pub waited_ms: u64,
-    /// How long it was held, if it was.
+    /// How long the run held the lock, if at all.
     pub held_ms: Option<u64>,
-    /// Until when `--hold-at-least` keeps it after the run, by the store's clock; none where it was given back.
+    /// When the lock kept by `--hold-at-least` expires, by the store's clock; null if it was released.
     pub kept_until_at: Option<String>,
     /// How often the lease was renewed.
     pub renewals: u64,
     /// How many processes of the command were left running.
-    pub left_running: u32,
+    pub left_running: usize,
     /// The processes that rlock could not end.
     pub unkilled: Vec<i32>,
-    /// Why, where the outcome needs a reason: the line that was said.
+    /// The message that explains the outcome, if it needs one.
     pub why: Option<String>,
-    /// Who was in the way, as `rlock inspect --json` shows a holder.
+    /// The conflicting holder, as in `rlock inspect --json`.
     pub holder: Option<HolderView>,
     /// When the run began, by this host's clock.
     pub began_at: String,
-    /// When it ended.
+    /// When the run ended.
     pub ended_at: Option<String>,
     /// Who ran it.
     #[serde(flatten)]
@@ -69,7 +67,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// A report of a run that came to nothing yet.
+    /// The report of a run that has only just begun.
     pub fn new(key: &Key, store: String) -> Self {
         Self {
             v: 1,
@@ -95,12 +93,12 @@ impl Report {
     }
 }
 
-/// Where the report goes, open.
+/// The open destination of the report.
 #[derive(Debug)]
 pub struct ReportFile(File);
 
 impl ReportFile {
-    /// Opens it. A descriptor is taken over, so this comes before rlock opens descriptors to keep.
+    /// Opens the destination. Call this before rlock opens descriptors of its own, since `fd:N` is taken over.
     pub fn open(target: &ReportTarget) -> Result<Self, Error> {
         let (opened, name) = match target {
             ReportTarget::File(path) => (append(path), path.display().to_string()),
@@ -114,25 +112,15 @@ impl ReportFile {
         })
     }
 
-    /// Writes it, in one write. Takes at most 2 s; an error is the rest of "the report …".
-    pub fn write(mut self, report: &Report) -> Result<(), String> {
+    /// Appends the report in one write, giving up after 2 s.
+    pub fn write(mut self, report: &Report) -> io::Result<()> {
         let report = Report { ended_at: Some(instant(wall_ms())), ..report.clone() };
-        let json = serde_json::to_string(&report).map_err(|error| format!("cannot be made: {error}"))?;
-        let line = safe_json(&json) + "\n";
-        let (done, written) = mpsc::channel();
-        let writing = Builder::new().spawn(move || {
-            // Whoever asked may have given up.
-            let _ = done.send(self.0.write_all(line.as_bytes()));
-        });
-        writing.map_err(|error| format!("was not written: {error}"))?;
-        match written.recv_timeout(LIMIT) {
-            Ok(result) => result.map_err(|error| format!("was not written: {error}")),
-            Err(_) => Err("was not written: nobody takes it".into()),
-        }
+        let line = safe_json(&serde_json::to_string(&report)?) + "\n";
+        within(LIMIT, move || self.0.write_all(line.as_bytes()))
     }
 }
 
-/// A pipe without a reader is an error at once, instead of a wait for one.
+/// Opens for appending. A FIFO without a reader fails at once instead of blocking.
 fn append(path: &Path) -> io::Result<File> {
     let flags = (OFlag::O_NONBLOCK | OFlag::O_NOCTTY).bits();
     let open = |create: bool| {
@@ -141,7 +129,7 @@ fn append(path: &Path) -> io::Result<File> {
     };
     let file = match open(false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => match open(true) {
-            // Another may have been faster.
+            // Another run created the file first.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => open(false)?,
             made => readable(made?)?,
         },
@@ -152,8 +140,7 @@ fn append(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// A file that was made just now: its mode is the umask's, as for every file of the user's, but they may always read and
-/// write it, else the next run could not add to it.
+/// A new file follows the umask, but its owner must be able to read it and append the next report.
 fn readable(file: File) -> io::Result<File> {
     let mode = file.metadata()?.permissions().mode();
     file.set_permissions(Permissions::from_mode(mode | 0o600))?;
@@ -195,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_opened_is_73() {
+    fn a_report_that_cannot_be_opened_is_73() {
         let dir = tempfile::tempdir().unwrap();
         let fifo = dir.path().join("fifo");
         nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
@@ -222,6 +209,6 @@ mod tests {
         let mut filler = OpenOptions::new().write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(&path).unwrap();
         while filler.write(&[b'x'; 4096]).is_ok() {}
         while filler.write(b"x").is_ok() {}
-        assert_eq!(ReportFile::open(&target).unwrap().write(&report()), Err("was not written: nobody takes it".into()));
+        assert_eq!(ReportFile::open(&target).unwrap().write(&report()).unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 }

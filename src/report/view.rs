@@ -1,4 +1,4 @@
-//! What a look found, for people and for programs.
+//! The state of a key, as text and as JSON.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -6,36 +6,35 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::Who;
+use super::phrases::{self, MOST_SHOWN, and_more};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::ms;
 use crate::store::{Foreign, Look};
 use crate::text::{columns, escape, instant, short_ms, shown, shown_bytes};
 use crate::timing;
 
-const MOST_SHOWN: usize = 120;
-
 /// A key, who holds it and who waits for it. Fields are only ever added.
 #[derive(Clone, Debug, Serialize)]
 pub struct KeyView {
-    /// The version of this form.
+    /// The format version.
     pub v: u8,
-    /// What is locked.
+    /// The key.
     pub key: String,
     /// The store, without secrets.
     pub store: String,
-    /// Whether nobody holds it.
+    /// Whether the key has no holder.
     pub free: bool,
-    /// The last number given as a token, if one is known.
+    /// The last fencing token issued, if known.
     pub token: Option<u64>,
-    /// Until the last lease runs out; none where the key is free or held without end.
+    /// Time until the last lease expires; null if the key is free or never expires.
     pub left_ms: Option<u64>,
-    /// Those who hold it.
+    /// The holders.
     pub holders: Vec<HolderView>,
-    /// Those who wait, the next one first.
+    /// The waiters, next first.
     pub queue: Vec<WaiterView>,
-    /// What holds it and is not rlock's.
+    /// Another program's lock on the key.
     pub foreign: Option<ForeignView>,
-    /// Whose keys were looked at, where not everybody has the same; the store says as much.
+    /// Whose keys these are, if the store keeps them per user.
     #[serde(skip)]
     whose: Option<String>,
 }
@@ -45,27 +44,27 @@ pub struct KeyView {
 pub struct HolderView {
     /// The claim.
     pub claim: ClaimId,
-    /// Its fencing token, if it is exclusive.
+    /// The fencing token of an exclusive claim.
     pub token: Option<u64>,
-    /// How many may hold together with it; 0 is no limit.
+    /// How many claims may hold at once, this one included; 0 is no limit.
     pub limit: u32,
-    /// Since when it holds.
+    /// When the claim was granted.
     pub since_at: String,
-    /// How long it has held.
+    /// Time since the grant.
     pub held_ms: u64,
-    /// What is left of its lease.
+    /// Time until the lease expires.
     pub left_ms: u64,
-    /// The lease it asks for.
+    /// The length of the lease.
     pub ttl_ms: u64,
-    /// How often a process that lives renews it; none where nobody does any more.
+    /// The renewal interval; null if nothing renews the lease any more.
     pub renew_every_ms: Option<u64>,
-    /// How long it has not been renewed, where that is too long for a process that lives and reaches the store.
+    /// Time since the last renewal, if a renewal is overdue.
     pub not_renewed_ms: Option<u64>,
-    /// Whether it was told to stop.
+    /// Whether `force-release` told the holder to stop.
     pub condemned: bool,
-    /// Whether a process stands behind it.
+    /// Whether a running process owns the claim.
     pub process: bool,
-    /// Who it is.
+    /// The owner.
     #[serde(flatten)]
     pub who: Who,
 }
@@ -73,39 +72,42 @@ pub struct HolderView {
 /// A claim that waits.
 #[derive(Clone, Debug, Serialize)]
 pub struct WaiterView {
-    /// 1 for the next.
+    /// The position in the queue, from 1.
     pub position: usize,
     /// The claim.
     pub claim: ClaimId,
-    /// Since when it waits.
+    /// When the claim joined the queue.
     pub since_at: String,
-    /// How long it has waited.
+    /// Time in the queue.
     pub waited_ms: u64,
-    /// Who it is.
+    /// The owner.
     #[serde(flatten)]
     pub who: Who,
 }
 
-/// What is not rlock's.
+/// Another program's lock.
 #[derive(Clone, Debug, Serialize)]
 pub struct ForeignView {
     /// Its type in the store.
     pub kind: String,
-    /// What it is, in words.
+    /// A description.
     pub what: String,
     /// The beginning of its value, escaped.
     pub value: String,
-    /// What is left of it; none where it has no end.
+    /// Time until it expires; null if it never does.
     pub left_ms: Option<u64>,
+    /// All of this in one phrase.
+    #[serde(skip)]
+    pub line: String,
 }
 
 impl HolderView {
     /// A holder at `now_ms` of the store's clock.
     pub fn new(entry: &Entry, condemned: bool, now_ms: u64) -> Self {
         let ttl = Duration::from_millis(entry.ttl_ms);
-        // Whoever was told to stop renews no more, nor does whoever has ended.
+        // Nothing renews a condemned claim or one without a process.
         let every = (entry.process && !condemned).then(|| timing::renew_every(ttl));
-        // A grant by somebody else's operation has only a window until it is confirmed.
+        // A grant from the queue lasts only a window until its owner confirms it.
         let renewed_ms = entry.until_ms.saturating_sub(entry.ttl_ms).max(entry.since_ms);
         let since = Duration::from_millis(now_ms.saturating_sub(renewed_ms));
         let is_late = |every: &Duration| since > *every + timing::try_limit(ttl, None, true);
@@ -125,7 +127,7 @@ impl HolderView {
         }
     }
 
-    /// Of one that no longer holds: `backup@db1 pid 4121 (pg_dump) for 12m`.
+    /// A former holder: `backup@db1 pid 4121 (pg_dump) for 12m`.
     pub fn past(&self) -> String {
         format!("{} for {}", self.who.shown(), short_ms(self.held_ms))
     }
@@ -136,7 +138,7 @@ impl HolderView {
         format!("{}, lease {} left{told}{}", self.past(), short_ms(self.left_ms), self.late(", "))
     }
 
-    /// That it has missed its renewals, behind `mark`; empty where it has not.
+    /// A note on missed renewals, after `mark`; empty if none was missed.
     fn late(&self, mark: &str) -> String {
         match (self.not_renewed_ms, self.renew_every_ms) {
             (Some(since), Some(every)) => {
@@ -148,28 +150,15 @@ impl HolderView {
 }
 
 impl ForeignView {
-    /// What was found, with its value escaped and cut.
+    /// Escapes and cuts the texts of `foreign`.
     pub fn new(foreign: &Foreign) -> Self {
         Self {
             kind: shown(&foreign.kind, MOST_SHOWN),
             what: shown(&foreign.what, MOST_SHOWN),
             value: shown_bytes(&foreign.value, MOST_SHOWN),
             left_ms: foreign.left.map(ms),
+            line: phrases::foreign(foreign),
         }
-    }
-
-    /// The same so much later.
-    pub fn after(foreign: &Foreign, later_ms: u64) -> Self {
-        let left = foreign.left.map(|left| left.saturating_sub(Duration::from_millis(later_ms)));
-        Self::new(&Foreign { left, ..foreign.clone() })
-    }
-
-    /// `probably a lock of redis-py's (string), 21s left`.
-    pub fn line(&self) -> String {
-        let left = self.left_ms.map_or("without end".into(), |ms| format!("{} left", short_ms(ms)));
-        let is_named = self.what.split_whitespace().any(|word| word == self.kind);
-        let kind = if is_named { String::new() } else { format!(" ({})", self.kind) };
-        format!("{}{kind}, {left}", self.what)
     }
 }
 
@@ -199,7 +188,7 @@ impl KeyView {
         }
     }
 
-    /// A block for people.
+    /// The text that `inspect` prints.
     pub fn block(&self) -> String {
         let mut out = format!("{}\n", shown(&self.key, MOST_SHOWN));
         let mut line = |name: &str, text: &str| {
@@ -223,7 +212,7 @@ impl KeyView {
             line("claim", &holder.claim.to_string());
         }
         if let Some(foreign) = &self.foreign {
-            line("held by", &foreign.line());
+            line("held by", &foreign.line);
             if !foreign.value.is_empty() {
                 line("value", &foreign.value);
             }
@@ -235,13 +224,10 @@ impl KeyView {
         out.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
     }
 
-    /// A row for people: key, holder, since, left, waiters.
+    /// A row of `list`: key, holder, held, left, waiters.
     pub fn row(&self) -> Vec<String> {
         let (holder, since) = match (&self.holders[..], &self.foreign) {
-            ([first, more @ ..], _) => {
-                let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
-                (first.who.shown() + &more, short_ms(first.held_ms))
-            }
+            ([first, more @ ..], _) => (first.who.shown() + &and_more(more.len()), short_ms(first.held_ms)),
             ([], Some(foreign)) => (foreign.what.clone(), "-".into()),
             ([], None) => ("-".into(), "-".into()),
         };
@@ -254,7 +240,7 @@ impl KeyView {
     }
 }
 
-/// Until the last lease of a key runs out; none where it is free or held without end.
+/// Time until the key's last lease expires; `None` if it is free or never expires.
 fn left(look: &Look) -> Option<Duration> {
     if let Some(foreign) = &look.foreign {
         return foreign.left;
@@ -263,7 +249,7 @@ fn left(look: &Look) -> Option<Duration> {
     Some(Duration::from_millis(last.saturating_sub(look.now_ms)))
 }
 
-/// Rows in columns, two blanks between them.
+/// Aligns rows in columns two spaces apart.
 pub fn aligned(rows: &[Vec<String>]) -> String {
     let most = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |at: usize| rows.iter().filter_map(|row| row.get(at)).map(|cell| columns(cell)).max();

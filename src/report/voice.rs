@@ -1,4 +1,4 @@
-//! rlock's words on stderr, one line an event.
+//! Writes notices to stderr without ever blocking the caller.
 
 use std::io::{IsTerminal as _, Stderr, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,29 +9,30 @@ use std::time::Duration;
 
 use nix::unistd::{getpgrp, tcgetpgrp};
 
-use super::terminal::{Terminal, takes_more_than_lines};
+use super::notice::{Level, Notice};
+use super::terminal::{Terminal, has_escapes};
 use crate::settings::Output;
 use crate::text::{escape, fitted};
 
-/// Lines that are kept while stderr takes none; what comes beyond is left out.
+/// How many lines are buffered while stderr blocks; further ones are dropped.
 const MOST_KEPT: usize = 1000;
 
-/// Speaks on stderr. A cheap handle: clones speak with the same voice.
+/// A cheap handle to the writer; clones share it.
 #[derive(Clone)]
 pub struct Voice {
     output: Output,
-    thread: Arc<Thread>,
+    writer: Arc<Writer>,
 }
 
-/// The thread that writes. Most runs say nothing, so it begins with the first line.
-struct Thread {
-    said: Sender<Said>,
-    /// Until it has begun.
-    heard: Mutex<Option<Receiver<Said>>>,
+/// The thread that writes. Most runs print nothing, so it starts with the first line.
+struct Writer {
+    jobs: Sender<Job>,
+    /// `None` once the thread has started.
+    receiver: Mutex<Option<Receiver<Job>>>,
     kept: Arc<AtomicUsize>,
 }
 
-enum Said {
+enum Job {
     Line(String),
     Live(String),
     Flush(Sender<()>),
@@ -40,120 +41,102 @@ enum Said {
 }
 
 impl Voice {
-    /// A voice that never blocks: a thread of its own writes. Nothing is to be said before the last fork.
+    /// A new voice. Its first line starts a thread, so print nothing before the last fork.
     pub fn new(output: Output) -> Self {
-        let (said, heard) = mpsc::channel();
-        let thread = Thread { said, heard: Mutex::new(Some(heard)), kept: Arc::default() };
-        Self { output, thread: Arc::new(thread) }
+        let (jobs, receiver) = mpsc::channel();
+        let writer = Writer { jobs, receiver: Mutex::new(Some(receiver)), kept: Arc::default() };
+        Self { output, writer: Arc::new(writer) }
     }
 
-    /// How rlock was told to speak.
+    /// The output options.
     pub fn output(&self) -> Output {
         self.output
     }
 
-    /// Whether a live line may stand on the terminal.
+    /// Whether stderr is a terminal that could show a live line.
     pub fn has_terminal(&self) -> bool {
         has_terminal()
     }
 
-    /// Whether a live line can be shown just now. Not by a job in the background: somebody else has the terminal's last
-    /// line then.
+    /// Whether a live line can be shown now. A background job does not own the terminal's last line.
     pub fn can_be_live(&self) -> bool {
         has_terminal() && tcgetpgrp(std::io::stderr()).is_ok_and(|front| front == getpgrp())
     }
 
-    /// Says a line, without its prefix.
-    pub fn say(&self, line: &str) {
-        self.pass(Said::Line(line.to_owned()));
-    }
-
-    /// Says a line about a lock that is waited for.
-    pub fn say_waiting(&self, line: &str) {
-        if self.output.quiet < 1 {
-            self.say(line);
+    /// Prints `notice` if its level is enabled.
+    pub fn say(&self, notice: &Notice<'_>) {
+        let is_enabled = match notice.level() {
+            Level::Verbose => self.output.verbose,
+            Level::Waiting => self.output.quiet < 1,
+            Level::Busy => self.output.quiet < 2,
+            Level::Always => true,
+        };
+        if is_enabled {
+            self.writer.submit(Job::Line(notice.to_string()));
         }
     }
 
-    /// Says the line about a lock that was busy, which ends a run.
-    pub fn say_busy(&self, line: &str) {
-        if self.output.quiet < 2 {
-            self.say(line);
-        }
-    }
-
-    /// Says a line for who wants to know more.
-    pub fn say_verbose(&self, line: &str) {
-        if self.output.verbose {
-            self.say(line);
-        }
-    }
-
-    /// Shows a line that the next one replaces; only on a terminal and unless quiet.
-    pub fn live(&self, line: &str) {
+    /// Shows a line that the next one replaces; only on a terminal and without `-q`.
+    pub fn live(&self, notice: &Notice<'_>) {
         if self.output.quiet < 1 && self.can_be_live() {
-            self.pass(Said::Live(line.to_owned()));
+            self.writer.submit(Job::Live(notice.to_string()));
         }
     }
 
-    /// Keeps what is said from now on: a program that draws the whole screen would wipe it away.
+    /// Holds lines back from now on, because a full-screen program would wipe them.
     pub fn hold(&self) {
-        self.pass(Said::Hold);
+        self.writer.submit(Job::Hold);
     }
 
-    /// Says what was kept, on the terminal as it was before that program.
+    /// Restores `terminal`, then prints the lines that were held back.
     pub fn resume(&self, terminal: Option<Terminal>) {
-        self.pass(Said::Resume(terminal));
+        self.writer.submit(Job::Resume(terminal));
     }
 
-    /// Waits until everything said is written, at most `within`, and removes the live line.
+    /// Waits at most `within` for all lines to be written, and removes the live line.
     pub fn finish(&self, within: Duration) {
-        if !self.thread.has_begun() {
+        if !self.writer.has_begun() {
             return;
         }
         let (done, flushed) = mpsc::channel();
-        self.pass(Said::Flush(done));
-        // A stderr that takes nothing is left behind.
+        self.writer.submit(Job::Flush(done));
+        // Give up on a blocked stderr.
         let _ = flushed.recv_timeout(within);
-    }
-
-    fn pass(&self, what: Said) {
-        self.thread.pass(what);
     }
 }
 
-impl Thread {
-    fn heard(&self) -> MutexGuard<'_, Option<Receiver<Said>>> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+impl Writer {
+    fn receiver(&self) -> MutexGuard<'_, Option<Receiver<Job>>> {
+        self.receiver.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn has_begun(&self) -> bool {
-        self.heard().is_none()
+        self.receiver().is_none()
     }
 
-    fn pass(&self, what: Said) {
-        if let Some(heard) = self.heard().take() {
-            self.begin(heard);
+    fn submit(&self, what: Job) {
+        if let Some(receiver) = self.receiver().take() {
+            self.begin(receiver);
         }
-        let is_flush = matches!(what, Said::Flush(_) | Said::Resume(_));
+        let is_flush = matches!(what, Job::Flush(_) | Job::Resume(_));
         if self.kept.fetch_add(1, Ordering::Relaxed) >= MOST_KEPT && !is_flush {
             self.kept.fetch_sub(1, Ordering::Relaxed);
             return;
         }
-        // Where there is no thread the line must be said here, even if stderr blocks: there is a keeper for that case.
-        if let Err(unheard) = self.said.send(what) {
+        // Without a thread, write here even if stderr blocks: the keeper guards the deadline.
+        if let Err(unsent) = self.jobs.send(what) {
             self.kept.fetch_sub(1, Ordering::Relaxed);
-            Pen::on_stderr().put(unheard.0);
+            Pen::on_stderr().put(unsent.0);
         }
     }
 
-    /// Without a thread the receiver is dropped, and every line comes back.
-    fn begin(&self, heard: Receiver<Said>) {
+    /// If the thread cannot start, the receiver is dropped and every send fails.
+    fn begin(&self, receiver: Receiver<Job>) {
         let written = Arc::clone(&self.kept);
         let write = move || {
             let mut pen = Pen::on_stderr();
-            for said in heard {
-                pen.put(said);
+            for job in receiver {
+                pen.put(job);
                 written.fetch_sub(1, Ordering::Relaxed);
             }
         };
@@ -161,9 +144,9 @@ impl Thread {
     }
 }
 
-/// Whether stderr is a terminal that takes more than lines. One that is not named is not known to.
+/// Whether stderr is a terminal known to understand escape sequences.
 fn has_terminal() -> bool {
-    std::io::stderr().is_terminal() && takes_more_than_lines()
+    std::io::stderr().is_terminal() && has_escapes()
 }
 
 fn has_colour() -> bool {
@@ -176,17 +159,17 @@ fn columns() -> usize {
 
 const PREFIX: &str = "rlock: ";
 
-/// Clears the line, and then what is below it, from its second column: some terminals keep in their history what is
-/// cleared from the first line's first.
+/// Clears the line, then the screen below, starting from the second column: some terminals save the screen to the
+/// scrollback if it is cleared from the top left corner.
 const WIPE: &str = "\r\x1b[K\x1b[C\x1b[J\r";
 
-/// Knows whether a live line stands on the terminal.
+/// Writes lines, and remembers whether a live line is on the screen.
 struct Pen<W> {
     to: W,
     columns: fn() -> usize,
     has_colour: bool,
     is_live: bool,
-    /// The lines that are kept, while they are.
+    /// The lines held back since [`Voice::hold`].
     held: Option<Vec<String>>,
 }
 
@@ -197,27 +180,23 @@ impl Pen<Stderr> {
 }
 
 impl<W: Write> Pen<W> {
-    fn put(&mut self, what: Said) {
-        match (what, &mut self.held) {
-            (Said::Line(line), Some(held)) => held.push(line),
-            (what, _) => self.put_now(what),
-        }
-    }
-
-    fn put_now(&mut self, what: Said) {
+    fn put(&mut self, what: Job) {
         match what {
-            Said::Hold => self.held = Some(Vec::new()),
-            Said::Resume(terminal) => {
+            Job::Hold => self.held = Some(Vec::new()),
+            Job::Resume(terminal) => {
                 if let Some(terminal) = terminal {
-                    terminal.put_back();
+                    terminal.restore();
                 }
                 self.held.take().into_iter().flatten().for_each(|line| self.line(&line));
             }
-            Said::Line(line) => self.line(&line),
-            Said::Live(line) => self.live(&line),
-            Said::Flush(done) => {
+            Job::Line(line) => match &mut self.held {
+                Some(held) => held.push(line),
+                None => self.line(&line),
+            },
+            Job::Live(line) => self.live(&line),
+            Job::Flush(done) => {
                 self.clear();
-                // Whoever asked may have given up.
+                // The caller may have timed out.
                 let _ = done.send(());
             }
         }
@@ -229,8 +208,8 @@ impl<W: Write> Pen<W> {
         self.is_live = false;
     }
 
-    /// The cursor goes back to the line's begin. A terminal that gets narrower may break the line in several, and from
-    /// there they are all below. Nor may the line break by itself where the terminal's measure is not ours.
+    /// Returns the cursor to the start of the line, so that any rows that a resize wraps it into lie below. Auto-wrap
+    /// is off in case the terminal measures widths differently.
     fn live(&mut self, line: &str) {
         let line = self.painted(&fitted(&(PREFIX.to_owned() + &escape(line)), (self.columns)()));
         self.write(&format!("\x1b[?7l{line}\x1b[?7h\r"));
@@ -244,7 +223,7 @@ impl<W: Write> Pen<W> {
         }
     }
 
-    /// With a prefix that stands out among the command's own words.
+    /// Colours the prefix to set it apart from the command's output.
     fn painted(&self, line: &str) -> String {
         match line.strip_prefix(PREFIX) {
             Some(line) if self.has_colour => format!("\x1b[33m{}\x1b[0m {line}", PREFIX.trim_end()),
@@ -254,7 +233,7 @@ impl<W: Write> Pen<W> {
 
     fn write(&mut self, text: &str) {
         let wipe = if self.is_live { WIPE } else { "" };
-        // One write, so that lines of several processes do not mix. There is nobody to tell where stderr fails.
+        // One write, so that lines of several processes do not mix. A failure has nowhere to be reported.
         let _ = self.to.write_all(format!("{wipe}{text}").as_bytes());
     }
 }

@@ -1,46 +1,45 @@
-//! Who stands behind a claim, for people: the members of its record.
+//! The owner of a claim, as stored in its record and shown to people.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::path::Path;
-use std::sync::mpsc;
-use std::thread::Builder;
 use std::time::Duration;
 
 use nix::unistd::{Uid, User, gethostname};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use super::within;
 use crate::settings::Command;
 use crate::store::LONGEST_RECORD;
 use crate::text::{cut, shown};
 
-/// The host's own list of users, which nearly always has the name: only what is not in it costs a thread.
+/// The local user list nearly always has the name; only other users cost a thread.
 const PASSWD: &str = "/etc/passwd";
 
-/// How long the look-up of a user's name may take: it can ask a directory server that is down.
+/// The timeout for looking up a user, since the directory server may be down.
 const LOOK_UP: Duration = Duration::from_millis(300);
 
-/// The longest part shown of a name.
+/// How much of a name is shown.
 const MOST_SHOWN: usize = 64;
 
-/// Who stands behind a claim. Every part can be missing in a record of another version.
+/// The owner of a claim. Any field may be missing in another version's record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Who {
     /// The host's name.
     pub host: Option<String>,
-    /// rlock's process.
+    /// The pid of rlock.
     pub pid: Option<u32>,
     /// The user's name, or `uid N`.
     pub user: Option<String>,
     /// The program's name, without its directory and never its arguments.
     pub cmd: Option<String>,
-    /// What `--label` said.
+    /// The text of `--label`.
     pub label: Option<String>,
 }
 
 impl Who {
-    /// This process, which is to run `command`. It may start a thread, so it comes after the last fork.
+    /// Describes this process. May start a thread, so call it after the last fork.
     pub fn here(command: &Command, label: Option<&str>) -> Self {
         Self {
             host: gethostname().ok().map(|host| lossy(&host)),
@@ -63,7 +62,7 @@ impl Who {
         }
     }
 
-    /// What a record says; what is missing or not understood is left out.
+    /// Parses a record, ignoring unknown and malformed members.
     pub fn from_members(record: &str) -> Self {
         let Ok(members) = serde_json::from_str::<Map<String, Value>>(&format!("{{{record}}}")) else {
             return Self::default();
@@ -118,7 +117,7 @@ fn user() -> String {
     fs::read(PASSWD).ok().and_then(|text| name_in(&text, uid)).unwrap_or_else(|| looked_up(uid))
 }
 
-/// The name that the host's own list of users gives to `uid`.
+/// Finds the name of `uid` in the text of a passwd file.
 fn name_in(passwd: &[u8], uid: Uid) -> Option<String> {
     let number = uid.to_string();
     passwd.split(|byte| *byte == b'\n').find_map(|line| {
@@ -128,16 +127,10 @@ fn name_in(passwd: &[u8], uid: Uid) -> Option<String> {
     })
 }
 
-/// The name that the system's other sources give to `uid`, or the number.
+/// Looks `uid` up through NSS, falling back to the number.
 fn looked_up(uid: Uid) -> String {
-    let (found, name) = mpsc::channel();
-    // Where there can be no thread the number must do.
-    let _ = Builder::new().spawn(move || {
-        // Whoever asked may have given up.
-        let _ = found.send(User::from_uid(uid));
-    });
-    match name.recv_timeout(LOOK_UP) {
-        Ok(Ok(Some(user))) => user.name,
+    match within(LOOK_UP, move || Ok(User::from_uid(uid)?)) {
+        Ok(Some(user)) => user.name,
         _ => format!("uid {uid}"),
     }
 }

@@ -1,375 +1,301 @@
-//! What a run says and reports about itself.
+//! What a run says on stderr and records in its report.
 
 use std::time::Duration;
 
+use super::events::Input;
 use crate::child::Survivor;
-use crate::claim::{ClaimId, Entry};
+use crate::claim::ClaimId;
 use crate::clock::{Boot, ms};
-use crate::exit::{Code, Error, Exit};
-use crate::hold::lease::{Loss, OnLost};
-use crate::hold::words::{End, Release};
-use crate::report::{self, HolderView, Report, Silence, Terminal, Voice, Waiting, Who};
+use crate::exit::{Code, Exit};
+use crate::hold::lease::{Lease, Loss, OnLost};
+use crate::hold::words::{End, News, Release};
+use crate::nest::{self, Nest};
+use crate::report::{HolderView, Incident, Notice, Report, Terminal, Voice, WaitProgress, Who};
 use crate::settings::{RunSettings, Settings};
-use crate::signal;
-use crate::store::{Look, StoreError};
+use crate::store::Look;
 use crate::text::instant;
 
 /// The account of one run.
 pub(super) struct Account<'a> {
-    run: &'a RunSettings,
+    pub(super) settings: &'a Settings,
+    pub(super) run: &'a RunSettings,
+    pub(super) nest: Nest,
     pub(super) voice: Voice,
     pub(super) report: Report,
-    began: Boot,
+    pub(super) progress: WaitProgress,
+    /// When the wait for the key began, after any `--jitter`.
+    pub(super) began: Boot,
     granted: Option<Boot>,
-    /// Whether the keeper was told to start the command: it may run from then on.
-    pub(super) spawned: bool,
-    /// Whether the command was started.
-    pub(super) started: bool,
-    waiting: Waiting,
-    /// What the store said last of a wait that goes on.
-    wait: Option<Wait>,
-    /// It has not answered since.
-    silent: Option<Silent>,
-    silence: Silence,
-    /// Why the last renewal failed.
-    trouble: Option<String>,
-    /// What a loss was seen with.
-    pub(super) seen: Option<Look>,
+    /// The keeper was told to start the command, which may run from then on.
+    is_spawned: bool,
+    /// The keeper confirmed the start.
+    pub(super) is_started: bool,
     is_closed: bool,
+    /// Why the last renewal failed.
+    renewal_error: Option<String>,
+    /// The state of the key when the store reported the lease lost.
+    look_at_loss: Option<Box<Look>>,
     /// The terminal as it was before the command.
     terminal: Option<Terminal>,
-    /// The same once the command is to be ended by us, who put it back then.
-    put_back: Option<Terminal>,
-    /// Those who were named as not to be stopped.
-    named: Vec<Survivor>,
-}
-
-/// What a waiter was told.
-struct Wait {
-    position: usize,
-    held: Look,
-    now_ms: u64,
-    at: Boot,
-}
-
-/// A store that does not answer.
-struct Silent {
-    trouble: String,
-    since: Boot,
-    until: Boot,
+    /// Moved here from `terminal` once rlock ends the command, which then cannot restore the terminal itself.
+    to_restore: Option<Terminal>,
+    /// The processes already reported as unstoppable.
+    reported: Vec<Survivor>,
 }
 
 impl<'a> Account<'a> {
-    pub(super) fn new(
-        settings: &Settings,
-        run: &'a RunSettings,
-        voice: Voice,
-        (claim, who): (ClaimId, Who),
-        began: Boot,
-    ) -> Self {
-        let mut report = Report::new(&run.key, settings.store.url.name());
-        (report.claim, report.who) = (Some(claim), who);
+    pub(super) fn new(settings: &'a Settings, run: &'a RunSettings) -> Self {
         Self {
+            settings,
             run,
-            voice,
-            report,
-            began,
+            nest: Nest::read(std::env::var_os(nest::CLAIM).as_deref()),
+            voice: Voice::new(settings.output),
+            report: Report::new(&run.key, settings.store.url.name()),
+            progress: WaitProgress::default(),
+            began: Boot::now(),
             granted: None,
-            spawned: false,
-            started: false,
-            waiting: Waiting::default(),
-            wait: None,
-            silent: None,
-            silence: Silence::default(),
-            trouble: None,
-            seen: None,
+            is_spawned: false,
+            is_started: false,
             is_closed: false,
+            renewal_error: None,
+            look_at_loss: None,
             terminal: None,
-            put_back: None,
-            named: Vec::new(),
+            to_restore: None,
+            reported: Vec::new(),
         }
     }
 
-    fn key(&self) -> &'a str {
+    /// The wait begins after `delay`. May start threads, so call it after the last fork.
+    pub(super) fn begin(&mut self, claim: ClaimId, delay: Duration) {
+        if let Some(warning) = &self.settings.warning {
+            self.voice.say(&Notice::Warning(warning));
+        }
+        if self.settings.store.unconfigured {
+            self.voice.say(&Notice::Unconfigured(&self.report.store));
+        }
+        if !delay.is_zero() {
+            let notice = Notice::Run(self.key(), Incident::Delayed(delay));
+            if self.voice.has_terminal() { self.voice.live(&notice) } else { self.voice.say(&notice) }
+        }
+        (self.report.claim, self.report.who) = (Some(claim), Who::here(&self.run.command, self.run.label.as_deref()));
+        self.began = Boot::now() + delay;
+    }
+
+    pub(super) fn key(&self) -> &'a str {
         self.run.key.as_str()
     }
 
-    fn ended_as(&mut self, outcome: Code, why: String) {
-        (self.report.outcome, self.report.why) = (outcome, Some(why));
+    pub(super) fn say(&self, incident: Incident<'_>) {
+        self.voice.say(&Notice::Run(self.key(), incident));
     }
 
-    pub(super) fn waits(&mut self, position: usize, held: Look, now_ms: u64) {
-        self.report.waited_ms = ms(Boot::now().since(self.began));
-        self.wait = Some(Wait { position, held, now_ms, at: Boot::now() });
-        self.silent = None;
-        self.tell();
+    /// Says `notice` and records it as the reason for `outcome`.
+    pub(super) fn conclude(&mut self, outcome: Code, notice: &Notice<'_>) {
+        self.voice.say(notice);
+        (self.report.outcome, self.report.why) = (outcome, Some(notice.to_string()));
     }
 
-    pub(super) fn silent(&mut self, trouble: String, since: Boot, until: Boot) {
-        self.silent = Some(Silent { trouble, since, until });
-        self.tell();
+    /// Takes the carrier's news; returns the part that concerns the supervisor.
+    pub(super) fn hear(&mut self, news: News, lease: Option<&Lease>) -> Option<Input> {
+        let waited = Boot::now().since(self.began);
+        if self.granted.is_none() {
+            self.report.waited_ms = ms(waited);
+        }
+        match news {
+            News::Waiting { position, held } => {
+                if let Some(outer) = held.holders.iter().find(|holder| self.nest.has(holder.id)) {
+                    self.conclude(Code::Usage, &Notice::SelfDeadlock(self.key(), outer.id));
+                    return Some(Input::SelfDeadlock);
+                }
+                self.progress.queued(self.key(), self.began, position, held);
+            }
+            News::Silent { error, since, until } => self.progress.silent(error, since, until),
+            News::Granted { number, sent, left } => {
+                self.progress.end();
+                (self.report.token, self.granted) = (Some(number), Some(Boot::now()));
+                if self.progress.was_shown() {
+                    self.say(Incident::Obtained(waited));
+                }
+                return Some(Input::Granted { sent, left });
+            }
+            News::NotObtained(end) => return Some(Input::NotObtained(self.not_obtained(&end))),
+            News::ShortTtl(round_trip) => self.voice.say(&Notice::ShortTtl { ttl: self.run.ttl, round_trip }),
+            News::Warning(text) => self.voice.say(&Notice::Warning(&text)),
+            News::ClockJumped(ms) => self.say(Incident::ClockJumped { store: &self.report.store, ms }),
+            News::Renewed { sent, left, restored } => {
+                self.report.renewals += 1;
+                self.renewal_error = None;
+                if restored {
+                    self.say(Incident::Restored);
+                }
+                return Some(Input::Renewed { sent, left });
+            }
+            // An outage may last hours: report only a change of the error.
+            News::NotRenewed(error) if self.renewal_error.as_ref() == Some(&error) => {}
+            News::NotRenewed(error) => {
+                self.say(Incident::NotRenewed(&error));
+                self.renewal_error = Some(error);
+            }
+            News::Lost(loss, look) => {
+                self.look_at_loss = look;
+                return Some(Input::Lost(loss));
+            }
+            News::Released(release) => {
+                self.released(&release, lease.map(|lease| lease.deadline().left()).unwrap_or_default());
+                return Some(Input::Released);
+            }
+        }
+        self.progress.show(&self.voice);
+        None
+    }
+
+    fn not_obtained(&mut self, end: &End) -> Exit {
+        self.progress.end();
+        let (code, notice) = match end {
+            // The supervisor gave the order and knows the exit; the reason has been said.
+            End::GivenUp => return Code::Software.exit(),
+            End::Busy { held, waited } => {
+                self.report.holder = held.holders.first().map(|holder| HolderView::new(holder, false, held.now_ms));
+                (Code::Busy, Notice::Busy { key: self.key(), held, waited: *waited })
+            }
+            End::Removed => (Code::Busy, Notice::Run(self.key(), Incident::Removed)),
+            End::Silent { after, last } => {
+                let code = if last.is_transient() { last.code() } else { Code::Unavailable };
+                (code, Notice::StoreTimedOut { last, after: *after, advice: self.settings.store.url.advice(last) })
+            }
+            End::Failed(error) => (error.code(), Notice::StoreFailed(error)),
+        };
+        self.conclude(code, &notice);
+        if code == Code::Busy { Exit::Code(self.run.busy_code) } else { code.exit() }
+    }
+
+    /// A failed release is only a warning: the command's status stands. After a loss there is nothing to add.
+    fn released(&mut self, release: &Release, left: Duration) {
+        if self.report.outcome == Code::Lost || !self.is_started {
+            return;
+        }
+        let keep = self.run.hold_at_least.is_some();
+        let incident = match release {
+            Release::Done => return,
+            Release::Kept { until_ms } => {
+                self.report.kept_until_at = Some(instant(*until_ms));
+                return self.say(Incident::Kept { until_ms: *until_ms });
+            }
+            Release::NotOurs => Incident::WasNotHeld { keep },
+            Release::Unanswered(error) => Incident::NotReleased { keep, error, left },
+        };
+        self.conclude(self.report.outcome, &Notice::Run(self.key(), incident));
     }
 
     pub(super) fn at_risk(&self, since: Boot, ends: Boot) {
-        let (silent, left) = (Boot::now().since(since), ends.left());
-        self.voice.say(&report::at_risk(self.key(), silent, left, self.trouble.as_deref(), self.run.on_lost));
+        let (error, on_lost) = (self.renewal_error.as_deref(), self.run.on_lost);
+        self.say(Incident::AtRisk { silent: Boot::now().since(since), left: ends.left(), error, on_lost });
     }
 
-    /// Tells of the wait if it is time to. What the store said last goes on: leases run, the wait grows.
-    pub(super) fn tell(&mut self) {
-        if let Some(Silent { trouble, since, until }) = &self.silent {
-            self.silence.tell(&self.voice, *since, Boot::now(), *until, trouble);
-            return;
+    pub(super) fn lost(&mut self, loss: Loss) {
+        let on_lost = self.is_spawned.then_some(self.run.on_lost);
+        if on_lost.is_some_and(|on_lost| on_lost != OnLost::Warn) {
+            self.before_kill();
         }
-        let Some(Wait { position, held, now_ms, at }) = &self.wait else { return };
-        let (now, key) = (Boot::now(), self.run.key.as_str());
-        let now_ms = now_ms + ms(now.since(*at));
-        self.waiting.tell(&self.voice, now.since(self.began), key, *position, held, now_ms);
+        let (error, look) = (self.renewal_error.clone(), self.look_at_loss.clone().unwrap_or_default());
+        let incident = Incident::Lost { loss, error: error.as_deref(), look: &look, on_lost };
+        self.conclude(Code::Lost, &Notice::Run(self.key(), incident));
+        let other = look.holders.iter().find(|holder| Some(holder.id) != self.report.claim);
+        self.report.holder = other.map(|other| HolderView::new(other, false, look.now_ms));
     }
 
-    /// When [`Self::tell`] has something new though nothing happens.
-    pub(super) fn tell_at(&self) -> Option<Boot> {
-        if let Some(Silent { since, .. }) = &self.silent {
-            return self.silence.next(&self.voice, *since, Boot::now());
+    pub(super) fn overran(&mut self) {
+        self.before_kill();
+        self.conclude(Code::MaxRuntime, &Notice::Run(self.key(), Incident::Overran(self.run)));
+    }
+
+    pub(super) fn keeper_gone(&mut self) -> Input {
+        self.before_kill();
+        let notice = Notice::Run(self.key(), Incident::KeeperGone { is_spawned: self.is_spawned });
+        // An earlier loss remains the outcome.
+        match self.report.outcome {
+            Code::Lost => self.voice.say(&notice),
+            _ => self.conclude(Code::Software, &notice),
         }
-        self.wait.as_ref()?;
-        Some(self.began + self.waiting.next(&self.voice, Boot::now().since(self.began))?)
+        Input::KeeperGone
     }
 
-    /// The wait is over, or about to be.
-    pub(super) fn waits_no_more(&mut self) {
-        (self.wait, self.silent) = (None, None);
-    }
-
-    pub(super) fn hopeless(&mut self, around: &Entry) {
-        let line = report::hopeless(self.key(), around);
-        self.voice.say(&line);
-        self.ended_as(Code::Config, line);
-    }
-
-    pub(super) fn granted(&mut self, number: u64) {
-        self.waits_no_more();
-        self.report.waited_ms = ms(Boot::now().since(self.began));
-        self.report.token = Some(number);
-        if self.waiting.is_told() {
-            self.voice.say_waiting(&report::obtained(self.key(), Duration::from_millis(self.report.waited_ms)));
-        }
-        self.granted = Some(Boot::now());
-    }
-
-    pub(super) fn short_ttl(&self, round_trip: Duration) {
-        self.voice.say(&report::short_ttl(self.run.ttl, round_trip));
-    }
-
-    pub(super) fn warned(&self, warning: &str) {
-        self.voice.say(warning);
-    }
-
-    pub(super) fn clock_jumped(&self, ms: i64) {
-        self.voice.say(&report::clock_jumped(self.key(), &self.report.store, ms));
-    }
-
-    pub(super) fn renewed(&mut self, restored: bool) {
-        self.report.renewals += 1;
-        self.trouble = None;
-        if restored {
-            self.voice.say_verbose(&report::restored(self.key()));
-        }
-    }
-
-    pub(super) fn not_renewed(&mut self, why: String) {
-        // A store that is away for hours is told of once, and again when it is away otherwise.
-        if self.trouble.as_ref() != Some(&why) {
-            self.voice.say_verbose(&report::not_renewed(self.key(), &why));
-        }
-        self.trouble = Some(why);
-    }
-
-    pub(super) fn keeper_gone(&mut self) {
-        self.ends();
-        let line = report::keeper_gone(self.key(), self.spawned);
-        self.voice.say(&line);
-        // Of a lease that was lost before, this is only a part.
-        if self.report.outcome != Code::Lost {
-            self.ended_as(Code::Software, line);
-        }
-    }
-
-    /// Once the account is closed the thread ends as it should.
-    pub(super) fn thread_gone(&mut self) {
+    /// Once the account is closed, the carrier is expected to end.
+    pub(super) fn thread_gone(&mut self) -> Input {
         if !self.is_closed {
-            let line = report::thread_gone(self.key(), self.granted.is_some());
-            self.voice.say(&line);
-            self.report.why = Some(line);
+            let incident = Incident::ThreadGone { is_held: self.granted.is_some() };
+            self.conclude(self.report.outcome, &Notice::Run(self.key(), incident));
         }
+        Input::ThreadGone
     }
 
-    pub(super) fn stops(&self, left: Option<Duration>) {
-        self.voice.say(&report::stopped(self.key(), left));
+    pub(super) fn before_spawn(&mut self) {
+        (self.is_spawned, self.terminal) = (true, Terminal::now());
     }
 
-    pub(super) fn not_started(&mut self, error: &Error) {
-        self.voice.say(&error.to_string());
-        self.ended_as(error.code, error.to_string());
-    }
-
-    /// Says why the key was not obtained, and with which code rlock ends.
-    pub(super) fn not_obtained(&mut self, end: End) -> Exit {
-        self.waits_no_more();
-        let key = self.key();
-        self.report.waited_ms = ms(Boot::now().since(self.began));
-        let (outcome, code, line) = match end {
-            // Where it was not a signal, what it was has been said.
-            End::GivenUp => return Code::Software.exit(),
-            End::Busy { held, waited, now_ms } => {
-                self.report.holder = held.holders.first().map(|one| HolderView::new(one, false, now_ms));
-                let line = report::busy(key, &held, now_ms, waited);
-                self.voice.say_busy(&line);
-                self.ended_as(Code::Busy, line);
-                return Exit::Code(self.run.busy_code);
-            }
-            End::Removed => (Code::Busy, self.run.busy_code, report::removed(key)),
-            End::Silent { after, last: last @ StoreError::HostExhausted(_) } => {
-                (Code::Software, Code::Os.number(), report::silent(after, &last))
-            }
-            End::Silent { after, last } => {
-                (Code::Unavailable, Code::Unavailable.number(), report::silent(after, &last))
-            }
-            End::TooFew(text) => (Code::Unavailable, Code::Unavailable.number(), format!("{text}; not run")),
-            End::Refused(text) => (Code::Refused, Code::Refused.number(), text),
-            End::Config(text) => (Code::Config, Code::Config.number(), text),
-            End::Limit(text) => (Code::Software, Code::Os.number(), text),
-        };
-        self.voice.say(&line);
-        self.ended_as(outcome, line);
-        Exit::Code(code)
-    }
-
-    /// The command is about to be started.
-    pub(super) fn spawns(&mut self) {
-        self.spawned = true;
-        self.terminal = Terminal::now();
-    }
-
-    /// The command is about to be ended by us: what is said comes when a program that draws the whole screen is gone.
-    fn ends(&mut self) {
+    /// Holds further lines back until a full-screen program is gone, since it would wipe them.
+    fn before_kill(&mut self) {
         let Some(terminal) = self.terminal.take() else { return };
         if terminal.is_changed() {
             self.voice.hold();
         }
-        self.put_back = Some(terminal);
+        self.to_restore = Some(terminal);
     }
 
-    pub(super) fn lost(&mut self, loss: Loss) {
-        let on_lost = self.spawned.then_some(self.run.on_lost);
-        if on_lost.is_some_and(|on_lost| on_lost != OnLost::Warn) {
-            self.ends();
+    /// Reports processes that rlock could not stop, unless all of them were reported before.
+    pub(super) fn cannot_stop(&mut self, survivors: &[Survivor]) {
+        if !survivors.is_empty() {
+            self.report.unkilled = survivors.iter().map(|survivor| survivor.pid).collect();
         }
-        let line = report::lost(self.key(), loss, self.trouble.as_deref(), self.seen.as_ref(), on_lost);
-        self.voice.say(&line);
-        self.ended_as(Code::Lost, line);
-        self.report.holder = self.seen.as_ref().and_then(|look| {
-            let other = look.holders.iter().find(|held| Some(held.id) != self.report.claim)?;
-            Some(HolderView::new(other, false, look.now_ms))
-        });
+        self.report_once(survivors, &Notice::CannotStop(survivors));
     }
 
-    pub(super) fn overran(&mut self) {
-        self.ends();
-        let run = self.run;
-        let line =
-            report::overran(self.key(), run.max_runtime.unwrap_or_default(), &signal::name(run.signal), run.grace);
-        self.voice.say(&line);
-        self.ended_as(Code::MaxRuntime, line);
-    }
-
-    /// Each of them is said once.
-    pub(super) fn cannot_stop(&mut self, left: &[Survivor]) {
-        if left.is_empty() {
-            return;
-        }
-        self.report.unkilled = left.iter().map(|left| left.pid).collect();
-        if left.iter().any(|left| !self.has_named(left)) {
-            self.voice.say(&report::cannot_stop(left));
-            self.named.extend_from_slice(left);
+    pub(super) fn report_once(&mut self, survivors: &[Survivor], notice: &Notice<'_>) {
+        if !survivors.iter().all(|survivor| self.has_reported(survivor)) {
+            self.voice.say(notice);
+            self.reported.extend_from_slice(survivors);
         }
     }
 
-    /// Whether it was said that this process cannot be stopped.
-    pub(super) fn has_named(&self, left: &Survivor) -> bool {
-        self.named.iter().any(|named| (named.pid, named.why) == (left.pid, left.why))
-    }
-
-    pub(super) fn not_passed_on(&mut self, number: i32, left: Survivor) {
-        if !self.has_named(&left) {
-            self.voice.say(&report::not_passed_on(&signal::name(number), &left));
-            self.named.push(left);
-        }
+    pub(super) fn has_reported(&self, survivor: &Survivor) -> bool {
+        self.reported.iter().any(|known| (known.pid, known.why) == (survivor.pid, survivor.why))
     }
 
     pub(super) fn outlived(&self) {
-        // It may take hours, in which this must be seen.
+        // This state may last hours, so the line cannot wait for the terminal to be restored.
         self.voice.resume(None);
-        self.voice.say(&report::outlived(self.key(), &self.report.unkilled));
+        self.say(Incident::Outlived(&self.report.unkilled));
     }
 
-    pub(super) fn counted(&mut self, left: usize) {
-        self.report.left_running = u32::try_from(left).unwrap_or(u32::MAX);
-    }
-
-    /// The command, if there was one, is over.
-    pub(super) fn over(&mut self) {
-        self.is_closed = true;
-        if let Some(terminal) = self.put_back.take() {
-            self.voice.resume(Some(terminal));
-        }
-        if let Some(granted) = self.granted {
-            self.report.held_ms = Some(ms(Boot::now().since(granted)));
-        }
-    }
-
-    /// The first process ended by itself, or of a signal that rlock passed on.
+    /// The first process ended by itself, or of a signal that rlock forwarded.
     pub(super) fn ran(&mut self) {
         if self.report.outcome == Code::Software {
             self.report.outcome = Code::Ok;
         }
     }
 
-    /// A release that failed keeps the command's status; after a loss there is nothing more to say.
-    pub(super) fn released(&mut self, release: &Release, lease_left: Duration) {
-        if self.report.outcome == Code::Lost || !self.started {
-            return;
+    /// The command, if there was one, is over.
+    pub(super) fn close(&mut self) {
+        self.is_closed = true;
+        if let Some(terminal) = self.to_restore.take() {
+            self.voice.resume(Some(terminal));
         }
-        let line = match release {
-            Release::Done => return,
-            Release::Kept { until_ms } => {
-                let until = instant(*until_ms);
-                self.voice.say_verbose(&report::kept(self.key(), &until));
-                self.report.kept_until_at = Some(until);
-                return;
-            }
-            Release::NotOurs => report::was_not_ours(self.key(), self.run.hold_at_least.is_some()),
-            Release::Unanswered(why) if self.run.hold_at_least.is_some() => {
-                report::not_kept(self.key(), why, lease_left)
-            }
-            Release::Unanswered(why) => report::unreleased(self.key(), why, lease_left),
-        };
-        self.voice.say(&line);
-        self.report.why = Some(line);
+        self.report.held_ms = self.granted.map(|granted| ms(Boot::now().since(granted)));
     }
 
-    /// A signal that came before there was a command is all that became of the run, also where the grant crossed it.
-    pub(super) fn exits(&mut self, exit: Exit) {
-        let is_told = self.report.outcome != Code::Software || self.report.why.is_some() || self.started;
-        match exit {
-            Exit::Signal(_) if !is_told && self.spawned => {
-                let why = "a signal came before the keeper told of the start; the command may have run";
-                self.ended_as(Code::Software, why.into());
-            }
-            Exit::Signal(_) if !is_told => self.ended_as(Code::Interrupted, "a signal ended the wait".into()),
-            _ => {}
+    /// Records the exit. A signal before the command's start is the outcome, even if the grant arrived after it.
+    pub(super) fn exit(&mut self, exit: Exit) {
+        let report = &mut self.report;
+        report.code = exit.shown();
+        let Exit::Signal(number) = exit else { return };
+        report.signal = Some(number);
+        if report.outcome != Code::Software || report.why.is_some() || self.is_started {
+            return;
         }
-        self.report.code = exit.shown();
-        self.report.signal = if let Exit::Signal(number) = exit { Some(number) } else { None };
+        if self.is_spawned {
+            report.why = Some("a signal came before the keeper confirmed the start; the command may have run".into());
+        } else {
+            (report.outcome, report.why) = (Code::Interrupted, Some("a signal ended the wait".into()));
+        }
     }
 }

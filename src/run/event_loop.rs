@@ -1,221 +1,169 @@
-//! The one event loop: it gathers what happened, asks [`super::next`], and carries out the answer.
+//! The event loop: gathers what happened, asks the [`Supervisor`], and carries out its answer.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::mem::take;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::slice;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::time::TimeSpec;
 use nix::sys::timer::TimerSetTimeFlags;
-use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags};
+use nix::sys::timerfd::{Expiration, TimerFd};
 use nix::unistd::Pid;
 
 use super::account::Account;
-use super::events::{Do, Input};
-use super::next::Run;
-use crate::child::{self, Program, Why};
-use crate::claim::ClaimId;
-use crate::clock::{Boot, poll_timeout};
+use super::events::{Do, Input, Policy};
+use super::supervisor::Supervisor;
+use crate::child::{self, Program, Survivor, Why};
+use crate::clock::Boot;
 use crate::exit::{Code, Exit};
 use crate::hold::carrier::Handle;
-use crate::hold::lease::Lease;
-use crate::hold::words::{News, Order};
+use crate::hold::lease::{Lease, Plan};
+use crate::hold::words::Order;
 use crate::keeper::{self, Environment, Keeper, KeeperEvent};
-use crate::nest::{self, Nest};
-use crate::report::{Voice, Who};
-use crate::settings::{RunSettings, Settings};
+use crate::report::{Incident, Notice};
+use crate::settings::RunSettings;
 use crate::signal::{self, Signals};
-use crate::timing;
+use crate::{nest, timing};
 
-/// How long the keeper may take to end.
-const BURIAL: Duration = Duration::from_millis(200);
-/// How long a release may take when nothing else can be heard.
-const LAST_WORDS: Duration = Duration::from_secs(2);
-/// How long the lines before a start or a stop may take.
-const LINES: Duration = Duration::from_millis(200);
-
-/// How long those that have not died in time are waited for before they are named.
+/// How long the keeper may take to exit.
+const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long the release may take once the loop itself has failed.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long pending lines may delay the command's start, or a stop by job control.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
+/// The extra time that a killed process gets before it is reported as a survivor.
 const DYING: Duration = Duration::from_millis(200);
 
-/// What a run has been given.
+/// The resources that the loop acts on.
 pub(super) struct Parts {
     pub(super) program: Program,
     pub(super) signals: Signals,
     pub(super) timer: TimerFd,
-    pub(super) keeper: Keeper,
-    pub(super) voice: Voice,
+    /// `None` once dismissed.
+    pub(super) keeper: Option<Keeper>,
     pub(super) carrier: Handle,
-    pub(super) state: Run,
-    pub(super) nest: Nest,
-    pub(super) claim: ClaimId,
-    pub(super) who: Who,
-    pub(super) began: Boot,
 }
 
-/// The loop and what it acts on.
-pub(super) struct EventLoop<'a> {
-    run: &'a RunSettings,
-    program: Program,
-    signals: Signals,
-    /// None once it was let go.
-    keeper: Option<Keeper>,
-    /// The keeper's pid once it was let go.
-    leaving: Option<Pid>,
-    carrier: Handle,
-    carrier_is_gone: bool,
-    state: Run,
-    nest: Nest,
-    timer: TimerFd,
+/// The loop's state.
+pub(super) struct EventLoop<'a, 'b> {
+    account: &'a mut Account<'b>,
+    parts: Parts,
+    supervisor: Supervisor,
+    exiting_keeper: Option<Pid>,
+    /// The command's first process.
     first: Option<Pid>,
-    account: Account<'a>,
     exit: Option<Exit>,
-    /// We were stopped with the command, and have not seen the signal that let us go on.
+    /// rlock was stopped with the command and has yet to read the SIGCONT that resumed it.
     has_resumed: bool,
 }
 
-/// The loop's timer, to be opened while nothing is asked for yet.
-pub(super) fn timer() -> anyhow::Result<TimerFd> {
-    TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK)
-        .context(Code::Os.error("cannot open a timer (see ulimit -n)"))
-}
-
-impl<'a> EventLoop<'a> {
-    pub(super) fn new(settings: &'a Settings, run: &'a RunSettings, parts: Parts) -> Self {
-        let Parts { program, signals, timer, keeper, voice, carrier, state, nest, claim, who, began } = parts;
-        let account = Account::new(settings, run, voice, (claim, who), began);
-        Self {
-            run,
-            program,
-            signals,
-            keeper: Some(keeper),
-            leaving: None,
-            carrier,
-            carrier_is_gone: false,
-            state,
-            nest,
-            timer,
-            first: None,
-            account,
-            exit: None,
-            has_resumed: false,
-        }
+impl<'a, 'b> EventLoop<'a, 'b> {
+    pub(super) fn new(account: &'a mut Account<'b>, parts: Parts) -> Self {
+        let RunSettings { ttl, grace, on_lost, signal, forward, max_runtime, hold_at_least, .. } = *account.run;
+        let plan = Plan { ttl, grace, on_lost };
+        let supervisor = Supervisor::new(Policy { plan, signal, forward, max_runtime, hold_at_least });
+        Self { account, parts, supervisor, exiting_keeper: None, first: None, exit: None, has_resumed: false }
     }
 
-    pub(super) fn account(&self) -> &Account<'a> {
-        &self.account
-    }
-
-    /// Turns until the run is over.
-    pub(super) fn run(&mut self) -> anyhow::Result<Exit> {
+    /// Loops until the run is over.
+    pub(super) fn run(mut self) -> anyhow::Result<Exit> {
         loop {
             if let Some(exit) = self.exit {
-                self.bury_keeper(Boot::now() + BURIAL);
-                self.account.exits(exit);
+                self.reap_keeper();
+                self.account.exit(exit);
                 return Ok(exit);
             }
-            if let Err(error) = self.sleep() {
-                self.abandon();
-                return Err(error);
+            let due = [self.supervisor.wake_at(), self.account.progress.next_at(&self.account.voice)];
+            let keeper = self.parts.keeper.as_ref().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
+            if let Err(errno) = self.sleep(due.into_iter().flatten().min(), &[self.parts.carrier.fd(), keeper]) {
+                self.abort();
+                return Err(errno).context(Code::Os.error("cannot wait for events"));
             }
-            // The keeper first, since it tells things in their order; then the deadline; and signals before the store,
-            // so that nothing is spawned after a stop signal.
+            // The keeper first, because its events are ordered; then the deadline; then signals before the store, so
+            // that nothing is spawned after a stop signal.
             self.hear_keeper();
             self.feed(Input::Tick);
-            self.account.tell();
+            self.account.progress.show(&self.account.voice);
             self.hear_signals();
             self.hear_carrier();
         }
     }
 
-    /// Nothing can be heard any more: the command is ended, and then the key given back.
-    fn abandon(&mut self) {
-        let now = Boot::now();
-        let by = self.state.lease().map_or(now + BURIAL, Lease::deadline).min(now + BURIAL);
-        let left = self.keeper.as_ref().map(|keeper| keeper.tree().kill(by)).unwrap_or_default();
-        self.account.cannot_stop(&left);
-        if let Some(keeper) = self.keeper.take().filter(|_| left.is_empty()) {
-            self.leaving = Some(keeper.done());
-            self.carrier.give_up(now + LAST_WORDS);
+    /// Waits for a signal, for one of `others` or for `until`. Unlike poll's timeout, the timer counts suspend.
+    fn sleep(&self, until: Option<Boot>, others: &[Option<BorrowedFd<'_>>]) -> nix::Result<()> {
+        let Parts { signals, timer, .. } = &self.parts;
+        match until {
+            Some(at) => timer.set(Expiration::OneShot(at.since_boot().into()), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?,
+            None => timer.unset()?,
         }
-        self.account.over();
-    }
-
-    /// Waits for the keeper's end, until `by` at most.
-    fn bury_keeper(&self, by: Boot) {
-        let Some(pid) = self.leaving else { return };
-        while !keeper::reap_exited(pid) && Boot::now() < by {
-            // A failure is a turn for nothing.
-            let _ = poll(&mut [PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)], poll_timeout(by.left()));
-            while self.signals.read().is_some() {}
-        }
-    }
-
-    fn sleep(&mut self) -> anyhow::Result<()> {
-        let failed = || Code::Os.error("cannot wait for events");
-        match [self.state.wake_at(), self.account.tell_at()].into_iter().flatten().min() {
-            Some(at) => {
-                let flags = TimerSetTimeFlags::TFD_TIMER_ABSTIME;
-                self.timer.set(Expiration::OneShot(TimeSpec::from(at.since_boot())), flags).with_context(failed)?;
-            }
-            None => self.timer.unset().with_context(failed)?,
-        }
-        let mut fds = vec![
-            PollFd::new(self.signals.as_fd(), PollFlags::POLLIN),
-            PollFd::new(self.timer.as_fd(), PollFlags::POLLIN),
-        ];
-        if !self.carrier_is_gone {
-            fds.push(PollFd::new(self.carrier.as_fd(), PollFlags::POLLIN));
-        }
-        if let Some(keeper) = self.keeper.as_ref().filter(|keeper| !keeper.is_gone()) {
-            fds.push(PollFd::new(keeper.as_fd(), PollFlags::POLLIN));
-        }
-        match poll(&mut fds, PollTimeout::NONE) {
+        let fds = [signals.as_fd(), timer.as_fd()].into_iter().chain(others.iter().flatten().copied());
+        match poll(&mut fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect::<Vec<_>>(), PollTimeout::NONE) {
             Ok(_) | Err(Errno::EINTR) => Ok(()),
-            Err(errno) => Err(errno).with_context(failed),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// The loop can no longer wait for events: kills the command, then releases the key.
+    fn abort(&mut self) {
+        let now = Boot::now();
+        let survivors = self.kill(self.deadline().unwrap_or(now + DYING).min(now + DYING));
+        self.account.cannot_stop(&survivors);
+        if let Some(keeper) = self.parts.keeper.take().filter(|_| survivors.is_empty()) {
+            self.exiting_keeper = Some(keeper.done());
+            self.parts.carrier.give_up(now + RELEASE_TIMEOUT);
+        }
+        self.account.close();
+    }
+
+    fn reap_keeper(&self) {
+        let Some(pid) = self.exiting_keeper else { return };
+        let by = Boot::now() + KEEPER_EXIT_TIMEOUT;
+        while !keeper::reap_exited(pid) && Boot::now() < by {
+            // On error, just loop again.
+            let _ = self.sleep(Some(by), &[]);
+            while self.parts.signals.read().is_some() {}
         }
     }
 
     fn hear_signals(&mut self) {
-        while let Some(received) = self.signals.read() {
+        while let Some(received) = self.parts.signals.read() {
             if received.signal == libc::SIGCHLD {
-                if let Some(keeper) = &mut self.keeper {
+                if let Some(keeper) = &mut self.parts.keeper {
                     keeper.resume_if_stopped();
                     keeper.reap();
                 }
                 continue;
             }
-            // The keeper's end, which is heard of by itself.
+            // The keeper's socket closed, which `hear_keeper` handles.
             if received.is_from_descriptor() {
                 continue;
             }
-            let (keeper, sender) = (self.keeper.as_ref(), received.sender);
-            let from_command = keeper.zip(sender).is_some_and(|(keeper, sender)| keeper.is_first(sender));
-            // Whoever let a stopped job go on has let the command go on with us.
+            // The SIGCONT that resumed rlock reached the command too.
             if received.signal == libc::SIGCONT && take(&mut self.has_resumed) && !self.is_first_stopped() {
                 continue;
             }
-            let from_terminal = received.is_from_terminal();
+            let (keeper, from_terminal) = (self.parts.keeper.as_ref(), received.is_from_terminal());
+            let from_command = keeper.zip(received.sender).is_some_and(|(keeper, sender)| keeper.is_first(sender));
             self.feed(Input::Signal { number: received.signal, from_terminal, from_command });
         }
     }
 
     fn hear_keeper(&mut self) {
-        while let Some(event) = self.keeper.as_mut().and_then(Keeper::try_recv) {
+        while let Some(event) = self.parts.keeper.as_mut().and_then(Keeper::try_recv) {
             let input = match event {
                 KeeperEvent::Started { pid } => {
-                    self.first = Some(Pid::from_raw(pid));
-                    self.account.started = true;
+                    (self.first, self.account.is_started) = (Some(Pid::from_raw(pid)), true);
                     Input::Started
                 }
                 KeeperEvent::NotStarted { errno } => self.not_started(errno),
                 KeeperEvent::Stopped { signal } => Input::Stopped(signal),
                 KeeperEvent::Continued => continue,
                 KeeperEvent::Ended(ending) => {
-                    // A signal to the whole group may have ended it, and ours be unread.
+                    // A signal to the whole group may have ended the command while rlock's copy is still unread.
                     self.hear_signals();
                     self.account.ran();
                     Input::Ended(ending)
@@ -224,199 +172,125 @@ impl<'a> EventLoop<'a> {
                     self.account.cannot_stop(&left);
                     Input::KeeperActed
                 }
-                KeeperEvent::Gone => self.keeper_gone(),
+                KeeperEvent::Gone => self.account.keeper_gone(),
             };
             self.feed(input);
         }
     }
 
-    fn keeper_gone(&mut self) -> Input {
-        self.account.keeper_gone();
-        Input::KeeperGone
-    }
-
     fn hear_carrier(&mut self) {
-        if self.carrier_is_gone {
-            return;
-        }
-        self.carrier.clear();
-        loop {
-            match self.carrier.next() {
-                Ok(None) => return,
-                Ok(Some(news)) => {
-                    // After its last word it ends as it should.
-                    self.carrier_is_gone = matches!(news, News::NotObtained(_) | News::Released(_));
-                    self.take(news);
-                    if self.carrier_is_gone {
-                        return;
-                    }
-                }
-                Err(_) => {
-                    self.carrier_is_gone = true;
-                    self.account.thread_gone();
-                    self.feed(Input::ThreadGone);
-                    return;
-                }
+        self.parts.carrier.clear();
+        while let Some(news) = self.parts.carrier.next() {
+            let input = match news {
+                Ok(news) => self.account.hear(news, self.supervisor.lease()),
+                Err(_) => Some(self.account.thread_gone()),
+            };
+            if let (Some(Input::Renewed { .. }), Some(keeper)) = (input, &self.parts.keeper) {
+                self.feed(Input::TreeSize(keeper.tree().tasks(timing::MOST_TASKS, Boot::now() + timing::COUNTING)));
+            }
+            if let Some(input) = input {
+                self.feed(input);
             }
         }
-    }
-
-    fn take(&mut self, news: News) {
-        let input = match news {
-            News::Waiting { position, held, now_ms } => {
-                let Some(around) = held.holders.iter().find(|one| self.nest.has(one.id)) else {
-                    self.account.waits(position, held, now_ms);
-                    return;
-                };
-                self.account.hopeless(around);
-                Input::Hopeless
-            }
-            News::Silent { trouble, since, until } => {
-                self.account.silent(trouble, since, until);
-                return;
-            }
-            News::Granted { number, sent, left } => {
-                self.account.granted(number);
-                Input::Granted { sent, left }
-            }
-            News::ShortTtl(round_trip) => {
-                self.account.short_ttl(round_trip);
-                return;
-            }
-            News::Warning(text) => {
-                self.account.warned(&text);
-                return;
-            }
-            News::ClockJumped(ms) => {
-                self.account.clock_jumped(ms);
-                return;
-            }
-            News::NotObtained(end) => Input::NotObtained(self.account.not_obtained(end)),
-            News::Renewed { sent, left, restored } => {
-                self.account.renewed(restored);
-                let until = Boot::now() + timing::COUNTING;
-                let tasks = self.keeper.as_ref().map(|keeper| keeper.tree().tasks(timing::MOST_TASKS, until));
-                self.feed(Input::Counted(tasks.unwrap_or_default()));
-                Input::Renewed { sent, left }
-            }
-            News::NotRenewed(why) => {
-                self.account.not_renewed(why);
-                return;
-            }
-            News::Lost(loss, look) => {
-                self.account.seen = look;
-                Input::Lost(loss)
-            }
-            News::Released(release) => {
-                let left = self.state.lease().map(|lease| lease.deadline().left());
-                self.account.released(&release, left.unwrap_or_default());
-                Input::Released
-            }
-        };
-        self.feed(input);
     }
 
     fn feed(&mut self, input: Input) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
-            for todo in self.state.next(input, Boot::now()) {
+            for todo in self.supervisor.next(input, Boot::now()) {
                 inputs.extend(self.carry_out(todo));
             }
         }
     }
 
-    /// Does it, and says what came of it where something did.
+    /// Performs `todo` and returns its immediate result, if it has one.
     fn carry_out(&mut self, todo: Do) -> Option<Input> {
+        let (keeper, now) = (self.parts.keeper.as_ref(), Boot::now());
         match todo {
             Do::GiveUp => {
-                self.account.waits_no_more();
-                self.carrier.order(Order::give_up(Boot::now()));
+                self.account.progress.end();
+                self.parts.carrier.order(Order::give_up(now));
             }
             Do::Spawn => return self.spawn(),
-            Do::Tell(instants) => {
-                if let Some(keeper) = &self.keeper {
-                    let ends_at = self.state.lease().map(Lease::ends_at);
-                    keeper.set_instants(instants, ends_at);
-                    keeper.resume();
-                }
+            Do::ArmKeeper(instants) => {
+                keeper?.set_instants(instants, self.supervisor.lease().map(Lease::ends_at));
+                keeper?.resume();
             }
             Do::Forward(number) => {
-                // It may have ended meanwhile; its pid is still its own.
-                let left = self.first.and_then(|first| child::signal(first, number));
-                if let Some(left) = left {
-                    self.account.not_passed_on(number, left);
-                }
+                // The process may have ended, but it is not reaped yet, so its pid cannot have been reused.
+                let first = child::signal(self.first?, number)?;
+                self.account.report_once(slice::from_ref(&first), &Notice::NotForwarded(number, &first));
             }
-            Do::SignalTree(number) => {
-                let left = self.keeper.as_ref().map(|keeper| keeper.tree().signal(number)).unwrap_or_default();
-                self.account.cannot_stop(&left);
-            }
+            Do::SignalTree(number) => self.account.cannot_stop(&keeper?.tree().signal(number)),
             Do::KillTree { by } => return Some(self.kill_tree(by)),
-            Do::Count => {
-                let count = self.keeper.as_ref().map_or(0, Keeper::count);
-                self.account.counted(count);
-                return Some(Input::Left(count));
+            Do::CountSurvivors => {
+                self.account.report.left_running = keeper.map_or(0, Keeper::count);
+                return Some(Input::Survivors(self.account.report.left_running));
             }
             Do::SayLost(loss) => self.account.lost(loss),
             Do::SayAtRisk { since, ends } => self.account.at_risk(since, ends),
             Do::SayOverrun => self.account.overran(),
             Do::SayOutlived => self.account.outlived(),
-            // It may have gone on since.
+            // The command was resumed in the meantime.
             Do::StopSelf(_) if self.first.is_some() && !self.is_first_stopped() => {}
             Do::StopSelf(number) => return Some(self.stop(number)),
-            Do::Release { keep_until } => {
-                let now = Boot::now();
-                let deadline = self.state.lease().map_or(now, Lease::deadline);
-                self.let_go(Order::release(deadline, now, keep_until));
-            }
-            Do::Leave => self.let_go(Order::Leave),
+            Do::Release { keep_until } => self.dismiss(Order::release(self.deadline().unwrap_or(now), now, keep_until)),
+            Do::Abandon => self.dismiss(Order::Leave),
             Do::LeaveToKeeper => {
-                // What we close tells it that it is alone.
-                self.keeper = None;
-                self.let_go(Order::Leave);
+                // Closing the socket tells the keeper that it is on its own.
+                self.parts.keeper = None;
+                self.dismiss(Order::Leave);
             }
             Do::Finish(exit) => self.exit = Some(exit),
         }
         None
     }
 
+    fn deadline(&self) -> Option<Boot> {
+        self.supervisor.lease().map(Lease::deadline)
+    }
+
     fn spawn(&mut self) -> Option<Input> {
         if self.account.voice.has_terminal() {
-            // What the command prints must not stand behind a live line.
-            self.account.voice.finish(LINES);
+            // Clear the live line before the command prints.
+            self.account.voice.finish(FLUSH_TIMEOUT);
         }
         let environment = self.environment();
-        self.account.spawns();
-        let told = self.keeper.as_mut().map(|keeper| keeper.spawn(environment));
-        self.keeper.iter().for_each(Keeper::resume);
-        let error = told?.err()?;
-        Some(match error.kind() {
-            BrokenPipe | ConnectionReset => self.keeper_gone(),
+        self.account.before_spawn();
+        let keeper = self.parts.keeper.as_mut()?;
+        let sent = keeper.spawn(environment);
+        keeper.resume();
+        sent.err().map(|error| match error.kind() {
+            BrokenPipe | ConnectionReset => self.account.keeper_gone(),
             _ => self.not_started(error.raw_os_error().unwrap_or(libc::E2BIG)),
         })
     }
 
     fn stop(&mut self, number: i32) -> Input {
-        self.account.stops(self.state.lease().map(|lease| lease.deadline().left()));
-        self.account.voice.finish(LINES);
+        match self.deadline() {
+            Some(deadline) => self.account.say(Incident::Suspended(deadline.left())),
+            None => self.account.voice.say(&Notice::WaitSuspended(self.account.key())),
+        }
+        self.account.voice.finish(FLUSH_TIMEOUT);
         signal::stop_self(number);
         self.has_resumed = self.first.is_some();
         Input::Tick
     }
 
-    /// The release first: others wait for it, and there is nobody left for the keeper to end.
-    fn let_go(&mut self, order: Order) {
-        self.carrier.order(order);
-        if let Some(keeper) = self.keeper.take() {
-            self.leaving = Some(keeper.done());
+    /// Gives the carrier its last order first, because others wait for the key; the keeper has nothing left to guard.
+    fn dismiss(&mut self, order: Order) {
+        self.parts.carrier.order(order);
+        if let Some(keeper) = self.parts.keeper.take() {
+            self.exiting_keeper = Some(keeper.done());
         }
-        self.account.over();
+        self.account.close();
     }
 
     fn environment(&self) -> Environment {
-        let claim = self.account.report.claim.map(|claim| self.nest.with(claim, &self.run.key));
-        let token = self.account.report.token.map(|token| token.to_string());
-        let pairs = [("RLOCK_KEY", Some(self.run.key.to_string())), ("RLOCK_TOKEN", token), (nest::CLAIM, claim)];
+        let Account { report, nest, run, .. } = &*self.account;
+        let claim = report.claim.map(|claim| nest.with(claim, &run.key));
+        let token = report.token.map(|token| token.to_string());
+        let pairs = [("RLOCK_KEY", Some(run.key.to_string())), ("RLOCK_TOKEN", token), (nest::CLAIM, claim)];
         let set = pairs.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
         Environment { set, unset: Vec::new() }
     }
@@ -425,24 +299,27 @@ impl<'a> EventLoop<'a> {
         self.first.is_some_and(crate::proc::is_stopped)
     }
 
+    fn kill(&self, by: Boot) -> Vec<Survivor> {
+        self.parts.keeper.as_ref().map(|keeper| keeper.tree().kill(by)).unwrap_or_default()
+    }
+
     fn kill_tree(&mut self, by: Boot) -> Input {
-        let kill = |by| self.keeper.as_ref().map(|keeper| keeper.tree().kill(by)).unwrap_or_default();
-        let mut left = kill(by);
-        // Who is about to be dead is not to be ended by hand.
-        if left.iter().any(|left| left.why == Why::NotDead && !self.account.has_named(left)) {
-            left = kill(Boot::now() + DYING);
+        let mut survivors = self.kill(by);
+        // Do not send the operator after a process that is about to die.
+        if survivors.iter().any(|survivor| survivor.why == Why::NotDead && !self.account.has_reported(survivor)) {
+            survivors = self.kill(Boot::now() + DYING);
         }
-        self.account.cannot_stop(&left);
-        Input::Killed { all: left.is_empty() }
+        self.account.cannot_stop(&survivors);
+        Input::Killed { all: survivors.is_empty() }
     }
 
     fn not_started(&mut self, errno: i32) -> Input {
-        // The keeper found the lease too old to start anything, also where a renewal was on its way.
+        // The keeper found the lease too old to start anything; a renewal in flight does not change that.
         if errno == libc::ETIME {
             return Input::KeeperActed;
         }
-        let error = self.program.not_started(errno);
-        self.account.not_started(&error);
+        let error = self.parts.program.not_started(errno);
+        self.account.conclude(error.code, &Notice::Error(&error));
         Input::NotStarted(error.code.number())
     }
 }

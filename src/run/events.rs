@@ -1,4 +1,4 @@
-//! How a run is to behave, what can happen in it and what can be done about it: the words of [`super::next`].
+//! The policy, inputs and outputs of the [`super::supervisor`].
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use crate::exit::Exit;
 use crate::hold::lease::{Loss, Plan};
 use crate::keeper::Instants;
 
-/// How a run is to behave.
+/// What the user asked for on loss, signals and limits.
 #[derive(Clone, Copy, Debug)]
-pub struct Manner {
-    /// What the lease is timed by.
+pub struct Policy {
+    /// The timing of the lease.
     pub plan: Plan,
     /// The first signal when the lease is lost.
     pub signal: i32,
-    /// Whether signals are passed on to the command.
+    /// Whether signals are forwarded to the command.
     pub forward: bool,
     /// How long the command may run.
     pub max_runtime: Option<Duration>,
@@ -28,29 +28,29 @@ pub struct Manner {
 pub enum Input {
     /// Time has passed; perhaps much, after a stop or a suspend.
     Tick,
-    /// A signal came to rlock.
+    /// rlock received a signal.
     Signal {
         number: i32,
-        /// The terminal gave it to the whole process group.
+        /// The terminal sent it to the whole process group.
         from_terminal: bool,
         /// The command's first process sent it.
         from_command: bool,
     },
     /// The key is ours: the request was sent at `sent` and answered with `left`.
     Granted { sent: Boot, left: Duration },
-    /// The wait could never end: what is around this rlock holds the key.
-    Hopeless,
+    /// The wait could never end: an enclosing rlock holds the key.
+    SelfDeadlock,
     /// The wait ended without the key.
     NotObtained(Exit),
     /// The lease was renewed.
     Renewed { sent: Boot, left: Duration },
-    /// The command's tree has so many processes and threads, as was seen when the lease was renewed.
-    Counted(usize),
-    /// The store's definite word that the lease is lost.
+    /// The number of processes and threads in the command's tree, counted at a renewal.
+    TreeSize(usize),
+    /// The store confirmed that the lease is lost.
     Lost(Loss),
-    /// The key is released, or it was tried.
+    /// The release is over, whether or not it succeeded.
     Released,
-    /// The store's thread is gone: nobody renews.
+    /// The carrier thread is gone, so nothing renews the lease.
     ThreadGone,
     /// The command runs.
     Started,
@@ -60,17 +60,17 @@ pub enum Input {
     Stopped(i32),
     /// The first process ended.
     Ended(Ending),
-    /// The keeper ended the tree since rlock did not get to it.
+    /// The keeper signalled or killed the tree because rlock was late.
     KeeperActed,
     /// The keeper is gone.
     KeeperGone,
-    /// So many processes of the tree are left.
-    Left(usize),
-    /// The tree was killed; `all` unless some could not be.
+    /// This many processes of the tree remain.
+    Survivors(usize),
+    /// The tree was killed; `all` is false if some processes survived.
     Killed { all: bool },
 }
 
-/// Something to be done.
+/// An action for the event loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Do {
     /// Leave the queue; [`Input::NotObtained`] or [`Input::Released`] follows.
@@ -78,31 +78,30 @@ pub enum Do {
     /// Have the keeper start the command; [`Input::Started`] or [`Input::NotStarted`] follows.
     Spawn,
     /// Tell the keeper when to act.
-    Tell(Option<Instants>),
+    ArmKeeper(Option<Instants>),
     /// Send the signal to the first process.
     Forward(i32),
     /// Send the signal, then CONT, to the whole tree.
     SignalTree(i32),
-    /// Kill the whole tree until nobody is left or `by` is past; [`Input::Killed`] follows.
+    /// Kill the tree until it is empty or `by` has passed; [`Input::Killed`] follows.
     KillTree { by: Boot },
-    /// Count what is left of the tree; [`Input::Left`] follows.
-    Count,
-    /// Say that the lease will be lost: it was renewed last by a request of `since`, and ends for the command at `ends`.
+    /// Count the remaining processes; [`Input::Survivors`] follows.
+    CountSurvivors,
+    /// Warn that the lease has not been renewed `since`, and that the `--on-lost` action is due at `ends`.
     SayAtRisk { since: Boot, ends: Boot },
     /// Say that the lease is lost.
     SayLost(Loss),
-    /// Say that the command has run as long as it may.
+    /// Say that `--max-runtime` expired.
     SayOverrun,
-    /// Say that some could not be killed, and that the key is held on until they have ended.
+    /// Say that some processes survived KILL, and that the key stays held until they end.
     SayOutlived,
-    /// Say when the lease ends and stop of this signal, as the command did: a shell says which it was.
+    /// Say when the lease ends, then stop with the signal that stopped the command, which the shell will name.
     StopSelf(i32),
-    /// Let the keeper go, then give the key back, or have the lease end at this instant if that is ahead;
-    /// [`Input::Released`] follows.
+    /// Dismiss the keeper and release the key, or keep it until this instant; [`Input::Released`] follows.
     Release { keep_until: Option<Boot> },
-    /// Let the keeper go and leave the key as it is.
-    Leave,
-    /// Leave the key as it is, and to the keeper those that could not be killed.
+    /// Dismiss the keeper and leave the key as it is.
+    Abandon,
+    /// Leave the key as it is, and the survivors to the keeper.
     LeaveToKeeper,
     /// The run is over.
     Finish(Exit),

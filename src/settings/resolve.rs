@@ -52,15 +52,20 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
     let timeout = sources.duration("store-timeout", global.store_timeout.as_ref(), &STORE_TIMEOUT)?;
     let given = global.url.as_ref().map(|url| Setting::global("url", url, global.url_from_environment));
     let given = given.or_else(|| sources.in_file("url"));
-    let url = given.as_ref().map_or_else(|| Ok(Url::local()), |given| url(given, global.url_from_environment))?;
+    let url = given.as_ref().map(|given| url(given, global.url_from_environment)).transpose()?;
+    // A user without a lock directory gets an error instead of the notice about locking locally.
+    let (url, unconfigured) = url.map_or_else(Url::local, |url| (url, false));
     if let Some(Setting { name, .. }) = given.as_ref().filter(|_| global.password_file.is_some() && url.has_password())
     {
         let advice = "remove it from the URL, or drop --password-file";
         return Err(Code::Usage.error(format!("--password-file would not be used: {name} has a password; {advice}")));
     }
     // The config file's password is sent only to the server and user in the file's own `url`, wherever `url` came from.
-    let is_own =
-        || sources.file.get("url").is_some_and(|(own, _)| Url::parse(own).is_ok_and(|own| own.has_login_of(&url)));
+    let is_own = || {
+        sources.file.get("url").is_some_and(|(own, _)| {
+            Url::parse(own).is_ok_and(|own| own.login().is_some() && own.login() == url.login())
+        })
+    };
     let mut options = Options::default();
     match sources.get("password-file", global.password_file.as_ref()) {
         Some(path) if path.is_typed() || is_own() => options.password_file = Some(PathBuf::from(path.checked()?)),
@@ -75,8 +80,6 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
     {
         options.replicas = replicas.parse(|text| text.parse().ok(), "is not a number of replicas; give 0, 1, 2, …")?;
     }
-    // A user without a lock directory gets an error instead of the notice about locking locally.
-    let unconfigured = given.is_none() && url.is_somewhere();
     Ok(StoreSettings { url, unconfigured, options, timeout: timeout.unwrap_or(DEFAULT_STORE_TIMEOUT) })
 }
 

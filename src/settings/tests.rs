@@ -141,7 +141,7 @@ fn keys_are_checked_in_every_subcommand() {
 #[test]
 fn the_local_store_is_the_default() {
     for (store, unconfigured) in [(store("", ""), true), (store("", "url = 'local:'"), false)] {
-        assert_eq!((store.url.name(), store.unconfigured), (Url::local().name(), unconfigured));
+        assert_eq!((store.url.name(), store.unconfigured), (Url::local().0.name(), unconfigured));
     }
     assert!(store("--url redis://typed", "url = 'redis://file'").url.name().contains("typed"));
     assert!(store("", "url = 'redis://file'").url.name().contains("file"));

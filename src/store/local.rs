@@ -29,7 +29,7 @@ use self::host::Host;
 pub(crate) use self::location::Location;
 use self::path::FileId;
 use self::saved::Saved;
-use super::{Can, Find, Foreign, Limits, Line, Listed, Look, Reply, Store, glob};
+use super::{Can, Find, Foreign, Limits, Line, Listed, Look, Options, Reply, Site, Store, glob};
 use crate::claim::{Answer, ClaimId, Dropped, Entry, Event, Op, Renewal, Said, State, What};
 use crate::clock::{self, Boot};
 use crate::key::Key;
@@ -246,6 +246,12 @@ impl Local {
         }
         Fifos::open(&root).sweep();
         Folder::sweep(&root);
+    }
+}
+
+impl Site for Location {
+    fn open(&self, _: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Local::new(self.clone(), cancel.clone()))
     }
 }
 

@@ -27,7 +27,7 @@ use self::script::{Call, wake_key};
 pub(crate) use self::url::Address;
 use self::watch::Watch;
 use self::wire::{Cut, Wire};
-use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Store, StoreError};
+use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store, StoreError};
 use crate::claim::{Answer, ClaimId, Op, Renewal, Said};
 use crate::clock::{self, Boot, ms};
 use crate::key::Key;
@@ -325,6 +325,32 @@ impl Redis {
     /// that owes one is of no more use.
     fn spare(&self) -> Duration {
         TICK + self.round_trips.shorter().unwrap_or_default() * 3
+    }
+}
+
+impl Site for Address {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Redis::new(self.clone(), options, cancel.clone()))
+    }
+
+    fn login(&self) -> Option<String> {
+        Some(format!("redis {:?} {:?}", self.place, self.user))
+    }
+
+    fn has_password(&self) -> bool {
+        self.password.is_some()
+    }
+
+    fn advice(&self, error: &StoreError) -> Option<&'static str> {
+        match error {
+            StoreError::HostExhausted(_) => None,
+            StoreError::Unavailable(_) => Some("check the server"),
+            _ => Some("check that the server is up and reachable"),
+        }
+    }
+
+    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
+        Some(format!("{} DEL {}", self.redis_cli(options.password_file.is_some()), crate::text::quoted(key.as_str())))
     }
 }
 

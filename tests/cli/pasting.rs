@@ -22,7 +22,7 @@ fn suggested_rlock_commands_quote_the_key() {
         let inspect = pasted(&format!("rlock {}", between(&busy, "(see: rlock ", ")\n")));
         assert_eq!(inspect.last().unwrap(), name);
         stage.rlock(&inspect[1..]).done().code(0);
-        let force = pasted(between(&busy, "only its program or `", "` ends that"));
+        let force = pasted(between(&busy, "only its program or `", "` frees it"));
         assert_eq!(force.last().unwrap(), name);
         stage.rlock([&force[1..2], &["-y".into()], &force[2..]].concat()).done().code(0);
         assert!(!stage.is_held(name));

@@ -368,9 +368,8 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
     stage.redis::<()>(&["RPUSH", "a b", "x"]);
     stage.redis::<()>(&["SET", "newer", r#"{"rlock":9,"id":"?"}"#, "PX", "600000"]);
     let renewed = " left unless its program renews it";
-    let ends = |key: &str| {
-        format!(": it never passes by itself, only its program or `rlock force-release --now {key}` ends that")
-    };
+    let ends =
+        |key: &str| format!(": it never expires; only its program or `rlock force-release --now {key}` frees it");
     for (key, what, ends) in [
         ("timed", "probably a lock of redis-py's (string), 9m", renewed.to_owned()),
         ("endless", "probably a lock of redis-py's (string), without end", ends("endless")),

@@ -12,7 +12,6 @@ use rlock::clock::Boot;
 use rlock::key::Key;
 use rlock::settings::{Settings, Task};
 use rlock::store::{Can, Find, Foreign, Line, Look, Options, Reply, Store};
-use rlock::stores;
 
 /// Tells this program to be rlock.
 pub(crate) const ROLE: &str = "rlock-that-panics";
@@ -82,7 +81,7 @@ pub(crate) fn main(words: &[OsString]) -> ExitCode {
     let cli = rlock::cli::parse(words.map(OsString::from)).map_err(|_| "usage").unwrap();
     let (settings, Task::Run(run)) = Settings::read(&cli).unwrap() else { panic!("not a run") };
     let exit = rlock::run::run_on(&settings, &run, |cancel| {
-        Box::new(Panics { store: stores::open(&settings.store.url, &Options::default(), cancel), at_once })
+        Box::new(Panics { store: settings.store.url.open(&Options::default(), cancel), at_once })
     });
     ExitCode::from(exit.unwrap().shown())
 }

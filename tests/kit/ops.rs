@@ -7,7 +7,7 @@ use rlock::clock::Boot;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
 use rlock::store::{Options, Store};
-use rlock::stores::{self, Url};
+use rlock::stores::Url;
 
 use crate::{Server, promptly};
 
@@ -16,7 +16,7 @@ pub const TTL: Duration = Duration::from_secs(30);
 /// A store at `url`, and its cancel handle.
 pub fn open(url: &str) -> (Box<dyn Store>, Cancel) {
     let cancel = Cancel::new().unwrap();
-    (stores::open(&Url::parse(url).unwrap(), &Options::default(), &cancel), cancel)
+    (Url::parse(url).unwrap().open(&Options::default(), &cancel), cancel)
 }
 
 pub fn key(text: &str) -> Key {

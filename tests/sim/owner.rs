@@ -9,8 +9,8 @@ use rlock::exit::Code;
 use rlock::hold::claimant::{Claimant, Due, Request, Terms};
 use rlock::hold::lease::{Lease, Loss};
 use rlock::hold::words::{End, News, Order};
-use rlock::run::events::{Do, Input, Manner};
-use rlock::run::next::Run;
+use rlock::run::events::{Do, Input, Policy};
+use rlock::run::supervisor::Supervisor;
 use rlock::store::StoreError;
 use rlock::timing;
 
@@ -39,7 +39,7 @@ pub(crate) struct Owner {
     pub(crate) unanswered: Vec<Time>,
     /// Until when messages to the server, and from it, are cut off.
     pub(crate) cut: (Time, Time),
-    pub(crate) run: Run,
+    pub(crate) run: Supervisor,
     tick_at: Option<Boot>,
     pub(crate) rlock_lives: bool,
     pub(crate) stopped_until: Time,
@@ -65,7 +65,7 @@ impl Owner {
             asked: None,
             unanswered: Vec::new(),
             cut: (0, 0),
-            run: Run::new(Manner {
+            run: Supervisor::new(Policy {
                 plan: spec.lease,
                 signal: TERM,
                 forward: true,
@@ -293,7 +293,7 @@ impl World {
         match todo {
             Do::GiveUp => self.order(owner, Order::give_up(now)),
             Do::Spawn => self.after(soon, Happening::Spawn(owner)),
-            Do::Tell(instants) => {
+            Do::ArmKeeper(instants) => {
                 self.owners[owner].keeper.instants = instants;
                 self.arm(owner);
             }
@@ -303,9 +303,9 @@ impl World {
                 self.kill(owner);
                 self.after(dies_in, Happening::Hears(owner, Input::Killed { all: true }));
             }
-            Do::Count => {
+            Do::CountSurvivors => {
                 let sees = self.owners[owner].runs() && self.bug != Some(Bug::SignalToOnePid);
-                return Some(Input::Left(usize::from(sees)));
+                return Some(Input::Survivors(usize::from(sees)));
             }
             Do::SayLost(loss) => {
                 self.checker.counts.late += u64::from(loss == Loss::Late);
@@ -317,7 +317,7 @@ impl World {
                 let deadline = self.owners[owner].run.lease().map_or(now, Lease::deadline);
                 self.order(owner, Order::release(deadline, now, keep_until));
             }
-            Do::Leave | Do::LeaveToKeeper => {
+            Do::Abandon | Do::LeaveToKeeper => {
                 self.owners[owner].keeper.is_gone = true;
                 self.order(owner, Order::Leave);
             }

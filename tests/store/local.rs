@@ -18,7 +18,7 @@ use rlock::clock::{Boot, wall_ms};
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
 use rlock::store::{self, Options, Store, StoreError};
-use rlock::stores::{self, Url};
+use rlock::stores::Url;
 
 /// Only a hang takes so long.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ impl Place {
 
     fn open_with(&self, cancel: &Cancel) -> Box<dyn Store> {
         let url = format!("local:{}", self.root().display());
-        stores::open(&Url::parse(&url).expect("a URL"), &Options::default(), cancel)
+        Url::parse(&url).expect("a URL").open(&Options::default(), cancel)
     }
 
     /// The directory of a key with a plain name.
@@ -477,7 +477,7 @@ fn a_directory_that_is_not_ours_alone_is_refused() {
     let link = place.dir.path().join("link");
     symlink(place.dir.path(), &link).expect("a link");
     let url = format!("local:{}/below", link.display());
-    let mut store = stores::open(&Url::parse(&url).expect("a URL"), &Options::default(), &Cancel::new().expect("one"));
+    let mut store = Url::parse(&url).expect("a URL").open(&Options::default(), &Cancel::new().expect("one"));
     let refused = store.look(&key("job"), soon());
     assert!(
         matches!(&refused, Err(StoreError::Config(text)) if text.contains("`link` is a symbolic link")),

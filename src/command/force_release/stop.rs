@@ -5,10 +5,10 @@ use std::time::Duration;
 use super::{Case, Explained, Verdict};
 use crate::claim::{Condemnation, Entry, Op, Said};
 use crate::clock::Boot;
-use crate::command::client::{Client, Interrupted};
-use crate::report::{HolderView, Who, inspect_hint, stopping};
+use crate::command::client::Client;
+use crate::exit::Code;
+use crate::report::{Eviction, HolderView};
 use crate::store::{Look, Wanted};
-use crate::text::{short_ms, shown};
 use crate::{stores, timing};
 
 /// How long past the lease's expiry to wait by default.
@@ -22,30 +22,20 @@ const FIRST_LIVE: Duration = Duration::from_secs(1);
 const FIRST_LINE: Duration = Duration::from_secs(2);
 
 /// Condemns the targets, and returns when none of them holds the key or the wait times out.
-pub(super) fn stop_and_wait(client: &mut Client<'_>, case: &Case<'_>, targets: &[Entry]) -> anyhow::Result<Explained> {
+pub(super) fn stop_and_wait<'a>(
+    client: &mut Client<'_>,
+    case: &'a Case<'_>,
+    targets: &[Entry],
+) -> anyhow::Result<Explained<'a>> {
     stores::check(client.store.as_ref(), Wanted::Condemn)?;
-    let (Case { name, was, .. }, mut told) = (case, false);
+    let (Case { was, .. }, mut told) = (case, false);
     let released = wait(client, case, targets, &mut told);
     client.flush();
-    if released.as_ref().is_err_and(anyhow::Error::is::<Interrupted>) {
-        let line = if told {
-            format!("no longer waited for; the holder of `{name}` was told to stop all the same")
-        } else {
-            let hint = inspect_hint(case.key.as_str());
-            format!("no longer waited for; whether the holder of `{name}` was told to stop is not known ({hint})")
-        };
-        client.voice.say(&line);
+    if released.as_ref().is_err_and(|error| Code::of(error) == Code::Interrupted) {
+        client.voice.say(&case.notice(Eviction::Interrupted { told }));
     }
-    let Some(look) = released? else {
-        let hint = "its command has not ended; wait for its lease to end, or give --now and two may run side by side";
-        return Ok((Verdict::NotPassed, format!("`{name}` is still held by {was}; {hint}")));
-    };
-    let now = match (&look.holders[..], &look.foreign) {
-        ([next, ..], _) => format!("it has passed to {}", Who::from_members(&next.record).shown()),
-        ([], Some(foreign)) => format!("it is now {}", shown(&foreign.what, 120)),
-        ([], None) => "it is free".into(),
-    };
-    Ok((Verdict::Passed, format!("`{name}` was held by {was}; {now}")))
+    let Some(look) = released? else { return Ok((Verdict::NotPassed, Eviction::NotPassed { was })) };
+    Ok((Verdict::Passed, Eviction::Passed { was, now: Box::new(look) }))
 }
 
 /// Returns the first look without any target, or `None` on timeout. Sets `told` once the store acknowledges a condemn.
@@ -60,7 +50,7 @@ fn wait(client: &mut Client<'_>, case: &Case<'_>, targets: &[Entry], told: &mut 
             *told = true;
             if let (Said::Condemn(Condemnation::Marked { left_ms }), None) = (said, case.force.wait) {
                 end = end.max(sent + Duration::from_millis(left_ms) + PAST_EXPIRY);
-                client.voice.say_verbose(&format!("told to stop; its lease has {} left", short_ms(left_ms)));
+                client.voice.say(&case.notice(Eviction::Condemned { left_ms }));
             }
         }
         let timeout = client.settings.timeout.min(end.left().max(Duration::from_secs(1)));
@@ -73,12 +63,12 @@ fn wait(client: &mut Client<'_>, case: &Case<'_>, targets: &[Entry], told: &mut 
         // Judge missed renewals by the first look: a condemned holder stops renewing anyway.
         let was_late = case.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());
         let (holder, waited) = (HolderView::new(first, true, look.now_ms), Boot::now().since(start));
-        let line = stopping(case.key.as_str(), &holder, waited, was_late);
+        let line = case.notice(Eviction::Waiting { holder: &holder, waited, not_renewed: was_late });
         if waited >= FIRST_LIVE && client.voice.can_be_live() {
             client.voice.live(&line);
         } else if waited >= FIRST_LINE && !is_reported {
             is_reported = true;
-            client.voice.say_waiting(&line);
+            client.voice.say(&line);
         }
         // The store may have lost a mark through data loss or a failover.
         unmarked = remaining.filter(|held| !look.condemned.contains(&held.id)).cloned().collect();

@@ -1,4 +1,4 @@
-//! A claim that holds: what its renewals and its last word come to.
+//! The second half of a claim's life: its renewals and its release.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use crate::hold::words::{News, Release};
 use crate::store::{Line, Reply, StoreError};
 use crate::timing;
 
-/// By how many answers a line is judged.
-const JUDGED_BY: usize = 3;
+/// How many round trips are sampled.
+const SAMPLES: usize = 3;
 
 impl Claimant {
     pub(super) fn try_limit(&self, line: &Line) -> Duration {
@@ -28,8 +28,8 @@ impl Claimant {
             Renewal::Renewed { left_ms, restored } => {
                 self.pace.answered(sent);
                 self.news.push(News::Renewed { sent, left: Duration::from_millis(left_ms), restored });
-                self.judge(line);
-                return self.watch(line);
+                self.check_round_trips(line);
+                return self.check_clock(line);
             }
             Renewal::Condemned => Loss::Condemned,
             Renewal::Gone => Loss::Gone,
@@ -37,49 +37,48 @@ impl Claimant {
         self.phase = Phase::LookingAtLoss(loss);
     }
 
-    /// Tells of a line that is too slow for the ttl: the fastest of the first answers counts, since any one of them can be
-    /// held up by a busy host.
-    pub(super) fn judge(&mut self, line: &Line) {
-        // After a try that failed there is no new answer to judge by.
-        if self.round_trips.len() == JUDGED_BY || !line.is_up {
+    /// Warns of a store too slow for the ttl. The fastest sample counts, since a busy host can delay any one reply.
+    pub(super) fn check_round_trips(&mut self, line: &Line) {
+        // A failed try yields no sample.
+        if self.round_trips.len() == SAMPLES || !line.is_up {
             return;
         }
         self.round_trips.push(line.round_trip);
         let fastest = self.round_trips.iter().flatten().min().copied();
         let is_short = |one: &Duration| timing::is_short_for(self.terms.ttl(), *one);
-        let fastest = fastest.filter(is_short).filter(|_| self.round_trips.len() == JUDGED_BY);
+        let fastest = fastest.filter(is_short).filter(|_| self.round_trips.len() == SAMPLES);
         self.news.extend(fastest.map(News::ShortTtl));
     }
 
-    /// Tells of a step of the store's clock since the last answer.
-    pub(super) fn watch(&mut self, line: &Line) {
+    /// Warns if the store's clock has jumped since the last reply.
+    pub(super) fn check_clock(&mut self, line: &Line) {
         let sent = self.pace.sent();
-        // After a try that failed it is an old answer's.
+        // After a failed try the reading is stale.
         let Some((now_ms, heard)) = line.clock.filter(|(_, heard)| *heard >= sent) else { return };
         let jump = self.clock.saw(sent, heard, now_ms, timing::margin(self.terms.ttl()));
         self.news.extend(jump.map(News::ClockJumped));
     }
 
-    /// Retried briefly, never past `by`.
+    /// Takes the reply to a release, which is retried until `by`.
     pub(super) fn released(&mut self, sent: Boot, now: Boot, line: &Line, reply: Reply<Heard>) {
         let Phase::Releasing { by, may_be_done, .. } = &mut self.phase else { return };
-        // A lease that is kept answers every time until it ends, a dropped one only once.
+        // A repeated finish succeeds until the lease ends; a drop finds the claim only once.
         let release = match reply {
             Ok(Heard::Said(Said::Renew(Renewal::Renewed { left_ms, .. }))) => {
                 Release::Kept { until_ms: line.now_ms + left_ms }
             }
             Ok(Heard::Said(Said::Renew(Renewal::Condemned) | Said::Drop(Dropped::Held(_)))) => Release::Done,
-            // An earlier try may have done it, and only its answer was lost.
+            // An earlier try may have succeeded and lost only its reply.
             Ok(_) if *may_be_done => Release::Done,
             Ok(_) => Release::NotOurs,
-            Err(trouble) => {
-                *may_be_done |= matches!(trouble, StoreError::Indeterminate(_) | StoreError::Cancelled);
+            Err(error) => {
+                *may_be_done |= matches!(error, StoreError::Indeterminate(_) | StoreError::Cancelled);
                 self.pace.failed(sent, now, self.limit);
                 self.not_before = self.pace.due();
                 if self.pace.due() < *by {
                     return;
                 }
-                Release::Unanswered(trouble.to_string())
+                Release::Unanswered(error.to_string())
             }
         };
         self.news.push(News::Released(release));

@@ -92,18 +92,8 @@ impl Address {
             Place::Unix(path) => format!("-s {} -n {}", quoted(&path.display().to_string()), self.db),
         };
         let user = self.user.as_ref().map(|user| format!(" --user {}", quoted(user))).unwrap_or_default();
-        let asks = if is_password || self.has_password() || self.user.is_some() { " --askpass" } else { "" };
+        let asks = if is_password || self.password.is_some() || self.user.is_some() { " --askpass" } else { "" };
         format!("redis-cli {place}{user}{asks}")
-    }
-
-    /// Whether it is the same server, and the same user there.
-    pub(crate) fn has_login_of(&self, other: &Self) -> bool {
-        self.place == other.place && self.user == other.user
-    }
-
-    /// Whether the URL has a password in it.
-    pub(crate) fn has_password(&self) -> bool {
-        self.password.is_some()
     }
 }
 
@@ -280,6 +270,6 @@ mod tests {
         let read = Address::parse_tcp("bob:hunter2@[::1]:7/3").unwrap();
         assert_eq!(read.to_string(), "redis://[::1]:7/3");
         assert_eq!(format!("{read:?}"), "redis://[::1]:7/3");
-        assert!(read.has_password());
+        assert!(read.password.is_some());
     }
 }

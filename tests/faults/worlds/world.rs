@@ -13,7 +13,7 @@ use rlock::clock::Boot;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
 use rlock::store::Options;
-use rlock::stores::{self, Url};
+use rlock::stores::Url;
 use serde_json::Value;
 
 use crate::command::{HISTORY, Manner, PLACE};
@@ -156,7 +156,7 @@ pub(crate) fn play(plan: Plan) -> Past {
 
 /// Looks at the keys until all is over.
 fn look(url: &str, is_over: &AtomicBool) -> Vec<Sample> {
-    let mut store = stores::open(&Url::parse(url).unwrap(), &Options::default(), &Cancel::new().unwrap());
+    let mut store = Url::parse(url).unwrap().open(&Options::default(), &Cancel::new().unwrap());
     let mut samples = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
         for name in KEYS {

@@ -13,7 +13,7 @@ use kit::{Calls as _, Server, TTL, after, ample, ask, cut, id, key, open, prompt
 use rlock::claim::{Answer, Dropped, Renewal};
 use rlock::net::cancel::Cancel;
 use rlock::store::{Options, Store, StoreError};
-use rlock::stores::{self, Url};
+use rlock::stores::Url;
 
 fn run(server: &Server, command: &str) {
     let words: Vec<_> = command.split(' ').collect();
@@ -85,7 +85,7 @@ fn a_password_is_never_repeated() {
         let server = Server::with(&[line]);
         for user in ["", "app@"] {
             let url = Url::parse(&format!("redis://{user}127.0.0.1:{}/3", server.port())).unwrap();
-            let mut store = stores::open(&url, &with_file(&file), &Cancel::new().unwrap());
+            let mut store = url.open(&with_file(&file), &Cancel::new().unwrap());
             let text = store.ask(&key("k"), &ask(1, false), ample()).unwrap_err().to_string();
             assert!(!text.contains("hunter2") && !text.contains("args beginning"), "{text}");
             assert!(text.contains(part) || user.is_empty(), "{text}");
@@ -133,7 +133,7 @@ fn a_password_file_is_read_again_at_each_connect() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("password");
     let url = Url::parse(&format!("redis://app@127.0.0.1:{}", server.port())).unwrap();
-    let mut store = stores::open(&url, &with_file(&file), &Cancel::new().unwrap());
+    let mut store = url.open(&with_file(&file), &Cancel::new().unwrap());
     let config = |store: &mut dyn Store, part: &str| {
         let trouble = store.look(&key("k"), ample()).unwrap_err();
         assert!(matches!(&trouble, StoreError::Config(text) if text.contains(part)), "{trouble}");
@@ -152,7 +152,7 @@ fn a_password_file_is_read_again_at_each_connect() {
     // A pipe would wait for a writer.
     std::fs::remove_file(&file).unwrap();
     nix::unistd::mkfifo(&file, nix::sys::stat::Mode::S_IRWXU).unwrap();
-    config(&mut *stores::open(&url, &with_file(&file), &Cancel::new().unwrap()), "not a regular file");
+    config(&mut *url.open(&with_file(&file), &Cancel::new().unwrap()), "not a regular file");
     // It was right once: it is being written anew.
     cut(&server, store.as_ref());
     assert!(later(store.look(&key("k"), ample())).contains("not a regular file"));

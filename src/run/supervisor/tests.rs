@@ -1,4 +1,4 @@
-//! What happens next, told as stories.
+//! The supervisor's decisions, as scenarios.
 
 use super::*;
 use crate::hold::lease::{OnLost, Plan};
@@ -12,19 +12,19 @@ fn at(ms: u64) -> Boot {
     Boot::at(Duration::from_millis(1_000_000 + ms))
 }
 
-fn run(on_lost: OnLost) -> Run {
+fn run(on_lost: OnLost) -> Supervisor {
     let plan = Plan { ttl: TTL, grace: Duration::from_secs(5), on_lost };
-    Run::new(Manner { plan, signal: TERM, forward: true, max_runtime: None, hold_at_least: None })
+    Supervisor::new(Policy { plan, signal: TERM, forward: true, max_runtime: None, hold_at_least: None })
 }
 
 fn signal(number: i32) -> Input {
     Input::Signal { number, from_terminal: false, from_command: false }
 }
 
-fn running(on_lost: OnLost) -> Run {
+fn running(on_lost: OnLost) -> Supervisor {
     let mut run = run(on_lost);
     let todo = run.next(Input::Granted { sent: at(0), left: TTL }, at(1));
-    assert!(matches!(todo[..], [Do::Tell(_), Do::Spawn]), "{todo:?}");
+    assert!(matches!(todo[..], [Do::ArmKeeper(_), Do::Spawn]), "{todo:?}");
     assert_eq!(run.next(Input::Started, at(2)), []);
     run
 }
@@ -32,21 +32,21 @@ fn running(on_lost: OnLost) -> Run {
 #[test]
 fn an_ordinary_end_releases_and_passes_the_code() {
     let mut run = running(OnLost::Terminate);
-    assert_eq!(run.next(Input::Ended(Ending::Code(42)), at(9)), [Do::Count]);
-    assert_eq!(run.next(Input::Left(2), at(9)), [RELEASE]);
+    assert_eq!(run.next(Input::Ended(Ending::Code(42)), at(9)), [Do::CountSurvivors]);
+    assert_eq!(run.next(Input::Survivors(2), at(9)), [RELEASE]);
     assert_eq!(run.next(Input::Released, at(10)), [Do::Finish(Exit::Code(42))]);
 }
 
-fn bounded(max_runtime: Option<Duration>, hold_at_least: Option<Duration>) -> Run {
+fn bounded(max_runtime: Option<Duration>, hold_at_least: Option<Duration>) -> Supervisor {
     let mut run = running(OnLost::Terminate);
-    (run.manner.max_runtime, run.manner.hold_at_least) = (max_runtime, hold_at_least);
+    (run.policy.max_runtime, run.policy.hold_at_least) = (max_runtime, hold_at_least);
     run
 }
 
 #[test]
 fn a_command_that_runs_too_long_gets_its_signal_then_kill_and_the_code_is_124() {
     let mut run = bounded(Some(Duration::from_secs(10)), None);
-    // It was told to start at 1.
+    // The command was spawned at 1 ms.
     assert_eq!(run.wake_at(), Some(at(10_001)));
     assert_eq!(run.next(Input::Tick, at(10_000)), []);
     assert_eq!(run.next(Input::Tick, at(10_001)), [Do::SayOverrun, Do::SignalTree(TERM)]);
@@ -58,12 +58,12 @@ fn a_command_that_runs_too_long_gets_its_signal_then_kill_and_the_code_is_124() 
 }
 
 #[test]
-fn a_command_that_ends_on_that_signal_is_124_too_and_what_it_left_is_killed_in_time() {
+fn a_command_that_ends_on_that_signal_is_124_too_and_its_children_are_killed_in_time() {
     let mut run = bounded(Some(Duration::from_secs(10)), None);
     let _ = run.next(Input::Tick, at(10_001));
-    assert_eq!(run.next(Input::Ended(Ending::Code(0)), at(10_100)), [Do::Count]);
-    assert_eq!(run.next(Input::Left(1), at(10_100)), []);
-    assert!(run.next(Input::Tick, at(14_999)).iter().all(|todo| *todo == Do::Count));
+    assert_eq!(run.next(Input::Ended(Ending::Code(0)), at(10_100)), [Do::CountSurvivors]);
+    assert_eq!(run.next(Input::Survivors(1), at(10_100)), []);
+    assert!(run.next(Input::Tick, at(14_999)).iter().all(|todo| *todo == Do::CountSurvivors));
     assert!(matches!(run.next(Input::Tick, at(15_001))[..], [Do::KillTree { .. }]));
     assert_eq!(run.next(Input::Killed { all: true }, at(15_002)), [RELEASE]);
     assert_eq!(run.next(Input::Released, at(15_003)), [Do::Finish(Exit::Code(124))]);
@@ -72,36 +72,37 @@ fn a_command_that_ends_on_that_signal_is_124_too_and_what_it_left_is_killed_in_t
 #[test]
 fn a_start_that_hangs_is_bounded_as_well() {
     let mut run = run(OnLost::Terminate);
-    run.manner.max_runtime = Some(Duration::from_secs(1));
+    run.policy.max_runtime = Some(Duration::from_secs(1));
     let _ = run.next(Input::Granted { sent: at(0), left: TTL }, at(1));
     assert!(matches!(run.next(Input::Tick, at(1_001))[..], [Do::SayOverrun, Do::KillTree { .. }]));
 }
 
 #[test]
-fn a_lease_that_is_lost_meanwhile_goes_before_the_bound() {
+fn a_lease_that_is_lost_meanwhile_overrides_max_runtime() {
     let mut run = bounded(Some(Duration::from_secs(10)), None);
     assert!(run.next(Input::Lost(Loss::Condemned), at(9_000)).contains(&Do::SignalTree(TERM)));
     assert_eq!(run.next(Input::Tick, at(10_001)), []);
-    assert_eq!(run.next(Input::Ended(Ending::Code(0)), at(10_002)), [Do::Count]);
-    assert_eq!(run.next(Input::Left(0), at(10_002)), [RELEASE]);
+    assert_eq!(run.wake_at(), Some(at(14_000)), "an instant in the past would make the loop spin");
+    assert_eq!(run.next(Input::Ended(Ending::Code(0)), at(10_002)), [Do::CountSurvivors]);
+    assert_eq!(run.next(Input::Survivors(0), at(10_002)), [RELEASE]);
     assert_eq!(run.next(Input::Released, at(10_003)), [Do::Finish(Exit::Code(79))]);
 }
 
 #[test]
-fn a_lock_that_is_to_be_kept_ends_so_long_after_the_start_unless_it_is_lost() {
+fn hold_at_least_counts_from_the_start_unless_the_lease_is_lost() {
     let minute = Duration::from_secs(60);
     let mut run = bounded(None, Some(minute));
     let _ = run.next(Input::Ended(Ending::Code(3)), at(9));
-    assert_eq!(run.next(Input::Left(0), at(9)), [Do::Release { keep_until: Some(at(60_001)) }]);
+    assert_eq!(run.next(Input::Survivors(0), at(9)), [Do::Release { keep_until: Some(at(60_001)) }]);
     assert_eq!(run.next(Input::Released, at(10)), [Do::Finish(Exit::Code(3))]);
 
     let mut lost = bounded(None, Some(minute));
     let _ = lost.next(Input::Lost(Loss::Condemned), at(5));
     let _ = lost.next(Input::Ended(Ending::Code(0)), at(9));
-    assert_eq!(lost.next(Input::Left(0), at(9)), [RELEASE]);
+    assert_eq!(lost.next(Input::Survivors(0), at(9)), [RELEASE]);
 
     let mut never = super::tests::run(OnLost::Terminate);
-    never.manner.hold_at_least = Some(minute);
+    never.policy.hold_at_least = Some(minute);
     let _ = never.next(Input::Granted { sent: at(0), left: TTL }, at(1));
     assert_eq!(never.next(Input::NotStarted(126), at(2)), [RELEASE]);
 }
@@ -113,7 +114,7 @@ fn a_signal_while_waiting_leaves_the_queue_and_runs_nothing() {
     assert_eq!(run.next(signal(TERM), at(1)), [Do::GiveUp]);
     assert_eq!(run.next(signal(libc::SIGINT), at(1)), []);
     let todo = run.next(Input::NotObtained(Exit::Code(75)), at(2));
-    assert_eq!(todo, [Do::Leave, Do::Finish(Exit::Signal(TERM))]);
+    assert_eq!(todo, [Do::Abandon, Do::Finish(Exit::Signal(TERM))]);
 }
 
 #[test]
@@ -126,11 +127,11 @@ fn a_grant_that_crosses_the_signal_starts_nothing() {
 
 #[test]
 fn nothing_is_started_under_a_lease_that_has_too_little_left() {
-    let late = |run: &mut Run| run.next(Input::Granted { sent: at(0), left: TTL }, at(24_398));
+    let late = |run: &mut Supervisor| run.next(Input::Granted { sent: at(0), left: TTL }, at(24_398));
     let mut renewed = run(OnLost::Terminate);
     assert_eq!(late(&mut renewed), []);
     let todo = renewed.next(Input::Renewed { sent: at(24_400), left: TTL }, at(24_401));
-    assert!(matches!(todo[..], [Do::Tell(Some(_)), Do::Spawn]), "{todo:?}");
+    assert!(matches!(todo[..], [Do::ArmKeeper(Some(_)), Do::Spawn]), "{todo:?}");
 
     let mut silent = run(OnLost::Terminate);
     late(&mut silent);
@@ -157,7 +158,7 @@ fn signals_are_forwarded_once_and_not_those_of_the_terminal_or_the_command() {
     assert_eq!(run.next(tty, at(3)), []);
     let own = Input::Signal { number: libc::SIGUSR2, from_terminal: false, from_command: true };
     assert_eq!(run.next(own, at(3)), []);
-    run.manner.forward = false;
+    run.policy.forward = false;
     assert_eq!(run.next(signal(libc::SIGUSR1), at(3)), []);
 }
 
@@ -170,16 +171,16 @@ fn a_signal_before_the_start_is_forwarded_after_it() {
 }
 
 #[test]
-fn after_a_stop_signal_what_is_left_is_ended_before_the_release() {
+fn after_a_stop_signal_the_rest_of_the_tree_ends_before_the_release() {
     let mut run = running(OnLost::Terminate);
     assert_eq!(run.next(signal(TERM), at(1_000)), [Do::Forward(TERM)]);
-    // It goes on as long as the first process takes.
+    // Renewals continue for as long as the first process takes.
     assert_eq!(run.next(Input::Renewed { sent: at(20_000), left: TTL }, at(20_001)).len(), 1);
-    assert_eq!(run.next(Input::Ended(Ending::Signal(TERM)), at(21_000)), [Do::Count]);
-    assert_eq!(run.next(Input::Left(3), at(21_000)), [Do::SignalTree(TERM)]);
+    assert_eq!(run.next(Input::Ended(Ending::Signal(TERM)), at(21_000)), [Do::CountSurvivors]);
+    assert_eq!(run.next(Input::Survivors(3), at(21_000)), [Do::SignalTree(TERM)]);
     assert_eq!(run.wake_at(), Some(at(21_010)));
-    assert_eq!(run.next(Input::Tick, at(21_010)), [Do::Count]);
-    assert_eq!(run.next(Input::Left(1), at(21_010)), []);
+    assert_eq!(run.next(Input::Tick, at(21_010)), [Do::CountSurvivors]);
+    assert_eq!(run.next(Input::Survivors(1), at(21_010)), []);
     assert_eq!(run.next(Input::Tick, at(26_000)), [Do::KillTree { by: at(29_000) }]);
     assert_eq!(run.next(Input::Killed { all: true }, at(26_001)), [RELEASE]);
     assert_eq!(run.next(Input::Released, at(26_002)), [Do::Finish(Exit::Signal(TERM))]);
@@ -193,7 +194,7 @@ fn an_unrenewed_lease_ends_the_tree_and_then_releases() {
     assert_eq!(run.wake_at(), Some(at(24_398)));
     let todo = run.next(Input::Tick, at(24_398));
     let instants = Some(Instants { signal_at: None, kill_at: at(29_398) });
-    assert_eq!(todo, [Do::SayLost(Loss::Late), Do::SignalTree(TERM), Do::Tell(instants)]);
+    assert_eq!(todo, [Do::SayLost(Loss::Late), Do::SignalTree(TERM), Do::ArmKeeper(instants)]);
     // Renewing works again: the kill comes all the same, and the command's own 0 does not count.
     run.next(Input::Renewed { sent: at(25_000), left: TTL }, at(25_001));
     let mut early = run.next(Input::Tick, at(29_397));
@@ -208,12 +209,12 @@ fn an_unrenewed_lease_ends_the_tree_and_then_releases() {
 fn a_command_that_obeys_the_first_signal_still_ends_with_79() {
     let mut run = running(OnLost::Terminate);
     run.next(Input::Tick, at(24_398));
-    assert_eq!(run.next(Input::Ended(Ending::Code(0)), at(24_500)), [Do::Count]);
-    assert_eq!(run.next(Input::Left(0), at(24_500)), [RELEASE]);
+    assert_eq!(run.next(Input::Ended(Ending::Code(0)), at(24_500)), [Do::CountSurvivors]);
+    assert_eq!(run.next(Input::Survivors(0), at(24_500)), [RELEASE]);
     assert_eq!(run.next(Input::Released, at(24_501)), [Do::Finish(Exit::Code(79))]);
 }
 
-/// A store that lost its data knows nothing of the claim, and may yet meet an ask that was late.
+/// A store that lost its data does not know the claim, and a delayed ask may still reach it.
 #[test]
 fn a_claim_that_was_removed_is_dropped_all_the_same() {
     for loss in [Loss::Gone, Loss::Condemned] {
@@ -221,7 +222,7 @@ fn a_claim_that_was_removed_is_dropped_all_the_same() {
         let todo = run.next(Input::Lost(loss), at(100));
         assert_eq!(todo[..2], [Do::SayLost(loss), Do::SignalTree(TERM)]);
         run.next(Input::Ended(Ending::Signal(TERM)), at(200));
-        assert_eq!(run.next(Input::Left(0), at(200)), [RELEASE]);
+        assert_eq!(run.next(Input::Survivors(0), at(200)), [RELEASE]);
     }
 }
 
@@ -237,7 +238,7 @@ fn warn_lets_the_command_run() {
     let mut run = running(OnLost::Warn);
     assert_eq!(run.next(Input::Tick, at(29_698)), [Do::SayLost(Loss::Late)]);
     run.next(Input::Ended(Ending::Code(3)), at(50_000));
-    assert_eq!(run.next(Input::Left(0), at(50_000)), [RELEASE]);
+    assert_eq!(run.next(Input::Survivors(0), at(50_000)), [RELEASE]);
     assert_eq!(run.next(Input::Released, at(50_001)), [Do::Finish(Exit::Code(3))]);
 }
 
@@ -252,21 +253,21 @@ fn without_its_keeper_or_its_thread_a_run_ends_safely() {
     assert_eq!(run.next(Input::ThreadGone, at(100)), []);
     run.next(Input::Tick, at(24_398));
     run.next(Input::Ended(Ending::Signal(TERM)), at(24_400));
-    assert_eq!(run.next(Input::Left(0), at(24_400)), [Do::Leave, Do::Finish(Exit::Code(79))]);
+    assert_eq!(run.next(Input::Survivors(0), at(24_400)), [Do::Abandon, Do::Finish(Exit::Code(79))]);
 }
 
 #[test]
-fn what_cannot_be_killed_at_the_leases_end_is_left_to_the_keeper() {
+fn survivors_of_a_lost_lease_are_left_to_the_keeper() {
     let mut run = running(OnLost::Kill);
     assert_eq!(run.next(Input::Tick, at(29_398))[1], Do::KillTree { by: at(29_698) });
     let todo = run.next(Input::Killed { all: false }, at(29_698));
     assert_eq!(todo, [Do::LeaveToKeeper, Do::Finish(Exit::Code(79))]);
 }
 
-/// A command that ran too long, got its signal and KILL, and has somebody in it who could not be killed.
-fn outlived(on_lost: OnLost) -> Run {
+/// A command that ran too long and has a process that survived KILL.
+fn outlived(on_lost: OnLost) -> Supervisor {
     let mut run = running(on_lost);
-    run.manner.max_runtime = Some(Duration::from_secs(1));
+    run.policy.max_runtime = Some(Duration::from_secs(1));
     assert_eq!(run.next(Input::Tick, at(1_001)), [Do::SayOverrun, Do::SignalTree(TERM)]);
     assert_eq!(run.next(Input::Tick, at(6_001)), [Do::KillTree { by: at(9_001) }]);
     assert_eq!(run.next(Input::Killed { all: false }, at(6_002)), [Do::SayOutlived]);
@@ -275,45 +276,45 @@ fn outlived(on_lost: OnLost) -> Run {
 }
 
 #[test]
-fn the_key_is_held_while_something_lives_that_cannot_be_ended() {
+fn the_key_is_held_while_a_process_survives_kill() {
     let mut run = outlived(OnLost::Terminate);
     assert_eq!(run.next(Input::Tick, at(6_101)), []);
     for ms in [6_102, 6_202] {
         assert_eq!(run.next(Input::Tick, at(ms)), [Do::KillTree { by: at(ms) }]);
         assert_eq!(run.next(Input::Killed { all: false }, at(ms)), [], "it is said once");
     }
-    // It goes on for as long as it is renewed, whatever comes.
+    // This lasts as long as renewals succeed.
     let renewed = run.next(Input::Renewed { sent: at(20_000), left: TTL }, at(20_001));
-    assert!(matches!(renewed[..], [Do::KillTree { .. }, Do::Tell(Some(_))]), "{renewed:?}");
+    assert!(matches!(renewed[..], [Do::KillTree { .. }, Do::ArmKeeper(Some(_))]), "{renewed:?}");
     assert_eq!(run.next(Input::Killed { all: false }, at(20_001)), []);
     assert_eq!(run.next(signal(TERM), at(20_002)), []);
     assert_eq!(run.next(Input::Ended(Ending::Code(0)), at(20_003)), []);
-    // A look that shows nobody is no proof: a child may have been missed.
+    // One empty scan proves nothing: it may have missed a child.
     assert_eq!(run.next(Input::Tick, at(40_000)), [Do::KillTree { by: at(40_000) }]);
-    assert_eq!(run.next(Input::Killed { all: true }, at(40_000)), [Do::Count]);
-    assert_eq!(run.next(Input::Left(1), at(40_000)), []);
+    assert_eq!(run.next(Input::Killed { all: true }, at(40_000)), [Do::CountSurvivors]);
+    assert_eq!(run.next(Input::Survivors(1), at(40_000)), []);
     assert_eq!(run.next(Input::Tick, at(40_100)), [Do::KillTree { by: at(40_100) }]);
-    assert_eq!(run.next(Input::Killed { all: true }, at(40_100)), [Do::Count]);
-    assert_eq!(run.next(Input::Left(0), at(40_100)), [RELEASE]);
+    assert_eq!(run.next(Input::Killed { all: true }, at(40_100)), [Do::CountSurvivors]);
+    assert_eq!(run.next(Input::Survivors(0), at(40_100)), [RELEASE]);
     assert_eq!(run.next(Input::Released, at(40_101)), [Do::Finish(Exit::Code(124))]);
 }
 
 #[test]
-fn after_a_stop_signal_too() {
+fn survivors_of_a_stop_signal_keep_the_key_held_too() {
     let mut run = running(OnLost::Terminate);
     run.next(signal(TERM), at(1_000));
     run.next(Input::Ended(Ending::Signal(TERM)), at(1_000));
-    assert_eq!(run.next(Input::Left(1), at(1_000)), [Do::SignalTree(TERM)]);
+    assert_eq!(run.next(Input::Survivors(1), at(1_000)), [Do::SignalTree(TERM)]);
     assert!(matches!(run.next(Input::Tick, at(6_000))[..], [Do::KillTree { .. }]));
     assert_eq!(run.next(Input::Killed { all: false }, at(6_001)), [Do::SayOutlived]);
     run.next(Input::Tick, at(6_101));
     run.next(Input::Killed { all: true }, at(6_101));
-    assert_eq!(run.next(Input::Left(0), at(6_101)), [RELEASE]);
+    assert_eq!(run.next(Input::Survivors(0), at(6_101)), [RELEASE]);
     assert_eq!(run.next(Input::Released, at(6_102)), [Do::Finish(Exit::Signal(TERM))]);
 }
 
 #[test]
-fn a_lease_that_is_lost_meanwhile_leaves_it_to_the_keeper() {
+fn a_lease_that_is_lost_meanwhile_leaves_survivors_to_the_keeper() {
     for (input, ms) in [(Input::Tick, 24_398), (Input::Lost(Loss::Condemned), 6_050)] {
         let mut run = outlived(OnLost::Terminate);
         let todo = run.next(input, at(ms));
@@ -345,7 +346,7 @@ fn job_control_stops_rlock_with_its_command_and_an_outside_stop_does_not() {
 }
 
 #[test]
-fn what_is_only_being_started_is_killed_at_the_first_instant() {
+fn a_command_that_is_still_starting_is_killed_at_the_first_instant() {
     let mut run = run(OnLost::Terminate);
     run.next(Input::Granted { sent: at(0), left: TTL }, at(1));
     let todo = run.next(Input::Tick, at(24_398));
@@ -371,7 +372,7 @@ fn a_start_that_hangs_is_given_up_after_a_stop_signal() {
 }
 
 #[test]
-fn what_the_terminal_gave_to_all_before_the_start_reaches_the_command() {
+fn a_terminal_signal_before_the_start_reaches_the_command() {
     let mut run = run(OnLost::Terminate);
     run.next(Input::Granted { sent: at(0), left: TTL }, at(1));
     let tty = Input::Signal { number: libc::SIGINT, from_terminal: true, from_command: false };
@@ -380,20 +381,20 @@ fn what_the_terminal_gave_to_all_before_the_start_reaches_the_command() {
 }
 
 #[test]
-fn an_end_in_time_is_no_loss_however_late_it_is_heard_of() {
+fn an_end_in_time_is_no_loss_however_late_the_news_arrives() {
     let mut run = running(OnLost::Terminate);
-    assert_eq!(run.next(Input::Ended(Ending::Code(6)), at(90_000)), [Do::Count]);
-    assert_eq!(run.next(Input::Left(0), at(90_000)), [RELEASE]);
+    assert_eq!(run.next(Input::Ended(Ending::Code(6)), at(90_000)), [Do::CountSurvivors]);
+    assert_eq!(run.next(Input::Survivors(0), at(90_000)), [RELEASE]);
     assert_eq!(run.next(Input::Tick, at(90_001)), []);
     assert_eq!(run.next(Input::Released, at(90_002)), [Do::Finish(Exit::Code(6))]);
 }
 
 #[test]
-fn after_the_keepers_signal_kill_follows_although_a_renewal_was_on_its_way() {
+fn after_the_keepers_signal_kill_follows_although_a_renewal_was_in_flight() {
     let mut run = running(OnLost::Terminate);
     run.next(Input::Renewed { sent: at(20_000), left: TTL }, at(24_390));
     let instants = Some(Instants { signal_at: None, kill_at: at(29_450) });
-    assert_eq!(run.next(Input::KeeperActed, at(24_450)), [Do::SayLost(Loss::Late), Do::Tell(instants)]);
+    assert_eq!(run.next(Input::KeeperActed, at(24_450)), [Do::SayLost(Loss::Late), Do::ArmKeeper(instants)]);
     run.next(Input::Renewed { sent: at(25_000), left: TTL }, at(25_001));
     assert!(matches!(run.next(Input::Tick, at(29_450))[..], [Do::KillTree { .. }]));
 }

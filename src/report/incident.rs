@@ -1,0 +1,114 @@
+//! The notices about the lease and the command of a run. Each follows the name of its key.
+
+use std::time::Duration;
+
+use super::phrases::{MOST_NAMED, held_by};
+use crate::hold::lease::{Loss, OnLost};
+use crate::settings::RunSettings;
+use crate::signal;
+use crate::store::Look;
+use crate::text::{instant, short};
+
+/// Why a lease was not renewed if no renewal failed.
+const STARVED: &str = "this process did not get to run";
+const NOT_KEPT: &str = "not kept as --hold-at-least asks";
+
+/// Something that happened to a run. `error` is the store's last error, `keep` whether `--hold-at-least` was given, and
+/// `on_lost` is `None` if the command never started.
+#[derive(Clone, Copy)]
+#[expect(missing_docs, reason = "each case is described by its text below")]
+pub enum Incident<'a> {
+    Delayed(Duration),
+    Removed,
+    Obtained(Duration),
+    NotRenewed(&'a str),
+    Restored,
+    ClockJumped { store: &'a str, ms: i64 },
+    AtRisk { silent: Duration, left: Duration, error: Option<&'a str>, on_lost: OnLost },
+    Lost { loss: Loss, error: Option<&'a str>, look: &'a Look, on_lost: Option<OnLost> },
+    Suspended(Duration),
+    Overran(&'a RunSettings),
+    KeeperGone { is_spawned: bool },
+    ThreadGone { is_held: bool },
+    Outlived(&'a [i32]),
+    Kept { until_ms: u64 },
+    WasNotHeld { keep: bool },
+    NotReleased { keep: bool, error: &'a str, left: Duration },
+}
+
+impl Incident<'_> {
+    /// The text; `hint` says how to inspect the key.
+    pub(super) fn text(self, hint: &str) -> String {
+        match self {
+            Self::Delayed(delay) => format!("asking for it in {} (--jitter)", short(delay)),
+            Self::Removed => format!("somebody removed this run from the queue (force-release); not run ({hint})"),
+            Self::Obtained(waited) => format!("obtained after {}", short(waited)),
+            Self::NotRenewed(error) => format!("not renewed just now: {error}"),
+            Self::Restored => "the store had lost the lock, and it was taken again with its token".into(),
+            Self::ClockJumped { store, ms } => clock_jumped(store, ms),
+            Self::AtRisk { silent, left, error, on_lost } => {
+                let (silent, left, why) = (short(silent), short(left), error.unwrap_or(STARVED));
+                let then = if on_lost == OnLost::Warn { "the lease is lost" } else { consequence(on_lost) };
+                format!("not renewed for {silent} ({why}); {then} in {left} unless the store answers")
+            }
+            Self::Lost { loss, error, look, on_lost } => {
+                let then = on_lost.map_or("not run", consequence);
+                format!("the lease is lost: {}; {then} ({hint})", cause(loss, error, look))
+            }
+            Self::Suspended(left) => format!("stopped; the lease ends in {}, and the command before it", short(left)),
+            Self::Overran(run) => {
+                let [most, grace] = [run.max_runtime.unwrap_or_default(), run.grace].map(short);
+                let signal = signal::name(run.signal);
+                format!("the command has run for {most} (--max-runtime); it gets {signal}, and KILL after {grace}")
+            }
+            Self::KeeperGone { is_spawned } => {
+                let then = if is_spawned { "the command is killed with it" } else { "not run, run it again" };
+                format!("the keeper, the process that guards the command, was killed; {then}")
+            }
+            Self::ThreadGone { is_held: false } => "rlock can no longer ask for it; not run".into(),
+            Self::ThreadGone { is_held: true } => {
+                "rlock can no longer renew the lease; the command will be stopped before the lease expires".into()
+            }
+            Self::Outlived(pids) => format!(
+                "the key stays held, and its lease renewed, until these processes have ended; as a user who may \
+                 signal them: kill -9 {}",
+                pids.iter().take(MOST_NAMED).map(ToString::to_string).collect::<Vec<_>>().join(" ")
+            ),
+            Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),
+            Self::WasNotHeld { keep } => {
+                let also = if keep { format!(", and it is {NOT_KEPT}") } else { String::new() };
+                format!("when the command ended the lock was no longer held; another may have run{also} ({hint})")
+            }
+            Self::NotReleased { keep, error, left } => {
+                let what = if keep { NOT_KEPT } else { "not released" };
+                format!("{what} ({error}); the lease expires within {}", short(left))
+            }
+        }
+    }
+}
+
+fn cause(loss: Loss, error: Option<&str>, look: &Look) -> String {
+    match loss {
+        Loss::Late => format!("not renewed in time ({})", error.unwrap_or(STARVED)),
+        Loss::Condemned => "force-release asks for it".into(),
+        Loss::Gone if look.is_free() => "the store no longer knows this claim".into(),
+        Loss::Gone => format!("the key is now {}", held_by(look)),
+    }
+}
+
+fn consequence(on_lost: OnLost) -> &'static str {
+    match on_lost {
+        OnLost::Terminate => "the command is stopped",
+        OnLost::Kill => "the command is killed",
+        OnLost::Warn => "the command runs on without it (--on-lost warn)",
+    }
+}
+
+fn clock_jumped(store: &str, ms: i64) -> String {
+    let (way, effect) = match ms {
+        1.. => ("forward", "leases expire sooner than their holders expect, and another may hold the key"),
+        _ => ("back", "leases expire later than they should"),
+    };
+    let by = short(Duration::from_millis(ms.unsigned_abs()));
+    format!("the clock of {store} was set {way} by at least {by}: {effect}; check its time service")
+}

@@ -1,0 +1,62 @@
+//! Phrases that several lines share.
+
+use super::who::Who;
+use crate::store::{Foreign, Look};
+use crate::text::{instant, quoted, short, short_ms, shown};
+
+/// How much of a key or a foreign value is shown, in columns.
+pub(super) const MOST_SHOWN: usize = 120;
+/// How many processes a line names.
+pub(super) const MOST_NAMED: usize = 5;
+
+/// A key in backticks, escaped and cut.
+pub fn ticked(key: &str) -> String {
+    format!("`{}`", shown(key, MOST_SHOWN))
+}
+
+/// ` and 3 more`, or nothing for 0.
+pub fn and_more(more: usize) -> String {
+    if more == 0 { String::new() } else { format!(" and {more} more") }
+}
+
+/// `see: rlock inspect job:backup`, safe to paste.
+pub fn inspect_hint(key: &str) -> String {
+    format!("see: rlock inspect {}", operand(key))
+}
+
+/// `word` quoted for a shell, behind `--` if it looks like an option.
+pub(super) fn operand(word: &str) -> String {
+    format!("{}{}", if word.starts_with('-') { "-- " } else { "" }, quoted(word))
+}
+
+/// `` `key` is held by …``, and for a foreign holder what would free the key.
+pub(super) fn is_held(key: &str, held: &Look) -> String {
+    let end = match held.foreign.as_ref().map(|foreign| foreign.left) {
+        Some(Some(_)) => " unless its program renews it".into(),
+        Some(None) => {
+            format!(": it never expires; only its program or `rlock force-release --now {}` frees it", operand(key))
+        }
+        None => String::new(),
+    };
+    format!("{} is {}{end}", ticked(key), held_by(held))
+}
+
+/// `held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
+pub(super) fn held_by(held: &Look) -> String {
+    let Some(first) = held.holders.first() else {
+        return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
+    };
+    let (who, more) = (Who::from_members(&first.record).shown(), and_more(held.holders.len() - 1 + held.more));
+    let left = short_ms(first.until_ms.saturating_sub(held.now_ms));
+    if !first.process {
+        return format!("kept until {}, {left} left, after a run of {who} that ended{more}", instant(first.until_ms));
+    }
+    format!("held by {who} for {}, lease {left} left{more}", short_ms(held.now_ms.saturating_sub(first.since_ms)))
+}
+
+/// `probably a redis-py lock (string), 21s left`.
+pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
+    let (what, kind) = (shown(what, MOST_SHOWN), shown(kind, MOST_SHOWN));
+    let kind = if what.split_whitespace().any(|word| word == kind) { String::new() } else { format!(" ({kind})") };
+    format!("{what}{kind}, {}", left.map_or("without end".into(), |left| format!("{} left", short(left))))
+}

@@ -1,0 +1,216 @@
+//! When a wait, or a store that does not answer, is reported.
+//!
+//! A terminal shows one live line from the first second on. Elsewhere there is a line after 1 s (2 s for a silent store),
+//! after 1, 2 and 4 minutes, then every 5, and when the holder changes; after the first, at most one a minute.
+
+use std::time::Duration;
+
+use super::{Notice, Voice};
+use crate::claim::ClaimId;
+use crate::clock::{Boot, ms};
+use crate::store::Look;
+
+/// A shorter wait is not reported.
+const FIRST: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Reports the progress of one wait.
+#[derive(Debug, Default)]
+pub struct WaitProgress {
+    latest: Option<Latest>,
+    lines: QueueLines,
+    /// When the last line about a silent store was printed.
+    silence_said: Option<Boot>,
+    was_live: bool,
+}
+
+/// The last news of the wait.
+#[derive(Debug)]
+enum Latest {
+    Queued { key: String, began: Boot, position: usize, held: Box<Look>, at: Boot },
+    Silent { error: String, since: Boot, until: Boot },
+}
+
+impl WaitProgress {
+    /// The store has just answered a wait that `began` then.
+    pub fn queued(&mut self, key: &str, began: Boot, position: usize, held: Box<Look>) {
+        self.latest = Some(Latest::Queued { key: key.into(), began, position, held, at: Boot::now() });
+    }
+
+    /// The store has not answered `since`; rlock retries `until`.
+    pub fn silent(&mut self, error: String, since: Boot, until: Boot) {
+        self.latest = Some(Latest::Silent { error, since, until });
+    }
+
+    /// The wait is over, or about to be.
+    pub fn end(&mut self) {
+        self.latest = None;
+    }
+
+    /// Whether the user was told of the queue.
+    pub fn was_shown(&self) -> bool {
+        self.was_live || self.lines.said.is_some()
+    }
+
+    /// When to call [`Self::show`] if no news arrives.
+    pub fn next_at(&self, voice: &Voice) -> Option<Boot> {
+        let next_second = |from: Boot| from + Duration::from_secs(Boot::now().since(from).as_secs() + 1);
+        match *self.latest.as_ref().filter(|_| voice.output().quiet == 0)? {
+            Latest::Silent { since, .. } if voice.can_be_live() => Some(next_second(since)),
+            Latest::Silent { since, .. } => Some(silence_due(self.silence_said, since)),
+            Latest::Queued { began, .. } if self.lines.said.is_none() || voice.can_be_live() => {
+                Some(next_second(began))
+            }
+            Latest::Queued { .. } => None,
+        }
+    }
+
+    /// Prints whatever is due.
+    pub fn show(&mut self, voice: &Voice) {
+        let now = Boot::now();
+        match &self.latest {
+            None => {}
+            Some(Latest::Silent { error, since, until }) => {
+                let notice = Notice::StoreSilent { error, tried: now.since(*since), left: until.since(now) };
+                if voice.can_be_live() && now >= *since + FIRST {
+                    voice.live(&notice);
+                } else if now >= silence_due(self.silence_said, *since) {
+                    self.silence_said = Some(now);
+                    voice.say(&notice);
+                }
+            }
+            Some(Latest::Queued { key, began, position, held, at }) => {
+                let held = &held.at(held.now_ms + ms(now.since(*at)));
+                let (waited, is_live, lines) = (now.since(*began), voice.can_be_live(), &mut self.lines);
+                let notice = |is_live| Notice::Queued { key, held, position: *position, waited, is_live };
+                let is_endless = held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none());
+                // A wait without end gets a permanent line even on a terminal.
+                let at_once = is_endless && !lines.said_endless && (is_live || lines.said.is_none());
+                let holder = held.holders.first().map(|holder| holder.id);
+                if at_once || !is_live && lines.is_due(waited, holder, is_endless) {
+                    lines.note(waited, holder, is_endless);
+                    voice.say(&notice(false));
+                }
+                if is_live && waited >= FIRST {
+                    self.was_live = true;
+                    voice.live(&notice(true));
+                }
+            }
+        }
+    }
+}
+
+/// The permanent lines printed about the queue so far.
+#[derive(Debug, Default)]
+struct QueueLines {
+    /// How far into the wait the last line came. The first counts as printed at the start.
+    said: Option<Duration>,
+    holder: Option<ClaimId>,
+    said_endless: bool,
+}
+
+impl QueueLines {
+    fn is_due(&self, waited: Duration, holder: Option<ClaimId>, is_endless: bool) -> bool {
+        let Some(said) = self.said else { return waited >= FIRST };
+        let is_news = holder != self.holder || is_endless && !self.said_endless;
+        waited >= said + MINUTE && (is_news || waited >= scheduled_after(said))
+    }
+
+    fn note(&mut self, waited: Duration, holder: Option<ClaimId>, is_endless: bool) {
+        self.said = Some(if self.said.is_none() { waited.saturating_sub(FIRST) } else { waited });
+        self.holder = holder;
+        self.said_endless |= is_endless;
+    }
+}
+
+/// When the next line is due about a store that has been silent `since`, even if it answered after the last one.
+fn silence_due(said: Option<Boot>, since: Boot) -> Boot {
+    let next = since + said.filter(|said| *said >= since).map_or(2 * FIRST, |said| scheduled_after(said.since(since)));
+    said.map_or(next, |said| next.max(said + MINUTE))
+}
+
+fn scheduled_after(said: Duration) -> Duration {
+    let minutes = [1, 2].into_iter().chain((4..u32::MAX).step_by(5));
+    minutes.map(|minutes| minutes * MINUTE).find(|at| *at > said).unwrap_or(Duration::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// When lines are printed, given each answer's time, holder and whether the key never expires.
+    fn told(looks: impl IntoIterator<Item = (Duration, u128, bool)>) -> Vec<Duration> {
+        let mut waiting = QueueLines::default();
+        let is_told = |(at, holder, is_endless): &(Duration, u128, bool)| {
+            let holder = Some(ClaimId::from_bits(*holder));
+            let is_due = waiting.is_due(*at, holder, *is_endless);
+            if is_due {
+                waiting.note(*at, holder, *is_endless);
+            }
+            is_due
+        };
+        looks.into_iter().filter(is_told).map(|(at, ..)| at).collect()
+    }
+
+    fn at_each_second(seconds: u64, holder: impl Fn(u64) -> u128) -> Vec<u64> {
+        let looks = (0..seconds).map(|s| (Duration::from_secs(s), holder(s), false));
+        told(looks).iter().map(Duration::as_secs).collect()
+    }
+
+    #[test]
+    fn waiting_lines_become_rarer() {
+        let told = at_each_second(3600, |_| 1);
+        let minutes: Vec<u64> = told.iter().skip(1).map(|s| s / 60).collect();
+        assert_eq!(told[0], 1);
+        assert_eq!(minutes, [1, 2, 4, 9, 14, 19, 24, 29, 34, 39, 44, 49, 54, 59]);
+        assert!(told.iter().skip(1).all(|s| s % 60 == 0), "{told:?}");
+    }
+
+    #[test]
+    fn a_new_holder_is_reported_at_most_once_a_minute() {
+        let told = at_each_second(400, u128::from);
+        assert_eq!(told, [1, 60, 120, 180, 240, 300, 360]);
+        // One that comes between two lines of the schedule moves the next of them.
+        assert_eq!(at_each_second(400, |s| u128::from(s >= 210)), [1, 60, 120, 210, 270]);
+        assert_eq!(at_each_second(400, |s| u128::from(s >= 30)), [1, 60, 120, 240]);
+    }
+
+    proptest::proptest! {
+        /// Whoever holds the key, and whenever the store answers.
+        #[test]
+        fn no_two_lines_after_the_first_are_within_a_minute(
+            steps in proptest::collection::vec((0..3000_u64, 0..4_u128, proptest::bool::weighted(0.1)), 1..900)
+        ) {
+            let mut at = Duration::ZERO;
+            let told = told(steps.into_iter().map(|(ms, holder, is_endless)| {
+                at += Duration::from_millis(ms);
+                (at, holder, is_endless)
+            }));
+            let mut gaps = told.windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
+            // The first line comes a second after the wait began, the second a minute after that.
+            proptest::prop_assert!(gaps.next().is_none_or(|gap| gap + FIRST >= MINUTE), "{:?}", told);
+            proptest::prop_assert!(gaps.all(|gap| gap >= MINUTE), "{:?}", told);
+        }
+    }
+
+    #[test]
+    fn a_store_that_comes_and_goes_is_reported_at_most_once_a_minute() {
+        let at = |seconds| Boot::at(Duration::from_secs(seconds));
+        let told = |is_silent_since: fn(u64) -> Option<u64>| {
+            let mut said = None;
+            let is_told = |now: &u64| {
+                let is_due = is_silent_since(*now).is_some_and(|since| at(*now) >= silence_due(said, at(since)));
+                if is_due {
+                    said = Some(at(*now));
+                }
+                is_due
+            };
+            (0..1000).filter(is_told).collect::<Vec<_>>()
+        };
+        assert_eq!(told(|_| Some(0)), [2, 62, 122, 240, 540, 840]);
+        assert_eq!(told(|now| (now < 2).then_some(0)), [0; 0]);
+        // Silent for three seconds of four, and for three of ninety.
+        assert_eq!(told(|now| (now % 4 < 3).then_some(now / 4 * 4))[..4], [2, 62, 122, 182]);
+        assert_eq!(told(|now| (now % 90 < 3).then_some(now / 90 * 90))[..4], [2, 92, 182, 272]);
+    }
+}

@@ -1,0 +1,450 @@
+//! Decides what happens next to the command.
+//!
+//! An [`Input`] and the current instant go in, [`Do`]s come out. Nothing here reads a clock, a socket or a process.
+
+use std::mem;
+use std::time::Duration;
+
+use super::events::{Do, Input, Policy};
+use crate::child::Ending;
+use crate::clock::Boot;
+use crate::exit::{Code, Exit};
+use crate::hold::lease::{Act, Lease, Loss};
+use crate::{signal, timing};
+
+/// How often a tree that was signalled is counted.
+const COUNT_EVERY: Duration = Duration::from_millis(10);
+/// How often survivors of KILL are killed again; they may live for hours.
+const KILL_EVERY: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Waiting for the key.
+    Asking,
+    /// The key is ours, but too little of the lease remains: a renewal must arrive by `until`.
+    Late { until: Boot },
+    /// The keeper was told to start the command.
+    Starting,
+    /// The command runs.
+    Running,
+    /// The first process ended; the remaining processes are being counted.
+    Counting,
+    /// The remaining processes were signalled; they are counted again at `count_at`.
+    Draining { count_at: Boot },
+    /// The tree is being killed.
+    Killing,
+    /// Some processes survived KILL. The key stays held until they end; the next try is at `kill_at`.
+    Outlived { kill_at: Boot },
+    /// The claim is being dropped. If a grant arrives after rlock gave up waiting, the same order releases it.
+    Releasing,
+    /// The run has ended.
+    Over,
+}
+
+impl Stage {
+    /// Whether there may be a command that a lost lease must end.
+    fn has_command(self) -> bool {
+        matches!(self, Self::Starting | Self::Running | Self::Counting | Self::Draining { .. } | Self::Outlived { .. })
+    }
+}
+
+/// Why the whole tree must end. A later case overrides an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum StopCause {
+    /// This stop signal arrived, or the first process died of a signal (then TERM).
+    Signal(i32),
+    /// `--max-runtime` expired.
+    Overrun,
+    /// The lease is lost.
+    Lost,
+}
+
+/// The whole tree must end before the key is released.
+#[derive(Clone, Copy, Debug)]
+struct Stopping {
+    why: StopCause,
+    /// The whole tree has had its first signal.
+    signalled: bool,
+    /// When KILL is due. After a loss the lease may demand it sooner.
+    kill_at: Option<Boot>,
+}
+
+/// The state of a run.
+pub struct Supervisor {
+    policy: Policy,
+    stage: Stage,
+    lease: Option<Lease>,
+    stopping: Option<Stopping>,
+    /// When the keeper was told to start the command.
+    spawned_at: Option<Boot>,
+    is_started: bool,
+    /// Signals to forward once the command has started.
+    early_signals: Vec<i32>,
+    /// There is no thread to release with.
+    skip_release: bool,
+    /// Some process survived KILL, and rlock said so.
+    has_outlived: bool,
+    exit: Exit,
+    /// The answer to the current input.
+    todo: Vec<Do>,
+}
+
+impl Supervisor {
+    /// A run that has just asked for the key.
+    pub fn new(policy: Policy) -> Self {
+        Self {
+            policy,
+            stage: Stage::Asking,
+            lease: None,
+            stopping: None,
+            spawned_at: None,
+            is_started: false,
+            early_signals: Vec::new(),
+            skip_release: false,
+            has_outlived: false,
+            exit: Code::Software.exit(),
+            todo: Vec::new(),
+        }
+    }
+
+    /// The lease, once granted.
+    pub fn lease(&self) -> Option<&Lease> {
+        self.lease.as_ref()
+    }
+
+    /// When the next [`Input::Tick`] is due.
+    pub fn wake_at(&self) -> Option<Boot> {
+        let lease = self.lease.as_ref().filter(|_| self.stage.has_command()).and_then(Lease::next_at);
+        let stage = match self.stage {
+            Stage::Draining { count_at: at } | Stage::Late { until: at } => Some(at),
+            _ => None,
+        };
+        [lease, stage, self.overrun_at(), self.kill_at()].into_iter().flatten().min()
+    }
+
+    /// When `--max-runtime` expires. A command whose first process has ended was in time.
+    fn overrun_at(&self) -> Option<Boot> {
+        let applies = matches!(self.stage, Stage::Starting | Stage::Running) && !self.is_cut_short();
+        Some(self.spawned_at.filter(|_| applies)? + self.policy.max_runtime?)
+    }
+
+    fn kill_at(&self) -> Option<Boot> {
+        match self.stage {
+            Stage::Starting | Stage::Running | Stage::Draining { .. } => self.stopping?.kill_at,
+            Stage::Outlived { kill_at } => Some(kill_at),
+            _ => None,
+        }
+    }
+
+    fn cause(&self) -> Option<StopCause> {
+        self.stopping.map(|stopping| stopping.why)
+    }
+
+    fn is_lost(&self) -> bool {
+        self.cause() == Some(StopCause::Lost)
+    }
+
+    /// Whether rlock itself decided to end the command; the exit code is then rlock's.
+    fn is_cut_short(&self) -> bool {
+        matches!(self.cause(), Some(StopCause::Overrun | StopCause::Lost))
+    }
+
+    /// What to do about `input` at `now`.
+    pub fn next(&mut self, input: Input, now: Boot) -> Vec<Do> {
+        // Check the deadline first: after a pause the input may be stale. The keeper's events are exempt, as is anything
+        // read along with them: an end reported before the keeper's own signals happened in time. A tick follows them.
+        match input {
+            Input::Started | Input::NotStarted(_) | Input::Stopped(_) | Input::Ended(_) => {}
+            _ if matches!(input, Input::Survivors(_) | Input::TreeSize(_) | Input::Signal { .. }) => {}
+            _ => self.tick(now),
+        }
+        match input {
+            Input::Stopped(number) if signal::is_job_control(number) => self.todo.push(Do::StopSelf(number)),
+            Input::Signal { number, from_terminal, from_command } => {
+                self.signalled(number, from_terminal, from_command, now);
+            }
+            Input::Granted { sent, left } => self.granted(sent, left, now),
+            Input::SelfDeadlock if self.stage == Stage::Asking => self.give_up(Code::Usage.exit()),
+            Input::NotObtained(exit) => {
+                if self.stage == Stage::Asking {
+                    self.exit = exit;
+                }
+                self.finish(Some(Do::Abandon));
+            }
+            Input::Renewed { sent, left } => self.renewed(sent, left, now),
+            // The renewal that follows passes the new instants to the keeper.
+            Input::TreeSize(tasks) => self.lease.iter_mut().for_each(|lease| lease.counted(tasks)),
+            Input::Lost(loss) => self.lost(loss, now),
+            Input::Released => self.finish(None),
+            Input::ThreadGone => self.thread_gone(),
+            Input::Started if self.stage == Stage::Starting => self.started(),
+            Input::NotStarted(code) if self.stage == Stage::Starting => {
+                self.exit = Exit::Code(code);
+                self.release();
+            }
+            Input::Ended(ending) if matches!(self.stage, Stage::Starting | Stage::Running) => self.ended(ending),
+            // The tree needs no second signal, but KILL must follow even if a renewal was in flight.
+            Input::KeeperActed => {
+                self.mark_lost(Loss::Late).signalled = true;
+                self.lost(Loss::Late, now);
+            }
+            Input::KeeperGone => self.keeper_gone(now),
+            Input::Survivors(count) => self.counted(count, now),
+            Input::Killed { all } if self.stage == Stage::Killing => self.killed(all, now),
+            // A tick, or an input that the stage has overtaken.
+            _ => {}
+        }
+        mem::take(&mut self.todo)
+    }
+
+    fn tick(&mut self, now: Boot) {
+        match self.stage {
+            Stage::Starting | Stage::Running | Stage::Draining { .. } | Stage::Outlived { .. } => {}
+            Stage::Late { until } if now >= until => {
+                self.mark_lost(Loss::Late);
+                return self.release();
+            }
+            _ => return,
+        }
+        if let Some(act) = self.lease.as_mut().and_then(|lease| lease.due(now)) {
+            self.act(act, now);
+        }
+        if self.overrun_at().is_some_and(|at| now >= at) {
+            self.overrun(now);
+        } else if self.kill_at().is_some_and(|at| now >= at) {
+            if let (Stage::Starting, Some(StopCause::Signal(number))) = (self.stage, self.cause()) {
+                self.exit = Exit::Signal(number);
+            }
+            self.kill(now);
+        } else if matches!(self.stage, Stage::Draining { count_at } if now >= count_at) {
+            self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
+            self.todo.push(Do::CountSurvivors);
+        }
+    }
+
+    /// Starts the command only if the lease is still good: this process may have been stopped since the reply.
+    fn granted(&mut self, sent: Boot, left: Duration, now: Boot) {
+        let lease = self.lease.insert(Lease::granted(self.policy.plan, sent, left));
+        if self.stage == Stage::Asking && lease.is_held(now) {
+            self.todo.push(Do::ArmKeeper(lease.instants()));
+            self.spawn(now);
+        } else if self.stage == Stage::Asking {
+            self.stage = Stage::Late { until: (now + timing::LONGEST_TRY).max(lease.deadline()) };
+        }
+    }
+
+    fn renewed(&mut self, sent: Boot, left: Duration, now: Boot) {
+        let Some(lease) = &mut self.lease else { return };
+        lease.renewed(sent, left);
+        self.todo.push(Do::ArmKeeper(lease.instants()));
+        if matches!(self.stage, Stage::Late { .. }) && lease.is_held(now) {
+            self.spawn(now);
+        }
+    }
+
+    fn spawn(&mut self, now: Boot) {
+        (self.stage, self.spawned_at) = (Stage::Starting, Some(now));
+        self.todo.push(Do::Spawn);
+    }
+
+    fn started(&mut self) {
+        (self.stage, self.is_started) = (Stage::Running, true);
+        // The start did not hang, so the command may take its time over a stop signal.
+        self.stopping.iter_mut().for_each(|stopping| stopping.kill_at = None);
+        self.todo.extend(self.early_signals.drain(..).map(Do::Forward));
+    }
+
+    fn lost(&mut self, loss: Loss, now: Boot) {
+        if matches!(self.stage, Stage::Late { .. }) {
+            self.mark_lost(loss);
+            self.release();
+        }
+        if let Some(act) = self.lease.as_mut().and_then(|lease| lease.lost(loss, now)) {
+            self.act(act, now);
+        }
+    }
+
+    fn mark_lost(&mut self, loss: Loss) -> &mut Stopping {
+        self.exit = Code::Lost.exit();
+        let stopping = match self.stopping {
+            Some(stopping) if self.is_lost() => stopping,
+            earlier => {
+                self.todo.push(Do::SayLost(loss));
+                Stopping { why: StopCause::Lost, signalled: false, kill_at: earlier.and_then(|it| it.kill_at) }
+            }
+        };
+        self.stopping.insert(stopping)
+    }
+
+    /// Does what the lease demands.
+    fn act(&mut self, act: Act, now: Boot) {
+        match act {
+            Act::Warn(loss) => {
+                self.todo.push(Do::SayLost(loss));
+                if matches!(self.stage, Stage::Outlived { .. }) {
+                    self.finish(Some(Do::LeaveToKeeper));
+                }
+            }
+            _ if !self.stage.has_command() => {}
+            Act::AtRisk { since, ends } => self.todo.push(Do::SayAtRisk { since, ends }),
+            // A command that is still starting could miss the signal, and survivors have had KILL already.
+            Act::Signal(loss) if !matches!(self.stage, Stage::Starting | Stage::Outlived { .. }) => {
+                if !mem::replace(&mut self.mark_lost(loss).signalled, true) {
+                    self.todo.push(Do::SignalTree(self.policy.signal));
+                }
+                self.todo.push(Do::ArmKeeper(self.lease.as_ref().and_then(Lease::instants)));
+            }
+            Act::Signal(loss) | Act::Kill(loss) => {
+                self.mark_lost(loss);
+                self.kill(now);
+            }
+        }
+    }
+
+    fn overrun(&mut self, now: Boot) {
+        self.exit = Code::MaxRuntime.exit();
+        self.todo.push(Do::SayOverrun);
+        match self.stage {
+            Stage::Starting => self.kill(now),
+            _ => self.signal_tree(StopCause::Overrun, self.policy.signal, now),
+        }
+    }
+
+    /// Signals the whole tree now; KILL follows after the grace.
+    fn signal_tree(&mut self, why: StopCause, number: i32, now: Boot) {
+        self.stopping = Some(Stopping { why, signalled: true, kill_at: Some(now + self.policy.plan.grace) });
+        self.todo.push(Do::SignalTree(number));
+    }
+
+    /// Notes that the rest of the tree gets `number` once the first process has ended. The first cause stands.
+    fn stop_later(&mut self, number: i32, kill_at: Option<Boot>) {
+        self.stopping.get_or_insert(Stopping { why: StopCause::Signal(number), signalled: false, kill_at });
+    }
+
+    fn signalled(&mut self, number: i32, from_terminal: bool, from_command: bool, now: Boot) {
+        match self.stage {
+            Stage::Asking if number == libc::SIGTSTP => self.todo.push(Do::StopSelf(number)),
+            Stage::Asking if signal::is_deadly(number) => self.give_up(Exit::Signal(number)),
+            Stage::Late { .. } if signal::is_deadly(number) => {
+                self.exit = Exit::Signal(number);
+                self.release();
+            }
+            Stage::Starting | Stage::Running => {
+                let is_starting = self.stage == Stage::Starting;
+                if signal::is_stop(number) {
+                    // A start can hang: the program may be on a dead file server, or the child may be stopped.
+                    self.stop_later(number, is_starting.then(|| now + self.policy.plan.grace));
+                }
+                let forward = self.policy.forward && !from_command && signal::is_forwardable(number);
+                if forward && is_starting {
+                    // Even a signal from the terminal may have come before the command existed.
+                    self.early_signals.push(number);
+                } else if forward && !from_terminal {
+                    self.todo.push(Do::Forward(number));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn ended(&mut self, ending: Ending) {
+        match ending {
+            _ if self.is_cut_short() => {}
+            Ending::Code(code) => self.exit = Exit::Code(u8::try_from(code).unwrap_or(u8::MAX)),
+            Ending::Signal(number) => {
+                self.exit = Exit::Signal(number);
+                // A process killed by a signal had no chance to end its children.
+                self.stop_later(libc::SIGTERM, None);
+            }
+        }
+        self.stage = Stage::Counting;
+        self.todo.push(Do::CountSurvivors);
+    }
+
+    /// After an ordinary exit the remaining processes run on; when stopping, they must end before the release.
+    fn counted(&mut self, count: usize, now: Boot) {
+        match (self.stage, self.cause()) {
+            (Stage::Counting | Stage::Draining { .. } | Stage::Killing, _) if count == 0 => self.release(),
+            (Stage::Killing, _) => self.outlived(now),
+            (Stage::Counting, None) => self.release(),
+            (Stage::Counting, Some(why)) => {
+                if let StopCause::Signal(number) = why {
+                    self.signal_tree(why, number, now);
+                }
+                self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
+            }
+            _ => {}
+        }
+    }
+
+    fn kill(&mut self, now: Boot) {
+        self.stage = Stage::Killing;
+        // A slow tree gets until the deadline if the lease is lost. While it is held, the loop reads no renewals during
+        // the kill, so take ttl/10 of the ttl/3 or more that they leave; survivors are killed again later.
+        let (ttl, deadline) = (self.policy.plan.ttl, self.lease.as_ref().map_or(now, Lease::deadline));
+        let by = if self.is_lost() { deadline } else { now + ttl / 10 }.max(now + timing::slack(ttl, 0));
+        self.todo.push(Do::KillTree { by: if self.has_outlived { now } else { by } });
+    }
+
+    /// The key is not released while a process that should be dead lives; if the lease is lost, the keeper takes over.
+    fn killed(&mut self, all: bool, now: Boot) {
+        match all {
+            true if self.has_outlived => self.todo.push(Do::CountSurvivors),
+            true => self.release(),
+            false if self.is_lost() => self.finish(Some(Do::LeaveToKeeper)),
+            false => self.outlived(now),
+        }
+    }
+
+    fn outlived(&mut self, now: Boot) {
+        self.stage = Stage::Outlived { kill_at: now + KILL_EVERY };
+        if !mem::replace(&mut self.has_outlived, true) {
+            self.todo.push(Do::SayOutlived);
+        }
+    }
+
+    fn keeper_gone(&mut self, now: Boot) {
+        match self.stage {
+            Stage::Starting | Stage::Running | Stage::Counting | Stage::Draining { .. } => {
+                if !self.is_lost() {
+                    self.exit = Code::Software.exit();
+                }
+                self.kill(now);
+            }
+            Stage::Asking | Stage::Late { .. } => self.give_up(Code::Software.exit()),
+            Stage::Killing | Stage::Outlived { .. } | Stage::Releasing | Stage::Over => {}
+        }
+    }
+
+    /// Nothing renews without the thread: the deadline ends the command, and the lease expires.
+    fn thread_gone(&mut self) {
+        self.skip_release = true;
+        if matches!(self.stage, Stage::Asking | Stage::Late { .. } | Stage::Releasing) {
+            self.finish(self.spawned_at.is_none().then_some(Do::Abandon));
+        }
+    }
+
+    fn give_up(&mut self, exit: Exit) {
+        (self.stage, self.exit) = (Stage::Releasing, exit);
+        self.todo.push(Do::GiveUp);
+    }
+
+    fn release(&mut self) {
+        if self.skip_release {
+            return self.finish(Some(Do::Abandon));
+        }
+        self.stage = Stage::Releasing;
+        // `--hold-at-least` applies only to a command that ran, under a lease that is still held.
+        let started = self.spawned_at.filter(|_| self.is_started && !self.is_lost());
+        let keep_until = started.zip(self.policy.hold_at_least).map(|(started, least)| started + least);
+        self.todo.push(Do::Release { keep_until });
+    }
+
+    fn finish(&mut self, last: Option<Do>) {
+        self.stage = Stage::Over;
+        self.todo.extend(last.into_iter().chain([Do::Finish(self.exit)]));
+    }
+}
+
+#[cfg(test)]
+mod tests;
