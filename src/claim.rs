@@ -1,9 +1,9 @@
 //! THE RULE: who holds a key, and who is next. No clock, no I/O, no randomness.
 //!
-//! A key has holders and a queue of waiters, oldest first. Everything follows from one sentence, *a claim may hold
-//! while the holders and it together are no more than its limit, nor than any holder's*, and from one function,
-//! [`Step::serve`], that runs before and after every operation. Exclusive locks, shared ones, permits and their
-//! mixtures are limits of 1, none and N; order and no starvation of writers come from the queue.
+//! A key has holders and a queue of waiters, oldest first. Everything follows from one sentence, *a claim may hold if
+//! the number of holders, counting it, exceeds neither its limit nor any holder's*, and from one function,
+//! [`Step::serve`], which runs before and after every operation. Exclusive locks, shared locks and permits are limits
+//! of 1, none and N, and can be mixed. The queue provides ordering and keeps writers from starving.
 //!
 //! This file is the engine of the local store, the oracle that `store/redis/claim.lua` is compared with on random
 //! histories, and the model of the simulator. Times are milliseconds of the store's clock unless a name says `us`.
@@ -22,36 +22,36 @@ const HEARTBEAT_MS: u64 = timing::HEARTBEAT.as_secs() * 1000;
 const TOMBSTONE_MS: u64 = timing::TOMBSTONE.as_secs() * 1000;
 const WINDOW_MS: u64 = timing::WINDOW.as_secs() * 1000;
 
-/// A trace that a claim leaves, so that a late message revives nothing.
+/// A tombstone or condemned mark, which keeps a delayed request from reviving a claim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trace {
     /// The claim.
     pub id: ClaimId,
-    /// How long the trace stands.
+    /// When the trace expires.
     pub until_ms: u64,
-    /// A condemned claim can renew no more; a dropped one (a tombstone) is gone for good.
+    /// A condemned claim can no longer renew; a dropped one (a tombstone) is gone for good.
     pub condemned: bool,
 }
 
-/// Everything a store keeps of one key.
+/// Everything a store keeps for one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// The last number given. It only grows.
+    /// The last number issued. It only grows.
     pub number: u64,
-    /// Those who hold.
+    /// The holders.
     pub holders: Vec<Entry>,
-    /// Those who wait, oldest first.
+    /// The waiters, oldest first.
     pub queue: Vec<Entry>,
     /// Tombstones and condemned marks.
     pub traces: Vec<Trace>,
 }
 
-/// Something that an operation brought about, for the log and for wake-ups.
+/// An effect of an operation, for the log and for wake-ups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// What happened.
     pub what: What,
-    /// To whom.
+    /// The claim affected.
     pub entry: Entry,
 }
 
@@ -60,26 +60,26 @@ pub struct Event {
 pub enum What {
     /// Granted by its own ask.
     Acquired,
-    /// Granted by somebody else's operation: to be woken.
+    /// Granted during another claim's operation; needs a wake-up.
     Served,
-    /// Dropped, or finished: its entry then has the end it was given.
+    /// Dropped or finished. After a finish, the entry carries the new expiry.
     Released,
-    /// Taken again by a renewal.
+    /// Reacquired by a renewal.
     Restored,
-    /// The lease ran out.
+    /// The lease expired.
     Lost,
-    /// Condemned: to be woken.
+    /// Condemned; needs a wake-up.
     Condemned,
 }
 
 impl State {
-    /// The operations on this state at `now_us`, microseconds of the store's clock.
+    /// Starts an operation at `now_us`, in microseconds of the store's clock.
     pub fn at(&mut self, now_us: u64) -> Step<'_> {
         Step { state: self, now_us, events: Vec::new() }
     }
 }
 
-/// One operation at one instant, and what it brought about.
+/// One operation at one instant, and its effects.
 pub struct Step<'a> {
     state: &'a mut State,
     now_us: u64,
@@ -116,16 +116,9 @@ impl Step<'_> {
             held.ttl_ms = held.ttl_ms.max(ask.ttl_ms);
             return Answer::Granted { number: held.number, left_ms: held.until_ms - now };
         }
-        let entry = Entry {
-            id: ask.id,
-            limit: ask.limit,
-            process: ask.process,
-            number: 0,
-            since_ms: now,
-            until_ms: now + HEARTBEAT_MS,
-            ttl_ms: ask.ttl_ms,
-            record: ask.record.clone(),
-        };
+        let Ask { id, limit, ttl_ms, process, record, .. } = ask.clone();
+        let until_ms = now + HEARTBEAT_MS;
+        let entry = Entry { id, limit, process, number: 0, since_ms: now, until_ms, ttl_ms, record };
         let place = self.waiting(ask.id);
         if place.is_none() && self.state.queue.is_empty() && self.may_hold(ask.limit) {
             let number = self.grant(entry, ask.ttl_ms, What::Acquired);
@@ -151,8 +144,8 @@ impl Step<'_> {
         }
     }
 
-    /// Extends a lease, never shortens it, and raises the claim's number, never lowers it. A claim that the store does not know is taken again with its number if it
-    /// may hold at once, nobody waits, and no later number was given.
+    /// Extends the lease and raises the claim's number; neither ever decreases. An unknown claim is restored with its
+    /// number if it may hold at once, nobody waits, and no later number was issued.
     pub fn renew(&mut self, renew: &Renew) -> Renewal {
         self.serve();
         match self.trace(renew.id) {
@@ -176,23 +169,15 @@ impl Step<'_> {
         if !self.state.queue.is_empty() || !self.may_hold(renew.limit) {
             return Renewal::Gone;
         }
-        let entry = Entry {
-            id: renew.id,
-            limit: renew.limit,
-            process: renew.process,
-            number,
-            since_ms: now,
-            until_ms: now + renew.ttl_ms,
-            ttl_ms: renew.ttl_ms,
-            record: renew.record.clone(),
-        };
+        let Renew { id, limit, ttl_ms, process, record, .. } = renew.clone();
+        let entry = Entry { id, limit, process, number, since_ms: now, until_ms: now + ttl_ms, ttl_ms, record };
         self.state.number = number;
-        self.happened(What::Restored, entry.clone());
+        self.emit(What::Restored, entry.clone());
         self.state.holders.push(entry);
         Renewal::Renewed { left_ms: renew.ttl_ms, restored: true }
     }
 
-    /// Releases, leaves the queue, removes. `ttl_ms` is the lease that a late message of this claim could still take.
+    /// Removes a holder or waiter. `ttl_ms` is the lease that a delayed request of this claim could still obtain.
     pub fn drop_claim(&mut self, id: ClaimId, ttl_ms: u64) -> Dropped {
         self.serve();
         let dropped = self.remove(id, ttl_ms);
@@ -200,7 +185,7 @@ impl Step<'_> {
         dropped
     }
 
-    /// A holder's last word: its lease ends in `left_ms`, and nobody renews it. On a condemned claim it is a drop.
+    /// Makes a holder's lease expire in `left_ms` and forbids renewal. A condemned claim is dropped instead.
     pub fn finish(&mut self, id: ClaimId, left_ms: u64, ttl_ms: u64) -> Renewal {
         self.serve();
         let condemned = self.trace(id).map(|trace| trace.condemned);
@@ -212,24 +197,24 @@ impl Step<'_> {
         };
         let mut end = self.now_ms() + left_ms;
         let held = &mut self.state.holders[at];
-        // A holder with a tombstone has said its last word before: the answer was lost, or this one is late.
+        // A holder with a tombstone has already finished: the first reply was lost, or this request was delayed.
         let repeated = condemned.is_some();
         if repeated {
             end = end.min(held.until_ms);
         }
-        let stands = held.until_ms.max(end) + TOMBSTONE_MS;
+        let trace_until = held.until_ms.max(end) + TOMBSTONE_MS;
         held.until_ms = end;
         held.process = false;
         let held = held.clone();
         if !repeated {
-            self.happened(What::Released, held);
+            self.emit(What::Released, held);
         }
-        self.mark(id, stands, false);
+        self.mark(id, trace_until, false);
         self.serve();
         Renewal::Renewed { left_ms: end - self.now_ms(), restored: false }
     }
 
-    /// Marks a claim: it can renew no more. `ttl_ms` is the lease it was seen with.
+    /// Marks a claim so that it can no longer renew. `ttl_ms` is its lease as the caller saw it.
     pub fn condemn(&mut self, id: ClaimId, ttl_ms: u64) -> Condemnation {
         self.serve();
         let now = self.now_ms();
@@ -238,7 +223,7 @@ impl Step<'_> {
                 let held = self.state.holders[at].clone();
                 let left_ms = held.until_ms - now;
                 self.mark(id, held.until_ms + TOMBSTONE_MS, true);
-                self.happened(What::Condemned, held);
+                self.emit(What::Condemned, held);
                 Condemnation::Marked { left_ms }
             }
             None if self.waiting(id).is_none() => {
@@ -254,9 +239,8 @@ impl Step<'_> {
         answer
     }
 
-    /// Where the clock was set back, ends lie farther off than anybody counts on: a holder with a process counts on its
-    /// ttl from its last renewal, which is past, a waiter on its heartbeat. What is kept without a process has the end that
-    /// it was given.
+    /// After the clock is set back, expiries lie further ahead than their owners expect. A holder with a process relies
+    /// on at most its ttl from now, and a waiter on one heartbeat. A claim without a process keeps its expiry.
     fn shorten(&mut self) {
         let now = self.now_ms();
         for held in self.state.holders.iter_mut().filter(|held| held.process) {
@@ -267,7 +251,7 @@ impl Step<'_> {
         }
     }
 
-    /// Drops what has run out and, while the first waiter may hold, gives it the key for the grant window.
+    /// Removes expired entries and, while the first waiter may hold, grants it the key for the grant window.
     pub fn serve(&mut self) {
         self.shorten();
         let now = self.now_ms();
@@ -276,7 +260,7 @@ impl Step<'_> {
             let held = self.state.holders.remove(at);
             let finished = self.trace(held.id).is_some_and(|trace| !trace.condemned);
             if !finished {
-                self.happened(What::Lost, held);
+                self.emit(What::Lost, held);
             }
         }
         while let Some(head) = self.state.queue.first() {
@@ -292,22 +276,22 @@ impl Step<'_> {
         }
     }
 
-    /// The holders and the claim together are no more than its limit, nor than any holder's.
+    /// Whether one more holder stays within `limit` and within every current holder's limit.
     fn may_hold(&self, limit: Limit) -> bool {
         let holders = &self.state.holders;
         let together = holders.len() + 1;
         limit.allows(together) && holders.iter().all(|held| held.limit.allows(together))
     }
 
-    /// An exclusive grant raises the key's number; others carry the current one. The floor of the store's clock in
-    /// microseconds lets numbers grow over a loss of the counter.
+    /// An exclusive grant raises the key's number; others carry the current one. Using the store's clock in
+    /// microseconds as a floor keeps numbers growing even if the counter is lost.
     fn grant(&mut self, mut entry: Entry, lease_ms: u64, what: What) -> u64 {
         if entry.limit.is_exclusive() {
             self.state.number = (self.state.number + 1).max(self.now_us);
         }
         entry.number = self.state.number;
-        // The log tells how long it waited, so the event still has the start of the wait.
-        self.happened(what, entry.clone());
+        // Emit the event while `since_ms` is still the start of the wait: the log reports the time waited.
+        self.emit(what, entry.clone());
         entry.since_ms = self.now_ms();
         entry.until_ms = self.now_ms() + lease_ms;
         self.state.holders.push(entry);
@@ -319,7 +303,7 @@ impl Step<'_> {
         let dropped = if let Some(at) = self.holding(id) {
             let held = self.state.holders.remove(at);
             end = end.max(held.until_ms);
-            self.happened(What::Released, held.clone());
+            self.emit(What::Released, held.clone());
             Dropped::Held(Box::new(held))
         } else if let Some(at) = self.waiting(id) {
             Dropped::Waited(Box::new(self.state.queue.remove(at)))
@@ -330,7 +314,7 @@ impl Step<'_> {
         dropped
     }
 
-    /// A tombstone outranks a condemned mark and is never taken back.
+    /// A tombstone replaces a condemned mark, never the reverse.
     fn mark(&mut self, id: ClaimId, until_ms: u64, condemned: bool) {
         if let Some(trace) = self.state.traces.iter_mut().find(|trace| trace.id == id) {
             trace.until_ms = trace.until_ms.max(until_ms);
@@ -352,7 +336,7 @@ impl Step<'_> {
         self.state.queue.iter().position(|waiter| waiter.id == id)
     }
 
-    fn happened(&mut self, what: What, entry: Entry) {
+    fn emit(&mut self, what: What, entry: Entry) {
         self.events.push(Event { what, entry });
     }
 }
@@ -362,7 +346,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_state_survives_its_text() {
+    fn the_state_round_trips_through_json() {
         let mut state = State::default();
         let record = r#""host":"a""#.to_owned();
         let id = ClaimId::from_bits(7);

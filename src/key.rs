@@ -2,15 +2,15 @@
 
 use std::fmt;
 
-/// What is locked: 1 to 512 bytes of UTF-8 without control characters and without `:rlock1:`.
+/// The name of a lock: 1 to 512 bytes of UTF-8 without control characters and without `:rlock1:`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(String);
 
-/// The greatest length of a key, in bytes.
-pub const LONGEST_KEY: usize = 512;
+/// The maximum length of a key, in bytes.
+const LONGEST_KEY: usize = 512;
 
 impl Key {
-    /// The key that `text` names, or why it cannot be one: the rest of the sentence "the key …".
+    /// Validates `text`. The error completes the sentence "the key …".
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.is_empty() {
             return Err("is empty; it must have 1 to 512 bytes".into());
@@ -22,7 +22,7 @@ impl Key {
             return Err("has a control character; only printable text is allowed".into());
         }
         if text.contains(":rlock1:") {
-            return Err("contains `:rlock1:`, which rlock keeps for its own keys".into());
+            return Err("contains `:rlock1:`, which rlock reserves for its own keys".into());
         }
         if text.contains(['{', '}']) && hash_tag(text).is_none() {
             return Err("has a brace but no usable Redis hash tag; write `{tag}` with something between the first \
@@ -49,7 +49,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// What stands between the first `{` and the next `}` after it, as Redis Cluster reads it, if that is not empty.
+/// The text between the first `{` and the next `}`, if not empty, as Redis Cluster reads it.
 fn hash_tag(text: &str) -> Option<&str> {
     let open = text.find('{')?;
     let rest = &text[open + 1..];
@@ -64,8 +64,7 @@ mod tests {
 
     #[test]
     fn keys_are_checked() {
-        for good in ["a", "job:backup", "mit leer zeichen", "it's \"quoted\"", "schlüssel", "{tags}", "a{b}c", "a{b}{"]
-        {
+        for good in ["a", "job:backup", "with two spaces", "it's \"quoted\"", "café", "{tags}", "a{b}c", "a{b}{"] {
             assert!(Key::parse(good).is_ok(), "{good}");
         }
         assert!(Key::parse(&"x".repeat(512)).is_ok());

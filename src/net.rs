@@ -1,4 +1,6 @@
-//! Waiting with a deadline and a cancel. Nothing here knows a store.
+//! Connections and waits that end at a deadline or on a cancel. Nothing here knows a store.
 
 pub mod cancel;
+pub(crate) mod dial;
 pub mod poll;
+pub(crate) mod stream;

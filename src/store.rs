@@ -222,14 +222,14 @@ impl Look {
 pub struct Foreign {
     /// What it is, in the store's words: `string`, `hash`, `list`, …
     pub kind: String,
-    /// What it is, in words for people: "a string of another program", "a newer rlock's lock".
+    /// What it is, in words for people: "another program's string", "a newer rlock's lock".
     pub what: String,
     /// Its value as far as it is shown, unescaped; empty where it was not read.
     pub value: Vec<u8>,
     /// What is left of it; none where it has no end.
     pub left: Option<Duration>,
     /// The store's own mark of what was shown, compared before it is removed; empty where it cannot be removed.
-    pub seen: Vec<u8>,
+    pub seen: Vec<Vec<u8>>,
 }
 
 /// One key of a list.

@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 
-/// A claim's name: 128 random bits, written as 32 hexadecimal digits.
+/// A claim's id: 128 random bits, written as 32 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ClaimId(u128);
@@ -21,7 +21,7 @@ impl ClaimId {
         self.0
     }
 
-    /// The id that `text` writes: exactly 32 lower-case hexadecimal digits.
+    /// Parses exactly 32 lower-case hexadecimal digits.
     pub fn parse(text: &str) -> Option<Self> {
         let plain = text.len() == 32 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
         plain.then(|| u128::from_str_radix(text, 16).ok().map(Self)).flatten()
@@ -50,7 +50,7 @@ impl TryFrom<String> for ClaimId {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        Self::parse(&text).ok_or("not a claim's id")
+        Self::parse(&text).ok_or("not a claim id")
     }
 }
 
@@ -70,7 +70,7 @@ impl Limit {
         Self(NonZeroU32::new(n))
     }
 
-    /// Whether this is the limit of one.
+    /// Whether the limit is one.
     pub fn is_exclusive(self) -> bool {
         self == Self::EXCLUSIVE
     }
@@ -99,17 +99,17 @@ pub struct Entry {
     pub id: ClaimId,
     /// Its limit.
     pub limit: Limit,
-    /// Whether a process stands behind it, that hears of a condemnation and stops its command.
+    /// Whether a process backs the claim and will stop its command if the claim is condemned.
     pub process: bool,
-    /// The key's number when it was granted (the fencing token where the limit is exclusive); 0 while it waits.
+    /// The key's number at the grant (the fencing token, if exclusive); 0 while waiting.
     pub number: u64,
-    /// Since when it holds or, in the queue, waits.
+    /// When the claim was granted or, for a waiter, queued.
     pub since_ms: u64,
-    /// When its lease or, in the queue, its heartbeat runs out.
+    /// When the lease or, for a waiter, the heartbeat expires.
     pub until_ms: u64,
-    /// The lease it asks for.
+    /// The requested lease.
     pub ttl_ms: u64,
-    /// Who it is, for people. The rule does not look into it.
+    /// Describes the owner to people. Opaque to the rule.
     pub record: String,
 }
 

@@ -2,115 +2,114 @@
 
 use super::entry::{ClaimId, Entry, Limit};
 
-/// What an ask says.
+/// The arguments of an ask.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ask {
     /// The claim.
     pub id: ClaimId,
     /// Its limit.
     pub limit: Limit,
-    /// The lease it wants.
+    /// The requested lease.
     pub ttl_ms: u64,
-    /// Whether a process stands behind it.
+    /// Whether a process backs the claim.
     pub process: bool,
-    /// Whether it queues when it cannot hold at once.
+    /// Whether to queue if the key cannot be granted at once.
     pub wait: bool,
-    /// Who it is, for people.
+    /// Describes the owner to people.
     pub record: String,
 }
 
 /// The answer to an ask.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It holds, with this number, and its lease has this much left.
+    /// The claim holds the key.
     Granted {
         /// The key's number at the grant.
         number: u64,
-        /// What is left of the lease.
+        /// The remaining lease.
         left_ms: u64,
     },
-    /// It waits.
+    /// The claim is queued.
     Waiting {
         /// 1 for the head of the queue.
         position: usize,
-        /// When the next holder's lease runs out, if nothing else happens; none where the key is held without end.
+        /// Time until the first holder's lease expires unless renewed; `None` if the key never expires.
         lapse_ms: Option<u64>,
-        /// How many hold.
+        /// The number of holders.
         count: usize,
-        /// Those who hold, or only the first of many; empty where what holds the key is not rlock's.
+        /// The holders, or the first few of many; empty if the key holds a foreign value.
         holders: Vec<Entry>,
     },
-    /// It neither holds nor waits.
+    /// The key is unavailable and the claim was not queued.
     Busy {
-        /// How many hold.
+        /// The number of holders.
         count: usize,
-        /// Those who hold, or only the first of many; empty where what holds the key is not rlock's, or where only
-        /// waiters are in the way.
+        /// The holders, or the first few of many; empty if a foreign value or only waiters are in the way.
         holders: Vec<Entry>,
     },
     /// Somebody removed this claim.
     Gone,
 }
 
-/// What a renewal says.
+/// The arguments of a renewal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Renew {
     /// The claim.
     pub id: ClaimId,
-    /// Its limit, should it have to be taken again.
+    /// Its limit, in case it must be restored.
     pub limit: Limit,
-    /// The lease it wants.
+    /// The requested lease.
     pub ttl_ms: u64,
-    /// Whether a process stands behind it; once said, it stays so.
+    /// Whether a process backs the claim; once set, it stays set.
     pub process: bool,
-    /// Its number, with which it may be taken again; an adopter gives none.
+    /// The number to restore the claim with; an adopter passes `None`.
     pub number: Option<u64>,
-    /// Who it is, should it have to be taken again.
+    /// Describes the owner, in case the claim must be restored.
     pub record: String,
 }
 
 /// The answer to a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
-    /// The lease has this much left.
+    /// The claim still holds the key.
     Renewed {
-        /// What is left of the lease.
+        /// The remaining lease.
         left_ms: u64,
-        /// The store did not know the claim and has taken it again.
+        /// The store had lost the claim and restored it.
         restored: bool,
     },
-    /// The claim was condemned; its lease goes on to its end and no further.
+    /// The claim was condemned; its lease runs until it expires and cannot be extended.
     Condemned,
-    /// The claim holds no more.
+    /// The claim no longer holds the key.
     Gone,
 }
 
 /// The answer to a drop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Dropped {
-    /// It held.
+    /// The claim was a holder.
     Held(Box<Entry>),
-    /// It waited.
+    /// The claim was a waiter.
     Waited(Box<Entry>),
-    /// The store did not know it.
+    /// The store did not know the claim.
     Unknown,
 }
 
 /// The answer to a condemnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condemnation {
-    /// It holds; its lease ends in `left_ms` at the latest.
+    /// The claim holds the key for at most `left_ms` more.
     Marked {
-        /// What is left of the lease.
+        /// The remaining lease.
         left_ms: u64,
     },
-    /// No process stood behind it, or it only waited: it was dropped at once.
+    /// The claim was a waiter or had no process, so it was dropped at once.
     Dropped,
-    /// The store does not know it just now; the mark stands all the same.
+    /// The store does not currently know the claim; the mark is set anyway.
     Unknown,
 }
 
-/// One operation on one claim. Each may be repeated.
+/// One operation on one claim. All are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Op {
     /// See [`crate::claim::Step::ask`].
@@ -121,29 +120,29 @@ pub enum Op {
     Drop {
         /// The claim.
         id: ClaimId,
-        /// The lease that a late message of it could still take.
+        /// The lease that a delayed request could still obtain.
         ttl_ms: u64,
     },
     /// See [`crate::claim::Step::finish`].
     Finish {
         /// The claim.
         id: ClaimId,
-        /// When its lease ends.
+        /// Time until the lease should expire.
         left_ms: u64,
-        /// The lease that a late message of it could still take.
+        /// The lease that a delayed request could still obtain.
         ttl_ms: u64,
     },
     /// See [`crate::claim::Step::condemn`].
     Condemn {
         /// The claim.
         id: ClaimId,
-        /// The lease it was seen with.
+        /// Its lease as the caller saw it.
         ttl_ms: u64,
     },
 }
 
 impl Op {
-    /// The claim that it is done to.
+    /// The claim that the operation applies to.
     pub fn id(&self) -> ClaimId {
         match self {
             Self::Ask(Ask { id, .. })

@@ -1,4 +1,4 @@
-//! Ending another thread's wait.
+//! Interrupts another thread's wait.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -7,8 +7,7 @@ use std::sync::Arc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
-/// Ends a request or a wait of another thread: the one that is under way is interrupted, and so is every one that begins
-/// before the cancel is cleared. Clones share one state.
+/// Interrupts another thread's current request or wait, and every later one until it is cleared. Clones share state.
 #[derive(Clone, Debug)]
 pub struct Cancel(Arc<EventFd>);
 
@@ -21,7 +20,7 @@ impl Cancel {
 
     /// Fires. Never blocks.
     pub fn fire(&self) {
-        // It fails only where the counter is full, and then it has fired already.
+        // Fails only if the counter is full, which means it has already fired.
         let _ = self.0.write(1);
     }
 
@@ -30,9 +29,9 @@ impl Cancel {
         matches!(poll(&mut [PollFd::new(self.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO), Ok(1..))
     }
 
-    /// Lets requests begin again.
+    /// Resets the cancel, so that new requests can run.
     pub fn clear(&self) {
-        // It fails only where it had not fired.
+        // Fails only if it had not fired.
         let _ = self.0.read();
     }
 }

@@ -1,4 +1,4 @@
-//! Waiting for descriptors, with a deadline and a cancel.
+//! Polls descriptors with a deadline and a cancel.
 
 use std::os::fd::AsFd;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use nix::sys::time::TimeSpec;
 use super::cancel::Cancel;
 use crate::clock::Boot;
 
-/// The longest single `ppoll`: its clock stands still while the machine sleeps, [`Boot`] does not.
+/// The longest single `ppoll`: its clock stops during suspend, while [`Boot`] keeps running.
 const SLICE: Duration = Duration::from_millis(500);
 
-/// What ended a wait.
+/// Why a wait ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Woken {
-    /// A descriptor is ready, or has an error or a hang-up to tell.
+    /// A descriptor is ready, or reports an error or a hang-up.
     Ready,
     /// The cancel has fired. It is not cleared.
     Cancelled,
@@ -23,8 +23,8 @@ pub enum Woken {
     Late,
 }
 
-/// Waits until one of `fds` is ready for what is asked of it, the cancel fires or the deadline passes. The cancel comes
-/// first, then the deadline: a peer that always has one more byte could otherwise extend the wait for ever.
+/// Waits until one of `fds` is ready, the cancel fires or the deadline passes. The cancel takes precedence, then the
+/// deadline: otherwise a peer that always has one more byte could extend the wait forever.
 pub fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: Boot) -> Woken {
     let mut polled: Vec<_> = fds.iter().map(|(fd, events)| PollFd::new(fd.as_fd(), *events)).collect();
     polled.push(PollFd::new(cancel.as_fd(), PollFlags::POLLIN));
@@ -53,14 +53,14 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[test]
-    fn each_end_of_a_wait_is_told_apart() {
+    fn a_wait_reports_why_it_ended() {
         let cancel = Cancel::new().unwrap();
         let (ours, theirs) = nix::unistd::pipe().unwrap();
         let wait_until = |deadline| wait(&[(&ours, PollFlags::POLLIN)], &cancel, deadline);
         assert_eq!(wait_until(Boot::now() + Duration::from_millis(20)), Woken::Late);
         nix::unistd::write(&theirs, b"x").unwrap();
         assert_eq!(wait_until(Boot::now() + LONG), Woken::Ready);
-        assert_eq!(wait_until(Boot::now()), Woken::Late, "the deadline counts before what came after it");
+        assert_eq!(wait_until(Boot::now()), Woken::Late, "the deadline comes before readiness");
         cancel.fire();
         assert_eq!(wait_until(Boot::now()), Woken::Cancelled, "and the cancel before both");
         cancel.clear();
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn another_thread_ends_it_however_long_it_would_be() {
+    fn another_thread_cancels_an_endless_wait() {
         let cancel = Cancel::new().unwrap();
         let other = cancel.clone();
         let firing = thread::spawn(move || other.fire());
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hang_up_is_told_without_being_asked_for() {
+    fn a_hang_up_is_always_reported() {
         let (ours, theirs) = nix::unistd::pipe().unwrap();
         drop(theirs);
         let cancel = Cancel::new().unwrap();

@@ -1,10 +1,9 @@
-//! The patterns of `list`: globs, read alike for every store.
+//! The glob patterns of `list`, the same for every store.
 
-/// Whether `text` matches `glob` as Redis reads globs: `*`, `?`, `[a-c]`, `[^a]`, and `\` before a plain character.
-/// A `?` is a whole character, not a byte of it.
-pub(super) fn matches(glob: &[u8], text: &[u8]) -> bool {
-    let (mut glob, mut text) = (glob, text);
-    // Where the last star stands and how much it has taken: only that one need ever be taken back.
+/// Whether `text` matches `glob` in Redis syntax: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape. Unlike in Redis, `?`
+/// matches a whole character rather than a byte.
+pub(super) fn matches(mut glob: &[u8], mut text: &[u8]) -> bool {
+    // The glob and text after the last star: only that star ever needs backtracking.
     let mut star: Option<(&[u8], &[u8])> = None;
     loop {
         let step = match glob.split_first() {
@@ -28,7 +27,7 @@ pub(super) fn matches(glob: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// What is left of both when the glob's first part takes the text's first character.
+/// Matches the glob's first element against the start of the text, and returns the rest of both.
 fn one<'a, 'b>(glob: &'a [u8], text: &'b [u8]) -> Option<(&'a [u8], &'b [u8])> {
     let width = 1 + text[1..].iter().take_while(|byte| **byte & 0xc0 == 0x80).count();
     let (first, after) = text.split_at(width);
@@ -44,9 +43,8 @@ fn one<'a, 'b>(glob: &'a [u8], text: &'b [u8]) -> Option<(&'a [u8], &'b [u8])> {
     }
 }
 
-/// Whether a character is in the class, and what follows the class. One that is not closed ends with the glob.
-fn in_class<'a>(class: &'a [u8], character: &[u8]) -> (bool, &'a [u8]) {
-    let mut rest = class;
+/// Whether the class contains `character`, and the glob after the class. An unclosed class runs to the end.
+fn in_class<'a>(mut rest: &'a [u8], character: &[u8]) -> (bool, &'a [u8]) {
     let mut hit = false;
     loop {
         rest = match rest {
@@ -76,7 +74,7 @@ mod tests {
 
     use super::*;
 
-    /// The same by trying everything.
+    /// A brute-force reference implementation.
     fn slowly(glob: &[u8], text: &[u8]) -> bool {
         match glob {
             [] => text.is_empty(),
@@ -87,11 +85,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_glob_is_too_strange(glob in r"[ab*?\[\]\\^-]{0,9}", text in "[ab^-]{0,7}", noise: Vec<u8>) {
+        fn any_glob_agrees_with_brute_force(glob in r"[ab*?\[\]\\^-]{0,9}", text in "[ab^-]{0,7}", noise: Vec<u8>) {
             prop_assert_eq!(matches(glob.as_bytes(), text.as_bytes()), slowly(glob.as_bytes(), text.as_bytes()));
             let escaped: Vec<u8> = noise.iter().flat_map(|byte| [b'\\', *byte]).collect();
             prop_assert!(matches(&escaped, &noise) && matches(b"*", &noise));
-            // Any bytes on either side, however it ends.
+            // Arbitrary bytes on either side must not panic.
             let _ = (matches(&noise, text.as_bytes()), matches(&noise, &noise));
         }
 

@@ -91,12 +91,12 @@ fn all_but_list_works_through_a_twemproxy() {
     for words in [&["HSET", "hash", "a", "b"][..], &["RPUSH", "list", "a"], &["SET", "string", "a"]] {
         proxy.ask(words);
     }
-    rlock(&["run", "-n", "-k", "hash", "--", "true"]).done().says(75, &["a hash of another program's with 1 field"]);
+    rlock(&["run", "-n", "-k", "hash", "--", "true"]).done().says(75, &["another program's hash with 1 field"]);
     let shown = rlock(&["inspect", "hash", "list", "string"]).done().code(0).stdout;
-    for words in ["a=b", "a list of another program's with 1 element", "value   a\n"] {
+    for words in ["a=b", "another program's list with 1 element", "value   a\n"] {
         assert!(shown.contains(words), "{words}: {shown}");
     }
-    rlock(&["force-release", "--yes", "--now", "hash"]).done().says(0, &["a hash of another program's", "removed"]);
+    rlock(&["force-release", "--yes", "--now", "hash"]).done().says(0, &["another program's hash", "removed"]);
 }
 
 /// twemproxy routes a direct request for a side key by that key's own name.

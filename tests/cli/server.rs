@@ -127,7 +127,7 @@ fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
     let waiter = stage.waiter("job:a", 1, &["-q", "--", "true"]);
     stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
     let done = stage.rlock(["inspect", "job:a", "job:list", "job:free"]).done().code(1);
-    for words in ["(sh)", "waiting", "a list of another program's with 1 element", "free"] {
+    for words in ["(sh)", "waiting", "another program's list with 1 element", "free"] {
         assert!(done.stdout.contains(words), "{words}: {done:?}");
     }
     assert!(stage.rlock(["list"]).done().code(0).stdout.contains("job:a"));
@@ -371,9 +371,9 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
     let ends =
         |key: &str| format!(": it never expires; only its program or `rlock force-release --now {key}` frees it");
     for (key, what, ends) in [
-        ("timed", "probably a lock of redis-py's (string), 9m", renewed.to_owned()),
-        ("endless", "probably a lock of redis-py's (string), without end", ends("endless")),
-        ("a b", "a list of another program's with 1 element, without end", ends("'a b'")),
+        ("timed", "probably a redis-py lock (string), 9m", renewed.to_owned()),
+        ("endless", "probably a redis-py lock (string), without end", ends("endless")),
+        ("a b", "another program's list with 1 element, without end", ends("'a b'")),
         ("newer", "the lock of a newer rlock (string), 9m", renewed.to_owned()),
     ] {
         let busy = stage.run(key, &["-n", "--", "touch", "ran"]).done();

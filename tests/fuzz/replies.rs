@@ -140,7 +140,7 @@ fn every_request(store: &mut dyn Store) -> Vec<StoreError> {
         assert!(Boot::now().since(by) < TOLERANCE, "{what} overran its deadline by {:?}", Boot::now().since(by));
     };
     let shown =
-        Foreign { kind: "string".into(), what: String::new(), value: vec![], left: None, seen: b"s x".to_vec() };
+        Foreign { kind: "string".into(), what: String::new(), value: vec![], left: None, seen: vec![b"x".to_vec()] };
     check("ask", &mut |by| store.ask(&key, &ask(1, true), by).err());
     check("renew", &mut |by| store.renew(&key, &renew(1), by).err());
     check("wait", &mut |by| store.hears(&key, id(1), by).err());

@@ -204,7 +204,7 @@ impl Player {
     fn compare(&mut self, sent: &Sent, answer: &Value, look: Value) -> Result<(), String> {
         let step = &sent.step;
         let looked = look::read(look, &sent.ids, &step.fresh)?;
-        let script::Told { mut said, now_ms } = script::read(&step.op, answer)?;
+        let script::ScriptReply { mut said, now_ms } = script::read(&step.op, answer)?;
         if now_ms != sent.now_us / 1000 {
             return Err(format!("it answers at {now_ms}"));
         }

@@ -1,4 +1,4 @@
--- The rule of claim.rs, over the keys of one lock. Keys and texts are described in script.rs.
+-- The rule of claim.rs, applied to the keys of one lock. script.rs describes the keys and their formats.
 --
 -- KEYS: the key itself, queue, waiters, holders, token, gone, log, and the wake list of the claim in ARGV[2].
 -- ARGV: the operation, the claim, its ttl_ms; then
@@ -6,10 +6,10 @@
 --   renew:  limit, process, record, number (empty: none)
 --   finish: left_ms
 --   drop, condemn: nothing
--- The answer is a word, the server's time in milliseconds, and what belongs to the word.
+-- The reply is a status word, the server's time in milliseconds, and that status's fields.
 --
--- What is decided here goes by the times written in the entries. Redis' own ends of keys are set to match: they are
--- what other programs see, and what clears up when nobody comes any more.
+-- Decisions use the times stored in the entries. Key expiries are set to match: other programs see those, and they
+-- clean up after an abandoned lock.
 
 local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, LOG, WAKE = unpack(KEYS)
 local HEARTBEAT, WINDOW, TOMBSTONE, WEEK = 10000, 3000, 60000, 604800000
@@ -20,7 +20,7 @@ local GREATEST = 9007199254740991
 local ENTRY = '^{"rlock":1,"id":"(%x+)","limit":(%d+),"process":([01]),"token":(%d+),'
   .. '"since_ms":(%d+),"until_ms":(%d+),"ttl_ms":(%d+)(.*)}$'
 
--- First a write that needs no memory: then Redis lets the rest pass when memory is out, and a replica says READONLY.
+-- Start with a write that needs no memory: Redis then runs the rest even when out of memory; a replica says READONLY.
 redis.call('PEXPIRE', QUEUE, HEARTBEAT)
 local clock = redis.call('TIME')
 local now_us = tonumber(clock[1]) * 1000000 + tonumber(clock[2])
@@ -53,11 +53,11 @@ local function text(e)
   ) .. e.tail .. '}'
 end
 
--- What holds the key. `foreign`: something that is not rlock's, or that cannot be read: never touched.
--- `marked`: the holders stand in the side hash.
+-- `foreign`: the key holds another program's value or an unreadable one, and is never modified. `marked`: the holders
+-- are in the side hash.
 local holders, foreign, marked, changed = {}, false, false, false
 local number = tonumber(redis.call('GET', TOKEN) or 0) or 0
--- One that no rlock has written. The clock stands in for it.
+-- rlock never writes such a number. The next grant falls back on the clock.
 if not (number >= 0 and number < GREATEST) then
   number = 0
 end
@@ -74,7 +74,7 @@ local function load()
   local value = redis.call('GET', KEY)
   marked = value == MARKER
   local texts = marked and redis.call('HVALS', HOLDERS) or { value }
-  -- A marker that has lost its hash holds until its end.
+  -- A marker whose hash is lost blocks the key until it expires.
   foreign = #texts == 0
   for i, one in ipairs(texts) do
     holders[i] = parse(one)
@@ -115,7 +115,7 @@ local function save()
   redis.call('PEXPIREAT', KEY, int(last))
 end
 
--- The number outlives the lock by a week. Locks are listed by this key, so it stands while any claim does.
+-- The number outlives the lock by a week. `list` scans for this key, so it must exist while any claim does.
 local function keep_number(given)
   if given then
     number = given
@@ -125,16 +125,17 @@ local function keep_number(given)
   end
 end
 
--- Log and wake-ups are best effort: a refused one undoes and blocks nothing.
+-- The log and wake-ups are best effort: a failure neither undoes nor blocks the operation.
 local function log(event, e, field, ms)
   redis.pcall('XADD', LOG, 'MAXLEN', 64, '*', 'event', event, 'id', e.id, 'limit', int(e.limit),
     'token', int(e.token), field, int(math.max(ms, 0)), 'record', string.sub(e.tail, 2))
   redis.pcall('PEXPIRE', LOG, WEEK)
 end
 
+-- Builds the same name as wake_key in script.rs. A valid key with a brace has a hash tag already.
 local function wake(who, why)
-  local prefix = KEY .. ':rlock1:wake:'
-  local list = prefix .. who .. string.sub(WAKE, #prefix + 33)
+  local tag = string.find(KEY, '{', 1, true) and '' or ':{' .. KEY .. '}'
+  local list = KEY .. ':rlock1:wake:' .. who .. tag
   redis.pcall('RPUSH', list, why)
   redis.pcall('PEXPIRE', list, WINDOW)
 end
@@ -182,7 +183,7 @@ local function trace(who)
   return redis.call('ZSCORE', GONE, 'c:' .. who) and 'condemned' or nil
 end
 
--- A tombstone outranks a condemned mark and is never taken back; neither is ever shortened.
+-- A tombstone replaces a condemned mark, never the reverse; neither is ever shortened.
 local function mark(who, ends, condemned)
   local tombstone, doomed = redis.call('ZSCORE', GONE, who), redis.call('ZSCORE', GONE, 'c:' .. who)
   ends = math.max(ends, tonumber(tombstone or 0), tonumber(doomed or 0))
@@ -218,8 +219,8 @@ local function grant(e, lease)
   touch(e)
 end
 
--- Where the clock was set back, ends lie farther off than anybody counts on. Of the waiters their hash's own end tells:
--- it is the last one's.
+-- After the clock is set back, expiries lie further ahead than their owners expect. The waiters' hash expires with its
+-- last waiter, so its TTL shows whether any of them is affected.
 local function shorten()
   for _, e in ipairs(holders) do
     if e.process and e.ends > now + e.ttl then
@@ -249,7 +250,7 @@ local function serve()
       at = at + 1
     else
       local e = leave(at)
-      -- Whoever has said its last word was logged then.
+      -- A finished claim was logged when it finished.
       if trace(e.id) ~= 'dropped' then
         log('lost', e, 'held_ms', e.ends - e.since)
       end
@@ -349,7 +350,7 @@ function operations.ask()
   if place then
     beat(waiter(id) or entry)
   else
-    -- A wake-up of an earlier place says nothing about this one.
+    -- Discard any wake-up left from an earlier place in the queue.
     redis.call('DEL', WAKE)
     local last = redis.call('ZREVRANGE', QUEUE, 0, 0, 'WITHSCORES')[2]
     redis.call('ZADD', QUEUE, int(tonumber(last or 0) + 1), id)
@@ -386,7 +387,7 @@ function operations.renew()
 end
 
 function operations.drop()
-  -- A grant's call may have come while nobody listened. One that tells of a condemnation is still to be heard.
+  -- Discard a grant's unread wake-up, but keep a condemnation's: the holder still needs it.
   if trace(id) ~= 'condemned' then
     redis.call('DEL', WAKE)
   end
@@ -404,7 +405,7 @@ function operations.finish()
   end
   local ends = now + tonumber(ARGV[4])
   if seen then
-    -- Said before: its answer was lost, or this one is late.
+    -- A repeated finish: the first reply was lost, or this request was delayed.
     ends = math.min(ends, held.ends)
   else
     log('released', held, 'held_ms', ends - held.since)

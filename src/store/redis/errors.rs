@@ -1,309 +1,225 @@
-//! What a server's errors mean for us. They are told apart by their code; the server's words are shown as they are,
-//! on one line.
+//! Turns Redis errors into [`StoreError`]s: classified by code, with the server's message quoted on one line.
 
 use redis::{ErrorKind, RedisError};
 
-use super::rights::{self, Wants};
+use super::rights::{self, Purpose};
 use super::url::Address;
-use super::wire::{Cut, io_of};
 use crate::key::Key;
-use crate::store::StoreError;
+use crate::net::stream::Abort;
+use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
 
-/// What to do where a proxy does not take what is needed.
-pub(super) const PAST_PROXY: &str = "if that is a proxy, name the server behind it with --url";
+/// The advice when a proxy rejects a command that rlock needs.
+pub(super) const BYPASS_PROXY: &str = "if that is a proxy, name the server behind it with --url";
+/// How much of a server's message is shown, in characters.
+const LONGEST_MESSAGE: usize = 200;
+const WITHHELD: &str = "its message is not shown, since it may contain the password";
 
-/// The most of a server's words that is shown, in characters.
-const MOST_WORDS: usize = 200;
-
-/// A request that failed: what to tell, and whether the connection is of no more use.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Fault {
-    pub(super) trouble: StoreError,
-    pub(super) closes: bool,
-}
-
-/// Where it happened and what was wanted, for the text.
-#[derive(Clone, Copy)]
-pub(super) struct At<'a> {
-    pub(super) address: &'a Address,
-    pub(super) key: Option<&'a Key>,
-    pub(super) wants: Wants,
-    /// What the server was told at the last login.
-    pub(super) password: Option<&'a str>,
-    /// What to say besides where a login without a password is refused.
-    pub(super) hint: Option<&'a str>,
-    /// The store has answered before: it is a Redis, whatever comes in its name now.
-    pub(super) answered: bool,
-}
-
-impl At<'_> {
-    fn user(&self) -> &str {
-        self.address.user.as_deref().unwrap_or("default")
-    }
-
-    /// What stands in the user's place and may be a password: `redis://WORD@host` is redis-cli's form for one. A user is
-    /// who has a password, or has logged in without.
-    fn doubtful(&self) -> Option<&str> {
-        self.address.user.as_deref().filter(|_| self.password.is_none() && self.wants == Wants::Greet)
-    }
-
-    /// What to do where a login without a password is refused, with the hint.
-    fn give(&self, how: &str) -> String {
-        let hint = self.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-        format!("{how}{hint}")
-    }
-
-    /// The ACL rule that lets the request pass.
-    fn rule(&self) -> String {
-        let user = if self.doubtful().is_some() { "USER" } else { self.user() };
-        rights::rule(user, self.key, self.wants)
-    }
-}
-
-/// What `err` means.
-pub(super) fn fault(err: &RedisError, at: &At<'_>) -> Fault {
-    let address = at.address;
-    let closed = |trouble| Fault { trouble, closes: true };
-    match (Cut::of(err), err.kind()) {
-        (Some(Cut::Cancelled), _) => closed(StoreError::Cancelled),
-        (Some(Cut::Late), _) => closed(StoreError::Indeterminate(format!("{address} did not answer in time"))),
-        (Some(Cut::TooLarge), _) => closed(StoreError::Indeterminate(format!("{address} sends an answer without end"))),
-        (None, ErrorKind::Parse) if at.answered => closed(StoreError::Indeterminate(format!(
-            "{address} broke the connection: its answer is not of the Redis protocol"
-        ))),
-        (None, ErrorKind::Parse) => {
-            let text =
-                format!("{address} does not speak the Redis protocol; check host and port, and whether it wants TLS");
-            closed(StoreError::Config(text))
-        }
-        (None, ErrorKind::Io) => {
-            let why = match io_of(err) {
-                Some(io) if io.kind() == std::io::ErrorKind::UnexpectedEof => "it was closed".to_owned(),
-                _ => words(&err.to_string()),
-            };
-            closed(StoreError::Indeterminate(format!("{address} broke the connection: {why}")))
-        }
-        (None, _) => match err.code() {
-            Some(code) => server_error(code, err.detail().unwrap_or_default(), at),
-            None => closed(StoreError::Config(format!(
-                "{address} gave an answer that makes no sense: {}",
-                words(&err.to_string())
-            ))),
-        },
-    }
-}
-
-/// Whether it is what a Redis older than 6.0 says to a BLPOP that is not for whole seconds.
-pub(super) fn is_of_old_server(err: &RedisError) -> bool {
-    err.detail().is_some_and(|detail| detail.contains("timeout is not an integer"))
-}
-
-/// That the server calls nobody, being as old as `info` says, and what that means.
-pub(super) fn old_server(address: &Address, info: &str) -> String {
-    let version = info.lines().find_map(|line| line.strip_prefix("redis_version:")).unwrap_or_default().trim();
-    let is_number =
-        !version.is_empty() && version.len() < 20 && version.bytes().all(|b| b.is_ascii_digit() || b == b'.');
-    let version = if is_number { format!("Redis {version}, ") } else { String::new() };
-    format!(
-        "{address} is {version}older than Redis 6.0: it calls nobody, so a key passes up to 1s late; use Redis 6.0 or Valkey \
-         7.2, or newer"
-    )
-}
-
-/// What an error answer comes down to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What an error reply means for us.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Meaning {
-    /// Not just now; the connection is of no more use where it `closes`.
-    Later {
-        closes: bool,
-    },
+    Retry,
+    /// This server is full or no longer the right one; a new connection may reach a better one.
+    Reconnect,
     NoRight,
     NoLogin,
     BadLogin,
     Denied,
     InTheWay,
     TooOld,
-    NoSearch,
+    NoScan,
     NoDatabase,
 }
 
-fn meaning(code: &str, detail: &str, wants: Wants) -> Meaning {
-    match code {
-        "NOPERM" => Meaning::NoRight,
-        "NOAUTH" => Meaning::NoLogin,
-        "WRONGPASS" => Meaning::BadLogin,
-        "DENIED" => Meaning::Denied,
-        // The server is the wrong one now; the next connection may find the right one.
-        "READONLY" | "MOVED" | "ASK" | "UNBLOCKED" | "MASTERDOWN" => Meaning::Later { closes: true },
-        "CROSSSLOT" | "WRONGTYPE" => Meaning::InTheWay,
-        // No proxy takes what a search is made of; each says so in words of its own.
-        _ if wants == Wants::List && is_no_command(&format!("{code} {detail}").to_ascii_lowercase()) => {
-            Meaning::NoSearch
-        }
-        "ERR" => by_words(&detail.to_ascii_lowercase()),
-        _ => Meaning::Later { closes: false },
+/// Each meaning with its error codes, and the phrases that identify it under the generic code `ERR`.
+const MEANINGS: [(Meaning, &[&str], &[&str]); 8] = [
+    (Meaning::Reconnect, &["READONLY", "MOVED", "ASK", "UNBLOCKED", "MASTERDOWN"], &["max number of clients"]),
+    (Meaning::NoRight, &["NOPERM"], &[]),
+    // Before login, the server rejects requests of more than ten arguments as a protocol error.
+    (Meaning::NoLogin, &["NOAUTH"], &["unauthenticated"]),
+    (Meaning::BadLogin, &["WRONGPASS"], &["without any password", "invalid password", "no password is set"]),
+    (Meaning::Denied, &["DENIED"], &[]),
+    (Meaning::InTheWay, &["CROSSSLOT", "WRONGTYPE"], &[]),
+    (Meaning::TooOld, &[], &["unknown command", "unknown redis command", "non deterministic", "number of arguments"]),
+    (Meaning::NoDatabase, &[], &["db index", "select is not allowed"]),
+];
+
+fn meaning(code: &str, detail: &str, is_scan: bool) -> Meaning {
+    let text = format!("{code} {detail}").to_ascii_lowercase();
+    let says = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+    match MEANINGS.iter().find(|(_, codes, phrases)| codes.contains(&code) || (code == "ERR" && says(phrases))) {
+        Some((meaning, ..)) if code != "ERR" => *meaning,
+        // No proxy supports SCAN, and each phrases its refusal differently.
+        _ if is_scan && says(&["unknown", "unsupported", "not supported", "is not allowed"]) => Meaning::NoScan,
+        // An unknown error most likely comes from a proxy and may be transient.
+        row => row.map_or(Meaning::Retry, |(meaning, ..)| *meaning),
     }
 }
 
-fn is_no_command(words: &str) -> bool {
-    ["unknown", "unsupported", "not supported", "is not allowed"].iter().any(|part| words.contains(part))
+/// Whether the connection should be replaced after `err`.
+pub(super) fn needs_reconnect(err: &RedisError) -> bool {
+    let meaning = innermost(err).map(|(code, detail)| meaning(code, detail, false));
+    matches!(meaning, None | Some(Meaning::Reconnect | Meaning::NoLogin | Meaning::BadLogin | Meaning::Denied))
 }
 
-/// What an error without a code of its own comes down to. One that nobody knows may pass: it is a proxy's, most likely.
-fn by_words(detail: &str) -> Meaning {
-    let says = |parts: &[&str]| parts.iter().any(|part| detail.contains(part));
-    if says(&["max number of clients"]) {
-        Meaning::Later { closes: true }
-    } else if says(&["unauthenticated"]) {
-        // From one who has not logged in the server takes no request of more than ten words.
-        Meaning::NoLogin
-    } else if says(&["without any password", "invalid password", "no password is set"]) {
-        Meaning::BadLogin
-    } else if says(&["unknown command", "unknown redis command", "non deterministic", "number of arguments"]) {
-        Meaning::TooOld
-    } else if says(&["db index", "select is not allowed"]) {
-        Meaning::NoDatabase
-    } else {
-        Meaning::Later { closes: false }
-    }
+/// The circumstances of a failed request.
+pub(super) struct Context<'a> {
+    pub(super) address: &'a Address,
+    pub(super) key: Option<&'a Key>,
+    pub(super) purpose: Purpose,
+    /// The password sent at the last login.
+    pub(super) password: Option<&'a str>,
+    /// Extra advice for a login refused without a password.
+    pub(super) hint: Option<&'a str>,
+    /// The server has answered before, so it is a Redis, whatever it sends now.
+    pub(super) answered: bool,
 }
 
-fn server_error(code: &str, detail: &str, at: &At<'_>) -> Fault {
-    let address = at.address;
-    let (code, detail) = innermost(code, detail);
-    let meaning = meaning(code, detail, at.wants);
-    let said = said(code, detail, meaning, at);
-    let refused = |closes, text| Fault { trouble: StoreError::Refused(text), closes };
-    let config = |what: &str| Fault { trouble: StoreError::Config(format!("{address} {what}: {said}")), closes: false };
-    match meaning {
-        Meaning::Later { closes } => {
-            Fault { trouble: StoreError::Unavailable(format!("{address} cannot do it just now: {said}")), closes }
-        }
-        Meaning::NoRight => {
-            let who = if at.doubtful().is_some() { "the URL's user".into() } else { format!("user {}", at.user()) };
-            refused(false, format!("{address} lacks a right for {who}: {said}; grant it with: {}", at.rule()))
-        }
-        Meaning::NoLogin => {
-            // Without a code of its own it is a complaint about the request's form, and no help.
-            let said = if code == "ERR" { String::new() } else { format!(": {said}") };
-            let todo = at.give("give a --password-file, and a user as redis://user@host");
-            refused(true, format!("{address} wants a login{said}; {todo}"))
-        }
-        Meaning::BadLogin => refused(true, bad_login(&said, at)),
-        Meaning::Denied => refused(true, format!("{address} refuses connections: {said}")),
-        Meaning::InTheWay => {
-            let keys = at.key.map_or(String::new(), |key| format!(" ({key}:rlock1:*)"));
-            config(&format!("has what is not rlock's where the key's side keys{keys} must be; remove it"))
-        }
-        Meaning::TooOld => config("is too old or has a command renamed; Redis 6.0 or Valkey 7.2 is needed"),
-        Meaning::NoSearch => Fault {
-            trouble: StoreError::Config(format!(
-                "{address} does not take SCAN, which list needs: {said}; {PAST_PROXY}"
+impl Context<'_> {
+    /// Classifies and words `err`. `aborted` is set if the request timed out or was cancelled.
+    pub(super) fn explain(&self, err: &RedisError, aborted: Option<Abort>) -> StoreError {
+        let (address, why) = (self.address, one_line(&err.to_string()));
+        let broke = |why: &str| Indeterminate(format!("{address} broke the connection: {why}"));
+        match (aborted, err.kind(), innermost(err)) {
+            (Some(Abort::Cancelled), ..) => Cancelled,
+            (Some(Abort::Late), ..) => Indeterminate(format!("{address} did not answer in time")),
+            (_, ErrorKind::Parse, _) if self.answered => broke("its reply violates the Redis protocol"),
+            (_, ErrorKind::Parse, _) => Config(format!(
+                "{address} does not speak the Redis protocol; check host and port, and whether it wants TLS"
             )),
-            closes: false,
-        },
-        Meaning::NoDatabase => config("has no such database"),
-    }
-}
-
-/// That a login is refused, and what to do about it.
-fn bad_login(said: &str, at: &At<'_>) -> String {
-    let (address, user) = (at.address, at.user());
-    match (at.password, &address.user) {
-        (Some(_), _) => {
-            format!("{address} refuses the login of user {user}: {said}; check the user and the password file")
-        }
-        (None, None) => {
-            let todo = at.give("no password was given: give it in a --password-file or in RLOCK_URL");
-            format!("{address} refuses the login of user {user}: {said}; {todo}")
-        }
-        // What stands in the user's place may be a password.
-        (None, Some(_)) => {
-            let todo = at.give(
-                "the URL names a user and no password: give it in a --password-file, or in RLOCK_URL as \
-                 redis://USER:PASSWORD@HOST, or redis://:PASSWORD@HOST without a user",
-            );
-            format!("{address} refuses the login: {said}; {todo}")
+            (_, ErrorKind::Io, _) => broke(&why),
+            (.., Some((code, detail))) => self.error_reply(code, detail),
+            (.., None) => Config(format!("{address} sent an unexpected reply: {why}")),
         }
     }
-}
 
-/// The server's words as they may be shown. Servers and proxies repeat what they did not understand, and in a greeting
-/// that is the password: what is not known to be harmless is left out there, and the password itself everywhere.
-fn said(code: &str, detail: &str, meaning: Meaning, at: &At<'_>) -> String {
-    let refused = at.address.user.as_deref().filter(|_| meaning == Meaning::BadLogin);
-    if let Some(password) = at.password.or(at.doubtful()).or(refused) {
-        let is_known = meaning != Meaning::Later { closes: false };
-        // As a whole: what is cut off below could leave a part of it.
+    fn error_reply(&self, code: &str, detail: &str) -> StoreError {
+        let (address, user) = (self.address, self.address.user.as_deref().unwrap_or("default"));
+        let meaning = meaning(code, detail, self.purpose == Purpose::List);
+        let said = self.quote(code, detail, meaning);
+        let hint = self.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+        let config = |what: &str| Config(format!("{address} {what}: {said}"));
+        let refused = |what: &str, advice: &str| Refused(format!("{address} {what}: {said}; {advice}"));
+        let grant = |user| format!("grant it with: {}", rights::rule(user, self.key, self.purpose));
+        let bad_login = |advice: &str| refused(&format!("refuses the login of user {user}"), advice);
+        let log_in = format!("give a --password-file, and a user as redis://user@host{hint}");
+        match meaning {
+            Meaning::Retry | Meaning::Reconnect => Unavailable(format!("{address} is temporarily unavailable: {said}")),
+            Meaning::NoRight if self.doubtful_user().is_some() => {
+                refused("denies permission to the URL's user", &grant("USER"))
+            }
+            Meaning::NoRight => refused(&format!("denies permission to user {user}"), &grant(user)),
+            // The protocol error's text would only mislead.
+            Meaning::NoLogin if code == "ERR" => Refused(format!("{address} wants a login; {log_in}")),
+            Meaning::NoLogin => refused("wants a login", &log_in),
+            Meaning::BadLogin if self.password.is_some() => bad_login("check the user and the password file"),
+            Meaning::BadLogin if address.user.is_none() => {
+                bad_login(&format!("no password was given: give it in a --password-file or in RLOCK_URL{hint}"))
+            }
+            // The user name is left out: it may really be a password.
+            Meaning::BadLogin => Refused(format!(
+                "{address} refuses the login: {said}; the URL names a user and no password: give it in a --password-file, \
+                 or in RLOCK_URL as redis://USER:PASSWORD@HOST, or redis://:PASSWORD@HOST without a user{hint}"
+            )),
+            Meaning::Denied => Refused(format!("{address} refuses connections: {said}")),
+            Meaning::InTheWay => {
+                let keys = self.key.map_or(String::new(), |key| format!(" ({key}:rlock1:*)"));
+                config(&format!("has foreign data in the key's side keys{keys}; remove it"))
+            }
+            Meaning::TooOld => config("is too old or has a command renamed; Redis 6.0 or Valkey 7.2 is needed"),
+            Meaning::NoScan => Config(format!("{address} rejects SCAN, which list needs: {said}; {BYPASS_PROXY}")),
+            Meaning::NoDatabase => config("has no such database"),
+        }
+    }
+
+    /// The URL's user name if it may really be a password, which is how redis-cli reads `redis://WORD@host`. A separate
+    /// password or a successful login removes the doubt.
+    fn doubtful_user(&self) -> Option<&str> {
+        self.address.user.as_deref().filter(|_| self.password.is_none() && self.purpose == Purpose::Login)
+    }
+
+    /// The server's message, made safe to show. Servers and proxies echo input they do not understand, so unknown login
+    /// errors are withheld, as is any message that contains the password.
+    fn quote(&self, code: &str, detail: &str, meaning: Meaning) -> String {
+        let refused = self.address.user.as_deref().filter(|_| meaning == Meaning::BadLogin);
+        // Search before truncating, which could leave part of the password.
         let text = format!("{code} {}", without_arguments(detail));
-        if text.contains(password) || (at.wants == Wants::Greet && !is_known) {
-            return "its words are not shown, since they may repeat the password".to_owned();
+        let is_unknown_at_login = self.purpose == Purpose::Login && meaning == Meaning::Retry;
+        match self.password.or(self.doubtful_user()).or(refused) {
+            Some(password) if is_unknown_at_login || text.contains(password) => WITHHELD.to_owned(),
+            _ if code == "ERR" => one_line(detail),
+            _ => format!("{} {}", one_line(code), one_line(detail)),
         }
     }
-    if code == "ERR" { words(detail) } else { format!("{} {}", words(code), words(detail)) }
 }
 
-/// What a server says of an unknown command, without the command's arguments.
+/// Whether `err` is how Redis before 6.0 rejects a fractional BLPOP timeout.
+pub(super) fn is_from_old_server(err: &RedisError) -> bool {
+    err.detail().is_some_and(|detail| detail.contains("timeout is not an integer"))
+}
+
+/// The warning about a server older than 6.0; `info` is its reply to INFO.
+pub(super) fn old_server(address: &Address, info: &str) -> String {
+    let version = info.lines().find_map(|line| line.strip_prefix("redis_version:")).unwrap_or_default().trim();
+    let is_number = (1..20).contains(&version.len()) && version.bytes().all(|b| b.is_ascii_digit() || b == b'.');
+    let version = if is_number { format!("Redis {version}, ") } else { String::new() };
+    format!(
+        "{address} is {version}older than Redis 6.0: it cannot wake waiters, so a key passes up to 1s late; use Redis \
+         6.0 or Valkey 7.2, or newer"
+    )
+}
+
+/// Strips the arguments that a server echoes after an unknown command.
 fn without_arguments(text: &str) -> &str {
     text.split(", with args beginning with").next().unwrap_or(text)
 }
 
-/// The error behind that of a script or of a transaction: servers before 7 wrap what stopped a script, and all wrap an
-/// ACL's refusal.
-fn innermost<'a>(code: &'a str, detail: &'a str) -> (&'a str, &'a str) {
-    // Redis 6 says where in the script, then the error, some with a dash.
+/// The code and detail of an error reply, unwrapped from a script's or transaction's error. Servers before 7 wrap
+/// whatever stopped a script, and all versions wrap an ACL refusal.
+fn innermost(err: &RedisError) -> Option<(&str, &str)> {
+    let (code, detail) = (err.code()?, err.detail().unwrap_or_default());
+    // Redis 6 gives the position in the script, then the error, sometimes after a dash.
     let in_script = || detail.split_once("@user_script:")?.1.split_once(": ");
-    let wrapped = detail
-        .split_once(": -")
-        .or_else(in_script)
-        .or_else(|| detail.split_once("because of: "))
-        .map(|(_, inner)| inner.split_once(' ').unwrap_or((inner, "")));
-    match wrapped {
-        Some((inner, rest)) if matches!(code, "ERR" | "EXECABORT") && inner.bytes().all(|b| b.is_ascii_uppercase()) => {
-            (inner, rest)
-        }
-        _ if is_script_refusal(detail) => ("NOPERM", detail),
+    let wrapped = detail.split_once(": -").or_else(in_script).or_else(|| detail.split_once("because of: "));
+    let is_acl = detail.contains("The user executing the script can't") || detail.contains("ACL failure in script");
+    Some(match wrapped.map(|(_, inner)| inner.split_once(' ').unwrap_or((inner, ""))) {
+        Some(inner) if matches!(code, "ERR" | "EXECABORT") && inner.0.bytes().all(|b| b.is_ascii_uppercase()) => inner,
+        _ if is_acl => ("NOPERM", detail),
         _ => (code, detail),
-    }
+    })
 }
 
-fn is_script_refusal(detail: &str) -> bool {
-    detail.contains("The user executing the script can't") || detail.contains("ACL failure in script")
-}
-
-/// The server's words on one line, without the arguments it repeats and the trace that a script's error ends in.
-fn words(text: &str) -> String {
+/// The server's message on one line, without echoed arguments or a script's trace.
+fn one_line(text: &str) -> String {
     let text = without_arguments(text);
     let plain = text.split(" script: ").next().unwrap_or(text).trim().trim_end_matches('.');
-    let mut line: String = plain.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MOST_WORDS).collect();
-    if plain.chars().nth(MOST_WORDS).is_some() {
-        line.push('…');
-    }
-    line
+    let line: String = plain.chars().map(|c| if c.is_control() { ' ' } else { c }).take(LONGEST_MESSAGE).collect();
+    if plain.chars().count() > LONGEST_MESSAGE { line + "…" } else { line }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn told(answer: &str) -> Fault {
-        told_of(Wants::Change, Some("hunter2"), false, &format!("-{answer}"))
+    const PASSWORD: Option<&str> = Some("hunter2");
+
+    fn parse(line: &str) -> RedisError {
+        redis::parse_redis_value(format!("{line}\r\n").as_bytes()).and_then(redis::Value::extract_error).unwrap_err()
     }
 
-    fn told_of(wants: Wants, password: Option<&str>, answered: bool, line: &str) -> Fault {
-        let address = Address::parse_tcp("app:hunter2@db1").unwrap();
-        let key = Key::parse("job:b").unwrap();
-        let err = redis::parse_redis_value(format!("{line}\r\n").as_bytes())
-            .and_then(redis::Value::extract_error)
-            .unwrap_err();
-        let fault = fault(&err, &At { address: &address, key: Some(&key), wants, password, hint: None, answered });
-        let text = fault.trouble.to_string();
-        assert!(!text.contains("hunter2") && !text.contains('\n') && !text.contains("@user_script"), "{text}");
-        fault
+    fn explain(purpose: Purpose, answer: &str) -> StoreError {
+        explain_line(purpose, PASSWORD, false, &format!("-{answer}"))
+    }
+
+    fn explain_line(purpose: Purpose, password: Option<&str>, answered: bool, line: &str) -> StoreError {
+        let (address, key) = (&Address::parse_tcp("app:hunter2@db1").unwrap(), Key::parse("job:b").unwrap());
+        let context = Context { address, key: Some(&key), purpose, password, hint: None, answered };
+        let error = context.explain(&parse(line), None);
+        assert!(!["hunter2", "\n", "@user_script"].iter().any(|part| error.to_string().contains(part)), "{error}");
+        error
     }
 
     #[test]
-    fn what_passes_is_tried_again() {
+    fn transient_errors_are_retried() {
         for (answer, closes) in [
             ("READONLY You can't write against a read only replica. script: 78, on @user_script:1.", true),
             ("MOVED 12182 127.0.0.1:21406", true),
@@ -323,19 +239,15 @@ mod tests {
             ("ERR upstream failure", false),
             ("NEWCODE what may this be", false),
         ] {
-            let fault = told(answer);
-            assert!(matches!(fault.trouble, StoreError::Unavailable(_)), "{answer}: {fault:?}");
-            assert_eq!(fault.closes, closes, "{answer}");
+            assert!(matches!(explain(Purpose::Change, answer), Unavailable(_)), "{answer}");
+            assert_eq!(needs_reconnect(&parse(&format!("-{answer}"))), closes, "{answer}");
         }
-        let StoreError::Unavailable(text) = told("OOM command not allowed. script: 7, on @user_script:3.").trouble
-        else {
-            panic!()
-        };
-        assert_eq!(text, "redis://db1:6379 cannot do it just now: OOM command not allowed");
+        let error = explain(Purpose::Change, "OOM command not allowed. script: 7, on @user_script:3.");
+        assert_eq!(error, Unavailable("redis://db1:6379 is temporarily unavailable: OOM command not allowed".into()));
     }
 
     #[test]
-    fn a_missing_right_comes_with_the_rule() {
+    fn a_missing_permission_comes_with_the_acl_rule() {
         for answer in [
             "NOPERM this user has no permissions to run the 'eval' command",
             "NOPERM No permissions to access a key",
@@ -346,7 +258,7 @@ mod tests {
             "EXECABORT Transaction discarded because of: NOPERM this user has no permissions to run the 'exec' command",
             "ERR Error running script (call to f_78): @user_script:1: -NOPERM this user has no permissions",
         ] {
-            let StoreError::Refused(text) = told(answer).trouble else { panic!("{answer}") };
+            let Refused(text) = explain(Purpose::Change, answer) else { panic!("{answer}") };
             assert!(text.contains("ACL SETUSER app '~job:b' '~job:b:rlock1:*' +eval +evalsha +blpop +del "), "{text}");
         }
     }
@@ -361,7 +273,7 @@ mod tests {
             "ERR AUTH <password> called without any password configured for the default user.",
             "ERR invalid password",
         ] {
-            assert!(matches!(told(answer).trouble, StoreError::Refused(_)), "{answer}");
+            assert!(matches!(explain(Purpose::Change, answer), Refused(_)), "{answer}");
         }
         for answer in [
             "ERR unknown command 'EVALSHA', with args beginning with:",
@@ -373,27 +285,23 @@ mod tests {
              wrong kind of value",
             "ERR wrong number of arguments for 'auth' command",
         ] {
-            assert!(matches!(told(answer).trouble, StoreError::Config(_)), "{answer}");
+            assert!(matches!(explain(Purpose::Change, answer), Config(_)), "{answer}");
         }
     }
 
     #[test]
-    fn an_old_server_is_named_by_what_it_says_of_itself() {
+    fn the_old_server_warning_shows_only_a_plausible_version() {
         let address = Address::parse_tcp("db1").unwrap();
         let is = |info| old_server(&address, info).split(':').nth(2).unwrap_or_default().to_owned();
-        assert_eq!(
-            is("# Server\r\nredis_version:5.0.14\r\nredis_mode:standalone\r\n"),
-            "6379 is Redis 5.0.14, older than Redis 6.0"
-        );
-        for info in
-            ["", "redis_version:\r\n", "redis_version:5\u{1b}[31m\r\n", "redis_version:12345678901234567890\r\n"]
-        {
+        let info = "# Server\r\nredis_version:5.0.14\r\nredis_mode:standalone\r\n";
+        assert_eq!(is(info), "6379 is Redis 5.0.14, older than Redis 6.0");
+        for info in ["", "redis_version:\r\n", "redis_version:5\u{1b}[31m\r\n", "redis_version:12345678901234567890"] {
             assert_eq!(is(info), "6379 is older than Redis 6.0");
         }
     }
 
     #[test]
-    fn a_search_says_what_it_needs_whatever_words_a_proxy_has() {
+    fn a_rejected_scan_is_recognised_in_any_proxys_wording() {
         for answer in [
             "ERR unknown command 'SCAN', with args beginning with: '0'",
             "ERR unknown command `SCAN`, with args beginning with: `0`, ",
@@ -401,18 +309,14 @@ mod tests {
             "unsupported command 'scan'",
             "ERR command 'SCAN' is not allowed",
         ] {
-            let StoreError::Config(text) = told_of(Wants::List, Some("hunter2"), true, &format!("-{answer}")).trouble
-            else {
-                panic!("{answer}")
-            };
-            assert!(text.contains("SCAN, which list needs: ") && text.ends_with(PAST_PROXY), "{text}");
+            let Config(text) = explain(Purpose::List, answer) else { panic!("{answer}") };
+            assert!(text.contains("SCAN, which list needs: ") && text.ends_with(BYPASS_PROXY), "{text}");
         }
-        let passes = told_of(Wants::List, Some("hunter2"), true, "-ERR upstream failure").trouble;
-        assert!(matches!(passes, StoreError::Unavailable(_)), "{passes}");
+        assert!(matches!(explain(Purpose::List, "ERR upstream failure"), Unavailable(_)));
     }
 
     #[test]
-    fn a_greetings_error_repeats_no_password() {
+    fn no_error_reveals_the_password() {
         for answer in [
             "ERR unknown command 'AUTH', with args beginning with: 'hunter2' ",
             "ERR unknown command `AUTH`, with args beginning with: `app`, `hunter2`, ",
@@ -423,52 +327,41 @@ mod tests {
             "WRONGPASS hunter2 is wrong",
             "hunter2 what",
         ] {
-            let text = told_of(Wants::Greet, Some("hunter2"), false, &format!("-{answer}")).trouble.to_string();
+            let text = explain(Purpose::Login, answer).to_string();
             assert!(!text.contains("er2") && !text.contains("args"), "{text}");
         }
-        let known = "-WRONGPASS invalid username-password pair or user is disabled.";
-        let text = told_of(Wants::Greet, Some("hunter2"), false, known).trouble.to_string();
+        let known = "WRONGPASS invalid username-password pair or user is disabled.";
+        let text = explain(Purpose::Login, known).to_string();
         assert!(text.contains("WRONGPASS invalid") && text.ends_with("check the user and the password file"), "{text}");
-        let text = told_of(Wants::Greet, None, false, known).trouble.to_string();
+        let without_password = |answer| explain_line(Purpose::Login, None, false, &format!("-{answer}")).to_string();
+        let text = without_password(known);
         assert!(text.contains("a user and no password") && !text.contains("check"), "{text}");
-        // The user's place may hold a password.
+        // The user name may really be a password.
         assert!(!text.contains("app") && text.contains("redis://:PASSWORD@HOST"), "{text}");
-        let repeated = told_of(Wants::Greet, None, false, "-WRONGPASS app is wrong").trouble.to_string();
-        assert!(!repeated.contains("app"), "{repeated}");
         for answer in
-            ["NOPERM this user has no permissions", "NOPERM User app has no permissions", "ERR app", "NEW app"]
+            ["WRONGPASS app is wrong", "NOPERM no permissions", "NOPERM User app has none", "ERR app", "NEW app"]
         {
-            let text = told_of(Wants::Greet, None, false, &format!("-{answer}")).trouble.to_string();
-            assert!(!text.contains("app"), "{answer}: {text}");
+            assert!(!without_password(answer).contains("app"), "{answer}");
         }
-        // In any phase, and also where the end of what is shown would cut it in two.
-        for before in ["a proxy's words, with ".to_owned(), "x".repeat(MOST_WORDS - 3)] {
-            let later = told_of(Wants::Look, Some("hunter2"), true, &format!("-ERR {before}hunter2 in them")).trouble;
-            let hidden = "its words are not shown, since they may repeat the password";
-            assert!(later.to_string().ends_with(hidden), "{later}");
+        // After login too, and even if truncation would split the password.
+        for before in ["a proxy's message with ".to_owned(), "x".repeat(LONGEST_MESSAGE - 3)] {
+            assert!(explain(Purpose::Look, &format!("ERR {before}hunter2 in it")).to_string().ends_with(WITHHELD));
         }
-        let noise =
-            told_of(Wants::Look, Some("hunter2"), true, "-ERR Protocol error: unauthenticated multibulk length")
-                .trouble;
+        let noise = explain(Purpose::Look, "ERR Protocol error: unauthenticated multibulk length");
         assert!(noise.to_string().starts_with("redis://db1:6379 wants a login; give a --password-file"), "{noise}");
     }
 
     #[test]
-    fn a_store_that_has_answered_is_a_redis() {
+    fn garbage_is_transient_once_the_server_has_answered() {
         let odd = "HTTP/1.1 502 Bad Gateway";
-        assert!(matches!(
-            told_of(Wants::Change, Some("hunter2"), false, odd),
-            Fault { trouble: StoreError::Config(_), closes: true }
-        ));
-        assert!(matches!(
-            told_of(Wants::Change, Some("hunter2"), true, odd),
-            Fault { trouble: StoreError::Indeterminate(_), closes: true }
-        ));
+        assert!(matches!(explain_line(Purpose::Change, PASSWORD, false, odd), Config(_)));
+        assert!(matches!(explain_line(Purpose::Change, PASSWORD, true, odd), Indeterminate(_)));
+        assert!(needs_reconnect(&parse(odd)));
     }
 
     #[test]
-    fn words_are_one_short_line() {
-        assert_eq!(words("a\r\nb\u{1b}[31m script: 7"), "a  b [31m");
-        assert_eq!(words(&"x".repeat(500)).chars().count(), MOST_WORDS + 1);
+    fn a_message_becomes_one_short_line() {
+        assert_eq!(one_line("a\r\nb\u{1b}[31m script: 7"), "a  b [31m");
+        assert_eq!(one_line(&"x".repeat(500)).chars().count(), LONGEST_MESSAGE + 1);
     }
 }

@@ -1,17 +1,15 @@
-//! What holds a key and is not rlock's: telling whose it probably is, and removing just that.
+//! Foreign values at a key: guesses which library wrote one, and removes it if it is unchanged.
 
-use std::time::Duration;
+use redis::{RedisResult, Value, cmd};
 
-use redis::{Cmd, RedisResult, Value, cmd};
-
-use super::reads::{Way, items, read};
-use super::script::{LONGEST_VALUE, side_key, text};
+use super::reads::{ReadMode, read};
+use super::script::{LONGEST_VALUE, items, side_key, text};
 use super::wire::Wire;
 use crate::key::Key;
 use crate::store::Foreign;
 
-/// Removes what was shown, if it is still that. KEYS: the key, its queue; ARGV: the type, then the value or, of a hash,
-/// fields and values. Its first command is a write for the reason of `claim.lua`: a replica must say READONLY.
+/// Deletes the key if it is unchanged. KEYS: the key, its queue. ARGV: the type, then the string, or the hash's fields
+/// and values. As in `claim.lua`, the first command is a write so that a replica replies READONLY.
 pub(super) const REMOVE: &str = "
 redis.call('PEXPIRE', KEYS[2], 10000)
 if redis.call('TYPE', KEYS[1]).ok ~= ARGV[1] then
@@ -34,167 +32,114 @@ end
 return redis.call('DEL', KEYS[1])
 ";
 
-/// The request that removes what is marked in `seen`; none where that cannot be removed.
-pub(super) fn removal(key: &Key, seen: &[u8]) -> Option<Cmd> {
-    let parts = unpack(seen)?;
-    let mut command = cmd("EVAL");
-    command.arg(REMOVE).arg(2).arg(key.as_str()).arg(side_key(key, "queue")).arg(parts);
-    Some(command)
+/// Removes the key if it still holds `shown`, and returns whether it did.
+pub(super) fn remove(wire: &mut Wire, key: &Key, shown: &Foreign) -> RedisResult<bool> {
+    cmd("EVAL")
+        .arg(REMOVE)
+        .arg(2)
+        .arg(&[key.as_str(), &side_key(key, "queue"), &shown.kind])
+        .arg(&shown.seen)
+        .query(wire)
 }
 
-/// A string of `length` bytes. `value` is all of it, unless it is too long to be shown.
-pub(super) fn string(value: &[u8], length: usize, what: &str, left: Option<Duration>) -> Foreign {
-    let mut found = Foreign { kind: "string".into(), what: what.into(), value: Vec::new(), left, seen: Vec::new() };
-    if length > LONGEST_VALUE {
-        found.what = format!("a string of another program's, {length} bytes long");
-        return found;
-    }
-    if what.is_empty() {
-        found.what = std::str::from_utf8(value).map_or_else(|_| of_bytes(value), of_text).into();
-    }
-    found.value = value.into();
-    found.seen = pack([b"string", value]);
-    found
-}
-
-/// Looks at what is not a string. Every read is of something small: the server packs only small values tightly, and
-/// only those are fetched. A refused read leaves less to tell.
-pub(super) fn describe(wire: &mut Wire, way: Way, key: &Key, found: &mut Foreign) -> RedisResult<()> {
-    let length = match found.kind.as_str() {
-        "hash" => "HLEN",
-        "list" => "LLEN",
-        "set" => "SCARD",
-        "zset" => "ZCARD",
-        "stream" => "XLEN",
+/// Describes a value that is not a string. Only values in a compact encoding are fetched, because those are small. A
+/// refused read just makes the description vaguer.
+pub(super) fn describe(wire: &mut Wire, mode: ReadMode, key: &Key, found: &mut Foreign) -> RedisResult<()> {
+    let (length, noun, one, many) = match found.kind.as_str() {
+        "hash" => ("HLEN", "another program's hash", "field", "fields"),
+        "list" => ("LLEN", "another program's list", "element", "elements"),
+        "set" => ("SCARD", "another program's set", "member", "members"),
+        "zset" => ("ZCARD", "another program's sorted set", "member", "members"),
+        "stream" => ("XLEN", "a stream", "entry", "entries"),
         kind => {
-            found.what = format!("a value of the type {kind}");
+            found.what = format!("a value of type {kind}");
             return Ok(());
         }
     };
     let asks = vec![cmd(length).arg(key.as_str()).clone(), cmd("OBJECT").arg("ENCODING").arg(key.as_str()).clone()];
-    let answers = read(wire, way, &[(key, asks)])?;
-    let count = |one: &str, more: &str| match answers.first() {
-        Some(Value::Int(1)) => format!("1 {one}"),
-        Some(Value::Int(count)) => format!("{count} {more}"),
-        _ => format!("some {more}"),
-    };
+    let answers = read(wire, mode, &[(key, asks)])?;
     let is_small = answers.get(1).and_then(text).is_some_and(|how| matches!(&*how, "listpack" | "ziplist"));
-    let all = match found.kind.as_str() {
-        "hash" if is_small => Some(cmd("HGETALL").arg(key.as_str()).clone()),
-        "zset" if is_small => Some(cmd("ZRANGE").arg(key.as_str()).arg(0).arg(9).clone()),
+    let fetch = match found.kind.as_str() {
+        "hash" if is_small => vec![cmd("HGETALL").arg(key.as_str()).clone()],
+        "zset" if is_small => vec![cmd("ZRANGE").arg(key.as_str()).arg(0).arg(9).clone()],
+        _ => Vec::new(),
+    };
+    let content = read(wire, mode, &[(key, fetch)])?;
+    let parts: Vec<&[u8]> = content.iter().flat_map(items).filter_map(bytes).collect();
+    let guess = match found.kind.as_str() {
+        "hash" => hash(key, &parts, found),
+        "zset" => sorted_set(key, &parts),
         _ => None,
     };
-    let content = read(wire, way, &[(key, all.into_iter().collect())])?;
-    let parts: Vec<&[u8]> = content.iter().flat_map(items).filter_map(bytes).collect();
-    found.what = match found.kind.as_str() {
-        "hash" => {
-            let fields = || format!("a hash of another program's with {}", count("field", "fields"));
-            hash(key, &parts, found).unwrap_or_else(fields)
-        }
-        "zset" => {
-            let members = || format!("a sorted set of another program's with {}", count("member", "members"));
-            sorted_set(key, &parts).unwrap_or_else(members)
-        }
-        "list" => format!("a list of another program's with {}", count("element", "elements")),
-        "set" => format!("a set of another program's with {}", count("member", "members")),
-        _ => format!("a stream with {}", count("entry", "entries")),
-    };
+    found.what = guess.unwrap_or_else(|| match answers.first() {
+        Some(Value::Int(1)) => format!("{noun} with 1 {one}"),
+        Some(Value::Int(count)) => format!("{noun} with {count} {many}"),
+        _ => format!("{noun} with some {many}"),
+    });
     Ok(())
 }
 
 fn bytes(value: &Value) -> Option<&[u8]> {
-    match value {
-        Value::BulkString(bytes) => Some(bytes),
-        _ => None,
-    }
+    if let Value::BulkString(bytes) = value { Some(bytes) } else { None }
 }
 
-fn of_bytes(value: &[u8]) -> &'static str {
-    if value.len() == 20 { "probably a lock of rslock's" } else { "a string of another program's" }
+/// Guesses from its format which lock library wrote a string. The first match wins.
+pub(super) fn guess(value: &[u8]) -> &'static str {
+    let text = std::str::from_utf8(value).unwrap_or_default();
+    let is_word = |bytes: &[u8], extra: &[u8]| bytes.iter().all(|b| b.is_ascii_alphanumeric() || extra.contains(b));
+    let is_base64 = text.len() == 24 && is_word(value, b"+/=");
+    let is_time = text.bytes().all(|b| b.is_ascii_digit() || b == b'.') && text.parse().is_ok_and(|n: f64| n > 1e9);
+    let guesses = [
+        (text.is_empty() && value.len() == 20, "probably an rslock lock"),
+        (text.starts_with("ADDED:") && text.contains('@'), "probably a ShedLock lock"),
+        (is_hex(text) && value[12] == b'1', "probably a redis-py lock"),
+        (is_hex(text), "probably a node-redlock lock, or another made of 32 hexadecimal digits"),
+        (is_uuid(text), "probably a Spring, RedLock.net or redlock-rb lock"),
+        (text.rsplit('_').next().is_some_and(is_hex), "probably a DistributedLock lock"),
+        (text.ends_with("_WRITERWAITING"), "probably a DistributedLock lock"),
+        (is_base64 && text.ends_with("=="), "probably a redsync lock"),
+        (is_base64, "probably a python-redis-lock lock"),
+        (is_time, "probably a lock that stores its expiry time (redis-mutex, cronlock)"),
+        (text.parse::<i64>().is_ok(), "a number: another program's semaphore or counter"),
+        (text.len() == 16 && is_word(value, b""), "probably a Laravel lock"),
+        (text.len() >= 22 && is_word(&value[..22], b"-_"), "probably a bsm/redislock lock"),
+    ];
+    guesses.iter().find(|(fits, _)| *fits).map_or("another program's string", |(_, what)| what)
 }
 
-/// Whose lock a text probably is. The forms are those that the libraries write.
-fn of_text(value: &str) -> &'static str {
-    let is = |kind: fn(&u8) -> bool| !value.is_empty() && value.bytes().all(|byte| kind(&byte));
-    let base64 = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'/' | b'=');
-    if value.starts_with("ADDED:") && value.contains('@') {
-        "probably a lock of ShedLock's"
-    } else if is_hex(value) && value[12..13] == *"1" {
-        "probably a lock of redis-py's"
-    } else if is_hex(value) {
-        "probably a lock of node-redlock's, or another's that writes 32 hexadecimal digits"
-    } else if is_uuid(value) {
-        "probably a lock of Spring's, RedLock.net's or redlock-rb's"
-    } else if value.rsplit('_').next().is_some_and(is_hex) || value.ends_with("_WRITERWAITING") {
-        "probably a lock of DistributedLock's"
-    } else if value.len() == 24 && value.ends_with("==") && is(base64) {
-        "probably a lock of redsync's"
-    } else if value.len() == 24 && is(base64) {
-        "probably a lock of python-redis-lock's"
-    } else if value.parse().is_ok_and(|number: f64| number > 1e9) && is(|b| b.is_ascii_digit() || *b == b'.') {
-        "probably a lock that is the time of its end (redis-mutex, cronlock)"
-    } else if value.parse::<i64>().is_ok() {
-        "a number: a semaphore or a counter of another program's"
-    } else if value.len() == 16 && is(u8::is_ascii_alphanumeric) {
-        "probably a lock of Laravel's"
-    } else if value.len() >= 22 && value.bytes().take(22).all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
-    {
-        "probably a lock of bsm/redislock's"
-    } else {
-        "a string of another program's"
-    }
-}
-
-/// Whose lock a hash probably is. What it holds becomes the value shown and, where it is not too much, the mark by
-/// which it is removed.
+/// Guesses which library wrote a hash. If the content is small, also records it for display and for [`remove`].
 fn hash(key: &Key, parts: &[&[u8]], found: &mut Foreign) -> Option<String> {
     let mut pairs: Vec<_> = parts.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
     pairs.sort_unstable();
     let (first, _) = pairs.first()?;
-    let mut shown = Vec::new();
-    for (field, value) in &pairs {
-        shown.extend([*field, b"=", *value, b" "].concat());
-    }
-    if shown.len() <= LONGEST_VALUE {
-        shown.pop();
+    let shown = pairs.iter().map(|(field, value)| [*field, b"=", *value].concat()).collect::<Vec<_>>().join(&b' ');
+    if shown.len() < LONGEST_VALUE {
         found.value = shown;
-        let content = pairs.iter().flat_map(|(field, value)| [*field, *value]);
-        found.seen = pack(std::iter::once(&b"hash"[..]).chain(content));
+        found.seen = pairs.iter().flat_map(|(field, value)| [field.to_vec(), value.to_vec()]).collect();
     }
     let fields: Vec<_> = pairs.iter().filter_map(|(field, _)| std::str::from_utf8(field).ok()).collect();
-    let client = |field: &&str| field.split_once(':').is_some_and(|(client, _)| is_uuid(client));
+    let owner = fields.iter().filter_map(|field| field.split_once(':')).find(|(client, _)| is_uuid(client));
     let mode = pairs.iter().find(|(field, _)| *field == b"mode").map(|(_, mode)| String::from_utf8_lossy(mode));
-    let what = if let (Some(mode), Some(_)) = (mode, fields.iter().find(|field| client(field))) {
-        format!("a read-write lock of Redisson's ({mode})")
-    } else if fields.iter().any(|field| field.ends_with(":lock_count")) {
-        "a multi-lock of Redisson's".into()
-    } else if let Some((client, thread)) =
-        fields.iter().find(|field| client(field)).and_then(|field| field.split_once(':'))
-    {
-        format!("a lock of Redisson's, held by client {client} thread {thread}")
-    } else if key.as_str().ends_with(":LOCKED") && first.len() == 24 {
-        "probably a lock of sidekiq-unique-jobs'".into()
-    } else if key.as_str().ends_with(":GRABBED") {
-        "probably a semaphore of redis-semaphore's".into()
-    } else {
-        return None;
-    };
-    Some(what)
+    Some(match (owner, mode) {
+        (Some(_), Some(mode)) => format!("a Redisson read-write lock ({mode})"),
+        _ if fields.iter().any(|field| field.ends_with(":lock_count")) => "a Redisson multi-lock".into(),
+        (Some((client, thread)), _) => format!("a Redisson lock, held by client {client} thread {thread}"),
+        _ if key.as_str().ends_with(":LOCKED") && first.len() == 24 => "probably a sidekiq-unique-jobs lock".into(),
+        _ if key.as_str().ends_with(":GRABBED") => "probably a redis-semaphore semaphore".into(),
+        _ => return None,
+    })
 }
 
 fn sorted_set(key: &Key, members: &[&[u8]]) -> Option<String> {
-    let what = if key.as_str().starts_with("redisson_lock_timeout:") {
-        "the waiters of a fair lock of Redisson's"
-    } else if key.as_str().ends_with(":timeout") && members.first()?.len() == 16 {
-        "the permits of a semaphore of Redisson's"
-    } else if members.contains(&&b"__write__"[..]) || members.first()?.len() == 44 {
-        "probably a lock of Symfony's"
-    } else if std::str::from_utf8(members.first()?).is_ok_and(|member| member.rsplit('_').next().is_some_and(is_hex)) {
-        "probably a semaphore of DistributedLock's"
-    } else {
-        return None;
-    };
-    Some(what.into())
+    let first = members.first().copied().unwrap_or_default();
+    let suffix = std::str::from_utf8(first).ok().and_then(|member| member.rsplit('_').next());
+    let guesses = [
+        (key.as_str().starts_with("redisson_lock_timeout:"), "the waiters of a Redisson fair lock"),
+        (key.as_str().ends_with(":timeout") && first.len() == 16, "the permits of a Redisson semaphore"),
+        (members.contains(&&b"__write__"[..]) || first.len() == 44, "probably a Symfony lock"),
+        (suffix.is_some_and(is_hex), "probably a DistributedLock semaphore"),
+    ];
+    guesses.into_iter().find(|(fits, _)| *fits).map(|(_, what)| what.into())
 }
 
 fn is_hex(text: &str) -> bool {
@@ -206,33 +151,12 @@ fn is_uuid(text: &str) -> bool {
     text.len() == 36 && dashes && is_hex(&text.replace('-', ""))
 }
 
-/// Several parts in one, each behind its length.
-fn pack<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
-    let mut packed = Vec::new();
-    for part in parts {
-        packed.extend(u32::try_from(part.len()).unwrap_or(u32::MAX).to_be_bytes());
-        packed.extend_from_slice(part);
-    }
-    packed
-}
-
-/// The parts that were packed, at least a type and something of it.
-fn unpack(mut packed: &[u8]) -> Option<Vec<&[u8]>> {
-    let mut parts = Vec::new();
-    while let Some((length, rest)) = packed.split_first_chunk() {
-        let (part, rest) = rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
-        parts.push(part);
-        packed = rest;
-    }
-    (packed.is_empty() && parts.len() >= 2).then_some(parts)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_told_apart() {
+    fn libraries_are_recognised_by_their_strings() {
         for (value, part) in [
             ("2b8fd0a6c3f611ee8a6a0242ac120002", "redis-py"),
             ("0123456789abcdef0123456789abcdef", "node-redlock"),
@@ -245,21 +169,11 @@ mod tests {
             ("3", "semaphore"),
             ("aB3dE6gH9jK2mN5p", "Laravel"),
             ("abcdefghijklmnopqrstuv{meta}", "bsm"),
-            ("whatever", "a string of another"),
-            ("ü", "a string of another"),
-            ("", "a string of another"),
+            ("whatever", "another program's string"),
+            ("ü", "another program's string"),
+            ("", "another program's string"),
         ] {
-            let told = of_text(value);
-            assert!(told.contains(part), "{value}: {told}");
-        }
-    }
-
-    #[test]
-    fn parts_are_packed_and_unpacked() {
-        let parts = [&b"string"[..], b"a\0b", b""];
-        assert_eq!(unpack(&pack(parts)), Some(parts.to_vec()));
-        for bad in [&b""[..], b"\0\0\0\x01", b"\0\0\0\x01a", b"abc", b"\xff\xff\xff\xffabc"] {
-            assert_eq!(unpack(bad), None, "{bad:?}");
+            assert!(guess(value.as_bytes()).contains(part), "{value}");
         }
     }
 }

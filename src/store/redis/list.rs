@@ -1,26 +1,24 @@
-//! Finding the keys that somebody holds or waits for. rlock keeps a number for each of them, and its side key is what
-//! is searched for, so no value of another program's is read in the search.
+//! Finds the keys that are held or waited for. It scans for their `token` side keys, so it reads no foreign values.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
 use redis::{ConnectionLike as _, cmd};
 
-use super::errors::{self, PAST_PROXY};
-use super::rights::Wants;
-use super::{Redis, look, script, wire};
+use super::errors::BYPASS_PROXY;
+use super::rights::Purpose;
+use super::{Redis, look, script};
 use crate::clock::Boot;
 use crate::key::Key;
 use crate::store::{Find, Listed, Reply, StoreError, glob};
 
-/// How many keys the server goes through in a step: about a millisecond of its time (2.9 ms for 1,000 among a million,
-/// on two busy cores).
+/// Keys per SCAN: about a millisecond of server time (measured: 2.9 ms per 1,000 of a million, on two busy cores).
 const STEP: usize = 250;
-/// A search this far may be a long one.
+/// After this many keys the search may be long, so fetch the total to show progress.
 const FEW: u64 = 100 * STEP as u64;
-/// How many keys are looked at within one time limit.
+/// How many keys are looked at in one exchange, under one timeout.
 const LOOKS: usize = 16;
-/// So many times in a row a connection is closed on a SCAN by nobody but who does not take it.
+/// A peer that closes the connection on this many SCANs in a row does not support SCAN.
 const MOST_CLOSED: u32 = 3;
 
 pub(super) fn search(
@@ -32,85 +30,68 @@ pub(super) fn search(
     let mut seen = HashSet::new();
     let mut cursor = "0".to_owned();
     let mut refused = None;
-    let mut any = false;
-    let mut all = None;
+    let (mut any_readable, mut total) = (false, None);
+    let is_wanted = |key: &Key| pattern.is_none_or(|glob| glob::matches(glob.as_bytes(), key.as_str().as_bytes()));
     for searched in (0..).step_by(STEP) {
         if searched == FEW {
-            all = size(store, step)?;
+            total = size(store, step)?;
         }
-        if !each(Find::Searched(searched, all)) {
+        if !each(Find::Searched(searched, total)) {
             return Ok(());
         }
         let (next, names) = scan(store, &cursor, step)?;
-        let names = names.iter().filter_map(|name| std::str::from_utf8(name).ok());
-        let keys = names.filter_map(|name| script::key_of(name, "token"));
-        let wanted =
-            keys.filter(|key| pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_str().as_bytes())));
-        // A search may come upon a key twice.
-        let fresh: Vec<Key> = wanted.filter(|key| seen.insert(key.clone())).collect();
+        let keys = names.iter().filter_map(|name| script::key_of(std::str::from_utf8(name).ok()?, "token"));
+        // SCAN may return a key twice.
+        let fresh: Vec<Key> = keys.filter(|key| is_wanted(key) && seen.insert(key.clone())).collect();
         for keys in fresh.chunks(LOOKS) {
-            let looks = store.look_at(keys.first(), Boot::now() + step, |wire, way| look::look(wire, way, keys))?;
+            let looks = store.look_at(keys.first(), Boot::now() + step, |wire, mode| look::look(wire, mode, keys))?;
             for (key, look) in keys.iter().zip(looks) {
-                let look = match look {
-                    Ok(look) => look,
-                    Err(err) => {
-                        let at = store.dialer.at(Some(key), Wants::Look);
-                        match errors::fault(&err, &at).trouble {
-                            // Others' keys may be none of this user's business.
-                            StoreError::Refused(why) => refused = Some(StoreError::Refused(why)),
-                            trouble => return Err(trouble),
+                any_readable |= look.is_ok();
+                match look.map_err(|err| store.connector.context(Some(key), Purpose::Look).explain(&err, None)) {
+                    // This user may have no access to other users' keys.
+                    Err(error @ StoreError::Refused(_)) => refused = Some(error),
+                    Ok(look) if look.is_unknown() => {}
+                    look => {
+                        if !each(Find::Key(Box::new(Listed { key: key.clone(), look: look? }))) {
+                            return Ok(());
                         }
-                        continue;
                     }
-                };
-                any = true;
-                let is_idle = look.is_free() && look.queue.is_empty();
-                if !is_idle && !each(Find::Key(Box::new(Listed { key: key.clone(), look }))) {
-                    return Ok(());
                 }
             }
         }
         if next == "0" {
-            return refused.filter(|_| !any).map_or(Ok(()), Err);
+            break;
         }
         cursor = next;
     }
-    Ok(())
+    refused.filter(|_| !any_readable).map_or(Ok(()), Err)
 }
 
-/// One step of the search: where the next one begins, and the names found. A server that is ended closes its connections
-/// too: what counts is a connection that is good until the SCAN, again and again.
+/// One SCAN: returns the next cursor and the names found. A dying server also closes connections, so a repeated close
+/// counts against SCAN only if the connection worked just before.
 fn scan(store: &mut Redis, cursor: &str, step: Duration) -> Reply<(String, Vec<Vec<u8>>)> {
     let before = store.scans_closed;
     let mut is_closed = false;
-    let found = store.request((Wants::List, None), Boot::now() + step, |wire| {
+    let found = store.request((Purpose::List, None), Boot::now() + step, |wire| {
         if before > 0 {
-            // An error is an answer.
+            // Even an error reply proves that the connection works.
             wire.req_packed_command(&cmd("PING").get_packed_command())?;
         }
         let found = cmd("SCAN").arg(cursor).arg("MATCH").arg("*:rlock1:token*").arg("COUNT").arg(STEP).query(wire);
-        is_closed = found.as_ref().is_err_and(wire::is_closed);
-        found
+        found.inspect_err(|err| is_closed = err.is_connection_dropped())
     });
-    match &found {
-        Ok(_) => store.scans_closed = 0,
-        Err(_) if is_closed => store.scans_closed += 1,
-        Err(_) => {}
-    }
+    store.scans_closed = if found.is_ok() { 0 } else { before + u32::from(is_closed) };
     if store.scans_closed < MOST_CLOSED {
         return found;
     }
-    Err(StoreError::Config(format!(
-        "{} closes the connection on SCAN, which list needs; {PAST_PROXY}",
-        store.dialer.address()
-    )))
+    let address = &store.connector.address;
+    Err(StoreError::Config(format!("{address} closes the connection on SCAN, which list needs; {BYPASS_PROXY}")))
 }
 
-/// How many keys there are, which may be none of this user's business.
+/// The number of keys in the database, if this user may ask for it.
 fn size(store: &mut Redis, step: Duration) -> Reply<Option<u64>> {
-    match store.request((Wants::List, None), Boot::now() + step, |wire| cmd("DBSIZE").query(wire)) {
-        Ok(size) => Ok(Some(size)),
+    match store.request((Purpose::List, None), Boot::now() + step, |wire| cmd("DBSIZE").query(wire)) {
         Err(StoreError::Refused(_) | StoreError::Config(_)) => Ok(None),
-        Err(trouble) => Err(trouble),
+        size => size.map(Some),
     }
 }

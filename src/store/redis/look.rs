@@ -1,4 +1,4 @@
-//! Looking: plain reads, several keys in one exchange. What holds a key and is not rlock's is read only in small.
+//! Looks at keys with plain reads, several keys per exchange. A foreign value is read only if it is small.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -6,45 +6,33 @@ use std::time::Duration;
 use redis::{Cmd, RedisResult, Value, cmd};
 
 use super::foreign;
-use super::reads::{Way, items, nonsense, read, send};
-use super::script::{self, LONGEST_VALUE, Stored, side_key, text};
+use super::reads::{ReadMode, malformed, read};
+use super::script::{self, LONGEST_VALUE, Stored, items, side_key, text};
 use super::wire::Wire;
 use crate::claim::{ClaimId, Entry};
 use crate::key::Key;
 use crate::store::{Foreign, Look};
 
-/// How many keys are looked at in one exchange.
-const BATCH: usize = 16;
-
-/// How often a key is read again that was changed while it was read.
+/// How many times a key is reread if it keeps changing between reads.
 const MOST_READS: usize = 8;
 
-/// What is found of each key, in order; an error answer (no right to read this key) stands for that key alone. The way
-/// becomes the other one where that one is answered.
-pub(super) fn look(wire: &mut Wire, way: &mut Way, keys: &[Key]) -> RedisResult<Vec<RedisResult<Look>>> {
-    let mut found = Vec::new();
-    for batch in keys.chunks(BATCH) {
-        let mut looks = first(wire, *way, batch)?;
-        if looks.iter().any(|look| way.is_refused(look)) {
-            let others = first(wire, way.other(), batch)?;
-            if !others.iter().all(|look| way.other().is_refused(look)) {
-                (*way, looks) = (way.other(), others);
-            }
+/// Returns one result per key; an error reply (such as NOPERM) affects only its key. Switches `mode` if only the other
+/// one is accepted.
+pub(super) fn look(wire: &mut Wire, mode: &mut ReadMode, keys: &[Key]) -> RedisResult<Vec<RedisResult<Look>>> {
+    let mut looks = snapshot(wire, *mode, keys)?;
+    if looks.iter().any(|look| mode.is_refused(look)) {
+        let others = snapshot(wire, mode.other(), keys)?;
+        if !others.iter().all(|look| mode.other().is_refused(look)) {
+            (*mode, looks) = (mode.other(), others);
         }
-        for (key, look) in batch.iter().zip(&mut looks) {
-            if matches!(look, Err(err) if err.code() == Some("OOM")) {
-                *look = first_by_plain_reads(wire, key)?;
-            }
-        }
-        second(wire, *way, batch, &mut looks)?;
-        found.append(&mut looks);
     }
-    Ok(found)
-}
-
-/// What is found of one key.
-pub(super) fn look_at(wire: &mut Wire, way: &mut Way, key: &Key) -> RedisResult<Look> {
-    look(wire, way, std::slice::from_ref(key))?.pop().unwrap_or_else(|| Err(nonsense()))
+    for (key, look) in keys.iter().zip(&mut looks) {
+        if matches!(look, Err(err) if err.code() == Some("OOM")) {
+            *look = snapshot_without_multi(wire, key)?;
+        }
+    }
+    add_details(wire, *mode, keys, &mut looks)?;
+    Ok(looks)
 }
 
 /// The reads of one key.
@@ -64,57 +52,52 @@ fn reads(key: &Key) -> [Cmd; 9] {
     ]
 }
 
-fn first(wire: &mut Wire, way: Way, keys: &[Key]) -> RedisResult<Vec<RedisResult<Look>>> {
-    if way == Way::Script {
+fn snapshot(wire: &mut Wire, mode: ReadMode, keys: &[Key]) -> RedisResult<Vec<RedisResult<Look>>> {
+    if mode == ReadMode::Script {
         let asks: Vec<_> = keys.iter().map(|key| (key, reads(key).to_vec())).collect();
-        let answers = read(wire, way, &asks)?;
-        return Ok(answers.chunks(answers.len() / keys.len().max(1)).map(read_plain).collect());
+        let answers = read(wire, mode, &asks)?;
+        return Ok(answers.chunks(answers.len() / keys.len().max(1)).map(decode_plain).collect());
     }
     let together = |key| [cmd("MULTI")].into_iter().chain(reads(key)).chain([cmd("EXEC")]);
     let commands: Vec<Cmd> = keys.iter().flat_map(together).collect();
-    let answers = send(wire, &commands)?;
-    let each = commands.len() / keys.len().max(1);
-    Ok(answers.chunks(each).map(read_first).collect())
+    Ok(wire.pipeline(&commands)?.chunks(commands.len() / keys.len().max(1)).map(decode_multi).collect())
 }
 
-/// The same where what stands in a MULTI is refused: by Redis 6.0 to 7.2 while their memory is out. What is read alike
-/// twice has not been changed in between; one that never holds still is shown as it was read last.
-fn first_by_plain_reads(wire: &mut Wire, key: &Key) -> RedisResult<RedisResult<Look>> {
+/// For Redis 6.0 to 7.2, which refuse to queue anything in a MULTI when out of memory. Two identical reads in a row
+/// count as a snapshot; a key that keeps changing is shown as last read.
+fn snapshot_without_multi(wire: &mut Wire, key: &Key) -> RedisResult<RedisResult<Look>> {
     let reads = reads(key);
-    let mut read = send(wire, &reads)?;
+    let mut read = wire.pipeline(&reads)?;
     for _ in 0..MOST_READS {
-        let before = std::mem::replace(&mut read, send(wire, &reads)?);
-        // But for the time and what is left of it.
+        let before = std::mem::replace(&mut read, wire.pipeline(&reads)?);
+        // Ignore TIME and PTTL.
         if before[1] == read[1] && before[3..] == read[3..] {
             break;
         }
     }
-    Ok(read_plain(&read))
+    Ok(decode_plain(&read))
 }
 
-/// What reads say that stand in no MULTI.
-fn read_plain(answers: &[Value]) -> RedisResult<Look> {
+/// Decodes the replies to reads outside a MULTI.
+fn decode_plain(answers: &[Value]) -> RedisResult<Look> {
     let refused = answers.iter().find_map(|answer| match answer {
         Value::ServerError(err) if err.code() != "WRONGTYPE" => Some(err.clone()),
         _ => None,
     });
-    refused.map_or_else(|| read_values(answers), |err| Err(err.into()))
+    refused.map_or_else(|| decode(answers), |err| Err(err.into()))
 }
 
-fn read_first(answers: &[Value]) -> RedisResult<Look> {
-    // An error among the queued commands says more than the EXEC that follows from it.
-    for answer in answers {
-        if let Value::ServerError(err) = answer {
-            return Err(err.clone().into());
-        }
+fn decode_multi(answers: &[Value]) -> RedisResult<Look> {
+    // A queued command's error says more than the EXECABORT that follows it.
+    match answers.iter().find(|answer| matches!(answer, Value::ServerError(_))).or(answers.last()) {
+        Some(Value::ServerError(err)) => Err(err.clone().into()),
+        exec => decode(exec.map_or(&[], items)),
     }
-    let Some(Value::Array(values)) = answers.last() else { return Err(nonsense()) };
-    read_values(values)
 }
 
-fn read_values(values: &[Value]) -> RedisResult<Look> {
-    let [time, kind, pttl, length, value, token, holders, queue, waiters] = values else { return Err(nonsense()) };
-    let (Some((now_ms, kind)), &Value::Int(pttl)) = (now(time).zip(text(kind)), pttl) else { return Err(nonsense()) };
+fn decode(values: &[Value]) -> RedisResult<Look> {
+    let [time, kind, pttl, length, value, token, holders, queue, waiters] = values else { return Err(malformed()) };
+    let (Some((now_ms, kind)), &Value::Int(pttl)) = (now(time).zip(text(kind)), pttl) else { return Err(malformed()) };
     let left = u64::try_from(pttl).ok().map(Duration::from_millis);
     let mut look =
         Look { now_ms, number: text(token).and_then(|text| text.parse().ok()).unwrap_or(0), ..Look::default() };
@@ -125,18 +108,22 @@ fn read_values(values: &[Value]) -> RedisResult<Look> {
     look.queue = places.filter_map(|id| waiting.remove(&id)).filter(|entry| entry.until_ms > now_ms).collect();
     match (&*kind, value, length) {
         ("none", ..) => {}
-        ("string", Value::BulkString(value), &Value::Int(length)) => {
-            let length = usize::try_from(length).unwrap_or(usize::MAX);
-            let stored = if length > LONGEST_VALUE { Stored::Foreign } else { Stored::of(value) };
-            match stored {
+        ("string", Value::BulkString(_), &Value::Int(length))
+            if !usize::try_from(length).is_ok_and(|n| n <= LONGEST_VALUE) =>
+        {
+            look.foreign = Some(foreign(&format!("another program's string, {length} bytes long")));
+        }
+        ("string", Value::BulkString(value), Value::Int(_)) => {
+            let removable = |what| Foreign { value: value.clone(), seen: vec![value.clone()], ..foreign(what) };
+            match Stored::of(value) {
                 Stored::Holder(entry) => look.holders.push(*entry),
                 Stored::Aside => match entries(holders).collect::<Option<Vec<_>>>() {
                     Some(all) if !all.is_empty() => look.holders = all,
-                    Some(_) => look.foreign = Some(foreign("the mark of a lock of rlock's whose holders were lost")),
-                    None => look.foreign = Some(foreign("a lock of rlock's with a holder that cannot be read")),
+                    Some(_) => look.foreign = Some(foreign("the marker of an rlock lock whose holders were lost")),
+                    None => look.foreign = Some(foreign("an rlock lock with a holder that cannot be read")),
                 },
-                Stored::Newer => look.foreign = Some(foreign::string(value, length, "the lock of a newer rlock", left)),
-                Stored::Foreign => look.foreign = Some(foreign::string(value, length, "", left)),
+                Stored::Newer => look.foreign = Some(removable("the lock of a newer rlock")),
+                Stored::Foreign => look.foreign = Some(removable(foreign::guess(value))),
             }
         }
         _ => look.foreign = Some(foreign("")),
@@ -146,8 +133,8 @@ fn read_values(values: &[Value]) -> RedisResult<Look> {
     Ok(look)
 }
 
-/// What a first look says must be asked for: which holders are condemned, and what a foreign value of another type is.
-fn second(wire: &mut Wire, way: Way, keys: &[Key], looks: &mut [RedisResult<Look>]) -> RedisResult<()> {
+/// The reads that depend on the snapshot: which holders are condemned, and what a foreign non-string value is.
+fn add_details(wire: &mut Wire, mode: ReadMode, keys: &[Key], looks: &mut [RedisResult<Look>]) -> RedisResult<()> {
     let mut asks = Vec::new();
     for (key, look) in keys.iter().zip(looks.iter()) {
         let Ok(look) = look else { continue };
@@ -155,17 +142,16 @@ fn second(wire: &mut Wire, way: Way, keys: &[Key], looks: &mut [RedisResult<Look
         let marks = look.holders.iter().map(|held| cmd("ZSCORE").arg(&gone).arg(format!("c:{}", held.id)).clone());
         asks.push((key, marks.collect()));
     }
-    let mut answers = read(wire, way, &asks)?.into_iter();
+    let mut answers = read(wire, mode, &asks)?.into_iter();
     for (key, look) in keys.iter().zip(looks.iter_mut()) {
         let Ok(look) = look else { continue };
         let marked: Vec<_> = look.holders.iter().map(|held| held.id).zip(answers.by_ref()).collect();
-        // A mark that has run out by its score is swept with the next operation.
+        // An expired mark stays in the set until the next operation sweeps it.
         let now_ms = look.now_ms;
-        let stands = |score: &Value| text(score).and_then(|end| end.parse().ok()).is_some_and(|end: u64| end > now_ms);
-        look.condemned = marked.into_iter().filter(|(_, score)| stands(score)).map(|(id, _)| id).collect();
-        match look.foreign.as_mut() {
-            Some(held) if held.what.is_empty() => foreign::describe(wire, way, key, held)?,
-            _ => {}
+        let is_live = |score: &Value| text(score).and_then(|end| end.parse().ok()).is_some_and(|end: u64| end > now_ms);
+        look.condemned = marked.into_iter().filter(|(_, score)| is_live(score)).map(|(id, _)| id).collect();
+        if let Some(held) = look.foreign.as_mut().filter(|held| held.what.is_empty()) {
+            foreign::describe(wire, mode, key, held)?;
         }
     }
     Ok(())
@@ -175,7 +161,7 @@ fn entries(value: &Value) -> impl Iterator<Item = Option<Entry>> {
     items(value).iter().map(script::entry)
 }
 
-/// The milliseconds of an answer to TIME.
+/// Converts a TIME reply to milliseconds.
 fn now(value: &Value) -> Option<u64> {
     let [seconds, micros] = items(value) else { return None };
     let [seconds, micros] = [seconds, micros].map(|part| text(part).and_then(|text| text.parse::<u64>().ok()));

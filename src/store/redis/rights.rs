@@ -1,9 +1,9 @@
-//! The rights that a request needs, as the ACL rule that grants them.
+//! The permissions that a request needs, as the ACL rule that grants them.
 
 use crate::key::Key;
 use crate::text::{escape, quoted};
 
-/// What `claim.lua` calls, and what the waiting and the looking need. A test compares the first with the script.
+/// The commands that `claim.lua` calls. A test compares this list with the script.
 const SCRIPT: &str = "del get hdel hget hset hvals pexpire pexpireat pttl rpush set strlen time type xadd zadd zcard \
                       zrange zrank zrem zremrangebyscore zrevrange zscore";
 const CALLS: &str = "eval evalsha blpop";
@@ -12,45 +12,45 @@ const LOOK: &str = "multi exec time type pttl strlen getrange get zrange hvals z
 
 /// What a request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wants {
-    /// To log in and to go to the database.
-    Greet,
+pub(super) enum Purpose {
+    /// To log in and select the database.
+    Login,
     /// To change a key's claims.
     Change,
-    /// To hear of a change.
+    /// To wait for a wake-up.
     Wait,
-    /// To see whether a key is free that is not rlock's.
+    /// To check whether a foreign lock is gone.
     Watch,
-    /// To know that replicas have a change.
+    /// To wait until replicas acknowledge a change.
     Replicate,
     /// To look at a key.
     Look,
-    /// To remove what is not rlock's.
+    /// To remove a foreign value.
     Remove,
     /// To find keys and look at them.
     List,
 }
 
-/// The rule that lets `user` do it, in the words of ACL SETUSER.
-pub(super) fn rule(user: &str, key: Option<&Key>, wants: Wants) -> String {
+/// The ACL SETUSER command that lets `user` make the request.
+pub(super) fn rule(user: &str, key: Option<&Key>, purpose: Purpose) -> String {
     let user = quoted(user);
-    let commands = match wants {
-        // AUTH needs no right.
-        Wants::Greet => return format!("ACL SETUSER {user} +select"),
-        Wants::Change | Wants::Wait | Wants::Watch => format!("{CALLS} {SCRIPT}"),
-        Wants::Replicate => format!("{CALLS} wait {SCRIPT}"),
-        Wants::Remove => REMOVAL.to_owned(),
-        Wants::Look => LOOK.to_owned(),
-        Wants::List => format!("scan {LOOK}"),
+    let commands = match purpose {
+        // AUTH needs no permission.
+        Purpose::Login => return format!("ACL SETUSER {user} +select"),
+        Purpose::Change | Purpose::Wait | Purpose::Watch => format!("{CALLS} {SCRIPT}"),
+        Purpose::Replicate => format!("{CALLS} wait {SCRIPT}"),
+        Purpose::Remove => REMOVAL.to_owned(),
+        Purpose::Look => LOOK.to_owned(),
+        Purpose::List => format!("scan {LOOK}"),
     };
-    // In quotes: `~job` may be a user's home to a shell, and `*` files.
+    // Quoted, because a shell would expand `~job` and `*`.
     let keys = key.map(|key| pattern(key.as_str()));
     let keys = keys.map_or("'~*'".to_owned(), |key| format!("'~{key}' '~{key}:rlock1:*'"));
     format!("ACL SETUSER {user} {keys} +{}", commands.replace(' ', " +"))
 }
 
-/// A glob that matches `text`, to stand in the single quotes of a shell or of redis-cli. An ACL rule cannot hold a space,
-/// and the two read quotes and backslashes within them differently. A `?` of a glob is one byte.
+/// A glob that matches `text` and is safe in single quotes, both in a shell and in redis-cli. The two treat quotes and
+/// backslashes differently and an ACL rule cannot contain a space, so these become `?`, which matches one byte.
 fn pattern(text: &str) -> String {
     let mut glob = String::new();
     for c in text.chars() {

@@ -1,9 +1,9 @@
-//! What goes to `claim.lua` and what comes back: names of keys, calls, answers, and the text of an entry. No I/O.
+//! The interface of `claim.lua`: key names, calls, replies and the stored form of an entry. No I/O.
 //!
-//! The key itself is a string. For one exclusive holder it is the holder's entry as text ([`entry_text`]); otherwise
-//! it is [`MARKER`], and the entries are the values of the hash `holders`, which counts only while the marker stands.
-//! The queue is the sorted set `queue` of ids with the hash `waiters` of their entries. `gone` is a sorted set of
-//! traces with their ends: an id is a tombstone, an id behind `c:` a condemned mark.
+//! The key itself is a string: the entry ([`entry_text`]) of a single exclusive holder, or else [`MARKER`], with the
+//! entries in the hash `holders`, which is valid only while the marker exists. The sorted set `queue` has the waiters'
+//! ids and the hash `waiters` their entries. The sorted set `gone` has traces scored by expiry: a plain id is a
+//! tombstone, and one prefixed with `c:` is a condemned mark.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -16,16 +16,18 @@ use crate::text::cut;
 
 /// The script.
 pub const SOURCE: &str = include_str!("claim.lua");
-/// The script's name for `EVALSHA`. A test asks a server for it.
-pub const SHA1: &str = "1cc7d30c44a92f0064142eeb267bb908e5bb2f31";
-/// What the key holds while its holders stand in the side key `holders`.
+/// The script's digest for `EVALSHA`. A test checks it against a server.
+pub const SHA1: &str = "050df960f0dfd355865891f06a8a8345e1a8dc95";
+/// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
-/// A string longer than this is not rlock's, and is not read.
+/// A string of more bytes than this is foreign, and is not read.
 pub const LONGEST_VALUE: usize = 4096;
-/// The greatest number that both languages of the rule write exactly.
+/// The largest integer that both Lua and Rust represent exactly.
 const GREATEST: u64 = (1 << 53) - 1;
+/// How much of an unexpected reply is shown, in bytes.
+const MOST_SHOWN: usize = 200;
 
-/// The side key `name` of `key`, in the slot of the key.
+/// The side key `name` of `key`, in the same cluster slot.
 pub fn side_key(key: &Key, name: &str) -> String {
     match key.hash_tag() {
         Some(_) => format!("{key}:rlock1:{name}"),
@@ -33,14 +35,14 @@ pub fn side_key(key: &Key, name: &str) -> String {
     }
 }
 
-/// The list on which `id` is woken.
+/// The list that receives the wake-ups for `id`.
 pub fn wake_key(key: &Key, id: ClaimId) -> String {
     side_key(key, &format!("wake:{id}"))
 }
 
-/// The key whose side key `name` is `side`, if it is one.
+/// The inverse of [`side_key`].
 pub fn key_of(side: &str, name: &str) -> Option<Key> {
-    // A key that ends in `:rlock1` overlaps with what follows it.
+    // Matches can overlap: a key may end in `:rlock1`.
     let ends = (0..side.len()).filter(|at| side.as_bytes()[*at..].starts_with(b":rlock1:"));
     let mut keys = ends.filter_map(|end| Key::parse(&side[..end]).ok());
     keys.find(|key| side_key(key, name) == side)
@@ -49,34 +51,36 @@ pub fn key_of(side: &str, name: &str) -> Option<Key> {
 /// One operation, ready to be sent.
 #[derive(Clone, Debug)]
 pub struct Call {
-    keys: [String; 8],
+    keys: Vec<String>,
     args: Vec<String>,
 }
 
 impl Call {
-    /// The call for `op` on `key`. A record is the text of an object's members, as in [`entry_text`].
+    /// The call for `op` on `key`. A record is a list of JSON members, as in [`entry_text`].
     pub fn of(key: &Key, op: &Op) -> Self {
+        let sides = ["queue", "waiters", "holders", "token", "gone", "log"].map(|name| side_key(key, name));
+        let keys = [key.to_string()].into_iter().chain(sides).chain([wake_key(key, op.id())]).collect();
+        let call = |name: &str, ttl_ms: &u64| Self { keys, args: Vec::new() }.with(&name).with(&op.id()).with(ttl_ms);
         match op {
-            Op::Ask(Ask { id, limit, ttl_ms, process, wait, record }) => {
-                let call = Self::new("ask", key, *id, *ttl_ms).with_claim(*limit, *process, record);
-                call.with(&u8::from(*wait))
+            Op::Ask(Ask { limit, ttl_ms, process, wait, record, .. }) => {
+                call("ask", ttl_ms).with_claim(*limit, *process, record).with(&u8::from(*wait))
             }
-            Op::Renew(Renew { id, limit, ttl_ms, process, number, record }) => {
-                let call = Self::new("renew", key, *id, *ttl_ms).with_claim(*limit, *process, record);
-                call.with(&number.map(|number| number.to_string()).unwrap_or_default())
+            Op::Renew(Renew { limit, ttl_ms, process, number, record, .. }) => {
+                let number = number.map(|number| number.to_string()).unwrap_or_default();
+                call("renew", ttl_ms).with_claim(*limit, *process, record).with(&number)
             }
-            Op::Drop { id, ttl_ms } => Self::new("drop", key, *id, *ttl_ms),
-            Op::Finish { id, left_ms, ttl_ms } => Self::new("finish", key, *id, *ttl_ms).with(left_ms),
-            Op::Condemn { id, ttl_ms } => Self::new("condemn", key, *id, *ttl_ms),
+            Op::Drop { ttl_ms, .. } => call("drop", ttl_ms),
+            Op::Finish { left_ms, ttl_ms, .. } => call("finish", ttl_ms).with(left_ms),
+            Op::Condemn { ttl_ms, .. } => call("condemn", ttl_ms),
         }
     }
 
-    /// The command that names the script; a server that does not know it says `NOSCRIPT`.
+    /// The `EVALSHA` command; a server that has not cached the script replies `NOSCRIPT`.
     pub fn by_name(&self) -> Cmd {
         self.command("EVALSHA", SHA1)
     }
 
-    /// The command that carries the script; the server knows it from then on.
+    /// The `EVAL` command, which also caches the script.
     pub fn by_text(&self) -> Cmd {
         self.command("EVAL", SOURCE)
     }
@@ -95,56 +99,39 @@ impl Call {
         self
     }
 
-    fn new(operation: &str, key: &Key, id: ClaimId, ttl_ms: u64) -> Self {
-        let side = |name| side_key(key, name);
-        let keys = [
-            key.to_string(),
-            side("queue"),
-            side("waiters"),
-            side("holders"),
-            side("token"),
-            side("gone"),
-            side("log"),
-            wake_key(key, id),
-        ];
-        Self { keys, args: vec![operation.to_owned(), id.to_string(), ttl_ms.to_string()] }
-    }
-
     fn with_claim(self, limit: Limit, process: bool, record: &str) -> Self {
         self.with(&u32::from(limit)).with(&u8::from(process)).with(&record)
     }
 }
 
-/// The operation and its arguments, to tell what was sent.
+/// The operation and its arguments, for diagnostics.
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.args.join(" "))
     }
 }
 
-/// An answer of the script.
+/// A decoded reply of the script.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct ScriptReply {
     /// The answer.
     pub said: Said,
-    /// The server's clock at which it was given, in milliseconds since 1970.
+    /// The server's clock at the time, in milliseconds since 1970.
     pub now_ms: u64,
 }
 
-/// The answer to `op`, or what is wrong with it.
-pub fn read(op: &Op, value: &Value) -> Result<Told, String> {
-    let told = || {
-        let Value::Array(all) = value else { return None };
-        let said = said(op, &text(all.first()?)?, all)?;
-        Some(Told { said, now_ms: number(all, 1)? })
-    };
-    told().ok_or_else(|| nonsense(value))
+/// Decodes the reply to `op`. The error quotes a malformed reply.
+pub fn read(op: &Op, value: &Value) -> Result<ScriptReply, String> {
+    let decode =
+        |all: &[Value]| Some(ScriptReply { said: said(op, &text(all.first()?)?, all)?, now_ms: number(all, 1)? });
+    let quoted = || format!("{value:?}").escape_debug().to_string();
+    decode(items(value)).ok_or_else(|| format!("unexpected reply from the server: {}", cut(&quoted(), MOST_SHOWN)))
 }
 
 fn said(op: &Op, word: &str, all: &[Value]) -> Option<Said> {
     let count = |at| usize::try_from(number(all, at)?).ok();
     let holders = |from| all.get(from..)?.iter().map(entry).collect::<Option<_>>();
-    let stood = |at| all.get(at).and_then(entry).map(Box::new);
+    let removed = |at| all.get(at).and_then(entry).map(Box::new);
     Some(match (op, word) {
         (Op::Ask(_), "granted") => Said::Ask(Answer::Granted { number: number(all, 2)?, left_ms: number(all, 3)? }),
         (Op::Ask(_), "waiting") => Said::Ask(Answer::Waiting {
@@ -160,8 +147,8 @@ fn said(op: &Op, word: &str, all: &[Value]) -> Option<Said> {
         }
         (Op::Renew(_) | Op::Finish { .. }, "condemned") => Said::Renew(Renewal::Condemned),
         (Op::Renew(_) | Op::Finish { .. }, "gone") => Said::Renew(Renewal::Gone),
-        (Op::Drop { .. }, "held") => Said::Drop(Dropped::Held(stood(2)?)),
-        (Op::Drop { .. }, "waited") => Said::Drop(Dropped::Waited(stood(2)?)),
+        (Op::Drop { .. }, "held") => Said::Drop(Dropped::Held(removed(2)?)),
+        (Op::Drop { .. }, "waited") => Said::Drop(Dropped::Waited(removed(2)?)),
         (Op::Drop { .. }, "unknown") => Said::Drop(Dropped::Unknown),
         (Op::Condemn { .. }, "marked") => Said::Condemn(Condemnation::Marked { left_ms: number(all, 2)? }),
         (Op::Condemn { .. }, "dropped") => Said::Condemn(Condemnation::Dropped),
@@ -177,8 +164,8 @@ fn number(all: &[Value], at: usize) -> Option<u64> {
     }
 }
 
-/// What a string answer says. Bytes that are not UTF-8 become U+FFFD: the script reads past them in a record, and who
-/// holds a lock must not depend on who reads it.
+/// The text of a string reply. Invalid UTF-8 becomes U+FFFD: the script accepts it in a record, and every reader must
+/// agree on who holds the lock.
 pub(super) fn text(value: &Value) -> Option<Cow<'_, str>> {
     match value {
         Value::BulkString(bytes) => Some(String::from_utf8_lossy(bytes)),
@@ -187,24 +174,21 @@ pub(super) fn text(value: &Value) -> Option<Cow<'_, str>> {
     }
 }
 
-/// The entry that an answer holds.
+/// The entry in a string reply.
 pub(super) fn entry(value: &Value) -> Option<Entry> {
     parse_entry(&text(value)?)
 }
 
-fn nonsense(value: &Value) -> String {
-    format!("the server's answer makes no sense: {}", cut(&format!("{value:?}").escape_debug().to_string(), MOST_SHOWN))
+/// The elements of an array reply; empty for any other reply.
+pub(super) fn items(value: &Value) -> &[Value] {
+    if let Value::Array(items) = value { items } else { &[] }
 }
 
-/// As much of an answer as is shown, in bytes.
-const MOST_SHOWN: usize = 200;
-
-/// An entry as the store keeps it: compact JSON whose own members come first and in this order, so that the script
-/// reads them with one pattern. They are `rlock`, the version of this form; `id`, the claim; `limit`, how many may hold
-/// at once, 0 for any number; `process`, 1 where a process stands behind the claim; `token`, the key's number when it was
-/// granted, 0 while it waits; `since_ms`, since when it holds or waits, and `until_ms`, when that runs out, in
-/// milliseconds since 1970 by the store's clock; `ttl_ms`, how long each renewal extends it. `record` is the text of
-/// further members, such as `"host":"db1","pid":4121`, or empty.
+/// An entry as stored: compact JSON with its fixed members first and in this order, so that one Lua pattern parses
+/// them. `rlock`: the format version; `id`: the claim; `limit`: how many may hold at once, 0 for any number; `process`:
+/// 1 if a process backs the claim; `token`: the key's number at the grant, 0 while waiting; `since_ms`, `until_ms`:
+/// start and expiry of the hold or wait, in milliseconds since 1970 on the store's clock; `ttl_ms`: the lease per
+/// renewal. The record follows as further members, if any, such as `"host":"db1","pid":4121`.
 pub fn entry_text(entry: &Entry) -> String {
     let Entry { id, limit, process, number, since_ms, until_ms, ttl_ms, record } = entry;
     let (limit, process) = (u32::from(*limit), u8::from(*process));
@@ -214,39 +198,23 @@ pub fn entry_text(entry: &Entry) -> String {
     )
 }
 
-/// The entry that `text` writes.
+/// The inverse of [`entry_text`].
 pub fn parse_entry(text: &str) -> Option<Entry> {
     let mut rest = text.strip_prefix(r#"{"rlock":1,"id":""#)?.strip_suffix('}')?;
-    // Ends with the member's value; what follows it is left in `rest`.
+    // Takes the value up to `next` and advances `rest` past both.
     let mut value = |next: &str| -> Option<&str> {
         let (value, after) = rest.split_once(next)?;
         rest = after;
         Some(value)
     };
     let id = ClaimId::parse(value(r#"","limit":"#)?)?;
-    let limit = digits(value(r#","process":"#)?)?;
-    let process = match value(r#","token":"#)? {
-        "0" => false,
-        "1" => true,
-        _ => return None,
-    };
+    let limit = Limit::of(digits(value(r#","process":"#)?)?.try_into().ok()?);
+    let process = value(r#","token":"#).filter(|flag| matches!(*flag, "0" | "1"))? == "1";
     let number = digits(value(r#","since_ms":"#)?)?;
     let since_ms = digits(value(r#","until_ms":"#)?)?;
     let until_ms = digits(value(r#","ttl_ms":"#)?)?;
-    let (ttl_ms, record) = match rest.split_once(',') {
-        Some((ttl_ms, record)) => (ttl_ms, record),
-        None => (rest, ""),
-    };
-    Some(Entry {
-        id,
-        limit: Limit::of(u32::try_from(limit).ok()?),
-        process,
-        number,
-        since_ms,
-        until_ms,
-        ttl_ms: digits(ttl_ms)?,
-        record: record.to_owned(),
-    })
+    let (ttl_ms, record) = rest.split_once(',').unwrap_or((rest, ""));
+    Some(Entry { id, limit, process, number, since_ms, until_ms, ttl_ms: digits(ttl_ms)?, record: record.to_owned() })
 }
 
 fn digits(text: &str) -> Option<u64> {
@@ -254,21 +222,21 @@ fn digits(text: &str) -> Option<u64> {
     text.parse().ok().filter(|number| plain && *number <= GREATEST)
 }
 
-/// What a string at a key is.
+/// The meaning of a string stored at a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stored {
     /// One exclusive holder.
     Holder(Box<Entry>),
-    /// The holders stand in the side key `holders`.
+    /// The holders are in the side key `holders`.
     Aside,
-    /// The lock of a newer rlock, whose layout this one does not know.
+    /// A newer rlock's lock, in an unknown layout.
     Newer,
-    /// Not rlock's.
+    /// Another program's value.
     Foreign,
 }
 
 impl Stored {
-    /// What `value` is.
+    /// Classifies `value`.
     pub fn of(value: &[u8]) -> Self {
         if value.len() > LONGEST_VALUE {
             return Self::Foreign;
@@ -326,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_survive_the_text() {
+    fn entries_round_trip() {
         for record in ["", r#""host":"db1","pid":4121,"label":"a, \"b\"}""#] {
             let text = entry_text(&entry(record));
             assert_eq!(parse_entry(&text), Some(entry(record)));
@@ -363,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_is_not_utf8_is_a_record() {
+    fn a_record_may_contain_invalid_utf8() {
         let mut value = entry_text(&entry(r#""host":"db?""#)).into_bytes();
         let at = value.iter().position(|byte| *byte == b'?').expect("the mark");
         value[at] = 0xff;
@@ -373,17 +341,17 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_cut_between_characters() {
+    fn a_malformed_reply_is_truncated_at_a_character_boundary() {
         for shift in 0..4 {
             let text = format!("{}{}", "x".repeat(shift), "鍵".repeat(200));
             let drop = Op::Drop { id: ClaimId::from_bits(1), ttl_ms: 1 };
-            let told = read(&drop, &Value::Array(vec![Value::BulkString(text.into())])).unwrap_err();
-            assert!(told.contains('鍵') && told.len() < 300, "{told}");
+            let error = read(&drop, &Value::Array(vec![Value::BulkString(text.into())])).unwrap_err();
+            assert!(error.contains('鍵') && error.len() < 300, "{error}");
         }
     }
 
     #[test]
-    fn nonsense_is_an_error() {
+    fn a_malformed_reply_is_an_error() {
         let (id, limit, ttl_ms, record) = (ClaimId::from_bits(1), Limit::EXCLUSIVE, 30_000, String::new());
         let ask = Op::Ask(Ask { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
         let renew = Op::Renew(Renew { id, limit, ttl_ms, process: true, number: None, record });
@@ -408,20 +376,14 @@ mod tests {
         }
         let good = Value::Array(vec![word("waiting"), Value::Int(7), Value::Int(2), Value::Int(-1), Value::Int(9)]);
         let said = Said::Ask(Answer::Waiting { position: 2, lapse_ms: None, count: 9, holders: vec![] });
-        assert_eq!(read(&ask, &good), Ok(Told { said, now_ms: 7 }));
+        assert_eq!(read(&ask, &good), Ok(ScriptReply { said, now_ms: 7 }));
         assert!(ops.iter().all(|op| read(op, &good).is_err()), "an answer to another operation");
     }
 
     #[test]
     fn the_script_has_the_constants_of_the_rule() {
-        let ms = |time: std::time::Duration| time.as_millis();
-        let constants = format!(
-            "HEARTBEAT, WINDOW, TOMBSTONE, WEEK = {}, {}, {}, {}",
-            ms(timing::HEARTBEAT),
-            ms(timing::WINDOW),
-            ms(timing::TOMBSTONE),
-            7 * 24 * 60 * 60 * 1000
-        );
+        let [beat, window, tomb] = [timing::HEARTBEAT, timing::WINDOW, timing::TOMBSTONE].map(crate::clock::ms);
+        let constants = format!("HEARTBEAT, WINDOW, TOMBSTONE, WEEK = {beat}, {window}, {tomb}, {}", 7 * 86_400_000);
         assert!(SOURCE.contains(&constants));
         assert!(SOURCE.contains(&format!("MARKER = '{MARKER}'")));
         assert!(SOURCE.contains(&format!("LONGEST_VALUE, MOST_SHOWN = {LONGEST_VALUE}, 8")));

@@ -1,41 +1,27 @@
-//! Where a server is and who we are to it, as a URL says it. No message repeats a password, nor any part of the URL
-//! that could be one whose special characters were not encoded.
+//! Parses Redis URLs. No error repeats a password, or any part of the URL that could be a badly encoded one.
 
 use std::fmt;
-use std::path::PathBuf;
 
-use crate::text::quoted;
-use crate::text::{decode, decode_path};
+use crate::net::dial::Endpoint;
+use crate::text::{decode, decode_path, quoted};
 
 /// A server, a database and a login.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Address {
-    /// Where to connect.
-    pub(crate) place: Place,
-    /// The database; 0 is where a connection begins.
-    pub(crate) db: u32,
-    /// The user, where one is named.
-    pub(crate) user: Option<String>,
-    /// The password, where the URL has one.
-    pub(crate) password: Option<String>,
-}
-
-/// Where to connect.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
-    /// A name or an address, and a port.
-    Tcp { host: String, port: u16 },
-    /// A socket's path.
-    Unix(PathBuf),
+    pub(super) endpoint: Endpoint,
+    /// A new connection starts in database 0.
+    pub(super) db: u32,
+    pub(super) user: Option<String>,
+    pub(super) password: Option<String>,
 }
 
 const PORT: u16 = 6379;
-/// The kernel's 108 bytes and the NUL at their end.
+/// The kernel's 108 bytes, less the terminating NUL.
 const LONGEST_SOCKET: usize = 107;
 const ENCODE: &str = "special characters in a user or a password must be percent-encoded, `@` as %40, `/` as %2F";
 
 impl Address {
-    /// The address that `rest`, the URL after `redis://`, names; or the rest of a sentence "the URL …".
+    /// Parses the part after `redis://`. The error completes the sentence "the URL …".
     pub(crate) fn parse_tcp(rest: &str) -> Result<Self, String> {
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let (authority, tail) = rest.split_at(end);
@@ -46,24 +32,24 @@ impl Address {
             return Err("has a `#`, which means nothing here".into());
         }
         let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
-        let (login, place) =
-            authority.rsplit_once('@').map_or((None, authority), |(login, place)| (Some(login), place));
-        let (user, password) = login.map_or(Ok((None, None)), parse_login)?;
-        let (host, port) = parse_host(place)?;
+        let (login, endpoint) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let (user, password) = (credential(user)?, credential(password)?);
+        let (host, port) = parse_host(endpoint)?;
         match pairs(query).next() {
             Some(("db", _)) => return Err("has `?db=`; after a host the database is written `/3`".into()),
             Some((name, _)) => return Err(unknown(name)),
             None => {}
         }
         let db = path.strip_prefix('/').unwrap_or(path);
-        Ok(Self { place: Place::Tcp { host, port }, db: parse_db(db)?, user, password })
+        Ok(Self { endpoint: Endpoint::Tcp { host, port }, db: parse_db(db)?, user, password })
     }
 
-    /// The address that `rest`, the URL after `unix://`, names; or the rest of a sentence "the URL …".
+    /// Parses the part after `unix://`. The error completes the sentence "the URL …".
     pub(crate) fn parse_unix(rest: &str) -> Result<Self, String> {
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
         if !path.starts_with('/') || path.len() < 2 {
-            return Err("has no absolute path of a socket; write unix:///run/redis/redis.sock".into());
+            return Err("has no absolute socket path; write unix:///run/redis/redis.sock".into());
         }
         if rest.contains('#') {
             return Err("has a `#`, which means nothing here; in a path or a password it is written %23".into());
@@ -73,42 +59,42 @@ impl Address {
         if bytes > LONGEST_SOCKET {
             return Err(format!("has a path of {bytes} bytes; a socket's path has at most {LONGEST_SOCKET}"));
         }
-        let mut address = Self { place: Place::Unix(path), db: 0, user: None, password: None };
+        let mut address = Self { endpoint: Endpoint::Unix(path), db: 0, user: None, password: None };
         for (name, value) in pairs(query) {
             match name {
                 "db" => address.db = parse_db(value)?,
-                "user" => address.user = some(decode(value).ok_or_else(bad_login)?),
-                "pass" => address.password = some(decode(value).ok_or_else(bad_login)?),
+                "user" => address.user = credential(value)?,
+                "pass" => address.password = credential(value)?,
                 _ => return Err(unknown(name)),
             }
         }
         Ok(address)
     }
 
-    /// How redis-cli reaches it, as a shell reads that; it asks for the password of a user, or where there `is_password`.
+    /// The shell command that reaches this server with redis-cli. It prompts for a password if one is in use.
     pub(crate) fn redis_cli(&self, is_password: bool) -> String {
-        let place = match &self.place {
-            Place::Tcp { .. } => format!("-u {}", quoted(&self.to_string())),
-            Place::Unix(path) => format!("-s {} -n {}", quoted(&path.display().to_string()), self.db),
+        let endpoint = match &self.endpoint {
+            Endpoint::Tcp { .. } => format!("-u {}", quoted(&self.to_string())),
+            Endpoint::Unix(path) => format!("-s {} -n {}", quoted(&path.display().to_string()), self.db),
         };
         let user = self.user.as_ref().map(|user| format!(" --user {}", quoted(user))).unwrap_or_default();
         let asks = if is_password || self.password.is_some() || self.user.is_some() { " --askpass" } else { "" };
-        format!("redis-cli {place}{user}{asks}")
+        format!("redis-cli {endpoint}{user}{asks}")
     }
 }
 
-/// The address as messages name it: no user, no password.
+/// The form used in messages: without user and password.
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.place {
-            Place::Tcp { host, port } if host.contains(':') => write!(f, "redis://[{host}]:{port}")?,
-            Place::Tcp { host, port } => write!(f, "redis://{host}:{port}")?,
-            Place::Unix(path) => write!(f, "unix://{}", path.display())?,
+        match &self.endpoint {
+            Endpoint::Tcp { host, port } if host.contains(':') => write!(f, "redis://[{host}]:{port}")?,
+            Endpoint::Tcp { host, port } => write!(f, "redis://{host}:{port}")?,
+            Endpoint::Unix(path) => write!(f, "unix://{}", path.display())?,
         }
-        match (&self.place, self.db) {
+        match (&self.endpoint, self.db) {
             (_, 0) => Ok(()),
-            (Place::Tcp { .. }, db) => write!(f, "/{db}"),
-            (Place::Unix(_), db) => write!(f, "?db={db}"),
+            (Endpoint::Tcp { .. }, db) => write!(f, "/{db}"),
+            (Endpoint::Unix(_), db) => write!(f, "?db={db}"),
         }
     }
 }
@@ -119,16 +105,15 @@ impl fmt::Debug for Address {
     }
 }
 
-fn parse_login(text: &str) -> Result<(Option<String>, Option<String>), String> {
-    let (user, password) = text.split_once(':').map_or((text, None), |(user, password)| (user, Some(password)));
-    let user = decode(user).ok_or_else(bad_login)?;
-    let password = password.map(|text| decode(text).ok_or_else(bad_login)).transpose()?;
-    Ok((some(user), password.and_then(some)))
+/// Decodes a user name or password; an empty one counts as absent.
+fn credential(text: &str) -> Result<Option<String>, String> {
+    let text = decode(text).ok_or_else(|| format!("has a malformed login; {ENCODE}"))?;
+    Ok((!text.is_empty()).then_some(text))
 }
 
 fn parse_host(text: &str) -> Result<(String, u16), String> {
     if text.contains(',') {
-        return Err("names several hosts; clusters and sentinels are not there yet".into());
+        return Err("names several hosts; clusters and sentinels are not supported yet".into());
     }
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => {
@@ -144,22 +129,19 @@ fn parse_host(text: &str) -> Result<(String, u16), String> {
         },
     };
     let plain = |c: char| c.is_ascii_alphanumeric() || ".-_:%".contains(c);
-    let host = decode(host).filter(|host| host.chars().all(plain)).ok_or("has a host that cannot be one")?;
+    let host = decode(host).filter(|host| host.chars().all(plain)).ok_or("has an invalid host")?;
     if host.is_empty() {
         return Err("has no host; write redis://host:6379".into());
     }
     let number = port.map_or(Some(PORT), |port| digits(port).and_then(|port| port.try_into().ok()));
     let port = number.filter(|port| *port != 0);
-    // The text is not repeated: `user:password` without its `@host` would stand here.
+    // Do not quote the port: in `user:password` without `@host` it is the password.
     let port = port.ok_or("has a port that is not a number from 1 to 65535 (after a password comes `@host`)")?;
     Ok((host, port))
 }
 
 fn parse_db(text: &str) -> Result<u32, String> {
-    if text.is_empty() {
-        return Ok(0);
-    }
-    digits(text).ok_or_else(|| "has a database that is not a number".into())
+    if text.is_empty() { Ok(0) } else { digits(text).ok_or_else(|| "has a database that is not a number".into()) }
 }
 
 fn digits(text: &str) -> Option<u32> {
@@ -170,22 +152,10 @@ fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
     query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")))
 }
 
-/// Names a query key only where it looks like one.
+/// Quotes a query key only if it looks like one.
 fn unknown(name: &str) -> String {
     let plain = !name.is_empty() && name.len() <= 20 && name.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
-    if plain {
-        format!("has `?{name}=`, which is not known")
-    } else {
-        format!("has a `?` that asks for nothing known; {ENCODE}")
-    }
-}
-
-fn bad_login() -> String {
-    format!("has a login that cannot be read; {ENCODE}")
-}
-
-fn some(text: String) -> Option<String> {
-    (!text.is_empty()).then_some(text)
+    if plain { format!("has the unknown parameter `?{name}=`") } else { format!("has an unknown `?` query; {ENCODE}") }
 }
 
 #[cfg(test)]
@@ -193,8 +163,8 @@ mod tests {
     use super::*;
 
     fn tcp(host: &str, port: u16, db: u32, user: Option<&str>, password: Option<&str>) -> Address {
-        let place = Place::Tcp { host: host.into(), port };
-        Address { place, db, user: user.map(Into::into), password: password.map(Into::into) }
+        let endpoint = Endpoint::Tcp { host: host.into(), port };
+        Address { endpoint, db, user: user.map(Into::into), password: password.map(Into::into) }
     }
 
     #[test]
@@ -217,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_url_is_told_without_its_secret() {
+    fn a_bad_url_is_reported_without_its_secret() {
         for text in [
             "",
             ":6379",
@@ -246,8 +216,8 @@ mod tests {
             "u:hunter2%zz@db1",
             "hunter2:hunter2:hunter2",
         ] {
-            let told = Address::parse_tcp(text).expect_err(text);
-            assert!(!told.contains("hun") && !told.contains("ter2"), "{text}: {told}");
+            let error = Address::parse_tcp(text).expect_err(text);
+            assert!(!error.contains("hun") && !error.contains("ter2"), "{text}: {error}");
         }
         assert!(Address::parse_tcp("db1?protocol=resp3").unwrap_err().contains("protocol"));
         assert!(Address::parse_tcp("db1?db=3").unwrap_err().contains("/3"));
@@ -256,12 +226,12 @@ mod tests {
     #[test]
     fn sockets() {
         let read = Address::parse_unix("/run/a%20b.sock?db=2&user=bob&pass=p%26w").unwrap();
-        assert_eq!(read.place, Place::Unix("/run/a b.sock".into()));
+        assert_eq!(read.endpoint, Endpoint::Unix("/run/a b.sock".into()));
         assert_eq!((read.db, read.user.as_deref(), read.password.as_deref()), (2, Some("bob"), Some("p&w")));
         assert_eq!(read.to_string(), "unix:///run/a b.sock?db=2");
         for text in ["", "/", "run/x", "host/run/x", "/x?db=x", "/x?timeout=3", "/x#y", "/x?pass=hunter2%z"] {
-            let told = Address::parse_unix(text).expect_err(text);
-            assert!(!told.contains("hunter2"), "{told}");
+            let error = Address::parse_unix(text).expect_err(text);
+            assert!(!error.contains("hunter2"), "{error}");
         }
     }
 

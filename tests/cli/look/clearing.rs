@@ -182,7 +182,7 @@ fn a_removal_with_a_late_reply_is_reported_as_done() {
     typed.write_all(b"y\n").unwrap();
     shows("trying for another");
     server.0.thaw();
-    shows("`s` was held by a string of another program's; removed");
+    shows("`s` was held by another program's string; removed");
     assert_eq!(child.wait().unwrap().code(), Some(0));
     assert_eq!(server.cli(&["EXISTS", "s"]), "0");
 }

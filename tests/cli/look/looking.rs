@@ -96,7 +96,7 @@ fn a_foreign_key_is_described() {
     server.cli(&["RPUSH", "l", "a", "b"]);
     server.cli(&["SET", "n", r#"{"rlock":9,"id":"?"}"#]);
     for (key, what) in
-        [("s", "a string of another"), ("h", "Redisson"), ("l", "a list of another"), ("n", "newer rlock")]
+        [("s", "another program's string"), ("h", "Redisson"), ("l", "another program's list"), ("n", "newer rlock")]
     {
         let shown = server.rlock(&["inspect", key]);
         assert!(

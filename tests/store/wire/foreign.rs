@@ -24,11 +24,11 @@ fn every_type_is_told_for_what_it_is() {
     for (name, command, kind, what) in [
         ("a1", &["SET", "a1", "2b8fd0a6c3f611ee8a6a0242ac120002", "PX", "60000"][..], "string", "redis-py"),
         ("a2", &["SET", "a2", "AAAAAAAAAAAAAAAAAAAAAA=="], "string", "redsync"),
-        ("a3", &["SET", "a3", ""], "string", "a string of another"),
+        ("a3", &["SET", "a3", ""], "string", "another program's string"),
         ("a4", &["SET", "a4", r#"{"rlock":2,"more":true}"#], "string", "newer rlock"),
         ("a5", &["SET", "a5", &long], "string", "5000 bytes"),
         ("b1", &["HSET", "b1", redisson, "1"], "hash", "thread 41"),
-        ("b2", &["HSET", "b2", "mode", "read", redisson, "1"], "hash", "read-write lock of Redisson's (read)"),
+        ("b2", &["HSET", "b2", "mode", "read", redisson, "1"], "hash", "Redisson read-write lock (read)"),
         ("b3", &["HSET", "b3", "f", &wide], "hash", "with 1 field"),
         ("c1", &["RPUSH", "c1", "x", "y"], "list", "2 elements"),
         ("d1", &["SADD", "d1", "x"], "set", "with 1 member"),

@@ -1,0 +1,255 @@
+//! Resolves an endpoint and connects to it, within one deadline.
+
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::poll::PollFlags;
+use socket2::{Domain, SockAddr, Socket, Type};
+
+use super::cancel::Cancel;
+use super::stream::{Abort, Stream, ready};
+use crate::clock::Boot;
+
+/// How long one address is tried alone before the next is tried in parallel.
+const HEAD_START: Duration = Duration::from_millis(250);
+/// The pause before retrying a unix socket whose backlog is full: no event signals that it has room again.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
+
+/// Where a server listens. A host is a name or an IP address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Endpoint {
+    Tcp { host: String, port: u16 },
+    Unix(PathBuf),
+}
+
+/// Opens connections to one endpoint.
+pub(crate) struct Dialer {
+    endpoint: Endpoint,
+    cancel: Cancel,
+    /// A lookup that outlived its deadline; the next dial resumes it.
+    lookup: Option<Lookup>,
+    /// The host's addresses at the last successful dial, used while the name does not resolve.
+    known: Vec<SocketAddr>,
+    /// The index of the address to try first.
+    first: usize,
+}
+
+impl Dialer {
+    pub(crate) fn new(endpoint: Endpoint, cancel: Cancel) -> Self {
+        Self { endpoint, cancel, lookup: None, known: Vec::new(), first: 0 }
+    }
+
+    /// Makes later dials start with the host's next address.
+    pub(crate) fn next_address(&mut self) {
+        self.first = self.first.wrapping_add(1);
+    }
+
+    /// Connects before `by`, which also becomes the stream's deadline. The error may carry an [`Abort`].
+    pub(crate) fn dial(&mut self, by: Boot) -> io::Result<Stream> {
+        let socket = match self.endpoint.clone() {
+            Endpoint::Unix(path) => connect_unix(&path, &self.cancel, by)?,
+            Endpoint::Tcp { host, port } => {
+                let mut found = match host.parse() {
+                    Ok(ip) => vec![SocketAddr::new(ip, port)],
+                    Err(_) if self.known.is_empty() => self.resolve(host, port, by)?,
+                    // With addresses to fall back on, a dead resolver costs no more than a silent address.
+                    Err(_) => {
+                        let soon = Boot::now() + HEAD_START.min(by.left() / 2);
+                        self.resolve(host, port, soon).unwrap_or_else(|_| self.known.clone())
+                    }
+                };
+                let first = self.first % found.len();
+                found.rotate_left(first);
+                connect_tcp(&found, &self.cancel, by).inspect(|_| self.known = found)?
+            }
+        };
+        Ok(Stream::new(socket, self.cancel.clone(), by))
+    }
+
+    /// Returns at least one address.
+    fn resolve(&mut self, host: String, port: u16, by: Boot) -> io::Result<Vec<SocketAddr>> {
+        let lookup = self.lookup.take().map_or_else(|| Lookup::start(host, port), Ok)?;
+        let is_done = ready(&[(&self.lookup.insert(lookup).done, PollFlags::POLLIN)], &self.cancel, by)?;
+        let why = match self.lookup.take_if(|_| is_done).and_then(|lookup| lookup.result.try_recv().ok()) {
+            None => "no answer from the resolver in time".to_owned(),
+            Some(Ok(found)) if found.is_empty() => "the name has none".to_owned(),
+            Some(Err(err)) if err.raw_os_error().is_none() => err.to_string(),
+            Some(result) => return result,
+        };
+        Err(io::Error::other(format!("the host's address was not found: {why}")))
+    }
+}
+
+/// A name lookup on its own thread, because `getaddrinfo` has no timeout.
+struct Lookup {
+    result: Receiver<io::Result<Vec<SocketAddr>>>,
+    done: Cancel,
+}
+
+impl Lookup {
+    fn start(host: String, port: u16) -> io::Result<Self> {
+        let ((sender, result), done) = (channel(), Cancel::new()?);
+        let lookup = Self { result, done: done.clone() };
+        std::thread::Builder::new().name("look-up".into()).spawn(move || {
+            // Out of descriptors, `getaddrinfo` claims that the name does not exist. If we cannot open a socket either,
+            // report that as the cause.
+            let cause = |err| Socket::new(Domain::UNIX, Type::DGRAM, None).err().unwrap_or(err);
+            // The receiver may be gone by now.
+            let _ = sender.send((host, port).to_socket_addrs().map(Iterator::collect).map_err(cause));
+            done.fire();
+        })?;
+        Ok(lookup)
+    }
+}
+
+fn connect_unix(path: &Path, cancel: &Cancel, by: Boot) -> io::Result<Socket> {
+    loop {
+        match start_connect(&SockAddr::unix(path)?) {
+            Err(err) if err.kind() == io::ErrorKind::WouldBlock && by.left().is_zero() => {
+                return Err(Abort::Late.into());
+            }
+            Err(err) if err.kind() == io::ErrorKind::WouldBlock => {
+                ready(&[], cancel, by.min(Boot::now() + BACKLOG_PAUSE))?
+            }
+            result => return result,
+        };
+    }
+}
+
+/// Returns the first connection to succeed. Attempts overlap, so a silent address costs only its head start.
+fn connect_tcp(addresses: &[SocketAddr], cancel: &Cancel, by: Boot) -> io::Result<Socket> {
+    let head_start = HEAD_START.min(by.left() / u32::try_from(addresses.len() + 1).unwrap_or(u32::MAX));
+    let mut pending = Vec::new();
+    let mut last_error = Errno::EADDRNOTAVAIL.into();
+    for (at, address) in addresses.iter().enumerate() {
+        match start_connect(&(*address).into()) {
+            Ok(socket) => pending.push(socket),
+            Err(err) => last_error = err,
+        }
+        let is_last = at + 1 == addresses.len();
+        let until = if is_last { by } else { by.min(Boot::now() + head_start) };
+        while !pending.is_empty() {
+            let polled: Vec<_> = pending.iter().map(|socket| (socket as &dyn AsFd, PollFlags::POLLOUT)).collect();
+            if !ready(&polled, cancel, until)? {
+                break;
+            }
+            for socket in std::mem::take(&mut pending) {
+                match check_connected(&socket) {
+                    Ok(()) => return Ok(socket),
+                    Err(err) if err.kind() == io::ErrorKind::NotConnected => pending.push(socket),
+                    Err(err) => last_error = err,
+                }
+            }
+        }
+        if by.left().is_zero() && !(is_last && pending.is_empty()) {
+            return Err(Abort::Late.into());
+        }
+    }
+    Err(last_error)
+}
+
+fn start_connect(address: &SockAddr) -> io::Result<Socket> {
+    let socket = Socket::new(address.domain(), Type::STREAM.nonblocking(), None)?;
+    if !address.is_unix() {
+        socket.set_tcp_nodelay(true)?;
+    }
+    match socket.connect(address) {
+        Err(err) if !matches!(err.raw_os_error(), Some(libc::EINPROGRESS | libc::EINTR)) => Err(err),
+        _ => Ok(socket),
+    }
+}
+
+/// Fails with `NotConnected` while the TCP handshake is still in progress.
+fn check_connected(socket: &Socket) -> io::Result<()> {
+    match socket.take_error()? {
+        Some(err) => Err(err),
+        // Dialling an unused local port can connect the socket to itself.
+        None if Some(socket.peer_addr()?) == socket.local_addr().ok() => Err(Errno::ECONNREFUSED.into()),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::fcntl::{FcntlArg, fcntl};
+
+    use super::*;
+
+    fn in_ms(ms: u64) -> Boot {
+        Boot::now() + Duration::from_millis(ms)
+    }
+
+    /// A listener with room for one connection in its backlog.
+    fn listen(address: &SockAddr) -> Socket {
+        let socket = Socket::new(address.domain(), Type::STREAM, None).unwrap();
+        socket.bind(address).and_then(|()| socket.listen(0)).unwrap();
+        socket
+    }
+
+    fn listen_tcp() -> (SocketAddr, Socket) {
+        let socket = listen(&SocketAddr::from(([127, 0, 0, 1], 0)).into());
+        (socket.local_addr().unwrap().as_socket().unwrap(), socket)
+    }
+
+    #[test]
+    fn a_silent_address_leaves_time_for_the_next() {
+        let [(silent, _full), (alive, _listener)] = [listen_tcp(), listen_tcp()];
+        let _backlog = [silent; 4].map(|address| start_connect(&address.into()).unwrap());
+        let (cancel, by) = (Cancel::new().unwrap(), in_ms(2000));
+        let socket = connect_tcp(&[silent, silent, alive], &cancel, by).unwrap();
+        assert!(by.left() > Duration::from_millis(500) && socket.tcp_nodelay().unwrap());
+        assert_eq!(socket.peer_addr().unwrap().as_socket(), Some(alive));
+        assert_eq!(fcntl(&socket, FcntlArg::F_GETFD), Ok(libc::FD_CLOEXEC));
+        // Alone, it takes all the time and no more.
+        let by = in_ms(200);
+        assert_eq!(Abort::of(&connect_tcp(&[silent], &cancel, by).unwrap_err()), Some(Abort::Late));
+        assert!(by.left().is_zero() && Boot::now().since(by) < Duration::from_secs(1));
+    }
+
+    #[test]
+    fn a_refused_address_is_skipped_at_once() {
+        let ((alive, _listener), closed) = (listen_tcp(), listen_tcp().0);
+        let (cancel, by) = (Cancel::new().unwrap(), in_ms(2000));
+        assert!(connect_tcp(&[closed, alive], &cancel, by).is_ok());
+        assert_eq!(connect_tcp(&[closed, closed], &cancel, by).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+        assert!(by.left() > Duration::from_secs(1));
+        assert!(connect_tcp(&[], &cancel, by).is_err());
+    }
+
+    #[test]
+    fn a_unix_socket_with_a_full_backlog_is_retried() {
+        let (dir, cancel) = (tempfile::tempdir().unwrap(), Cancel::new().unwrap());
+        let listener = listen(&SockAddr::unix(dir.path().join("s")).unwrap());
+        let connect = |ms| connect_unix(&dir.path().join("s"), &cancel, in_ms(ms));
+        let _first = connect(2000).unwrap();
+        assert_eq!(Abort::of(&connect(100).unwrap_err()), Some(Abort::Late));
+        cancel.fire();
+        assert_eq!(Abort::of(&connect(2000).unwrap_err()), Some(Abort::Cancelled));
+        cancel.clear();
+        let accepting = std::thread::spawn(move || (listener.accept().unwrap(), listener));
+        assert!(connect(2000).is_ok());
+        accepting.join().unwrap();
+    }
+
+    #[test]
+    fn an_unfinished_lookup_is_resumed() {
+        let ((sender, result), done, cancel) = (channel(), Cancel::new().unwrap(), Cancel::new().unwrap());
+        let mut dialer = Dialer::new(Endpoint::Unix(PathBuf::new()), cancel.clone());
+        dialer.lookup = Some(Lookup { result, done: done.clone() });
+        let by = in_ms(50);
+        assert!(dialer.resolve("host".into(), 1, by).is_err() && by.left().is_zero());
+        cancel.fire();
+        assert_eq!(Abort::of(&dialer.resolve("host".into(), 1, in_ms(2000)).unwrap_err()), Some(Abort::Cancelled));
+        cancel.clear();
+        let found = vec![SocketAddr::from(([127, 0, 0, 1], 1))];
+        sender.send(Ok(found.clone())).unwrap();
+        done.fire();
+        assert_eq!(dialer.resolve("host".into(), 1, in_ms(2000)).unwrap(), found);
+        assert!(dialer.lookup.is_none() && !dialer.resolve("localhost".into(), 1, in_ms(2000)).unwrap().is_empty());
+    }
+}
