@@ -1,8 +1,12 @@
-//! The stores: the local one against its rule, the Redis script on real servers.
+//! The stores. `suite` runs on every store; `local` is about the local one; `same`, `script` and `wire` about Redis.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+#[macro_use]
+mod steps;
 
 mod local;
 mod same;
 mod script;
+mod suite;
 mod wire;

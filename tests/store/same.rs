@@ -1,16 +1,15 @@
-//! Random histories give the same answers, and leave the same behind, from `claim.rs` and from `claim.lua`.
+//! On random histories `claim.rs` and `claim.lua` give the same replies and leave the same state.
 //!
-//! The script runs on a real server with its clock replaced by the test's. After each operation the answer is
-//! compared and everything that stands in the server: holders, queue, number, traces, log, wake lists, and the end of
-//! every key. Of faults planted in the script one at a time it found each within seconds, among them: a holder's own
-//! limit ignored, stale holders not purged, the wake list of an earlier place kept, and nine holders shown for eight.
-//! `RLOCK_SEED` repeats a history, `RLOCK_OPS` sets how many operations are made.
+//! The script runs on a real server, on the test's clock. After each operation the test compares the reply and all
+//! stored state: holders, queue, token, traces, log, wake lists and every key's expiry. It found each bug planted in
+//! the script within seconds, such as a holder's own limit ignored, stale holders not purged, an old wake list kept,
+//! and nine holders shown instead of eight. `RLOCK_SEED` repeats a history; `RLOCK_OPS` sets the number of operations.
 
-pub(crate) mod history;
+mod history;
+mod interference;
 mod look;
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use kit::{Random, Server};
 use redis::{Cmd, Value};
@@ -19,15 +18,17 @@ use rlock::store::redis::script::{self, Call};
 
 use history::{Place, Step};
 
-/// The operations that are made where `RLOCK_OPS` does not say.
+/// `RLOCK_OPS` overrides it.
 const OPERATIONS: u64 = 100_000;
-/// After so many the server is emptied and other limits are played.
+/// The kinds of reply: 4 to an ask, 4 to a renewal (with "restored"), 3 to a drop, 3 to a condemnation.
+const KINDS: usize = 14;
+/// After this many operations the server is flushed and new limits are drawn.
 const ONE_GAME: u64 = 2_000;
-/// So many go to the server at once.
+/// Operations per pipeline.
 const BATCH: u64 = 50;
-/// Where the test's clock begins, far ahead of any server's: nothing runs out by the server's own clock.
+/// The test's clock starts in 2100, so that nothing expires by the server's own clock.
 const BEGINNING_US: u64 = 4_102_444_800_000_000;
-/// How far the server's clock may go on between an operation and the look after it.
+/// How far the server's clock may advance between an operation and the look after it.
 const SLOW_MS: u64 = 2_000;
 
 const KEYS: [&str; 3] = ["job:backup", "job:{a b}:x", "it's \"ü\""];
@@ -35,35 +36,27 @@ const LIMITS: [&[u32]; 7] = [&[1], &[1, 0], &[1, 2, 3, 0], &[2, 3], &[0], &[1, 1
 
 #[test]
 fn the_rule_and_the_script_agree() {
-    let clock = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_nanos();
-    let seed = number_of("RLOCK_SEED").unwrap_or_else(|| u64::try_from(clock % 1_000_000_000_000).expect("in range"));
-    let operations = number_of("RLOCK_OPS").unwrap_or(OPERATIONS);
+    let (seed, operations) = (kit::seed(), kit::env_number("RLOCK_OPS").unwrap_or(OPERATIONS));
     println!("RLOCK_SEED={seed}");
     let server = Server::start();
     let mut player = Player::new(&server, seed);
-    let mut done = 0;
-    while done < operations {
-        if done % ONE_GAME == 0 {
+    for batch in 0..operations.div_ceil(BATCH) {
+        if (batch * BATCH).is_multiple_of(ONE_GAME) {
             player.new_game();
         }
         player.batch();
-        done += BATCH;
     }
-    println!("{done} operations, of which {:?}", player.counts);
-    assert!(done < OPERATIONS || player.counts.len() == history::WORDS, "some answer never came");
+    println!("{operations} operations, of which {:?}", player.counts);
+    assert!(operations < OPERATIONS || player.counts.len() == KINDS, "some kind of reply never came");
 }
 
-fn number_of(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
-}
-
-/// One operation that was sent, and the wake lists that are looked at after it.
+/// An operation that was sent, and the claims whose wake lists are read after it.
 struct Sent {
     place: usize,
     now_us: u64,
     step: Step,
     ids: Vec<ClaimId>,
-    /// Where its answer stands among those of the batch; the look's follows.
+    /// The index of its reply in the batch; the look's reply is next.
     at: usize,
 }
 
@@ -71,15 +64,15 @@ struct Player {
     seed: u64,
     rng: Random,
     connection: redis::Connection,
-    /// The script with the test's clock, the look, and what the server itself would remove.
+    /// The SHA-1s of the script on the test's clock, of `LOOK` and of `EXPIRE`.
     scripts: [String; 3],
     now_us: u64,
-    /// Whether in this game the clock hardly moves and few leave.
+    /// In a calm game the clock hardly moves and few claims leave.
     calm: bool,
     places: Vec<Place>,
-    /// What was done in this game, for the report of a failure.
-    told: Vec<(usize, String)>,
-    counts: BTreeMap<&'static str, u64>,
+    /// This game's operations, for the failure message.
+    done: Vec<(usize, String)>,
+    counts: BTreeMap<String, u64>,
 }
 
 impl Player {
@@ -88,33 +81,22 @@ impl Player {
         let clock = "local clock = redis.call('TIME')";
         assert_eq!(script::SOURCE.matches(clock).count(), 1, "the script reads its clock in one line");
         let source = script::SOURCE.replace(clock, "local clock = { ARGV[#ARGV - 1], ARGV[#ARGV] }");
-        let scripts = [source.as_str(), look::LOOK, look::RUN_OUT].map(|text| {
-            let name: String = redis::cmd("SCRIPT").arg("LOAD").arg(text).query(&mut connection).expect("SCRIPT LOAD");
-            name
-        });
-        Self {
-            seed,
-            rng: Random::new(seed),
-            connection,
-            scripts,
-            now_us: BEGINNING_US,
-            calm: false,
-            places: vec![],
-            told: vec![],
-            counts: BTreeMap::new(),
-        }
+        let load = |text: &str| redis::cmd("SCRIPT").arg("LOAD").arg(text).query(&mut connection).unwrap();
+        let scripts = [source.as_str(), look::LOOK, look::EXPIRE].map(load);
+        let (rng, counts) = (Random::new(seed), BTreeMap::new());
+        Self { seed, rng, connection, scripts, now_us: BEGINNING_US, calm: false, places: vec![], done: vec![], counts }
     }
 
     fn new_game(&mut self) {
         redis::cmd("FLUSHDB").exec(&mut self.connection).expect("FLUSHDB");
         self.now_us = BEGINNING_US;
-        self.told.clear();
+        self.done.clear();
         self.calm = self.rng.percent(25);
         let limits = self.rng.pick(&LIMITS);
         self.places = KEYS.iter().map(|key| Place::new(key, limits, self.calm, &mut self.rng)).collect();
     }
 
-    /// Makes a batch of operations, sends it, and compares.
+    /// Generates a batch of operations, sends it, and compares the results.
     fn batch(&mut self) {
         let mut pipe = redis::pipe();
         let mut answers = 0;
@@ -128,29 +110,29 @@ impl Player {
             for command in commands {
                 pipe.add_command(command);
             }
-            self.told.push((place, step.label.clone()));
+            self.done.push((place, step.label.clone()));
             sent.push(Sent { place, now_us: self.now_us, step, ids, at: answers - 2 });
         }
         let answers: Vec<Value> = match pipe.query(&mut self.connection) {
             Ok(answers) => answers,
             Err(error) => panic!("RLOCK_SEED={}: {error}\n{}", self.seed, self.story(0, 60)),
         };
-        let told = self.told.len() - sent.len();
+        let done = self.done.len() - sent.len();
         for (nth, sent) in sent.into_iter().enumerate() {
             let (seed, at) = (self.seed, sent.at);
             if let Err(what) = self.compare(&sent, &answers[at], answers[at + 1].clone()) {
-                self.told.truncate(told + nth + 1);
+                self.done.truncate(done + nth + 1);
                 panic!("RLOCK_SEED={seed}, after\n{}\n{what}", self.story(sent.place, 25));
             }
         }
     }
 
-    /// Moves the clock: a little, to the edge of what runs out next, or beyond everything.
+    /// Advances the clock: a little, to just before the next expiry, or past all of them.
     fn advance(&mut self, place: usize) {
         let now_ms = self.now_us / 1000;
         let to_end = self.places[place].next_end(now_ms).unwrap_or(now_ms) - now_ms;
         let rng = &mut self.rng;
-        // Somebody sets it back: what was just given ends farther off than it may.
+        // Now and then the clock is set back, so that fresh leases end later than their ttl allows.
         if rng.below(400) == 0 {
             self.now_us -= rng.below(100_000_000);
             return;
@@ -171,11 +153,11 @@ impl Player {
         let key = self.places[place].key.clone();
         let side = |name| script::side_key(&key, name);
         let mut commands = vec![];
-        if step.run_out {
-            let mut run_out = redis::cmd("EVALSHA");
-            run_out.arg(&self.scripts[2]).arg(4).arg(key.as_str());
-            run_out.arg(&[side("waiters"), side("holders"), side("gone")]).arg(self.now_us / 1000);
-            commands.push(run_out);
+        if step.expire {
+            let mut expire = redis::cmd("EVALSHA");
+            expire.arg(&self.scripts[2]).arg(4).arg(key.as_str());
+            expire.arg(&[side("waiters"), side("holders"), side("gone")]).arg(self.now_us / 1000);
+            commands.push(expire);
         }
         commands.extend(step.before.iter().cloned());
         let timed = Call::of(&key, &step.op).with(&(self.now_us / 1_000_000)).with(&(self.now_us % 1_000_000));
@@ -209,7 +191,8 @@ impl Player {
             return Err(format!("it answers at {now_ms}"));
         }
         by_the_tests_clock(&mut said, &step.said, looked.real_ms, now_ms, step.seen.foreign);
-        *self.counts.entry(history::word(&said)).or_default() += 1;
+        let is_restored = matches!(said, Said::Renew(Renewal::Renewed { restored: true, .. }));
+        *self.counts.entry(if is_restored { "restored".into() } else { crate::steps::kind(&said) }).or_default() += 1;
         if said != step.said {
             return Err(format!("the rule answers  {:?}\nthe script answers {said:?}", step.said));
         }
@@ -219,7 +202,7 @@ impl Player {
             _ => false,
         };
         if stands && !looked.listed {
-            return Err("the claim stands and would not be listed".into());
+            return Err("a live claim would not be listed".into());
         }
         if looked.seen != step.seen {
             return Err(format!("the rule leaves  {:#?}\nthe script leaves {:#?}", step.seen, looked.seen));
@@ -229,21 +212,18 @@ impl Player {
 
     fn story(&self, place: usize, most: usize) -> String {
         let of_place: Vec<_> =
-            self.told.iter().filter(|(at, _)| *at == place).map(|(_, label)| label.as_str()).collect();
+            self.done.iter().filter(|(at, _)| *at == place).map(|(_, label)| label.as_str()).collect();
         of_place[of_place.len().saturating_sub(most)..].join("\n")
     }
 }
 
-/// The end of what is not rlock's goes by the server's clock: taken as the expected one where it is near it.
+/// A foreign value expires by the server's real clock: accepts a `lapse_ms` that is close to the expected one.
 fn by_the_tests_clock(said: &mut Said, expected: &Said, real_ms: u64, now_ms: u64, foreign: bool) {
-    let (
-        Said::Ask(Answer::Waiting { lapse_ms: Some(lapse), .. }),
-        Said::Ask(Answer::Waiting { lapse_ms: Some(right), .. }),
-    ) = (said, expected)
-    else {
-        return;
-    };
-    if foreign && (*lapse + real_ms).abs_diff(*right + now_ms) < SLOW_MS {
+    if let Said::Ask(Answer::Waiting { lapse_ms: Some(lapse), .. }) = said
+        && let Said::Ask(Answer::Waiting { lapse_ms: Some(right), .. }) = expected
+        && foreign
+        && (*lapse + real_ms).abs_diff(*right + now_ms) < SLOW_MS
+    {
         *lapse = *right;
     }
 }

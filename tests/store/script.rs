@@ -1,4 +1,4 @@
-//! The script as the server sees it: what it may touch, what it needs, what it leaves.
+//! The script as the server sees it: the keys it touches, the commands it needs, the data it leaves.
 
 use kit::Server;
 use redis::{Cmd, Connection, RedisResult, Value};
@@ -14,12 +14,11 @@ fn job() -> Key {
 }
 
 fn ask(id: ClaimId, limit: Limit) -> Op {
-    Op::Ask(Ask { id, limit, ttl_ms: 30_000, process: true, wait: true, record: r#""host":"db1""#.into() })
+    Op::Ask(Ask { id, limit, ..kit::ask(0, true) })
 }
 
 fn renew(id: ClaimId) -> Op {
-    let record = String::new();
-    Op::Renew(Renew { id, limit: Limit::EXCLUSIVE, ttl_ms: 30_000, process: true, number: None, record })
+    Op::Renew(Renew { id, ..kit::renew(0) })
 }
 
 const fn drop_claim(id: ClaimId) -> Op {
@@ -31,7 +30,7 @@ fn run(connection: &mut Connection, key: &Key, op: &Op) -> RedisResult<Value> {
 }
 
 fn said(connection: &mut Connection, key: &Key, op: &Op) -> Said {
-    script::read(op, &run(connection, key, op).expect("an answer")).expect("sense").said
+    script::read(op, &run(connection, key, op).expect("an answer")).expect("a valid reply").said
 }
 
 fn set(connection: &mut Connection, words: &[&str]) {
@@ -42,17 +41,14 @@ fn set(connection: &mut Connection, words: &[&str]) {
 /// One of each operation on `key`, with a hand-over and shared holders.
 fn everything(connection: &mut Connection, key: &Key) {
     let granted = said(connection, key, &ask(FIRST, Limit::EXCLUSIVE));
-    assert!(
-        matches!(granted, Said::Ask(Answer::Granted { number: 1_700_000_000_000_000.., left_ms: 30_000 })),
-        "{granted:?}"
-    );
+    expect!(granted, Said::Ask(Answer::Granted { number: 1_700_000_000_000_000.., left_ms: 30_000 }));
     let waiting = said(connection, key, &ask(SECOND, Limit::SHARED));
-    assert!(matches!(waiting, Said::Ask(Answer::Waiting { position: 1, count: 1, .. })), "{waiting:?}");
+    expect!(waiting, Said::Ask(Answer::Waiting { position: 1, count: 1, .. }));
     let renewed = said(connection, key, &renew(FIRST));
     assert_eq!(renewed, Said::Renew(Renewal::Renewed { left_ms: 30_000, restored: false }));
     let condemned = said(connection, key, &Op::Condemn { id: FIRST, ttl_ms: 30_000 });
-    assert!(matches!(condemned, Said::Condemn(Condemnation::Marked { .. })), "{condemned:?}");
-    assert!(matches!(said(connection, key, &drop_claim(FIRST)), Said::Drop(Dropped::Held(_))));
+    expect!(condemned, Said::Condemn(Condemnation::Marked { .. }));
+    expect!(said(connection, key, &drop_claim(FIRST)), Said::Drop(Dropped::Held(_)));
     for id in [FIRST, SECOND] {
         let woken: u64 = redis::cmd("LLEN").arg(script::wake_key(key, id)).query(connection).expect("LLEN");
         assert_eq!(woken, 1, "{id}");
@@ -60,7 +56,7 @@ fn everything(connection: &mut Connection, key: &Key) {
     let events: u64 = redis::cmd("XLEN").arg(script::side_key(key, "log")).query(connection).expect("XLEN");
     assert_eq!(events, 4, "acquired, condemned, released, acquired");
     let finished = said(connection, key, &Op::Finish { id: SECOND, left_ms: 0, ttl_ms: 30_000 });
-    assert!(matches!(finished, Said::Renew(Renewal::Renewed { left_ms: 0, .. })));
+    expect!(finished, Said::Renew(Renewal::Renewed { left_ms: 0, .. }));
     let left: u64 = redis::cmd("EXISTS").arg(key.as_str()).query(connection).expect("EXISTS");
     assert_eq!(left, 0);
 }
@@ -77,7 +73,7 @@ fn it_needs_no_more_than_the_keys_of_its_lock() {
     everything(&mut connection, &job());
     everything(&mut connection, &Key::parse("job:{tag}").expect("a key"));
     let refused = run(&mut connection, &Key::parse("other").expect("a key"), &ask(FIRST, Limit::SHARED));
-    assert_eq!(refused.expect_err("no right").code(), Some("NOPERM"));
+    assert_eq!(refused.expect_err("no permission").code(), Some("NOPERM"));
 }
 
 #[test]
@@ -88,8 +84,7 @@ fn a_refused_log_or_wake_up_undoes_nothing() {
     run(&mut connection, &job(), &ask(FIRST, Limit::EXCLUSIVE)).expect("granted");
     run(&mut connection, &job(), &ask(SECOND, Limit::EXCLUSIVE)).expect("waiting");
     run(&mut connection, &job(), &drop_claim(FIRST)).expect("dropped");
-    let granted = said(&mut connection, &job(), &ask(SECOND, Limit::EXCLUSIVE));
-    assert!(matches!(granted, Said::Ask(Answer::Granted { .. })), "{granted:?}");
+    expect!(said(&mut connection, &job(), &ask(SECOND, Limit::EXCLUSIVE)), Said::Ask(Answer::Granted { .. }));
 }
 
 #[test]
@@ -97,22 +92,15 @@ fn it_runs_in_a_cluster() {
     let server = Server::with(&["cluster-enabled yes"]);
     let mut connection = server.connect();
     set(&mut connection, &["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
-    let until = rlock::clock::Boot::now() + std::time::Duration::from_secs(10);
-    loop {
-        let info: String = redis::cmd("CLUSTER").arg("INFO").query(&mut connection).expect("CLUSTER INFO");
-        if info.contains("cluster_state:ok") {
-            break;
-        }
-        assert!(!until.left().is_zero(), "{info}");
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
+    let mut info = || redis::cmd("CLUSTER").arg("INFO").query::<String>(&mut connection).unwrap();
+    kit::promptly("the cluster is up", || info().contains("cluster_state:ok"));
     for key in ["job:backup", "a{b}c", "{tag}", "it's \"ü\""] {
         everything(&mut connection, &Key::parse(key).expect("a key"));
     }
 }
 
 #[test]
-fn renew_and_drop_pass_when_memory_is_out() {
+fn renew_and_drop_work_when_out_of_memory() {
     let server = Server::start();
     let mut connection = server.connect();
     run(&mut connection, &job(), &ask(FIRST, Limit::EXCLUSIVE)).expect("granted");
@@ -144,23 +132,19 @@ fn a_replica_says_so_on_every_path() {
 }
 
 #[test]
-fn ends_go_by_the_servers_clock() {
+fn expiry_follows_the_servers_clock() {
     let server = Server::start();
     let mut connection = server.connect();
     let (seconds, _): (u64, u64) = redis::cmd("TIME").query(&mut connection).expect("TIME");
     let reply = run(&mut connection, &job(), &ask(FIRST, Limit::EXCLUSIVE)).expect("granted");
-    let told = script::read(&ask(FIRST, Limit::EXCLUSIVE), &reply).expect("sense");
+    let told = script::read(&ask(FIRST, Limit::EXCLUSIVE), &reply).expect("a valid reply");
     assert!((seconds * 1000..seconds * 1000 + 60_000).contains(&told.now_ms));
     let ends: u64 = redis::cmd("PEXPIRETIME").arg("job:backup").query(&mut connection).expect("PEXPIRETIME");
     assert_eq!(ends, told.now_ms + 30_000);
     set(&mut connection, &["SET", "job:other", "somebody", "PX", "20000"]);
     let other = Key::parse("job:other").expect("a key");
-    match said(&mut connection, &other, &ask(FIRST, Limit::SHARED)) {
-        Said::Ask(Answer::Waiting { lapse_ms: Some(lapse), count: 0, .. }) => {
-            assert!((1..=20_000).contains(&lapse), "{lapse}");
-        }
-        other => panic!("{other:?}"),
-    }
+    let waiting = said(&mut connection, &other, &ask(FIRST, Limit::SHARED));
+    expect!(waiting, Said::Ask(Answer::Waiting { lapse_ms: Some(1..=20_000), count: 0, .. }));
 }
 
 #[test]
@@ -178,7 +162,7 @@ fn the_log_keeps_its_last_entries() {
 }
 
 #[test]
-fn the_script_is_known_by_its_name() {
+fn the_scripts_sha1_is_current() {
     let server = Server::start();
     let mut connection = server.connect();
     let name: String =

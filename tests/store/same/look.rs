@@ -1,4 +1,4 @@
-//! What stands in the server after an operation, and what should.
+//! Reads a key's state back from the server, and checks its invariants.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use redis::Value;
 use rlock::claim::{ClaimId, Entry, Trace};
 use rlock::store::redis::script::{self, Stored};
 
-/// Reads everything of one key at once. KEYS: the key and its seven side keys without the wake list, then wake lists.
-/// ARGV: for each wake list whether it is taken (1), as the woken client would. What is read is kept from running
-/// out in real time, and the log is emptied, so that it holds the next operation's entries only.
+/// Reads all of one key's state atomically. KEYS: the key, its six side keys, then wake lists. ARGV: 1 for each wake
+/// list to consume, as a woken client would. It keeps keys from expiring in real time, and empties the log so that the
+/// next look sees only the next operation's entries.
 pub(crate) const LOOK: &str = r"
 local day, ends, wakes = 86400000, {}, {}
 for i = 1, 7 do ends[i] = redis.call('PEXPIRETIME', KEYS[i]) end
@@ -25,14 +25,14 @@ return {
   redis.call('ZRANGE', KEYS[6], 0, -1, 'WITHSCORES'), log, ends, wakes, clock[1] * 1000 + math.floor(clock[2] / 1000),
 }";
 
-/// Removes what has run out by the simulated clock in ARGV[1], as the server itself does by its own.
-pub(crate) const RUN_OUT: &str = r"
+/// Deletes the keys that have expired by the simulated clock in ARGV[1], as the server does by its own.
+pub(crate) const EXPIRE: &str = r"
 for _, key in ipairs(KEYS) do
   local ends = redis.call('PEXPIRETIME', key)
   if ends > 0 and ends <= tonumber(ARGV[1]) then redis.call('DEL', key) end
 end";
 
-/// The state of one key, from either side, in an order that both share.
+/// One key's state, from the model or the server, in a canonical order.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Seen {
     pub(crate) foreign: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Seen {
     pub(crate) queue: Vec<Entry>,
     pub(crate) number: u64,
     pub(crate) traces: Vec<Trace>,
-    /// What the log says of one operation: event, claim, number, milliseconds.
+    /// One operation's log entries: event, claim, token, milliseconds.
     pub(crate) events: Vec<(String, ClaimId, u64, u64)>,
     /// The wake lists and their lengths.
     pub(crate) wakes: BTreeMap<ClaimId, u64>,
@@ -59,7 +59,7 @@ impl Seen {
 pub(crate) struct Looked {
     pub(crate) seen: Seen,
     pub(crate) real_ms: u64,
-    /// Whether the key of the number is there, by which locks are listed.
+    /// Whether the token key exists, by which `list` finds locks.
     pub(crate) listed: bool,
 }
 
@@ -77,8 +77,8 @@ type LookReply = (
     u64,
 );
 
-/// Reads the answer of [`LOOK`], for the wake lists of `ids`, of which those in `fresh` were written just now.
-/// What is wrong in itself, a key without an end or an end that does not match, is an error.
+/// Parses the reply to [`LOOK`] for the wake lists of `ids`, of which `fresh` were just written. An inconsistency, such
+/// as a missing or wrong expiry, is an error.
 pub(crate) fn read(value: Value, ids: &[ClaimId], fresh: &[ClaimId]) -> Result<Looked, String> {
     let reply: LookReply = redis::from_redis_value(value).map_err(|error| error.to_string())?;
     let (kind, value, aside, order, waiters, number, gone, log, ends, lists, real_ms) = reply;
@@ -105,12 +105,9 @@ pub(crate) fn read(value: Value, ids: &[ClaimId], fresh: &[ClaimId]) -> Result<L
             return Err(format!("the wake list of {id} ends in {left} ms"));
         }
     }
-    let events = log.iter().map(|(_, fields)| event(fields)).collect::<Option<_>>().ok_or("the log makes no sense")?;
-    Ok(Looked {
-        seen: Seen { foreign, holders, queue, number, traces, events, wakes }.sorted(),
-        real_ms,
-        listed: ends[4] > 0,
-    })
+    let events = log.iter().map(|(_, fields)| event(fields)).collect::<Option<_>>().ok_or("malformed log")?;
+    let seen = Seen { foreign, holders, queue, number, traces, events, wakes }.sorted();
+    Ok(Looked { seen, real_ms, listed: ends[4] > 0 })
 }
 
 fn id(text: &str) -> Result<ClaimId, String> {
@@ -128,11 +125,11 @@ fn event(fields: &BTreeMap<String, String>) -> Option<(String, ClaimId, u64, u64
     Some((fields.get("event")?.clone(), ClaimId::parse(fields.get("id")?)?, number("token")?, ms))
 }
 
-/// Every key has an end, and the end that its contents say.
+/// Every key has an expiry that matches its contents.
 fn check_ends(ends: &[i64], foreign: bool, holders: &[Entry], queue: &[Entry], traces: &[Trace]) -> Result<(), String> {
     for (at, end) in ends.iter().enumerate() {
         if *end == -1 && !(at == 0 && foreign) {
-            return Err(format!("key {at} has no end"));
+            return Err(format!("key {at} has no TTL"));
         }
     }
     let last = |ends: Vec<u64>| ends.into_iter().max().and_then(|end| i64::try_from(end).ok()).unwrap_or(-2);

@@ -1,21 +1,17 @@
-//! What holds a key and is not rlock's.
+//! Keys that hold another program's value.
 
-use kit::{Calls as _, Server, ample, ask, key, open};
+use kit::{Server, ample, key, open};
 use rlock::claim::Answer;
-use rlock::store::{Foreign, Store, StoreError};
+use rlock::store::{Foreign, Store};
 
-fn run(server: &Server, command: &[&str]) {
-    let mut cmd = redis::cmd(command[0]);
-    cmd.arg(&command[1..]);
-    cmd.exec(&mut server.connect()).unwrap();
-}
+use crate::steps::{Steps as _, is_misconfigured, run};
 
 fn seen(store: &mut dyn Store, text: &str) -> Foreign {
-    store.look(&key(text), ample()).unwrap().foreign.expect(text)
+    store.see(text).foreign.expect(text)
 }
 
 #[test]
-fn every_type_is_told_for_what_it_is() {
+fn every_type_is_recognised() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
     let redisson = "7d1b3f0e-8f0a-4e5b-9d53-0a5a1c1f2b3c:41";
@@ -44,8 +40,8 @@ fn every_type_is_told_for_what_it_is() {
         assert_eq!(found.left.is_some(), name == "a1", "{name}");
         let shown = !matches!(name, "a3" | "a5" | "b3" | "c1" | "d1" | "e1" | "e2" | "f1");
         assert_eq!(found.value.is_empty(), !shown, "{name}");
-        // It keeps others out, and no WRONGTYPE comes of it.
-        let answer = store.ask(&key(name), &ask(1, false), ample());
+        // The value blocks the key, without a WRONGTYPE error.
+        let answer = store.try_acquire(name, 1);
         assert_eq!(answer, Ok(Answer::Busy { count: 0, holders: vec![] }), "{name}");
     }
     assert_eq!(seen(&mut *store, "b1").value, format!("{redisson}=1").into_bytes());
@@ -70,11 +66,11 @@ fn only_what_was_shown_is_removed() {
         }
         run(&server, change);
         assert_eq!(store.remove_foreign(&key("k"), &shown, ample()), Ok(false), "{change:?}");
-        assert!(store.look(&key("k"), ample()).unwrap().foreign.is_some());
+        assert!(store.see("k").foreign.is_some());
         run(&server, &["DEL", "k"]);
         run(&server, set);
         assert_eq!(store.remove_foreign(&key("k"), &shown, ample()), Ok(true), "{set:?}");
-        assert!(store.look(&key("k"), ample()).unwrap().is_free());
+        assert!(store.see("k").is_free());
         assert_eq!(store.remove_foreign(&key("k"), &shown, ample()), Ok(false));
     }
     let long = "x".repeat(5000);
@@ -83,7 +79,6 @@ fn only_what_was_shown_is_removed() {
         run(&server, set);
         let shown = seen(&mut *store, "k");
         assert!(shown.seen.is_empty());
-        let trouble = store.remove_foreign(&key("k"), &shown, ample()).unwrap_err();
-        assert!(matches!(&trouble, StoreError::Config(text) if text.contains("redis-cli")), "{trouble}");
+        is_misconfigured(store.remove_foreign(&key("k"), &shown, ample()), "redis-cli");
     }
 }

@@ -1,60 +1,29 @@
 //! Looking at keys and finding them.
 
-use std::time::Duration;
-
 use kit::{Calls as _, Server, TTL, ample, ask, id, key, open};
-use rlock::claim::{Answer, Entry, Limit, Op};
+use rlock::claim::{Entry, Limit, Op};
 use rlock::store::redis::script::{Call, entry_text};
-use rlock::store::{Listed, Store, StoreError};
 
-const STEP: Duration = Duration::from_secs(10);
-
-fn names(store: &mut dyn Store, pattern: Option<&str>) -> Vec<String> {
-    let mut names = Vec::new();
-    let mut add = |one: Listed| {
-        names.push(one.key.to_string());
-        true
-    };
-    store.list(pattern, STEP, &mut add).unwrap();
-    names.sort();
-    names
-}
+use crate::steps::Steps as _;
 
 #[test]
-fn a_look_shows_holders_waiters_and_marks() {
+fn a_marker_whose_holders_were_evicted_is_foreign_and_cannot_be_removed() {
     let server = Server::start();
-    let (mut store, cancel) = open(&server.url());
-    let free = store.look(&key("k"), ample()).unwrap();
-    assert!(free.is_free() && free.queue.is_empty() && free.number == 0 && free.now_ms > 1_700_000_000_000);
-    let Ok(Answer::Granted { number, .. }) = store.ask(&key("k"), &ask(1, false), ample()) else { panic!() };
-    for bits in 2..5 {
-        store.ask(&key("k"), &ask(bits, true), ample()).unwrap();
-    }
-    store.condemn(&key("k"), id(1), TTL, ample()).unwrap();
-    let look = store.look(&key("k"), ample()).unwrap();
-    assert_eq!((look.holders.len(), look.holders[0].id, look.number), (1, id(1), number));
-    assert_eq!(look.holders[0].record, r#""host":"db1","pid":7"#);
-    assert_eq!(look.queue.iter().map(|entry| entry.id).collect::<Vec<_>>(), [id(2), id(3), id(4)]);
-    assert_eq!(look.condemned, [id(1)]);
-    // Several holders stand beside the key.
+    let (mut store, _) = open(&server.url());
     for bits in [5, 6] {
         let shared = rlock::claim::Ask { limit: Limit::SHARED, ..ask(bits, false) };
         store.ask(&key("s"), &shared, ample()).unwrap();
     }
-    assert_eq!(store.look(&key("s"), ample()).unwrap().holders.len(), 2);
-    // Without its holders the mark is what it is, and is not removed by hand.
     redis::cmd("DEL").arg("s:rlock1:holders:{s}").exec(&mut server.connect()).unwrap();
-    let lost = store.look(&key("s"), ample()).unwrap().foreign.unwrap();
+    let lost = store.see("s").foreign.unwrap();
     assert!(lost.what.contains("lost") && lost.seen.is_empty() && lost.left.is_some());
-    cancel.fire();
-    assert_eq!(store.look(&key("k"), ample()), Err(StoreError::Cancelled));
 }
 
 #[test]
-fn what_has_run_out_is_left_out() {
+fn expired_entries_are_not_shown() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
-    let now_ms = store.look(&key("k"), ample()).unwrap().now_ms;
+    let now_ms = store.see("k").now_ms;
     let text = |bits, until_ms| {
         let (limit, process, record) = (Limit::EXCLUSIVE, true, String::new());
         let entry = Entry { id: id(bits), limit, process, number: 5, since_ms: 1, until_ms, ttl_ms: 1, record };
@@ -67,14 +36,14 @@ fn what_has_run_out_is_left_out() {
         put.cmd("HSET").arg("k:rlock1:waiters:{k}").arg(id(bits).to_string()).arg(text(bits, until_ms)).ignore();
     }
     put.exec(&mut server.connect()).unwrap();
-    let look = store.look(&key("k"), ample()).unwrap();
+    let look = store.see("k");
     assert!(look.is_free() && look.queue.len() == 1 && look.queue[0].id == id(3), "{look:?}");
-    // A mark that has run out marks nobody.
+    // An expired condemnation is ignored.
     let mut put = redis::pipe();
     put.cmd("SET").arg("k").arg(text(1, now_ms + 60_000)).ignore();
     put.cmd("ZADD").arg("k:rlock1:gone:{k}").arg(now_ms - 1).arg(format!("c:{}", id(1))).ignore();
     put.exec(&mut server.connect()).unwrap();
-    let look = store.look(&key("k"), ample()).unwrap();
+    let look = store.see("k");
     assert!(look.holders.len() == 1 && look.condemned.is_empty(), "{look:?}");
 }
 
@@ -82,16 +51,15 @@ fn what_has_run_out_is_left_out() {
 fn ten_thousand_waiters_are_seen() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
-    store.ask(&key("k"), &ask(1, false), ample()).unwrap();
+    store.try_acquire("k", 1).unwrap();
     let record = format!(r#""label":"{}""#, "x".repeat(1000));
     let mut fill = redis::pipe();
     for bits in 2..10_002 {
-        let mut waiter = ask(bits, true);
-        waiter.record.clone_from(&record);
-        fill.add_command(Call::of(&key("k"), &Op::Ask(waiter.clone())).by_name()).ignore();
+        let waiter = rlock::claim::Ask { record: record.clone(), ..ask(bits, true) };
+        fill.add_command(Call::of(&key("k"), &Op::Ask(waiter)).by_name()).ignore();
     }
     fill.exec(&mut server.connect()).unwrap();
-    let look = store.look(&key("k"), ample()).unwrap();
+    let look = store.see("k");
     assert_eq!((look.queue.len(), look.queue[9_999].id), (10_000, id(10_001)));
 }
 
@@ -103,29 +71,27 @@ fn three_locks_among_a_hundred_thousand_foreign_keys() {
         fill.cmd("SET").arg(format!("app:{n}")).arg("x").ignore();
     }
     fill.exec(&mut server.connect()).unwrap();
-    let (mut store, cancel) = open(&server.url());
+    let (mut store, _) = open(&server.url());
     for text in ["job:a", "job:b", "other"] {
-        store.ask(&key(text), &ask(1, false), ample()).unwrap();
+        store.try_acquire(text, 1).unwrap();
     }
-    // Neither what is free again, nor what only looks like one of ours.
-    store.ask(&key("job:free"), &ask(1, false), ample()).unwrap();
+    // Neither a released key nor a lookalike is listed.
+    store.try_acquire("job:free", 1).unwrap();
     store.drop_claim(&key("job:free"), id(1), TTL, ample()).unwrap();
     redis::cmd("SET").arg("x:rlock1:token").arg(1).exec(&mut server.connect()).unwrap();
-    assert_eq!(names(&mut *store, None), ["job:a", "job:b", "other"]);
-    assert_eq!(names(&mut *store, Some("job:?")), ["job:a", "job:b"]);
-    assert_eq!(names(&mut *store, Some("*")), ["job:a", "job:b", "other"]);
-    assert_eq!(names(&mut *store, Some("job:*:*")), [""; 0]);
+    assert_eq!(store.names(None), ["job:a", "job:b", "other"]);
+    assert_eq!(store.names(Some("job:?")), ["job:a", "job:b"]);
+    assert_eq!(store.names(Some("*")), ["job:a", "job:b", "other"]);
+    assert_eq!(store.names(Some("job:*:*")), [""; 0]);
     let mut count = 0;
     let mut stop = |_| {
         count += 1;
         false
     };
-    store.list(None, STEP, &mut stop).unwrap();
+    store.list(None, ample().left(), &mut stop).unwrap();
     assert_eq!(count, 1);
-    // A key that is held by something else counts, where a lock was there before.
+    // A foreign value is listed if rlock has used the key before.
     store.drop_claim(&key("other"), id(1), TTL, ample()).unwrap();
     redis::cmd("SET").arg("other").arg("x").exec(&mut server.connect()).unwrap();
-    assert_eq!(names(&mut *store, Some("o*")), ["other"]);
-    cancel.fire();
-    assert_eq!(store.list(None, STEP, &mut |_| true), Err(StoreError::Cancelled));
+    assert_eq!(store.names(Some("o*")), ["other"]);
 }

@@ -1,0 +1,177 @@
+//! A store directory that is missing, locked, deleted, or somebody else's.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::process::Command;
+use std::time::Duration;
+
+use kit::{Calls as _, ample, ask, id, key, open, promptly, record, renew};
+use nix::fcntl::{Flock, FlockArg};
+use rlock::claim::{Answer, Renew, Renewal};
+use rlock::clock::Boot;
+use rlock::store::StoreError;
+
+use super::Place;
+use crate::steps::{Steps as _, is_misconfigured, runs};
+
+#[test]
+fn reading_creates_no_directory() {
+    let place = Place::new();
+    let mut store = place.open();
+    assert!(store.see("job").is_free() && store.names(None).is_empty());
+    assert!(!place.root().exists());
+    assert!(store.acquire("job", 1) > 1_000_000_000_000_000, "the first token is the time in microseconds");
+}
+
+#[test]
+fn the_wait_for_a_locked_directory_times_out() {
+    let place = Place::new();
+    let (mut store, cancel) = open(&place.url());
+    store.acquire("job", 1);
+    let lock = |kind| Flock::lock(File::open(place.folder("job")).expect("the directory"), kind).expect("a lock");
+    let guard = lock(FlockArg::LockExclusive);
+    let began = Boot::now();
+    let late = store.renew(&key("job"), &renew(1), began + Duration::from_millis(200));
+    expect!(&late, Err(StoreError::Unavailable(text)) if text.contains("stopped"));
+    assert!(Boot::now().since(began) < Duration::from_secs(5));
+    cancel.fire();
+    assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
+    drop(guard);
+    assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
+    cancel.clear();
+    expect!(store.try_renew("job", 1), Ok(Renewal::Renewed { .. }));
+    let others_look = lock(FlockArg::LockShared);
+    assert!(!store.see("job").is_free());
+    drop(others_look);
+}
+
+#[test]
+fn a_process_stopped_in_the_middle_of_an_operation_is_resumed() {
+    for kind in ["-x", "-s"] {
+        let place = Place::new();
+        let mut store = place.open();
+        store.acquire("job", 1);
+        let mut stopped = Command::new("flock");
+        stopped.args([kind, "-F"]).arg(place.folder("job")).args(["sh", "-c", "kill -STOP $$; exit 7"]);
+        let mut stopped = stopped.spawn().expect("flock");
+        promptly("flock has stopped", || kit::state(&stopped.id().to_string()) == Some('T'));
+        let began = Boot::now();
+        let renewed = store.renew(&key("job"), &renew(1), began + Duration::from_millis(500));
+        assert!(matches!(renewed, Ok(Renewal::Renewed { .. })), "{kind}: {renewed:?}");
+        assert_eq!(stopped.wait().expect("its end").code(), Some(7), "flock was resumed");
+    }
+}
+
+#[test]
+fn a_directory_deleted_during_the_wait_for_its_lock_is_opened_again() {
+    let place = Place::new();
+    place.open().acquire("job", 1);
+    let guard = Flock::lock(File::open(place.folder("job")).expect("the directory"), FlockArg::LockExclusive);
+    let guard = guard.expect("a lock");
+    let mut store = place.open();
+    let asking = std::thread::spawn(move || store.acquire("job", 2));
+    // The store waits for the lock as ample as it has opened the directory.
+    let inode = guard.metadata().unwrap().ino();
+    let is_it = |fd: &fs::DirEntry| fs::metadata(fd.path()).is_ok_and(|meta| meta.ino() == inode);
+    promptly("the store waits", || fs::read_dir("/proc/self/fd").unwrap().flatten().filter(is_it).count() > 1);
+    fs::remove_dir_all(place.folder("job")).expect("rm -rf");
+    drop(guard);
+    asking.join().expect("a grant");
+    assert_eq!(record::state(&place.folder("job")).holders[0].id, id(2), "the grant went to the deleted directory");
+}
+
+#[test]
+fn a_directory_that_is_not_ours_alone_is_refused() {
+    let place = Place::new();
+    fs::create_dir(place.root()).expect("a directory");
+    let mode = |mode| fs::set_permissions(place.root(), fs::Permissions::from_mode(mode)).expect("chmod");
+    mode(0o755);
+    place.refuses(&["mode 755", "directory in it, as in local:"]);
+    mode(0o710);
+    place.refuses(&["mode 710"]);
+    mode(0o700);
+    place.open().acquire("job", 1);
+    if nix::unistd::geteuid().is_root() {
+        std::os::unix::fs::chown(place.root(), Some(65534), None).expect("chown");
+        place.refuses(&["belongs to nobody, not to root"]);
+    } else {
+        println!("left out: only root can give a directory away");
+    }
+
+    let place = Place::new();
+    let real = place.dir.path().join("real");
+    fs::create_dir(&real).expect("a directory");
+    symlink(&real, place.root()).expect("a link");
+    place.refuses(&["`locks` is a symbolic link"]);
+    fs::remove_file(place.root()).expect("the link");
+    symlink("/proc/nonexistent", place.root()).expect("a link");
+    place.refuses(&["`locks` is a symbolic link"]);
+    fs::remove_file(place.root()).expect("the link");
+    fs::write(place.root(), "").expect("a file");
+    place.refuses(&["`locks` is not a directory"]);
+    assert_eq!(fs::read_dir(real).expect("the directory").count(), 0);
+
+    let link = place.dir.path().join("link");
+    symlink(place.dir.path(), &link).expect("a link");
+    let url = format!("local:{}/below", link.display());
+    is_misconfigured(open(&url).0.look(&key("job"), ample()), "`link` is a symbolic link");
+}
+
+#[test]
+fn a_newer_format_and_another_keys_record_are_left_alone() {
+    let place = Place::new();
+    place.open().acquire("job", 1);
+    record::change(&place.folder("job"), |record| record["key"] = "other".into());
+    place.refuses(&["the key `other` collides with `job`"]);
+    for name in ["a", "b"] {
+        fs::write(place.folder("job").join(name), format!("rlock2 {:4096}", "")).expect("a file");
+    }
+    place.refuses(&["newer rlock"]);
+}
+
+#[test]
+fn after_the_directory_is_deleted_the_holder_gets_its_key_back_first() {
+    let place = Place::new();
+    let [mut holder, mut waiter] = runs(&place.url());
+    let number = holder.acquire("job", 1);
+    assert_eq!(waiter.enqueue("job", 2), 1);
+    fs::remove_dir_all(place.root()).expect("rm -rf");
+    let spared = waiter.ask(&key("job"), &ask(2, true), ample());
+    expect!(&spared, Err(StoreError::Unavailable(text)) if text.contains("was removed"));
+    assert!(holder.wakes("job", 1) < Duration::from_secs(2));
+    let again = holder.renew(&key("job"), &Renew { number: Some(number), ..renew(1) }, ample());
+    expect!(again, Ok(Renewal::Renewed { restored: true, .. }));
+    assert_eq!(waiter.enqueue("job", 2), 1);
+    // The holder's FIFO is gone, so it polls once a second.
+    assert!(holder.wakes("job", 1) < Duration::from_secs(2));
+    drop(holder);
+    assert_eq!(waiter.enqueue("job", 2), 1, "its keeper may live, and only the lease counts");
+}
+
+#[test]
+fn a_waiter_gets_a_deleted_key_if_the_holder_does_not_come_back() {
+    let place = Place::new();
+    let [mut holder, mut waiter] = [place.open(), place.open()];
+    holder.acquire("job", 1);
+    assert_eq!(waiter.enqueue("job", 2), 1);
+    fs::remove_dir_all(place.folder("job")).expect("rm -rf");
+    promptly("the key is granted", || match waiter.ask(&key("job"), &ask(2, true), ample()) {
+        Err(StoreError::Unavailable(_)) => false,
+        answer => expect!(answer, Ok(Answer::Granted { .. }) => true),
+    });
+    expect!(holder.renew(&key("job"), &Renew { number: Some(1), ..renew(1) }, ample()), Ok(Renewal::Gone));
+}
+
+/// A holder that is not woken does not restore its claim, and a waiter takes the key two seconds later.
+#[test]
+fn every_claim_of_a_store_is_woken_when_the_directory_is_deleted() {
+    let place = Place::new();
+    let mut store = place.open();
+    for (name, claim) in [("a", 1), ("b", 2), ("b", 2)] {
+        assert!(store.enrol(id(claim)).is_some(), "enrolling again must not close the FIFO");
+        store.acquire(name, claim);
+    }
+    fs::remove_dir_all(place.root()).expect("a removal");
+    let woken = [(); 2].map(|()| store.wait(&[(&key("a"), id(1)), (&key("b"), id(2))], ample()));
+    assert_eq!(woken, [Ok(Some(id(1))), Ok(Some(id(2)))]);
+}

@@ -1,0 +1,108 @@
+//! The usual steps of a store test. Keys are names, claims are numbers, and an unexpected reply is a panic.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use kit::{Calls as _, TTL, after, ample, ask, id, key, renew};
+use rlock::claim::{Answer, Dropped, Renewal, Said};
+use rlock::clock::Boot;
+use rlock::store::{Listed, Look, Reply, Store, StoreError};
+
+/// Less than the second after which a local store looks by itself, so only a real wake-up is this fast.
+pub(crate) const WAKE_UP: Duration = Duration::from_millis(900);
+
+/// Asserts that a value matches a pattern, and evaluates to the expression after `=>`, if any.
+macro_rules! expect {
+    ($value:expr, $pattern:pat $(if $guard:expr)? $(=> $result:expr)?) => {
+        match $value {
+            $pattern $(if $guard)? => { $($result)? }
+            other => panic!("expected {}, got {other:?}", stringify!($pattern $(if $guard)?)),
+        }
+    };
+}
+
+pub(crate) trait Steps: Store {
+    /// Asks without waiting.
+    fn try_acquire(&mut self, name: &str, claim: u128) -> Reply<Answer> {
+        self.ask(&key(name), &ask(claim, false), ample())
+    }
+
+    fn try_renew(&mut self, name: &str, claim: u128) -> Reply<Renewal> {
+        self.renew(&key(name), &renew(claim), ample())
+    }
+
+    /// Returns the token.
+    #[track_caller]
+    fn acquire(&mut self, name: &str, claim: u128) -> u64 {
+        expect!(self.try_acquire(name, claim), Ok(Answer::Granted { number, .. }) => number)
+    }
+
+    /// Returns the position in the queue, from 1.
+    #[track_caller]
+    fn enqueue(&mut self, name: &str, claim: u128) -> usize {
+        expect!(self.ask(&key(name), &ask(claim, true), ample()), Ok(Answer::Waiting { position, .. }) => position)
+    }
+
+    #[track_caller]
+    fn release(&mut self, name: &str, claim: u128) {
+        expect!(self.drop_claim(&key(name), id(claim), TTL, ample()), Ok(Dropped::Held(_)));
+    }
+
+    #[track_caller]
+    fn see(&mut self, name: &str) -> Look {
+        self.look(&key(name), ample()).unwrap()
+    }
+
+    /// The keys that a search finds, sorted.
+    fn names(&mut self, pattern: Option<&str>) -> Vec<String> {
+        let mut names = Vec::new();
+        let mut add = |listed: Listed| {
+            assert!(listed.look.holders.len() == 1 || listed.look.foreign.is_some(), "{listed:?}");
+            names.push(listed.key.to_string());
+            true
+        };
+        self.list(pattern, ample().left(), &mut add).unwrap();
+        names.sort();
+        names
+    }
+
+    /// Waits for a wake-up, and returns how long that took.
+    #[track_caller]
+    fn wakes(&mut self, name: &str, claim: u128) -> Duration {
+        let began = Boot::now();
+        assert_eq!(self.hears(&key(name), id(claim), ample()), Ok(true));
+        Boot::now().since(began)
+    }
+
+    #[track_caller]
+    fn stays_asleep(&mut self, name: &str, claim: u128) {
+        assert_eq!(self.hears(&key(name), id(claim), after(50)), Ok(false));
+    }
+}
+
+impl Steps for dyn Store + '_ {}
+
+/// One store for each of the claims 1 to `N`, with that claim enrolled, as `N` runs would have them.
+pub(crate) fn runs<const N: usize>(url: &str) -> [Box<dyn Store>; N] {
+    std::array::from_fn(|at| {
+        let mut store = kit::open(url).0;
+        store.enrol(id(at as u128 + 1));
+        store
+    })
+}
+
+#[track_caller]
+pub(crate) fn is_misconfigured(reply: Reply<impl Debug>, part: &str) {
+    expect!(reply, Err(StoreError::Config(text)) => assert!(text.contains(part), "no {part:?} in: {text}"));
+}
+
+/// A reply's variant, without its data.
+pub(crate) fn kind(said: &Said) -> String {
+    format!("{said:?}").chars().take_while(|c| *c != ' ').collect()
+}
+
+/// Runs a Redis command that must succeed.
+#[track_caller]
+pub(crate) fn run(server: &kit::Server, words: &[&str]) {
+    redis::Cmd::new().arg(words).exec(&mut server.connect()).unwrap();
+}

@@ -1,0 +1,154 @@
+//! What every store must do behind the port. A test of an optional feature asks the store whether it has that feature.
+
+use std::thread;
+use std::time::Duration;
+
+use kit::{Calls as _, TTL, after, ample, ask, id, key, open};
+use rlock::claim::{Answer, Ask, Condemnation, Entry, Limit, Renewal};
+use rlock::store::{Store, StoreError, Wanted};
+
+use crate::steps::{Steps as _, WAKE_UP, runs};
+
+/// Runs each test on a fresh [`kit::Place`] of this type. A test that is missing from the list is reported as dead code.
+macro_rules! suite {
+    ($name:ident, $place:ty) => {
+        suite!($name, $place:
+            a_look_shows_the_holder_and_the_queue
+            every_key_can_be_held_found_and_released
+            a_release_wakes_only_the_next_waiter
+            a_condemned_holder_is_woken_and_cannot_renew
+            one_store_waits_for_several_claims_on_several_keys
+            a_limit_admits_that_many_holders
+            a_detached_claim_outlives_its_store
+            a_cancel_ends_a_wait_and_every_request_until_cleared
+        );
+    };
+    ($name:ident, $place:ty: $($test:ident)*) => {
+        mod $name {$(
+            #[test]
+            fn $test() {
+                let place: $place = kit::Place::start();
+                super::$test(&kit::Place::url(&place));
+            }
+        )*}
+    };
+}
+
+suite!(local, kit::Directory);
+suite!(redis, kit::Redis);
+
+fn supports(store: &dyn Store, limit: Limit, detached: bool) -> bool {
+    store.can().refusal(Wanted::Claim { limit, ttl: TTL, detached, replicas: 0 }).is_none()
+}
+
+fn a_look_shows_the_holder_and_the_queue(url: &str) {
+    let mut store = open(url).0;
+    let free = store.see("job");
+    assert!(free.is_free() && free.queue.is_empty() && free.number == 0 && free.now_ms > 1_700_000_000_000);
+    let token = store.acquire("job", 1);
+    assert_eq!([2, 3, 4].map(|claim| store.enqueue("job", claim)), [1, 2, 3]);
+    let look = store.see("job");
+    let ids = |entries: &[Entry]| entries.iter().map(|entry| entry.id).collect::<Vec<_>>();
+    assert_eq!((ids(&look.holders), ids(&look.queue)), (vec![id(1)], vec![id(2), id(3), id(4)]));
+    assert_eq!((look.number, &look.holders[0].record), (token, &ask(1, false).record));
+}
+
+fn every_key_can_be_held_found_and_released(url: &str) {
+    let mut store = open(url).0;
+    let (long, wide) = ("k".repeat(512), "ü".repeat(256));
+    let sorted = [".", "a b/c", "a*b?[c]\\d", "a{b}c", "it's \"quoted\"", &long, "schlüssel-鍵", "{tag}", &wide];
+    for (claim, name) in (1..).zip(sorted) {
+        store.acquire(name, claim);
+        expect!(&store.see(name).holders[..], [held] if held.id == id(claim));
+    }
+    assert_eq!(store.names(None), sorted);
+    assert_eq!(store.names(Some("*o*")), ["it's \"quoted\""]);
+    (1..).zip(sorted).for_each(|(claim, name)| store.release(name, claim));
+    assert_eq!(store.names(None), [""; 0]);
+}
+
+fn a_release_wakes_only_the_next_waiter(url: &str) {
+    let [mut holder, mut first, mut second] = runs(url);
+    let token = holder.acquire("job", 1);
+    assert_eq!((first.enqueue("job", 2), second.enqueue("job", 3)), (1, 2));
+    holder.release("job", 1);
+    assert!(first.wakes("job", 2) < WAKE_UP);
+    second.stays_asleep("job", 3);
+    assert!(first.acquire("job", 2) > token);
+}
+
+fn a_condemned_holder_is_woken_and_cannot_renew(url: &str) {
+    let [mut holder, mut other] = runs(url);
+    if other.can().condemn {
+        holder.acquire("job", 1);
+        expect!(other.condemn(&key("job"), id(1), TTL, ample()), Ok(Condemnation::Marked { .. }));
+        assert!(holder.wakes("job", 1) < WAKE_UP);
+        assert_eq!(holder.try_renew("job", 1), Ok(Renewal::Condemned));
+        assert_eq!(other.see("job").condemned, [id(1)]);
+    }
+}
+
+fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
+    let ([mut ours], mut other) = (runs(url), open(url).0);
+    let all = [(&key("a"), id(1)), (&key("b"), id(2)), (&key("c"), id(3))];
+    ours.acquire("a", 1);
+    for (name, claim) in [("b", 2), ("c", 3)] {
+        other.acquire(name, 10 + claim);
+        ours.enrol(id(claim));
+        assert_eq!(ours.enqueue(name, claim), 1);
+    }
+    assert_eq!(ours.wait(&all, after(50)), Ok(None));
+    thread::scope(|scope| {
+        scope.spawn(|| other.release("c", 13));
+        assert_eq!(ours.wait(&all, ample()), Ok(Some(id(3))));
+    });
+    ours.acquire("c", 3);
+    // Of two pending wake-ups, neither is lost.
+    other.release("b", 12);
+    if other.can().condemn {
+        other.condemn(&key("a"), id(1), TTL, ample()).unwrap();
+        assert_eq!(ours.wait(&all, ample()), Ok(Some(id(1))));
+    }
+    assert_eq!(ours.wait(&all, ample()), Ok(Some(id(2))));
+    ours.acquire("b", 2);
+    // Releasing one claim leaves the others alone.
+    ours.release("a", 1);
+    other.acquire("a", 11);
+    expect!(ours.try_renew("b", 2), Ok(Renewal::Renewed { restored: false, .. }));
+}
+
+fn a_limit_admits_that_many_holders(url: &str) {
+    let mut store = open(url).0;
+    for (name, limit, holders) in [("one", Limit::EXCLUSIVE, 1), ("two", Limit::of(2), 2), ("all", Limit::SHARED, 3)] {
+        if supports(&*store, limit, false) {
+            let answers = (1..=3).map(|claim| store.ask(&key(name), &Ask { limit, ..ask(claim, false) }, ample()));
+            let granted = answers.filter(|answer| matches!(answer, Ok(Answer::Granted { .. }))).count();
+            assert_eq!((granted, store.see(name).holders.len()), (holders, holders), "{name}");
+        }
+    }
+}
+
+fn a_detached_claim_outlives_its_store(url: &str) {
+    let [mut holder, mut other] = runs(url);
+    if supports(&*holder, Limit::EXCLUSIVE, true) {
+        holder.acquire("job", 1);
+        expect!(holder.finish(&key("job"), id(1), Duration::from_secs(5), TTL, ample()), Ok(Renewal::Renewed { .. }));
+        drop(holder);
+        assert!(!other.see("job").is_free());
+    }
+}
+
+fn a_cancel_ends_a_wait_and_every_request_until_cleared(url: &str) {
+    let (mut store, cancel) = open(url);
+    store.enrol(id(1));
+    store.acquire("job", 1);
+    thread::scope(|scope| {
+        scope.spawn(|| cancel.fire());
+        assert_eq!(store.hears(&key("job"), id(1), ample()), Err(StoreError::Cancelled));
+    });
+    assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
+    assert_eq!(store.look(&key("job"), ample()), Err(StoreError::Cancelled));
+    assert_eq!(store.list(None, TTL, &mut |_| true), Err(StoreError::Cancelled));
+    cancel.clear();
+    store.release("job", 1);
+}
