@@ -1,42 +1,40 @@
-//! What the command gets, and how its end comes through.
+//! What the command inherits, and how its exit is reported.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
+use kit::promptly;
 use nix::unistd::{getpgid, getsid};
 use rlock::child::Ending;
 use rlock::keeper::{Environment, KeeperEvent};
 
-use crate::rig::{Rig, alive, signal, stop, wait_for};
+use crate::rig::{Rig, alive, signal, stop};
 
-pub(crate) const TESTS: &[(&str, fn())] = &[
-    ("every_exit_code_comes_through", every_exit_code_comes_through),
-    ("every_deadly_signal_comes_through", every_deadly_signal_comes_through),
-    ("the_command_has_exactly_the_given_descriptors", the_command_has_exactly_the_given_descriptors),
-    ("the_keeper_holds_nothing_of_the_command", the_keeper_holds_nothing_of_the_command),
-    ("the_environment_is_exact", the_environment_is_exact),
-    ("mask_and_dispositions_are_those_at_entry", mask_and_dispositions_are_those_at_entry),
-    (
-        "the_keeper_runs_before_others_and_the_command_as_at_entry",
-        the_keeper_runs_before_others_and_the_command_as_at_entry,
-    ),
-    ("the_command_stays_in_the_group", the_command_stays_in_the_group),
-    ("stops_and_continues_are_told", stops_and_continues_are_told),
-    ("an_orphaned_group_is_not_stopped", an_orphaned_group_is_not_stopped),
-    ("job_control_stops_the_command", job_control_stops_the_command),
-    ("what_the_terminal_gave_to_all_is_known", what_the_terminal_gave_to_all_is_known),
-    ("a_script_without_an_interpreter_line_runs", a_script_without_an_interpreter_line_runs),
-    ("a_failed_start_is_told", a_failed_start_is_told),
-    ("what_cannot_be_found_forks_nothing", what_cannot_be_found_forks_nothing),
-    ("it_works_with_closed_streams", it_works_with_closed_streams),
-    ("it_works_with_few_descriptors", it_works_with_few_descriptors),
-    ("it_works_as_pid_1", it_works_as_pid_1),
-    ("a_foreign_proc_is_refused", a_foreign_proc_is_refused),
-    ("done_leaves_the_background_alone", done_leaves_the_background_alone),
-    ("signals_are_read_with_their_sender", signals_are_read_with_their_sender),
-    ("dying_of_a_signal_shows_it", dying_of_a_signal_shows_it),
+pub(crate) const TESTS: &[(&str, fn())] = named![
+    every_exit_code_comes_through,
+    every_fatal_signal_comes_through,
+    the_command_has_exactly_the_given_descriptors,
+    the_keeper_holds_nothing_of_the_command,
+    the_environment_is_exact,
+    mask_and_dispositions_are_those_at_entry,
+    only_the_keeper_gets_real_time_priority,
+    the_command_stays_in_the_group,
+    stops_and_continues_are_reported,
+    an_orphaned_group_is_not_stopped,
+    job_control_stops_the_command,
+    signals_from_the_terminal_are_recognised,
+    a_script_without_an_interpreter_line_runs,
+    a_failed_start_is_reported,
+    a_missing_program_forks_no_keeper,
+    it_works_with_closed_streams,
+    it_works_with_few_descriptors,
+    it_works_as_pid_1,
+    a_foreign_proc_is_refused,
+    done_leaves_the_background_alone,
+    signals_are_read_with_their_sender,
+    the_parent_can_die_of_any_signal,
 ];
 
 fn ending_of(rig: Rig, command: &[&str]) -> Ending {
@@ -49,7 +47,7 @@ fn every_exit_code_comes_through() {
     }
 }
 
-fn every_deadly_signal_comes_through() {
+fn every_fatal_signal_comes_through() {
     for number in [1, 2, 3, 6, 9, 10, 11, 13, 14, 15, 34, 64] {
         let (mut parent, first) = Rig::new().run(&["sleep", "1000"]);
         signal(first, number);
@@ -57,13 +55,13 @@ fn every_deadly_signal_comes_through() {
     }
 }
 
-/// The descriptors that `ls -l /proc/PID/fd` has listed, and what they are.
+/// The descriptors in the output of `ls -l /proc/PID/fd`, with their targets.
 fn descriptors(listing: &str) -> BTreeSet<(u32, String)> {
     let lines = listing.lines().filter_map(|line| {
         let (number, target) = line.rsplit_once(" -> ")?;
         Some((number.rsplit_once(' ')?.1.parse().unwrap(), target.to_owned()))
     });
-    // The one with which `ls` reads the directory is its own.
+    // `ls` itself opened the one for the directory.
     lines.filter(|(_, target)| !(target.starts_with("/proc/") && target.ends_with("/fd"))).collect()
 }
 
@@ -88,7 +86,7 @@ fn the_command_has_exactly_the_given_descriptors() {
 fn the_keeper_holds_nothing_of_the_command() {
     let rig = Rig::new().through(&["sh", "-c", r#"exec "$0" "$@" 7<>seven"#]);
     let (parent, _) = rig.run(&["sleep", "1000"]);
-    parent.wait_until_the_keeper_rests();
+    parent.await_idle_keeper();
     let mut held = parent.held_by_the_keeper();
     held.retain(|target| target != "/dev/null");
     held.sort();
@@ -125,13 +123,13 @@ fn mask_and_dispositions_are_those_at_entry() {
     }
 }
 
-/// Its nice value, real-time priority and scheduling policy.
+/// A process's nice value, real-time priority and scheduling policy.
 fn scheduling(stat: &str) -> Vec<&str> {
     let fields: Vec<_> = stat.rsplit_once(") ").unwrap().1.split(' ').collect();
     [19, 40, 41].map(|number| fields[number - 3].trim_end()).to_vec()
 }
 
-fn the_keeper_runs_before_others_and_the_command_as_at_entry() {
+fn only_the_keeper_gets_real_time_priority() {
     let may_change = Command::new("chrt").args(["-r", "1", "true"]).status().unwrap().success();
     let may = may_change && fs::read_to_string("/proc/self/status").unwrap().contains("Seccomp:\t0");
     let ways: [&[&str]; 4] = [&["env"], &["nice", "-n", "5"], &["chrt", "-b", "0"], &["chrt", "-f", "7"]];
@@ -155,11 +153,11 @@ fn the_command_stays_in_the_group() {
     let leader = nix::unistd::getpgid(Some(first)).unwrap();
     assert_eq!(getsid(Some(first)), Ok(leader), "the session is setsid's");
     assert_ne!(leader, first);
-    wait_for("the keeper leaves", || getpgid(Some(parent.keeper)) == Ok(parent.keeper));
+    promptly("the keeper leaves", || getpgid(Some(parent.keeper)) == Ok(parent.keeper));
     assert_eq!(getsid(Some(parent.keeper)), Ok(parent.keeper));
 }
 
-fn stops_and_continues_are_told() {
+fn stops_and_continues_are_reported() {
     let (mut parent, first) = Rig::new().run(&["sleep", "1000"]);
     for _ in 0..3 {
         stop(first);
@@ -169,20 +167,20 @@ fn stops_and_continues_are_told() {
     }
     signal(first, libc::SIGTERM);
     assert_eq!(parent.ending(), Ending::Signal(libc::SIGTERM));
-    assert_eq!(crate::rig::state(first), Some('Z'), "its pid stays its own");
+    assert_eq!(crate::rig::state(first), Some('Z'), "the zombie reserves its pid");
     parent.order("done");
     assert_eq!(parent.end(), 0);
-    wait_for("its pid is free", || crate::rig::state(first).is_none());
+    promptly("its pid is free", || crate::rig::state(first).is_none());
 }
 
 /// Writes a line for each USR1.
 const WORKER: &str = "trap 'echo ran >>ran' USR1; echo ready >>ran; while :; do sleep 0.01; done";
 
 fn an_orphaned_group_is_not_stopped() {
-    // Nobody could continue it: the kernel discards the signal, as it does without rlock.
+    // Nothing could resume the group, so the kernel discards the signal, as it does without rlock.
     let (parent, first) = Rig::new().through(&["setsid", "-w"]).run(&["sh", "-c", WORKER]);
     parent.lines_of("ran", 1);
-    parent.wait_until_the_keeper_rests();
+    parent.await_idle_keeper();
     signal(first, libc::SIGTSTP);
     signal(first, libc::SIGUSR1);
     assert_eq!(parent.lines_of("ran", 2)[1], "ran");
@@ -192,21 +190,21 @@ fn job_control_stops_the_command() {
     let rig = Rig::new().through(&["bash", "-c", r#"set -m; "$0" "$@" & wait"#]);
     let (mut parent, first) = rig.run(&["sh", "-c", WORKER]);
     parent.lines_of("ran", 1);
-    parent.wait_until_the_keeper_rests();
+    parent.await_idle_keeper();
     signal(first, libc::SIGTSTP);
     assert_eq!(parent.event(), KeeperEvent::Stopped { signal: libc::SIGTSTP });
 }
 
-fn what_the_terminal_gave_to_all_is_known() {
+fn signals_from_the_terminal_are_recognised() {
     let rig = Rig::new().through(&["sh", "-c", r#"exec script -qefc "exec $0 $*" /dev/null"#]).typing();
     write_script(&rig, "#!/bin/sh\ntrap 'echo INT >>got' INT; echo ready >>got; while :; do sleep 0.01; done\n");
     let (mut parent, first) = rig.run(&["./script"]);
     parent.lines_of("got", 1);
-    parent.wait_until_the_keeper_rests();
+    parent.await_idle_keeper();
     parent.type_in(b"\x03");
     assert_eq!(parent.line(), "received 2 from the kernel for all");
     assert_eq!(parent.lines_of("got", 2)[1], "INT");
-    // The terminal goes away: only the session's leader hears of it.
+    // The terminal hangs up: only the session leader gets the signal.
     signal(parent.pid(), libc::SIGKILL);
     assert_eq!(parent.line(), "received 1 from the kernel for us");
     signal(first, libc::SIGINT);
@@ -225,7 +223,7 @@ fn a_script_without_an_interpreter_line_runs() {
     assert_eq!(ending_of(rig, &["./script", "a", "b c"]), Ending::Code(42));
 }
 
-fn a_failed_start_is_told() {
+fn a_failed_start_is_reported() {
     for (text, errno) in [("#!/proc/no/such/interpreter\n", libc::ENOENT), ("#!/etc/passwd\n", libc::EACCES)] {
         let rig = Rig::new();
         write_script(&rig, text);
@@ -233,11 +231,11 @@ fn a_failed_start_is_told() {
         assert_eq!(parent.spawn_with(&Environment::default()), KeeperEvent::NotStarted { errno });
         parent.order("done");
         assert_eq!(parent.end(), 0);
-        wait_for("the keeper ends", || !alive(parent.keeper));
+        promptly("the keeper exits", || !alive(parent.keeper));
     }
 }
 
-fn what_cannot_be_found_forks_nothing() {
+fn a_missing_program_forks_no_keeper() {
     let mut parent = Rig::new().through(&["env", "PATH=/proc/no/such"]).start(&["pg_dmp"]);
     assert!(parent.hello.starts_with("error 127 `pg_dmp` was not found in PATH=/proc/no/such"), "{}", parent.hello);
     assert_eq!(parent.end(), 127);
@@ -271,7 +269,7 @@ fn it_works_as_pid_1() {
     assert_eq!(parent.ending(), Ending::Signal(libc::SIGTERM));
     assert_eq!(parent.kill_tree(5000), []);
     parent.order(&format!("die {}", libc::SIGTERM));
-    assert_eq!(parent.end(), 99, "PID 1 is spared by its own signal, and goes on to its code");
+    assert_eq!(parent.end(), 99, "PID 1 survives its own signal and exits instead");
 }
 
 fn a_foreign_proc_is_refused() {
@@ -284,11 +282,11 @@ fn done_leaves_the_background_alone() {
     let (mut parent, _) = Rig::new().run(&["sh", "-c", "sleep 1000 & echo $! >pid; exit 3"]);
     assert_eq!(parent.ending(), Ending::Code(3));
     let background = parent.pids_of("pid", 1)[0];
-    // A stopped keeper hears it too.
+    // The order reaches a stopped keeper too.
     stop(parent.keeper);
     parent.order("done");
     assert_eq!(parent.end(), 0);
-    wait_for("the keeper ends", || !alive(parent.keeper));
+    promptly("the keeper exits", || !alive(parent.keeper));
     assert!(alive(background));
 }
 
@@ -298,16 +296,16 @@ fn signals_are_read_with_their_sender() {
     for number in [libc::SIGHUP, libc::SIGUSR1, libc::SIGTERM, libc::SIGHUP, libc::SIGSEGV, 40] {
         signal(parent.pid(), number);
         if number != libc::SIGHUP {
-            assert_eq!(parent.line(), format!("received {number} from {own} for us"), "what was ignored is not read");
+            assert_eq!(parent.line(), format!("received {number} from {own} for us"), "ignored signals stay so");
         }
     }
 }
 
-fn dying_of_a_signal_shows_it() {
+fn the_parent_can_die_of_any_signal() {
     for number in [1, 2, 6, 9, 11, 15, 40] {
         let mut parent = Rig::new().start(&["true"]);
         parent.order(&format!("die {number}"));
         assert_eq!(parent.end(), -number);
-        wait_for("the keeper ends", || !alive(parent.keeper));
+        promptly("the keeper exits", || !alive(parent.keeper));
     }
 }

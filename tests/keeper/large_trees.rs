@@ -19,15 +19,14 @@ use nix::sys::stat::Mode;
 use nix::unistd::Pid;
 use rlock::clock::{Boot, wall_ms};
 
-pub(crate) const TESTS: &[(&str, fn())] =
-    &[("large_trees_are_dead_before_their_lease_ends", large_trees_are_dead_before_their_lease_ends)];
+pub(crate) const TESTS: &[(&str, fn())] = named![large_trees_are_dead_before_their_lease_ends];
 
 type Stage = kit::Stage<Redis>;
 
-/// How many processes, threads in each, and whether their parent is gone.
+/// Processes, threads per process, and whether they are orphans.
 const TREES: &[[&str; 3]] = &[["1000", "1", "0"], ["1000", "9", "0"], ["3000", "1", "1"]];
 
-/// The end of a FIFO that the tree has the other end of.
+/// The read end of a FIFO whose write end the tree holds.
 struct Watch(File);
 
 impl Watch {
@@ -38,7 +37,7 @@ impl Watch {
         Self(File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path).unwrap())
     }
 
-    /// Waits until the last of them is dead.
+    /// Waits until the tree's last process is dead.
     fn await_end(mut self) {
         fcntl(&self.0, FcntlArg::F_SETFL(OFlag::empty())).unwrap();
         poll(&mut [PollFd::new(std::os::fd::AsFd::as_fd(&self.0), PollFlags::POLLIN)], PollTimeout::NONE).unwrap();
@@ -52,36 +51,24 @@ fn ready(out: impl Read) {
     assert_eq!(line, "ready\n");
 }
 
-/// How long the tree takes to die of killpg.
-fn by_killpg(stage: &Stage, tree: &[&str; 3]) -> Duration {
+/// How long the tree that `command` starts takes to die once `send` has sent KILL.
+fn time_to_die(stage: &Stage, mut command: Command, send: fn(Pid, Signal) -> nix::Result<()>) -> Duration {
     let watch = Watch::new(&stage.path("fifo"));
-    let mut command = Command::new(stage.path("tree"));
-    command.args(tree).arg(stage.path("fifo")).stdout(Stdio::piped()).process_group(0);
     let mut child = command.spawn().unwrap();
     ready(child.stdout.take().unwrap());
     let began = Boot::now();
-    killpg(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGKILL).unwrap();
-    watch.await_end();
-    let took = Boot::now().since(began);
-    child.wait().unwrap();
-    took
-}
-
-/// How long the tree takes to die when rlock is killed, by the keeper's hand.
-fn by_the_keeper(stage: &Stage, tree: &[&str; 3]) -> Duration {
-    let watch = Watch::new(&stage.path("fifo"));
-    let mut run = run(stage, tree);
-    let child = run.spawn().unwrap();
-    let pid = Pid::from_raw(i32::try_from(child.id()).unwrap());
-    let mut child = child;
-    ready(child.stdout.take().unwrap());
-    let began = Boot::now();
-    kill(pid, Signal::SIGKILL).unwrap();
+    send(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGKILL).unwrap();
     watch.await_end();
     let took = Boot::now().since(began);
     child.wait().unwrap();
     until("the key is free", || (!stage.is_held("job")).then_some(()));
     took
+}
+
+fn without_rlock(stage: &Stage, tree: &[&str; 3]) -> Command {
+    let mut command = Command::new(stage.path("tree"));
+    command.args(tree).arg(stage.path("fifo")).stdout(Stdio::piped()).process_group(0);
+    command
 }
 
 fn run(stage: &Stage, tree: &[&str; 3]) -> Command {
@@ -93,12 +80,12 @@ fn run(stage: &Stage, tree: &[&str; 3]) -> Command {
     run
 }
 
-/// How long before the end of its lease the tree is dead, in milliseconds, when the server is silent; below zero is late.
+/// Freezes the server and returns how many milliseconds before the lease's expiry the tree is dead; negative if late.
 fn before_the_end(stage: &Stage, tree: &[&str; 3]) -> i64 {
     let watch = Watch::new(&stage.path("fifo"));
     let mut child = run(stage, tree).spawn().unwrap();
     ready(child.stdout.take().unwrap());
-    // Frozen just after a renewal, so that no other one comes between the look and the freeze: the first is known.
+    // Freeze just after a renewal, so that no other renewal moves the expiry that was read.
     let first = stage.held("job").until_ms;
     let second = until("it is renewed", || Some(stage.held("job").until_ms).filter(|end| *end != first));
     let end =
@@ -124,7 +111,8 @@ fn large_trees_are_dead_before_their_lease_ends() {
     assert!(built.unwrap().success());
     for tree in TREES {
         for _ in 0..runs {
-            let (group, keeper) = (by_killpg(&stage, tree), by_the_keeper(&stage, tree));
+            let group = time_to_die(&stage, without_rlock(&stage, tree), killpg);
+            let keeper = time_to_die(&stage, run(&stage, tree), kill);
             let spare = before_the_end(&stage, tree);
             println!("{tree:?}: killpg {group:?}, the keeper {keeper:?}, {spare} ms before the end of the lease");
             assert!(spare >= 0, "{tree:?} was dead {} ms after its lease had ended", -spare);

@@ -1,11 +1,14 @@
 //! The keeper, signals and the tree of a command, with real processes.
 //!
-//! `parent.rs` is the process under test: this program started again as something like rlock, on one thread, doing
-//! what `rig.rs` tells it over a socket. `command.rs` holds what the command gets and how its end comes through,
-//! `death.rs` who dies when something is killed or stopped, `trees.rs` whole trees and what cannot be killed, `panics.rs` a whole run whose
-//! store's thread panics.
+//! `parent.rs` is the process under test: this program, re-executed as a single-threaded stand-in for rlock that takes
+//! orders from `rig.rs` over a socket.
 
-#![allow(clippy::unwrap_used, reason = "tests without the usual harness are not known as tests")]
+#![allow(clippy::unwrap_used, reason = "clippy does not recognise tests outside the default harness")]
+
+/// Pairs each test function with its name.
+macro_rules! named {
+    ($($test:ident),* $(,)?) => { &[$((stringify!($test), $test)),*] };
+}
 
 mod command;
 mod death;
@@ -36,7 +39,7 @@ fn main() -> ExitCode {
         })
     });
     let mut arguments = Arguments::from_args();
-    // Some of them measure how fast a tree dies.
+    // Some tests measure how fast a tree dies.
     arguments.test_threads = Some(1);
     libtest_mimic::run(&arguments, trials.collect()).exit_code()
 }

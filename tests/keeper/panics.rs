@@ -1,4 +1,4 @@
-//! A whole run on a store whose requests panic: all the rest of it is as always, on a real directory.
+//! A whole run on a local store that is wrapped to panic on a request.
 
 use std::env;
 use std::ffi::OsString;
@@ -13,15 +13,13 @@ use rlock::key::Key;
 use rlock::settings::{Settings, Task};
 use rlock::store::{Can, Find, Foreign, Line, Look, Options, Reply, Store};
 
-/// Tells this program to be rlock.
+/// The first argument that makes this program act as rlock.
 pub(crate) const ROLE: &str = "rlock-that-panics";
 
-pub(crate) const TESTS: &[(&str, fn())] = &[
-    ("a_panic_of_a_renewal_is_a_lost_lease", a_panic_of_a_renewal_is_a_lost_lease),
-    ("a_panic_of_an_ask_is_a_fault_of_rlocks_own", a_panic_of_an_ask_is_a_fault_of_rlocks_own),
-];
+pub(crate) const TESTS: &[(&str, fn())] =
+    named![a_panic_in_a_renewal_is_a_lost_lease, a_panic_in_an_ask_is_an_internal_error,];
 
-/// A store that panics when a claim is renewed, or when it is asked for.
+/// A store that panics on a renewal or, with `at_once`, on the ask.
 struct Panics {
     store: Box<dyn Store>,
     at_once: bool,
@@ -70,7 +68,7 @@ impl Store for Panics {
     }
 }
 
-/// This process is rlock from here on, in the directory that the first word names; the second says when it panics.
+/// Acts as rlock in the directory given by the first argument; the second says when to panic.
 pub(crate) fn main(words: &[OsString]) -> ExitCode {
     rlock::tell_panics();
     env::set_current_dir(&words[0]).unwrap();
@@ -86,7 +84,7 @@ pub(crate) fn main(words: &[OsString]) -> ExitCode {
     ExitCode::from(exit.unwrap().shown())
 }
 
-/// What was said, and the report, of a run that panics; nothing of its command is left.
+/// Runs an rlock that panics, and returns its stderr lines, its report and its directory.
 fn played(when: &str, code: i32) -> (Vec<String>, String, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let rlock = Command::new(env::current_exe().unwrap()).arg(ROLE).arg(dir.path()).arg(when).output().unwrap();
@@ -99,7 +97,7 @@ fn played(when: &str, code: i32) -> (Vec<String>, String, tempfile::TempDir) {
     (said, report, dir)
 }
 
-fn a_panic_of_a_renewal_is_a_lost_lease() {
+fn a_panic_in_a_renewal_is_a_lost_lease() {
     let (said, report, dir) = played("later", 79);
     assert!(said.last().unwrap().contains("lease"), "{said:?}");
     assert!(report.contains("\"outcome\":\"lost\""), "{report}");
@@ -109,7 +107,7 @@ fn a_panic_of_a_renewal_is_a_lost_lease() {
     }
 }
 
-fn a_panic_of_an_ask_is_a_fault_of_rlocks_own() {
+fn a_panic_in_an_ask_is_an_internal_error() {
     let (said, report, dir) = played("at once", 70);
     assert!(said.len() == 2 && said[1].ends_with("not run"), "{said:?}");
     assert!(report.contains("\"outcome\":\"failed\""), "{report}");

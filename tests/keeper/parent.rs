@@ -1,4 +1,4 @@
-//! Something like rlock: it blocks signals, forks the keeper, and then does what it is told, one line an order.
+//! A stand-in for rlock: blocks signals, forks the keeper, then obeys one order per line.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
@@ -18,7 +18,7 @@ use rlock::keeper::{Keeper, KeeperEvent, Spec};
 use rlock::signal::{self, Signals};
 use rlock::sys;
 
-/// The first word of its command line; then the socket, the descriptor to take or `-`, and the command.
+/// The first argument; then come the socket, the descriptor to take or `-`, and the command.
 pub(crate) const ROLE: &str = "--as-parent";
 
 pub(crate) fn main(words: &[OsString]) -> ExitCode {
@@ -101,7 +101,7 @@ impl Parent {
             }
             "kill" | "kill-alone" => {
                 if order == "kill-alone" {
-                    // It dies, and we have not heard of it.
+                    // The keeper dies, and `Keeper` has not noticed yet.
                     kill(keeper.pid(), Signal::SIGKILL).unwrap();
                     let is_dead = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
                     waitid(Id::Pid(keeper.pid()), is_dead).unwrap();
@@ -123,7 +123,7 @@ impl Parent {
             }
             _ => panic!("unknown order: {line:?}"),
         }
-        // So that the rig knows that it was done.
+        // The rig waits for this acknowledgement.
         writeln!(self.socket, "ok").unwrap();
         None
     }

@@ -1,4 +1,4 @@
-//! Starts a parent, tells it what to do, and looks at what its processes do.
+//! Starts a parent, sends it orders, and observes its processes.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -6,9 +6,9 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::thread;
 use std::time::Duration;
 
+use kit::promptly;
 use nix::unistd::Pid;
 use rlock::child::Ending;
 use rlock::clock::Boot;
@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::parent;
 
-/// Longer than anything takes here that works.
+/// Only a hang takes this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 #[must_use]
@@ -30,12 +30,12 @@ pub(crate) struct Rig<'a> {
 }
 
 impl<'a> Rig<'a> {
-    /// A parent whose working directory is a new one.
+    /// A parent with a fresh working directory.
     pub(crate) fn new() -> Self {
         Self { through: Vec::new(), take: "-", is_typing: false, dir: TempDir::new().unwrap() }
     }
 
-    /// Started by this command, which runs what follows its own words.
+    /// Starts the parent through this wrapper command.
     pub(crate) fn through(mut self, words: &[&'a str]) -> Self {
         self.through = words.to_vec();
         self
@@ -57,7 +57,7 @@ impl<'a> Rig<'a> {
         self.dir.path()
     }
 
-    /// Starts it and lets it fork the keeper, which is not told to spawn the command yet.
+    /// Starts the parent, which forks the keeper. The command is not spawned yet.
     #[track_caller]
     pub(crate) fn start(self, command: &[&str]) -> Parent {
         let address = self.path().join("socket");
@@ -84,7 +84,7 @@ impl<'a> Rig<'a> {
         parent
     }
 
-    /// The same, and lets it spawn the command.
+    /// Starts the parent and spawns the command.
     #[track_caller]
     pub(crate) fn run(self, command: &[&str]) -> (Parent, Pid) {
         let mut parent = self.start(command);
@@ -96,9 +96,9 @@ impl<'a> Rig<'a> {
 /// A running parent with all its processes, which are killed when it is dropped.
 pub(crate) struct Parent {
     pub(crate) child: Child,
-    /// As the parent sees it: in another PID namespace this is not our number.
+    /// The pid as the parent sees it, which may be in another PID namespace.
     pub(crate) keeper: Pid,
-    /// What it said first.
+    /// The parent's first line.
     pub(crate) hello: String,
     socket: UnixStream,
     lines: BufReader<UnixStream>,
@@ -119,7 +119,7 @@ impl Parent {
         self.child.stdin.as_mut().unwrap().write_all(text).unwrap();
     }
 
-    /// What it says next; empty at the end.
+    /// The parent's next line; empty at end of file.
     #[track_caller]
     pub(crate) fn line(&mut self) -> String {
         let mut line = String::new();
@@ -131,14 +131,14 @@ impl Parent {
     #[track_caller]
     pub(crate) fn event(&mut self) -> KeeperEvent {
         let mut line = self.line();
-        // The tests that stop the parent let it go on with a signal that it reads.
+        // Skip the SIGCONT with which a test resumed the parent.
         while line.starts_with("received 18 ") {
             line = self.line();
         }
         serde_json::from_str(&line).unwrap_or_else(|_| panic!("not an event: {line:?}"))
     }
 
-    /// What happened to the first process in the end, if that is the next event.
+    /// How the first process ended, which must be the next event.
     #[track_caller]
     pub(crate) fn ending(&mut self) -> Ending {
         match self.event() {
@@ -152,7 +152,7 @@ impl Parent {
         writeln!(self.socket, "{order}").unwrap();
     }
 
-    /// An order, done.
+    /// Sends an order and waits for the acknowledgement.
     #[track_caller]
     pub(crate) fn obeyed(&mut self, order: &str) {
         self.order(order);
@@ -173,20 +173,20 @@ impl Parent {
         }
     }
 
-    /// Moves the instants.
+    /// Sets the keeper's instants.
     #[track_caller]
     pub(crate) fn instants(&mut self, signal_at: Option<Boot>, kill_at: Boot) {
         let ms = |at: Boot| at.since_boot().as_millis().to_string();
         self.obeyed(&format!("instants {} {}", signal_at.map_or("-".into(), ms), ms(kill_at)));
     }
 
-    /// What the parent's own attempt to kill the tree leaves.
+    /// Has the parent kill the tree, and returns the survivors.
     #[track_caller]
     pub(crate) fn kill_tree(&mut self, within_ms: u32) -> Vec<rlock::child::Survivor> {
         self.killed_by("kill", within_ms)
     }
 
-    /// The same after the keeper has died, before the parent has heard of that.
+    /// The same, after the keeper has died unnoticed.
     #[track_caller]
     pub(crate) fn kill_tree_alone(&mut self, within_ms: u32) -> Vec<rlock::child::Survivor> {
         self.killed_by("kill-alone", within_ms)
@@ -201,12 +201,12 @@ impl Parent {
         left
     }
 
-    /// The contents of a file of the working directory once it has `count` lines.
+    /// The lines of a file in the working directory, once there are `count`.
     #[track_caller]
     pub(crate) fn lines_of(&self, name: &str, count: usize) -> Vec<String> {
         let path = self.path().join(name);
         let lines = || fs::read_to_string(&path).unwrap_or_default().lines().map(str::to_owned).collect::<Vec<_>>();
-        wait_for(name, || lines().len() >= count);
+        promptly(name, || lines().len() >= count);
         lines()
     }
 
@@ -215,33 +215,28 @@ impl Parent {
         self.lines_of(name, count).iter().map(pid_of).collect()
     }
 
-    /// Its end: the code, or minus the signal.
+    /// Waits for the parent's exit: its code, or minus the signal.
     #[track_caller]
     pub(crate) fn end(&mut self) -> i32 {
-        let mut status = None;
-        wait_for("the parent ends", || {
-            status = self.child.try_wait().unwrap();
-            status.is_some()
-        });
-        let status = status.unwrap();
+        let status = promptly("the parent exits", || self.child.try_wait().unwrap());
         status.code().unwrap_or_else(|| -status.signal().unwrap())
     }
 
-    /// What the keeper's descriptors are.
+    /// The targets of the keeper's descriptors.
     pub(crate) fn held_by_the_keeper(&self) -> Vec<String> {
         let names = fs::read_dir(format!("/proc/{}/fd", self.keeper)).unwrap().flatten();
         names.map(|name| fs::read_link(name.path()).unwrap_or_default().display().to_string()).collect()
     }
 
-    /// Returns when the keeper has done everything that follows the start of the command: its timer runs.
+    /// Waits until the keeper has finished starting the command and its timer is set.
     #[track_caller]
-    pub(crate) fn wait_until_the_keeper_rests(&self) {
+    pub(crate) fn await_idle_keeper(&self) {
         let has_let_go = || self.held_by_the_keeper().iter().filter(|target| *target == "/dev/null").count() == 3;
-        wait_for("the keeper lets go", has_let_go);
-        wait_for("the keeper waits", || state(self.keeper) == Some('S'));
+        promptly("the keeper closes its streams", has_let_go);
+        promptly("the keeper waits", || state(self.keeper) == Some('S'));
     }
 
-    /// Every process of the rig: those that work in its directory.
+    /// The rig's live processes, recognised by their working directory.
     pub(crate) fn processes(&self) -> Vec<Pid> {
         let all = fs::read_dir("/proc").unwrap().flatten();
         let here = all.filter(|name| fs::read_link(name.path().join("cwd")).is_ok_and(|cwd| cwd == self.path()));
@@ -266,10 +261,9 @@ pub(crate) fn pid_of(number: &(impl ToString + ?Sized)) -> Pid {
     Pid::from_raw(number.to_string().parse().unwrap())
 }
 
-/// The letter of a process's state; none where it does not exist.
+/// A process's state letter, if the process exists.
 pub(crate) fn state(pid: Pid) -> Option<char> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    stat.rsplit_once(") ")?.1.chars().next()
+    kit::state(&pid.to_string())
 }
 
 pub(crate) fn alive(pid: Pid) -> bool {
@@ -283,27 +277,9 @@ pub(crate) fn all_alive(pids: &[Pid]) {
     }
 }
 
-#[track_caller]
-pub(crate) fn wait_for(what: &str, fact: impl FnMut() -> bool) {
-    assert!(comes_true(PATIENCE, fact), "in vain: {what}");
-}
-
-/// Whether all of them are dead within this time.
+/// Whether all these processes die within this time.
 pub(crate) fn all_die(pids: &[Pid], within: Duration) -> bool {
-    comes_true(within, || !pids.iter().any(|pid| alive(*pid)))
-}
-
-fn comes_true(within: Duration, mut fact: impl FnMut() -> bool) -> bool {
-    let end = Boot::now() + within;
-    loop {
-        if fact() {
-            return true;
-        }
-        if Boot::now() >= end {
-            return false;
-        }
-        thread::sleep(Duration::from_millis(1));
-    }
+    kit::within(within, || !pids.iter().any(|pid| alive(*pid))).is_some()
 }
 
 #[track_caller]
@@ -311,9 +287,9 @@ pub(crate) fn signal(pid: Pid, signal: i32) {
     sys::kill(pid, signal).unwrap();
 }
 
-/// Stops a process; it has stopped when this returns.
+/// Sends SIGSTOP and waits until the process has stopped.
 #[track_caller]
 pub(crate) fn stop(pid: Pid) {
     signal(pid, libc::SIGSTOP);
-    wait_for("a process stops", || state(pid) == Some('T'));
+    promptly("a process stops", || state(pid) == Some('T'));
 }

@@ -1,6 +1,5 @@
-// A tree of processes that do nothing: `tree COUNT THREADS ORPHANS FIFO`. Each process has THREADS threads; with ORPHANS
-// 1 their parent ends at once. They ignore TERM. The FIFO's other end is closed when the last of them is dead. Prints a line when all are
-// there.
+// A tree of idle processes that ignore TERM: `tree COUNT THREADS ORPHANS FIFO`. Each has THREADS threads; if ORPHANS is
+// 1, their parent exits at once. All hold the FIFO open until they die. Prints a line once all have started.
 #include <fcntl.h>
 #include <pthread.h>
 #include <signal.h>
