@@ -1,8 +1,7 @@
-//! The command that runs under a lock: this program started again. It writes what happens to it, and so does the
-//! child that it leaves in the background of its tree.
+//! The command that runs under a lock: this program, re-executed. It and its background child log their lives.
 //!
-//! Each line is one write to a file opened for appending, stamped with `CLOCK_BOOTTIME`: `start`, a `beat` every few
-//! milliseconds, `end`. The kernel judges too: whoever is inside holds the lock of a file, and so does the child.
+//! Each line is one append, stamped with `CLOCK_BOOTTIME`: `start`, a `beat` every few milliseconds, `end`. As a second
+//! witness, the command and its child hold a `flock` on a file per key.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -19,30 +18,30 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rlock::clock::Boot;
 
-/// The first word of its command line.
+/// The first argument that makes this program act as the command.
 pub(crate) const ROLE: &str = "--inside";
 const CHILD: &str = "--child";
 
-/// The environment variable with the directory of the history and of the kernel's judge.
+/// The environment variable that names the directory of the history and the witness files.
 pub(crate) const PLACE: &str = "RLOCK_TEST_PLACE";
-/// The file in it that is the history.
+/// The history's file name.
 pub(crate) const HISTORY: &str = "history";
 const EVERY: Duration = Duration::from_millis(8);
-/// No bug leaves one behind for longer.
+/// A child that a bug leaves behind exits after this time.
 const LONGEST: Duration = Duration::from_secs(90);
 
-/// What it does when it is told to end.
+/// How the command reacts to TERM, INT and HUP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Manner {
-    /// It ends.
+pub(crate) enum OnTerm {
+    /// It dies.
     Obeys,
-    /// It cleans up for a tenth of a second, and ends with 0.
+    /// It cleans up for 100 ms and exits 0.
     Cleans,
-    /// It ignores what can be ignored.
+    /// It keeps running.
     Ignores,
 }
 
-/// Who belongs to it.
+/// The command's descendants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Family {
     Alone,
@@ -52,34 +51,34 @@ pub(crate) enum Family {
     Session,
 }
 
-/// What it is told on its command line.
+/// The command's arguments.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Job {
-    /// The run that it belongs to.
+    /// The number of its run.
     pub(crate) run: usize,
     pub(crate) key: usize,
-    pub(crate) manner: Manner,
+    pub(crate) on_term: OnTerm,
     pub(crate) family: Family,
     pub(crate) lasts: Duration,
 }
 
 impl Job {
     pub(crate) fn random(dice: &mut Random, run: usize, key: usize) -> Self {
-        // One in a few works for longer than its lease lasts without a renewal.
+        // Some commands outlast a lease that is not renewed.
         let lasts = if dice.one_in(4) { dice.ms(1_000, 7_000) } else { dice.ms(10, 250) };
-        let manner = dice.pick(&[Manner::Obeys, Manner::Cleans, Manner::Ignores]);
+        let on_term = dice.pick(&[OnTerm::Obeys, OnTerm::Cleans, OnTerm::Ignores]);
         let family = dice.pick(&[Family::Alone, Family::Child, Family::Child, Family::Session]);
-        Self { run, key, manner, family, lasts }
+        Self { run, key, on_term, family, lasts }
     }
 
-    /// Its command line, as rlock runs it.
+    /// The command line to pass to rlock.
     pub(crate) fn words(&self) -> Vec<String> {
         self.line(ROLE)
     }
 
     fn line(&self, role: &str) -> Vec<String> {
         let program = std::env::current_exe().unwrap().to_str().unwrap().to_owned();
-        let numbers = [self.run, self.key, self.manner as usize, self.family as usize];
+        let numbers = [self.run, self.key, self.on_term as usize, self.family as usize];
         let lasts = self.lasts.as_millis().to_string();
         let numbers = numbers.iter().map(ToString::to_string);
         [program, role.to_owned()].into_iter().chain(numbers).chain([lasts]).collect()
@@ -91,7 +90,7 @@ impl Job {
         Self {
             run: index(0),
             key: index(1),
-            manner: [Manner::Obeys, Manner::Cleans, Manner::Ignores][index(2)],
+            on_term: [OnTerm::Obeys, OnTerm::Cleans, OnTerm::Ignores][index(2)],
             family: [Family::Alone, Family::Child, Family::Session][index(3)],
             lasts: Duration::from_millis(number(4)),
         }
@@ -115,14 +114,14 @@ fn place() -> std::path::PathBuf {
     std::env::var_os(PLACE).unwrap().into()
 }
 
-/// The history, and who writes to it.
-struct Pen {
+/// One process's handle on the history.
+struct Log {
     file: File,
     who: &'static str,
     job: Job,
 }
 
-impl Pen {
+impl Log {
     fn new(who: &'static str, job: Job) -> Self {
         let file = OpenOptions::new().append(true).create(true).open(place().join(HISTORY)).unwrap();
         Self { file, who, job }
@@ -143,9 +142,9 @@ impl Pen {
     }
 }
 
-/// The signals that tell it to end, kept from ending it.
-fn taken(manner: Manner) -> Option<SignalFd> {
-    if manner == Manner::Obeys {
+/// Blocks the terminating signals, unless the command is to die of them.
+fn block_signals(on_term: OnTerm) -> Option<SignalFd> {
+    if on_term == OnTerm::Obeys {
         return None;
     }
     let signals: SigSet = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP].into_iter().collect();
@@ -154,40 +153,40 @@ fn taken(manner: Manner) -> Option<SignalFd> {
 }
 
 fn first(job: Job) {
-    let mut told = taken(job.manner);
-    let mut pen = Pen::new("first", job);
-    pen.start();
-    let judge = judge(&place(), job.key);
-    if judge.is_none() {
-        pen.write(&format!("judged:{}", inside(&place(), job.key)));
+    let mut signals = block_signals(job.on_term);
+    let mut log = Log::new("first", job);
+    log.start();
+    let witness = witness(&place(), job.key);
+    if witness.is_none() {
+        log.write(&format!("witness:{}", witness_holder(&place(), job.key)));
     }
-    let mut child = start_child(job, judge.as_deref());
+    let mut child = start_child(job, witness.as_deref());
     let mut end = Boot::now() + job.lasts;
     while Boot::now() < end {
         thread::sleep(EVERY);
-        pen.write("beat");
-        let is_told = told.as_mut().is_some_and(|signals| matches!(signals.read_signal(), Ok(Some(_))));
-        if is_told && job.manner == Manner::Cleans {
+        log.write("beat");
+        let is_signalled = signals.as_mut().is_some_and(|signals| matches!(signals.read_signal(), Ok(Some(_))));
+        if is_signalled && job.on_term == OnTerm::Cleans {
             end = end.min(Boot::now() + Duration::from_millis(100));
         }
     }
     if let Some(child) = &mut child {
-        // It has ended where somebody ended it; a letter nobody reads is all right.
+        // The write fails if the child was killed.
         let _ = child.stdin.take().unwrap().write_all(b"x");
         let _ = child.wait();
     }
-    pen.write("end");
+    log.write("end");
 }
 
-/// The file's lock, which the tree of the command holds; none where somebody else is inside.
-fn judge(place: &Path, key: usize) -> Option<Flock<File>> {
-    let file = OpenOptions::new().append(true).create(true).open(place.join(format!("judge {key}"))).unwrap();
+/// Locks the key's witness file; `None` if another command's tree still holds it.
+fn witness(place: &Path, key: usize) -> Option<Flock<File>> {
+    let file = OpenOptions::new().append(true).create(true).open(place.join(format!("witness {key}"))).unwrap();
     Flock::lock(file, FlockArg::LockExclusiveNonblock).ok()
 }
 
-/// Who took the file's lock, as the kernel knows: its number, state and parent. Its children may have it now.
-fn inside(place: &Path, key: usize) -> String {
-    let inode = std::fs::metadata(place.join(format!("judge {key}"))).unwrap().ino();
+/// The pid, state and parent of the process that locked the witness file. Its children may hold the lock now.
+fn witness_holder(place: &Path, key: usize) -> String {
+    let inode = std::fs::metadata(place.join(format!("witness {key}"))).unwrap().ino();
     let locks = std::fs::read_to_string("/proc/locks").unwrap_or_default();
     let line = locks.lines().find(|line| line.contains("FLOCK") && line.contains(&format!(":{inode} ")));
     let Some(pid) = line.and_then(|line| line.split_whitespace().nth(4)) else { return "nobody".into() };
@@ -196,27 +195,27 @@ fn inside(place: &Path, key: usize) -> String {
     format!("{pid}:{}", about.split(',').take(2).collect::<Vec<_>>().join(":"))
 }
 
-fn start_child(job: Job, judge: Option<&File>) -> Option<Child> {
+fn start_child(job: Job, witness: Option<&File>) -> Option<Child> {
     let line = (job.family != Family::Alone).then(|| job.line(CHILD))?;
-    // The judge's lock goes on with the descriptor.
-    let judge = judge.map_or_else(Stdio::null, |file| file.try_clone().unwrap().into());
-    Some(Command::new(&line[0]).args(&line[1..]).stdin(Stdio::piped()).stdout(judge).spawn().unwrap())
+    // The child inherits the witness lock with the descriptor.
+    let witness = witness.map_or_else(Stdio::null, |file| file.try_clone().unwrap().into());
+    Some(Command::new(&line[0]).args(&line[1..]).stdin(Stdio::piped()).stdout(witness).spawn().unwrap())
 }
 
-/// Beats until its first process says that all is done; that one's death says nothing.
+/// Beats until the first process writes a byte to stdin; that process's death alone does not stop the child.
 fn child(job: Job) {
-    let _kept = taken(if job.manner == Manner::Cleans { Manner::Obeys } else { job.manner });
+    let _kept = block_signals(if job.on_term == OnTerm::Cleans { OnTerm::Obeys } else { job.on_term });
     if job.family == Family::Session {
         nix::unistd::setsid().unwrap();
     }
-    let mut pen = Pen::new("child", job);
-    pen.start();
-    let mut letter = std::io::stdin();
-    fcntl(&letter, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
+    let mut log = Log::new("child", job);
+    log.start();
+    let mut stdin = std::io::stdin();
+    fcntl(&stdin, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
     let end = Boot::now() + LONGEST;
-    while Boot::now() < end && !matches!(letter.read(&mut [0]), Ok(1)) {
+    while Boot::now() < end && !matches!(stdin.read(&mut [0]), Ok(1)) {
         thread::sleep(EVERY);
-        pen.write("beat");
+        log.write("beat");
     }
-    pen.write("end");
+    log.write("end");
 }

@@ -1,11 +1,11 @@
-//! What the commands wrote, read and checked: it knows of no fault and of no store.
+//! Parses and checks the commands' history, without knowledge of faults or stores.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rlock::clock::Boot;
 
-/// All that one command and what it left in its tree wrote.
+/// Everything that one command and its child logged.
 #[derive(Clone, Debug)]
 pub(crate) struct Life {
     pub(crate) run: usize,
@@ -13,31 +13,31 @@ pub(crate) struct Life {
     pub(crate) claim: String,
     pub(crate) token: u64,
     pub(crate) from: Boot,
-    /// The last that was heard of anybody.
+    /// The time of the last line from either.
     pub(crate) to: Boot,
-    /// The first process came to its end.
+    /// The first process ran to completion.
     pub(crate) has_ended: bool,
-    /// Who was inside when it started, as the kernel says.
-    judged: Option<String>,
+    /// The holder of the witness lock, if it was taken when the command started.
+    witness: Option<String>,
 }
 
-/// Two that were inside at once.
+/// Two commands that ran under one key at once.
 #[derive(Clone, Debug)]
 pub(crate) struct Overlap {
     pub(crate) runs: (usize, usize),
     pub(crate) key: usize,
     pub(crate) from: Boot,
     pub(crate) to: Boot,
-    pub(crate) judged: Option<String>,
+    pub(crate) witness: Option<String>,
 }
 
 impl Overlap {
-    fn of(earlier: &Life, later: &Life, from: Boot, to: Boot) -> Self {
-        Self { runs: (earlier.run, later.run), key: later.key, from, to, judged: later.judged.clone() }
+    fn of(earlier: &Life, later: &Life, to: Boot) -> Self {
+        Self { runs: (earlier.run, later.run), key: later.key, from: later.from, to, witness: later.witness.clone() }
     }
 }
 
-/// The commands by their start. A line that cannot be read ends the test.
+/// The commands in order of their start. Panics on a malformed line.
 pub(crate) fn read(text: &str) -> Vec<Life> {
     let mut lives: BTreeMap<usize, Life> = BTreeMap::new();
     for line in text.lines() {
@@ -48,14 +48,14 @@ pub(crate) fn read(text: &str) -> Vec<Life> {
         if let Some(start) = what.strip_prefix("start:").filter(|_| who == "first") {
             let parts: Vec<&str> = start.split(':').collect();
             let [_, token, claim] = parts[..] else { panic!("{line}") };
-            // Other wrappers give none.
+            // Other wrappers set no token.
             let (token, claim) = (if token == "-" { 0 } else { token.parse().unwrap() }, claim.to_owned());
-            let life = Life { run, key, claim, token, from: at, to: at, has_ended: false, judged: None };
+            let life = Life { run, key, claim, token, from: at, to: at, has_ended: false, witness: None };
             assert!(lives.insert(run, life).is_none(), "run {run} ran its command twice");
         }
         let life = lives.get_mut(&run).unwrap_or_else(|| panic!("no start before {line}"));
         life.to = life.to.max(at);
-        life.judged = what.strip_prefix("judged:").map(str::to_owned).or(life.judged.take());
+        life.witness = what.strip_prefix("witness:").map(str::to_owned).or(life.witness.take());
         life.has_ended |= (what, who) == ("end", "first");
     }
     let mut lives: Vec<Life> = lives.into_values().collect();
@@ -63,26 +63,24 @@ pub(crate) fn read(text: &str) -> Vec<Life> {
     lives
 }
 
-/// No two commands are inside one key at once, nor is anything that they left in the background.
+/// Finds commands, or their children, that ran under one key at once.
 pub(crate) fn overlaps(lives: &[Life]) -> Vec<Overlap> {
     let mut found = Vec::new();
     for (at, later) in lives.iter().enumerate() {
         let mut before = lives[..at].iter().filter(|life| life.key == later.key);
         let together: Vec<_> = before.clone().filter(|life| life.to > later.from).collect();
         for earlier in &together {
-            let (from, to) = (later.from, later.to.min(earlier.to));
-            found.push(Overlap::of(earlier, later, from, to));
+            found.push(Overlap::of(earlier, later, later.to.min(earlier.to)));
         }
-        // Whoever was stopped wrote nothing, and was there.
-        if let Some(earlier) = before.next_back().filter(|_| later.judged.is_some() && together.is_empty()) {
-            let (from, to) = (later.from, later.from);
-            found.push(Overlap::of(earlier, later, from, to));
+        // A stopped process logs nothing, but still holds the witness lock.
+        if let Some(earlier) = before.next_back().filter(|_| later.witness.is_some() && together.is_empty()) {
+            found.push(Overlap::of(earlier, later, later.from));
         }
     }
     found
 }
 
-/// Pairs of runs, one after the other, whose tokens do not grow.
+/// Pairs of consecutive runs whose token did not grow.
 pub(crate) fn regressions(lives: &[Life]) -> Vec<(usize, usize)> {
     let mut last: BTreeMap<usize, &Life> = BTreeMap::new();
     let mut found = Vec::new();
@@ -94,8 +92,8 @@ pub(crate) fn regressions(lives: &[Life]) -> Vec<(usize, usize)> {
     found
 }
 
-/// The checks see what they are to see.
-pub(crate) fn sees() {
+/// The checks detect planted violations.
+pub(crate) fn self_test() {
     let start = |at: u64, run: usize, token: u64| format!("{at} start:9:{token}:c{run} {run} 0 first\n");
     let clean = start(1, 0, 5) + "2 beat 0 0 first\n3 beat 0 0 child\n4 end 0 0 first\n" + &start(5, 1, 6);
     let lives = read(&clean);
@@ -103,9 +101,9 @@ pub(crate) fn sees() {
     // A child that beats once more.
     let late = read(&(clean.clone() + "6 beat 0 0 child\n"));
     assert_eq!(overlaps(&late).len(), 1);
-    // On another key that is all right.
+    // Different keys may overlap.
     assert!(overlaps(&read(&clean.replace("1 0 first", "1 1 first").replace("4 end 1 1", "4 end 0 0"))).is_empty());
-    // Nobody beats, and the kernel knows.
-    assert_eq!(overlaps(&read(&(clean.clone() + "6 judged:9:S:1 1 0 first\n"))).len(), 1);
+    // No beats overlap, but the witness lock was taken.
+    assert_eq!(overlaps(&read(&(clean.clone() + "6 witness:9:S:1 1 0 first\n"))).len(), 1);
     assert_eq!(regressions(&read(&(start(1, 0, 5) + &start(2, 1, 5)))), [(0, 1)]);
 }

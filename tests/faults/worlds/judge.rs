@@ -1,374 +1,218 @@
-//! What the history of a world says of rlock, seen beside what befell it.
+//! Checks a recorded world against rlock's promises. Each check is one method, which names the faults that excuse it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fmt;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use rlock::clock::Boot;
 use rlock::timing;
 
+use crate::figures::Figures;
 use crate::history::{self, Life, Overlap};
-use crate::plan::{Blow, Jobs, Upheaval, Wait, What, Whom};
-use crate::world::{Applied, Over, Past, Why};
+use crate::plan::{Jobs, ServerFault, Sig, Target, Wait, What};
+use crate::world::{Applied, EndedRun, Recording, Sample};
 
-const MS: fn(u64) -> Duration = Duration::from_millis;
-/// What a fault may still be felt after it is over: a connection that is made anew, an answer that is late.
-const AFTER: Duration = Duration::from_millis(1_500);
-/// How long before a place is seen to be lost the cause may be: a try that a fault has swallowed has its time, and the
-/// next one a second.
-const FELT: Duration = rlock::timing::LONGEST_WAITERS_TRY.saturating_add(Duration::from_secs(1));
+/// How long a fault has effects after it ends: a reconnect, a late reply.
+const AFTERMATH: Duration = Duration::from_millis(1_500);
+/// How long after a fault a waiter may lose its place: one try times out, and the next takes a second.
+const QUEUE_AFTERMATH: Duration = timing::LONGEST_WAITERS_TRY.saturating_add(Duration::from_secs(1));
+/// The last part of a run, in which a waiter tries to leave the queue.
+const LEAVING: Duration = Duration::from_secs(3);
+const FLUSH: What = What::Server(ServerFault::FlushAll);
 
-/// What is counted and what is wrong.
-#[derive(Debug, Default)]
-pub(crate) struct Figures {
-    worlds: usize,
-    runs: usize,
-    grants: usize,
-    faults: BTreeMap<String, usize>,
-    codes: BTreeMap<String, usize>,
-    lost: usize,
-    /// Lost although no fault explains it, but for a machine that was busy.
-    lost_when_busy: usize,
-    needless: Vec<String>,
-    /// After FLUSHALL, in which the store loses what it acknowledged.
-    not_promised: usize,
-    pub(crate) overlaps: Vec<String>,
-    pub(crate) regressions: Vec<String>,
-    pub(crate) wrong: Vec<String>,
-    pub(crate) left_out: BTreeSet<String>,
+struct Judge<'a> {
+    past: &'a Recording,
+    lives: &'a [Life],
+    runs: HashMap<usize, &'a EndedRun>,
+    figures: Figures,
 }
 
-impl Figures {
-    pub(crate) fn add(&mut self, other: Self) {
-        self.worlds += other.worlds;
-        self.runs += other.runs;
-        self.grants += other.grants;
-        for (sum, part) in [(&mut self.faults, other.faults), (&mut self.codes, other.codes)] {
-            for (name, count) in part {
-                *sum.entry(name).or_default() += count;
-            }
-        }
-        self.lost += other.lost;
-        self.lost_when_busy += other.lost_when_busy;
-        self.needless.extend(other.needless);
-        self.not_promised += other.not_promised;
-        self.overlaps.extend(other.overlaps);
-        self.regressions.extend(other.regressions);
-        self.wrong.extend(other.wrong);
-        self.left_out.extend(other.left_out);
-    }
-
-    pub(crate) fn is_clean(&self) -> bool {
-        self.overlaps.is_empty() && self.regressions.is_empty() && self.wrong.is_empty()
-    }
-
-    pub(crate) fn grants(&self) -> usize {
-        self.grants
-    }
-
-    pub(crate) fn lost(&self) -> usize {
-        self.lost
-    }
-
-    /// A machine that is shared loses some; more than these would be rlock's.
-    pub(crate) fn loses_too_many(&self) -> bool {
-        self.needless.len() > 2 + self.grants / 500
-    }
-}
-
-impl fmt::Display for Figures {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list = |counts: &BTreeMap<String, usize>| {
-            counts.iter().map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>().join(", ")
-        };
-        writeln!(f, "{} worlds, {} runs, {} grants", self.worlds, self.runs, self.grants)?;
-        writeln!(f, "{} faults: {}", self.faults.values().sum::<usize>(), list(&self.faults))?;
-        writeln!(f, "ended with: {}", list(&self.codes))?;
-        let (busy, needless) = (self.lost_when_busy, self.needless.len());
-        writeln!(f, "{} leases lost, {busy} of them on a busy machine, {needless} needlessly", self.lost)?;
-        let (overlaps, regressions) = (self.overlaps.len(), self.regressions.len());
-        writeln!(
-            f,
-            "{overlaps} overlaps ({} after FLUSHALL not counted), {regressions} token regressions",
-            self.not_promised
-        )?;
-        write!(f, "{} other things wrong", self.wrong.len())?;
-        if !self.left_out.is_empty() {
-            write!(f, "\nleft out: {}", self.left_out.iter().cloned().collect::<Vec<_>>().join(", "))?;
-        }
-        for (what, lines) in [
-            ("needless", &self.needless),
-            ("OVERLAP", &self.overlaps),
-            ("TOKEN", &self.regressions),
-            ("WRONG", &self.wrong),
-        ] {
-            for line in lines {
-                write!(f, "\n{what}: {line}")?;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// A world and who ran in it.
-struct Case<'a> {
-    past: &'a Past,
-    lives: Vec<Life>,
-    by_run: HashMap<usize, &'a Over>,
-}
-
-/// Judges a world.
-pub(crate) fn judge(past: &Past) -> Figures {
-    let lives = history::read(&past.history);
-    let by_run = past.runs.iter().map(|over| (over.number, over)).collect();
-    let case = Case { past, lives, by_run };
-    let mut figures = Figures {
-        worlds: 1,
-        runs: past.runs.len(),
-        grants: case.lives.len(),
-        wrong: past.wrong.clone(),
-        left_out: past.left_out.clone(),
-        ..Figures::default()
-    };
+pub(crate) fn judge(past: &Recording) -> Figures {
+    let lives = &history::read(&past.history);
+    let (runs, wrong, left_out) = (past.runs.len(), past.wrong.clone(), past.left_out.clone());
+    let mut figures = Figures { worlds: 1, runs, grants: lives.len(), wrong, left_out, ..Figures::default() };
     for fault in &past.faults {
-        let kind = match &fault.what {
-            Why::Planned(what) | Why::Run(_, what) => what.kind(),
-            Why::Busy => "(machine busy)".into(),
-        };
-        *figures.faults.entry(kind).or_default() += 1;
+        *figures.faults.entry(fault.what.kind()).or_default() += 1;
     }
-    case.exclusion(&mut figures);
-    for over in &past.runs {
-        case.outcome(over, &mut figures);
+    let mut judge = Judge { past, lives, runs: past.runs.iter().map(|run| (run.number, run)).collect(), figures };
+    judge.commands_never_overlap();
+    judge.tokens_grow();
+    judge.running_commands_hold_their_key();
+    judge.waiters_start_in_order();
+    for run in &past.runs {
+        judge.exit_is_truthful(run);
+        judge.claim_ends_with_the_run(run);
     }
-    figures.wrong.extend(case.order());
-    figures.wrong.extend(case.ghosts());
-    let name = format!("seed {} world {} {:?}: ", past.plan.seed, past.plan.world, past.plan.ground);
+    let mut figures = judge.figures;
+    let name = format!("seed {} world {} {:?}: ", past.plan.seed, past.plan.world, past.plan.backend);
     let lists = [&mut figures.needless, &mut figures.overlaps, &mut figures.regressions, &mut figures.wrong];
     lists.into_iter().flatten().for_each(|line| line.insert_str(0, &name));
     figures
 }
 
-impl Case<'_> {
-    fn applies(fault: &Applied, over: &Over) -> bool {
-        match &fault.what {
-            Why::Planned(What::Line { host, .. }) => *host == over.plan.host,
-            Why::Planned(_) | Why::Busy => true,
-            Why::Run(number, _) => *number == over.number,
-        }
-    }
-
-    /// What befell a run in this time.
-    fn befell<'b>(&'b self, over: &'b Over, from: Boot, to: Boot) -> impl Iterator<Item = &'b Applied> {
-        let faults = self.past.faults.iter();
-        faults.filter(move |fault| Self::applies(fault, over) && fault.from <= to && fault.to + AFTER >= from)
-    }
-
-    fn exclusion(&self, figures: &mut Figures) {
-        let is_flush = |what: &Why| matches!(what, Why::Planned(What::Server(Upheaval::FlushAll)));
-        let flushes: Vec<&Applied> = self.past.faults.iter().filter(|fault| is_flush(&fault.what)).collect();
-        // What the store lost another may take; within its ttl the first must have noticed, and be dead.
-        let is_promised = |first: usize, from: Boot, to: Boot| {
-            let ttl = self.by_run.get(&first).map_or(Duration::ZERO, |over| over.plan.ttl);
-            !flushes.iter().any(|flush| from >= flush.from && to <= flush.to + ttl)
+impl<'a> Judge<'a> {
+    /// The faults that affected `run` between these instants, their aftermath included.
+    fn faults(&self, run: &EndedRun, from: Boot, to: Boot) -> Vec<&'a Applied> {
+        let hits = |fault: &&Applied| match fault.what {
+            What::Line { host, .. } => host == run.plan.host,
+            _ => fault.run.is_none_or(|number| number == run.number),
         };
-        for overlap in history::overlaps(&self.lives) {
-            let Overlap { runs, key, from, to, judged } = overlap;
-            if !is_promised(runs.0, from, to) {
-                figures.not_promised += 1;
-                continue;
+        self.past.faults.iter().filter(hits).filter(|fault| fault.from <= to && fault.to + AFTERMATH >= from).collect()
+    }
+
+    /// Whether the span lies within the run's ttl after a FLUSHALL: the time it has to notice that its claim is gone.
+    fn follows_flush(&self, run: usize, from: Boot, to: Boot) -> bool {
+        let ttl = self.runs.get(&run).map_or(Duration::ZERO, |run| run.plan.ttl);
+        self.past.faults.iter().any(|fault| fault.what == FLUSH && from >= fault.from && to <= fault.to + ttl)
+    }
+
+    fn life(&self, run: usize) -> Option<&'a Life> {
+        self.lives.iter().find(|life| life.run == run)
+    }
+
+    fn commands_never_overlap(&mut self) {
+        for Overlap { runs, key, from, to, witness } in history::overlaps(self.lives) {
+            if self.follows_flush(runs.0, from, to) {
+                self.figures.not_promised += 1;
+            } else {
+                let line = format!("runs {runs:?} on key {key} for {:?} at {from:?}, with {witness:?}", to.since(from));
+                self.figures.overlaps.push(line);
             }
-            let took = to.since(from);
-            let by = judged.map_or(String::new(), |by| format!(", inside was {by}"));
-            figures.overlaps.push(format!("runs {runs:?} on key {key} for {took:?} at {from:?}{by}"));
-        }
-        for runs in history::regressions(&self.lives) {
-            // Who was granted the key before the store lost it may start after another who was granted it then.
-            let started = self.lives.iter().find(|life| life.run == runs.1).map(|life| life.from);
-            if started.is_some_and(|started| !is_promised(runs.1, started, started)) {
-                figures.not_promised += 1;
-                continue;
-            }
-            figures.regressions.push(format!("runs {runs:?}"));
         }
     }
 
-    fn life(&self, over: &Over) -> Option<&Life> {
-        self.lives.iter().find(|life| life.run == over.number)
-    }
-
-    /// How a run ended, against what befell it and what its command wrote.
-    fn outcome(&self, over: &Over, figures: &mut Figures) {
-        let (status, life) = (over.done.status, self.life(over));
-        let code = status.code().map_or_else(|| status.to_string(), |code| code.to_string());
-        *figures.codes.entry(code).or_default() += 1;
-        let mut wrong = |what: &str| {
-            let faults: Vec<_> = self.befell(over, over.from, over.to).collect();
-            figures.wrong.push(format!("{what}: {over:?}, {life:?}, {faults:?}"));
-        };
-        if over.done.stderr.contains("internal error") {
-            wrong("internal error");
-        }
-        let Some(report) = &over.report else {
-            if status.code().is_some() {
-                wrong("no report");
+    /// Except that a run granted before a FLUSHALL may start later than one granted after it.
+    fn tokens_grow(&mut self) {
+        for runs in history::regressions(self.lives) {
+            if self.life(runs.1).is_some_and(|life| self.follows_flush(life.run, life.from, life.from)) {
+                self.figures.not_promised += 1;
+            } else {
+                self.figures.regressions.push(format!("runs {runs:?}"));
             }
-            return;
-        };
-        let outcome = report["outcome"].as_str().unwrap_or_default();
-        match (outcome, life) {
-            ("busy" | "unavailable" | "refused" | "interrupted" | "config" | "cannot_run", Some(_)) => {
-                wrong("its command ran all the same");
-            }
-            ("ran", _) if report["code"] == 0 && !life.is_some_and(|life| life.has_ended) => {
-                wrong("its command did not come to its end");
-            }
-            _ => {}
-        }
-        if status.code().is_some_and(|code| report["code"] != code) {
-            wrong("the report has another code");
-        }
-        if !self.may_end_so(over, outcome) {
-            wrong("no fault explains how it ended");
-        }
-        if outcome == "lost" {
-            self.loss(over, figures);
         }
     }
 
-    fn may_end_so(&self, over: &Over, outcome: &str) -> bool {
-        let faults: Vec<&Applied> = self.befell(over, over.from, over.to).collect();
-        let own = |whom: Option<Whom>, how: Option<Blow>| {
-            faults.iter().any(|fault| match fault.what {
-                Why::Run(_, What::Process { whom: struck, how: blow, .. }) => {
-                    whom.is_none_or(|whom| whom == struck) && how.is_none_or(|how| how == blow)
-                }
-                _ => false,
-            })
-        };
-        match over.done.status.code() {
-            // It is counted as lost.
-            Some(79) => outcome == "lost",
-            Some(0) => true,
-            Some(75) => over.plan.wait != Wait::Forever,
-            Some(124) => over.plan.bound.is_some(),
-            Some(69) => !faults.is_empty(),
-            Some(77) => {
-                let is_one = |what: &Why| matches!(what, Why::Planned(What::Server(Upheaval::RightsTaken)));
-                faults.iter().any(|fault| is_one(&fault.what))
+    /// The tree is dead before its claim leaves the store, even if no other run wants the key.
+    fn running_commands_hold_their_key(&mut self) {
+        for life in self.lives {
+            let is_during = |sample: &&Sample| sample.key == life.key && life.from < sample.from && sample.to < life.to;
+            let mut unheld = self.past.samples.iter().filter(is_during).filter(|it| !it.holders.contains(&life.claim));
+            // The store was read at some instant of the sample: any contact with the flush's span excuses it.
+            if let Some(sample) = unheld.find(|sample| !self.follows_flush(life.run, sample.to, sample.from)) {
+                self.figures.wrong.push(format!("a command ran without its claim: {life:?}, {sample:?}"));
             }
-            Some(70) => own(Some(Whom::Keeper), Some(Blow::Kill)),
-            Some(71) => own(None, None),
-            Some(_) => false,
-            None => self.past.plan.jobs != Jobs::Any || own(None, Some(Blow::Kill)) || own(None, Some(Blow::Term)),
         }
     }
 
-    /// Whether what befell the run explains that it could not renew.
-    fn loss(&self, over: &Over, figures: &mut Figures) {
-        figures.lost += 1;
-        let ttl = over.plan.ttl;
-        let one_try = timing::try_limit(ttl, None, true);
-        let unused = timing::grace(ttl) + timing::slack(ttl, 0) + timing::margin(ttl) + one_try * 2;
-        let tolerance = (ttl * 2 / 3).saturating_sub(unused);
-        // A command that was stopped wrote nothing for a while, and after a loss a release may be tried for a while.
-        let last = self.life(over).map_or(over.to, |life| life.to);
-        let (from, to) = (last.before(ttl + timing::grace(ttl)), over.to);
-        let faults: Vec<&Applied> = self.befell(over, from, to).collect();
-        let is_flush = |what: &Why| matches!(what, Why::Planned(What::Server(Upheaval::FlushAll)));
-        if faults.iter().any(|fault| is_flush(&fault.what)) {
-            return;
-        }
-        let without = |is_busy_too: bool| {
-            let spans = faults.iter().filter(|fault| match &fault.what {
-                Why::Planned(what) | Why::Run(_, what) => what.keeps_from_renewing(),
-                Why::Busy => is_busy_too,
-            });
-            // After each the next try must begin and be answered.
-            let spans = spans.map(|fault| (fault.from.max(from), (fault.to + one_try * 2).min(to)));
-            length(spans.filter(|(from, to)| from < to).collect())
-        };
-        if without(false) >= tolerance {
-            return;
-        }
-        if without(true) >= tolerance {
-            figures.lost_when_busy += 1;
-            return;
-        }
-        let why = over.report.as_ref().map(|report| report["why"].to_string());
-        let cut = without(false);
-        figures.needless.push(format!(
-            "run {} ttl {ttl:?}, cut off for {cut:?} of its last ttl, {tolerance:?} tolerated, {why:?}, {faults:?}",
-            over.number
-        ));
-    }
-
-    /// Who was seen behind another started behind it, where nothing befell that one.
-    fn order(&self) -> Vec<String> {
-        let place: HashMap<&str, &Life> = self.lives.iter().map(|life| (life.claim.as_str(), life)).collect();
+    /// Except that a fault may cost a waiter its place.
+    fn waiters_start_in_order(&mut self) {
+        let by_claim: HashMap<&String, &Life> = self.lives.iter().map(|life| (&life.claim, life)).collect();
         let mut found = BTreeMap::new();
         for sample in &self.past.samples {
-            let queued: Vec<&Life> =
-                sample.queue.iter().filter_map(|claim| place.get(claim.as_str()).copied()).collect();
-            for (at, first) in queued.iter().enumerate() {
-                for second in queued[at + 1..].iter().filter(|second| second.from < first.from) {
-                    let Some(over) = self.by_run.get(&first.run) else { continue };
-                    if self.befell(over, sample.from.before(FELT), second.from).next().is_none() {
-                        let line =
-                            format!("run {} was before run {} in {sample:?}, started after it", first.run, second.run);
-                        found.insert((first.run, second.run), line);
+            let queued: Vec<_> = sample.queue.iter().filter_map(|claim| by_claim.get(claim)).collect();
+            for (at, ahead) in queued.iter().enumerate() {
+                let Some(run) = self.runs.get(&ahead.run) else { continue };
+                for behind in queued[at + 1..].iter().filter(|behind| behind.from < ahead.from) {
+                    if self.faults(run, sample.from.before(QUEUE_AFTERMATH), behind.from).is_empty() {
+                        let line = format!("run {} overtook run {} after {sample:?}", behind.run, ahead.run);
+                        found.insert((ahead.run, behind.run), line);
                     }
                 }
             }
         }
-        found.into_values().collect()
+        self.figures.wrong.extend(found.into_values());
     }
 
-    /// Whether a claim that was enqueued must stay there until it is forgotten: a new connection logs in before it can
-    /// say anything, and there was no answer to that.
-    fn could_not_leave(&self, over: &Over, claim: &str) -> bool {
-        let mut before = self.past.samples.iter().filter(|sample| sample.to < over.to);
-        let was_there = before.any(|sample| sample.queue.iter().any(|queued| queued == claim));
-        was_there && self.befell(over, over.to.before(MS(3_000)), over.to).next().is_some()
-    }
-
-    /// Nobody holds a key whose run is over, unless a message that ends it may have been lost.
-    fn ghosts(&self) -> Vec<String> {
-        let mut found = BTreeMap::new();
-        let claim = |over: &Over| Some(over.report.as_ref()?["claim"].as_str()?.to_owned());
-        let owners: HashMap<String, &Over> =
-            self.past.runs.iter().filter_map(|over| Some((claim(over)?, over))).collect();
-        for sample in &self.past.samples {
-            let claims = sample.holders.iter().chain(&sample.queue);
-            for (claim, over) in claims.filter_map(|claim| Some((claim, owners.get(claim)?))) {
-                let report = over.report.as_ref().unwrap();
-                let is_ours = over.plan.keeps.is_none() && report["outcome"] != "lost";
-                if !is_ours || sample.from < over.to + AFTER {
-                    continue;
-                }
-                let mut faults = self.befell(over, over.from, sample.to);
-                let explained = faults.any(|fault| {
-                    let loses = match &fault.what {
-                        Why::Planned(what) | Why::Run(_, what) => what.loses(),
-                        Why::Busy => true,
-                    };
-                    loses || fault.to + AFTER > sample.from
-                });
-                if !explained && !self.could_not_leave(over, claim) {
-                    let took = sample.from.since(over.to);
-                    found.insert(
-                        over.number,
-                        format!("it is over for {took:?} and its claim is in the store: {over:?}"),
-                    );
-                }
-            }
+    /// The exit status, the report, the command's log and the faults all agree.
+    fn exit_is_truthful(&mut self, run: &EndedRun) {
+        let (status, life, faults) = (run.done.status, self.life(run.number), self.faults(run, run.from, run.to));
+        let code = status.code().map_or_else(|| status.to_string(), |code| code.to_string());
+        *self.figures.codes.entry(code).or_default() += 1;
+        let (has_report, outcome) = (!run.report.is_null(), run.report["outcome"].as_str().unwrap_or_default());
+        let not_run = matches!(outcome, "busy" | "unavailable" | "refused" | "interrupted" | "config" | "cannot_run");
+        let succeeded = outcome == "ran" && run.report["code"] == 0;
+        for (is_wrong, what) in [
+            (run.done.stderr.contains("internal error"), "internal error"),
+            (status.code().is_some_and(|code| run.report["code"] != code), "no report with this exit code"),
+            (not_run && life.is_some(), "the command ran anyway"),
+            (succeeded && !life.is_some_and(|life| life.has_ended), "the command did not complete"),
+            (has_report && !self.is_exit_explained(run, &faults), "no fault explains the exit status"),
+        ] {
+            self.figures.wrong.extend(is_wrong.then(|| format!("{what}: {run:?}, {life:?}, {faults:?}")));
         }
-        found.into_values().collect()
+        if outcome == "lost" {
+            self.loss_has_a_cause(run);
+        }
+    }
+
+    fn is_exit_explained(&self, run: &EndedRun, faults: &[&Applied]) -> bool {
+        let mut faults = faults.iter().map(|fault| fault.what);
+        match run.done.status.code() {
+            Some(0) => true,
+            Some(69) => faults.next().is_some(),
+            Some(70) => faults.any(|what| matches!(what, What::Process { target: Target::Keeper, how: Sig::Kill, .. })),
+            Some(71) => faults.any(|what| matches!(what, What::Process { .. })),
+            Some(75) => run.plan.wait != Wait::Forever,
+            Some(77) => faults.any(|what| what == What::Server(ServerFault::RightsTaken)),
+            Some(79) => run.report["outcome"] == "lost",
+            Some(124) => run.plan.max_runtime.is_some(),
+            Some(_) => false,
+            // Such a world ends by sending TERM to every run.
+            None if self.past.plan.jobs != Jobs::Any => true,
+            None => faults.any(|what| matches!(what, What::Process { how: Sig::Kill | Sig::Term, .. })),
+        }
+    }
+
+    /// A lease is lost only to a FLUSHALL, or to an outage longer than DESIGN section 5 tolerates.
+    fn loss_has_a_cause(&mut self, run: &EndedRun) {
+        self.figures.lost += 1;
+        let (number, ttl, why) = (run.number, run.plan.ttl, &run.report["why"]);
+        let one_try = timing::try_limit(ttl, None, true);
+        let unused = timing::grace(ttl) + timing::slack(ttl, 0) + timing::margin(ttl) + one_try * 2;
+        let tolerance = (ttl * 2 / 3).saturating_sub(unused);
+        // A stopped command logs nothing, and rlock may keep trying to release after a loss: look back from the log.
+        let from = self.life(number).map_or(run.to, |life| life.to).before(ttl + timing::grace(ttl));
+        let faults = self.faults(run, from, run.to);
+        let outage = |counts: fn(&What) -> bool| {
+            let counted = faults.iter().filter(|fault| counts(&fault.what));
+            // After each fault the next try must start and be answered.
+            covered(counted.map(|fault| (fault.from.max(from), (fault.to + one_try * 2).min(run.to))).collect())
+        };
+        let injected = outage(|what| what.keeps_from_renewing() && *what != What::Busy);
+        if injected >= tolerance || faults.iter().any(|fault| fault.what == FLUSH) {
+            return;
+        }
+        if outage(What::keeps_from_renewing) >= tolerance {
+            self.figures.lost_when_busy += 1;
+        } else {
+            let line = format!("run {number}, ttl {ttl:?}, outage {injected:?} < {tolerance:?}, {why}, {faults:?}");
+            self.figures.needless.push(line);
+        }
+    }
+
+    /// Except with `--hold-at-least`, after a lost lease, or if a fault may have lost or delayed the drop.
+    fn claim_ends_with_the_run(&mut self, run: &EndedRun) {
+        let Some(claim) = &run.report["claim"].as_str().map(str::to_owned) else { return };
+        // A waiter that has to reconnect cannot send its drop until the login is answered.
+        let was_queued = self.past.samples.iter().any(|sample| sample.to < run.to && sample.queue.contains(claim));
+        let could_not_leave = was_queued && !self.faults(run, run.to.before(LEAVING), run.to).is_empty();
+        if run.plan.hold_at_least.is_some() || run.report["outcome"] == "lost" || could_not_leave {
+            return;
+        }
+        // A run that succeeds has waited for its release.
+        let due = if run.done.status.success() { run.to } else { run.to + AFTERMATH };
+        let ghost = self.past.samples.iter().filter(|sample| sample.from >= due).rfind(|sample| {
+            let excuses = |fault: &&Applied| fault.what.loses() || fault.to + AFTERMATH > sample.from;
+            let is_there = sample.holders.contains(claim) || sample.queue.contains(claim);
+            is_there && !self.faults(run, run.from, sample.to).iter().any(excuses)
+        });
+        let late = ghost.map(|sample| sample.from.since(run.to));
+        self.figures.wrong.extend(late.map(|late| format!("a claim outlived its run by {late:?}: {run:?}")));
     }
 }
 
-/// How much time these cover.
-fn length(mut spans: Vec<(Boot, Boot)>) -> Duration {
+/// The length of the union of these spans.
+fn covered(mut spans: Vec<(Boot, Boot)>) -> Duration {
+    spans.retain(|(from, to)| from < to);
     spans.sort();
     let (mut sum, mut end) = (Duration::ZERO, Boot::at(Duration::ZERO));
     for (from, to) in spans {

@@ -1,12 +1,12 @@
-//! Whole worlds of rlocks under faults from a seed, and a judge of what the commands themselves wrote.
+//! Whole worlds of rlocks under seeded faults, witness by what the commands themselves logged.
 //!
-//! A world has three hosts, each behind a proxy of its own, on one Redis that keeps what it acknowledged (or one local
-//! store on a file system of its own), three keys, ten runs at a time, and faults at the instants that its seed gives:
-//! lines that lose, hold, delay, drip or cut, one way or both; a server that is frozen, killed and started again,
-//! paused, emptied, full, demoted, slow, forgetful of scripts, without rights, or whose clock is stepped; rlock, keeper,
-//! command and all of them stopped, killed and told to end; a full disk. `plan.rs` is the schedule, `place.rs` the
-//! store, `world.rs` carries it out, `command.rs` is the command, `history.rs` checks what that wrote and knows of no
-//! fault, `judge.rs` asks whether the faults explain the rest, `table.rs` holds other wrappers against the same.
+//! A world has three keys and ten runs at a time on three hosts, each behind its own proxy to one durable Redis (or on
+//! one local store with its own file system). Connections lose, hold, delay or drip data, one way or both, or are cut.
+//! The server is frozen, restarted, paused, flushed, full, demoted or slow, forgets scripts, revokes permissions or has
+//! its clock stepped. rlock, keeper, command and process group get STOP, CONT, TERM and KILL. The disk fills up.
+//! `plan.rs` is the schedule, `place.rs` the store, `world.rs` runs the schedule, `command.rs` is the command,
+//! `history.rs` checks its log, `judge.rs` decides whether the faults explain the rest, and `table.rs` compares other
+//! wrappers.
 //!
 //! ```sh
 //! cargo test --test worlds                                        # what CI does
@@ -15,25 +15,25 @@
 //! cargo test --test worlds side_by_side                           # the table for the README
 //! ```
 //!
-//! # What is counted
+//! # What counts as a violation
 //!
-//! Two commands of one key at once, what each left in the background included; a token that does not grow; a run whose
-//! end nothing explains; a command that ran although its rlock says that it did not; a place in the queue that was lost
-//! for nothing; a claim whose run is over; a run that never ends. A lease lost is needless where the faults of its last
-//! ttl add up to less than is tolerated (DESIGN section 5) and the machine ran us all the while; some are let pass.
+//! Two commands under one key at once, background children included; a command that runs without its claim; a token
+//! that does not grow; an unexplained exit status; a command that ran although rlock says otherwise; an overtaken
+//! waiter; a claim that outlives its run; a run that hangs. A lost lease is needless if the faults in its last ttl add
+//! up to less than DESIGN section 5 tolerates and the machine never stalled; a few are allowed.
 //!
-//! # What is not promised, and so not made or not counted
+//! # What is not promised, and so not injected or not counted
 //!
-//! * FLUSHALL: the store loses what it acknowledged, so another may take the key while the old holder runs. Overlaps
-//!   are not counted within the ttl of the old holder after it; later ones are. Nor is it counted that one who was
-//!   granted the key before starts, within that ttl, after one who was granted it then: the resource refuses its token.
-//!   Under a clock that goes back it is not made at all: then not even the token would be promised.
-//! * rlock and its keeper are not both killed, nor is the keeper of an rlock that is stopped: one of them must run.
-//! * Nobody kills the first process alone while it has a child: after that run is over its children are not waited for.
-//! * The server's clock goes forward by less than the margin. A test of its own steps it further, and one lets commands
-//!   go on without their lease: both must be seen.
+//! * FLUSHALL loses acknowledged writes, so another run may take the key while the old holder runs. Overlaps count only
+//!   after the old holder's ttl. Within that ttl a run granted before the flush may also start later than one granted
+//!   after it: the resource rejects its token. No FLUSHALL is injected with a clock that steps back, since even tokens
+//!   are then not promised to grow.
+//! * rlock or its keeper must get to run. Both are taken out only on Redis, and only if the command has no child.
+//! * The first process is never killed without its child: rlock does not wait for the children of a finished run.
+//! * The server's clock steps forward by less than the margin. One test steps it further, and one lets commands run on
+//!   without their lease: both must be detected.
 //!
-//! # What was put in on purpose, and what saw it
+//! # Planted bugs, and how they showed
 //!
 //! | bug | seen as |
 //! |---|---|
@@ -46,6 +46,7 @@
 #![allow(clippy::print_stdout, reason = "figures, and what was left out")]
 
 mod command;
+mod figures;
 mod history;
 mod judge;
 mod place;
@@ -61,18 +62,19 @@ use std::thread;
 use std::time::Duration;
 
 use libtest_mimic::{Arguments, Failed, Trial};
-use rlock::clock::{Boot, wall_ms};
+use rlock::clock::Boot;
 
-use judge::Figures;
-use plan::{Ground, HOSTS, Jobs, Line, Plan, Upheaval, What};
+use figures::Figures;
+use plan::{Backend, HOSTS, Jobs, Line, Plan, ServerFault, What};
 
-/// Worlds side by side: most of the time of a run is waiting.
+/// Worlds run in parallel, since a run mostly waits.
 const LANES: u64 = 4;
-/// How long faults come in one world.
+/// How long each world injects faults.
 const LASTS: Duration = Duration::from_secs(15);
-/// How long new worlds begin, unless `RLOCK_SECONDS` says.
+/// For how many seconds new worlds start; `RLOCK_SECONDS` overrides it.
 const SECONDS: u64 = 25;
-const GROUNDS: [Ground; 5] = [Ground::Server, Ground::Directory, Ground::Server, Ground::Stepped, Ground::Server];
+const BACKENDS: [Backend; 5] =
+    [Backend::Server, Backend::Directory, Backend::Server, Backend::Stepped, Backend::Server];
 
 fn main() -> ExitCode {
     let words: Vec<_> = env::args_os().collect();
@@ -80,12 +82,12 @@ fn main() -> ExitCode {
         return code;
     }
     let trials: [(&str, fn()); 6] = [
-        ("the_checks_see_what_they_are_to_see", history::sees),
-        ("a_step_of_the_servers_clock_is_seen", a_step_is_seen),
-        ("commands_that_go_on_without_their_lease_are_seen", warned_is_seen),
-        ("answers_that_are_late_move_no_deadline", late_answers),
+        ("the_checks_detect_planted_violations", history::self_test),
+        ("a_step_of_the_servers_clock_is_detected", clock_step),
+        ("commands_that_outlive_their_lease_are_detected", warn_only),
+        ("late_replies_move_no_deadline", late_answers),
         ("side_by_side_with_other_wrappers", table::side_by_side),
-        ("whatever_befalls_no_two_are_inside_at_once", worlds),
+        ("whatever_fails_no_two_commands_overlap", worlds),
     ];
     let trials = trials.into_iter().map(|(name, test)| {
         Trial::test(name, move || {
@@ -94,25 +96,21 @@ fn main() -> ExitCode {
         })
     });
     let mut arguments = Arguments::from_args();
-    // They wait for most of their time.
+    // The tests mostly wait.
     arguments.test_threads = arguments.test_threads.or(Some(6));
     libtest_mimic::run(&arguments, trials.collect()).exit_code()
 }
 
-fn given(name: &str) -> Option<u64> {
-    env::var(name).ok().map(|text| text.parse().unwrap())
-}
-
 fn worlds() {
-    let seed = given("RLOCK_SEED").unwrap_or_else(|| wall_ms() % 1_000_000);
-    let seconds = given("RLOCK_SECONDS").unwrap_or(SECONDS);
-    let lanes = given("RLOCK_LANES").unwrap_or(LANES);
-    let only = given("RLOCK_WORLD");
+    let seed = kit::seed();
+    let seconds = kit::env_number("RLOCK_SECONDS").unwrap_or(SECONDS);
+    let lanes = kit::env_number("RLOCK_LANES").unwrap_or(LANES);
+    let only = kit::env_number("RLOCK_WORLD");
     println!("RLOCK_SEED={seed} RLOCK_SECONDS={seconds}");
     let end = Boot::now() + Duration::from_secs(seconds);
     let (next, sum) = (AtomicU64::new(only.unwrap_or(0)), Mutex::new(Figures::default()));
     thread::scope(|scope| {
-        for _ in 0..lanes {
+        for _ in 0..only.map_or(lanes, |_| 1) {
             scope.spawn(|| {
                 loop {
                     let world = next.fetch_add(1, Ordering::Relaxed);
@@ -128,22 +126,19 @@ fn worlds() {
                     }
                 }
             });
-            if only.is_some() {
-                break;
-            }
         }
     });
     let sum = sum.into_inner().unwrap();
     println!("{sum}");
     assert!(sum.is_clean());
     assert!(!sum.loses_too_many());
-    assert!(sum.grants() > 10, "nothing ran");
+    assert!(sum.grants > 10, "nothing ran");
 }
 
 fn play(seed: u64, world: u64) -> Figures {
-    let ground = GROUNDS[usize::try_from(world).unwrap() % GROUNDS.len()];
-    let plan = Plan::new(seed, world, ground, LASTS);
-    if given("RLOCK_WORLD").is_some() {
+    let backend = BACKENDS[usize::try_from(world).unwrap() % BACKENDS.len()];
+    let plan = Plan::new(seed, world, backend, LASTS);
+    if kit::env_number("RLOCK_WORLD").is_some() {
         println!("{:#?}", plan.faults.iter().map(|fault| format!("{fault:?}")).collect::<Vec<_>>());
     }
     let past = world::play(plan);
@@ -154,7 +149,7 @@ fn play(seed: u64, world: u64) -> Figures {
     figures
 }
 
-/// A few worlds side by side.
+/// Plays four worlds in parallel.
 fn few(plan: impl Fn(u64) -> Plan + Sync) -> Figures {
     let mut sum = Figures::default();
     thread::scope(|scope| {
@@ -167,34 +162,38 @@ fn few(plan: impl Fn(u64) -> Plan + Sync) -> Figures {
     sum
 }
 
-/// What is outside the promise is seen in one of them; where it cannot be made there is nothing to see.
-fn is_seen(plan: impl Fn(u64) -> Plan + Sync) {
+/// The worlds must show an overlap and a command without its claim, unless the fault cannot be injected here.
+fn is_detected(plan: impl Fn(u64) -> Plan + Sync) {
     let figures = few(plan);
-    assert!(!figures.overlaps.is_empty() || !figures.left_out.is_empty(), "the checks are blind: {figures}");
+    let is_unheld = figures.wrong.iter().any(|line| line.contains("ran without its claim"));
+    assert!(
+        (is_unheld && !figures.overlaps.is_empty()) || !figures.left_out.is_empty(),
+        "the checks are blind: {figures}"
+    );
 }
 
-fn a_step_is_seen() {
-    // Each of them ends every lease that there is.
-    let step = |at| (What::Server(Upheaval::ClockForward(10_000)), at, 10);
-    is_seen(|world| Plan::only(world, Ground::Stepped, &[step(1_000), step(2_000), step(3_000), step(4_000)]));
+fn clock_step() {
+    // Each step expires every lease.
+    let step = |at| (What::Server(ServerFault::ClockForward(10_000)), at, 10);
+    is_detected(|world| Plan::only(world, Backend::Stepped, &[step(1_000), step(2_000), step(3_000), step(4_000)]));
 }
 
-/// The first host goes on, and these happen to the lines of the others.
+/// Applies these faults to every host but the first.
 fn elsewhere(faults: &[(Line, u64, u64)]) -> Vec<(What, u64, u64)> {
     let of = |host: usize| faults.iter().map(move |(how, at, lasts)| (What::Line { host, how: *how }, *at, *lasts));
     (1..HOSTS).flat_map(of).collect()
 }
 
-fn warned_is_seen() {
+fn warn_only() {
     let faults = elsewhere(&[(Line::LostLost, 1_000, 5_000)]);
-    is_seen(|world| Plan { jobs: Jobs::Warned, ..Plan::only(world, Ground::Server, &faults) });
+    is_detected(|world| Plan { jobs: Jobs::Warned, ..Plan::only(world, Backend::Server, &faults) });
 }
 
-/// An answer says when the lease ends, as of when it was asked for.
+/// A lease counts from the time of the request, not of the reply.
 fn late_answers() {
     let faults =
         elsewhere(&[(Line::Late(150), 500, 2_500), (Line::Late(400), 3_000, 3_000), (Line::LostLost, 6_000, 5_000)]);
-    let plan = |world| Plan { jobs: Jobs::Stubborn, ..Plan::only(world, Ground::Server, &faults) };
+    let plan = |world| Plan { jobs: Jobs::Stubborn, ..Plan::only(world, Backend::Server, &faults) };
     let sum = few(plan);
-    assert!(sum.is_clean() && sum.lost() > 0, "{sum}");
+    assert!(sum.is_clean() && sum.lost > 0, "{sum}");
 }

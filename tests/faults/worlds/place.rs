@@ -1,4 +1,4 @@
-//! Where a world keeps its locks, and what is done to it.
+//! A world's store, and the faults injected into it.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -9,30 +9,30 @@ use std::time::Duration;
 
 use kit::{Proxy, Server, Way};
 
-use crate::plan::{Fault, Ground, HOSTS, Line, Upheaval, What};
+use crate::plan::{Backend, Fault, HOSTS, Line, ServerFault, What};
 
 pub(crate) enum Place {
     Server(Box<Site>),
     Directory(Disk),
 }
 
-/// A server and the line of each host to it.
+/// A server and each host's proxy to it.
 pub(crate) struct Site {
     server: Server,
     lines: Vec<Proxy>,
-    /// By how many milliseconds the server's clock was moved; none where that cannot be done.
+    /// The offset of the server's clock in milliseconds; `None` if the clock cannot be set.
     clock: Option<i64>,
 }
 
-/// A small file system of its own, where that may be.
+/// A directory, on a small tmpfs if one can be mounted.
 pub(crate) struct Disk {
     folder: PathBuf,
     is_mounted: bool,
 }
 
 impl Place {
-    pub(crate) fn start(ground: Ground, dir: &Path) -> Self {
-        if ground == Ground::Directory {
+    pub(crate) fn start(backend: Backend, dir: &Path) -> Self {
+        if backend == Backend::Directory {
             return Self::Directory(Disk::new(dir));
         }
         fs::write(dir.join("pw"), "pw").unwrap();
@@ -44,13 +44,13 @@ impl Place {
             "user app on >pw ~* +@all",
             "loglevel warning",
         ];
-        let own_clock = ground == Ground::Stepped;
+        let own_clock = backend == Backend::Stepped;
         let server = if own_clock { Server::with_own_clock(&lines) } else { Server::with(&lines) };
         let hosts = (0..HOSTS).map(|_| Proxy::before(server.port())).collect();
         Self::Server(Box::new(Site { server, lines: hosts, clock: own_clock.then_some(0) }))
     }
 
-    /// What a host's rlocks are told before `run`.
+    /// The arguments before `run` for this host.
     pub(crate) fn words(&self, host: usize) -> Vec<String> {
         let url = match self {
             Self::Server(site) => site.lines[host].url().replace("//", "//app@"),
@@ -59,7 +59,7 @@ impl Place {
         ["--url", &url, "--password-file", "pw"].map(str::to_owned).into()
     }
 
-    /// For who looks from beside.
+    /// The URL for an observer, which bypasses the proxies.
     pub(crate) fn url(&self) -> String {
         match self {
             Self::Server(site) => site.server.unix_url(),
@@ -78,7 +78,7 @@ impl Place {
 
     pub(crate) fn end(&mut self, what: What) {
         match (self, what) {
-            // What follows it sets the line.
+            // The next fault follows at once and sets the proxy.
             (Self::Server(_), What::Line { how: Line::Late(_), .. }) => {}
             (Self::Server(site), What::Line { host, .. }) => site.lines[host].set(Way::Open, Way::Open),
             (Self::Server(site), What::Server(how)) => site.end(how),
@@ -87,8 +87,8 @@ impl Place {
         }
     }
 
-    /// The keys of a server that have no end: nothing is left for ever.
-    pub(crate) fn endless(&self) -> Vec<String> {
+    /// The server's keys without a TTL; there must be none.
+    pub(crate) fn keys_without_ttl(&self) -> Vec<String> {
         let Self::Server(site) = self else { return Vec::new() };
         let mut redis = site.server.connect();
         let keys: Vec<String> = redis::cmd("KEYS").arg("*").query(&mut redis).expect("KEYS");
@@ -96,11 +96,11 @@ impl Place {
         keys.into_iter().filter(|key| left(key) == -1).collect()
     }
 
-    /// Whether this fault can be made here.
+    /// Whether this fault can be injected here.
     pub(crate) fn can(&self, what: What) -> bool {
         match (self, what) {
             (Self::Directory(disk), What::FullDisk) => disk.is_mounted,
-            (Self::Server(site), What::Server(Upheaval::ClockBack(_) | Upheaval::ClockForward(_))) => {
+            (Self::Server(site), What::Server(ServerFault::ClockBack(_) | ServerFault::ClockForward(_))) => {
                 site.clock.is_some()
             }
             _ => true,
@@ -131,44 +131,44 @@ impl Site {
         redis::cmd(words[0]).arg(&words[1..]).exec(&mut self.server.connect()).unwrap();
     }
 
-    fn begin(&mut self, how: Upheaval, lasts: Duration) {
+    fn begin(&mut self, how: ServerFault, lasts: Duration) {
         let ms = lasts.as_millis().to_string();
         match how {
-            Upheaval::Freeze => self.server.freeze(),
-            Upheaval::Restart => self.server.stop(),
-            Upheaval::ClientKill => self.tell(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]),
-            Upheaval::ClientPause => self.tell(&["CLIENT", "PAUSE", &ms]),
-            Upheaval::ScriptFlush => self.tell(&["SCRIPT", "FLUSH"]),
-            Upheaval::FlushAll => self.tell(&["FLUSHALL"]),
-            Upheaval::OutOfMemory => self.tell(&["CONFIG", "SET", "maxmemory", "1"]),
-            Upheaval::RightsTaken => self.tell(&["ACL", "SETUSER", "app", "-evalsha", "-eval", "-blpop"]),
-            Upheaval::Demoted => self.tell(&["REPLICAOF", "127.0.0.1", "1"]),
-            Upheaval::ClockBack(ms) => self.step(-i64::try_from(ms).unwrap()),
-            Upheaval::ClockForward(ms) => self.step(i64::try_from(ms).unwrap()),
-            Upheaval::SlowScript => {
+            ServerFault::Freeze => self.server.freeze(),
+            ServerFault::Restart => self.server.stop(),
+            ServerFault::ClientKill => self.tell(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]),
+            ServerFault::ClientPause => self.tell(&["CLIENT", "PAUSE", &ms]),
+            ServerFault::ScriptFlush => self.tell(&["SCRIPT", "FLUSH"]),
+            ServerFault::FlushAll => self.tell(&["FLUSHALL"]),
+            ServerFault::OutOfMemory => self.tell(&["CONFIG", "SET", "maxmemory", "1"]),
+            ServerFault::RightsTaken => self.tell(&["ACL", "SETUSER", "app", "-evalsha", "-eval", "-blpop"]),
+            ServerFault::Demoted => self.tell(&["REPLICAOF", "127.0.0.1", "1"]),
+            ServerFault::ClockBack(ms) => self.step(-i64::try_from(ms).unwrap()),
+            ServerFault::ClockForward(ms) => self.step(i64::try_from(ms).unwrap()),
+            ServerFault::SlowScript => {
                 let (mut connection, ms) = (self.server.connect(), ms);
                 thread::spawn(move || {
                     let slow = "local function now() local t = redis.call('TIME'); return t[1] * 1000 + t[2] / 1000 end \
                         local stop = now() + ARGV[1] while now() < stop do end";
-                    // The server may be ended before it has answered.
+                    // The server may be killed before it replies.
                     let _ = redis::cmd("EVAL").arg(slow).arg(0).arg(ms).exec(&mut connection);
                 });
             }
         }
     }
 
-    fn end(&mut self, how: Upheaval) {
+    fn end(&mut self, how: ServerFault) {
         match how {
-            Upheaval::Freeze => self.server.thaw(),
-            Upheaval::Restart => self.server.restart(),
-            Upheaval::OutOfMemory => self.tell(&["CONFIG", "SET", "maxmemory", "0"]),
-            Upheaval::RightsTaken => self.tell(&["ACL", "SETUSER", "app", "+@all"]),
-            Upheaval::Demoted => self.tell(&["REPLICAOF", "NO", "ONE"]),
+            ServerFault::Freeze => self.server.thaw(),
+            ServerFault::Restart => self.server.restart(),
+            ServerFault::OutOfMemory => self.tell(&["CONFIG", "SET", "maxmemory", "0"]),
+            ServerFault::RightsTaken => self.tell(&["ACL", "SETUSER", "app", "+@all"]),
+            ServerFault::Demoted => self.tell(&["REPLICAOF", "NO", "ONE"]),
             _ => {}
         }
     }
 
-    /// Moves the server's clock by so many milliseconds.
+    /// Steps the server's clock by this many milliseconds.
     fn step(&mut self, by: i64) {
         let Some(moved) = &mut self.clock else { return };
         *moved += by;
@@ -182,7 +182,7 @@ impl Disk {
         fs::create_dir(&folder).unwrap();
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=256k,mode=0700", "none"]).arg(&folder);
-        // Only root may, and not everywhere.
+        // Only root may mount, and not in every container.
         let is_mounted = mount.output().is_ok_and(|done| done.status.success());
         Self { folder, is_mounted }
     }
@@ -192,12 +192,12 @@ impl Disk {
     }
 
     fn fill(&self) {
-        // It ends where there is no more room.
+        // The write fails once the disk is full.
         let _ = fs::write(self.folder.join("filler"), vec![b'x'; 1 << 20]);
     }
 
     fn empty(&self) {
-        // It is not there where there was no room for it.
+        // The file is missing if the disk was already full.
         let _ = fs::remove_file(self.folder.join("filler"));
     }
 }

@@ -1,44 +1,44 @@
-//! What befalls a world, when and whom, from its seed alone.
+//! A world's schedule of faults and runs, derived from its seed alone.
 
 use std::time::Duration;
 
 use kit::Random;
 
-use crate::command::{Family, Job, Manner};
+use crate::command::{Family, Job, OnTerm};
 
 pub(crate) const KEYS: [&str; 3] = ["a", "b b", "{c}d"];
 pub(crate) const HOSTS: usize = 3;
 
 /// Where a world keeps its locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ground {
-    /// One Redis server that keeps what it acknowledged over a restart, each host behind a proxy of its own.
+pub(crate) enum Backend {
+    /// One Redis server whose writes survive a restart, with a proxy per host.
     Server,
-    /// The same, whose wall clock is stepped: back as far as it gets, forward by less than the margin.
+    /// The same with a stepped wall clock: back by any amount, forward by less than the margin.
     Stepped,
     /// The local store.
     Directory,
 }
 
-/// A world's seed: the faults, their instants and the runs follow from it.
+/// The faults, their instants and the runs all follow from `seed` and `world`.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) world: u64,
-    pub(crate) ground: Ground,
+    pub(crate) backend: Backend,
     pub(crate) lasts: Duration,
     /// In order of time.
     pub(crate) faults: Vec<Fault>,
     pub(crate) jobs: Jobs,
 }
 
-/// What the runs of a world are.
+/// The kind of commands that a world runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Jobs {
     Any,
     /// All outlive a lease that is not renewed, with `--on-lost warn`, which promises nothing.
     Warned,
-    /// All outlive it and ignore every signal.
+    /// All outlive such a lease and ignore every signal.
     Stubborn,
 }
 
@@ -56,18 +56,20 @@ pub(crate) enum What {
         host: usize,
         how: Line,
     },
-    Server(Upheaval),
-    /// One of the runs that there are then, by this number.
+    Server(ServerFault),
+    /// A signal for one run, which `pick` selects.
     Process {
         pick: u64,
-        whom: Whom,
-        how: Blow,
+        target: Target,
+        how: Sig,
     },
-    /// The file system of the local store takes no more.
+    /// The local store's file system is full.
     FullDisk,
+    /// Observed, never planned: the machine stalled this process.
+    Busy,
 }
 
-/// What becomes of a host's line to the server. The first word is the way to it, the second the way back.
+/// A fault between a host and the server. The first word applies to requests, the second to replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Line {
     LostLost,
@@ -76,20 +78,20 @@ pub(crate) enum Line {
     HeldHeld,
     HeldOpen,
     OpenHeld,
-    /// Each way by so many milliseconds.
+    /// Delays both directions by this many milliseconds.
     Slow(u64),
-    /// The answers by so many milliseconds, as a try still awaits.
+    /// Delays replies by this many milliseconds, within a try's timeout.
     Late(u64),
-    /// The answers, a byte at a time.
+    /// Delivers replies a byte at a time.
     Drip,
-    /// Every connection ends.
+    /// Closes every connection.
     Cut,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Upheaval {
+pub(crate) enum ServerFault {
     Freeze,
-    /// Killed, and started again with its data when it is over.
+    /// Killed, then restarted with its data.
     Restart,
     ClientKill,
     ClientPause,
@@ -99,104 +101,107 @@ pub(crate) enum Upheaval {
     OutOfMemory,
     RightsTaken,
     Demoted,
-    /// By so many milliseconds.
+    /// In milliseconds.
     ClockBack(u64),
     ClockForward(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Whom {
+pub(crate) enum Target {
     Rlock,
     Keeper,
-    /// The command: its first process and all below it.
+    /// rlock and its keeper.
+    Both,
+    /// The command's whole tree.
     Command,
+    /// rlock's process group, as a terminal or a supervisor would signal it.
+    Group,
     All,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Blow {
-    /// SIGSTOP, and SIGCONT when it is over.
+pub(crate) enum Sig {
+    /// SIGSTOP, then SIGCONT when the fault ends.
     Stop,
+    Cont,
     Kill,
     Term,
 }
 
 impl What {
-    /// Its name in the summary.
+    /// The fault's name in the summary, without its parameters.
     pub(crate) fn kind(&self) -> String {
-        match self {
-            Self::Line { how: Line::Slow(_), .. } => "line Slow".into(),
-            Self::Line { how: Line::Late(_), .. } => "line Late".into(),
+        let name = match self {
             Self::Line { how, .. } => format!("line {how:?}"),
-            Self::Server(Upheaval::ClockBack(_)) => "server ClockBack".into(),
-            Self::Server(Upheaval::ClockForward(_)) => "server ClockForward".into(),
             Self::Server(how) => format!("server {how:?}"),
-            Self::Process { whom, how, .. } => format!("{how:?} {whom:?}"),
+            Self::Process { target, how, .. } => format!("{how:?} {target:?}"),
             Self::FullDisk => "full disk".into(),
-        }
+            Self::Busy => "busy machine".into(),
+        };
+        name.split('(').next().unwrap().into()
     }
 
-    /// Whether it is over at once, however long nothing else is to follow.
+    /// Whether the fault ends at once, whatever time the schedule reserves for it.
     pub(crate) fn is_instant(&self) -> bool {
-        use Upheaval::{ClientKill, ClockBack, ClockForward, FlushAll, ScriptFlush};
+        use ServerFault::{ClientKill, ClockBack, ClockForward, FlushAll, ScriptFlush};
         match self {
             Self::Line { how, .. } => *how == Line::Cut,
             Self::Server(how) => {
                 matches!(how, ClientKill | ScriptFlush | FlushAll | ClockBack(_) | ClockForward(_))
             }
-            Self::Process { how, .. } => *how != Blow::Stop,
-            Self::FullDisk => false,
+            Self::Process { how, .. } => *how != Sig::Stop,
+            Self::FullDisk | Self::Busy => false,
         }
     }
 
-    /// Whether messages may be lost for good, those that end a wait too.
+    /// Whether the fault may lose messages for good, including a waiter's drop.
     pub(crate) fn loses(&self) -> bool {
         match self {
             Self::Line { how, .. } => matches!(how, Line::LostLost | Line::LostOpen | Line::OpenLost | Line::Cut),
-            // A server that pauses its clients forgets what those had sent who closed meanwhile.
-            Self::Server(how) => !matches!(how, Upheaval::Freeze | Upheaval::ScriptFlush),
-            Self::Process { .. } | Self::FullDisk => true,
+            // A paused server discards the requests of clients that disconnect meanwhile.
+            Self::Server(how) => !matches!(how, ServerFault::Freeze | ServerFault::ScriptFlush),
+            Self::Process { .. } | Self::FullDisk | Self::Busy => true,
         }
     }
 
-    /// Whether a holder cannot renew while it lasts.
+    /// Whether the fault keeps a holder from renewing.
     pub(crate) fn keeps_from_renewing(&self) -> bool {
         match self {
-            Self::Line { .. } | Self::FullDisk => true,
-            // The server renews without memory and without the script. A clock that goes back makes leases longer.
+            Self::Line { .. } | Self::FullDisk | Self::Busy => true,
+            // Renewals work on a full server, and a clock that steps back only lengthens leases.
             Self::Server(how) => {
-                !matches!(how, Upheaval::OutOfMemory | Upheaval::ClockBack(_) | Upheaval::ClockForward(_))
+                !matches!(how, ServerFault::OutOfMemory | ServerFault::ClockBack(_) | ServerFault::ClockForward(_))
             }
-            Self::Process { whom, how, .. } => *how == Blow::Stop && *whom != Whom::Keeper,
+            Self::Process { target, how, .. } => *how == Sig::Stop && *target != Target::Keeper,
         }
     }
 }
 
 impl Plan {
-    pub(crate) fn new(seed: u64, world: u64, ground: Ground, lasts: Duration) -> Self {
+    pub(crate) fn new(seed: u64, world: u64, backend: Backend, lasts: Duration) -> Self {
         let mut dice = Random::of(&[seed, world]);
         let mut faults = processes(&mut dice, lasts);
-        match ground {
-            Ground::Directory => faults.extend(disk(&mut dice, lasts)),
-            Ground::Server | Ground::Stepped => {
+        match backend {
+            Backend::Directory => faults.extend(disk(&mut dice, lasts)),
+            Backend::Server | Backend::Stepped => {
                 for host in 0..HOSTS {
                     faults.extend(lines(&mut dice, lasts, host));
                 }
-                faults.extend(upheavals(&mut dice, lasts, ground == Ground::Stepped));
+                faults.extend(server_faults(&mut dice, lasts, backend == Backend::Stepped));
             }
         }
         faults.sort_by_key(|fault| fault.at);
-        Self { seed, world, ground, lasts, faults, jobs: Jobs::Any }
+        Self { seed, world, backend, lasts, faults, jobs: Jobs::Any }
     }
 
-    /// Each of these happens at its instant for its time, both in milliseconds, and nothing else.
-    pub(crate) fn only(world: u64, ground: Ground, faults: &[(What, u64, u64)]) -> Self {
+    /// A plan with just these faults, each with its start and duration in milliseconds.
+    pub(crate) fn only(world: u64, backend: Backend, faults: &[(What, u64, u64)]) -> Self {
         let ms = Duration::from_millis;
         let mut faults: Vec<Fault> =
             faults.iter().map(|(what, at, lasts)| Fault { at: ms(*at), lasts: ms(*lasts), what: *what }).collect();
         faults.sort_by_key(|fault| fault.at);
         let lasts = faults.iter().map(|fault| fault.at + fault.lasts).max().unwrap_or_default();
-        Self { seed: 0, world, ground, lasts: lasts + Duration::from_secs(1), faults, jobs: Jobs::Any }
+        Self { seed: 0, world, backend, lasts: lasts + Duration::from_secs(1), faults, jobs: Jobs::Any }
     }
 
     /// The `number`th run.
@@ -208,19 +213,19 @@ impl Plan {
         let wait = dice.pick(&[Wait::Forever, Wait::Forever, Wait::Forever, Wait::Forever, Wait::Limited, Wait::Not]);
         let on_lost = if dice.one_in(4) { "kill" } else { "terminate" };
         let on_lost = if self.jobs == Jobs::Warned { "warn" } else { on_lost };
-        let mut bound = dice.one_in(12).then_some(Duration::from_secs(1));
-        let keeps = dice.one_in(12).then_some(Duration::from_millis(500));
+        let mut max_runtime = dice.one_in(12).then_some(Duration::from_secs(1));
+        let hold_at_least = dice.one_in(12).then_some(Duration::from_millis(500));
         let mut job = Job::random(&mut dice, number, key);
         match self.jobs {
             Jobs::Any => {}
-            // The first are on the host that is cut off, and those that come after them are not.
+            // The first three runs are on a host that is cut off; the later ones are not.
             Jobs::Warned => {
-                (ttl, job.lasts, host, bound) = (2, Duration::from_secs(5), usize::from(number < 3), None);
+                (ttl, job.lasts, host, max_runtime) = (2, Duration::from_secs(5), usize::from(number < 3), None);
             }
-            Jobs::Stubborn => (ttl, job.lasts, job.manner) = (3, Duration::from_secs(10), Manner::Ignores),
+            Jobs::Stubborn => (ttl, job.lasts, job.on_term) = (3, Duration::from_secs(10), OnTerm::Ignores),
         }
         let pause = dice.ms(5, 60);
-        RunPlan { host, ttl: Duration::from_secs(ttl), wait, on_lost, bound, keeps, job, pause }
+        RunPlan { host, ttl: Duration::from_secs(ttl), wait, on_lost, max_runtime, hold_at_least, job, pause }
     }
 }
 
@@ -241,8 +246,8 @@ fn lines(dice: &mut Random, end: Duration, host: usize) -> Vec<Fault> {
         };
         (What::Line { host, how }, short_or_long(dice))
     });
-    // A line that is slow is given more time; then an answer comes as late as that, and the deadline by the last such
-    // answer is put to the test at once.
+    // A slow line earns a longer timeout. Replies then use all of it, and a total loss tests the deadline that the last
+    // of them set.
     let parts = faults.into_iter().flat_map(|fault| {
         let What::Line { how: Line::Late(_), .. } = fault.what else { return vec![fault] };
         let part = |how: Line, at: u32, lasts: u32| {
@@ -255,38 +260,27 @@ fn lines(dice: &mut Random, end: Duration, host: usize) -> Vec<Fault> {
 }
 
 /// Faults of the server, one after the other.
-fn upheavals(dice: &mut Random, end: Duration, is_stepped: bool) -> Vec<Fault> {
+fn server_faults(dice: &mut Random, end: Duration, is_stepped: bool) -> Vec<Fault> {
     series(dice, end, (500, 3_000), |dice| {
-        use Upheaval::{
+        use ServerFault::{
             ClientKill, ClientPause, ClockBack, ClockForward, Demoted, FlushAll, Freeze, OutOfMemory, Restart,
             RightsTaken, ScriptFlush, SlowScript,
         };
         let lasts = short_or_long(dice);
         if is_stepped && dice.one_in(2) {
-            // The least margin is 22 ms; a step is forgotten after the longest lease.
+            // The smallest margin is 22 ms; a step has no effect after the longest lease.
             let back = dice.pick(&[30, 500, 5_000]);
             let (how, lasts) =
                 if dice.one_in(2) { (ClockBack(back), 10) } else { (ClockForward(dice.pick(&[5, 15])), 5_500) };
             return (What::Server(how), Duration::from_millis(lasts));
         }
-        let all = [
-            Freeze,
-            Freeze,
-            Restart,
-            ClientKill,
-            ClientPause,
-            ScriptFlush,
-            SlowScript,
-            OutOfMemory,
-            RightsTaken,
-            Demoted,
-            FlushAll,
-        ];
-        // What is lost under a clock that goes back is not promised to come back larger.
+        let outages = [Freeze, Freeze, Restart, ClientKill, ClientPause];
+        let all = [&outages[..], &[ScriptFlush, SlowScript, OutOfMemory, RightsTaken, Demoted, FlushAll]].concat();
+        // No FLUSHALL if the clock steps back: a lost token is then not promised to come back larger.
         let how = dice.pick(if is_stepped { &all[..10] } else { &all });
         let lasts = match how {
             ClientKill | ScriptFlush | FlushAll => Duration::from_millis(10),
-            // Redis answers nothing else meanwhile, and cannot be told to stop it.
+            // Redis serves nothing else meanwhile, and the script cannot be killed.
             SlowScript => lasts.min(Duration::from_millis(1_500)),
             _ => lasts,
         };
@@ -294,32 +288,29 @@ fn upheavals(dice: &mut Random, end: Duration, is_stepped: bool) -> Vec<Fault> {
     })
 }
 
-/// Blows to processes.
+/// Signals to processes.
 fn processes(dice: &mut Random, end: Duration) -> Vec<Fault> {
-    let blows = series(dice, end, (50, 700), |dice| {
-        let how = dice.pick(&[Blow::Stop, Blow::Stop, Blow::Kill, Blow::Kill, Blow::Term]);
-        let whom = match how {
-            Blow::Stop => dice.pick(&[Whom::Rlock, Whom::Keeper, Whom::Command, Whom::All]),
-            Blow::Kill => dice.pick(&[Whom::Rlock, Whom::Keeper, Whom::Command]),
-            Blow::Term => dice.pick(&[Whom::Rlock, Whom::Command]),
-        };
-        let what = What::Process { pick: dice.bits(), whom, how };
-        // They need not wait for one another.
+    use Target::{All, Both, Command, Group, Keeper, Rlock};
+    let signals = series(dice, end, (50, 450), |dice| {
+        let how = dice.pick(&[Sig::Stop, Sig::Stop, Sig::Kill, Sig::Kill, Sig::Kill, Sig::Term, Sig::Cont]);
+        let target = dice.pick(&[Rlock, Rlock, Keeper, Keeper, Command, Command, Both, Group, All]);
+        let what = What::Process { pick: dice.bits(), target, how };
+        // These faults may overlap.
         (what, Duration::ZERO)
     });
-    blows.into_iter().map(|blow| Fault { lasts: short_or_long(dice), ..blow }).collect()
+    signals.into_iter().map(|signal| Fault { lasts: short_or_long(dice), ..signal }).collect()
 }
 
 fn disk(dice: &mut Random, end: Duration) -> Vec<Fault> {
     series(dice, end, (1_500, 5_000), |dice| (What::FullDisk, short_or_long(dice)))
 }
 
-/// Below what a lease tolerates, or above all of it.
+/// Either short enough for a lease to survive, or longer than a lease.
 fn short_or_long(dice: &mut Random) -> Duration {
     if dice.one_in(2) { dice.ms(2_000, 6_500) } else { dice.ms(20, 700) }
 }
 
-/// Faults with a pause of `pause` milliseconds between them.
+/// Consecutive faults, separated by a pause from this range of milliseconds.
 fn series(
     dice: &mut Random,
     end: Duration,
@@ -350,17 +341,15 @@ pub(crate) struct RunPlan {
     pub(crate) ttl: Duration,
     pub(crate) wait: Wait,
     on_lost: &'static str,
-    /// `--max-runtime`.
-    pub(crate) bound: Option<Duration>,
-    /// `--hold-at-least`.
-    pub(crate) keeps: Option<Duration>,
+    pub(crate) max_runtime: Option<Duration>,
+    pub(crate) hold_at_least: Option<Duration>,
     pub(crate) job: Job,
-    /// From its start to the next one's.
+    /// The time until the next run starts.
     pub(crate) pause: Duration,
 }
 
 impl RunPlan {
-    /// The file of its report.
+    /// The report's file name.
     pub(crate) fn report(&self) -> String {
         format!("report {}", self.job.run)
     }
@@ -375,7 +364,7 @@ impl RunPlan {
         words.extend(wait.iter().map(ToString::to_string));
         words.extend(["--report".into(), self.report()]);
         words.extend(["--on-lost", self.on_lost].map(str::to_owned));
-        let bounds = [("--max-runtime", self.bound), ("--hold-at-least", self.keeps)];
+        let bounds = [("--max-runtime", self.max_runtime), ("--hold-at-least", self.hold_at_least)];
         for (name, time) in bounds.into_iter().filter_map(|(name, time)| Some((name, time?))) {
             words.extend([name.to_owned(), format!("{}ms", time.as_millis())]);
         }
@@ -384,7 +373,7 @@ impl RunPlan {
         words
     }
 
-    /// Whether its first process is all there is of the command.
+    /// Whether the command is a single process.
     pub(crate) fn is_alone(&self) -> bool {
         self.job.family == Family::Alone
     }

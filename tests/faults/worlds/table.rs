@@ -1,7 +1,7 @@
-//! The same faults side by side: rlock, `etcdctl lock` and `flock`, by what their commands wrote.
+//! Compares rlock, `etcdctl lock` and `flock` under the same faults, by what their commands logged.
 //!
-//! `cargo test --test worlds -- side_by_side` prints the table. Every cell has a server, a command that obeys TERM and
-//! would take 8 s with a child in its background, and a second wrapper that waits for the same lock.
+//! `cargo test --test worlds -- side_by_side` prints the table. Every cell has a server, an 8 s command that obeys TERM
+//! and has a background child, and a second wrapper that waits for the same lock.
 
 use std::net::TcpStream;
 use std::os::unix::process::ExitStatusExt as _;
@@ -15,14 +15,14 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::Boot;
 
-use crate::command::{Family, HISTORY, Job, Manner, PLACE};
+use crate::command::{Family, HISTORY, Job, OnTerm, PLACE};
 use crate::history;
 
-/// The lease of those that have one.
+/// The lease in seconds, for the tools that have one.
 const TTL: &str = "2";
-/// How long the command takes when nothing ends it.
+/// How long the command takes if left alone.
 const WORK: Duration = Duration::from_secs(8);
-/// How long is watched after the fault: longer than the command's work and a lease.
+/// How long to observe after the fault: the command's work plus a lease.
 const WATCHED: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,26 +54,26 @@ const HARMS: [(Harm, &str); 4] = [
 
 /// What one wrapper's command and the next one's did.
 struct Seen {
-    /// From the fault to the last that was heard of the command, and of its child.
+    /// From the fault to the last log line of the command or its child.
     ran: Duration,
-    /// It came to its own end.
+    /// The command ran to completion.
     has_ended: bool,
-    /// To the start of the next.
+    /// From the fault to the start of the next command.
     next: Option<Duration>,
-    /// How the wrapper ended; one that was stopped may go on first.
+    /// The wrapper's exit status; a stopped wrapper is resumed first.
     status: Option<ExitStatus>,
     /// How long both ran.
     together: Option<Duration>,
 }
 
-/// An etcd server, ended when it is dropped.
+/// An etcd server, killed on drop.
 struct Etcd {
     child: Child,
     port: u16,
 }
 
 impl Etcd {
-    /// None where it is not installed. One whose ports somebody else took meanwhile ends, and is started with others.
+    /// `None` if etcd is not installed. Retries with new ports if another process took them first.
     fn start(dir: &Path) -> Option<Self> {
         for _ in 0..5 {
             let mut etcd = Self::begin(dir)?;
@@ -85,7 +85,7 @@ impl Etcd {
                 return Some(etcd);
             }
         }
-        panic!("etcd ends at once, again and again");
+        panic!("etcd keeps exiting at startup");
     }
 
     fn begin(dir: &Path) -> Option<Self> {
@@ -105,31 +105,6 @@ impl Drop for Etcd {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-    }
-}
-
-/// What a tool's locks are kept by.
-enum Keep {
-    Redis(Server),
-    Etcd(Etcd),
-    Directory,
-}
-
-impl Keep {
-    fn start(tool: Tool, dir: &Path) -> Option<Self> {
-        match tool {
-            Tool::RlockRedis => Some(Self::Redis(Server::start())),
-            Tool::Etcdctl => Etcd::start(dir).map(Self::Etcd),
-            Tool::RlockLocal | Tool::Flock => Some(Self::Directory),
-        }
-    }
-
-    fn port(&self) -> Option<u16> {
-        match self {
-            Self::Redis(server) => Some(server.port()),
-            Self::Etcd(etcd) => Some(etcd.port),
-            Self::Directory => None,
-        }
     }
 }
 
@@ -164,21 +139,23 @@ fn lives(dir: &Path) -> Vec<history::Life> {
     history::read(&text[..text.rfind('\n').map_or(0, |at| at + 1)])
 }
 
-/// None where the tool is not installed.
+/// `None` if the tool is not installed.
 fn see(tool: Tool, harm: Harm) -> Option<Seen> {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let keep = Keep::start(tool, dir)?;
-    let proxy = keep.port().map(Proxy::before);
-    let job = |run, family, lasts| Job { run, key: 0, manner: Manner::Obeys, family, lasts };
+    let redis = (tool == Tool::RlockRedis).then(Server::start);
+    let etcd = if tool == Tool::Etcdctl { Some(Etcd::start(dir)?) } else { None };
+    let port = redis.as_ref().map(Server::port).or(etcd.as_ref().map(|etcd| etcd.port));
+    let proxy = port.map(Proxy::before);
+    let job = |run, family, lasts| Job { run, key: 0, on_term: OnTerm::Obeys, family, lasts };
     let mut holder = wrapper(tool, proxy.as_ref().map(Proxy::port), dir, job(0, Family::Child, WORK)).spawn().ok()?;
     let has_child = || std::fs::read_to_string(dir.join(HISTORY)).is_ok_and(|text| text.contains("beat 0 0 child\n"));
     until("the command and its child run", || has_child().then_some(()));
-    let mut next = wrapper(tool, keep.port(), dir, job(1, Family::Alone, WORK)).spawn().unwrap();
-    // Long enough to be waiting; whether it is does not matter to who may be inside.
+    let mut next = wrapper(tool, port, dir, job(1, Family::Alone, WORK)).spawn().unwrap();
+    // Time for the second wrapper to start waiting; exclusion must hold either way.
     thread::sleep(Duration::from_millis(500));
     let pid = Pid::from_raw(i32::try_from(holder.id()).unwrap());
-    let struck = Boot::now();
+    let injected_at = Boot::now();
     match harm {
         Harm::CutOff => proxy.as_ref().unwrap().set(Way::Lost, Way::Lost),
         Harm::Signal(signal) => kill(pid, signal).unwrap(),
@@ -192,23 +169,17 @@ fn see(tool: Tool, harm: Harm) -> Option<Seen> {
         kill(pid, Signal::SIGCONT).unwrap();
     }
     let status = within(Duration::from_secs(2), || holder.try_wait().unwrap());
-    end_those_left(dir);
+    kill_leftovers(dir);
     for child in [&mut holder, &mut next] {
         let _ = child.kill();
         let _ = child.wait();
     }
-    let has_ended = first.has_ended;
-    Some(Seen {
-        ran: first.to.since(struck),
-        has_ended,
-        next: of(1).map(|life| life.from.since(struck)),
-        status,
-        together,
-    })
+    let next = of(1).map(|life| life.from.since(injected_at));
+    Some(Seen { ran: first.to.since(injected_at), has_ended: first.has_ended, next, status, together })
 }
 
-/// Ends what still runs of the commands.
-fn end_those_left(dir: &Path) {
+/// Kills the commands that still run.
+fn kill_leftovers(dir: &Path) {
     let text = std::fs::read_to_string(dir.join(HISTORY)).unwrap_or_default();
     for pid in text.lines().filter_map(|line| line.split("start:").nth(1)?.split(':').next()) {
         let is_ours = std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == dir);
@@ -234,7 +205,7 @@ fn cell(harm: Harm, seen: Option<&Seen>) -> String {
     format!("{both}{command}, {next}{exit}")
 }
 
-/// Prints the table; rlock must never have two.
+/// Prints the table, and checks that rlock's commands never overlap.
 pub(crate) fn side_by_side() {
     let rows = thread::scope(|scope| {
         let row = |harm: Harm| {
@@ -246,7 +217,7 @@ pub(crate) fn side_by_side() {
         let started = HARMS.map(|(harm, _)| row(harm));
         started.map(|row| row.map(|cell| cell.map(|cell| cell.join().unwrap())))
     });
-    let head = format!("| what befalls the holder's wrapper | {} |", TOOLS.map(|(_, name)| name).join(" | "));
+    let head = format!("| fault in the holder's wrapper | {} |", TOOLS.map(|(_, name)| name).join(" | "));
     let mut table = vec![head, format!("|---{}|", "|---".repeat(TOOLS.len()))];
     for ((harm, name), row) in HARMS.iter().zip(&rows) {
         let cells = row.each_ref().map(|seen| seen.as_ref().map_or("—".into(), |seen| cell(*harm, seen.as_ref())));

@@ -1,6 +1,7 @@
-//! One world: rlocks of several hosts on a few keys, what befalls them by the plan, and what is left to be judged.
+//! Plays one world: starts rlocks, injects the planned faults, and records everything for the judge.
 
 use std::collections::BTreeSet;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -16,36 +17,36 @@ use rlock::store::Options;
 use rlock::stores::Url;
 use serde_json::Value;
 
-use crate::command::{HISTORY, Manner, PLACE};
+use crate::command::{HISTORY, OnTerm, PLACE};
 use crate::place::Place;
-use crate::plan::{Blow, Fault, Jobs, KEYS, Plan, RunPlan, What, Whom};
+use crate::plan::{Backend, Fault, Jobs, KEYS, Plan, RunPlan, Sig, Target, What};
 
 /// Runs at a time.
 const AT_ONCE: usize = 10;
-/// How often somebody looks at the keys.
+/// How often the keys are sampled.
 const LOOK: Duration = Duration::from_millis(100);
 /// How long a look may take.
 const LOOK_LIMIT: Duration = Duration::from_millis(150);
-/// A thread that sleeps for a few milliseconds and comes back so much later tells of a machine that was busy.
+/// If a 10 ms sleep takes this long, the machine was busy.
 const PAUSED: Duration = Duration::from_millis(120);
 
 /// What happened in a world.
-pub(crate) struct Past {
+pub(crate) struct Recording {
     pub(crate) plan: Plan,
-    pub(crate) runs: Vec<Over>,
+    pub(crate) runs: Vec<EndedRun>,
     pub(crate) faults: Vec<Applied>,
     pub(crate) samples: Vec<Sample>,
     /// What the commands and their children wrote.
     pub(crate) history: String,
-    /// What is wrong already.
+    /// Violations found while playing.
     pub(crate) wrong: Vec<String>,
-    /// Kinds of fault that cannot be made here.
+    /// Kinds of fault that cannot be injected on this host.
     pub(crate) left_out: BTreeSet<String>,
     dir: tempfile::TempDir,
 }
 
-impl Past {
-    /// Keeps what was written and what befell, to be looked at.
+impl Recording {
+    /// Keeps the world's directory, with the faults, samples and runs, for debugging.
     pub(crate) fn keep(self) -> PathBuf {
         let mut faults: Vec<String> = self.faults.iter().map(|fault| format!("{fault:?}\n")).collect();
         faults.extend(self.samples.iter().map(|sample| format!("{sample:?}\n")));
@@ -55,45 +56,38 @@ impl Past {
     }
 }
 
-/// A run that is over.
 #[derive(Debug)]
-pub(crate) struct Over {
+pub(crate) struct EndedRun {
     pub(crate) number: usize,
     pub(crate) plan: RunPlan,
     pub(crate) from: Boot,
     pub(crate) to: Boot,
     pub(crate) done: Done,
-    /// None where rlock was killed before it wrote one.
-    pub(crate) report: Option<Value>,
+    /// Null if rlock was killed before it wrote one.
+    pub(crate) report: Value,
 }
 
-/// A fault that was made.
+/// A fault as it actually happened.
 #[derive(Debug)]
 pub(crate) struct Applied {
-    pub(crate) what: Why,
+    pub(crate) what: What,
+    /// The run that was signalled, if any.
+    pub(crate) run: Option<usize>,
     pub(crate) from: Boot,
     pub(crate) to: Boot,
 }
 
-#[derive(Debug)]
-pub(crate) enum Why {
-    Planned(What),
-    /// A process of this run.
-    Run(usize, What),
-    /// The machine ran nothing of ours.
-    Busy,
-}
-
-/// A look at a key from beside.
+/// An observer's look at a key.
 #[derive(Debug)]
 pub(crate) struct Sample {
+    pub(crate) key: usize,
     pub(crate) from: Boot,
     pub(crate) to: Boot,
     pub(crate) holders: Vec<String>,
     pub(crate) queue: Vec<String>,
 }
 
-/// How long a child may take to die of a signal before its first process is spared.
+/// If a signalled child takes longer than this to die, its first process is spared.
 const DEATH: Duration = Duration::from_millis(500);
 
 struct Run {
@@ -101,7 +95,7 @@ struct Run {
     plan: RunPlan,
     running: Running,
     from: Boot,
-    blows: Vec<(Whom, Blow)>,
+    signals: Vec<(Target, Sig)>,
 }
 
 struct World {
@@ -112,18 +106,17 @@ struct World {
     runs: Vec<Run>,
     made: usize,
     next_start: Boot,
-    over: Vec<Over>,
+    over: Vec<EndedRun>,
     faults: Vec<Applied>,
-    /// What must be undone, when, and its place in `faults`.
+    /// Active faults: their end, the processes to resume, and their index in `faults`.
     lasting: Vec<(Boot, What, Vec<Pid>, usize)>,
     left_out: BTreeSet<String>,
     wrong: Vec<String>,
 }
 
-/// Lets it happen.
-pub(crate) fn play(plan: Plan) -> Past {
+pub(crate) fn play(plan: Plan) -> Recording {
     let dir = tempfile::Builder::new().prefix("rlock-world-").tempdir().unwrap();
-    let place = Place::start(plan.ground, dir.path());
+    let place = Place::start(plan.backend, dir.path());
     let (url, is_over) = (place.url(), AtomicBool::new(false));
     let began = Boot::now();
     let mut world = World {
@@ -151,34 +144,34 @@ pub(crate) fn play(plan: Plan) -> Past {
     });
     let history = std::fs::read_to_string(world.dir.path().join(HISTORY)).unwrap_or_default();
     let World { plan, over, faults, left_out, wrong, dir, .. } = world;
-    Past { plan, runs: over, faults, samples, history, wrong, left_out, dir }
+    Recording { plan, runs: over, faults, samples, history, wrong, left_out, dir }
 }
 
-/// Looks at the keys until all is over.
+/// Samples the keys until the world ends.
 fn look(url: &str, is_over: &AtomicBool) -> Vec<Sample> {
     let mut store = Url::parse(url).unwrap().open(&Options::default(), &Cancel::new().unwrap());
     let mut samples = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
-        for name in KEYS {
+        for (key, name) in KEYS.into_iter().enumerate() {
             let from = Boot::now();
             let Ok(seen) = store.look(&Key::parse(name).unwrap(), from + LOOK_LIMIT) else { continue };
             let ids = |entries: &[rlock::claim::Entry]| entries.iter().map(|entry| entry.id.to_string()).collect();
             let (holders, queue) = (ids(&seen.holders), ids(&seen.queue));
-            samples.push(Sample { from, to: Boot::now(), holders, queue });
+            samples.push(Sample { key, from, to: Boot::now(), holders, queue });
         }
         thread::sleep(LOOK);
     }
     samples
 }
 
-/// Notes when the machine ran nothing of ours.
+/// Records when the machine stalled this process.
 fn watch(is_over: &AtomicBool) -> Vec<Applied> {
     let (mut busy, mut last) = (Vec::new(), Boot::now());
     while !is_over.load(Ordering::Relaxed) {
         thread::sleep(Duration::from_millis(10));
         let now = Boot::now();
         if now.since(last) > PAUSED {
-            busy.push(Applied { what: Why::Busy, from: last, to: now });
+            busy.push(Applied { what: What::Busy, run: None, from: last, to: now });
         }
         last = now;
     }
@@ -197,7 +190,7 @@ impl World {
             }
             self.undo(|end| end <= now);
             while let Some(fault) = faults.next_if(|fault| fault.at <= at) {
-                self.befall(fault);
+                self.inject(fault);
             }
             self.reap();
             if self.runs.len() < AT_ONCE && now >= self.next_start {
@@ -215,56 +208,46 @@ impl World {
         words.extend(["run", "-k", KEYS[plan.job.key]].map(str::to_owned));
         words.extend(plan.words());
         let mut command = rlock(words).env(PLACE, self.dir.path());
-        command.0.current_dir(self.dir.path());
+        command.0.current_dir(self.dir.path()).process_group(0);
         let from = Boot::now();
         self.next_start = from + plan.pause;
-        self.runs.push(Run { number, plan, running: command.start(), from, blows: Vec::new() });
+        self.runs.push(Run { number, plan, running: command.start(), from, signals: Vec::new() });
     }
 
     fn reap(&mut self) {
-        for mut run in std::mem::take(&mut self.runs) {
-            if run.running.is_over() {
-                let Run { number, plan, running, from, .. } = run;
-                let (to, done) = (Boot::now(), running.done());
-                let report = std::fs::read_to_string(self.dir.path().join(plan.report())).ok();
-                let report = report.and_then(|text| serde_json::from_str(&text).ok());
-                self.over.push(Over { number, plan, from, to, done, report });
-            } else {
-                self.runs.push(run);
-            }
+        for Run { number, plan, running, from, .. } in self.runs.extract_if(.., |run| run.running.is_over()) {
+            let (to, done) = (Boot::now(), running.done());
+            let report = std::fs::read_to_string(self.dir.path().join(plan.report())).ok();
+            let report = report.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+            self.over.push(EndedRun { number, plan, from, to, done, report });
         }
     }
 
-    fn befall(&mut self, fault: &Fault) {
+    fn inject(&mut self, fault: &Fault) {
         if !self.place.can(fault.what) {
             self.left_out.insert(fault.what.kind());
             return;
         }
         let from = Boot::now();
         let to = if fault.what.is_instant() { from } else { from + fault.lasts };
-        let (what, stopped) = match fault.what {
-            What::Process { pick, whom, how } => {
-                let Some((number, stopped)) = self.strike(pick, whom, how) else { return };
-                (Why::Run(number, fault.what), stopped)
-            }
-            what => {
-                self.place.begin(fault);
-                (Why::Planned(what), Vec::new())
-            }
+        let (run, stopped) = if let What::Process { pick, target, how } = fault.what {
+            let is_remote = self.plan.backend != Backend::Directory;
+            let Some(run) = self.choose(pick).filter(|run| run.may_signal(target, how, is_remote)) else { return };
+            let Some(stopped) = run.signal(target, how) else { return };
+            (Some(run.number), stopped)
+        } else {
+            self.place.begin(fault);
+            (None, Vec::new())
         };
         self.lasting.push((to, fault.what, stopped, self.faults.len()));
-        self.faults.push(Applied { what, from, to: to.max(Boot::now()) });
+        self.faults.push(Applied { what: fault.what, run, from, to: to.max(Boot::now()) });
     }
 
-    /// Undoes what is due.
+    /// Ends the faults that are due.
     fn undo(&mut self, is_due: impl Fn(Boot) -> bool) {
-        for (end, what, stopped, at) in std::mem::take(&mut self.lasting) {
-            if !is_due(end) {
-                self.lasting.push((end, what, stopped, at));
-                continue;
-            }
+        for (_, what, stopped, at) in self.lasting.extract_if(.., |(end, ..)| is_due(*end)) {
             for pid in stopped {
-                // Some have ended.
+                // The process may have exited.
                 let _ = kill(pid, Signal::SIGCONT);
             }
             self.place.end(what);
@@ -272,70 +255,40 @@ impl World {
         }
     }
 
-    /// Strikes the processes of one run, and says which run and who is to go on later.
-    fn strike(&mut self, pick: u64, whom: Whom, how: Blow) -> Option<(usize, Vec<Pid>)> {
-        // One in two strikes somebody who holds.
-        let (pick, at_any) = (usize::try_from(pick / 2).unwrap(), pick.is_multiple_of(2));
-        let is_inside = |run: &Run| keeper(run.running.pid()).is_some_and(|keeper| !descendants(keeper).is_empty());
-        let inside: Vec<usize> = (0..self.runs.len()).filter(|at| at_any || is_inside(&self.runs[*at])).collect();
-        let run = &mut self.runs[*inside.get(pick % inside.len().max(1))?];
-        if !run.may_be_struck(whom, how) {
-            return None;
+    /// The run to signal: of five, two hold their key, two are any, and one is in its first 10 ms.
+    fn choose(&mut self, pick: u64) -> Option<&mut Run> {
+        let (pick, kind) = (pick / 5, pick % 5);
+        if kind == 4 {
+            self.start_one();
+            thread::sleep(Duration::from_micros(pick % 10_000));
+            return self.runs.last_mut();
         }
-        let rlock = run.running.pid();
-        let keeper = keeper(rlock);
-        let tree = keeper.map(descendants).unwrap_or_default();
-        let whom = match whom {
-            Whom::Rlock => vec![rlock],
-            Whom::Keeper => vec![keeper?],
-            // Its first process and its child; before both are there a blow would leave one of them out.
-            Whom::Command if tree.len() == if run.plan.is_alone() { 1 } else { 2 } => {
-                run.blows.push((Whom::Command, how));
-                tree.into_iter().rev().collect()
-            }
-            Whom::Command => return None,
-            Whom::All => [rlock].into_iter().chain(keeper).chain(tree).collect(),
-        };
-        let signal = match how {
-            Blow::Stop => Signal::SIGSTOP,
-            Blow::Kill => Signal::SIGKILL,
-            Blow::Term => Signal::SIGTERM,
-        };
-        let manner = run.plan.job.manner;
-        for (at, pid) in whom.iter().enumerate() {
-            // It may just have ended.
-            let _ = kill(*pid, signal);
-            let is_child = at + 1 < whom.len();
-            let must_die = how == Blow::Kill || (how == Blow::Term && manner != Manner::Ignores);
-            // What outlives a first process that ended by itself is outside the promise.
-            if is_child && must_die && within(DEATH, || (!is_alive(&pid.to_string())).then_some(())).is_none() {
-                break;
-            }
-        }
-        // Who stops the command stops rlock.
-        Some((run.number, if how == Blow::Stop { whom.into_iter().chain([rlock]).collect() } else { Vec::new() }))
+        let holds = |run: &Run| keeper(run.running.pid()).is_some_and(|keeper| !descendants(keeper).is_empty());
+        let runs: Vec<_> = self.runs.iter_mut().filter(|run| kind < 2 || holds(run)).collect();
+        let at = usize::try_from(pick).unwrap().checked_rem(runs.len())?;
+        runs.into_iter().nth(at)
     }
 
-    /// All goes on, until all have ended.
+    /// Ends all faults, waits for all runs, and checks that they leave nothing behind.
     fn end(&mut self) {
         self.undo(|_| true);
         if self.plan.jobs != Jobs::Any {
-            // They take their time, and have shown what they were to show.
+            // These commands are long, and have served their purpose.
             self.runs.iter().for_each(|run| run.running.signal(Signal::SIGTERM));
         }
         let mut told = Boot::now();
         let ended = within(PATIENCE, || {
             self.reap();
             if told.left().is_zero() {
-                // Who stopped with its command may have done so after the command went on.
+                // An rlock that stops with its command may have done so after the command was resumed.
                 self.runs.iter().for_each(|run| run.running.signal(Signal::SIGCONT));
                 told = Boot::now() + Duration::from_secs(1);
             }
             self.runs.is_empty().then_some(())
         });
         if ended.is_none() {
-            let stuck: Vec<_> = self.runs.iter().map(|run| (run.number, &run.plan, &run.blows)).collect();
-            self.wrong.push(format!("these do not end: {stuck:?}"));
+            let stuck: Vec<_> = self.runs.iter().map(|run| (run.number, &run.plan, &run.signals)).collect();
+            self.wrong.push(format!("these runs hang: {stuck:?}"));
         }
         self.runs.clear();
         let here = |entry: std::fs::DirEntry| {
@@ -347,22 +300,58 @@ impl World {
         if gone.is_none() {
             self.wrong.push("processes are left behind".into());
         }
-        for key in self.place.endless() {
-            self.wrong.push(format!("{key} is left without an end"));
+        for key in self.place.keys_without_ttl() {
+            self.wrong.push(format!("{key} has no TTL"));
         }
     }
 }
 
 impl Run {
-    /// Whether DESIGN section 9 promises anything after this blow too: rlock or its keeper must get to run.
-    fn may_be_struck(&mut self, whom: Whom, how: Blow) -> bool {
-        let was_stopped = self.blows.iter().any(|(whom, how)| *how == Blow::Stop && *whom != Whom::Keeper);
-        let was_killed = self.blows.iter().any(|(_, how)| *how == Blow::Kill);
-        let may = self.blows.len() < 2 && !was_killed && !(was_stopped && (whom, how) == (Whom::Keeper, Blow::Kill));
-        if may && whom != Whom::Command {
-            self.blows.push((whom, how));
+    /// Whether DESIGN section 9 still promises exclusion after this signal: rlock or its keeper must get to run.
+    /// Otherwise only the first process dies, and only a lease on a server is sure to outlast it.
+    fn may_signal(&self, target: Target, how: Sig, is_remote: bool) -> bool {
+        let was_stopped = self.signals.iter().any(|(target, how)| *how == Sig::Stop && *target != Target::Keeper);
+        let was_killed = self.signals.iter().any(|(_, how)| *how == Sig::Kill);
+        let hits_both =
+            matches!(target, Target::Both | Target::Group | Target::All) || (target == Target::Keeper && was_stopped);
+        let disables_both = was_killed || (how == Sig::Kill && hits_both);
+        self.signals.len() < 2 && (!disables_both || (is_remote && self.plan.is_alone()))
+    }
+
+    /// Sends the signal and returns the processes to resume later; `None` if the target does not exist.
+    fn signal(&mut self, target: Target, how: Sig) -> Option<Vec<Pid>> {
+        let rlock = self.running.pid();
+        let keeper = keeper(rlock);
+        let tree = keeper.map(descendants).unwrap_or_default();
+        let pids = match target {
+            Target::Rlock => vec![rlock],
+            Target::Keeper => vec![keeper?],
+            Target::Both => [rlock].into_iter().chain(keeper).collect(),
+            // Until the child is there too, the signal would miss it.
+            Target::Command if tree.len() != if self.plan.is_alone() { 1 } else { 2 } => return None,
+            Target::Command => tree.into_iter().rev().collect(),
+            Target::Group => vec![Pid::from_raw(-rlock.as_raw())],
+            Target::All => [rlock].into_iter().chain(keeper).chain(tree).collect(),
+        };
+        let signal = match how {
+            Sig::Stop => Signal::SIGSTOP,
+            Sig::Cont => Signal::SIGCONT,
+            Sig::Kill => Signal::SIGKILL,
+            Sig::Term => Signal::SIGTERM,
+        };
+        self.signals.push((target, how));
+        let must_die = how == Sig::Kill || (how == Sig::Term && self.plan.job.on_term != OnTerm::Ignores);
+        for (at, pid) in pids.iter().enumerate() {
+            // The process may just have exited.
+            let _ = kill(*pid, signal);
+            let is_child = target == Target::Command && at + 1 < pids.len();
+            // Nothing is promised about a child that outlives a first process which rlock did not end.
+            if is_child && must_die && within(DEATH, || (!is_alive(&pid.to_string())).then_some(())).is_none() {
+                break;
+            }
         }
-        may
+        // Stopping the command stops rlock too.
+        Some(if how == Sig::Stop { pids.into_iter().chain([rlock]).collect() } else { Vec::new() })
     }
 }
 
@@ -372,14 +361,8 @@ fn keeper(rlock: Pid) -> Option<Pid> {
     children(&rlock.to_string()).into_iter().find(is_keeper).map(|pid| Pid::from_raw(pid.parse().unwrap()))
 }
 
-/// All below it, parents first.
+/// Parents come before their children.
 fn descendants(of: Pid) -> Vec<Pid> {
-    let mut found = vec![of];
-    let mut at = 0;
-    while at < found.len() {
-        let below = children(&found[at].to_string());
-        found.extend(below.iter().map(|pid| Pid::from_raw(pid.parse().unwrap())));
-        at += 1;
-    }
-    found.split_off(1)
+    let below = children(&of.to_string()).into_iter().map(|pid| Pid::from_raw(pid.parse().unwrap()));
+    below.flat_map(|child| [vec![child], descendants(child)].concat()).collect()
 }

@@ -1,0 +1,77 @@
+//! The counts and violations of one or more worlds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+#[derive(Debug, Default)]
+pub(crate) struct Figures {
+    pub(crate) worlds: usize,
+    pub(crate) runs: usize,
+    pub(crate) grants: usize,
+    pub(crate) faults: BTreeMap<String, usize>,
+    pub(crate) codes: BTreeMap<String, usize>,
+    pub(crate) lost: usize,
+    /// Lost leases that only a busy machine explains.
+    pub(crate) lost_when_busy: usize,
+    pub(crate) needless: Vec<String>,
+    /// Violations after a FLUSHALL, in which the store loses acknowledged writes.
+    pub(crate) not_promised: usize,
+    pub(crate) overlaps: Vec<String>,
+    pub(crate) regressions: Vec<String>,
+    pub(crate) wrong: Vec<String>,
+    pub(crate) left_out: BTreeSet<String>,
+}
+
+impl Figures {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.worlds += other.worlds;
+        self.runs += other.runs;
+        self.grants += other.grants;
+        for (sum, part) in [(&mut self.faults, other.faults), (&mut self.codes, other.codes)] {
+            for (name, count) in part {
+                *sum.entry(name).or_default() += count;
+            }
+        }
+        self.lost += other.lost;
+        self.lost_when_busy += other.lost_when_busy;
+        self.needless.extend(other.needless);
+        self.not_promised += other.not_promised;
+        self.overlaps.extend(other.overlaps);
+        self.regressions.extend(other.regressions);
+        self.wrong.extend(other.wrong);
+        self.left_out.extend(other.left_out);
+    }
+
+    pub(crate) fn is_clean(&self) -> bool {
+        self.overlaps.is_empty() && self.regressions.is_empty() && self.wrong.is_empty()
+    }
+
+    /// A shared machine loses a few leases; more than this is rlock's fault.
+    pub(crate) fn loses_too_many(&self) -> bool {
+        self.needless.len() > 2 + self.grants / 500
+    }
+}
+
+impl fmt::Display for Figures {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let list = |counts: &BTreeMap<String, usize>| {
+            counts.iter().map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>().join(", ")
+        };
+        writeln!(f, "{} worlds, {} runs, {} grants", self.worlds, self.runs, self.grants)?;
+        writeln!(f, "{} faults: {}", self.faults.values().sum::<usize>(), list(&self.faults))?;
+        writeln!(f, "ended with: {}", list(&self.codes))?;
+        let (busy, needless) = (self.lost_when_busy, self.needless.len());
+        writeln!(f, "{} leases lost, {busy} of them on a busy machine, {needless} needlessly", self.lost)?;
+        let (overlaps, excused, regressions) = (self.overlaps.len(), self.not_promised, self.regressions.len());
+        writeln!(f, "{overlaps} overlaps ({excused} after FLUSHALL not counted), {regressions} token regressions")?;
+        write!(f, "{} other violations", self.wrong.len())?;
+        if !self.left_out.is_empty() {
+            write!(f, "\nleft out: {}", self.left_out.iter().cloned().collect::<Vec<_>>().join(", "))?;
+        }
+        let lists = [&self.needless, &self.overlaps, &self.regressions, &self.wrong];
+        for (what, lines) in ["needless", "OVERLAP", "TOKEN", "WRONG"].into_iter().zip(lists) {
+            lines.iter().try_for_each(|line| write!(f, "\n{what}: {line}"))?;
+        }
+        Ok(())
+    }
+}
