@@ -1,189 +1,170 @@
-//! The house rules: which file may use which, and what nobody may write.
+//! The house rules: which file may use which, and what must not appear in the source.
 
+mod items;
 mod paths;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use paths::{circle, names};
+use items::Items;
 
-/// The layers, highest first. A file uses only what stands below its own line; the lowest line of a path's beginning
-/// counts (`store/redis/url.rs` is `store/redis`).
-const LAYERS: &[&str] = &[
-    "main",
-    "lib",
-    "command",
-    "run",
-    "report",
-    "settings",
-    "cli",
-    "stores",
-    "hold",
-    "nest",
-    "keeper",
-    "child",
-    "signal",
-    "store/local",
-    "store/redis",
-    "store",
-    "net",
-    "claim",
-    "key",
-    "exit",
-    "clock",
-    "timing",
-    "text",
-    "file",
-    "proc",
-    "sys",
+/// The layers, highest first. A file may use its own layer and those after it, so `net` cannot use any store.
+const LAYERS: &str = "main lib command run report settings cli stores hold nest keeper child signal \
+                      store/local store/redis store claim key net exit clock timing text file proc sys";
+
+/// For a file of src, including comments and tests. The limit for a function is in `clippy.toml`.
+const MAX_LINES: usize = 500;
+
+/// Public items that src does not use, each with the reason to keep it.
+const KEPT_UNUSED: &[&str] = &[
+    "cli/options: .exclusive",           // names the default; accepted so that flock's habits work
+    "hold/claimant: Claimant::ahead",    // a party's later members; only the simulator has any so far
+    "keeper: .pid()",                    // the keeper's tests kill it
+    "store/redis/script: entry_text",    // the reference for the format that claim.lua writes
+    "store: Limits::Exclusive",          // part of the port; both present stores support any limit
+    "store: Limits::ExclusiveAndShared", // likewise
 ];
 
-/// The most lines in a file of src, with its comments and tests. How long a function may be is in `clippy.toml`.
-const MOST_LINES: usize = 500;
-
-struct Source {
-    /// Its path below the package.
-    path: String,
-    text: String,
-}
-
-impl Source {
-    fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
-        self.text.lines().enumerate().map(|(at, line)| (at + 1, line))
-    }
-
-    /// Its name below `src`, without the ending.
-    fn module(&self) -> Option<&str> {
-        self.path.strip_prefix("src/")?.strip_suffix(".rs")
-    }
-
-    fn is_tests(&self) -> bool {
-        self.path.ends_with("tests.rs")
-    }
-}
-
-fn sources(folder: &str) -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (mut found, mut folders) = (Vec::new(), vec![root.join(folder)]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).unwrap() {
-            let path: PathBuf = entry.unwrap().path();
-            if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|ending| ending == "rs") {
-                let text = fs::read_to_string(&path).unwrap();
-                found.push(Source { path: path.strip_prefix(root).unwrap().to_str().unwrap().to_owned(), text });
-            }
+/// The path (relative to the package) and text of every file at or below these paths.
+fn files(paths: &[&str]) -> Vec<(String, String)> {
+    let mut found = Vec::new();
+    for &path in paths {
+        let full = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+        if let Ok(entries) = fs::read_dir(&full) {
+            let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+            // Editors keep their swap files under hidden names.
+            found.extend(
+                names.filter(|name| !name.starts_with('.')).flat_map(|name| files(&[&format!("{path}/{name}")])),
+            );
+        } else {
+            found.push((path.to_owned(), fs::read_to_string(full).unwrap()));
         }
     }
-    assert!(!found.is_empty());
     found
 }
 
-/// The rules' own examples are not held to them.
-fn all() -> Vec<Source> {
-    let tests = sources("tests").into_iter().filter(|source| !source.path.starts_with("tests/docs/tidy"));
-    sources("src").into_iter().chain(tests).collect()
+fn parse<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<(String, syn::File)> {
+    files.into_iter().map(|(module, text)| (module.to_owned(), syn::parse_file(text).expect(module))).collect()
+}
+
+/// The modules of src (`store/redis/url`), except those that contain only tests.
+fn modules() -> Vec<(String, syn::File)> {
+    let files = files(&["src"]);
+    let modules = files.iter().filter_map(|(path, text)| Some((path["src/".len()..].strip_suffix(".rs")?, &**text)));
+    parse(modules.filter(|(module, _)| !module.ends_with("tests")))
+}
+
+/// A macro's arguments as an expression, because syn does not look inside macros. Empty if they are not Rust syntax.
+fn arguments(call: &syn::Macro) -> syn::Expr {
+    let text = call.tokens.to_string();
+    let commas = text.match_indices(',').filter(|_| call.path.is_ident("matches"));
+    let as_match = commas.map(|(at, _)| format!("match ({}) {{ {} => () }}", &text[..at], &text[at + 1..]));
+    as_match.chain([format!("[{text}]"), "[]".into()]).find_map(|text| syn::parse_str(&text).ok()).unwrap()
+}
+
+fn is_within(module: &str, parent: &str) -> bool {
+    Path::new(module).starts_with(parent)
+}
+
+/// The position in [`LAYERS`] of the longest name that contains the module.
+fn layer(module: &str) -> usize {
+    let layers = LAYERS.split(' ').enumerate().filter(|(_, layer)| is_within(module, layer));
+    layers.max_by_key(|(_, layer)| layer.len()).unwrap_or_else(|| panic!("add {module} to LAYERS")).0
+}
+
+#[track_caller]
+fn assert_none<T: std::fmt::Debug>(offenders: impl IntoIterator<Item = T>) {
+    let offenders = Vec::from_iter(offenders);
+    assert!(offenders.is_empty(), "{offenders:#?}");
+}
+
+#[test]
+fn dependencies_point_down() {
+    assert!(["stores", "store/redis/url", "store/glob", "net/poll"].map(layer).is_sorted_by(|a, b| a < b));
+    assert_none(paths::dependencies(&modules()).iter().flat_map(|(module, used)| {
+        let own = layer(module);
+        used.iter().filter(move |used| layer(used) < own).map(move |used| format!("{module} uses {used}"))
+    }));
+}
+
+#[test]
+fn dependencies_have_no_cycles() {
+    assert_none(paths::cycles(&paths::dependencies(&modules())));
+}
+
+#[test]
+fn src_uses_all_its_public_items() {
+    let mut unused = Items::of(&modules()).unused();
+    unused.sort();
+    assert_eq!(unused, KEPT_UNUSED);
+}
+
+#[test]
+fn no_two_types_share_a_name() {
+    assert_none(Items::of(&modules()).namesakes());
+}
+
+/// A file that no `mod`, `include_str!` or script names would rot unnoticed.
+#[test]
+fn every_file_is_used() {
+    let all = files(&["src", "tests", "benches", ".ci/run"]);
+    let is_used = |path: &str| {
+        let (folder, name) = path.rsplit_once('/').unwrap();
+        let stem = name.strip_suffix(".rs");
+        let is_root = matches!(name, "main.rs" | "lib.rs" | "mod.rs" | "Cargo.toml")
+            || matches!(folder, "tests" | "benches" | ".ci");
+        let parents = [".rs", "/main.rs", "/lib.rs", "/mod.rs"].map(|end| format!("{folder}{end}"));
+        let mut users =
+            all.iter().filter(|(user, _)| if stem.is_some() { parents.contains(user) } else { user != path });
+        let mention = stem.map_or(name.to_owned(), |stem| format!("mod {stem};"));
+        is_root || users.any(|(_, text)| text.lines().any(|line| line.contains(&mention) && !is_comment(line)))
+    };
+    assert_none(all.iter().map(|(path, _)| path).filter(|path| !is_used(path)));
+}
+
+#[test]
+fn the_map_in_lib_rs_names_every_file() {
+    let map = include_str!("../../src/lib.rs");
+    assert_none(modules().iter().map(|(module, _)| format!("`{module}.rs`")).filter(|name| !map.contains(name)));
+}
+
+#[test]
+fn files_stay_short() {
+    let lengths = files(&["src"]).into_iter().map(|(path, text)| (path, text.lines().count()));
+    assert_none(lengths.filter(|(_, lines)| *lines > MAX_LINES));
+}
+
+/// All Rust files but this test's own, which quote what they ban.
+fn sources() -> impl Iterator<Item = (String, String)> {
+    let is_rust = |path: &str| Path::new(path).extension().is_some_and(|end| end == "rs");
+    files(&["src", "tests"]).into_iter().filter(move |(path, _)| is_rust(path) && !path.contains("/tidy"))
 }
 
 fn is_comment(line: &str) -> bool {
     line.trim_start().starts_with("//")
 }
 
-/// The layer of a module such as `store/redis/url`.
-fn layer(module: &str) -> Option<usize> {
-    let is_in = |layer: &str| module == layer || module.strip_prefix(layer).is_some_and(|rest| rest.starts_with('/'));
-    LAYERS.iter().enumerate().filter(|(_, layer)| is_in(layer)).max_by_key(|(_, layer)| layer.len()).map(|(at, _)| at)
-}
-
-/// The files of src with their text, by module.
-fn modules() -> Vec<(String, String)> {
-    let all = sources("src").into_iter().filter(|source| !source.is_tests());
-    all.map(|source| (source.module().unwrap().to_owned(), source.text)).collect()
-}
-
 #[test]
-fn dependencies_point_down() {
-    let mut wrong = Vec::new();
-    for (module, named) in names(&modules()) {
-        let own = layer(&module).unwrap_or_else(|| panic!("{module} stands in no layer; add it to LAYERS"));
-        for name in named {
-            let other = layer(&name).unwrap();
-            // A file below another's folder uses its own layer, or what stands below.
-            if other < own {
-                wrong.push(format!("{module} uses {name}, which stands above it"));
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong:#?}");
-}
-
-#[test]
-fn no_file_leads_back_to_itself() {
-    assert_eq!(circle(&names(&modules())), None);
-}
-
-/// A file that no `mod` names is not compiled, and nobody would notice.
-#[test]
-fn every_file_is_part_of_the_program() {
-    let all = modules();
-    for (module, _) in all.iter().filter(|(module, _)| !matches!(module.as_str(), "main" | "lib")) {
-        let (parent, name) = module.rsplit_once('/').unwrap_or(("lib", module));
-        let text =
-            &all.iter().find(|(module, _)| module == parent).unwrap_or_else(|| panic!("{parent}.rs is missing")).1;
-        assert!(text.contains(&format!("mod {name};")), "{parent}.rs does not name {module}.rs");
-    }
-}
-
-#[test]
-fn layers_are_told_by_the_longest_name() {
-    assert_eq!(layer("store/redis/url").map(|at| LAYERS[at]), Some("store/redis"));
-    assert_eq!((layer("stores").map(|at| LAYERS[at]), layer("nowhere")), (Some("stores"), None));
-}
-
-#[test]
-fn the_map_names_every_file() {
-    let map = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/lib.rs")).unwrap();
-    for source in sources("src").iter().filter(|source| !source.is_tests()) {
-        let name = source.path.strip_prefix("src/").unwrap();
-        assert!(map.contains(&format!("`{name}`")), "{name} is missing in the map in src/lib.rs");
-    }
-}
-
-#[test]
-fn files_stay_short() {
-    for source in sources("src") {
-        let lines = source.text.lines().count();
-        assert!(lines <= MOST_LINES, "{} has {lines} lines; divide it", source.path);
-    }
-}
-
-#[test]
-fn nothing_unfinished_or_unsafe_is_left() {
+fn nothing_is_unfinished_and_only_sys_rs_is_unsafe() {
     let banned = ["dbg!(", "todo!(", "unimplemented!(", "TODO", "FIXME", "XXX", "#[ignore]"];
-    let mut wrong = Vec::new();
-    for source in all() {
-        for (number, line) in source.lines() {
-            for word in banned.iter().filter(|word| line.contains(*word)) {
-                wrong.push(format!("{}:{number}: {word}", source.path));
-            }
+    for (path, text) in sources() {
+        let must_be_safe = path.starts_with("src/") && path != "src/sys.rs";
+        let offenders = text.lines().zip(1..).filter(|(line, _)| {
             let is_unsafe = line.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word == "unsafe");
-            if source.path.starts_with("src/") && source.path != "src/sys.rs" && is_unsafe && !is_comment(line) {
-                wrong.push(format!("{}:{number}: unsafe outside src/sys.rs", source.path));
-            }
-        }
+            banned.iter().any(|word| line.contains(word)) || must_be_safe && is_unsafe && !is_comment(line)
+        });
+        assert_none(offenders.map(|(line, number)| format!("{path}:{number}: {line}")));
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[test]
-fn every_exception_to_a_lint_has_its_reason() {
-    for source in all() {
-        for form in ["#[allow(", "#![allow(", "#[expect(", "#![expect("] {
-            for (at, _) in source.text.match_indices(form) {
-                let attribute = source.text[at..].split(")]").next().unwrap();
-                assert!(attribute.contains("reason = \""), "{}: no reason in {attribute}", source.path);
-            }
+fn every_lint_exception_gives_a_reason() {
+    for (path, text) in sources() {
+        for rest in
+            ["#[allow(", "#![allow(", "#[expect(", "#![expect("].iter().flat_map(|form| text.split(form).skip(1))
+        {
+            let lints = rest.split(")]").next().unwrap();
+            assert!(lints.contains("reason = \""), "{path}: no reason for {lints}");
         }
     }
 }
