@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rlock::claim::{Op, Said};
 use rlock::clock::Boot;
-use rlock::hold::claimant::{Heard, Request};
+use rlock::hold::claimant::Heard;
 use rlock::store::{self, Look, StoreError};
 use rlock::timing;
 
@@ -21,15 +21,6 @@ pub(crate) enum Call {
     Look,
     /// BLPOP on the claim's wake list.
     Listen(Duration),
-}
-
-impl From<Request> for Call {
-    fn from(request: Request) -> Self {
-        match request {
-            Request::Op(op) => Self::Op(op),
-            Request::Look => Self::Look,
-        }
-    }
 }
 
 /// The server's reply.

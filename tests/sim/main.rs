@@ -12,7 +12,7 @@
 //! # What is real
 //!
 //! The server runs `claim.rs`. Each owner runs the real `hold/claimant.rs` and the real decisions of the main thread
-//! (`run/next.rs`, `hold/lease.rs`). All are pure state machines, so a seed runs on one thread in one fixed order.
+//! (`run/supervisor.rs`, `hold/lease.rs`). All are pure, so a seed runs on one thread in one fixed order.
 //!
 //! The rest is modelled: the network; the server's clock, health and wake lists; the connections of `store/redis`
 //! (dialling, round trips, the drop that follows unanswered requests); the event loop; the keeper; the command and its
@@ -68,8 +68,8 @@
 //! | number without the clock floor | `claim.rs` | 172 | tokens grow |
 //! | a reply of "gone" is ignored | `hold.rs` | 163 | dead within the grace |
 //! | restored passes waiters | `claim.rs` | 7 | restored |
-//! | a drop frees before the tree is dead | `next.rs` | 420 | runs, so holds |
-//! | released on the first signal | `next.rs` | 835 | runs, so holds |
+//! | a drop frees before the tree is dead | `supervisor.rs` | 420 | runs, so holds |
+//! | released on the first signal | `supervisor.rs` | 835 | runs, so holds |
 //! | the head of the queue is skipped | `claim.rs` | 121 | no overtaking |
 //!
 //! Two were masked: starting the command on a late grant (the keeper refuses), and `left` for `min(left, ttl)` (the

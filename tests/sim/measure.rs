@@ -77,6 +77,11 @@ fn hours(counts: &Counts) -> f64 {
     seconds(counts.held_ns) / 3600.0
 }
 
+/// Needless losses per 1,000 h.
+fn loss_rate(counts: &Counts) -> f64 {
+    float(counts.late) * 1000.0 / hours(counts)
+}
+
 /// Losing one message in fifty costs no lease of 30 s.
 #[test]
 fn measure_needless_losses() {
@@ -90,9 +95,8 @@ fn measure_needless_losses() {
             let seeds = 5 * more.unwrap_or(1);
             let steady = of(seeds, |seed| Plan::steady(seed, ttl, percent * 10_000));
             let halting = of(seeds, |seed| Plan::halting(seed, ttl, percent * 10_000));
-            let rate = |counts: &Counts| float(counts.late) * 1000.0 / hours(counts);
             let a_minute = float(steady.requests) / hours(&steady) / 60.0;
-            println!("{ttl:2} s, {percent} %, {:7.1}, {:7.1}, {a_minute:5.1}", rate(&steady), rate(&halting));
+            println!("{ttl:2} s, {percent} %, {:7.1}, {:7.1}, {a_minute:5.1}", loss_rate(&steady), loss_rate(&halting));
             if (ttl, percent) == (30, 2) {
                 assert_eq!(steady.late, 0, "leases lost in {:.0} h", hours(&steady));
             }
@@ -128,31 +132,15 @@ fn measure_variant() {
         laws += broken.len();
         counts
     };
-    let losses = [(30, 10), (5, 5), (2, 5)].map(|(ttl, percent)| {
-        let counts = of(5, &|seed| Plan::steady(seed, ttl, percent * 10_000));
-        float(counts.late) * 1000.0 / hours(&counts)
-    });
+    let steady = [(30, 10), (5, 5), (2, 5)].map(|(ttl, lost)| of(5, &|seed| Plan::steady(seed, ttl, lost * 10_000)));
     let halting = of(5, &|seed| Plan::halting(seed, 5, 10_000));
     let crowds = [0, 1, 5].map(|percent| of(4, &|seed| Plan::crowd(seed, percent * 10_000)));
-    let hand_overs = crowds.each_ref().map(|crowd| seconds(crowd.hand_over_ns) * 1000.0 / float(crowd.hand_overs));
-    let paused = of(4, &|seed| Plan::paused_crowd(seed, 10_000));
-    let [_, _, lossy] = &crowds;
-    println!(
-        "VARIANT {:.0} | {:.0} | {:.0} | {:.0} | {:.0} | {:.0} ms | {:.0} ms | {:.0} ms | {:.1} s | {} of {} | {:.0} | {} of {} | {laws} |",
-        losses[0],
-        losses[1],
-        losses[2],
-        float(halting.late) * 1000.0 / hours(&halting),
-        float(halting.requests) / hours(&halting) / 60.0,
-        hand_overs[0],
-        hand_overs[1],
-        hand_overs[2],
-        seconds(lossy.longest_idle),
-        lossy.missed,
-        lossy.commands,
-        float(lossy.requests) / float(lossy.commands),
-        paused.missed,
-        paused.commands,
-    );
+    let (lossy, paused) = (crowds[2], of(4, &|seed| Plan::paused_crowd(seed, 10_000)));
+    let mut row: Vec<_> = steady.iter().chain([&halting]).map(|counts| format!("{:.0}", loss_rate(counts))).collect();
+    row.push(format!("{:.0}", float(halting.requests) / hours(&halting) / 60.0));
+    row.extend(crowds.map(|crowd| format!("{:.0} ms", seconds(crowd.hand_over_ns) * 1000.0 / float(crowd.hand_overs))));
+    row.push(format!("{:.1} s | {} of {}", seconds(lossy.longest_idle), lossy.missed, lossy.commands));
+    row.push(format!("{:.0}", float(lossy.requests) / float(lossy.commands)));
+    println!("VARIANT {} | {} of {} | {laws} |", row.join(" | "), paused.missed, paused.commands);
     assert!(laws == 0 || env_number("RLOCK_MEASURE").is_some(), "{laws} seeds broke a law");
 }

@@ -164,7 +164,8 @@ impl World {
                 }
                 Due::Send(request, by) => {
                     one.waits = Waits::Answer { sent: now };
-                    self.send(owner, request.into(), by, is_up);
+                    let call = if let Request::Op(op) = request { Call::Op(op) } else { Call::Look };
+                    self.send(owner, call, by, is_up);
                 }
                 Due::Listen(until) => {
                     if let Some(time) = one.line.listens_for(until.since(now)).filter(|_| rests.is_none()) {

@@ -24,16 +24,6 @@ pub(crate) enum Kind {
     All,
 }
 
-/// Steps of the store's clock, which the design assumes never happen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ClockFault {
-    None,
-    /// An hour forward, now and then.
-    Step,
-    /// A replica that is ahead by a second takes over.
-    Replica,
-}
-
 /// A fault.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Act {
@@ -97,10 +87,11 @@ impl Plan {
     pub(crate) fn of(seed: u64) -> Self {
         let kinds = [Kind::Quiet, Kind::Lossy, Kind::Stopped, Kind::Server, Kind::Cut, Kind::All];
         let kind = Random::new(seed).pick(&kinds);
-        Self::of_kind(seed, kind, ClockFault::None)
+        Self::of_kind(seed, kind, None)
     }
 
-    pub(crate) fn of_kind(seed: u64, kind: Kind, fault: ClockFault) -> Self {
+    /// With `clock_step`, the store's clock jumps ahead by that much three times.
+    pub(crate) fn of_kind(seed: u64, kind: Kind, clock_step: Option<Time>) -> Self {
         let random = &mut Random::new(seed ^ 0xabcd);
         let keys = 1 + random.index(4);
         let count = if random.one_in(60) { random.between(100, 250) } else { random.between(3, 30) };
@@ -119,13 +110,15 @@ impl Plan {
             plan.owners.push(Self::owner(random, kind, key, limit, ttl, span));
         }
         plan.disturb(random, span);
-        plan.set_clock(random, span, fault);
+        if let Some(ahead) = clock_step {
+            plan.acts.extend((0..3).map(|_| (random.below(span), Act::SetClock { ahead })));
+        }
         plan
     }
 
     /// Twenty owners each hold their own key for an hour, on a lossy network.
     pub(crate) fn steady(seed: u64, ttl_s: u64, lost_ppm: u64) -> Self {
-        let mut plan = Self::of_kind(seed, Kind::Quiet, ClockFault::None);
+        let mut plan = Self::of_kind(seed, Kind::Quiet, None);
         let mut spec = plan.owners[0].clone();
         let ttl = Duration::from_secs(ttl_s);
         let lease = Lease { ttl, grace: timing::grace(ttl), on_lost: OnLost::Terminate };
@@ -298,17 +291,6 @@ impl Plan {
                 let key = random.index(self.keys);
                 self.acts.push((random.below(span + 5 * S), Act::Force { key, now: random.one_in(3) }));
             }
-        }
-    }
-
-    fn set_clock(&mut self, random: &mut Random, span: Time, fault: ClockFault) {
-        let ahead = match fault {
-            ClockFault::None => return,
-            ClockFault::Step => 3600 * S,
-            ClockFault::Replica => S,
-        };
-        for _ in 0..3 {
-            self.acts.push((random.below(span), Act::SetClock { ahead }));
         }
     }
 }

@@ -7,7 +7,7 @@ use kit::env_number;
 use crate::bug::Bug;
 use crate::checker::Counts;
 use crate::clock::{S, seconds};
-use crate::plan::{ClockFault, Kind, Plan};
+use crate::plan::{Kind, Plan};
 use crate::world;
 
 /// The default for `RLOCK_SEEDS`.
@@ -94,11 +94,12 @@ fn the_next_waiter_gets_the_key_in_time_however_many_died() {
 /// DESIGN assumes that the store's clock never steps and that replicas agree with it. The laws must notice otherwise.
 #[test]
 fn a_wrong_clock_breaks_the_laws() {
-    for fault in [ClockFault::Step, ClockFault::Replica] {
-        let (_, broken) = play(0, 100, None, |seed| Plan::of_kind(seed, Kind::Quiet, fault));
-        println!("{fault:?}: {} of 100, the first {:?}", broken.len(), broken.first());
-        assert!(broken.len() > 50, "{fault:?} broke a law in only {} of 100 worlds", broken.len());
-        let worst = first_to_break("the command of", 2000, None, |seed| Plan::of_kind(seed, Kind::All, fault));
-        assert!(worst.is_some(), "{fault:?} never let a command outlive its lease");
+    // The clock is set forward an hour, or a replica that is a second ahead takes over.
+    for (fault, step) in [("step", 3600 * S), ("replica", S)] {
+        let (_, broken) = play(0, 100, None, |seed| Plan::of_kind(seed, Kind::Quiet, Some(step)));
+        println!("{fault}: {} of 100, the first {:?}", broken.len(), broken.first());
+        assert!(broken.len() > 50, "{fault} broke a law in only {} of 100 worlds", broken.len());
+        let worst = first_to_break("the command of", 2000, None, |seed| Plan::of_kind(seed, Kind::All, Some(step)));
+        assert!(worst.is_some(), "{fault} never let a command outlive its lease");
     }
 }
