@@ -239,7 +239,7 @@ fn a_foreign_key_is_removed_only_with_now() {
     server.rlock(&["force-release", "l", "-y", "--now"]).notes(1, "redis-cli ");
     assert_eq!(server.cli(&["EXISTS", "s", "l"]), "2");
     server.rlock(&["force-release", "s", "--now"]).notes(64, "give --yes");
-    server.rlock(&["force-release", "s", "-y", "--now"]).notes(0, "`s` was held by a string");
+    server.rlock(&["force-release", "s", "-y", "--now"]).notes(0, "`s` was held by another program's string");
     assert_eq!(server.cli(&["EXISTS", "s", "l"]), "1");
 }
 
