@@ -29,9 +29,9 @@ pub enum Code {
 pub const TABLE: &[(Code, &str, &str)] = &[
     (Code::Ok, "ran", "done; for `run`, the command ended with 0"),
     (Code::No, "ran", "`inspect`, `ttl`: one of the keys is free; `force-release`: left alone"),
-    (Code::Usage, "config", "usage, or a question that nobody is there to answer"),
+    (Code::Usage, "config", "a usage error, a wait that could never end, or no terminal to confirm on"),
     (Code::Unavailable, "unavailable", "the store is unreachable or failing"),
-    (Code::Software, "failed", "a fault of rlock's own"),
+    (Code::Software, "failed", "an internal error in rlock"),
     (Code::Os, "failed", "the operating system refused something that rlock needs"),
     (Code::CannotCreate, "failed", "the report cannot be opened"),
     (
@@ -42,7 +42,7 @@ pub const TABLE: &[(Code, &str, &str)] = &[
     (Code::Refused, "refused", "refused by the store: login or permission"),
     (Code::Config, "config", "bad configuration, or a store that cannot do what was asked"),
     (Code::Lost, "lost", "the lease was lost; the command was stopped"),
-    (Code::MaxRuntime, "max_runtime", "the command ran as long as --max-runtime allows, and was stopped"),
+    (Code::MaxRuntime, "max_runtime", "--max-runtime expired, and the command was stopped"),
     (Code::CannotRun, "cannot_run", "the command cannot be run"),
     (Code::NotFound, "cannot_run", "the command was not found"),
     (Code::Interrupted, "interrupted", "a signal ended the wait"),

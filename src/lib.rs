@@ -10,35 +10,35 @@
 //!
 //! # The map
 //!
-//! Dependencies point down this list, never up and never between lines of one layer; `tests/docs/tidy.rs` holds it.
+//! Dependencies point down this list, never up and never between lines of one layer; `tests/docs/tidy.rs` enforces it.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `main.rs` | the process: its words, its end |
+//! | `main.rs` | the entry point |
 //! | `lib.rs` | this map; from the command line to an exit |
-//! | `command.rs` | the subcommands that look: `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
+//! | `command.rs` | the other subcommands: `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
 //! | `run.rs` | the main job: `run/setup.rs` prepares it, `run/supervisor.rs` decides in terms of `run/events.rs`, `run/event_loop.rs` acts, `run/account.rs` reports |
-//! | `nest.rs` | a run inside a run |
 //! | `report.rs` | output: `report/notice.rs` lists every line (with `report/incident.rs`, `report/eviction.rs`, `report/phrases.rs`), `report/progress.rs` times those of a wait, `report/voice.rs` writes them, `report/terminal.rs` restores the terminal; `report/view.rs` shows a key, `report/who.rs` a holder; `report/outcome.rs` is `--report` |
-//! | `settings.rs` | what was typed becomes what is meant: `settings/resolve.rs`, `settings/sources.rs`, `settings/duration.rs`, `settings/file.rs`, `settings/password.rs` looks at a password file |
-//! | `cli.rs` | reads the command line, or says what is wrong with it; `cli/options.rs` is what can be typed, and its comments are the help and the man pages |
+//! | `settings.rs` | merges options, environment and config file: `settings/resolve.rs`, `settings/sources.rs`, `settings/duration.rs`, `settings/file.rs`, `settings/password.rs` |
+//! | `cli.rs` | reads the command line, or says what is wrong with it; `cli/options.rs` declares the options, and its comments are the help and the man pages |
 //! | `stores.rs` | THE LIST of stores: which scheme names which, and how it is opened |
-//! | `hold.rs` | a claim, from its first ask to its last word: `hold/claimant.rs` decides what is due (`hold/claimant/asking.rs` until the grant, `hold/claimant/holding.rs` from then on), `hold/party.rs` has several look like one, `hold/pace.rs` is when a claim is renewed, `hold/lease.rs` when the command must be stopped, `hold/store_clock.rs` sees a step of the store's clock; `hold/carrier.rs` is the thread of a store, `hold/words.rs` what is said across |
+//! | `hold.rs` | a claim, from its first ask to its last word: `hold/claimant.rs` decides what is due (`hold/claimant/asking.rs` until the grant, `hold/claimant/holding.rs` from then on), `hold/party.rs` makes several look like one, `hold/pace.rs` schedules renewals, `hold/lease.rs` decides when the command must stop, `hold/store_clock.rs` detects a step of the store's clock; `hold/carrier.rs` is the thread of a store, `hold/words.rs` the messages |
+//! | `nest.rs` | a run inside a run |
 //! | `keeper.rs` | the process between rlock and the command, that ends the tree when rlock cannot; `keeper/serve.rs` is its side |
 //! | `child.rs` | the command: found, started, ended; `child/tree.rs` is everything below it |
-//! | `signal.rs` | signals: their names, those taken, dying of one |
-//! | `store/redis.rs` | one Redis server: `store/redis/url.rs` and `store/redis/login.rs` reach it, `store/redis/wire.rs` speaks with an end to every request, `store/redis/script.rs` and `store/redis/claim.lua` are the rule there, `store/redis/reads.rs` reads keys, `store/redis/look.rs`, `store/redis/list.rs` and `store/redis/foreign.rs` look, `store/redis/watch.rs` watches what other programs hold, `store/redis/errors.rs` says what its errors mean, `store/redis/rights.rs` what a request needs |
-//! | `store/local.rs` | a directory of this host: `store/local/location.rs` names it, `store/local/path.rs` is the way there, `store/local/root.rs` opens it, `store/local/folder.rs` locks a key in it, `store/local/resume.rs` lets a stopped process go on that keeps it locked, `store/local/record.rs` keeps what is known of the key, `store/local/saved.rs` is what that is, `store/local/reading.rs` says what cannot be read, `store/local/host.rs` tells one boot and one clock from another, `store/local/fifo.rs` hears from the kernel who is dead |
+//! | `signal.rs` | signals: naming them, reading them, dying of one |
+//! | `store/redis.rs` | one Redis server: `store/redis/url.rs` and `store/redis/login.rs` reach it, `store/redis/wire.rs` is the protocol, `store/redis/script.rs` and `store/redis/claim.lua` are the rule there, `store/redis/reads.rs` reads keys, `store/redis/look.rs`, `store/redis/list.rs` and `store/redis/foreign.rs` look, `store/redis/watch.rs` watches what other programs hold, `store/redis/errors.rs` classifies errors, `store/redis/rights.rs` names missing permissions |
+//! | `store/local.rs` | a directory of this host: `store/local/location.rs` names it, `store/local/path.rs` walks its path, `store/local/root.rs` opens it, `store/local/folder.rs` locks a key in it, `store/local/resume.rs` resumes a stopped process that has it locked, `store/local/record.rs` is a key's file, `store/local/saved.rs` its content, `store/local/reading.rs` handles damage, `store/local/host.rs` identifies the boot and the clock, `store/local/fifo.rs` detects dead claims and wakes live ones |
+//! | `store.rs` | the port: what is asked of a store; `store/glob.rs` matches the patterns of `list` |
 //! | `net.rs` | waiting with a deadline and a cancel; knows no store: `net/dial.rs` connects, `net/stream.rs` reads and writes, `net/poll.rs` waits, `net/cancel.rs` ends the wait of another thread |
-//! | `store.rs` | the port: what is asked of a store; `store/glob.rs` is the patterns of a list |
 //! | `claim.rs` | THE RULE: who holds a key, and who is next; `claim/entry.rs` is a claim as it is kept, `claim/op.rs` the operations and their answers |
-//! | `key.rs` | what is locked |
-//! | `exit.rs` | the table of exit codes |
-//! | `clock.rs` | time that goes on in suspend |
+//! | `key.rs` | a validated key |
+//! | `exit.rs` | exit codes, errors and outcomes |
+//! | `clock.rs` | a clock that counts suspend |
 //! | `timing.rs` | every constant, with its arithmetic |
 //! | `text.rs` | escaping, cutting, durations for people |
 //! | `file.rs` | reads config and password files without blocking |
-//! | `proc.rs` | what /proc tells of processes |
+//! | `proc.rs` | process state from /proc |
 //! | `sys.rs` | the only `unsafe` |
 
 pub mod child;

@@ -269,16 +269,16 @@ const AFTER_INSPECT: &str =
 const AFTER_RUN: &str = "\
 Exit codes:
   the command's own; if a signal killed the command, rlock dies of the same signal
-  64   usage, or a question that nobody is there to answer
+  64   a usage error, a wait that could never end, or no terminal to confirm on
   69   the store is unreachable or failing
-  70   a fault of rlock's own
+  70   an internal error in rlock
   71   the operating system refused something that rlock needs
   73   the report cannot be opened
   75   busy: not obtained at once or within --wait (-E changes it)
   77   refused by the store: login or permission
   78   bad configuration, or a store that cannot do what was asked
   79   the lease was lost; the command was stopped
-  124  the command ran as long as --max-runtime allows, and was stopped
+  124  --max-runtime expired, and the command was stopped
   126  the command cannot be run
   127  the command was not found
 

@@ -55,7 +55,7 @@ impl Eviction<'_> {
                 if not_renewed { "; it was not renewed before either, so its rlock is probably gone" } else { "" }
             ),
             Self::Interrupted { told: true } => {
-                format!("stopped waiting; the holder of {key} was told to stop all the same")
+                format!("stopped waiting; the holder of {key} has already been told to stop")
             }
             Self::Interrupted { told: false } => {
                 format!("stopped waiting; whether the holder of {key} was told to stop is not known ({hint})")

@@ -137,7 +137,7 @@ impl Redis {
             // A silent server is silent on every connection.
             Err(error) if by.left().is_zero() => Err(error),
             Err(StoreError::Indeterminate(_)) if self.connector.wants_tls(by) => {
-                let what = "wants TLS, which is not offered yet; use one of its plain-text ports";
+                let what = "wants TLS, which is not supported yet; use one of its plain-text ports";
                 Err(StoreError::Config(format!("{} {what}", self.name())))
             }
             Err(error) => match self.recover(by)? {

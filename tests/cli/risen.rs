@@ -59,7 +59,7 @@ fn said(stage: &Stage, parts: &[&str]) {
     assert!(each && lines.len() == parts.len(), "{lines:#?}");
 }
 
-const KEPT: &str = "`job`: the key stays held, and its lease renewed, until what cannot be stopped has ended";
+const KEPT: &str = "`job`: the key stays held, and its lease renewed, until these processes have ended";
 
 #[test]
 fn a_signal_that_cannot_be_forwarded_is_reported_once_with_advice() {

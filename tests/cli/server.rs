@@ -442,7 +442,7 @@ fn a_flapping_store_is_reported_once_a_minute() {
 fn a_wait_that_never_ends_by_itself_says_so_at_once() {
     let stage = Stage::new();
     stage.redis::<()>(&["SET", "job", "x", "PX", "600000"]);
-    let words = "never passes by itself";
+    let words = "never expires";
     let early = stage.run("job", &["-w", "500ms", "--", "true"]).done().code(75).stderr;
     assert_eq!(early.lines().count(), 1, "{early}");
     stage.redis::<()>(&["SET", "job", "x"]);

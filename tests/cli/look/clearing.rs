@@ -281,7 +281,7 @@ fn a_signal_ends_the_wait_and_the_holder_stays_condemned() {
         rest
     };
     let said = signalled(Signal::SIGINT);
-    assert!(said.contains("the holder of `k` was told to stop all the same"), "{said}");
+    assert!(said.contains("the holder of `k` has already been told to stop"), "{said}");
     assert_eq!(server.look("k").condemned, [ID]);
     for plain in [Signal::SIGTERM, Signal::SIGHUP] {
         assert_eq!(signalled(plain), "", "their default action is kept");
