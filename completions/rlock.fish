@@ -34,15 +34,20 @@ complete -c rlock -n "__fish_rlock_needs_command" -s v -l verbose -d 'Also repor
 complete -c rlock -n "__fish_rlock_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_needs_command" -s V -l version -d 'Print version'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "run" -d 'Run a command while holding the lock'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "acquire" -d 'Take a lock and leave it held, for the later steps of a script'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "renew" -d 'Extend the lease of an acquired lock'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "release" -d 'Release an acquired lock'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "inspect" -d 'Show who holds a key and who is waiting for it'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "list" -d 'List the keys that rlock holds or is waiting for'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "ttl" -d 'Print the time left on a key\'s lease'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "force-release" -d 'Take keys away from their holders'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print a shell completion script'
-complete -c rlock -n __rlock_in_options -s k -l key -d 'The key to lock: 1 to 512 bytes of text' -r -f -a "(__rlock_keys)"
-complete -c rlock -n __rlock_in_options -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
+complete -c rlock -n __rlock_in_options -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n __rlock_in_options -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
+complete -c rlock -n __rlock_in_options -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n __rlock_in_options -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
+complete -c rlock -n __rlock_in_options -l label -d 'A note shown next to the holder' -r -f
+complete -c rlock -n __rlock_in_options -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
 complete -c rlock -n __rlock_in_options -l on-lost -d 'What to do when the lease is about to be lost [default: terminate]' -r -f -a "terminate\t'Send --signal, then KILL: the command is dead before anyone else gets the lock'
 kill\t'Send KILL immediately'
 warn\t'Print a warning and let the command continue without the lock'"
@@ -52,7 +57,6 @@ complete -c rlock -n __rlock_in_options -l max-runtime -d 'Stop the command afte
 complete -c rlock -n __rlock_in_options -l hold-at-least -d 'Keep the lock this long after the command starts, even if it exits sooner [default: 0]' -r -f
 complete -c rlock -n __rlock_in_options -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
 complete -c rlock -n __rlock_in_options -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69 [default: 0]' -r
-complete -c rlock -n __rlock_in_options -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n __rlock_in_options -l report -d 'Append the outcome as one line of JSON to a file, or write it to an open descriptor' -r -F
 complete -c rlock -n __rlock_in_options -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n __rlock_in_options -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
@@ -61,12 +65,54 @@ complete -c rlock -n __rlock_in_options -l store-timeout -d 'Exit 69 if the stor
 complete -c rlock -n __rlock_in_options -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n __rlock_in_options -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n __rlock_in_options -s x -l exclusive -d 'Take an exclusive lock (the default)'
+complete -c rlock -n __rlock_in_options -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
+complete -c rlock -n __rlock_in_options -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
 complete -c rlock -n __rlock_in_options -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
+complete -c rlock -n __rlock_in_options -l local-first -d 'Queue on this host first, so that only one of its waiters queues in the store'
 complete -c rlock -n __rlock_in_options -l no-forward -d 'Do not forward signals to the command'
 complete -c rlock -n __rlock_in_options -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n __rlock_in_options -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n __rlock_in_options -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n __rlock_in_options -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l label -d 'A note shown next to the holder' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How to print the claim [default: word]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
+env\t'RLOCK_CLAIM=, RLOCK_KEY= and RLOCK_TOKEN= lines for a CI env file; with several keys the last two are empty'
+sh\t'The same variables as shell commands, for eval'
+json\t'One JSON object'"
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s x -l exclusive -d 'Take an exclusive lock (the default)'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l json -d 'Print one JSON object per line instead of a table'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l ttl -d 'Make the lease last this long from now; it never gets shorter [default: the claim\'s ttl]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one JSON object per line instead of a table'
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l json -d 'Print one JSON object per line instead of a table'
+complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__fish_rlock_using_subcommand release" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -132,7 +178,7 @@ function __rlock_command
                 test "$sub" = run; or return 1
                 string join \n -- $words
                 return 0
-            case --claim --config --conflict-exit-code --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --report --signal --store-timeout --timeout --ttl --url --wait --wait-replicas -E -c -k -w
+            case --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --store-timeout --timeout --ttl --url --wait --wait-replicas -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

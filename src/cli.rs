@@ -1,6 +1,8 @@
 //! Parses the command line into the types of `options.rs`, or explains in one line what is wrong with it.
 
+mod lock;
 mod options;
+mod steps;
 
 use std::ffi::OsString;
 
@@ -9,7 +11,9 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
 use strsim::damerau_levenshtein;
 
+pub use self::lock::LockArgs;
 pub use self::options::{Cli, ForceRelease, Global, OnLostArg, RunArgs, Shell, TaskArgs};
+pub use self::steps::{AcquireArgs, Format};
 use crate::text::quoted;
 
 /// `run` without the other subcommands. Nearly every invocation is a `run`, and building the full parser takes longer
@@ -234,7 +238,7 @@ mod tests {
                 let (name, id, option) = (sub.get_name(), arg.get_id().as_str(), spelling(arg));
                 let rest = match (name, id) {
                     (_, "help" | "version" | "keys" | "url" | "quiet") => continue,
-                    ("run", "shell") => "-k k",
+                    ("run", "shell") | ("acquire", _) => "-k k",
                     ("run", _) => "-k k -- cmd",
                     ("completions", _) => "bash",
                     _ => "k",
@@ -254,8 +258,8 @@ mod tests {
         }
         assert!(count > 40, "{count}");
         assert!(parsed("--ttl 1 list").is_err() && parsed("-v list -v").is_ok());
-        assert_eq!(run("-w 1 -w 2 cmd").wait.unwrap(), "2");
-        assert_eq!((run("-k b x").keys.len(), global("list -q -q").quiet), (2, 2), "these accumulate");
+        assert_eq!(run("-w 1 -w 2 cmd").lock.wait.unwrap(), "2");
+        assert_eq!((run("-k b x").lock.keys.len(), global("list -q -q").quiet), (2, 2), "these accumulate");
     }
 
     #[test]
@@ -305,7 +309,12 @@ mod tests {
                     }
                 }
                 if arg.get_possible_values().is_empty() && best != "-c" {
-                    let advised = format!("rlock {name} {best}=-v {} -- x", if name == "run" { "-kk" } else { "" });
+                    let rest = match name {
+                        "run" => "-kk -- x",
+                        "acquire" => "-kk",
+                        _ => "-- x",
+                    };
+                    let advised = format!("rlock {name} {best}=-v {rest}");
                     let matches = Cli::command().try_get_matches_from(advised.split_whitespace()).expect(&advised);
                     let mut values = matches.subcommand().unwrap().1.get_raw(arg.get_id().as_str()).unwrap();
                     assert_eq!(values.next().unwrap(), "-v", "{advised}");
@@ -328,7 +337,7 @@ mod tests {
         assert_eq!(run("-- -n").command, ["-n"]);
         assert_eq!(run("-- cmd -- x").command, ["cmd", "--", "x"]);
         assert_eq!(run("-- -- x").command, ["--", "x"]);
-        assert!(!run("cmd -n").nonblock);
+        assert!(!run("cmd -n").lock.nonblock);
         let task = |first, second| parse(["rlock", "run", "-k", "k", first, second]).unwrap().task;
         assert!(matches!(task("cmd", ""), TaskArgs::Run(run) if run.command == ["cmd", ""]));
         assert!(matches!(task("-c", "a; b"), TaskArgs::Run(run) if run.shell == Some("a; b".into())));
@@ -349,11 +358,11 @@ mod tests {
 
     #[test]
     fn flocks_options_work_or_get_a_hint() {
-        assert!(run("--nb x").nonblock && run("--nonblock x").nonblock && run("-n x").nonblock);
-        assert_eq!(["--timeout 3 x", "-w3 x"].map(|line| run(line).wait.unwrap()), ["3", "3"]);
-        assert!(run("-e x").exclusive && run("-x x").exclusive);
-        assert_eq!(run("-E 0 x").conflict_exit_code.unwrap(), "0");
-        for option in ["-s", "--shared", "-u", "--unlock", "-o", "--close", "-F", "--no-fork"] {
+        assert!(run("--nb x").lock.nonblock && run("--nonblock x").lock.nonblock && run("-n x").lock.nonblock);
+        assert_eq!(["--timeout 3 x", "-w3 x"].map(|line| run(line).lock.wait.unwrap()), ["3", "3"]);
+        assert!(run("-e x").lock.exclusive && run("-x x").lock.exclusive);
+        assert_eq!(run("-E 0 x").lock.conflict_exit_code.unwrap(), "0");
+        for option in ["-u", "--unlock", "-o", "--close", "-F", "--no-fork"] {
             for line in [usage(&format!("run -k k {option} x")), usage(&format!("{option} /lock x"))] {
                 assert!(line.starts_with(&format!("{option} is a flock option: ")), "{line}");
                 assert!(line.ends_with("; try: rlock run --help"), "{line}");

@@ -1,4 +1,4 @@
-//! The subcommands other than `run`.
+//! The subcommands other than `run` and `acquire`.
 //!
 //! They have nothing to clean up, so signals keep their default action, even while blocked on a pager or a prompt.
 //! SIGINT is caught only by `force-release`, to report the state it leaves behind, and by `list`, to erase its progress.
@@ -8,4 +8,6 @@ pub mod completions;
 pub mod force_release;
 pub mod inspect;
 pub mod list;
+pub mod release;
+pub mod renew;
 pub mod ttl;

@@ -1,8 +1,10 @@
-//! A claim from its first ask to its last word. Everything here is a pure state machine, except `carrier.rs`, the
-//! thread that performs the requests on a store.
+//! A claim from its first ask to its last word. The decisions are pure state machines; `carrier.rs` and `handle.rs`
+//! carry them out on the stores, and `gate.rs` is the lock file that adopters share with an owner.
 
-pub(crate) mod carrier;
+mod carrier;
 pub mod claimant;
+pub mod gate;
+pub(crate) mod handle;
 pub mod lease;
 mod pace;
 pub mod party;

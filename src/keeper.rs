@@ -9,6 +9,7 @@
 
 mod serve;
 
+use std::ffi::CStr;
 use std::fs;
 use std::io;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
@@ -40,6 +41,9 @@ pub struct Instants {
     /// When KILL is due.
     pub kill_at: Boot,
 }
+
+/// The keeper's name in `ps`, by which a nested rlock recognises the runs around it.
+pub const NAME: &CStr = c"rlock-keeper";
 
 /// How long a new keeper may take to become ready, in milliseconds.
 const READY_WITHIN_MS: u16 = 5000;

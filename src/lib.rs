@@ -16,13 +16,13 @@
 //! |---|---|
 //! | `main.rs` | the entry point |
 //! | `lib.rs` | this map; from the command line to an exit |
-//! | `command.rs` | the other subcommands: `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
-//! | `run.rs` | the main job: `run/setup.rs` prepares it, `run/supervisor.rs` decides in terms of `run/events.rs`, `run/event_loop.rs` acts, `run/account.rs` reports |
-//! | `report.rs` | output: `report/notice.rs` lists every line (with `report/incident.rs`, `report/eviction.rs`, `report/phrases.rs`), `report/progress.rs` times those of a wait, `report/voice.rs` writes them, `report/terminal.rs` restores the terminal; `report/view.rs` shows a key, `report/who.rs` a holder; `report/outcome.rs` is `--report` |
+//! | `command.rs` | the other subcommands: `command/renew.rs`, `command/release.rs`, `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
+//! | `run.rs` | the main job: `run/setup.rs` prepares it, `run/supervisor.rs` decides in terms of `run/events.rs` and `run/supervisor/stage.rs`, `run/event_loop.rs` acts, `run/account.rs` reports, `run/claims.rs` ties its claims to those around it; `run/acquire.rs` stops at the grant |
+//! | `report.rs` | output: `report/notice.rs` lists every line (with `report/incident.rs`, `report/eviction.rs`, `report/nesting.rs`, `report/phrases.rs`), `report/progress.rs` times those of a wait, `report/voice.rs` writes them, `report/terminal.rs` restores the terminal; `report/view.rs` shows a key, `report/who.rs` a holder; `report/outcome.rs` is `--report` |
 //! | `settings.rs` | merges options, environment and config file: `settings/resolve.rs`, `settings/sources.rs`, `settings/duration.rs`, `settings/file.rs`, `settings/password.rs` |
-//! | `cli.rs` | reads the command line, or says what is wrong with it; `cli/options.rs` declares the options, and its comments are the help and the man pages |
+//! | `cli.rs` | reads the command line, or says what is wrong with it; `cli/options.rs` (with `cli/lock.rs`, `cli/steps.rs`) declares the options, and its comments are the help and the man pages |
 //! | `stores.rs` | THE LIST of stores: which scheme names which, and how it is opened |
-//! | `hold.rs` | a claim, from its first ask to its last word: `hold/claimant.rs` decides what is due (`hold/claimant/asking.rs` until the grant, `hold/claimant/holding.rs` from then on), `hold/party.rs` makes several look like one, `hold/pace.rs` schedules renewals, `hold/lease.rs` decides when the command must stop, `hold/store_clock.rs` detects a step of the store's clock; `hold/carrier.rs` is the thread of a store, `hold/words.rs` the messages |
+//! | `hold.rs` | a claim, from its first ask to its last word: `hold/claimant.rs` decides what is due (`hold/claimant/adopting.rs`, `hold/claimant/asking.rs` until the grant, `hold/claimant/holding.rs` from then on), `hold/party.rs` makes several look like one, `hold/pace.rs` schedules renewals, `hold/lease.rs` decides when the command must stop, `hold/store_clock.rs` detects a step of the store's clock; `hold/carrier.rs` is the thread of a store, `hold/gate.rs` the adopters' lock file, `hold/handle.rs` the main thread's side, `hold/words.rs` the messages |
 //! | `nest.rs` | a run inside a run |
 //! | `keeper.rs` | the process between rlock and the command, that ends the tree when rlock cannot; `keeper/serve.rs` is its side |
 //! | `child.rs` | the command: found, started, ended; `child/tree.rs` is everything below it |
@@ -100,6 +100,9 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
     let (settings, task) = Settings::read(cli)?;
     match task {
         Task::Run(run) => run::run(&settings, &run),
+        Task::Acquire(run, format) => run::acquire(&settings, &run, format),
+        Task::Renew(claims, ttl) => command::renew::renew(&settings, &claims, ttl),
+        Task::Release(claims) => command::release::release(&settings, &claims),
         Task::Inspect(keys) => command::inspect::inspect(&settings, &keys),
         Task::List(pattern) => command::list::list(&settings, pattern.as_deref()),
         Task::Ttl { keys, ms } => command::ttl::ttl(&settings, &keys, ms),

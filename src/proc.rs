@@ -6,6 +6,9 @@ use std::{fs, io};
 
 use nix::unistd::{Pid, getpid};
 
+/// The file with a random id for this boot of this host.
+pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
 /// The fields of /proc/PID/stat that rlock uses.
 pub(crate) struct Stat {
     /// The kernel's name for the process.

@@ -4,6 +4,7 @@
 
 mod eviction;
 mod incident;
+mod nesting;
 mod notice;
 mod outcome;
 mod phrases;
@@ -22,8 +23,9 @@ use crate::exit::{Code, Error};
 
 pub use eviction::Eviction;
 pub use incident::Incident;
+pub use nesting::{Deadlock, Detached};
 pub use notice::{Level, Notice};
-pub use outcome::{Report, ReportFile};
+pub use outcome::{ClaimView, Report, ReportFile};
 pub use phrases::{and_more, inspect_hint, ticked};
 pub use progress::WaitProgress;
 pub use terminal::Terminal;
@@ -32,7 +34,10 @@ pub use voice::Voice;
 pub use who::Who;
 
 /// Runs `work`, which may block for ever, on a thread that is abandoned after `limit`.
-fn within<T: Send + 'static>(limit: Duration, work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+pub fn within<T: Send + 'static>(
+    limit: Duration,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     let (done, result) = channel();
     Builder::new().spawn(move || done.send(work()).is_ok())?;
     result.recv_timeout(limit).map_err(|_| ErrorKind::TimedOut)?

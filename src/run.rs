@@ -4,6 +4,8 @@
 //! deadline and so never talks to a store, writes to a pipe that could be full, or looks up a name.
 
 mod account;
+mod acquire;
+mod claims;
 mod event_loop;
 mod setup;
 // Public for the simulator.
@@ -21,6 +23,7 @@ use crate::settings::{RunSettings, Settings};
 use crate::store::Store;
 
 use account::Account;
+pub use acquire::acquire;
 use event_loop::EventLoop;
 
 /// How long a blocked stderr may delay the exit.
@@ -41,11 +44,12 @@ pub fn run_on(
     let file = run.report.as_ref().map(ReportFile::open).transpose()?;
     let mut account = Account::new(settings, run);
     let exit = setup::start(&mut account, open).and_then(|parts| EventLoop::new(&mut account, parts).run());
+    account.claims.clean_up();
     if let Some(file) = file {
         let report = &mut account.report;
         if let Some(error) = exit.as_ref().err().and_then(anyhow::Error::downcast_ref::<Error>) {
             (report.outcome, report.code, report.why) = (error.code, error.code.number(), Some(error.to_string()));
-            report.who = Who::here(&run.command, run.label.as_deref());
+            report.who = Who::here(run);
         }
         if let Err(error) = file.write(report) {
             account.voice.say(&Notice::ReportNotWritten(&error));

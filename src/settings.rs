@@ -12,11 +12,12 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::claim::ClaimId;
-use crate::cli::Cli;
+use crate::claim::{ClaimId, Limit};
+use crate::cli::{Cli, Format};
 use crate::exit::Error;
 use crate::hold::lease::OnLost;
 use crate::key::Key;
+use crate::nest::Nest;
 use crate::net::cancel::Cancel;
 use crate::store::{Options, Store};
 use crate::stores::Url;
@@ -72,6 +73,12 @@ pub struct Output {
 pub enum Task {
     /// Run a command under the lock.
     Run(Box<RunSettings>),
+    /// Take the lock, print the claim in this format, and leave it held.
+    Acquire(Box<RunSettings>, Format),
+    /// Renew these claims, for this long or for their own ttl.
+    Renew(Nest, Option<Duration>),
+    /// Release these claims.
+    Release(Nest),
     /// Show these keys.
     Inspect(Vec<Key>),
     /// List the keys that match the glob, or all keys.
@@ -87,11 +94,17 @@ pub enum Task {
     ForceRelease(ForceReleaseSettings),
 }
 
-/// The settings of `run`.
+/// The settings of `run` and `acquire`.
 #[derive(Clone, Debug)]
 pub struct RunSettings {
-    /// The key to lock.
-    pub key: Key,
+    /// The keys to lock: at least one, sorted and distinct.
+    pub keys: Vec<Key>,
+    /// How many may hold each key at once.
+    pub limit: Limit,
+    /// Whether each key is taken in the user's local store first.
+    pub local_first: bool,
+    /// Whether claims held around this process are adopted.
+    pub reenter: bool,
     /// The length of the lease.
     pub ttl: Duration,
     /// How long to wait for the lock: zero for not at all, `None` for no limit.
@@ -116,8 +129,8 @@ pub struct RunSettings {
     pub report: Option<ReportTarget>,
     /// Whether signals are forwarded to the command.
     pub forward: bool,
-    /// The command.
-    pub command: Command,
+    /// The command; `None` for `acquire`.
+    pub command: Option<Command>,
 }
 
 /// Where the report goes.

@@ -28,6 +28,7 @@ pub const LONGEST_RECORD: usize = 1024;
 
 /// What a store can do.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent capabilities")]
 pub struct Can {
     /// The shortest lease.
     pub least_ttl: Duration,
@@ -41,6 +42,8 @@ pub struct Can {
     pub detached: bool,
     /// Whether `--wait-replicas` works.
     pub replicas: bool,
+    /// Whether its locks exclude other hosts.
+    pub other_hosts: bool,
 }
 
 /// The kinds of lock that a store supports.
@@ -93,7 +96,7 @@ impl Can {
                 format!("a store without leases over {}; give a shorter --ttl", short(self.greatest_ttl))
             }
             () if detached && !self.detached => {
-                "a store whose claims end with their process; leave --hold-at-least out".into()
+                "a store whose claims end with their process; use `run` without --hold-at-least".into()
             }
             () if replicas > 0 && !self.replicas => "a store without replicas; leave --wait-replicas out".into(),
             () => return None,
@@ -307,7 +310,7 @@ pub trait Store: Send {
     /// The name for messages and reports, without secrets.
     fn name(&self) -> String;
 
-    /// The store's capabilities. Only [`crate::stores::check`] reads them.
+    /// The store's capabilities. Only [`crate::stores`] reads them.
     fn can(&self) -> Can;
 
     /// The state of the connection.
@@ -338,6 +341,11 @@ pub trait Store: Send {
         None
     }
 
+    /// Like [`Self::enrol`], for an adopter of a claim that another process has enrolled.
+    fn join(&mut self, _id: ClaimId) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
     /// The longest that a waiter at `position` sleeps between asks; `lapse` is the time until the next lease expires.
     fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
         timing::rest(position, lapse)
@@ -362,6 +370,7 @@ mod tests {
             condemn: false,
             detached: false,
             replicas: false,
+            other_hosts: true,
         };
         let claim = |limit, secs, detached, replicas| {
             let ttl = Duration::from_secs(secs);

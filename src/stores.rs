@@ -70,6 +70,11 @@ pub fn check(store: &dyn Store, wanted: Wanted) -> Result<(), Error> {
     refusal.map_or(Ok(()), |why| Err(Code::Config.error(format!("{}: {why}", store.name()))))
 }
 
+/// The store that `--local-first` puts in front of `store`; `None` if that serves only this host anyway.
+pub fn first_level(store: &dyn Store) -> Option<Url> {
+    store.can().other_hosts.then(|| Url::local().0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -72,6 +72,9 @@ pub const LONGEST_WAITERS_TRY: Duration = WINDOW;
 /// The pause after a failed try. It doubles up to the timeout of a try.
 pub const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
+/// How often an owner checks whether its adopters have ended: one system call per key, and at most this much idle time.
+pub const LINGER: Duration = Duration::from_millis(25);
+
 /// The pause or timeout to use after `last`: twice as long, at most `longest`.
 pub fn backoff(last: Duration, longest: Duration) -> Duration {
     last.saturating_mul(2).min(longest)

@@ -75,6 +75,12 @@ impl Limit {
         self == Self::EXCLUSIVE
     }
 
+    /// The limit that admits fewer holders.
+    #[must_use]
+    pub fn stricter(self, other: Self) -> Self {
+        Self(self.0.into_iter().chain(other.0).min())
+    }
+
     pub(super) fn allows(self, holders: usize) -> bool {
         self.0.is_none_or(|most| holders <= most.get() as usize)
     }

@@ -13,6 +13,9 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum, ValueHint};
 
+use super::lock::LockArgs;
+use super::steps::{AcquireArgs, ReleaseArgs, RenewArgs};
+
 /// Run a command while holding a lock that other hosts respect.
 ///
 /// rlock acquires a lock in a store (a Redis server, or a directory on this host), runs a command, and releases the
@@ -48,8 +51,10 @@ pub struct Global {
     /// The config file [default: /etc/rlock/config.toml]
     ///
     /// A TOML file (for example `url = "redis://db1"`) with defaults for these long options: conflict-exit-code,
-    /// hold-at-least, jitter, json, kill-after, label, max-runtime, no-forward, nonblock, on-lost, password-file, quiet,
-    /// report, signal, store-timeout, ttl, url, verbose, wait, wait-replicas. Options of `run` apply only to `run`. The
+    /// hold-at-least, jitter, json, kill-after, label, local-first, max-runtime, no-forward, no-reenter,
+    /// nonblock, on-lost, password-file, quiet,
+    /// report, signal, store-timeout, ttl, url, verbose, wait, wait-replicas. Options of `run` apply only to `run`, but
+    /// `acquire` takes label, no-reenter, nonblock, ttl, wait and wait-replicas too. The
     /// command line overrides the environment, which overrides the file. There is no per-user file, so a manual run uses
     /// the same store as cron.
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath, env = "RLOCK_CONFIG", hide_env_values = true)]
@@ -81,12 +86,27 @@ pub enum TaskArgs {
     ///
     /// Waits for the lock unless -n is given, runs the command, and releases the lock. The command keeps its stdin, stdout,
     /// stderr, terminal and exit code. Its environment gains RLOCK_KEY, RLOCK_CLAIM and RLOCK_TOKEN (a fencing token: it
-    /// only increases for a key, so a resource can reject an older one).
+    /// only increases for a key, so a resource can reject an older one). With several keys, RLOCK_KEY and RLOCK_TOKEN
+    /// have one line per key, in sorted order.
+    ///
+    /// A run inside another run's command, on the same key, adopts the outer claim with its ttl and starts at once. The
+    /// key stays held until the last adopter has ended. An adopter never releases, so --hold-at-least has no effect on it.
     ///
     /// If rlock is killed, a helper process, the keeper, kills the command. If both are killed, the kernel kills the
     /// command's first process (unless it has changed user) but none of its descendants. They all die with rlock if it is
     /// the main process of a systemd service, or PID 1: in a container, or under `unshare --pid --fork --mount-proc rlock run`.
     Run(Box<RunArgs>),
+    /// Take a lock and leave it held, for the later steps of a script.
+    ///
+    /// Prints the claim, which `renew` and `release` take. Nothing stops your steps if the lease expires; for that, put the
+    /// claim in RLOCK_CLAIM and wrap each step in `rlock run` on the same key, which adopts and renews it.
+    Acquire(AcquireArgs),
+    /// Extend the lease of an acquired lock.
+    Renew(RenewArgs),
+    /// Release an acquired lock.
+    ///
+    /// Waits until every run that has adopted the claim has ended. Releasing twice is harmless.
+    Release(ReleaseArgs),
     /// Show who holds a key and who is waiting for it.
     ///
     /// Exits 1 if any of the keys is free. Also describes locks held by other programs.
@@ -134,9 +154,9 @@ pub enum TaskArgs {
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_RUN, override_usage = "rlock run [OPTIONS] -k <KEY> [--] <COMMAND>...\n       rlock run [OPTIONS] -k <KEY> -c <STRING>")]
 pub struct RunArgs {
-    /// The key to lock: 1 to 512 bytes of text
-    #[arg(short, long = "key", value_name = "KEY", required = true, value_hint = ValueHint::Other)]
-    pub keys: Vec<OsString>,
+    /// Which lock to take.
+    #[command(flatten)]
+    pub lock: LockArgs,
     /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
     ///
     /// rlock renews the lease every third of the ttl. The ttl bounds how long others wait if this host dies, and how long
@@ -145,18 +165,6 @@ pub struct RunArgs {
     /// need 30s. Beyond that, some may still be alive when the lease expires.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
-    /// Do not wait: exit 75 if the lock is held
-    #[arg(short, long, visible_alias = "nb", conflicts_with = "wait")]
-    pub nonblock: bool,
-    /// Wait at most this long for the lock, then exit 75 [default: forever]
-    #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, visible_alias = "timeout")]
-    pub wait: Option<String>,
-    /// Take an exclusive lock (the default)
-    #[arg(short = 'x', long, short_alias = 'e')]
-    pub exclusive: bool,
-    /// The exit code when the lock is busy [default: 75]
-    #[arg(short = 'E', long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
-    pub conflict_exit_code: Option<String>,
     /// Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0
     #[arg(long, conflicts_with_all = ["wait", "conflict_exit_code"])]
     pub skip: bool,
@@ -190,9 +198,12 @@ pub struct RunArgs {
     /// before the lease expires. This makes losing a lock in a failover less likely, but not impossible.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub wait_replicas: Option<String>,
-    /// A note shown next to the holder
-    #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
-    pub label: Option<OsString>,
+    /// Queue on this host first, so that only one of its waiters queues in the store
+    ///
+    /// Takes each key in the user's `local:` store before the configured one. Waiters on a host keep their order, and
+    /// hosts take turns. Has no effect if the configured store is local.
+    #[arg(long)]
+    pub local_first: bool,
     /// Append the outcome as one line of JSON to a file, or write it to an open descriptor
     #[arg(long, value_name = "FILE|fd:N", value_hint = ValueHint::FilePath)]
     pub report: Option<OsString>,
@@ -301,7 +312,6 @@ Examples:
 /// Advice for a flock(1) option that rlock lacks.
 pub(super) fn flock_hint(option: &str) -> Option<&'static str> {
     Some(match option {
-        "-s" | "--shared" => "shared locks are not supported yet",
         "-u" | "--unlock" => "the lock is released when the command exits, or earlier by rlock force-release KEY",
         "-o" | "--close" => "omit it, the command never inherits the lock",
         "-F" | "--no-fork" => "omit it, rlock must keep running to renew and release the lock",

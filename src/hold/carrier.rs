@@ -1,15 +1,12 @@
 //! The thread of one store. It sends, listens and sleeps for its claimants, so that the main thread, which owns the
 //! deadline, never waits for a store.
 
-use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread;
 use std::time::Duration;
 
 use super::claimant::{Claimant, Due, Heard, Request};
-use super::party::{Party, Wants};
 use super::words::{News, Order};
 use crate::claim::{ClaimId, Op};
 use crate::clock::Boot;
@@ -29,117 +26,54 @@ struct Carrier {
     last: usize,
     cancel: Cancel,
     orders: Receiver<(usize, Order)>,
-    news: Sender<(usize, News)>,
-    notifier: Notifier,
+    outbox: Outbox,
 }
 
-/// The main thread's side of the carrier.
-pub(crate) struct Handle {
-    orders: Sender<(usize, Order)>,
-    news: Receiver<(usize, News)>,
-    notifier: Cancel,
-    cancel: Cancel,
-    party: Party,
-    /// The party's unread news.
-    told: VecDeque<News>,
-    is_over: bool,
+/// The way to the main thread. `None` reports a panic.
+pub(super) struct Outbox {
+    /// The party's number for this carrier's first member.
+    pub(super) first: usize,
+    pub(super) news: Sender<Option<(usize, News)>>,
+    pub(super) notifier: Cancel,
 }
 
-/// Wakes the main thread for each piece of news, and when the carrier ends, even by a panic.
-struct Notifier(Cancel);
+impl Outbox {
+    fn post(&self, news: Option<(usize, News)>) {
+        // A main thread that no longer listens is about to end.
+        let _ = self.news.send(news.map(|(at, news)| (self.first + at, news)));
+        self.notifier.fire();
+    }
+}
 
-impl Drop for Notifier {
+impl Drop for Outbox {
     fn drop(&mut self) {
-        self.0.fire();
+        if thread::panicking() {
+            self.post(None);
+        }
     }
 }
 
-/// Starts the thread that serves the `members` of `party`. `cancel` is the one that `store` was opened with.
-pub(crate) fn start(store: Box<dyn Store>, members: Vec<Member>, cancel: Cancel, party: Party) -> io::Result<Handle> {
-    let notifier = Cancel::new()?;
-    let (order_to, orders) = channel();
-    let (news, news_from) = channel();
-    let (cancel_for, told) = (cancel.clone(), VecDeque::new());
-    let last = members.len() - 1;
-    let mut carrier = Carrier { store, members, last, cancel, orders, news, notifier: Notifier(notifier.clone()) };
+/// Starts the thread and returns the channel for its orders, which it reads when the store's `cancel` fires.
+pub(super) fn start(
+    store: Box<dyn Store>,
+    members: Vec<Member>,
+    cancel: Cancel,
+    outbox: Outbox,
+) -> io::Result<Sender<(usize, Order)>> {
+    let (sender, orders) = channel();
+    let mut carrier = Carrier { store, members, last: 0, cancel, orders, outbox };
     thread::Builder::new().name("renewal".into()).spawn(move || while carrier.turn() {})?;
-    Ok(Handle { orders: order_to, news: news_from, notifier, cancel: cancel_for, party, told, is_over: false })
+    Ok(sender)
 }
-
-impl Handle {
-    /// Gives an order to every member, and interrupts the carrier's current request or wait.
-    pub(crate) fn order(&mut self, order: Order) {
-        let wants = self.party.order(order);
-        self.carry_out(wants);
-    }
-
-    /// Orders every member to leave the queue or release, and waits for that until `by`.
-    pub(crate) fn give_up(&mut self, by: Boot) {
-        self.order(Order::Release { by, keep_until: None });
-        while self.news.recv_timeout(by.left()).is_ok() {}
-    }
-
-    /// The next news, if there is any; an error, once, if the thread ended before its last word.
-    pub(crate) fn next(&mut self) -> Option<Result<News, ThreadGone>> {
-        while !self.is_over {
-            if let Some(news) = self.told.pop_front() {
-                self.is_over = matches!(news, News::NotObtained(_) | News::Released(_));
-                return Some(Ok(news));
-            }
-            match self.news.try_recv() {
-                Ok((member, news)) => {
-                    let wants = self.party.heard(member, news, Boot::now());
-                    self.carry_out(wants);
-                }
-                Err(error) => {
-                    self.is_over = error == TryRecvError::Disconnected;
-                    return self.is_over.then_some(Err(ThreadGone));
-                }
-            }
-        }
-        None
-    }
-
-    fn carry_out(&mut self, wants: Vec<Wants>) {
-        let mut has_ordered = false;
-        for one in wants {
-            match one {
-                Wants::Tell(news) => self.told.push_back(news),
-                Wants::Order(member, order) => {
-                    // If the thread is gone, `next` reports that.
-                    let _ = self.orders.send((member, order));
-                    has_ordered = true;
-                }
-            }
-        }
-        if has_ordered {
-            self.cancel.fire();
-        }
-    }
-
-    /// Resets the descriptor. Call it before reading the news.
-    pub(crate) fn clear(&self) {
-        self.notifier.clear();
-    }
-
-    /// The descriptor that becomes readable when there is news; `None` after the last.
-    pub(crate) fn fd(&self) -> Option<BorrowedFd<'_>> {
-        (!self.is_over).then(|| self.notifier.as_fd())
-    }
-}
-
-/// The thread has ended.
-#[derive(Debug)]
-pub(crate) struct ThreadGone;
 
 impl Carrier {
-    /// Performs one request or one wait, serving the members round-robin. Returns false when all are finished.
+    /// Performs one request or one wait, serving the members round-robin from the last. Returns false when all are finished.
     fn turn(&mut self) -> bool {
         let now = Boot::now();
         let line = self.store.line();
         let (mut send, mut listen, mut until, mut awaits) = (None, Vec::new(), None::<Boot>, false);
         let count = self.members.len();
-        for at in (1..=count).map(|behind| (self.last + behind) % count) {
+        for at in (1..=count).map(|behind| (self.last + count - behind) % count) {
             let rests = match self.members[at].1.next(now, &line) {
                 Due::Send(request, by) => {
                     send = send.or(Some((at, request, by)));
@@ -202,8 +136,7 @@ impl Carrier {
             listeners.iter().map(|at| (&self.members[*at].0, self.members[*at].1.id())).collect();
         let called = self.store.wait(&claims, until);
         if let Some(warning) = self.store.warning() {
-            let _ = self.news.send((listeners[0], News::Warning(warning)));
-            self.notifier.0.fire();
+            self.outbox.post(Some((listeners[0], News::Warning(warning))));
         }
         let now = Boot::now();
         let is_interrupted = matches!(called, Err(StoreError::Cancelled));
@@ -234,6 +167,8 @@ impl Carrier {
         }
         while let Ok((at, one)) = order {
             self.members[at].1.interrupted(Some(one), now);
+            // Restart the round, so that claims are dropped in reverse.
+            self.last = 0;
             order = self.orders.try_recv();
         }
     }
@@ -241,9 +176,7 @@ impl Carrier {
     fn tell(&mut self) {
         for (at, (_, claimant)) in self.members.iter_mut().enumerate() {
             for news in claimant.news() {
-                // A main thread that no longer listens is about to end.
-                let _ = self.news.send((at, news));
-                self.notifier.0.fire();
+                self.outbox.post(Some((at, news)));
             }
         }
     }
@@ -307,12 +240,12 @@ mod tests {
         };
         let (_orders, orders) = channel();
         let (news, heard) = channel();
-        let notifier = Notifier(Cancel::new().unwrap());
+        let outbox = Outbox { first: 0, news, notifier: Cancel::new().unwrap() };
         let (store, members) = (Box::new(Deaf(error, Arc::clone(&sent))), (0..3).map(member).collect());
-        let mut carrier = Carrier { store, members, last: 2, cancel: Cancel::new().unwrap(), orders, news, notifier };
+        let mut carrier = Carrier { store, members, last: 1, cancel: Cancel::new().unwrap(), orders, outbox };
         assert!((0..turns).all(|_| carrier.turn()));
         let mut silences = [0; 3];
-        for (at, news) in heard.try_iter() {
+        for (at, news) in heard.try_iter().flatten() {
             silences[at] += usize::from(matches!(news, News::Silent { .. }));
         }
         (sent.lock().unwrap().clone(), silences)
@@ -327,6 +260,6 @@ mod tests {
     #[test]
     fn each_claim_gets_its_turn() {
         let (sent, _) = after(4, StoreError::Cancelled);
-        assert_eq!(sent, [0, 1, 2, 0].map(ClaimId::from_bits));
+        assert_eq!(sent, [0, 2, 1, 0].map(ClaimId::from_bits));
     }
 }

@@ -3,16 +3,18 @@
 //! [`Claimant::next`] says what is due, [`Claimant::heard`] and [`Claimant::listened`] take the result, and
 //! [`Claimant::interrupted`] takes the main thread's orders. The carrier drives the machine, and so does the simulator.
 
+mod adopting;
 mod asking;
 mod holding;
 
 use std::mem;
 use std::time::Duration;
 
+pub use self::adopting::Adoption;
 use super::lease::Loss;
 use super::pace::Pace;
 use super::store_clock::StoreClock;
-use super::words::{End, News, Order};
+use super::words::{End, News, Order, Release};
 use crate::claim::{Ask, ClaimId, Op, Said};
 use crate::clock::{Boot, ms};
 use crate::store::{Line, Look, Reply, StoreError};
@@ -29,12 +31,6 @@ pub struct Terms {
     pub store_timeout: Duration,
     /// The store's name.
     pub store: String,
-}
-
-impl Terms {
-    fn ttl(&self) -> Duration {
-        Duration::from_millis(self.ask.ttl_ms)
-    }
 }
 
 /// A request to the store, about the claim's key.
@@ -84,7 +80,7 @@ enum Phase {
     /// Earlier members of the party must be granted first.
     Ahead,
     Asking,
-    LookingAtForeign {
+    LookingAtHolders {
         began: Boot,
         then: Then,
     },
@@ -109,9 +105,13 @@ enum Phase {
 
 /// The state of one claim.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Claimant {
     terms: Terms,
+    adoption: Option<Adoption>,
     phase: Phase,
+    /// See [`Order::ListHolders`].
+    lists_holders: bool,
     /// Nothing is due before this instant.
     not_before: Boot,
     /// When listening ends and the next ask is due.
@@ -148,7 +148,9 @@ impl Claimant {
     pub fn new(terms: Terms, began: Boot) -> Self {
         let last = StoreError::Indeterminate(format!("{} did not answer", terms.store));
         Self {
-            pace: Pace::new(terms.ttl(), began),
+            pace: Pace::new(Duration::from_millis(terms.ask.ttl_ms), began),
+            adoption: None,
+            lists_holders: false,
             terms,
             phase: Phase::Asking,
             not_before: began,
@@ -176,9 +178,13 @@ impl Claimant {
         Self { phase: Phase::Ahead, ..Self::new(terms, began) }
     }
 
-    /// The claim's id.
+    /// The id of the adopted claim, or of the claimant's own.
     pub fn id(&self) -> ClaimId {
-        self.terms.ask.id
+        self.adoption.map_or(self.terms.ask.id, |adoption| adoption.id)
+    }
+
+    fn ttl(&self) -> Duration {
+        Duration::from_millis(self.adoption.map_or(self.terms.ask.ttl_ms, |adoption| adoption.ttl_ms))
     }
 
     /// Takes the pending news.
@@ -202,13 +208,20 @@ impl Claimant {
                     self.leave(end, now);
                     return self.next(now, line);
                 }
-                Due::Send(Request::Op(Op::Ask(self.terms.ask.clone())), self.try_ends(now, line))
+                let op = match self.adoption {
+                    Some(adoption) => Op::Renew(self.renewal(adoption.number)),
+                    None => Op::Ask(self.terms.ask.clone()),
+                };
+                Due::Send(Request::Op(op), self.try_ends(now, line))
             }
-            Phase::LookingAtForeign { .. } => Due::Send(Request::Look, self.try_ends(now, line)),
+            Phase::LookingAtHolders { .. } => Due::Send(Request::Look, self.try_ends(now, line)),
             Phase::Leaving { by, .. } => Due::Send(Request::Op(Op::Drop { id, ttl_ms }), *by),
             Phase::Holding { number } => {
                 let number = *number;
                 if now < self.pace.due() {
+                    if self.adoption.is_some_and(|adoption| adoption.has_owner) {
+                        return Due::Rest(self.pace.due());
+                    }
                     // The connection is down, so a wake-up may be lost, and a restarted server may have forgotten the
                     // claim.
                     if !line.is_up {
@@ -247,11 +260,12 @@ impl Claimant {
                 self.has_asked = true;
                 match reply {
                     Ok(Heard::Said(Said::Ask(answer))) => self.answered(sent, now, line, rest, answer),
+                    Ok(Heard::Said(Said::Renew(renewal))) => self.adopted((sent, now), line, renewal),
                     Ok(_) => {}
                     Err(error) => self.not_answered(sent, now, error),
                 }
             }
-            Phase::LookingAtForeign { .. } => self.looked(now, line, reply),
+            Phase::LookingAtHolders { .. } => self.looked(now, line, reply),
             Phase::Leaving { is_repeated, .. } => {
                 // If an order interrupts the drop, send it once more.
                 let is_first = !mem::replace(is_repeated, true);
@@ -313,9 +327,10 @@ impl Claimant {
         };
         self.not_before = now;
         match (&self.phase, order) {
+            (_, Order::ListHolders) => (self.lists_holders, self.listen) = (true, None),
             (Phase::Ahead, Order::Ask) => (self.phase, self.answered) = (Phase::Asking, now),
-            (Phase::Asking | Phase::LookingAtForeign { .. }, Order::Leave) => self.end(End::GivenUp),
-            (Phase::Asking | Phase::LookingAtForeign { .. }, Order::Release { .. }) => {
+            (Phase::Asking | Phase::LookingAtHolders { .. }, Order::Leave) => self.end(End::GivenUp),
+            (Phase::Asking | Phase::LookingAtHolders { .. }, Order::Release { .. }) => {
                 // The interrupted request may have reached the store.
                 self.may_be_queued = self.has_asked;
                 self.leave(End::GivenUp, now);
@@ -324,7 +339,11 @@ impl Claimant {
                 self.phase = Phase::Over;
             }
             (Phase::Holding { .. } | Phase::LookingAtLoss(_) | Phase::Lost, Order::Release { by, keep_until }) => {
-                self.pace = Pace::new(self.terms.ttl(), now);
+                if self.adoption.is_some() {
+                    self.phase = Phase::Over;
+                    return self.news.push(News::Released(Release::Done));
+                }
+                self.pace = Pace::new(self.ttl(), now);
                 self.phase = Phase::Releasing { by, keep_until, may_be_done: false };
             }
             (Phase::Leaving { .. } | Phase::Releasing { .. } | Phase::Over, _) | (_, Order::Ask) => {}

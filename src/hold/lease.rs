@@ -212,6 +212,13 @@ impl Lease {
 }
 
 impl Plan {
+    /// The plan for an adopted claim of another `ttl`. A grace that the user chose stays, as far as that ttl allows.
+    #[must_use]
+    pub fn with_ttl(self, ttl: Duration) -> Self {
+        let grace = if self.grace == timing::grace(self.ttl) { timing::grace(ttl) } else { self.grace };
+        Self { ttl, grace: grace.min(timing::greatest_grace(ttl)), ..self }
+    }
+
     fn deadline(&self, sent: Boot, left: Duration) -> Boot {
         (sent + left.min(self.ttl)).before(timing::margin(self.ttl))
     }

@@ -14,8 +14,8 @@ use crate::timing;
 pub enum Wants {
     /// Give this member an order.
     Order(usize, Order),
-    /// Pass this news to the rest of the run.
-    Tell(News),
+    /// Pass this news, which concerns this member, to the rest of the run.
+    Tell(usize, News),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,33 +23,50 @@ enum Standing {
     /// Not asked for yet.
     Ahead,
     Asking,
-    /// Held; the last answered request was `sent` then and had `left` of the lease.
-    Held {
-        number: u64,
-        sent: Boot,
-        left: Duration,
-    },
+    Held(Grant),
     Lost,
     Over,
+}
+
+/// A member's lease: the last answered request was `sent` then and had `left`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Grant {
+    number: u64,
+    sent: Boot,
+    left: Duration,
+    ttl: Duration,
+}
+
+impl Grant {
+    /// The same deadline as a lease of the shorter `ttl`. Members differ in ttl if some are adopted.
+    fn as_lease_of(self, ttl: Duration) -> Self {
+        let extra_margin = timing::margin(self.ttl).saturating_sub(timing::margin(ttl));
+        let end = (self.sent + self.left.min(self.ttl)).before(extra_margin);
+        let left = end.since(self.sent).min(ttl);
+        Self { sent: end.before(left), left, ttl, ..self }
+    }
 }
 
 /// The state of a set of claims.
 #[derive(Debug)]
 pub struct Party {
     members: Vec<Standing>,
+    /// This many members, from the first, are released only once all others are over.
+    first_level: usize,
     ttl: Duration,
     /// How long a held member's store may be silent while later members wait.
     store_timeout: Duration,
-    /// Why the party gave up.
-    end: Option<End>,
+    /// Why the party gave up, and because of which member.
+    end: Option<(usize, End)>,
     /// The rest of the run was told of the grant.
     is_granted: bool,
     is_lost: bool,
-    /// All members were ordered to give up or release.
+    /// The members were ordered to give up or release.
     is_ordered: bool,
-    release: Release,
+    /// The worst release so far, and whose it was.
+    release: (usize, Release),
     /// Warnings that wait for the grant.
-    kept_back: Vec<News>,
+    kept_back: Vec<Wants>,
 }
 
 impl Party {
@@ -59,135 +76,148 @@ impl Party {
         members[0] = Standing::Asking;
         Self {
             members,
+            first_level: 0,
             ttl,
             store_timeout,
             end: None,
             is_granted: false,
             is_lost: false,
             is_ordered: false,
-            release: Release::Done,
+            release: (0, Release::Done),
             kept_back: Vec::new(),
         }
     }
 
+    /// Marks the first `count` members as those of `--local-first`. They are released last, or the host's next waiter
+    /// would find this run in its way on the server, and `--hold-at-least` does not keep them.
+    #[must_use]
+    pub fn with_first_level(self, count: usize) -> Self {
+        Self { first_level: count, ..self }
+    }
+
+    /// At the grant, each member's number.
+    pub fn numbers(&self) -> Vec<u64> {
+        self.grants().map(|grant| grant.number).collect()
+    }
+
     /// Takes a member's news.
     pub fn heard(&mut self, at: usize, news: News, now: Boot) -> Vec<Wants> {
-        match news {
-            News::Granted { number, sent, left } => {
-                self.members[at] = Standing::Held { number, sent, left };
+        match (news, self.members[at]) {
+            (News::Granted { number, sent, left, ttl }, _) => {
+                self.members[at] = Standing::Held(Grant { number, sent, left, ttl });
                 let next = self.members.iter().position(|one| *one == Standing::Ahead);
-                let Some(next) = next else { return self.starts(at, now) };
+                let Some(next) = next else { return self.start(at, now) };
                 self.members[next] = Standing::Asking;
                 vec![Wants::Order(next, Order::Ask)]
             }
-            News::Renewed { sent, left, restored } => {
-                let Standing::Held { number, .. } = self.members[at] else { return Vec::new() };
-                self.members[at] = Standing::Held { number, sent, left };
-                match self.least() {
-                    Some((_, sent, left)) if self.is_granted => {
-                        vec![Wants::Tell(News::Renewed { sent, left, restored })]
+            (News::Renewed { sent, left, restored }, Standing::Held(grant)) => {
+                self.members[at] = Standing::Held(Grant { sent, left, ..grant });
+                match self.lease() {
+                    Some(Grant { sent, left, .. }) if self.is_granted => {
+                        vec![Wants::Tell(at, News::Renewed { sent, left, restored })]
                     }
-                    _ => self.starts(at, now),
+                    _ => self.start(at, now),
                 }
             }
-            News::NotRenewed(why) if !self.is_granted => {
-                let Standing::Held { sent, .. } = self.members[at] else { return Vec::new() };
-                let after = now.since(sent);
-                let is_silent = after >= self.store_timeout;
-                if is_silent {
-                    self.gives_up(End::Silent { after, last: StoreError::Indeterminate(why) }, now)
-                } else {
-                    Vec::new()
-                }
+            (News::NotRenewed(why), Standing::Held(grant)) if !self.is_granted => {
+                // The store has been silent only since the renewal was due.
+                let after = now.since(grant.sent + timing::renew_every(grant.ttl));
+                let end = End::Silent { after, last: StoreError::Indeterminate(why) };
+                if after >= self.store_timeout { self.give_up(at, end, now) } else { Vec::new() }
             }
-            News::ShortTtl(_) | News::ClockJumped(_) if !self.is_granted => {
-                self.kept_back.push(news);
+            (news @ (News::ShortTtl(_) | News::ClockJumped(_)), _) if !self.is_granted => {
+                self.kept_back.push(Wants::Tell(at, news));
                 Vec::new()
             }
-            News::Lost(..) => {
+            (News::Lost(loss, look), _) => {
                 self.members[at] = Standing::Lost;
                 match (self.is_granted, mem::replace(&mut self.is_lost, true)) {
-                    (true, false) => vec![Wants::Tell(news)],
+                    (true, false) => vec![Wants::Tell(at, News::Lost(loss, look))],
                     (true, true) => Vec::new(),
-                    (false, _) => self.gives_up(End::Removed, now),
+                    (false, _) => self.give_up(at, End::Lost(loss, look), now),
                 }
             }
-            News::NotObtained(end) => {
+            (News::NotObtained(end), _) => {
                 self.members[at] = Standing::Over;
-                self.gives_up(end, now)
+                self.give_up(at, end, now)
             }
-            News::Released(release) => {
+            (News::Released(release), _) => {
                 self.members[at] = Standing::Over;
-                if badness(&release) > badness(&self.release) {
-                    self.release = release;
+                if badness(&release) > badness(&self.release.1) {
+                    self.release = (at, release);
                 }
-                self.is_over().into_iter().collect()
+                self.wind_up(now)
             }
-            other => vec![Wants::Tell(other)],
+            (News::Renewed { .. }, _) => Vec::new(),
+            (other, _) => vec![Wants::Tell(at, other)],
         }
     }
 
-    /// Passes the run's order to every member. After [`Order::Leave`], held members send no more news.
+    /// Passes the run's order to the members, last first. After [`Order::Leave`], held members send no more news.
     pub fn order(&mut self, order: Order) -> Vec<Wants> {
-        let wants = self.orders(order);
-        if order == Order::Leave {
-            let silent = |one: &&mut Standing| matches!(one, Standing::Held { .. } | Standing::Lost);
-            self.members.iter_mut().filter(silent).for_each(|one| *one = Standing::Over);
-        }
-        wants
-    }
-
-    fn orders(&mut self, order: Order) -> Vec<Wants> {
         self.is_ordered = true;
-        self.members.iter_mut().filter(|one| **one == Standing::Ahead).for_each(|one| *one = Standing::Over);
-        // A member that has begun to ask reports its own end.
-        (0..self.members.len()).rev().map(|at| Wants::Order(at, order)).collect()
+        for member in &mut self.members {
+            // A member that has begun to ask reports its own end.
+            if *member == Standing::Ahead || order == Order::Leave && *member != Standing::Asking {
+                *member = Standing::Over;
+            }
+        }
+        if order == Order::Leave || self.is_over_from(self.first_level) {
+            self.first_level = 0;
+        }
+        (self.first_level..self.members.len()).rev().map(|at| Wants::Order(at, order)).collect()
     }
 
     /// Announces the grant if every member holds. The other leases must be as fresh as a single claim's would be, so an
     /// overdue renewal delays the start.
-    fn starts(&mut self, at: usize, now: Boot) -> Vec<Wants> {
-        let is_ready = |(other, one): (usize, &Standing)| match one {
-            Standing::Held { sent, .. } => other == at || now.since(*sent) < timing::renew_every(self.ttl),
-            _ => false,
-        };
-        if self.end.is_some() || !self.members.iter().enumerate().all(is_ready) {
-            return Vec::new();
-        }
+    fn start(&mut self, at: usize, now: Boot) -> Vec<Wants> {
+        let is_fresh = |grant: &Grant| now.since(grant.sent) < timing::renew_every(self.ttl.max(grant.ttl));
+        let is_ready =
+            |(other, one): (usize, &Standing)| matches!(one, Standing::Held(grant) if other == at || is_fresh(grant));
+        let all_ready = self.end.is_none() && self.members.iter().enumerate().all(is_ready);
+        let Some(Grant { number, sent, left, ttl }) = self.lease().filter(|_| all_ready) else { return Vec::new() };
         self.is_granted = true;
-        let granted = self.least().map(|(number, sent, left)| News::Granted { number, sent, left });
-        granted.into_iter().chain(self.kept_back.drain(..)).map(Wants::Tell).collect()
+        self.kept_back.insert(0, Wants::Tell(at, News::Granted { number, sent, left, ttl }));
+        mem::take(&mut self.kept_back)
     }
 
-    /// The first member's number, and the lease that ends first.
-    fn least(&self) -> Option<(u64, Boot, Duration)> {
-        let held = || {
-            self.members.iter().filter_map(|one| match one {
-                Standing::Held { number, sent, left } => Some((*number, *sent, *left)),
-                _ => None,
-            })
-        };
-        let (_, sent, left) = held().min_by_key(|(_, sent, left)| *sent + *left)?;
-        held().next().map(|(number, ..)| (number, sent, left))
+    fn grants(&self) -> impl Iterator<Item = Grant> {
+        self.members.iter().filter_map(|member| if let Standing::Held(grant) = member { Some(*grant) } else { None })
     }
 
-    fn gives_up(&mut self, end: End, now: Boot) -> Vec<Wants> {
-        self.end.get_or_insert(end);
-        let mut wants = if self.is_ordered { Vec::new() } else { self.orders(Order::give_up(now)) };
-        wants.extend(self.is_over());
+    /// The lease that ends first, in terms of the shortest ttl; `None` unless every member holds.
+    fn lease(&self) -> Option<Grant> {
+        let ttl = self.grants().map(|grant| grant.ttl).min().filter(|_| self.grants().count() == self.members.len())?;
+        self.grants().map(|grant| grant.as_lease_of(ttl)).min_by_key(|grant| grant.sent + grant.left)
+    }
+
+    fn give_up(&mut self, at: usize, end: End, now: Boot) -> Vec<Wants> {
+        self.end.get_or_insert((at, end));
+        let mut wants = if self.is_ordered { Vec::new() } else { self.order(Order::give_up(now)) };
+        wants.extend(self.wind_up(now));
         wants
     }
 
-    fn is_over(&mut self) -> Option<Wants> {
-        if self.members.iter().any(|one| *one != Standing::Over) {
-            return None;
+    fn is_over_from(&self, first: usize) -> bool {
+        self.members[first..].iter().all(|member| *member == Standing::Over)
+    }
+
+    /// After a member's last word: releases the first level if its turn has come, or announces the end.
+    fn wind_up(&mut self, now: Boot) -> Vec<Wants> {
+        if !self.is_over_from(self.first_level) {
+            return Vec::new();
         }
-        let release = mem::replace(&mut self.release, Release::Done);
-        Some(Wants::Tell(if self.is_granted {
-            News::Released(release)
-        } else {
-            News::NotObtained(self.end.take().unwrap_or(End::GivenUp))
-        }))
+        if !self.is_over_from(0) {
+            return (0..mem::take(&mut self.first_level))
+                .rev()
+                .map(|at| Wants::Order(at, Order::give_up(now)))
+                .collect();
+        }
+        if self.is_granted {
+            return vec![Wants::Tell(self.release.0, News::Released(self.release.1.clone()))];
+        }
+        let (at, end) = self.end.take().unwrap_or((0, End::GivenUp));
+        vec![Wants::Tell(at, News::NotObtained(end))]
     }
 }
 

@@ -22,6 +22,8 @@ pub enum Order {
     Leave,
     /// Begin to ask: the claims before this one are held.
     Ask,
+    /// Report every holder once: the reply to an ask may list only the first few.
+    ListHolders,
 }
 
 impl Order {
@@ -43,8 +45,10 @@ pub enum News {
     Waiting { position: usize, held: Box<Look> },
     /// The store has given no usable answer `since`; the claimant retries `until`.
     Silent { error: String, since: Boot, until: Boot },
-    /// The request `sent` then was granted with this `number` and `left` of the lease.
-    Granted { number: u64, sent: Boot, left: Duration },
+    /// The request `sent` then was granted with this `number` and `left` of a lease of `ttl`.
+    Granted { number: u64, sent: Boot, left: Duration, ttl: Duration },
+    /// The enclosing claim no longer holds, so the claimant asks for one of its own.
+    NotAdopted,
     /// The ttl is short for a store whose fastest round trip took this long.
     ShortTtl(Duration),
     /// The wait ended without the key.
@@ -70,6 +74,10 @@ pub enum End {
     Busy { held: Box<Look>, waited: Option<Duration> },
     /// Somebody removed this claim from the queue.
     Removed,
+    /// One key of a party was lost during the wait for another.
+    Lost(Loss, Option<Box<Look>>),
+    /// An enclosing claim holds the key and cannot be adopted.
+    HeldAround,
     /// There was no usable answer `after` this long; `last` is the last error.
     Silent { after: Duration, last: StoreError },
     /// An error that no retry can cure.

@@ -365,7 +365,7 @@ impl Serve {
 /// SIGCONT: otherwise nothing would kill the tree if the keeper were stopped together with rlock.
 fn prepare() -> Result<(SignalFd, Timer), Errno> {
     // For `ps`, which would otherwise show rlock's name.
-    let _ = prctl::set_name(c"rlock-keeper");
+    let _ = prctl::set_name(super::NAME);
     prctl::set_child_subreaper(true)?;
     prctl::set_pdeathsig(Signal::SIGCONT)?;
     // Blocked signals stay pending for us to read even if they were ignored at entry.

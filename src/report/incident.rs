@@ -31,6 +31,7 @@ pub enum Incident<'a> {
     KeeperGone { is_spawned: bool },
     ThreadGone { is_held: bool },
     Outlived(&'a [i32]),
+    LeftToAdopter,
     Kept { until_ms: u64 },
     WasNotHeld { keep: bool },
     NotReleased { keep: bool, error: &'a str, left: Duration },
@@ -73,6 +74,9 @@ impl Incident<'_> {
                 "the key stays held, and its lease renewed, until these processes have ended; as a user who may \
                  signal them: kill -9 {}",
                 pids.iter().take(MOST_NAMED).map(ToString::to_string).collect::<Vec<_>>().join(" ")
+            ),
+            Self::LeftToAdopter => format!(
+                "not released: a run outside this command has adopted the claim; the lease expires after it ({hint})"
             ),
             Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),
             Self::WasNotHeld { keep } => {

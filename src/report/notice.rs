@@ -5,9 +5,9 @@ use std::{fmt, io};
 
 use super::eviction::Eviction;
 use super::incident::Incident;
+use super::nesting::{Deadlock, Detached};
 use super::phrases::{MOST_NAMED, and_more, held_by, inspect_hint, is_held, operand, ticked};
 use crate::child::{Survivor, Why};
-use crate::claim::ClaimId;
 use crate::settings::DEFAULT_PATH;
 use crate::store::{Look, StoreError};
 use crate::text::{short, shown};
@@ -42,7 +42,8 @@ pub enum Notice<'a> {
     Queued { key: &'a str, held: &'a Look, position: usize, waited: Duration, is_live: bool },
     WaitSuspended(&'a str),
     Busy { key: &'a str, held: &'a Look, waited: Option<Duration> },
-    SelfDeadlock(&'a str, ClaimId),
+    SelfDeadlock(&'a str, Deadlock),
+    Claim(&'a str, Detached<'a>),
     StoreSilent { error: &'a str, tried: Duration, left: Duration },
     StoreTimedOut { last: &'a StoreError, after: Duration, advice: Option<&'a str> },
     StoreFailed(&'a StoreError),
@@ -62,6 +63,7 @@ impl Notice<'_> {
             Self::Queued { .. }
             | Self::StoreSilent { .. }
             | Self::Run(_, Obtained(_))
+            | Self::Claim(_, Detached::Waiting)
             | Self::ForceRelease(_, Eviction::Waiting { .. }) => Level::Waiting,
             Self::Busy { .. } => Level::Busy,
             _ => Level::Always,
@@ -102,11 +104,8 @@ impl fmt::Display for Notice<'_> {
                 let waited = waited.map(|waited| format!("gave up after {}, ", short(waited))).unwrap_or_default();
                 format!("{}; {waited}not run ({})", is_held(key, held), inspect_hint(key))
             }
-            Self::SelfDeadlock(key, claim) => format!(
-                "{} is held by the rlock around this one (claim {claim}), which waits for it to end; not run: take the \
-                 lock once, outside, or use another key",
-                ticked(key)
-            ),
+            Self::SelfDeadlock(key, why) => format!("{} {}", ticked(key), why.text()),
+            Self::Claim(key, what) => format!("{}: {}", ticked(key), what.text(&inspect_hint(key))),
             Self::StoreSilent { error, tried, left } => {
                 format!("{error}; tried for {}, {} more", short(tried), short(left))
             }
@@ -161,7 +160,7 @@ fn process(survivor: &Survivor) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::claim::{Entry, Limit};
+    use crate::claim::{ClaimId, Entry, Limit};
     use crate::hold::lease::{Loss, OnLost};
     use crate::text::fitted;
 

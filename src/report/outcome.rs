@@ -33,12 +33,16 @@ pub struct Report {
     pub code: u8,
     /// The signal that ended the command or the wait.
     pub signal: Option<i32>,
-    /// The key.
+    /// The key; the first in sorted order if there are several.
     pub key: String,
-    /// This run's claim.
+    /// This run's claim on that key.
     pub claim: Option<ClaimId>,
-    /// The fencing token.
+    /// Its fencing token, if the lock is exclusive.
     pub token: Option<u64>,
+    /// How many may hold at once; 1 is exclusive, 0 shared.
+    pub limit: u32,
+    /// For each key, an object with its key, claim and token, and whether the claim was adopted (adopted).
+    pub claims: Vec<ClaimView>,
     /// The store, without secrets.
     pub store: String,
     /// How long the run waited for the lock.
@@ -66,6 +70,19 @@ pub struct Report {
     pub who: Who,
 }
 
+/// A run's claim on one key.
+#[derive(Clone, Debug, Serialize)]
+pub struct ClaimView {
+    /// The key.
+    pub key: String,
+    /// The claim.
+    pub claim: ClaimId,
+    /// The fencing token, if the lock is exclusive.
+    pub token: Option<u64>,
+    /// Whether the claim is an enclosing one.
+    pub adopted: bool,
+}
+
 impl Report {
     /// The report of a run that has only just begun.
     pub fn new(key: &Key, store: String) -> Self {
@@ -77,6 +94,8 @@ impl Report {
             key: key.to_string(),
             claim: None,
             token: None,
+            limit: 1,
+            claims: Vec::new(),
             store,
             waited_ms: 0,
             held_ms: None,

@@ -1,6 +1,7 @@
 //! Phrases that several lines share.
 
 use super::who::Who;
+use crate::claim::Limit;
 use crate::store::{Foreign, Look};
 use crate::text::{instant, quoted, short, short_ms, shown};
 
@@ -12,6 +13,23 @@ pub(super) const MOST_NAMED: usize = 5;
 /// A key in backticks, escaped and cut.
 pub fn ticked(key: &str) -> String {
     format!("`{}`", shown(key, MOST_SHOWN))
+}
+
+/// `exclusive`, `shared` or `3 permits`.
+pub(super) fn kind(limit: Limit) -> String {
+    match u32::from(limit) {
+        0 | 1 => kind_name(limit).into(),
+        permits => format!("{permits} permits"),
+    }
+}
+
+/// The kind of a lock in JSON.
+pub(super) fn kind_name(limit: Limit) -> &'static str {
+    match u32::from(limit) {
+        0 => "shared",
+        1 => "exclusive",
+        _ => "permits",
+    }
 }
 
 /// ` and 3 more`, or nothing for 0.
@@ -46,12 +64,14 @@ pub(super) fn held_by(held: &Look) -> String {
     let Some(first) = held.holders.first() else {
         return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
     };
-    let (who, more) = (Who::from_members(&first.record).shown(), and_more(held.holders.len() - 1 + held.more));
+    let owner = Who::from_members(&first.record);
+    let (who, more) = (owner.shown(), and_more(held.holders.len() - 1 + held.more));
     let left = short_ms(first.until_ms.saturating_sub(held.now_ms));
-    if !first.process {
+    if !first.process && !owner.acquired {
         return format!("kept until {}, {left} left, after a run of {who} that ended{more}", instant(first.until_ms));
     }
-    format!("held by {who} for {}, lease {left} left{more}", short_ms(held.now_ms.saturating_sub(first.since_ms)))
+    let kind = if first.limit.is_exclusive() { String::new() } else { format!(" ({})", kind(first.limit)) };
+    format!("held by {who} for {}, lease {left} left{more}{kind}", short_ms(held.now_ms.saturating_sub(first.since_ms)))
 }
 
 /// `probably a redis-py lock (string), 21s left`.

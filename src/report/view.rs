@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::Who;
-use super::phrases::{self, MOST_SHOWN, and_more};
-use crate::claim::{ClaimId, Entry};
+use super::phrases::{self, MOST_SHOWN, and_more, kind, kind_name};
+use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
 use crate::store::{Foreign, Look};
 use crate::text::{columns, escape, instant, short_ms, shown, shown_bytes};
@@ -24,6 +24,10 @@ pub struct KeyView {
     pub store: String,
     /// Whether the key has no holder.
     pub free: bool,
+    /// The kind of lock in force: exclusive, shared or permits; null unless rlock holds the key.
+    pub kind: Option<&'static str>,
+    /// The limit in force, which is the strictest of any holder; 0 is no limit.
+    pub limit: Option<u32>,
     /// The last fencing token issued, if known.
     pub token: Option<u64>,
     /// Time until the last lease expires; null if the key is free or never expires.
@@ -48,6 +52,8 @@ pub struct HolderView {
     pub token: Option<u64>,
     /// How many claims may hold at once, this one included; 0 is no limit.
     pub limit: u32,
+    /// The limit as a word: exclusive, shared or permits.
+    pub kind: &'static str,
     /// When the claim was granted.
     pub since_at: String,
     /// Time since the grant.
@@ -76,6 +82,10 @@ pub struct WaiterView {
     pub position: usize,
     /// The claim.
     pub claim: ClaimId,
+    /// The limit that it asks for; 0 is no limit.
+    pub limit: u32,
+    /// The limit as a word: exclusive, shared or permits.
+    pub kind: &'static str,
     /// When the claim joined the queue.
     pub since_at: String,
     /// Time in the queue.
@@ -104,9 +114,9 @@ pub struct ForeignView {
 impl HolderView {
     /// A holder at `now_ms` of the store's clock.
     pub fn new(entry: &Entry, condemned: bool, now_ms: u64) -> Self {
-        let ttl = Duration::from_millis(entry.ttl_ms);
-        // Nothing renews a condemned claim or one without a process.
-        let every = (entry.process && !condemned).then(|| timing::renew_every(ttl));
+        let (ttl, who) = (Duration::from_millis(entry.ttl_ms), Who::from_members(&entry.record));
+        // Nothing renews a condemned claim or one without a process; an acquired one has no schedule.
+        let every = (entry.process && !condemned && !who.acquired).then(|| timing::renew_every(ttl));
         // A grant from the queue lasts only a window until its owner confirms it.
         let renewed_ms = entry.until_ms.saturating_sub(entry.ttl_ms).max(entry.since_ms);
         let since = Duration::from_millis(now_ms.saturating_sub(renewed_ms));
@@ -115,6 +125,7 @@ impl HolderView {
             claim: entry.id,
             token: entry.limit.is_exclusive().then_some(entry.number),
             limit: entry.limit.into(),
+            kind: kind_name(entry.limit),
             since_at: instant(entry.since_ms),
             held_ms: now_ms.saturating_sub(entry.since_ms),
             left_ms: entry.until_ms.saturating_sub(now_ms),
@@ -123,7 +134,7 @@ impl HolderView {
             not_renewed_ms: every.filter(is_late).map(|_| ms(since)),
             condemned,
             process: entry.process,
-            who: Who::from_members(&entry.record),
+            who,
         }
     }
 
@@ -169,16 +180,21 @@ impl KeyView {
             look.holders.iter().map(|entry| HolderView::new(entry, look.condemned.contains(&entry.id), look.now_ms));
         let queue = look.queue.iter().enumerate().map(|(at, entry)| WaiterView {
             position: at + 1,
+            limit: entry.limit.into(),
+            kind: kind_name(entry.limit),
             claim: entry.id,
             since_at: instant(entry.since_ms),
             waited_ms: look.now_ms.saturating_sub(entry.since_ms),
             who: Who::from_members(&entry.record),
         });
+        let limit = look.holders.iter().map(|holder| holder.limit).reduce(Limit::stricter);
         Self {
             v: 1,
             key: key.to_owned(),
             store: store.to_owned(),
             free: look.is_free(),
+            kind: limit.map(kind_name),
+            limit: limit.map(Into::into),
             token: (look.number > 0).then_some(look.number),
             left_ms: left(look).map(ms),
             holders: holders.collect(),
@@ -199,9 +215,16 @@ impl KeyView {
             let whose = self.whose.as_ref().map(|whose| format!("in {}", escape(whose)));
             line("free", &whose.unwrap_or_default());
         }
+        if let Some(limit) = self.limit.map(Limit::of) {
+            let count = if limit.is_exclusive() { String::new() } else { format!(", {} holding", self.holders.len()) };
+            line("kind", &(kind(limit) + &count));
+        }
         for holder in &self.holders {
-            let ended = if holder.process { "" } else { ", a run that ended" };
-            line("held by", &(holder.who.shown() + ended));
+            let ended = if holder.process || holder.who.acquired { "" } else { ", a run that ended" };
+            line("held by", &(holder.who.shown() + &self.other_kind(holder.limit) + ended));
+            if let Some(set) = set(&holder.who) {
+                line("set", &set);
+            }
             line("since", &format!("{} ({})", holder.since_at, short_ms(holder.held_ms)));
             let told = if holder.condemned { "; told to stop" } else { "" };
             let late = holder.late("; ");
@@ -219,12 +242,19 @@ impl KeyView {
         }
         for waiter in &self.queue {
             let name = if waiter.position == 1 { "queue" } else { "" };
-            line(name, &format!("{}. {} waiting {}", waiter.position, waiter.who.shown(), short_ms(waiter.waited_ms)));
+            let (who, kind) = (waiter.who.shown(), self.other_kind(waiter.limit));
+            let set = set(&waiter.who).map(|set| format!(", set {set}")).unwrap_or_default();
+            line(name, &format!("{}. {who} waiting {}{kind}{set}", waiter.position, short_ms(waiter.waited_ms)));
         }
         out.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
     }
 
-    /// A row of `list`: key, holder, held, left, waiters.
+    /// `, shared`, unless that is the kind in force.
+    fn other_kind(&self, limit: u32) -> String {
+        if limit == self.limit.unwrap_or(1) { String::new() } else { format!(", {}", kind(Limit::of(limit))) }
+    }
+
+    /// A row of `list`: key, kind, holder, held, left, waiters.
     pub fn row(&self) -> Vec<String> {
         let (holder, since) = match (&self.holders[..], &self.foreign) {
             ([first, more @ ..], _) => (first.who.shown() + &and_more(more.len()), short_ms(first.held_ms)),
@@ -236,7 +266,18 @@ impl KeyView {
             (None, true) => "-".into(),
             (None, false) => "no end".into(),
         };
-        vec![shown(&self.key, MOST_SHOWN), holder, since, left, self.queue.len().to_string()]
+        let kind = self.limit.map(Limit::of).map_or("-".into(), kind);
+        vec![shown(&self.key, MOST_SHOWN), kind, holder, since, left, self.queue.len().to_string()]
+    }
+}
+
+/// The keys that a claim's owner takes together, if there are several.
+fn set(who: &Who) -> Option<String> {
+    let keys: Vec<String> = who.set.iter().map(|key| shown(key, MOST_SHOWN)).collect();
+    match who.set_size {
+        0 => None,
+        size if keys.is_empty() => Some(format!("{size} keys")),
+        size => Some(keys.join(", ") + &and_more(size.saturating_sub(keys.len()))),
     }
 }
 

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::unistd::{Uid, User, gethostname};
-use serde::Serialize;
+use serde::{Deserialize as _, Serialize};
 use serde_json::{Map, Value};
 
 use super::within;
-use crate::settings::Command;
+use crate::settings::{Command, RunSettings};
 use crate::store::LONGEST_RECORD;
 use crate::text::{cut, shown};
 
@@ -36,17 +36,27 @@ pub struct Who {
     pub cmd: Option<String>,
     /// The text of `--label`.
     pub label: Option<String>,
+    /// Whether `rlock acquire` made the claim.
+    pub acquired: bool,
+    /// The keys that are taken together, as many as the record has room for; empty for a single key.
+    pub set: Vec<String>,
+    /// How many keys are taken together; 0 for a single key.
+    pub set_size: usize,
 }
 
 impl Who {
     /// Describes this process. May start a thread, so call it after the last fork.
-    pub fn here(command: &Command, label: Option<&str>) -> Self {
+    pub fn here(run: &RunSettings) -> Self {
+        let set: Vec<String> = run.keys.iter().filter(|_| run.keys.len() > 1).map(ToString::to_string).collect();
         Self {
             host: gethostname().ok().map(|host| lossy(&host)),
             pid: Some(std::process::id()),
             user: Some(user()),
-            cmd: Some(program(command)),
-            label: label.map(str::to_owned),
+            cmd: Some(run.command.as_ref().map_or("rlock acquire".into(), program)),
+            label: run.label.clone(),
+            acquired: run.command.is_none(),
+            set_size: set.len(),
+            set,
         }
     }
 
@@ -69,7 +79,16 @@ impl Who {
         };
         let text = |name: &str| members.get(name).and_then(Value::as_str).map(str::to_owned);
         let pid = members.get("pid").and_then(Value::as_u64).and_then(|pid| u32::try_from(pid).ok());
-        Self { host: text("host"), pid, user: text("user"), cmd: text("cmd"), label: text("label") }
+        Self {
+            host: text("host"),
+            pid,
+            user: text("user"),
+            cmd: text("cmd"),
+            label: text("label"),
+            acquired: members.get("acquired") == Some(&Value::Bool(true)),
+            set: members.get("set").and_then(|set| Vec::deserialize(set).ok()).unwrap_or_default(),
+            set_size: members.get("set_size").and_then(|size| usize::deserialize(size).ok()).unwrap_or_default(),
+        }
     }
 
     /// For people, escaped and cut: `backup@db1 pid 4121 (pg_dump, nightly)`.
@@ -88,12 +107,21 @@ impl Who {
 
     fn members(&self, most: usize) -> String {
         let text = |text: &Option<String>| text.as_deref().map(|text| cut(text, most).to_owned());
+        // Keys are listed whole or not at all; each also takes two quotes and a comma.
+        let fits = |room: &mut usize, key: &String| {
+            *room = room.checked_sub(key.len() + 3)?;
+            Some(key.clone())
+        };
+        let is_set = self.set_size > 0;
         let parts = [
             ("host", text(&self.host).map(Value::from)),
             ("pid", self.pid.map(Value::from)),
             ("user", text(&self.user).map(Value::from)),
             ("cmd", text(&self.cmd).map(Value::from)),
             ("label", text(&self.label).map(Value::from)),
+            ("acquired", self.acquired.then_some(Value::Bool(true))),
+            ("set", is_set.then(|| self.set.iter().scan(most, fits).collect())),
+            ("set_size", is_set.then(|| self.set_size.into())),
         ];
         let member = |(name, value): (&str, Option<Value>)| value.map(|value| format!("\"{name}\":{value}"));
         parts.into_iter().filter_map(member).collect::<Vec<_>>().join(",")
@@ -143,7 +171,14 @@ mod tests {
 
     fn db1() -> Who {
         let text = |text: &str| Some(text.to_owned());
-        Who { host: text("db1"), pid: Some(4121), user: text("backup"), cmd: text("pg_dump"), label: text("nightly") }
+        Who {
+            host: text("db1"),
+            pid: Some(4121),
+            user: text("backup"),
+            cmd: text("pg_dump"),
+            label: text("nightly"),
+            ..Who::default()
+        }
     }
 
     #[test]
@@ -172,9 +207,8 @@ mod tests {
     #[test]
     fn this_process_is_named_by_its_program_alone() {
         let argv = Command::Argv(["/usr/bin/pg_dump", "--password=hunter2"].map(OsString::from).to_vec());
-        let here = Who::here(&argv, Some("l"));
-        assert_eq!((here.pid, here.cmd.as_deref()), (Some(std::process::id()), Some("pg_dump")));
-        assert!(here.host.is_some_and(|host| !host.is_empty()) && here.user.is_some_and(|user| !user.is_empty()));
+        assert_eq!(program(&argv), "pg_dump");
+        assert!(!user().is_empty());
         assert_eq!(program(&Command::Shell("secret".into())), "sh");
         assert_eq!(program(&Command::Argv(vec!["/".into()])), "/");
     }
@@ -191,7 +225,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_record_fits_and_is_json_whatever_it_holds(host: String, user: String, cmd: String, label in "\\PC{0,2000}", control in "[\\x00-\\x1f\"]{0,1500}") {
-            let who = Who { host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control) };
+            let who = Who { acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control) };
             let members = who.to_members();
             prop_assert!(members.len() <= LONGEST_RECORD);
             let back = Who::from_members(&members);

@@ -1,16 +1,18 @@
 //! What a run says on stderr and records in its report.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::claims::Claims;
 use super::events::Input;
 use crate::child::Survivor;
-use crate::claim::ClaimId;
 use crate::clock::{Boot, ms};
 use crate::exit::{Code, Exit};
+use crate::hold::gate::Charter;
+use crate::hold::handle::Handle;
 use crate::hold::lease::{Lease, Loss, OnLost};
-use crate::hold::words::{End, News, Release};
-use crate::nest::{self, Nest};
-use crate::report::{HolderView, Incident, Notice, Report, Terminal, Voice, WaitProgress, Who};
+use crate::hold::words::{End, News, Order, Release};
+use crate::report::{Deadlock, HolderView, Incident, Notice, Report, Terminal, Voice, WaitProgress, Who};
 use crate::settings::{RunSettings, Settings};
 use crate::store::Look;
 use crate::text::instant;
@@ -19,20 +21,26 @@ use crate::text::instant;
 pub(super) struct Account<'a> {
     pub(super) settings: &'a Settings,
     pub(super) run: &'a RunSettings,
-    pub(super) nest: Nest,
+    pub(super) claims: Claims,
+    /// The member that the latest news concerns; lines name its key.
+    subject: usize,
+    /// The last member that was ordered to list all holders.
+    listed: Option<usize>,
+    /// The ttl in force, which is an adopted claim's own.
+    pub(super) ttl: Duration,
     pub(super) voice: Voice,
     pub(super) report: Report,
     pub(super) progress: WaitProgress,
     /// When the wait for the key began, after any `--jitter`.
     pub(super) began: Boot,
-    granted: Option<Boot>,
+    pub(super) granted: Option<Boot>,
     /// The keeper was told to start the command, which may run from then on.
     is_spawned: bool,
     /// The keeper confirmed the start.
     pub(super) is_started: bool,
     is_closed: bool,
-    /// Why the last renewal failed.
-    renewal_error: Option<String>,
+    /// The members whose last renewal failed, and why.
+    renewal_errors: BTreeMap<usize, String>,
     /// The state of the key when the store reported the lease lost.
     look_at_loss: Option<Box<Look>>,
     /// The terminal as it was before the command.
@@ -48,16 +56,19 @@ impl<'a> Account<'a> {
         Self {
             settings,
             run,
-            nest: Nest::read(std::env::var_os(nest::CLAIM).as_deref()),
+            claims: Claims::new(),
+            subject: 0,
+            listed: None,
+            ttl: run.ttl,
             voice: Voice::new(settings.output),
-            report: Report::new(&run.key, settings.store.url.name()),
+            report: Report { limit: run.limit.into(), ..Report::new(&run.keys[0], settings.store.url.name()) },
             progress: WaitProgress::default(),
             began: Boot::now(),
             granted: None,
             is_spawned: false,
             is_started: false,
             is_closed: false,
-            renewal_error: None,
+            renewal_errors: BTreeMap::new(),
             look_at_loss: None,
             terminal: None,
             to_restore: None,
@@ -66,7 +77,7 @@ impl<'a> Account<'a> {
     }
 
     /// The wait begins after `delay`. May start threads, so call it after the last fork.
-    pub(super) fn begin(&mut self, claim: ClaimId, delay: Duration) {
+    pub(super) fn begin(&mut self, delay: Duration) {
         if let Some(warning) = &self.settings.warning {
             self.voice.say(&Notice::Warning(warning));
         }
@@ -77,12 +88,14 @@ impl<'a> Account<'a> {
             let notice = Notice::Run(self.key(), Incident::Delayed(delay));
             if self.voice.has_terminal() { self.voice.live(&notice) } else { self.voice.say(&notice) }
         }
-        (self.report.claim, self.report.who) = (Some(claim), Who::here(&self.run.command, self.run.label.as_deref()));
+        self.report.who = Who::here(self.run);
+        self.report_claims();
         self.began = Boot::now() + delay;
     }
 
     pub(super) fn key(&self) -> &'a str {
-        self.run.key.as_str()
+        let (keys, subject) = (&self.run.keys, &self.claims.all[self.subject].key);
+        keys[keys.binary_search(subject).unwrap_or_default()].as_str()
     }
 
     pub(super) fn say(&self, incident: Incident<'_>) {
@@ -95,46 +108,58 @@ impl<'a> Account<'a> {
         (self.report.outcome, self.report.why) = (outcome, Some(notice.to_string()));
     }
 
-    /// Takes the carrier's news; returns the part that concerns the supervisor.
-    pub(super) fn hear(&mut self, news: News, lease: Option<&Lease>) -> Option<Input> {
-        let waited = Boot::now().since(self.began);
+    /// Reads the carriers' news up to the next that concerns the supervisor.
+    pub(super) fn next_input(&mut self, carrier: &mut Handle, lease: Option<&Lease>) -> Option<Input> {
+        loop {
+            let Ok((member, news)) = carrier.next()? else { return Some(self.thread_gone()) };
+            self.subject = member;
+            if let Some(input) = self.hear(news, carrier, lease) {
+                return Some(input);
+            }
+        }
+    }
+
+    fn hear(&mut self, news: News, carrier: &mut Handle, lease: Option<&Lease>) -> Option<Input> {
         if self.granted.is_none() {
-            self.report.waited_ms = ms(waited);
+            self.report.waited_ms = ms(Boot::now().since(self.began));
         }
         match news {
+            News::Waiting { held, .. } if self.is_deadlocked(&held) => return Some(Input::SelfDeadlock),
             News::Waiting { position, held } => {
-                if let Some(outer) = held.holders.iter().find(|holder| self.nest.has(holder.id)) {
-                    self.conclude(Code::Usage, &Notice::SelfDeadlock(self.key(), outer.id));
-                    return Some(Input::SelfDeadlock);
+                if held.more > 0 && self.listed.replace(self.subject) != Some(self.subject) && self.claims.is_nested() {
+                    carrier.order_member(self.subject, Order::ListHolders);
                 }
                 self.progress.queued(self.key(), self.began, position, held);
             }
             News::Silent { error, since, until } => self.progress.silent(error, since, until),
-            News::Granted { number, sent, left } => {
-                self.progress.end();
-                (self.report.token, self.granted) = (Some(number), Some(Boot::now()));
-                if self.progress.was_shown() {
-                    self.say(Incident::Obtained(waited));
-                }
+            News::NotAdopted => {
+                self.claims.all[self.subject].outer.take()?.gate.leave();
+                self.report_claims();
+            }
+            News::Granted { sent, left, ttl, .. } => {
+                self.ttl = ttl;
+                self.obtained(carrier.party.numbers());
                 return Some(Input::Granted { sent, left });
             }
             News::NotObtained(end) => return Some(Input::NotObtained(self.not_obtained(&end))),
-            News::ShortTtl(round_trip) => self.voice.say(&Notice::ShortTtl { ttl: self.run.ttl, round_trip }),
+            // Every member on the configured store notices these; one line is enough.
+            News::ShortTtl(_) | News::ClockJumped(_) if self.subject != self.claims.first_level => {}
+            News::ShortTtl(round_trip) => self.voice.say(&Notice::ShortTtl { ttl: self.ttl, round_trip }),
             News::Warning(text) => self.voice.say(&Notice::Warning(&text)),
             News::ClockJumped(ms) => self.say(Incident::ClockJumped { store: &self.report.store, ms }),
             News::Renewed { sent, left, restored } => {
                 self.report.renewals += 1;
-                self.renewal_error = None;
+                self.renewal_errors.remove(&self.subject);
                 if restored {
                     self.say(Incident::Restored);
                 }
                 return Some(Input::Renewed { sent, left });
             }
             // An outage may last hours: report only a change of the error.
-            News::NotRenewed(error) if self.renewal_error.as_ref() == Some(&error) => {}
+            News::NotRenewed(error) if self.renewal_errors.get(&self.subject) == Some(&error) => {}
             News::NotRenewed(error) => {
                 self.say(Incident::NotRenewed(&error));
-                self.renewal_error = Some(error);
+                self.renewal_errors.insert(self.subject, error);
             }
             News::Lost(loss, look) => {
                 self.look_at_loss = look;
@@ -149,11 +174,50 @@ impl<'a> Account<'a> {
         None
     }
 
+    fn report_claims(&mut self) {
+        let claims = self.claims.views(self.run.limit);
+        (self.report.claim, self.report.token) = (Some(claims[0].claim), claims[0].token);
+        self.report.claims = claims;
+    }
+
+    fn obtained(&mut self, numbers: Vec<u64>) {
+        let (run, store, acquired) = (self.run, self.report.store.clone(), self.report.who.acquired);
+        self.claims.granted(numbers, &Charter { store, limit: run.limit, ttl_ms: ms(run.ttl), number: 0, acquired });
+        self.report_claims();
+        self.granted = Some(Boot::now());
+        self.progress.end();
+        if self.progress.was_shown() {
+            self.say(Incident::Obtained(Duration::from_millis(self.report.waited_ms)));
+        }
+    }
+
+    /// Whether one of the holders is waiting for this run to end. Says so once.
+    fn is_deadlocked(&mut self, held: &Look) -> bool {
+        let (key, is_open) =
+            (&self.claims.all[self.subject].key, self.run.reenter && self.report.outcome != Code::Usage);
+        let mut holders = held.holders.iter().filter(|_| is_open);
+        if let Some(why) = holders.find_map(|holder| self.claims.deadlock(key, holder, &self.report.who)) {
+            self.conclude(Code::Usage, &Notice::SelfDeadlock(self.key(), why));
+        }
+        self.report.outcome == Code::Usage
+    }
+
     fn not_obtained(&mut self, end: &End) -> Exit {
         self.progress.end();
         let (code, notice) = match end {
             // The supervisor gave the order and knows the exit; the reason has been said.
             End::GivenUp => return Code::Software.exit(),
+            End::Busy { held, .. } if self.is_deadlocked(held) => return Code::Usage.exit(),
+            End::HeldAround => {
+                let outer = self.claims.all[self.subject].outer.as_ref().filter(|_| self.run.command.is_some());
+                let upgrade =
+                    outer.map(|outer| Deadlock::Upgrade { held: outer.charter.limit, wanted: self.run.limit });
+                (Code::Usage, Notice::SelfDeadlock(self.key(), upgrade.unwrap_or(Deadlock::AcquiredAgain)))
+            }
+            End::Lost(loss, look) => {
+                self.look_at_loss.clone_from(look);
+                return self.lost(*loss);
+            }
             End::Busy { held, waited } => {
                 self.report.holder = held.holders.first().map(|holder| HolderView::new(holder, false, held.now_ms));
                 (Code::Busy, Notice::Busy { key: self.key(), held, waited: *waited })
@@ -161,7 +225,8 @@ impl<'a> Account<'a> {
             End::Removed => (Code::Busy, Notice::Run(self.key(), Incident::Removed)),
             End::Silent { after, last } => {
                 let code = if last.is_transient() { last.code() } else { Code::Unavailable };
-                (code, Notice::StoreTimedOut { last, after: *after, advice: self.settings.store.url.advice(last) })
+                let advice = self.settings.store.url.advice(last).filter(|_| self.subject >= self.claims.first_level);
+                (code, Notice::StoreTimedOut { last, after: *after, advice })
             }
             End::Failed(error) => (error.code(), Notice::StoreFailed(error)),
         };
@@ -187,21 +252,31 @@ impl<'a> Account<'a> {
         self.conclude(self.report.outcome, &Notice::Run(self.key(), incident));
     }
 
-    pub(super) fn at_risk(&self, since: Boot, ends: Boot) {
-        let (error, on_lost) = (self.renewal_error.as_deref(), self.run.on_lost);
+    /// Makes a member whose renewal failed the subject, and returns its error.
+    fn blame_renewal(&mut self) -> Option<String> {
+        let (member, error) = self.renewal_errors.first_key_value()?;
+        self.subject = *member;
+        Some(error.clone())
+    }
+
+    pub(super) fn at_risk(&mut self, since: Boot, ends: Boot) {
+        let error = self.blame_renewal();
+        let (error, on_lost) = (error.as_deref(), self.run.on_lost);
         self.say(Incident::AtRisk { silent: Boot::now().since(since), left: ends.left(), error, on_lost });
     }
 
-    pub(super) fn lost(&mut self, loss: Loss) {
+    pub(super) fn lost(&mut self, loss: Loss) -> Exit {
         let on_lost = self.is_spawned.then_some(self.run.on_lost);
         if on_lost.is_some_and(|on_lost| on_lost != OnLost::Warn) {
             self.before_kill();
         }
-        let (error, look) = (self.renewal_error.clone(), self.look_at_loss.clone().unwrap_or_default());
+        let error = if loss == Loss::Late { self.blame_renewal() } else { None };
+        let look = self.look_at_loss.clone().unwrap_or_default();
         let incident = Incident::Lost { loss, error: error.as_deref(), look: &look, on_lost };
         self.conclude(Code::Lost, &Notice::Run(self.key(), incident));
-        let other = look.holders.iter().find(|holder| Some(holder.id) != self.report.claim);
+        let other = look.holders.iter().find(|holder| holder.id != self.claims.all[self.subject].in_force());
         self.report.holder = other.map(|other| HolderView::new(other, false, look.now_ms));
+        Code::Lost.exit()
     }
 
     pub(super) fn overran(&mut self) {
@@ -221,7 +296,7 @@ impl<'a> Account<'a> {
     }
 
     /// Once the account is closed, the carrier is expected to end.
-    pub(super) fn thread_gone(&mut self) -> Input {
+    fn thread_gone(&mut self) -> Input {
         if !self.is_closed {
             let incident = Incident::ThreadGone { is_held: self.granted.is_some() };
             self.conclude(self.report.outcome, &Notice::Run(self.key(), incident));

@@ -20,14 +20,14 @@ use super::supervisor::Supervisor;
 use crate::child::{self, Program, Survivor, Why};
 use crate::clock::Boot;
 use crate::exit::{Code, Exit};
-use crate::hold::carrier::Handle;
+use crate::hold::handle::Handle;
 use crate::hold::lease::{Lease, Plan};
 use crate::hold::words::Order;
-use crate::keeper::{self, Environment, Keeper, KeeperEvent};
+use crate::keeper::{self, Keeper, KeeperEvent};
 use crate::report::{Incident, Notice};
 use crate::settings::RunSettings;
 use crate::signal::{self, Signals};
-use crate::{nest, timing};
+use crate::timing;
 
 /// How long the keeper may take to exit.
 const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
@@ -79,7 +79,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             }
             let due = [self.supervisor.wake_at(), self.account.progress.next_at(&self.account.voice)];
             let keeper = self.parts.keeper.as_ref().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
-            if let Err(errno) = self.sleep(due.into_iter().flatten().min(), &[self.parts.carrier.fd(), keeper]) {
+            let fds = [Some(self.parts.signals.as_fd()), self.parts.carrier.fd(), keeper];
+            if let Err(errno) = sleep(&self.parts.timer, due.into_iter().flatten().min(), &fds) {
                 self.abort();
                 return Err(errno).context(Code::Os.error("cannot wait for events"));
             }
@@ -93,26 +94,12 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
     }
 
-    /// Waits for a signal, for one of `others` or for `until`. Unlike poll's timeout, the timer counts suspend.
-    fn sleep(&self, until: Option<Boot>, others: &[Option<BorrowedFd<'_>>]) -> nix::Result<()> {
-        let Parts { signals, timer, .. } = &self.parts;
-        match until {
-            Some(at) => timer.set(Expiration::OneShot(at.since_boot().into()), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?,
-            None => timer.unset()?,
-        }
-        let fds = [signals.as_fd(), timer.as_fd()].into_iter().chain(others.iter().flatten().copied());
-        match poll(&mut fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect::<Vec<_>>(), PollTimeout::NONE) {
-            Ok(_) | Err(Errno::EINTR) => Ok(()),
-            Err(errno) => Err(errno),
-        }
-    }
-
     /// The loop can no longer wait for events: kills the command, then releases the key.
     fn abort(&mut self) {
         let now = Boot::now();
         let survivors = self.kill(self.deadline().unwrap_or(now + DYING).min(now + DYING));
         self.account.cannot_stop(&survivors);
-        if let Some(keeper) = self.parts.keeper.take().filter(|_| survivors.is_empty()) {
+        if let Some(keeper) = self.parts.keeper.take().filter(|_| survivors.is_empty() && self.account.claims.close()) {
             self.exiting_keeper = Some(keeper.done());
             self.parts.carrier.give_up(now + RELEASE_TIMEOUT);
         }
@@ -124,7 +111,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let by = Boot::now() + KEEPER_EXIT_TIMEOUT;
         while !keeper::reap_exited(pid) && Boot::now() < by {
             // On error, just loop again.
-            let _ = self.sleep(Some(by), &[]);
+            let _ = sleep(&self.parts.timer, Some(by), &[Some(self.parts.signals.as_fd())]);
             while self.parts.signals.read().is_some() {}
         }
     }
@@ -138,8 +125,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 }
                 continue;
             }
-            // The keeper's socket closed, which `hear_keeper` handles.
-            if received.is_from_descriptor() {
+            // The keeper's socket closed, which `hear_keeper` handles; or `ulimit -f` refused to let rlock write a gate.
+            if received.is_from_descriptor() || received.signal == libc::SIGXFSZ && received.sender == Some(Pid::this())
+            {
                 continue;
             }
             // The SIGCONT that resumed rlock reached the command too.
@@ -166,6 +154,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     // A signal to the whole group may have ended the command while rlock's copy is still unread.
                     self.hear_signals();
                     self.account.ran();
+                    self.first = None;
                     Input::Ended(ending)
                 }
                 KeeperEvent::Signalled { left } | KeeperEvent::Killed { left } => {
@@ -180,17 +169,15 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn hear_carrier(&mut self) {
         self.parts.carrier.clear();
-        while let Some(news) = self.parts.carrier.next() {
-            let input = match news {
-                Ok(news) => self.account.hear(news, self.supervisor.lease()),
-                Err(_) => Some(self.account.thread_gone()),
-            };
-            if let (Some(Input::Renewed { .. }), Some(keeper)) = (input, &self.parts.keeper) {
-                self.feed(Input::TreeSize(keeper.tree().tasks(timing::MOST_TASKS, Boot::now() + timing::COUNTING)));
+        while let Some(input) = self.account.next_input(&mut self.parts.carrier, self.supervisor.lease()) {
+            match (input, &self.parts.keeper) {
+                (Input::Granted { .. }, _) => self.feed(Input::Ttl(self.account.ttl)),
+                (Input::Renewed { .. }, Some(keeper)) => {
+                    self.feed(Input::TreeSize(keeper.tree().tasks(timing::MOST_TASKS, Boot::now() + timing::COUNTING)));
+                }
+                _ => {}
             }
-            if let Some(input) = input {
-                self.feed(input);
-            }
+            self.feed(input);
         }
     }
 
@@ -227,13 +214,15 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 self.account.report.left_running = keeper.map_or(0, Keeper::count);
                 return Some(Input::Survivors(self.account.report.left_running));
             }
-            Do::SayLost(loss) => self.account.lost(loss),
+            Do::SayLost(loss) => _ = self.account.lost(loss),
+            Do::SayLeftToAdopter => self.account.say(Incident::LeftToAdopter),
             Do::SayAtRisk { since, ends } => self.account.at_risk(since, ends),
             Do::SayOverrun => self.account.overran(),
             Do::SayOutlived => self.account.outlived(),
             // The command was resumed in the meantime.
             Do::StopSelf(_) if self.first.is_some() && !self.is_first_stopped() => {}
             Do::StopSelf(number) => return Some(self.stop(number)),
+            Do::Release { .. } if !self.account.claims.close() => return Some(Input::Adopted),
             Do::Release { keep_until } => self.dismiss(Order::release(self.deadline().unwrap_or(now), now, keep_until)),
             Do::Abandon => self.dismiss(Order::Leave),
             Do::LeaveToKeeper => {
@@ -255,7 +244,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             // Clear the live line before the command prints.
             self.account.voice.finish(FLUSH_TIMEOUT);
         }
-        let environment = self.environment();
+        let environment = self.account.claims.environment(self.account.run.limit);
         self.account.before_spawn();
         let keeper = self.parts.keeper.as_mut()?;
         let sent = keeper.spawn(environment);
@@ -286,15 +275,6 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.account.close();
     }
 
-    fn environment(&self) -> Environment {
-        let Account { report, nest, run, .. } = &*self.account;
-        let claim = report.claim.map(|claim| nest.with(claim, &run.key));
-        let token = report.token.map(|token| token.to_string());
-        let pairs = [("RLOCK_KEY", Some(run.key.to_string())), ("RLOCK_TOKEN", token), (nest::CLAIM, claim)];
-        let set = pairs.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
-        Environment { set, unset: Vec::new() }
-    }
-
     fn is_first_stopped(&self) -> bool {
         self.first.is_some_and(crate::proc::is_stopped)
     }
@@ -321,5 +301,18 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let error = self.parts.program.not_started(errno);
         self.account.conclude(error.code, &Notice::Error(&error));
         Input::NotStarted(error.code.number())
+    }
+}
+
+/// Waits until one of `fds` is readable, or for `until`. Unlike poll's timeout, the timer counts suspend.
+pub(super) fn sleep(timer: &TimerFd, until: Option<Boot>, fds: &[Option<BorrowedFd<'_>>]) -> nix::Result<()> {
+    match until {
+        Some(at) => timer.set(Expiration::OneShot(at.since_boot().into()), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?,
+        None => timer.unset()?,
+    }
+    let fds = fds.iter().flatten().copied().chain([timer.as_fd()]);
+    match poll(&mut fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect::<Vec<_>>(), PollTimeout::NONE) {
+        Ok(_) | Err(Errno::EINTR) => Ok(()),
+        Err(errno) => Err(errno),
     }
 }

@@ -36,6 +36,8 @@ pub enum Input {
         /// The command's first process sent it.
         from_command: bool,
     },
+    /// The ttl of the grant that follows. An adopted claim brings its own.
+    Ttl(Duration),
     /// The key is ours: the request was sent at `sent` and answered with `left`.
     Granted { sent: Boot, left: Duration },
     /// The wait could never end: an enclosing rlock holds the key.
@@ -50,6 +52,8 @@ pub enum Input {
     Lost(Loss),
     /// The release is over, whether or not it succeeded.
     Released,
+    /// Nothing was released, because an adopter is still running.
+    Adopted,
     /// The carrier thread is gone, so nothing renews the lease.
     ThreadGone,
     /// The command runs.
@@ -95,9 +99,12 @@ pub enum Do {
     SayOverrun,
     /// Say that some processes survived KILL, and that the key stays held until they end.
     SayOutlived,
+    /// Say that the claim is left to an adopter outside the tree.
+    SayLeftToAdopter,
     /// Say when the lease ends, then stop with the signal that stopped the command, which the shell will name.
     StopSelf(i32),
-    /// Dismiss the keeper and release the key, or keep it until this instant; [`Input::Released`] follows.
+    /// Dismiss the keeper and release the key, or keep it until this instant; [`Input::Released`] or
+    /// [`Input::Adopted`] follows.
     Release { keep_until: Option<Boot> },
     /// Dismiss the keeper and leave the key as it is.
     Abandon,

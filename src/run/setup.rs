@@ -7,64 +7,130 @@ use anyhow::Context as _;
 use nix::sys::timerfd::{ClockId, TimerFd, TimerFlags};
 
 use super::account::Account;
+use super::claims::{Outer, RunClaim};
 use super::event_loop::Parts;
 use crate::child::Program;
-use crate::claim::{Ask, ClaimId, Limit};
+use crate::claim::{Ask, ClaimId};
 use crate::clock::{Boot, ms};
 use crate::exit::{Code, Error};
-use crate::hold::carrier;
-use crate::hold::claimant::{Claimant, Terms};
+use crate::hold::claimant::{Adoption, Claimant, Terms};
+use crate::hold::gate::Gate;
+use crate::hold::handle::Handle;
 use crate::hold::party::Party;
 use crate::keeper::{Keeper, Spec};
+use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::settings::Command;
 use crate::signal::Signals;
-use crate::store::{Store, Wanted};
+use crate::store::{Options, Store, Wanted};
 use crate::{stores, sys};
 
 /// How long a run that cannot begin waits for the store to drop its claim.
 const DROP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Finds the command, forks the keeper and starts the carrier, which asks for the key.
+/// A store and its cancel.
+type Opened = (Box<dyn Store>, Cancel);
+
+/// Finds the command, forks the keeper and starts the carriers, which ask for the keys.
 pub(super) fn start(account: &mut Account<'_>, open: impl FnOnce(&Cancel) -> Box<dyn Store>) -> anyhow::Result<Parts> {
-    let (settings, run) = (account.settings, account.run);
-    let program = match &run.command {
-        Command::Shell(line) => Program::shell(line.clone())?,
-        Command::Argv(words) => Program::find(words.clone())?,
+    let program = match account.run.command.clone().context("a run needs a command")? {
+        Command::Shell(line) => Program::shell(line)?,
+        Command::Argv(words) => Program::find(words)?,
     };
     sys::share_heap();
     let signals = Signals::block_all()?;
-    let cancel = Cancel::new().context(Code::Os.error("cannot open a descriptor (see ulimit -n)"))?;
-    let mut store = open(&cancel);
-    let (claim, keep) = enrol(account, store.as_mut())?;
-    let keeper =
-        Keeper::fork(Spec { program: program.clone(), at_entry: signals.at_entry(), signal: run.signal, keep })?;
-
-    account.begin(claim, random_delay(run.jitter)?);
-    let timer = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK)
-        .context(Code::Os.error("cannot open a timer (see ulimit -n)"))?;
-    let members = vec![(run.key.clone(), claimant(account, claim))];
-    let mut carrier = carrier::start(store, members, cancel, Party::of(1, run.ttl, settings.store.timeout))
-        .context(Code::Os.error("cannot start a thread (see ulimit -u and -v)"))?;
+    let (levels, keep) = enrol(account, open)?;
+    let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: account.run.signal, keep };
+    let (keeper, timer) = (Keeper::fork(spec)?, timer()?);
+    let mut carrier = ask(account, levels)?;
     // The keeper gets ready while the first request is in flight.
     keeper.wait_ready().inspect_err(|_| carrier.give_up(Boot::now() + DROP_TIMEOUT))?;
     Ok(Parts { program, signals, timer, keeper: Some(keeper), carrier })
 }
 
-/// Makes a claim that the store supports. Returns its id and the descriptors that the keeper must keep open for it.
-fn enrol(account: &Account<'_>, store: &mut dyn Store) -> Result<(ClaimId, Vec<RawFd>), Error> {
-    let (run, replicas) = (account.run, account.settings.store.options.replicas);
-    let detached = run.hold_at_least.is_some();
-    stores::check(store, Wanted::Claim { limit: Limit::EXCLUSIVE, ttl: run.ttl, detached, replicas })?;
-    let claim = ClaimId::from_bits(u128::from_ne_bytes(random()?));
-    Ok((claim, store.enrol(claim).map(|fd| fd.as_raw_fd()).into_iter().collect()))
+pub(super) fn timer() -> anyhow::Result<TimerFd> {
+    TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK)
+        .context(Code::Os.error("cannot open a timer (see ulimit -n)"))
 }
 
-fn claimant(account: &Account<'_>, id: ClaimId) -> Claimant {
-    let (run, store) = (account.run, &account.settings.store);
+/// Opens the stores and makes the claims. Returns the stores in the order of taking, and the descriptors that the keeper
+/// must keep open.
+pub(super) fn enrol(
+    account: &mut Account<'_>,
+    open: impl FnOnce(&Cancel) -> Box<dyn Store>,
+) -> anyhow::Result<(Vec<Opened>, Vec<RawFd>)> {
+    let (run, replicas, claims) = (account.run, account.settings.store.options.replicas, &mut account.claims);
+    let (mut store, cancel) = with_cancel(open)?;
+    let detached = run.hold_at_least.is_some() || run.command.is_none();
+    stores::check(store.as_ref(), Wanted::Claim { limit: run.limit, ttl: run.ttl, detached, replicas })?;
+    let (mut levels, mut keep) = (Vec::new(), Vec::new());
+    for key in &run.keys {
+        let claim = new_claim(key, store.as_mut(), &mut keep)?;
+        let outer = run.reenter.then(|| claims.enter(key, &store.name())).flatten();
+        keep.extend(outer.as_ref().and_then(|outer| store.join(outer.id)).map(|fd| fd.as_raw_fd()));
+        claims.all.push(RunClaim { gate: Gate::create(claim.id), outer, ..claim });
+    }
+    // An adopter skips the host's queue, which may be waiting for the very claim that it adopts.
+    let queued: Vec<Key> = claims
+        .all
+        .iter()
+        .filter(|claim| run.local_first && claim.outer.is_none())
+        .map(|claim| claim.key.clone())
+        .collect();
+    if !queued.is_empty()
+        && let Some(url) = stores::first_level(store.as_ref())
+    {
+        let (mut local, cancel) = with_cancel(|cancel| url.open(&Options::default(), cancel))?;
+        for key in &queued {
+            claims.all.insert(claims.first_level, new_claim(key, local.as_mut(), &mut keep)?);
+            claims.first_level += 1;
+        }
+        levels.push((local, cancel));
+    }
+    levels.push((store, cancel));
+    keep.extend(claims.descriptors());
+    Ok((levels, keep))
+}
+
+fn with_cancel(open: impl FnOnce(&Cancel) -> Box<dyn Store>) -> anyhow::Result<Opened> {
+    let cancel = Cancel::new().context(Code::Os.error("cannot open a descriptor (see ulimit -n)"))?;
+    Ok((open(&cancel), cancel))
+}
+
+fn new_claim(key: &Key, store: &mut dyn Store, keep: &mut Vec<RawFd>) -> Result<RunClaim, Error> {
+    let id = ClaimId::from_bits(u128::from_ne_bytes(random()?));
+    keep.extend(store.enrol(id).map(|fd| fd.as_raw_fd()));
+    Ok(RunClaim { key: key.clone(), id, gate: None, outer: None, number: None })
+}
+
+/// Starts a carrier for each store; the first asks for the first key.
+pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>) -> anyhow::Result<Handle> {
+    account.begin(random_delay(account.run.jitter)?);
+    let (count, first_level) = (account.claims.all.len(), account.claims.first_level);
+    let ranges = [0..first_level, first_level..count].into_iter().filter(|range| !range.is_empty());
+    let loads = levels.into_iter().zip(ranges).map(|((store, cancel), range)| {
+        let members = range.map(|at| member(account, at, store.name())).collect();
+        (store, cancel, members)
+    });
+    let party = Party::of(count, account.run.ttl, account.settings.store.timeout).with_first_level(first_level);
+    Handle::start(party, loads.collect()).context(Code::Os.error("cannot start a thread (see ulimit -u and -v)"))
+}
+
+fn member(account: &Account<'_>, at: usize, store: String) -> (Key, Claimant) {
+    let (run, claim) = (account.run, &account.claims.all[at]);
     let (wait, record) = (run.wait != Some(Duration::ZERO), account.report.who.to_members());
-    let ask = Ask { id, limit: Limit::EXCLUSIVE, ttl_ms: ms(run.ttl), process: true, wait, record };
-    Claimant::new(Terms { ask, wait: run.wait, store_timeout: store.timeout, store: store.url.name() }, account.began)
+    let ask = Ask { id: claim.id, limit: run.limit, ttl_ms: ms(run.ttl), process: run.command.is_some(), wait, record };
+    let adoption = claim.outer.as_ref().map(|Outer { id, charter, .. }| Adoption {
+        id: *id,
+        number: charter.number,
+        ttl_ms: charter.ttl_ms,
+        has_owner: !charter.acquired,
+        // `acquire` cannot adopt: its `release` would drop the enclosing claim.
+        is_enough: ask.process && charter.limit.stricter(run.limit) == charter.limit,
+    });
+    let terms = Terms { ask, wait: run.wait, store_timeout: account.settings.store.timeout, store };
+    let claimant = if at == 0 { Claimant::new } else { Claimant::ahead };
+    (claim.key.clone(), claimant(terms, account.began).adopting(adoption))
 }
 
 fn random<const N: usize>() -> Result<[u8; N], Error> {

@@ -2,9 +2,12 @@
 //!
 //! An [`Input`] and the current instant go in, [`Do`]s come out. Nothing here reads a clock, a socket or a process.
 
+mod stage;
+
 use std::mem;
 use std::time::Duration;
 
+use self::stage::{Stage, StopCause, Stopping};
 use super::events::{Do, Input, Policy};
 use crate::child::Ending;
 use crate::clock::Boot;
@@ -16,58 +19,6 @@ use crate::{signal, timing};
 const COUNT_EVERY: Duration = Duration::from_millis(10);
 /// How often survivors of KILL are killed again; they may live for hours.
 const KILL_EVERY: Duration = Duration::from_millis(100);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    /// Waiting for the key.
-    Asking,
-    /// The key is ours, but too little of the lease remains: a renewal must arrive by `until`.
-    Late { until: Boot },
-    /// The keeper was told to start the command.
-    Starting,
-    /// The command runs.
-    Running,
-    /// The first process ended; the remaining processes are being counted.
-    Counting,
-    /// The remaining processes were signalled; they are counted again at `count_at`.
-    Draining { count_at: Boot },
-    /// The tree is being killed.
-    Killing,
-    /// Some processes survived KILL. The key stays held until they end; the next try is at `kill_at`.
-    Outlived { kill_at: Boot },
-    /// The claim is being dropped. If a grant arrives after rlock gave up waiting, the same order releases it.
-    Releasing,
-    /// The run has ended.
-    Over,
-}
-
-impl Stage {
-    /// Whether there may be a command that a lost lease must end.
-    fn has_command(self) -> bool {
-        matches!(self, Self::Starting | Self::Running | Self::Counting | Self::Draining { .. } | Self::Outlived { .. })
-    }
-}
-
-/// Why the whole tree must end. A later case overrides an earlier one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum StopCause {
-    /// This stop signal arrived, or the first process died of a signal (then TERM).
-    Signal(i32),
-    /// `--max-runtime` expired.
-    Overrun,
-    /// The lease is lost.
-    Lost,
-}
-
-/// The whole tree must end before the key is released.
-#[derive(Clone, Copy, Debug)]
-struct Stopping {
-    why: StopCause,
-    /// The whole tree has had its first signal.
-    signalled: bool,
-    /// When KILL is due. After a loss the lease may demand it sooner.
-    kill_at: Option<Boot>,
-}
 
 /// The state of a run.
 pub struct Supervisor {
@@ -116,15 +67,18 @@ impl Supervisor {
     pub fn wake_at(&self) -> Option<Boot> {
         let lease = self.lease.as_ref().filter(|_| self.stage.has_command()).and_then(Lease::next_at);
         let stage = match self.stage {
-            Stage::Draining { count_at: at } | Stage::Late { until: at } => Some(at),
+            Stage::Draining { count_at: at } | Stage::Late { until: at } | Stage::Lingering { retry_at: at } => {
+                Some(at)
+            }
             _ => None,
         };
         [lease, stage, self.overrun_at(), self.kill_at()].into_iter().flatten().min()
     }
 
-    /// When `--max-runtime` expires. A command whose first process has ended was in time.
+    /// When `--max-runtime` expires. A command whose first process has ended was in time, unless adopters remain.
     fn overrun_at(&self) -> Option<Boot> {
-        let applies = matches!(self.stage, Stage::Starting | Stage::Running) && !self.is_cut_short();
+        let applies =
+            matches!(self.stage, Stage::Starting | Stage::Running | Stage::Lingering { .. }) && !self.is_cut_short();
         Some(self.spawned_at.filter(|_| applies)? + self.policy.max_runtime?)
     }
 
@@ -163,6 +117,15 @@ impl Supervisor {
             Input::Signal { number, from_terminal, from_command } => {
                 self.signalled(number, from_terminal, from_command, now);
             }
+            Input::Ttl(ttl) => self.policy.plan = self.policy.plan.with_ttl(ttl),
+            // Only on a tick: another input would find the stage `Releasing`, and be ignored.
+            Input::Tick if matches!(self.stage, Stage::Lingering { retry_at } if now >= retry_at) => {
+                match self.stopping {
+                    Some(_) => self.count(),
+                    None => self.release(),
+                }
+            }
+            Input::Adopted => self.linger(now),
             Input::Granted { sent, left } => self.granted(sent, left, now),
             Input::SelfDeadlock if self.stage == Stage::Asking => self.give_up(Code::Usage.exit()),
             Input::NotObtained(exit) => {
@@ -199,7 +162,7 @@ impl Supervisor {
 
     fn tick(&mut self, now: Boot) {
         match self.stage {
-            Stage::Starting | Stage::Running | Stage::Draining { .. } | Stage::Outlived { .. } => {}
+            stage if stage.has_command() && stage != Stage::Counting => {}
             Stage::Late { until } if now >= until => {
                 self.mark_lost(Loss::Late);
                 return self.release();
@@ -323,12 +286,13 @@ impl Supervisor {
 
     fn signalled(&mut self, number: i32, from_terminal: bool, from_command: bool, now: Boot) {
         match self.stage {
-            Stage::Asking if number == libc::SIGTSTP => self.todo.push(Do::StopSelf(number)),
+            Stage::Asking | Stage::Lingering { .. } if number == libc::SIGTSTP => self.todo.push(Do::StopSelf(number)),
             Stage::Asking if signal::is_deadly(number) => self.give_up(Exit::Signal(number)),
             Stage::Late { .. } if signal::is_deadly(number) => {
                 self.exit = Exit::Signal(number);
                 self.release();
             }
+            Stage::Lingering { .. } if signal::is_stop(number) => self.stop_later(number, None),
             Stage::Starting | Stage::Running => {
                 let is_starting = self.stage == Stage::Starting;
                 if signal::is_stop(number) {
@@ -357,6 +321,10 @@ impl Supervisor {
                 self.stop_later(libc::SIGTERM, None);
             }
         }
+        self.count();
+    }
+
+    fn count(&mut self) {
         self.stage = Stage::Counting;
         self.todo.push(Do::CountSurvivors);
     }
@@ -405,7 +373,7 @@ impl Supervisor {
 
     fn keeper_gone(&mut self, now: Boot) {
         match self.stage {
-            Stage::Starting | Stage::Running | Stage::Counting | Stage::Draining { .. } => {
+            Stage::Starting | Stage::Running | Stage::Counting | Stage::Draining { .. } | Stage::Lingering { .. } => {
                 if !self.is_lost() {
                     self.exit = Code::Software.exit();
                 }
@@ -438,6 +406,16 @@ impl Supervisor {
         let started = self.spawned_at.filter(|_| self.is_started && !self.is_lost());
         let keep_until = started.zip(self.policy.hold_at_least).map(|(started, least)| started + least);
         self.todo.push(Do::Release { keep_until });
+    }
+
+    /// Waits for the adopters. When stopping, the tree is dead by now, so they are outside it and renew for themselves.
+    fn linger(&mut self, now: Boot) {
+        if self.stopping.is_none() {
+            self.stage = Stage::Lingering { retry_at: now + timing::LINGER };
+        } else {
+            self.todo.push(Do::SayLeftToAdopter);
+            self.finish(Some(Do::Abandon));
+        }
     }
 
     fn finish(&mut self, last: Option<Do>) {

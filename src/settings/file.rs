@@ -28,7 +28,7 @@ enum Kind {
 }
 
 /// Every long option that can have a default, with an example value. That excludes `--key` (required), `--config`
-/// (names this file), `--exclusive` (already the default) and `--skip` (shorthand for three others).
+/// (names this file), the kind of lock (each job must state it) and `--skip` (shorthand for three others).
 const KEYS: &[(&str, Kind, &str)] = &[
     ("conflict-exit-code", Kind::Number, "75"),
     ("hold-at-least", Kind::Duration, "\"50s\""),
@@ -36,8 +36,10 @@ const KEYS: &[(&str, Kind, &str)] = &[
     ("json", Kind::Switch, "true"),
     ("kill-after", Kind::Duration, "\"5s\""),
     ("label", Kind::Text, "\"nightly\""),
+    ("local-first", Kind::Switch, "true"),
     ("max-runtime", Kind::Duration, "\"1h\""),
     ("no-forward", Kind::Switch, "true"),
+    ("no-reenter", Kind::Switch, "true"),
     ("nonblock", Kind::Switch, "true"),
     ("on-lost", Kind::Text, "\"kill\""),
     ("password-file", Kind::Text, "\"/etc/rlock/password\""),
@@ -279,7 +281,7 @@ mod tests {
         let command = crate::cli::Cli::command();
         let run = command.find_subcommand("run").unwrap();
         let options = command.get_arguments().chain(run.get_arguments()).filter_map(clap::Arg::get_long);
-        let has_none = ["config", "exclusive", "key", "skip"];
+        let has_none = ["config", "exclusive", "key", "permits", "shared", "skip"];
         let mut wanted: Vec<_> = options.filter(|name| !has_none.contains(name)).collect();
         wanted.sort_unstable();
         assert_eq!(KEYS.iter().map(|(name, ..)| *name).collect::<Vec<_>>(), wanted);

@@ -11,11 +11,12 @@ use super::duration::YEAR;
 use super::file::File;
 use super::sources::{Setting, Sources};
 use super::{Command, ForceReleaseSettings, Output, ReportTarget, RunSettings, Settings, StoreSettings, Task};
-use crate::claim::ClaimId;
-use crate::cli::{Cli, ForceRelease, OnLostArg, RunArgs, TaskArgs};
+use crate::claim::{ClaimId, Limit};
+use crate::cli::{AcquireArgs, Cli, ForceRelease, Format, LockArgs, OnLostArg, RunArgs, TaskArgs};
 use crate::exit::{Code, Error};
 use crate::hold::lease::OnLost;
 use crate::key::Key;
+use crate::nest::Nest;
 use crate::store::Options;
 use crate::stores::Url;
 use crate::text::{short, shown};
@@ -27,6 +28,8 @@ const HOLD: RangeInclusive<Duration> = Duration::ZERO..=timing::GREATEST_TTL;
 const STORE_TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(100)..=timing::GREATEST_TTL;
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
 const DEFAULT_STORE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Keeps `RLOCK_CLAIM` within the kernel's 128 KiB for one variable: 64 × (34 + 3 × 512) bytes are 98 KiB.
+const MOST_KEYS: usize = 64;
 
 /// Resolves every setting from the parsed command line and config file.
 pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error> {
@@ -38,6 +41,12 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
     };
     let task = match &cli.task {
         TaskArgs::Run(args) => Task::Run(Box::new(run(args, Sources { file })?)),
+        TaskArgs::Acquire(args) => acquire(args, cli.global.json, Sources { file })?,
+        TaskArgs::Renew(args) => {
+            let ttl = args.ttl.as_ref().map(|ttl| Setting::typed("--ttl", ttl).duration(&TTL));
+            Task::Renew(claims(&args.claim, false)?, ttl.transpose()?)
+        }
+        TaskArgs::Release(args) => Task::Release(claims(&args.claim, true)?),
         TaskArgs::Inspect { keys: words } => Task::Inspect(keys(words)?),
         TaskArgs::List { pattern: None } => Task::List(None),
         TaskArgs::List { pattern: Some(text) } => Task::List(Some(Setting::typed("the pattern", text).utf8()?.into())),
@@ -75,9 +84,12 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
         }
         _ => {}
     }
-    if let TaskArgs::Run(run) = task
-        && let Some(replicas) = sources.get("wait-replicas", run.wait_replicas.as_ref())
-    {
+    let replicas = match task {
+        TaskArgs::Run(run) => sources.get("wait-replicas", run.wait_replicas.as_ref()),
+        TaskArgs::Acquire(_) | TaskArgs::Renew(_) => sources.in_file("wait-replicas"),
+        _ => None,
+    };
+    if let Some(replicas) = replicas {
         options.replicas = replicas.parse(|text| text.parse().ok(), "is not a number of replicas; give 0, 1, 2, …")?;
     }
     Ok(StoreSettings { url, unconfigured, options, timeout: timeout.unwrap_or(DEFAULT_STORE_TIMEOUT) })
@@ -97,42 +109,93 @@ fn url(given: &Setting<'_>, from_environment: bool) -> Result<Url, Error> {
     Ok(url)
 }
 
-fn run(args: &RunArgs, sources: Sources<'_>) -> Result<RunSettings, Error> {
-    let [word] = &args.keys[..] else {
-        return Err(Code::Usage.error("several -k are not supported yet; give one key"));
-    };
-    let ttl = sources.duration("ttl", args.ttl.as_ref(), &TTL)?.unwrap_or(DEFAULT_TTL);
-    // Zero disables a bound, as in timeout(1).
-    let is_set = |bound: &Duration| !bound.is_zero();
+/// The settings of a lock without a command.
+fn lock(args: &LockArgs, ttl: Option<&String>, skip: bool, sources: Sources<'_>) -> Result<RunSettings, Error> {
+    let mut keys = keys(&args.keys)?;
+    keys.sort();
+    keys.dedup();
+    if keys.len() > MOST_KEYS {
+        let why =
+            format!("{} keys are too many; give at most {MOST_KEYS}, or one key that stands for them all", keys.len());
+        return Err(Code::Usage.error(why));
+    }
+    let ttl = sources.duration("ttl", ttl, &TTL)?.unwrap_or(DEFAULT_TTL);
     Ok(RunSettings {
-        key: key(word)?,
+        keys,
+        limit: limit(args)?,
+        local_first: false,
+        reenter: !(args.no_reenter || sources.file.is_on("no-reenter")),
         ttl,
-        wait: wait(args, sources)?,
+        wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
         busy_code: match sources.get("conflict-exit-code", args.conflict_exit_code.as_ref()) {
-            _ if args.skip => Code::Ok.number(),
+            _ if skip => Code::Ok.number(),
             Some(code) => code.parse(|text| text.parse().ok(), "is not an exit code; give 0 to 255")?,
             None => Code::Busy.number(),
         },
+        label: sources.get("label", args.label.as_ref()).map(|label| label.text.to_string_lossy().into_owned()),
+        on_lost: OnLost::Terminate,
+        signal: libc::SIGTERM,
+        grace: timing::grace(ttl),
+        max_runtime: None,
+        hold_at_least: None,
+        jitter: Duration::ZERO,
+        report: None,
+        forward: false,
+        command: None,
+    })
+}
+
+fn limit(args: &LockArgs) -> Result<Limit, Error> {
+    let parse = |text: &str| text.parse().ok().filter(|permits| *permits > 0).map(Limit::of);
+    match &args.permits {
+        Some(text) => Setting::typed("--permits", text)
+            .parse(parse, "is not a number of holders; give 1 or more, or --shared for any number"),
+        None if args.shared && !args.exclusive => Ok(Limit::SHARED),
+        None => Ok(Limit::EXCLUSIVE),
+    }
+}
+
+/// Scripts depend on what `acquire` prints and returns, so the file's `json` and `conflict-exit-code` do not apply: a
+/// code of 0, meant for cron, would let the steps run without the lock.
+fn acquire(args: &AcquireArgs, json: bool, sources: Sources<'_>) -> Result<Task, Error> {
+    let mut lock = lock(&args.lock, args.ttl.as_ref(), false, sources)?;
+    if args.lock.conflict_exit_code.is_none() {
+        lock.busy_code = Code::Busy.number();
+    }
+    Ok(Task::Acquire(Box::new(lock), args.format.unwrap_or(if json { Format::Json } else { Format::Word })))
+}
+
+fn claims(word: &OsString, may_be_empty: bool) -> Result<Nest, Error> {
+    let parse = |word: &str| Nest::parse(word).filter(|claims| may_be_empty || !claims.0.is_empty());
+    Setting::typed("the word", word).parse(parse, "is not a claim; give ID@KEY, as `rlock acquire` printed it")
+}
+
+fn run(args: &RunArgs, sources: Sources<'_>) -> Result<RunSettings, Error> {
+    let lock = lock(&args.lock, args.ttl.as_ref(), args.skip, sources)?;
+    // Zero disables a bound, as in timeout(1).
+    let is_set = |bound: &Duration| !bound.is_zero();
+    Ok(RunSettings {
+        local_first: args.local_first || sources.file.is_on("local-first"),
         on_lost: on_lost(args, sources)?,
         signal: match sources.get("signal", args.signal.as_ref()) {
             Some(name) => name.parse(signal::parse, "is not a signal; give a name or a number, as in TERM or 15")?,
             None => libc::SIGTERM,
         },
-        grace: grace(args, sources, ttl)?,
+        grace: grace(args, sources, lock.ttl)?,
         max_runtime: sources.duration("max-runtime", args.max_runtime.as_ref(), &WAIT)?.filter(is_set),
         hold_at_least: sources.duration("hold-at-least", args.hold_at_least.as_ref(), &HOLD)?.filter(is_set),
         jitter: sources.duration("jitter", args.jitter.as_ref(), &HOLD)?.unwrap_or_default(),
-        label: sources.get("label", args.label.as_ref()).map(|label| label.text.to_string_lossy().into_owned()),
         report: sources.get("report", args.report.as_ref()).as_ref().map(report).transpose()?,
         forward: !(args.no_forward || sources.file.is_on("no-forward")),
-        command: args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell),
+        command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
+        ..lock
     })
 }
 
-fn wait(args: &RunArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error> {
+fn wait(args: &LockArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error> {
     let nonblock = sources.file.is_on("nonblock");
     match sources.get("wait", args.wait.as_ref()) {
-        _ if args.nonblock || args.skip => Ok(Some(Duration::ZERO)),
+        _ if args.nonblock => Ok(Some(Duration::ZERO)),
         Some(wait) if nonblock && !wait.is_typed() => {
             Err(wait.error("and `nonblock` are mutually exclusive; keep one"))
         }

@@ -47,7 +47,7 @@ fn the_defaults_match_the_manual() {
     let run = run("", "");
     assert_eq!((run.ttl, run.grace, run.wait, run.busy_code), (S(30), S(5), None, 75));
     assert_eq!((run.on_lost, run.signal, run.forward, run.report), (OnLost::Terminate, 15, true, None));
-    assert_eq!(run.command, Command::Argv(vec!["cmd".into()]));
+    assert_eq!(run.command, Some(Command::Argv(vec!["cmd".into()])));
     let (settings, _) = resolved("list", "").unwrap();
     assert_eq!((settings.store.timeout, settings.output), (S(30), Output::default()));
 }
@@ -118,7 +118,7 @@ fn errors_name_the_source_and_the_accepted_values() {
     rejected("--report fd:-1", "", Usage, "--report fd:-1 is not a descriptor");
     rejected("--report fd:2", "", Usage, "--report fd:2 belongs to the command");
     assert_eq!(run("--report fd:3", "").report, Some(ReportTarget::Fd(3)));
-    rejected("-k b", "", Usage, "several -k are not supported yet; give one key");
+    rejected("--permits 0", "", Usage, "--permits `0` is not a number of holders");
     rejected("--url gopher://h", "", Usage, "--url: the URL ");
     rejected("RLOCK_URL=gopher://h", "", Config, "RLOCK_URL: the URL ");
     rejected("", "\nurl = 'gopher://h'", Config, "/f.toml:2: `url`: the URL ");

@@ -18,7 +18,7 @@ mod root;
 mod saved;
 
 use std::collections::{HashMap, VecDeque};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use nix::poll::PollFlags;
@@ -68,6 +68,8 @@ pub(crate) struct Local {
 struct Tracked {
     /// Set once the claim is enrolled.
     fifo: Option<OwnFifo>,
+    /// An adopter's end of the FIFO. It keeps the claim alive and is never read: wake-ups are for the owner.
+    joined: Option<OwnedFd>,
     /// The last ask left the claim in the queue.
     is_waiting: bool,
     /// The claims ahead whose death makes room for this one.
@@ -132,6 +134,10 @@ impl Local {
             if claim.fifo.is_some() {
                 saved.remove_tombstone(id);
             }
+        }
+        // A claim without a process needs its FIFO only to wait; later it would look dead once an adopter had ended.
+        if matches!((op, &said), (Op::Ask(ask), Said::Ask(Answer::Granted { .. })) if !ask.process) {
+            ended.push(id);
         }
         let text = saved.encode()?;
         if text != record.text {
@@ -264,6 +270,7 @@ impl Store for Local {
             condemn: true,
             detached: true,
             replicas: false,
+            other_hosts: false,
         }
     }
 
@@ -273,6 +280,11 @@ impl Store for Local {
         let claim = self.claims.entry(id).or_default();
         claim.fifo = OwnFifo::create(&root, id).ok().or(claim.fifo.take());
         claim.fifo.as_ref().map(|fifo| fifo.0.as_fd())
+    }
+
+    fn join(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
+        let fd = Fifos::open(&self.location.open(false).ok()??).join(id)?;
+        Some(OwnedFd::as_fd(self.claims.entry(id).or_default().joined.insert(fd)))
     }
 
     fn name(&self) -> String {

@@ -221,7 +221,8 @@ impl Redis {
     /// Records the claim's state after `said`. A failed drop is sent again behind every request still in flight.
     fn note(&mut self, key: &Key, op: &Op, call: &Call, said: &Reply<Said>) {
         let standing = match (op, said) {
-            (Op::Ask(_), Ok(Said::Ask(Answer::Granted { .. }))) => Some(ClaimState::Holds),
+            (Op::Ask(_), Ok(Said::Ask(Answer::Granted { .. })))
+            | (Op::Renew(_), Ok(Said::Renew(Renewal::Renewed { .. }))) => Some(ClaimState::Holds),
             (Op::Ask(_), Ok(Said::Ask(Answer::Waiting { position: 1, count: 0, .. }))) => {
                 Some(ClaimState::BehindForeign)
             }
@@ -342,6 +343,7 @@ impl Store for Redis {
             condemn: true,
             detached: true,
             replicas: true,
+            other_hosts: true,
         }
     }
 

@@ -7,6 +7,7 @@ pub(crate) type Type = (&'static str, &'static str);
 
 pub(crate) const REPORT: Type = ("report/outcome.rs", "struct Report");
 pub(crate) const KEY: Type = ("report/view.rs", "struct KeyView");
+pub(crate) const ACQUIRED: Type = ("run/acquire.rs", "struct AcquiredView");
 pub(crate) const HOLDER: Type = ("report/view.rs", "struct HolderView");
 pub(crate) const WAITER: Type = ("report/view.rs", "struct WaiterView");
 pub(crate) const FOREIGN: Type = ("report/view.rs", "struct ForeignView");

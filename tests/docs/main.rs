@@ -210,6 +210,7 @@ fn json(page: &mut String, name: &str) {
             part("Each element of queue:", fields::WAITER);
             part("The fields of foreign:", fields::FOREIGN);
         }
+        "acquire" => part(&format!("{JSON} --format json prints one."), fields::ACQUIRED),
         "ttl" => part(&format!("{JSON} With --json there is one object per key."), fields::TTL),
         "force-release" => {
             part(&format!("{JSON} With --json there is one object per key."), fields::RELEASE);

@@ -17,8 +17,6 @@ const MAX_LINES: usize = 500;
 
 /// Public items that src does not use, each with the reason to keep it.
 const KEPT_UNUSED: &[&str] = &[
-    "cli/options: .exclusive",           // names the default; accepted so that flock's habits work
-    "hold/claimant: Claimant::ahead",    // a party's later members; only the simulator has any so far
     "keeper: .pid()",                    // the keeper's tests kill it
     "store/redis/script: entry_text",    // the reference for the format that claim.lua writes
     "store: Limits::Exclusive",          // part of the port; both present stores support any limit

@@ -1,7 +1,5 @@
 //! Parsers and their round trips. These run in-process, which allows thousands of cases instead of hundreds.
 
-use std::ffi::OsStr;
-
 use proptest::prelude::*;
 use rlock::claim::{ClaimId, Entry, Limit};
 use rlock::key::Key;
@@ -86,11 +84,11 @@ proptest! {
     #[test]
     fn enclosing_claims_are_passed_on(text in "([0-9a-f]{31,33}@[^,]{0,9},?|.{0,9},?){0,6}", bits: u128) {
         let (id, key) = (ClaimId::from_bits(bits), Key::parse("a b,c").unwrap());
-        let value = Nest::read(Some(OsStr::new(&text))).with(id, &key);
-        let nest = Nest::read(Some(OsStr::new(&value)));
-        prop_assert!(nest.has(id));
+        let outer = text.split(',').filter_map(Nest::parse).flat_map(|nest| nest.0);
+        let value = Nest::default().with(outer).with([(id, key.clone())]).to_string();
+        let nest = Nest::parse(&value).unwrap();
+        prop_assert_eq!(nest.on(&key).next(), Some(id));
         // Nesting again neither loses nor duplicates a claim.
-        let again = nest.with(id, &key);
-        prop_assert_eq!(again.strip_prefix(&value).map(|rest| rest.split(',').count()), Some(2), "{} {}", value, again);
+        prop_assert_eq!(nest.with([(id, key)]).to_string(), value);
     }
 }

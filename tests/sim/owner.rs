@@ -240,7 +240,7 @@ impl World {
         let now = self.boot(owner);
         let counted_from = |sent| if self.bug == Some(Bug::DeadlineFromReply) { now } else { sent };
         Some(match news {
-            News::Granted { number, sent, left } => {
+            News::Granted { number, sent, left, .. } => {
                 self.owners[owner].number = number;
                 Input::Granted { sent: counted_from(sent), left }
             }
@@ -261,6 +261,7 @@ impl World {
             News::Released(_) => Input::Released,
             News::Waiting { .. }
             | News::Silent { .. }
+            | News::NotAdopted
             | News::ShortTtl(_)
             | News::Warning(_)
             | News::ClockJumped(_)
@@ -312,7 +313,7 @@ impl World {
                 self.checker.counts.late += u64::from(loss == Loss::Late);
                 self.expect_death(owner);
             }
-            Do::StopSelf(_) | Do::SayOverrun | Do::SayAtRisk { .. } | Do::SayOutlived => {}
+            Do::StopSelf(_) | Do::SayOverrun | Do::SayAtRisk { .. } | Do::SayOutlived | Do::SayLeftToAdopter => {}
             Do::Release { keep_until } => {
                 self.owners[owner].keeper.is_gone = true;
                 let deadline = self.owners[owner].run.lease().map_or(now, Lease::deadline);

@@ -227,7 +227,7 @@ impl World {
                     set.members[member].2.interrupted(Some(order), now);
                     self.hear(one, member)?;
                 }
-                Wants::Tell(News::Granted { sent, left, .. }) => {
+                Wants::Tell(_, News::Granted { sent, left, .. }) => {
                     self.started += 1;
                     let ends = deadline(sent, left);
                     if ends.since(now) < TTL / 2 {
@@ -236,16 +236,16 @@ impl World {
                     set.deadline = Some(ends);
                     set.work_until = now + Duration::from_millis(self.random.below(9000));
                 }
-                Wants::Tell(News::Renewed { sent, left, .. }) => {
+                Wants::Tell(_, News::Renewed { sent, left, .. }) => {
                     let mut ends = deadline(sent, left);
                     if self.bug == Some(Bug::LastDeadline) {
                         ends = set.deadlines.iter().copied().max().unwrap_or(ends);
                     }
                     set.deadline = set.deadline.map(|old| old.max(ends));
                 }
-                Wants::Tell(News::Lost(..)) => set.work_until = now,
-                Wants::Tell(News::NotObtained(_) | News::Released(_)) => set.is_over = true,
-                Wants::Tell(_) => {}
+                Wants::Tell(_, News::Lost(..)) => set.work_until = now,
+                Wants::Tell(_, News::NotObtained(_) | News::Released(_)) => set.is_over = true,
+                Wants::Tell(..) => {}
             }
         }
         Ok(())

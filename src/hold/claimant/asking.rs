@@ -88,7 +88,7 @@ impl Claimant {
 
     pub(super) fn granted(&mut self, (sent, now): (Boot, Boot), line: &Line, number: u64, left_ms: u64) {
         // The reply took so long that the first renewal is due: ask again for a fresh lease.
-        if now.since(sent) >= timing::renew_every(self.terms.ttl()) {
+        if now.since(sent) >= timing::renew_every(self.ttl()) {
             self.may_be_queued = true;
             self.late += 1;
             if self.late == MOST_LATE {
@@ -99,9 +99,9 @@ impl Claimant {
             }
             return;
         }
-        self.news.push(News::Granted { number, sent, left: Duration::from_millis(left_ms) });
+        self.news.push(News::Granted { number, sent, left: Duration::from_millis(left_ms), ttl: self.ttl() });
         self.phase = Phase::Holding { number };
-        self.pace = Pace::new(self.terms.ttl(), sent);
+        self.pace = Pace::new(self.ttl(), sent);
         self.round_trips = vec![line.round_trip];
         self.check_clock(line);
         self.not_before = self.pace.due().min(now + timing::LISTEN_AFTER);
@@ -109,7 +109,7 @@ impl Claimant {
 
     /// Records the holders. The reply to an ask does not describe a foreign holder; that takes a look.
     pub(super) fn note_holders(&mut self, now: Boot, line: &Line, count: usize, holders: Vec<Entry>, then: Then) {
-        if !holders.is_empty() {
+        if !holders.is_empty() && (count <= holders.len() || !mem::take(&mut self.lists_holders)) {
             let more = count.saturating_sub(holders.len());
             (self.held, self.looked) = (Look { holders, more, ..Look::default() }, None);
             return self.proceed(now, line, then);
@@ -118,12 +118,12 @@ impl Claimant {
         if self.looked.is_some_and(|looked| now.since(looked) < left.min(LOOK_AGAIN)) {
             return self.proceed(now, line, then);
         }
-        self.phase = Phase::LookingAtForeign { began: now, then };
+        self.phase = Phase::LookingAtHolders { began: now, then };
     }
 
     /// A failed look only makes the message less specific.
     pub(super) fn looked(&mut self, now: Boot, line: &Line, reply: Reply<Heard>) {
-        let Phase::LookingAtForeign { began, then } = mem::replace(&mut self.phase, Phase::Asking) else { return };
+        let Phase::LookingAtHolders { began, then } = mem::replace(&mut self.phase, Phase::Asking) else { return };
         self.held = if let Ok(Heard::Look(look)) = reply { look } else { Look::default() };
         self.looked = Some(began);
         self.proceed(now, line, then);
@@ -165,7 +165,7 @@ impl Claimant {
 
     /// The end of a wait sends the `drop`: a frozen store must not run the ask later and leave a ghost.
     pub(super) fn leave(&mut self, end: End, now: Boot) {
-        if !self.may_be_queued {
+        if !self.may_be_queued || self.adoption.is_some() {
             return self.end(end);
         }
         // A store that has timed out still gets the drop, but rlock does not wait for the reply.

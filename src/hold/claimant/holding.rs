@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Claimant, Heard, Phase};
 use crate::claim::{Ask, Dropped, Renew, Renewal, Said};
-use crate::clock::Boot;
+use crate::clock::{Boot, ms};
 use crate::hold::lease::Loss;
 use crate::hold::words::{News, Release};
 use crate::store::{Line, Reply, StoreError};
@@ -15,12 +15,14 @@ const SAMPLES: usize = 3;
 
 impl Claimant {
     pub(super) fn try_limit(&self, line: &Line) -> Duration {
-        timing::try_limit(self.terms.ttl(), line.round_trip, line.is_up)
+        timing::try_limit(self.ttl(), line.round_trip, line.is_up)
     }
 
     pub(super) fn renewal(&self, number: u64) -> Renew {
-        let Ask { id, limit, ttl_ms, record, .. } = &self.terms.ask;
-        Renew { id: *id, limit: *limit, ttl_ms: *ttl_ms, process: true, number: Some(number), record: record.clone() }
+        let Ask { limit, process, record, .. } = self.terms.ask.clone();
+        let process = process && self.adoption.is_none_or(|adoption| adoption.is_enough);
+        let number = self.adoption.is_none().then_some(number);
+        Renew { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number, record }
     }
 
     pub(super) fn renewed(&mut self, sent: Boot, line: &Line, renewal: Renewal) {
@@ -45,7 +47,7 @@ impl Claimant {
         }
         self.round_trips.push(line.round_trip);
         let fastest = self.round_trips.iter().flatten().min().copied();
-        let is_short = |one: &Duration| timing::is_short_for(self.terms.ttl(), *one);
+        let is_short = |one: &Duration| timing::is_short_for(self.ttl(), *one);
         let fastest = fastest.filter(is_short).filter(|_| self.round_trips.len() == SAMPLES);
         self.news.extend(fastest.map(News::ShortTtl));
     }
@@ -55,7 +57,7 @@ impl Claimant {
         let sent = self.pace.sent();
         // After a failed try the reading is stale.
         let Some((now_ms, heard)) = line.clock.filter(|(_, heard)| *heard >= sent) else { return };
-        let jump = self.clock.saw(sent, heard, now_ms, timing::margin(self.terms.ttl()));
+        let jump = self.clock.saw(sent, heard, now_ms, timing::margin(self.ttl()));
         self.news.extend(jump.map(News::ClockJumped));
     }
 

@@ -398,3 +398,44 @@ fn after_the_keepers_signal_kill_follows_although_a_renewal_was_in_flight() {
     run.next(Input::Renewed { sent: at(25_000), left: TTL }, at(25_001));
     assert!(matches!(run.next(Input::Tick, at(29_450))[..], [Do::KillTree { .. }]));
 }
+
+/// A run whose command ended with 3 while an adopter was running.
+fn lingering(max_runtime: Option<Duration>) -> Supervisor {
+    let mut run = bounded(max_runtime, None);
+    run.next(Input::Ended(Ending::Code(3)), at(100));
+    assert_eq!(run.next(Input::Survivors(3), at(100)), [RELEASE]);
+    assert_eq!((run.next(Input::Adopted, at(100)), run.wake_at()), (vec![], Some(at(125))));
+    run
+}
+
+#[test]
+fn an_owner_lingers_for_its_adopters_and_keeps_the_commands_code() {
+    let mut run = lingering(None);
+    assert_eq!(run.next(Input::Tick, at(125)), [RELEASE]);
+    assert_eq!(run.next(Input::Released, at(126)), [Do::Finish(Exit::Code(3))]);
+}
+
+#[test]
+fn a_lingering_owner_that_must_stop_ends_its_tree_and_never_drops_under_an_adopter() {
+    let most = Some(Duration::from_millis(150));
+    for (input, most, code) in [(signal(TERM), None, 3), (Input::Lost(Loss::Gone), None, 79), (Input::Tick, most, 124)]
+    {
+        let mut run = lingering(most);
+        let mut todo = run.next(input, at(if most.is_some() { 151 } else { 110 }));
+        todo.extend(run.next(Input::Tick, at(152)));
+        assert_eq!(todo.last(), Some(&Do::CountSurvivors));
+        todo.extend(run.next(Input::Survivors(3), at(152)));
+        assert_eq!(todo.iter().filter(|todo| **todo == Do::SignalTree(TERM)).count(), 1);
+        assert_eq!(run.next(Input::Survivors(0), at(162)), [RELEASE]);
+        assert_eq!(
+            run.next(Input::Adopted, at(162)),
+            [Do::SayLeftToAdopter, Do::Abandon, Do::Finish(Exit::Code(code))]
+        );
+    }
+}
+
+#[test]
+fn a_loss_is_not_missed_when_it_arrives_as_the_release_is_retried() {
+    let todo = lingering(None).next(Input::Lost(Loss::Condemned), at(125));
+    assert_eq!(todo[..2], [Do::SayLost(Loss::Condemned), Do::SignalTree(TERM)]);
+}

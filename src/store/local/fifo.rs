@@ -73,6 +73,12 @@ impl Fifos {
         matches!(self.liveness(id), Liveness::Dead)
     }
 
+    /// Becomes one of the processes that keep a claim alive, unless it is dead already.
+    pub(super) fn join(&self, id: ClaimId) -> Option<OwnedFd> {
+        let folder = self.0.as_ref().filter(|_| !self.is_dead(id))?;
+        open_file(folder, &id.to_string(), OFlag::O_RDWR, SFlag::S_IFIFO).ok()
+    }
+
     /// Wakes the owner of a claim.
     pub(super) fn wake(&self, id: ClaimId) {
         if let Liveness::Alive(fd) = self.liveness(id) {

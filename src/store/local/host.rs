@@ -8,10 +8,10 @@ use std::{fs, io};
 
 use super::location::Location;
 use crate::clock::{self, Boot};
+use crate::proc::BOOT_ID;
 use crate::store::{Reply, StoreError};
 use crate::sys;
 
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// The clock offsets of the time namespace for our children.
 const OFFSETS: &str = "/proc/self/timens_offsets";
 /// Our time namespace and our children's. They differ only between an `unshare` and the next fork.

@@ -16,8 +16,8 @@ fn inspect_shows_who_holds_and_who_waits() {
     let shown = server.rlock(&["inspect", "job:a"]);
     let token = server.look("job:a").holders[0].number;
     assert_eq!((shown.status.code(), shown.stderr.as_str()), (Some(0), ""), "{shown:?}");
-    let lines: Vec<&str> = shown.stdout.lines().collect();
-    assert_eq!(lines[0], "job:a");
+    let mut lines: Vec<&str> = shown.stdout.lines().collect();
+    assert_eq!((lines[0], lines.remove(2)), ("job:a", "  kind    exclusive"));
     assert_eq!(lines[1], format!("  store   {}", server.url()));
     assert_eq!(lines[2], "  held by backup@db1 pid 4121 (pg_dump, nightly)");
     assert!(lines[3].starts_with("  since   20") && lines[4].contains("s left of 1m"), "{shown:?}");
@@ -171,9 +171,9 @@ fn list_shows_the_keys_in_order() {
         .lines()
         .map(|line| line.split("  ").filter(|cell| !cell.is_empty()).map(str::trim).collect())
         .collect();
-    assert_eq!(rows[0], ["KEY", "HOLDER", "HELD", "LEFT", "WAITERS"]);
-    assert_eq!((rows[1][0], rows[1][1], rows[1][4]), ("job:a", "app@db2 pid 7 (sh)", "0"));
-    assert_eq!((rows[2][0], rows[2][1], rows[2][4]), ("job:b", "backup@db1 pid 4121 (pg_dump, nightly)", "1"));
+    assert_eq!(rows[0], ["KEY", "KIND", "HOLDER", "HELD", "LEFT", "WAITERS"]);
+    assert_eq!((rows[1][0], rows[1][2], rows[1][5]), ("job:a", "app@db2 pid 7 (sh)", "0"));
+    assert_eq!((rows[2][0], rows[2][2], rows[2][5]), ("job:b", "backup@db1 pid 4121 (pg_dump, nightly)", "1"));
     assert_eq!((rows.len(), rows[3][0]), (4, "other"));
     let json = server.rlock(&["--json", "list", "job:*"]).json();
     assert_eq!(json.iter().map(|view| view["key"].as_str().unwrap()).collect::<Vec<_>>(), ["job:a", "job:b"]);

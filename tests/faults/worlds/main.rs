@@ -1,4 +1,4 @@
-//! Whole worlds of rlocks under seeded faults, witness by what the commands themselves logged.
+//! Whole worlds of rlocks under seeded faults, judged by what the commands themselves logged.
 //!
 //! A world has three keys and ten runs at a time on three hosts, each behind its own proxy to one durable Redis (or on
 //! one local store with its own file system). Connections lose, hold, delay or drip data, one way or both, or are cut.

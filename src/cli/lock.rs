@@ -1,0 +1,49 @@
+//! The options that `run` and `acquire` share. Their doc comments are the help and the man pages.
+
+#![allow(clippy::doc_markdown, rustdoc::broken_intra_doc_links, reason = "these comments are printed as help")]
+#![allow(clippy::struct_excessive_bools, reason = "a command-line flag is a bool")]
+
+use std::ffi::OsString;
+
+use clap::{Args, ValueHint};
+
+/// Which lock to take, and how long to wait for it.
+#[derive(Debug, Args)]
+pub struct LockArgs {
+    /// The key to lock: 1 to 512 bytes of text; repeat to lock several
+    ///
+    /// Several keys, at most 64, are taken in sorted order, so two runs cannot deadlock. rlock gets all of them or none,
+    /// one --wait covers the set, and losing one loses all.
+    #[arg(short, long = "key", value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+    pub keys: Vec<OsString>,
+    /// Do not wait: exit 75 if the lock is held
+    #[arg(short, long, visible_alias = "nb", conflicts_with = "wait")]
+    pub nonblock: bool,
+    /// Wait at most this long for the lock, then exit 75 [default: forever]
+    #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, visible_alias = "timeout")]
+    pub wait: Option<String>,
+    /// Take an exclusive lock (the default)
+    #[arg(short = 'x', long, short_alias = 'e', conflicts_with_all = ["shared", "permits"])]
+    pub exclusive: bool,
+    /// Take a shared lock: any number may hold it, but never beside an exclusive one
+    ///
+    /// Shared claims queue behind a waiting exclusive one, so readers cannot starve a writer. They get no fencing token.
+    #[arg(short, long, conflicts_with = "permits")]
+    pub shared: bool,
+    /// Let at most N hold the key at once, this one included
+    ///
+    /// If holders give different numbers, the smallest applies. 1 is an exclusive lock; more gets no fencing token.
+    #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub permits: Option<String>,
+    /// The exit code when the lock is busy [default: 75]
+    #[arg(short = 'E', long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub conflict_exit_code: Option<String>,
+    /// Treat an enclosing rlock's claim like any other holder
+    ///
+    /// By default a run adopts a claim on the same key that RLOCK_CLAIM names, and a wait that could never end is refused.
+    #[arg(long)]
+    pub no_reenter: bool,
+    /// A note shown next to the holder
+    #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
+    pub label: Option<OsString>,
+}

@@ -1,0 +1,119 @@
+//! `rlock release`: drops claims that `acquire` printed, once no run has them adopted.
+
+use std::time::Duration;
+
+use super::client::Client;
+use crate::claim::{Answer, Ask, ClaimId, Condemnation, Entry, Limit, Op, Said};
+use crate::clock::{Boot, ms};
+use crate::exit::{Code, Exit};
+use crate::hold::gate::{Charter, Gate};
+use crate::key::Key;
+use crate::nest::{self, Nest};
+use crate::report::{Detached, Notice, Who};
+use crate::settings::Settings;
+use crate::store::Look;
+use crate::timing;
+
+/// One claim, and what this host knew of it before the release.
+struct Acquired<'a> {
+    id: ClaimId,
+    key: &'a Key,
+    /// `None` on another host, user or container.
+    gate: Option<Gate>,
+    /// `None` also if an earlier release closed the gate.
+    charter: Option<Charter>,
+}
+
+/// Releases in reverse order. Exits with the highest code of any claim: 79 if another got the key after it expired.
+pub fn release(settings: &Settings, claims: &Nest) -> anyhow::Result<Exit> {
+    let mut client = Client::open(settings)?;
+    let mut acquired = Vec::new();
+    for &(id, ref key) in claims.0.iter().rev() {
+        let (gate, look) = (Gate::find(id), client.look(key)?);
+        let claim = Acquired { id, key, charter: gate.as_ref().and_then(Gate::charter), gate };
+        match (claim.entry(&look), &claim.charter) {
+            // `RLOCK_CLAIM` also names the claims of enclosing runs, which release them themselves.
+            (Some(held), _) if !Who::from_members(&held.record).acquired => {}
+            (_, Some(Charter { acquired: false, .. })) => {}
+            (None, Some(Charter { store, .. })) if *store != client.store.name() => {
+                return Ok(claim.say(&client, Detached::OtherStore { store }, Code::Config).exit());
+            }
+            _ => acquired.push(claim),
+        }
+    }
+    if let (Some((_, key)), []) = (claims.0.last(), &acquired[..]) {
+        client.voice.say(&Notice::Claim(key.as_str(), Detached::OwnedByRun));
+        return Ok(Code::Usage.exit());
+    }
+    let runs = nest::enclosing_runs();
+    let is_around = |gate: &Gate| runs.iter().any(|run| gate.is_used_by(*run));
+    if let Some(claim) = acquired.iter().find(|claim| claim.gate.as_ref().is_some_and(is_around)) {
+        return Ok(claim.say(&client, Detached::InsideAdopter, Code::Usage).exit());
+    }
+    outwait_adopters(&mut client, &acquired)?;
+    let codes = acquired.iter().map(|claim| Ok(claim.release(&mut client)?.number()));
+    Ok(Exit::Code(codes.collect::<anyhow::Result<Vec<_>>>()?.into_iter().max().unwrap_or_default()))
+}
+
+/// Closes the gates. Until that succeeds the adopters renew their claims themselves.
+fn outwait_adopters(client: &mut Client<'_>, claims: &[Acquired<'_>]) -> anyhow::Result<()> {
+    let gates: Vec<&Gate> = claims.iter().filter_map(|claim| claim.gate.as_ref()).collect();
+    let mut say_at = Some(Boot::now() + Duration::from_secs(1));
+    while !Gate::close_all(&gates) {
+        if say_at.take_if(|at| Boot::now() >= *at).is_some() {
+            claims[0].say(client, Detached::Waiting, Code::Ok);
+        }
+        client.sleep(timing::LINGER)?;
+    }
+    Ok(())
+}
+
+impl Acquired<'_> {
+    fn entry<'a>(&self, look: &'a Look) -> Option<&'a Entry> {
+        look.holders.iter().find(|holder| holder.id == self.id)
+    }
+
+    fn say(&self, client: &Client<'_>, what: Detached<'_>, code: Code) -> Code {
+        client.voice.say(&Notice::Claim(self.key.as_str(), what));
+        code
+    }
+
+    fn release(&self, client: &mut Client<'_>) -> anyhow::Result<Code> {
+        let look = client.look(self.key)?;
+        let Some(held @ &Entry { id, ttl_ms, .. }) = self.entry(&look) else { return self.not_held(client, &look) };
+        let op = match &self.gate {
+            Some(_) => Some(Op::Drop { id, ttl_ms }),
+            // Without the gate an adopter could start at any moment. A condemnation drops the claim only if none has.
+            None => (!held.process).then_some(Op::Condemn { id, ttl_ms }),
+        };
+        Ok(match op.map(|op| client.obey(self.key, &op)).transpose()? {
+            None | Some(Said::Condemn(Condemnation::Marked { .. })) => {
+                let (who, left_ms) = (&Who::from_members(&held.record), held.until_ms.saturating_sub(look.now_ms));
+                self.say(client, Detached::AdoptedElsewhere { who, left_ms }, Code::Busy)
+            }
+            Some(_) => Code::Ok,
+        })
+    }
+
+    /// Tells a claim that was released before from one that expired, and finds out whether anyone got the key since.
+    fn not_held(&self, client: &mut Client<'_>, look: &Look) -> anyhow::Result<Code> {
+        let was_overtaken = match (&self.gate, &self.charter) {
+            (_, Some(charter)) => look.number > charter.number || charter.limit != Limit::SHARED && !look.is_free(),
+            (None, None) if !look.is_free() && !self.has_tombstone(client)? => true,
+            (_, None) => return Ok(Code::Ok),
+        };
+        Ok(match was_overtaken.then_some(look) {
+            Some(look) => self.say(client, Detached::Overtaken(look), Code::Lost),
+            None => self.say(client, Detached::Expired, Code::Ok),
+        })
+    }
+
+    /// Only an ask reveals a tombstone. This one does not queue, and leaves a tombstone of its own.
+    fn has_tombstone(&self, client: &mut Client<'_>) -> anyhow::Result<bool> {
+        let (id, ttl_ms) = (self.id, ms(timing::LEAST_TTL));
+        let ask = Ask { id, limit: Limit::EXCLUSIVE, ttl_ms, process: false, wait: false, record: String::new() };
+        let said = client.obey(self.key, &Op::Ask(ask))?;
+        client.obey(self.key, &Op::Drop { id, ttl_ms })?;
+        Ok(said == Said::Ask(Answer::Gone))
+    }
+}

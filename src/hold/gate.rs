@@ -1,0 +1,219 @@
+//! The gate of a claim: the host-local lock file through which nested runs adopt it.
+//!
+//! The owner creates the gate and, once granted, opens it by writing a [`Charter`]. An adopter locks the gate shared,
+//! checks that it is open, and only then renews. The owner locks it exclusively, closes it by emptying the file, and
+//! only then drops. In any other order a drop can overtake an adopter's start. An adopter never creates a gate: on
+//! another host it would exclude nobody.
+//!
+//! These are open file description locks: a keeper shares them across the fork, and unlike `flock`, a failed upgrade
+//! keeps the shared lock.
+
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, SystemTime};
+
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::unistd::{Pid, geteuid};
+use serde::{Deserialize, Serialize};
+
+use crate::claim::{ClaimId, Limit};
+use crate::clock::Boot;
+use crate::{proc, timing};
+
+/// Where gates live. The first is in memory, so it never blocks, and it needs no home directory. Both are open to all
+/// users, but a gate is created before its random name is published, and only the user's own files count.
+const FOLDERS: [&str; 2] = ["/dev/shm", "/tmp"];
+const PREFIX: &str = "rlock-";
+/// One new gate in this many, chosen by its random claim id, also removes abandoned gates.
+const SWEEP_EVERY: u128 = 256;
+/// A gate that is unlocked and untouched for this long is abandoned: its lease ended at least a day ago.
+const ABANDONED: Duration = timing::GREATEST_TTL.saturating_mul(2);
+/// How long an adopter waits for an owner that is trying to close its gates, which takes microseconds.
+const ENTER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The terms of a claim that holds, for its adopters.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Charter {
+    /// The store's name.
+    pub store: String,
+    /// The claim's limit.
+    pub limit: Limit,
+    /// The length of its lease.
+    pub ttl_ms: u64,
+    /// The number of its grant.
+    pub number: u64,
+    /// `rlock acquire` made the claim, so no process owns it.
+    pub acquired: bool,
+}
+
+/// A gate's file.
+#[derive(Debug)]
+pub struct Gate {
+    file: File,
+    path: PathBuf,
+}
+
+impl Gate {
+    /// Creates a claim's gate, closed and locked shared. If that is impossible, the claim cannot be adopted.
+    pub fn create(id: ClaimId) -> Option<Self> {
+        let gate = Self::each(id, OpenOptions::new().create_new(true).mode(0o600)).next()?;
+        // The umask must not lock this user's own adopters out.
+        gate.file.set_permissions(Permissions::from_mode(0o600)).ok()?;
+        if id.bits().is_multiple_of(SWEEP_EVERY) {
+            sweep(gate.path.parent()?);
+        }
+        gate.lock(libc::F_RDLCK).then_some(gate)
+    }
+
+    /// The claim's gate, unlocked, if this user made one on this host.
+    pub fn find(id: ClaimId) -> Option<Self> {
+        Self::each(id, &mut OpenOptions::new()).next()
+    }
+
+    fn each(id: ClaimId, options: &mut OpenOptions) -> impl Iterator<Item = Self> {
+        let name = format!("{PREFIX}{}-{id}", fs::read_to_string(proc::BOOT_ID).unwrap_or_default().trim());
+        FOLDERS.into_iter().filter_map(move |folder| Self::at(Path::new(folder).join(&name), options))
+    }
+
+    fn at(path: PathBuf, options: &mut OpenOptions) -> Option<Self> {
+        let file = options.read(true).write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&path).ok()?;
+        let stat = file.metadata().ok()?;
+        (stat.is_file() && stat.uid() == geteuid().as_raw()).then_some(Self { file, path })
+    }
+
+    /// Admits adopters. A gate that cannot be written is removed, so that nested runs are refused instead of waiting.
+    pub fn open(&self, charter: &Charter) {
+        if !serde_json::to_vec(charter).is_ok_and(|text| self.file.write_all_at(&text, 0).is_ok()) {
+            self.remove();
+        }
+    }
+
+    /// The charter; `None` if the gate is closed.
+    pub fn charter(&self) -> Option<Charter> {
+        // Room for a store whose name is a path of the greatest length, escaped.
+        let mut text = vec![0; 16 * 1024];
+        let length = self.file.read_at(&mut text, 0).ok()?;
+        serde_json::from_slice(&text[..length]).ok()
+    }
+
+    /// Locks the gate as an adopter and returns the charter. If the gate is closed, drop it.
+    pub fn enter(&self) -> Option<Charter> {
+        let by = Boot::now() + ENTER_TIMEOUT;
+        while !self.lock(libc::F_RDLCK) {
+            self.charter().filter(|_| Boot::now() < by)?;
+            sleep(Duration::from_millis(1));
+        }
+        self.charter()
+    }
+
+    /// Unlocks the gate, for the keeper too.
+    pub fn leave(self) {
+        self.lock(libc::F_UNLCK);
+    }
+
+    /// Closes all of `gates`, or none if one has an adopter: that adopter may yet nest a run on another of the keys.
+    pub fn close_all(gates: &[&Self]) -> bool {
+        let locked = gates.iter().take_while(|gate| gate.lock(libc::F_WRLCK)).count();
+        if locked == gates.len() {
+            return gates.iter().all(|gate| gate.file.set_len(0).is_ok());
+        }
+        for gate in &gates[..locked] {
+            // An owner stays inside; `release` must not keep a second `release` out.
+            gate.lock(if gate.charter().is_some_and(|charter| !charter.acquired) {
+                libc::F_RDLCK
+            } else {
+                libc::F_UNLCK
+            });
+        }
+        false
+    }
+
+    /// Protects the gate from the sweep for another lease. Best effort: a missing gate only prevents adoption.
+    pub fn touch(&self) {
+        let _ = self.file.set_modified(SystemTime::now());
+    }
+
+    /// Deletes the file. Best effort: the sweep gets the rest.
+    pub fn remove(&self) {
+        let _ = fs::remove_file(&self.path);
+    }
+
+    /// Whether the process `pid` has this gate open.
+    pub fn is_used_by(&self, pid: Pid) -> bool {
+        let identity = |stat: Metadata| (stat.dev(), stat.ino());
+        let Ok(own) = self.file.metadata().map(identity) else { return false };
+        let mut fds = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+        fds.any(|fd| fs::metadata(fd.path()).is_ok_and(|stat| identity(stat) == own))
+    }
+
+    /// Sets the lock on the whole file without blocking; false if another lock is in the way.
+    fn lock(&self, kind: i32) -> bool {
+        let Ok(l_type) = kind.try_into() else { return false };
+        let lock = libc::flock { l_type, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
+        fcntl(&self.file, FcntlArg::F_OFD_SETLK(&lock)).is_ok()
+    }
+}
+
+impl AsRawFd for Gate {
+    fn as_raw_fd(&self) -> RawFd {
+        self.file.as_raw_fd()
+    }
+}
+
+/// Removes this user's old gates: those of killed runs, and those of `acquire`, which outlive their release.
+fn sweep(folder: &Path) {
+    let is_old = |stat: Metadata| stat.modified().is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED));
+    let is_gate = |name: &str| name.starts_with(PREFIX) && name.rsplit('-').next().and_then(ClaimId::parse).is_some();
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.file_name().to_str().is_some_and(is_gate)
+            && entry.metadata().is_ok_and(is_old)
+            && let Some(gate) = Gate::at(entry.path(), &mut OpenOptions::new())
+            && Gate::close_all(&[&gate])
+        {
+            gate.remove();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gate(folder: &Path, name: &str) -> Gate {
+        Gate::at(folder.join(format!("{PREFIX}{name}-{}", ClaimId::from_bits(1))), OpenOptions::new().create(true))
+            .unwrap()
+    }
+
+    fn opened(folder: &Path, name: &str) -> Gate {
+        let gate = gate(folder, name);
+        gate.open(&Charter { store: "s".into(), limit: Limit::EXCLUSIVE, ttl_ms: 1, number: 7, acquired: false });
+        gate
+    }
+
+    #[test]
+    fn one_adopter_keeps_all_gates_open_and_a_closed_gate_admits_nobody() {
+        let folder = tempfile::tempdir().unwrap();
+        let ([a, b], adopter) = (["a", "b"].map(|name| opened(folder.path(), name)), gate(folder.path(), "b"));
+        assert_eq!(adopter.enter().unwrap().number, 7);
+        assert!(!Gate::close_all(&[&a, &b]));
+        let second = gate(folder.path(), "a");
+        assert!(second.enter().is_some());
+        [adopter, second].into_iter().for_each(Gate::leave);
+        assert!(Gate::close_all(&[&a, &b]));
+        a.leave();
+        assert!(gate(folder.path(), "a").enter().is_none() && gate(folder.path(), "b").enter().is_none());
+    }
+
+    #[test]
+    fn the_sweep_removes_only_gates_that_are_old_and_unlocked() {
+        let folder = tempfile::tempdir().unwrap();
+        let gates = ["old", "old and locked", "new"].map(|name| opened(folder.path(), name));
+        gates[..2].iter().for_each(|gate| gate.file.set_modified(SystemTime::UNIX_EPOCH).unwrap());
+        gates[1].enter().unwrap();
+        sweep(folder.path());
+        assert_eq!(gates.map(|gate| gate.path.exists()), [false, true, true]);
+    }
+}

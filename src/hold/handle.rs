@@ -1,0 +1,119 @@
+//! The main thread's side of the carriers: feeds their news to the party, and delivers its orders.
+
+use std::collections::VecDeque;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use super::carrier::{self, Member, Outbox};
+use super::party::{Party, Wants};
+use super::words::{News, Order};
+use crate::clock::Boot;
+use crate::net::cancel::Cancel;
+use crate::store::Store;
+
+/// A store, the cancel that it was opened with, and the claims to make there.
+pub(crate) type Load = (Box<dyn Store>, Cancel, Vec<Member>);
+
+/// The way to one carrier: its first member, its orders and its cancel.
+type Route = (usize, Sender<(usize, Order)>, Cancel);
+
+/// A party and the threads that serve it.
+pub(crate) struct Handle {
+    pub(crate) party: Party,
+    carriers: Vec<Route>,
+    inbox: Receiver<Option<(usize, News)>>,
+    notifier: Cancel,
+    /// The party's unread news.
+    told: VecDeque<(usize, News)>,
+    is_over: bool,
+}
+
+/// A carrier has panicked.
+#[derive(Debug)]
+pub(crate) struct ThreadGone;
+
+impl Handle {
+    /// Starts one carrier for each load. Their members, in order, are those of `party`.
+    pub(crate) fn start(party: Party, loads: Vec<Load>) -> io::Result<Self> {
+        let ((news, inbox), notifier) = (channel(), Cancel::new()?);
+        let (mut carriers, mut first) = (Vec::new(), loads.iter().map(|(.., members)| members.len()).sum());
+        // The first carrier asks at once, so it starts last: a failure here leaves nothing in any store.
+        for (store, cancel, members) in loads.into_iter().rev() {
+            first -= members.len();
+            let outbox = Outbox { first, news: news.clone(), notifier: notifier.clone() };
+            carriers.push((first, carrier::start(store, members, cancel.clone(), outbox)?, cancel));
+        }
+        Ok(Self { party, carriers, inbox, notifier, told: VecDeque::new(), is_over: false })
+    }
+
+    /// Gives an order to every member.
+    pub(crate) fn order(&mut self, order: Order) {
+        let wants = self.party.order(order);
+        self.carry_out(wants);
+    }
+
+    /// Gives an order to one member.
+    pub(crate) fn order_member(&mut self, member: usize, order: Order) {
+        self.carry_out(vec![Wants::Order(member, order)]);
+    }
+
+    /// Orders every member to leave the queue or release, and waits for that until `by`.
+    pub(crate) fn give_up(&mut self, by: Boot) {
+        self.order(Order::Release { by, keep_until: None });
+        while self.next_by(Some(by)).is_some() {}
+    }
+
+    /// The next news and the member that it concerns, if there is any. Nothing follows an error or a last word.
+    pub(crate) fn next(&mut self) -> Option<Result<(usize, News), ThreadGone>> {
+        self.next_by(None)
+    }
+
+    fn next_by(&mut self, by: Option<Boot>) -> Option<Result<(usize, News), ThreadGone>> {
+        while !self.is_over {
+            if let Some(told) = self.told.pop_front() {
+                self.is_over = matches!(told.1, News::NotObtained(_) | News::Released(_));
+                return Some(Ok(told));
+            }
+            let received = by.map_or_else(|| self.inbox.try_recv().ok(), |by| self.inbox.recv_timeout(by.left()).ok());
+            let Some((member, news)) = received? else {
+                self.is_over = true;
+                return Some(Err(ThreadGone));
+            };
+            let wants = self.party.heard(member, news, Boot::now());
+            self.carry_out(wants);
+        }
+        None
+    }
+
+    /// Interrupts a carrier only once all its orders are sent, so that it sees them together.
+    fn carry_out(&mut self, wants: Vec<Wants>) {
+        let mut ordered = Vec::new();
+        for want in wants {
+            match want {
+                Wants::Tell(member, news) => self.told.push_back((member, news)),
+                Wants::Order(member, order) => {
+                    let Some(at) = self.carriers.iter().position(|(first, ..)| *first <= member) else { continue };
+                    let (first, orders, _) = &self.carriers[at];
+                    // If the thread has panicked, `next` reports that.
+                    let _ = orders.send((member - first, order));
+                    ordered.push(at);
+                }
+            }
+        }
+        ordered.dedup();
+        for at in ordered {
+            self.carriers[at].2.fire();
+        }
+    }
+
+    /// Resets the descriptor. Call it before reading the news.
+    pub(crate) fn clear(&self) {
+        self.notifier.clear();
+    }
+
+    /// The descriptor that becomes readable when there is news; `None` after the last.
+    pub(crate) fn fd(&self) -> Option<BorrowedFd<'_>> {
+        (!self.is_over).then(|| self.notifier.as_fd())
+    }
+}

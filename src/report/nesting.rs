@@ -1,0 +1,102 @@
+//! The notices about claims that span processes: nested runs, `renew` and `release`.
+
+use super::Who;
+use super::phrases::{held_by, kind};
+use crate::claim::Limit;
+use crate::store::Look;
+use crate::text::short_ms;
+
+/// Why a wait for a key that is held around this rlock could never end.
+#[derive(Clone, Copy)]
+#[expect(missing_docs, reason = "each case is described by its text below")]
+pub enum Deadlock {
+    Upgrade { held: Limit, wanted: Limit },
+    NotInherited { pid: u32 },
+    OutOfReach,
+    AcquiredAgain,
+}
+
+impl Deadlock {
+    /// The text after the key.
+    pub(super) fn text(self) -> String {
+        match self {
+            Self::Upgrade { held, wanted } => format!(
+                "is held by the rlock around this one ({}), and an upgrade ({}) would wait for ever; not run: take the \
+                 stricter lock outside",
+                kind(held),
+                kind(wanted)
+            ),
+            Self::NotInherited { pid } => format!(
+                "is held by the rlock around this one (pid {pid}), but its claim is not in RLOCK_CLAIM (sudo? env -i?), \
+                 so the wait would never end; not run: keep RLOCK_CLAIM and the user, or take the lock only outside"
+            ),
+            Self::OutOfReach => {
+                "is held by a claim in RLOCK_CLAIM that cannot be adopted from here (another host, user or \
+                 container, or no room in /dev/shm), so the wait would never end; not run: take the lock only outside, \
+                 or give --no-reenter to wait anyway"
+                    .into()
+            }
+            Self::AcquiredAgain => {
+                "is already held by a claim in RLOCK_CLAIM, so the wait would never end; use that claim \
+                 (rlock run, rlock renew), or give --no-reenter to wait anyway"
+                    .into()
+            }
+        }
+    }
+}
+
+/// What `renew` or `release` found.
+#[derive(Clone, Copy)]
+#[expect(missing_docs, reason = "each case is described by its text below")]
+pub enum Detached<'a> {
+    NotRenewed { store: &'a str },
+    Condemned,
+    OtherStore { store: &'a str },
+    OwnedByRun,
+    InsideAdopter,
+    Waiting,
+    AdoptedElsewhere { who: &'a Who, left_ms: u64 },
+    Expired,
+    Overtaken(&'a Look),
+}
+
+impl Detached<'_> {
+    /// The text after the key; `hint` says how to inspect it.
+    pub(super) fn text(self, hint: &str) -> String {
+        const LONGER: &str = "give acquire a longer --ttl, or renew between steps";
+        match self {
+            Self::NotRenewed { store } => {
+                format!("not renewed: the claim has expired or was released in {store}; stop the work ({hint})")
+            }
+            Self::Condemned => format!("not renewed: force-release asks for it; stop the work and release ({hint})"),
+            Self::OtherStore { store } => format!("not released: it was acquired in {store}; give that store as --url"),
+            Self::OwnedByRun => {
+                "not released: the claim belongs to an `rlock run`, which releases it itself; or use force-release"
+                    .into()
+            }
+            Self::InsideAdopter => {
+                "not released: the `rlock run` around this one has adopted the claim; release it after that run".into()
+            }
+            Self::Waiting => "waiting for the runs that adopted the claim to end".into(),
+            Self::AdoptedElsewhere { who, left_ms } => format!(
+                "not released: a run has adopted the claim of {} and may still be running; release it on that host as \
+                 that user, or let it expire in {}",
+                who.shown(),
+                short_ms(left_ms)
+            ),
+            Self::Expired => format!(
+                "the claim had expired or was force-released, but nobody is known to have taken the key; {LONGER}"
+            ),
+            Self::Overtaken(look) => {
+                let now = if look.is_free() {
+                    "has been held by another since".into()
+                } else {
+                    format!("is now {}", held_by(look))
+                };
+                format!(
+                    "the lease was lost before the release, and the key {now}; the work may have overlapped: {LONGER}"
+                )
+            }
+        }
+    }
+}

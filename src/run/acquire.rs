@@ -1,0 +1,131 @@
+//! `rlock acquire`: a run that ends at the grant, prints its claims and leaves them held.
+
+use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
+
+use anyhow::Context as _;
+use serde::Serialize;
+
+use super::account::Account;
+use super::event_loop::sleep;
+use super::events::Input;
+use super::{FLUSH_TIMEOUT, setup};
+use crate::cli::Format;
+use crate::clock::{Boot, ms};
+use crate::exit::{Code, Exit};
+use crate::hold::handle::Handle;
+use crate::hold::lease::Loss;
+use crate::hold::words::Order;
+use crate::keeper::Environment;
+use crate::report::{self, ClaimView, Notice};
+use crate::settings::{RunSettings, Settings};
+use crate::signal::{self, Signals};
+use crate::text::safe_json;
+use crate::timing;
+
+#[derive(Serialize)]
+struct AcquiredView<'a> {
+    /// The format version.
+    v: u8,
+    /// The word that `renew` and `release` take.
+    claim: String,
+    /// The first key.
+    key: &'a str,
+    /// The first key's fencing token, if the lock is exclusive.
+    token: Option<u64>,
+    /// The store, without secrets.
+    store: &'a str,
+    /// The length of the lease.
+    ttl_ms: u64,
+    /// Each key with its claim id and token, as in the report of `run`.
+    claims: &'a [ClaimView],
+}
+
+/// Waits for the keys as `run` does, and prints the claims in `format`. On any failure nothing stays held.
+pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow::Result<Exit> {
+    let mut account = Account::new(settings, run);
+    let exit = obtain(&mut account, format);
+    account.claims.clean_up();
+    account.voice.finish(FLUSH_TIMEOUT);
+    exit
+}
+
+fn obtain(account: &mut Account<'_>, format: Format) -> anyhow::Result<Exit> {
+    let (signals, store) = (Signals::block_all()?, &account.settings.store);
+    let (levels, _) = setup::enrol(account, |cancel| store.open(cancel))?;
+    let mut carrier = setup::ask(account, levels)?;
+    let failure = wait(account, &mut carrier, &signals).transpose().or_else(|| print(account, format).err().map(Err));
+    let Some(failure) = failure else {
+        carrier.order(Order::Leave);
+        return Ok(Code::Ok.exit());
+    };
+    if account.claims.close() {
+        carrier.give_up(Boot::now() + timing::LONGEST_TRY);
+    }
+    failure
+}
+
+/// Returns `None` once every key is held, or else the exit.
+fn wait(account: &mut Account<'_>, carrier: &mut Handle, signals: &Signals) -> anyhow::Result<Option<Exit>> {
+    let timer = setup::timer()?;
+    loop {
+        sleep(&timer, account.progress.next_at(&account.voice), &[Some(signals.as_fd()), carrier.fd()])
+            .context(Code::Os.error("cannot wait for events"))?;
+        account.progress.show(&account.voice);
+        while let Some(received) = signals.read() {
+            if received.signal == libc::SIGTSTP {
+                account.voice.say(&Notice::WaitSuspended(account.key()));
+                account.voice.finish(FLUSH_TIMEOUT);
+                signal::stop_self(received.signal);
+            } else if signal::is_deadly(received.signal) {
+                return Ok(Some(Exit::Signal(received.signal)));
+            }
+        }
+        carrier.clear();
+        while let Some(input) = account.next_input(carrier, None) {
+            return Ok(match input {
+                // This process was stopped after the reply: wait for the renewal, which is due.
+                Input::Granted { sent, .. } | Input::Renewed { sent, .. }
+                    if Boot::now().since(sent) >= timing::renew_every(account.run.ttl) =>
+                {
+                    continue;
+                }
+                Input::Granted { .. } | Input::Renewed { .. } => None,
+                Input::NotObtained(exit) => Some(exit),
+                Input::SelfDeadlock => Some(Code::Usage.exit()),
+                Input::Lost(loss) => Some(account.lost(loss)),
+                _ => Some(Code::Software.exit()),
+            });
+        }
+        if account.granted.is_some_and(|at| Boot::now().since(at) > account.settings.store.timeout) {
+            return Ok(Some(account.lost(Loss::Late)));
+        }
+    }
+}
+
+/// A claim that nobody learns of could not be released, so even a closed pipe is an error here.
+fn print(account: &Account<'_>, format: Format) -> anyhow::Result<()> {
+    let (report, claim) = (&account.report, account.claims.word().to_string());
+    let Environment { set, unset } = account.claims.environment(account.run.limit);
+    let lines: Vec<String> = match format {
+        Format::Word => vec![claim],
+        Format::Sh => {
+            let exports = set.iter().map(|(name, value)| format!("export {name}='{}';", value.replace('\'', r"'\''")));
+            exports.chain(unset.iter().map(|name| format!("unset {name};"))).collect()
+        }
+        // An env file can neither unset a variable nor hold several lines; an empty value overrides an older one.
+        Format::Env => {
+            let set = set.iter().map(|(name, value)| (name, if value.contains('\n') { "" } else { value }));
+            set.chain(unset.iter().map(|name| (name, ""))).map(|(name, value)| format!("{name}={value}")).collect()
+        }
+        Format::Json => {
+            let (key, store, claims, ttl_ms) = (&report.key, &report.store, &report.claims, ms(account.run.ttl));
+            let view = AcquiredView { v: 1, claim, key, token: report.token, store, ttl_ms, claims };
+            vec![safe_json(&serde_json::to_string(&view)?)]
+        }
+    };
+    account.voice.finish(FLUSH_TIMEOUT);
+    let printed =
+        report::within(timing::LONGEST_TRY, move || io::stdout().write_all((lines.join("\n") + "\n").as_bytes()));
+    Ok(printed.map_err(|error| Code::Os.error(format!("cannot print the claim: {error}; the lock is released")))?)
+}

@@ -1,0 +1,149 @@
+//! The claims of a run in the order of taking, and their ties to the claims held around it.
+
+use std::cell::OnceCell;
+use std::os::fd::{AsRawFd as _, RawFd};
+
+use nix::unistd::Pid;
+
+use crate::claim::{ClaimId, Entry, Limit};
+use crate::hold::gate::{Charter, Gate};
+use crate::keeper::Environment;
+use crate::key::Key;
+use crate::nest::{self, Nest};
+use crate::report::{ClaimView, Deadlock, Who};
+
+/// One key in one store.
+pub(super) struct RunClaim {
+    pub(super) key: Key,
+    /// The run's own claim, which it asks for unless it adopts `outer`.
+    pub(super) id: ClaimId,
+    pub(super) gate: Option<Gate>,
+    /// The enclosing claim on the key, until the store turns out not to know it.
+    pub(super) outer: Option<Outer>,
+    /// The number of the grant, once the whole party holds.
+    pub(super) number: Option<u64>,
+}
+
+/// An enclosing claim whose gate this run has entered.
+pub(super) struct Outer {
+    pub(super) id: ClaimId,
+    pub(super) charter: Charter,
+    pub(super) gate: Gate,
+}
+
+impl RunClaim {
+    /// The claim that the command runs under.
+    pub(super) fn in_force(&self) -> ClaimId {
+        self.outer.as_ref().map_or(self.id, |outer| outer.id)
+    }
+}
+
+/// The members of a run's party.
+#[derive(Default)]
+pub(super) struct Claims {
+    /// The first `first_level` are those of `--local-first`, which the command never hears of.
+    pub(super) all: Vec<RunClaim>,
+    pub(super) first_level: usize,
+    nest: Nest,
+    /// Read only if the run has to wait.
+    enclosing_runs: OnceCell<Vec<Pid>>,
+}
+
+impl Claims {
+    pub(super) fn new() -> Self {
+        Self { nest: Nest::inherited(), ..Self::default() }
+    }
+
+    /// Enters the gate of the innermost claim on `key` in `store`. Failing that, any store's claim is worth a try, since
+    /// one server can have several names.
+    pub(super) fn enter(&self, key: &Key, store: &str) -> Option<Outer> {
+        let enter = |id| Gate::find(id).and_then(|gate| Some(Outer { id, charter: gate.enter()?, gate }));
+        self.nest.on(key).filter_map(enter).min_by_key(|outer| outer.charter.store != store)
+    }
+
+    fn visible(&self) -> impl Iterator<Item = &RunClaim> {
+        self.all[self.first_level..].iter()
+    }
+
+    fn own_gates(&self) -> impl Iterator<Item = &Gate> {
+        self.all.iter().filter_map(|claim| claim.gate.as_ref())
+    }
+
+    fn outer_gates(&self) -> impl Iterator<Item = &Gate> {
+        self.all.iter().filter_map(|claim| Some(&claim.outer.as_ref()?.gate))
+    }
+
+    /// The gates, which must stay locked until the command's tree is dead.
+    pub(super) fn descriptors(&self) -> Vec<RawFd> {
+        self.own_gates().chain(self.outer_gates()).map(Gate::as_raw_fd).collect()
+    }
+
+    /// Records each member's grant, and admits adopters to the run's own claims.
+    pub(super) fn granted(&mut self, numbers: Vec<u64>, charter: &Charter) {
+        for (claim, number) in self.all.iter_mut().zip(numbers) {
+            claim.number = Some(number);
+            if let (Some(gate), None) = (&claim.gate, &claim.outer) {
+                gate.open(&Charter { number, ..charter.clone() });
+            }
+        }
+    }
+
+    /// Closes the gates, after which the claims may be dropped. Returns false while an adopter runs.
+    pub(super) fn close(&self) -> bool {
+        Gate::close_all(&self.own_gates().collect::<Vec<_>>())
+    }
+
+    /// At exit, removes the closed gates. Until then they tell a nested run that the key is about to be released.
+    pub(super) fn clean_up(&self) {
+        self.own_gates().filter(|gate| gate.charter().is_none()).for_each(Gate::remove);
+        self.outer_gates().for_each(Gate::touch);
+    }
+
+    /// Whether any holder could be a claim around this run.
+    pub(super) fn is_nested(&self) -> bool {
+        !self.nest.0.is_empty() || !self.enclosing_runs.get_or_init(nest::enclosing_runs).is_empty()
+    }
+
+    /// Why a wait behind `holder` could never end. `here` is this run.
+    pub(super) fn deadlock(&self, key: &Key, holder: &Entry, here: &Who) -> Option<Deadlock> {
+        let who = Who::from_members(&holder.record);
+        if self.nest.on(key).any(|id| id == holder.id) {
+            // If the gate is in reach and the claim was not adopted, it is being released or is condemned.
+            let is_stuck = (holder.process || who.acquired) && Gate::find(holder.id).is_none();
+            return is_stuck.then_some(Deadlock::OutOfReach);
+        }
+        let pid = who.pid.filter(|_| holder.process && !who.acquired && who.host == here.host)?;
+        let mut runs = self.enclosing_runs.get_or_init(nest::enclosing_runs).iter();
+        runs.any(|run| u32::try_from(run.as_raw()) == Ok(pid)).then_some(Deadlock::NotInherited { pid })
+    }
+
+    /// The claims as the report shows them. Only an exclusive `limit` has tokens.
+    pub(super) fn views(&self, limit: Limit) -> Vec<ClaimView> {
+        let view = |claim: &RunClaim| ClaimView {
+            key: claim.key.to_string(),
+            claim: claim.in_force(),
+            token: claim.number.filter(|_| limit.is_exclusive()),
+            adopted: claim.outer.is_some() && claim.number.is_some(),
+        };
+        self.visible().map(view).collect()
+    }
+
+    /// This run's claims as one word.
+    pub(super) fn word(&self) -> Nest {
+        Nest(self.visible().map(|claim| (claim.in_force(), claim.key.clone())).collect())
+    }
+
+    /// The variables that tell a command of its lock.
+    pub(super) fn environment(&self, limit: Limit) -> Environment {
+        let views = self.views(limit);
+        let keys: Vec<_> = views.iter().map(|view| view.key.as_str()).collect();
+        let claims = self.nest.clone().with(self.word().0).to_string();
+        let set = vec![(nest::CLAIM.into(), claims), ("RLOCK_KEY".into(), keys.join("\n"))];
+        let mut environment = Environment { set, unset: Vec::new() };
+        match views.iter().map(|view| Some(view.token?.to_string())).collect::<Option<Vec<_>>>() {
+            Some(tokens) => environment.set.push(("RLOCK_TOKEN".into(), tokens.join("\n"))),
+            None => environment.unset.push("RLOCK_TOKEN".into()),
+        }
+        environment
+    }
+}
