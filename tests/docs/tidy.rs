@@ -10,7 +10,7 @@ use items::Items;
 
 /// The layers, highest first. A file may use its own layer and those after it, so `net` cannot use any store.
 const LAYERS: &str = "main lib command run report settings cli stores hold nest keeper child signal \
-                      store/local store/redis store claim key net exit clock timing text file proc sys";
+                      store/* store claim key net exit clock timing text file proc sys";
 
 /// For a file of src, including comments and tests. The limit for a function is in `clippy.toml`.
 const MAX_LINES: usize = 500;
@@ -66,8 +66,14 @@ fn is_within(module: &str, parent: &str) -> bool {
 
 /// The position in [`LAYERS`] of the longest name that contains the module.
 fn layer(module: &str) -> usize {
+    let module = if store_of(module).is_some() { "store/*" } else { module };
     let layers = LAYERS.split(' ').enumerate().filter(|(_, layer)| is_within(module, layer));
     layers.max_by_key(|(_, layer)| layer.len()).unwrap_or_else(|| panic!("add {module} to LAYERS")).0
+}
+
+/// The store that a module belongs to. No store may use another.
+fn store_of(module: &str) -> Option<&str> {
+    module.strip_prefix("store/")?.split('/').next().filter(|name| *name != "glob")
 }
 
 #[track_caller]
@@ -81,7 +87,10 @@ fn dependencies_point_down() {
     assert!(["stores", "store/redis/url", "store/glob", "net/poll"].map(layer).is_sorted_by(|a, b| a < b));
     assert_none(paths::dependencies(&modules()).iter().flat_map(|(module, used)| {
         let own = layer(module);
-        used.iter().filter(move |used| layer(used) < own).map(move |used| format!("{module} uses {used}"))
+        let is_sibling = move |used: &str| layer(used) == own && store_of(used) != store_of(module);
+        used.iter()
+            .filter(move |used| layer(used) < own || is_sibling(used))
+            .map(move |used| format!("{module} uses {used}"))
     }));
 }
 
