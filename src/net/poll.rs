@@ -3,11 +3,11 @@
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use nix::poll::{PollFd, PollFlags, ppoll};
+use nix::poll::{PollFd, PollFlags, poll, ppoll};
 use nix::sys::time::TimeSpec;
 
 use super::cancel::Cancel;
-use crate::clock::Boot;
+use crate::clock::{Boot, poll_timeout};
 
 /// The longest single `ppoll`: its clock stops during suspend, while [`Boot`] keeps running.
 const SLICE: Duration = Duration::from_millis(500);
@@ -30,8 +30,11 @@ pub fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: Boot) -> 
     polled.push(PollFd::new(cancel.as_fd(), PollFlags::POLLIN));
     loop {
         let left = deadline.left();
-        // An interrupted or failed poll reports nothing as ready; the deadline still ends the loop.
-        let ready = ppoll(&mut polled, Some(TimeSpec::from_duration(left.min(SLICE))), None).unwrap_or(0);
+        // A `ppoll` that keeps failing must not hide the cancel, so fall back on the coarser `poll`. If that fails too,
+        // so does the main thread's, which ends the run.
+        let ready = ppoll(&mut polled, Some(TimeSpec::from_duration(left.min(SLICE))), None)
+            .or_else(|_| poll(&mut polled, poll_timeout(deadline.left().min(SLICE))))
+            .unwrap_or(0);
         if ready > 0 && polled[fds.len()].any().unwrap_or(true) {
             return Woken::Cancelled;
         }

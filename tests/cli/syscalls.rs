@@ -147,3 +147,11 @@ fn after_any_syscall_error_the_tree_dies_before_the_key_passes_and_the_outcome_i
         }
     });
 }
+
+/// The carrier waits in `ppoll`. If that keeps failing, it must still hear the order to release.
+#[test]
+fn a_run_ends_although_its_carrier_can_no_longer_wait() {
+    let stage = Stage::new();
+    let tag = format!("errors:{}", stage.dir.path().display());
+    Case { tag, inject: "ppoll:error=ENOMEM:when=3+".into(), line: ENDS }.play(&stage);
+}
