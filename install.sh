@@ -26,8 +26,8 @@ fail() {
 
 # Prints the source and destination of every file except the binary.
 files() {
-    for page in man/*.1; do
-        printf '%s %s\n' "$page" "share/man/man1/${page##*/}"
+    for page in man/*.[1-8]; do
+        printf '%s %s\n' "$page" "share/man/man${page##*.}/${page##*/}"
     done
     printf '%s %s\n' completions/rlock.bash share/bash-completion/completions/rlock
     printf '%s %s\n' completions/_rlock share/zsh/site-functions/_rlock

@@ -22,6 +22,9 @@ _rlock() {
             rlock,completions)
                 cmd="rlock__subcmd__completions"
                 ;;
+            rlock,fence)
+                cmd="rlock__subcmd__fence"
+                ;;
             rlock,force-release)
                 cmd="rlock__subcmd__force__subcmd__release"
                 ;;
@@ -50,7 +53,7 @@ _rlock() {
 
     case "${cmd}" in
         rlock)
-            opts="-q -v -h -V --url --config --store-timeout --password-file --json --quiet --verbose --help --version run acquire renew release inspect list ttl force-release completions"
+            opts="-q -v -h -V --url --config --store-timeout --password-file --json --quiet --verbose --help --version run acquire renew release inspect list ttl force-release fence completions"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -246,6 +249,90 @@ _rlock() {
                 return 0
             fi
             case "${prev}" in
+                --url)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --config)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --password-file)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        rlock__subcmd__fence)
+            opts="-c -q -v -h --state --token --url --config --store-timeout --password-file --json --quiet --verbose --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --state)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                --token)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                -c)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --url)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
@@ -924,7 +1011,7 @@ _rlock_offer_command() {
 }
 
 _rlock_words() {
-    local valued=' --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --store-timeout --timeout --ttl --url --wait --wait-replicas -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
+    local valued=' --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --token --ttl --url --wait --wait-replicas -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
     COMPREPLY=()
     # Bash also splits words at : and =; join them again.
     for ((i = 0; i <= COMP_CWORD; i++)); do
@@ -944,7 +1031,7 @@ _rlock_words() {
         word=${words[i]}
         case $word in
             --)
-                if [[ $sub == run ]]; then at=$((i + 1)); fi
+                if [[ $sub =~ ^(run|fence)$ ]]; then at=$((i + 1)); fi
                 break
                 ;;
             --url=* | --config=* | --password-file=*) store+=("$word") ;;
@@ -963,14 +1050,14 @@ _rlock_words() {
             *)
                 if [[ ! $sub ]]; then
                     sub=$word
-                elif [[ $sub == run ]]; then
+                elif [[ $sub =~ ^(run|fence)$ ]]; then
                     at=$i
                     break
                 fi
                 ;;
         esac
     done
-    if [[ ! $at && ! $takes && $sub == run && $cur != -* ]]; then at=$last; fi
+    if [[ ! $at && ! $takes && $sub =~ ^(run|fence)$ && $cur != -* ]]; then at=$last; fi
 
     if [[ $at ]]; then
         _rlock_offer_command "${starts[at]}" "$cur"

@@ -41,39 +41,40 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "inspect" -d 'Show who h
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "list" -d 'List the keys that rlock holds or is waiting for'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "ttl" -d 'Print the time left on a key\'s lease'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "force-release" -d 'Take keys away from their holders'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "fence" -d 'Run a command unless a newer fencing token has been seen'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print a shell completion script'
-complete -c rlock -n __rlock_in_options -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
-complete -c rlock -n __rlock_in_options -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
-complete -c rlock -n __rlock_in_options -l permits -d 'Let at most N hold the key at once, this one included' -r -f
-complete -c rlock -n __rlock_in_options -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
-complete -c rlock -n __rlock_in_options -l label -d 'A note shown next to the holder' -r -f
-complete -c rlock -n __rlock_in_options -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
-complete -c rlock -n __rlock_in_options -l on-lost -d 'What to do when the lease is about to be lost [default: terminate]' -r -f -a "terminate\t'Send --signal, then KILL: the command is dead before anyone else gets the lock'
+complete -c rlock -n "__rlock_in_options run" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
+complete -c rlock -n "__rlock_in_options run" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
+complete -c rlock -n "__rlock_in_options run" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
+complete -c rlock -n "__rlock_in_options run" -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l on-lost -d 'What to do when the lease is about to be lost [default: terminate]' -r -f -a "terminate\t'Send --signal, then KILL: the command is dead before anyone else gets the lock'
 kill\t'Send KILL immediately'
 warn\t'Print a warning and let the command continue without the lock'"
-complete -c rlock -n __rlock_in_options -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
-complete -c rlock -n __rlock_in_options -l kill-after -d 'The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]' -r -f
-complete -c rlock -n __rlock_in_options -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
-complete -c rlock -n __rlock_in_options -l hold-at-least -d 'Keep the lock this long after the command starts, even if it exits sooner [default: 0]' -r -f
-complete -c rlock -n __rlock_in_options -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
-complete -c rlock -n __rlock_in_options -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69 [default: 0]' -r
-complete -c rlock -n __rlock_in_options -l report -d 'Append the outcome as one line of JSON to a file, or write it to an open descriptor' -r -F
-complete -c rlock -n __rlock_in_options -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
-complete -c rlock -n __rlock_in_options -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
-complete -c rlock -n __rlock_in_options -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
-complete -c rlock -n __rlock_in_options -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n __rlock_in_options -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n __rlock_in_options -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
-complete -c rlock -n __rlock_in_options -s x -l exclusive -d 'Take an exclusive lock (the default)'
-complete -c rlock -n __rlock_in_options -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
-complete -c rlock -n __rlock_in_options -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
-complete -c rlock -n __rlock_in_options -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
-complete -c rlock -n __rlock_in_options -l local-first -d 'Queue on this host first, so that only one of its waiters queues in the store'
-complete -c rlock -n __rlock_in_options -l no-forward -d 'Do not forward signals to the command'
-complete -c rlock -n __rlock_in_options -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n __rlock_in_options -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n __rlock_in_options -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n __rlock_in_options -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__rlock_in_options run" -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
+complete -c rlock -n "__rlock_in_options run" -l kill-after -d 'The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l hold-at-least -d 'Keep the lock this long after the command starts, even if it exits sooner [default: 0]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69 [default: 0]' -r
+complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, or write it to an open descriptor' -r -F
+complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
+complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
+complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
+complete -c rlock -n "__rlock_in_options run" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
+complete -c rlock -n "__rlock_in_options run" -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
+complete -c rlock -n "__rlock_in_options run" -l local-first -d 'Queue on this host first, so that only one of its waiters queues in the store'
+complete -c rlock -n "__rlock_in_options run" -l no-forward -d 'Do not forward signals to the command'
+complete -c rlock -n "__rlock_in_options run" -l json -d 'Print one JSON object per line instead of a table'
+complete -c rlock -n "__rlock_in_options run" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__rlock_in_options run" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__rlock_in_options run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
@@ -150,6 +151,17 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l json -d 'P
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__rlock_in_options fence" -l state -d 'The file that records the highest token seen, one per key; created if missing' -r -F
+complete -c rlock -n "__rlock_in_options fence" -l token -d 'The lock holder\'s RLOCK_TOKEN' -r -f
+complete -c rlock -n "__rlock_in_options fence" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__rlock_in_options fence" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__rlock_in_options fence" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__rlock_in_options fence" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__rlock_in_options fence" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__rlock_in_options fence" -l json -d 'Print one JSON object per line instead of a table'
+complete -c rlock -n "__rlock_in_options fence" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__rlock_in_options fence" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__rlock_in_options fence" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -175,10 +187,10 @@ function __rlock_command
         end
         switch $word
             case --
-                test "$sub" = run; or return 1
+                contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --store-timeout --timeout --ttl --url --wait --wait-replicas -E -c -k -w
+            case --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --token --ttl --url --wait --wait-replicas -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]
@@ -186,22 +198,22 @@ function __rlock_command
             case '*'
                 if not set -q sub[1]
                     set sub $word
-                else if test "$sub" = run
+                else if contains -- "$sub" run fence
                     string join \n -- $word $words
                     return 0
                 end
         end
     end
     # The word at the cursor may start the command.
-    test "$sub" = run; and not string match -q -- '-*' (commandline -ct)
+    contains -- "$sub" run fence; and not string match -q -- '-*' (commandline -ct)
 end
 
 function __rlock_in_options
-    __fish_rlock_using_subcommand run; and not __rlock_command >/dev/null
+    __fish_rlock_using_subcommand $argv; and not __rlock_command >/dev/null
 end
 
 function __rlock_in_command
-    __fish_rlock_using_subcommand run; and __rlock_command >/dev/null
+    __fish_rlock_using_subcommand run fence; and __rlock_command >/dev/null
 end
 
 function __rlock_complete_command

@@ -1,5 +1,6 @@
 //! Parses the command line into the types of `options.rs`, or explains in one line what is wrong with it.
 
+mod fence;
 mod lock;
 mod options;
 mod steps;
@@ -11,6 +12,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
 use strsim::damerau_levenshtein;
 
+pub use self::fence::FenceArgs;
 pub use self::lock::LockArgs;
 pub use self::options::{Cli, ForceRelease, Global, OnLostArg, RunArgs, Shell, TaskArgs};
 pub use self::steps::{AcquireArgs, Format};
@@ -241,6 +243,10 @@ mod tests {
                     ("run", "shell") | ("acquire", _) => "-k k",
                     ("run", _) => "-k k -- cmd",
                     ("completions", _) => "bash",
+                    ("fence", "shell") => "--state s --token 1",
+                    ("fence", "state") => "--token 1 cmd",
+                    ("fence", "token") => "--state s cmd",
+                    ("fence", _) => "--state s --token 1 cmd",
                     _ => "k",
                 };
                 let possible = arg.get_possible_values();
@@ -311,6 +317,9 @@ mod tests {
                 if arg.get_possible_values().is_empty() && best != "-c" {
                     let rest = match name {
                         "run" => "-kk -- x",
+                        "fence" if best == "--state" => "--token 1 x",
+                        "fence" if best == "--token" => "--state s x",
+                        "fence" => "--state s --token 1 x",
                         "acquire" => "-kk",
                         _ => "-- x",
                     };

@@ -1,10 +1,11 @@
 //! The subcommands other than `run` and `acquire`.
 //!
-//! They have nothing to clean up, so signals keep their default action, even while blocked on a pager or a prompt.
+//! Except for `fence`, they have nothing to clean up, so signals keep their default action, even at a pager or a prompt.
 //! SIGINT is caught only by `force-release`, to report the state it leaves behind, and by `list`, to erase its progress.
 
 mod client;
 pub mod completions;
+pub mod fence;
 pub mod force_release;
 pub mod inspect;
 pub mod list;

@@ -57,7 +57,7 @@ pub struct Spec {
     pub at_entry: AtEntry,
     /// The first signal (`--signal`).
     pub signal: i32,
-    /// Descriptors that the keeper holds open until it exits, after the tree. The command does not inherit them.
+    /// Descriptors that the keeper holds open until it exits, after the tree. Their close-on-exec flags still apply.
     pub keep: Vec<RawFd>,
 }
 

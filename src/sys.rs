@@ -3,7 +3,7 @@
 #![allow(unsafe_code, reason = "this is the one place for it")]
 
 use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -215,6 +215,23 @@ pub fn take_fd(number: RawFd) -> io::Result<OwnedFd> {
         check(unsafe { libc::fcntl(number, libc::F_SETFD, flags | libc::FD_CLOEXEC) })?;
     }
     Ok(copy)
+}
+
+/// A copy of `fd`, numbered `lowest` or higher, that stays open across exec.
+pub fn inheritable_copy(fd: BorrowedFd<'_>, lowest: RawFd) -> io::Result<OwnedFd> {
+    let copy = nix::fcntl::fcntl(fd, nix::fcntl::FcntlArg::F_DUPFD(lowest))?;
+    // SAFETY: the descriptor is new, so nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(copy) })
+}
+
+/// Takes an exclusive `flock` until the last copy of `fd` is closed; false if the file is already locked. nix's version
+/// unlocks on drop, which would release the lock for every process that shares it.
+pub fn try_flock(fd: BorrowedFd<'_>) -> io::Result<bool> {
+    // SAFETY: the call touches no memory.
+    match check(unsafe { libc::flock(fd.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) }) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
+        result => result.map(|()| true),
+    }
 }
 
 /// Closes every descriptor except the standard streams and those in `keep`. For a forked child: values that own a

@@ -29,6 +29,9 @@ need git git
 need nutcracker nutcracker
 need etcd etcd-server
 need etcdctl etcd-client
+need psql postgresql-client
+# Debian keeps the server's programs out of PATH.
+ls /usr/lib/postgresql/*/bin/pg_ctl >/dev/null 2>&1 || need pg_ctl postgresql
 
 if [ -n "$missing" ]; then
     if [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null 2>&1; then

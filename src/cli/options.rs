@@ -143,6 +143,8 @@ pub enum TaskArgs {
     /// released once the command is dead or, if the holder does not respond, when its lease expires. With several keys,
     /// all prompts come first, the keys are then released in order, and the highest exit code wins.
     ForceRelease(ForceRelease),
+    #[expect(missing_docs, reason = "a comment here would replace the help on `FenceArgs`")]
+    Fence(super::fence::FenceArgs),
     /// Print a shell completion script.
     Completions {
         /// The shell

@@ -39,7 +39,9 @@ pub fn script(shell: Shell) -> String {
         }
         Shell::Fish => {
             let of_run = |line: &str| {
-                let line = line.replace("\"__fish_rlock_using_subcommand run\"", "__rlock_in_options");
+                let line = line
+                    .replace("__fish_rlock_using_subcommand run", "__rlock_in_options run")
+                    .replace("__fish_rlock_using_subcommand fence", "__rlock_in_options fence");
                 let values = match line {
                     _ if line.contains(" -l key ") => " -a \"(__rlock_keys)\"\n",
                     _ if line.contains(" -l signal ") => " -a \"(string split ' ' (kill -l))\"\n",

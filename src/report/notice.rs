@@ -51,6 +51,7 @@ pub enum Notice<'a> {
     CannotStop(&'a [Survivor]),
     NotForwarded(i32, &'a Survivor),
     ReportNotWritten(&'a io::Error),
+    FenceLocked(&'a str),
 }
 
 impl Notice<'_> {
@@ -62,6 +63,7 @@ impl Notice<'_> {
             | Self::ForceRelease(_, Eviction::Condemned { .. }) => Level::Verbose,
             Self::Queued { .. }
             | Self::StoreSilent { .. }
+            | Self::FenceLocked(_)
             | Self::Run(_, Obtained(_))
             | Self::Claim(_, Detached::Waiting)
             | Self::ForceRelease(_, Eviction::Waiting { .. }) => Level::Waiting,
@@ -122,6 +124,7 @@ impl fmt::Display for Notice<'_> {
             Self::NotForwarded(number, to) => {
                 format!("{} cannot be passed on to {}; signal it by hand{NEXT_TIME}", signal::name(number), process(to))
             }
+            Self::FenceLocked(file) => format!("waiting for {file}: another command has it (see: fuser -v {file})"),
             Self::ReportNotWritten(error) => format!("the report was not written: {error}"),
         })
     }

@@ -52,7 +52,9 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
         TaskArgs::List { pattern: Some(text) } => Task::List(Some(Setting::typed("the pattern", text).utf8()?.into())),
         TaskArgs::Ttl { keys: words, ms } => Task::Ttl { keys: keys(words)?, ms: *ms },
         TaskArgs::ForceRelease(args) => Task::ForceRelease(force_release(args)?),
-        TaskArgs::Completions { .. } => return Err(Code::Software.error("completions need no settings")),
+        TaskArgs::Completions { .. } | TaskArgs::Fence(_) => {
+            return Err(Code::Software.error("this subcommand has no settings"));
+        }
     };
     Ok((Settings { store: store(cli, Sources { file })?, output, warning: None }, task))
 }

@@ -48,8 +48,10 @@ fn complete(terminal: &Terminal<Directory>, lines: &[(&str, &str)]) {
 }
 
 /// Completions that bash and zsh share.
-const IN_EACH: [(&str, &str); 15] = [
+const IN_EACH: [(&str, &str); 17] = [
     ("rlock ru", "> rlock run"),
+    ("rlock fence --state some", r"> rlock fence --state some\ file"),
+    ("rlock fence --state s --token 1 whoam", "> rlock fence --state s --token 1 whoami"),
     ("rlock force", "> rlock force-release"),
     ("rlock run --on-lost w", "> rlock run --on-lost warn"),
     ("rlock run --signal WIN", "> rlock run --signal WINCH"),
@@ -133,12 +135,15 @@ fn fish_completes_options_held_keys_and_the_command() {
         done.stdout.lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect::<Vec<_>>()
     };
     for (typed, wanted) in [
-        ("rlock ", &["completions", "force-release", "inspect", "list", "run", "ttl"][..]),
+        ("rlock ", &["completions", "fence", "force-release", "inspect", "list", "run", "ttl"][..]),
         ("rlock run --o", &["--on-lost"]),
         ("rlock run --on-lost ", &["kill", "terminate", "warn"]),
         ("rlock run --signal WIN", &["WINCH"]),
         ("rlock completions ", &["bash", "fish", "zsh"]),
         ("rlock list ", &[]),
+        ("rlock fence --tok", &["--token"]),
+        ("rlock fence --state s --token 1 whoam", &["whoami"]),
+        ("rlock fence --state s -- ls --toke", &[]),
         ("rlock run -k job:", &["job:backup", "job:my key"]),
         ("rlock run -nk 'job:m", &["job:my key"]),
         ("rlock run --key=i", &["--key=it's"]),

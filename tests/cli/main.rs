@@ -86,6 +86,8 @@ mod local {
     /// Behaviour specific to the local store, which detects dead processes.
     mod directory;
     mod exit_codes;
+    /// `rlock fence`, which uses no store.
+    mod fence;
     mod hosts;
     mod kills;
     mod lease;

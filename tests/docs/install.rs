@@ -41,6 +41,7 @@ fn it_installs_replaces_and_removes() {
         "bin/rlock",
         "share/man/man1/rlock.1",
         "share/man/man1/rlock-run.1",
+        "share/man/man7/rlock-fencing.7",
         "share/bash-completion/completions/rlock",
         "share/zsh/site-functions/_rlock",
         "share/fish/vendor_completions.d/rlock.fish",
@@ -76,10 +77,15 @@ fn a_clean_clone_has_all_it_installs_and_man_shows_it() {
     assert!(done.status.success(), "{}", said(&done));
     let pages = files_below(&prefix.join("share/man"));
     assert!(pages.len() > 5, "{pages:?}");
-    for page in pages.iter().map(|page| page.file_stem().unwrap().to_str().unwrap()) {
+    for (page, section) in pages.iter().map(|page| page.file_name().unwrap().to_str().unwrap().split_once('.').unwrap())
+    {
         let mut man = Command::new("man");
         let shown = man.arg("-M").arg(prefix.join("share/man")).arg(page).env("MANPAGER", "cat").output().unwrap();
-        assert!(shown.status.success() && said(&shown).contains(&format!("{page}(1)")), "{page}: {}", said(&shown));
+        assert!(
+            shown.status.success() && said(&shown).contains(&format!("{page}({section})")),
+            "{page}: {}",
+            said(&shown)
+        );
     }
 }
 

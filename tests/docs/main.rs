@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod fencing;
 mod fields;
 mod install;
 mod readme;
@@ -99,9 +100,10 @@ fn the_man_pages_are_current() {
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
     let mut made: Vec<String> = pages.iter().map(|(name, _)| format!("{name}.1")).collect();
+    made.push("rlock-fencing.7".into());
     there.sort();
     made.sort();
-    assert_eq!(there, made, "man/ holds the pages of the subcommands and no others");
+    assert_eq!(there, made, "man/ holds the pages of the subcommands, the handwritten ones and no others");
 }
 
 /// The page of a command, in the order of flock(1).
@@ -119,7 +121,7 @@ fn page(command: &clap::Command) -> String {
     }
     man.render_options_section(&mut out).unwrap();
     let mut page = String::from_utf8(out).unwrap();
-    if command.get_name() != "completions" {
+    if !matches!(command.get_name(), "completions" | "fence") {
         let _ = writeln!(page, ".SH \"DURATIONS\"\n{}", roff(DURATIONS));
     }
     json(&mut page, command.get_name());
@@ -127,19 +129,23 @@ fn page(command: &clap::Command) -> String {
         Some(codes) => verbatim(&mut page, "EXIT STATUS", codes),
         None => table(&mut page, "EXIT STATUS", &codes(command.get_name())),
     }
-    table(&mut page, "ENVIRONMENT", &ENVIRONMENT.map(|(name, text)| (name.to_owned(), text)));
-    let keys: Vec<_> = file_keys().map(|(name, example)| format!("{name} = {example}")).collect();
-    let file = format!(
-        "A TOML file with defaults for these long options, shown with example values: {}. Unknown keys are errors.",
-        keys.join("; ")
-    );
-    table(&mut page, "FILES", &[(DEFAULT_PATH.to_owned(), &file)]);
+    if command.get_name() != "fence" {
+        table(&mut page, "ENVIRONMENT", &ENVIRONMENT.map(|(name, text)| (name.to_owned(), text)));
+        let keys: Vec<_> = file_keys().map(|(name, example)| format!("{name} = {example}")).collect();
+        let file = format!(
+            "A TOML file with defaults for these long options, shown with example values: {}. Unknown keys are errors.",
+            keys.join("; ")
+        );
+        table(&mut page, "FILES", &[(DEFAULT_PATH.to_owned(), &file)]);
+    }
     if let Some(examples) = part(&after, "Examples:") {
         verbatim(&mut page, "EXAMPLES", examples);
     }
     let others = if command.get_name() == "rlock" {
         ".BR rlock\\-run (1),\n.BR rlock\\-inspect (1),\n.BR rlock\\-list (1),\n.BR rlock\\-ttl (1),\n\
-         .BR rlock\\-force\\-release (1),\n.BR flock (1)"
+         .BR rlock\\-force\\-release (1),\n.BR rlock\\-fence (1),\n.BR rlock\\-fencing (7),\n.BR flock (1)"
+    } else if matches!(command.get_name(), "run" | "fence") {
+        ".BR rlock (1),\n.BR rlock\\-fencing (7)"
     } else {
         ".BR rlock (1)"
     };
@@ -226,7 +232,7 @@ fn json(page: &mut String, name: &str) {
 fn outcomes(page: &mut String) {
     let mut meanings = std::collections::BTreeMap::<_, Vec<_>>::new();
     meanings.insert("ran", vec!["the command ran under the lock and ended by itself; code and signal are its own"]);
-    for (_, outcome, text) in exit::TABLE.iter().filter(|(_, outcome, _)| *outcome != "ran") {
+    for (_, outcome, text) in exit::TABLE.iter().filter(|(_, outcome, _)| !matches!(*outcome, "ran" | "stale")) {
         meanings.entry(outcome).or_default().extend(text.split(';').next());
     }
     page.push_str(".PP\nThe outcomes:\n");
@@ -306,7 +312,7 @@ fn replaced(text: &str, name: &str, by: &str) -> String {
 fn the_help_of_run_matches_the_exit_code_table() {
     let command = Cli::command();
     let after = command.find_subcommand("run").unwrap().get_after_long_help().unwrap().to_string();
-    for (code, text) in exit_codes().filter(|(code, _)| *code > 1) {
+    for (code, text) in exit_codes().filter(|(code, _)| *code > 1 && *code != exit::Code::Stale.number()) {
         let text = text.split(';').next().unwrap();
         let line = format!("\n  {code:<5}{}", text.replace('`', ""));
         assert!(after.contains(&line), "{line:?} is not in the help of run:\n{after}");

@@ -4,6 +4,7 @@
 #![allow(missing_docs, clippy::new_without_default, clippy::return_self_not_must_use, reason = "not a public API")]
 
 mod calls;
+mod etcd;
 mod ops;
 mod process;
 mod proxy;
@@ -14,6 +15,7 @@ mod stage;
 mod wait;
 
 pub use calls::*;
+pub use etcd::*;
 pub use ops::*;
 pub use process::*;
 pub use proxy::*;

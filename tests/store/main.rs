@@ -9,4 +9,5 @@ mod local;
 mod same;
 mod script;
 mod suite;
+mod tokens;
 mod wire;

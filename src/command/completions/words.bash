@@ -71,7 +71,7 @@ _rlock_words() {
         word=${words[i]}
         case $word in
             --)
-                if [[ $sub == run ]]; then at=$((i + 1)); fi
+                if [[ $sub =~ ^(run|fence)$ ]]; then at=$((i + 1)); fi
                 break
                 ;;
             --url=* | --config=* | --password-file=*) store+=("$word") ;;
@@ -90,14 +90,14 @@ _rlock_words() {
             *)
                 if [[ ! $sub ]]; then
                     sub=$word
-                elif [[ $sub == run ]]; then
+                elif [[ $sub =~ ^(run|fence)$ ]]; then
                     at=$i
                     break
                 fi
                 ;;
         esac
     done
-    if [[ ! $at && ! $takes && $sub == run && $cur != -* ]]; then at=$last; fi
+    if [[ ! $at && ! $takes && $sub =~ ^(run|fence)$ && $cur != -* ]]; then at=$last; fi
 
     if [[ $at ]]; then
         _rlock_offer_command "${starts[at]}" "$cur"

@@ -15,7 +15,7 @@ function __rlock_command
         end
         switch $word
             case --
-                test "$sub" = run; or return 1
+                contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
             case @VALUED@
@@ -26,22 +26,22 @@ function __rlock_command
             case '*'
                 if not set -q sub[1]
                     set sub $word
-                else if test "$sub" = run
+                else if contains -- "$sub" run fence
                     string join \n -- $word $words
                     return 0
                 end
         end
     end
     # The word at the cursor may start the command.
-    test "$sub" = run; and not string match -q -- '-*' (commandline -ct)
+    contains -- "$sub" run fence; and not string match -q -- '-*' (commandline -ct)
 end
 
 function __rlock_in_options
-    __fish_rlock_using_subcommand run; and not __rlock_command >/dev/null
+    __fish_rlock_using_subcommand $argv; and not __rlock_command >/dev/null
 end
 
 function __rlock_in_command
-    __fish_rlock_using_subcommand run; and __rlock_command >/dev/null
+    __fish_rlock_using_subcommand run fence; and __rlock_command >/dev/null
 end
 
 function __rlock_complete_command

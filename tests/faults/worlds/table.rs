@@ -3,14 +3,13 @@
 //! `cargo test --test worlds -- side_by_side` prints the table. Every cell has a server, an 8 s command that obeys TERM
 //! and has a background child, and a second wrapper that waits for the same lock.
 
-use std::net::TcpStream;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use kit::{Proxy, Server, Way, free_port, rlock, until, within};
+use kit::{Etcd, Proxy, Server, Way, rlock, until, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::Boot;
@@ -64,48 +63,6 @@ struct Seen {
     status: Option<ExitStatus>,
     /// How long both ran.
     together: Option<Duration>,
-}
-
-/// An etcd server, killed on drop.
-struct Etcd {
-    child: Child,
-    port: u16,
-}
-
-impl Etcd {
-    /// `None` if etcd is not installed. Retries with new ports if another process took them first.
-    fn start(dir: &Path) -> Option<Self> {
-        for _ in 0..5 {
-            let mut etcd = Self::begin(dir)?;
-            let is_up = until("etcd listens or ends", || match TcpStream::connect(("127.0.0.1", etcd.port)) {
-                Ok(_) if etcd.child.try_wait().unwrap().is_none() => Some(true),
-                _ => etcd.child.try_wait().unwrap().map(|_| false),
-            });
-            if is_up {
-                return Some(etcd);
-            }
-        }
-        panic!("etcd keeps exiting at startup");
-    }
-
-    fn begin(dir: &Path) -> Option<Self> {
-        let (port, peers) = (free_port(), free_port());
-        let [client, peer] = [port, peers].map(|port| format!("http://127.0.0.1:{port}"));
-        let mut command = Command::new("etcd");
-        command.arg("--data-dir").arg(dir.join("etcd"));
-        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--initial-cluster", &format!("default={peer}")]);
-        let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()?;
-        Some(Self { child, port })
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 fn wrapper(tool: Tool, port: Option<u16>, dir: &Path, job: Job) -> Command {

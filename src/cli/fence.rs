@@ -1,0 +1,54 @@
+//! The options of `fence`. Their doc comments are the help and the man page.
+
+#![allow(clippy::doc_markdown, reason = "these comments are printed as help, where backticks are noise")]
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args, ValueHint};
+
+/// Run a command unless a newer fencing token has been seen.
+///
+/// Use this on the host that the lock protects. rlock locks the state file, waiting for any earlier command, and exits 76
+/// if the token is lower than the one in the file. Otherwise it syncs the token to disk and runs the command. It uses no
+/// store and no config file; of the global options, only -q has an effect. The command keeps its stdin, stdout, stderr,
+/// terminal, environment and exit code, and rlock forwards signals to it.
+///
+/// The file stays locked while the command runs. If rlock or the command is killed, all the command's processes are dead
+/// before the file is unlocked. After a normal exit, background processes hold the lock through an inherited descriptor,
+/// as with flock. `man rlock-fencing` has the details, and the same check for databases and object stores.
+#[derive(Debug, Args)]
+#[command(after_long_help = AFTER_FENCE, override_usage = USAGE)]
+pub struct FenceArgs {
+    /// The file that records the highest token seen, one per key; created if missing
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub state: PathBuf,
+    /// The lock holder's RLOCK_TOKEN
+    #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub token: String,
+    /// Run this string with /bin/sh
+    #[arg(short = 'c', value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
+    pub shell: Option<OsString>,
+    /// The command and its arguments, passed verbatim
+    #[arg(value_name = "COMMAND", trailing_var_arg = true, required_unless_present = "shell", value_hint = ValueHint::CommandWithArguments)]
+    pub command: Vec<OsString>,
+}
+
+const USAGE: &str = "\
+rlock fence [OPTIONS] --state <FILE> --token <N> [--] <COMMAND>...
+       rlock fence [OPTIONS] --state <FILE> --token <N> -c <STRING>";
+
+const AFTER_FENCE: &str = "\
+Exit codes:
+  the command's own; if a signal killed the command, rlock dies of the same signal
+  64   usage
+  70   the process that guards the command died; the command was killed
+  71   the state file cannot be opened, locked or written, or another system error
+  76   the token is too old; the command was not run
+  78   the state file is damaged, or was replaced during the wait
+  126  the command cannot be run
+  127  the command was not found
+
+Examples:
+  rlock fence --state /var/lib/app.fence --token \"$RLOCK_TOKEN\" -- ./install.sh
+  rlock run -k deploy -c 'ssh web1 rlock fence --state app.fence --token $RLOCK_TOKEN -- ./install.sh'";

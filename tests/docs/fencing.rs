@@ -1,0 +1,165 @@
+//! Runs the examples of rlock-fencing(7), as man(1) shows them, against the real resources.
+
+use std::fs::{self, Permissions};
+use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use kit::{Cmd, Done, Etcd, Redis, Running, Stage, binary, dies, send, state, until};
+use nix::sys::signal::Signal;
+use nix::unistd::{User, geteuid};
+
+use crate::root;
+
+/// The setup and the script under a heading.
+fn blocks(heading: &str) -> [String; 2] {
+    let path = root("man/rlock-fencing.7");
+    let shown = Command::new("man").args(["--warnings", "-l"]).arg(&path).env("LC_ALL", "C.UTF-8").output();
+    let shown = Done::from(shown.unwrap()).code(0);
+    assert_eq!(shown.stderr, "");
+    let page = fs::read_to_string(path).unwrap();
+    let section = page.split("\n.SS ").find(|section| section.starts_with(heading)).unwrap();
+    let blocks = section.split(".EX\n").skip(1).map(|rest| {
+        let block = rest.split_once(".EE\n").unwrap().0.replace("\\-", "-").replace("\\(aq", "'").replace("\\e", "\\");
+        assert!(block.lines().all(|line| shown.stdout.contains(line)), "man garbles:\n{block}");
+        block
+    });
+    blocks.collect::<Vec<_>>().try_into().unwrap()
+}
+
+/// One example, set up in a directory of its own.
+struct Example {
+    stage: Stage<Redis>,
+    /// Shell variables that lead to the resource.
+    variables: String,
+}
+
+impl Example {
+    fn new(heading: &str, variables: &str) -> Self {
+        let [setup, script] = blocks(heading);
+        let example = Self { stage: Stage::new(), variables: variables.into() };
+        example.stage.write("set-version", script);
+        example.shell(&setup).done().code(0);
+        example
+    }
+
+    fn shell(&self, line: &str) -> Cmd {
+        let line = format!("export PATH=\"$BIN:$PATH\" {}\n{line}", self.variables);
+        self.stage.through("sh", &["-ec", &line]).env("BIN", binary().parent().unwrap())
+    }
+
+    fn write(&self, token: u64, version: u64) -> Running {
+        self.shell(&format!("RLOCK_TOKEN={token} sh set-version {version}")).start()
+    }
+
+    /// `read` prints the resource's version, and `refusal` is part of what a stale writer prints.
+    fn check(&self, read: &str, refusal: &str) {
+        let has = |version: u64| self.shell(read).done().is(0, &format!("{version}\n"));
+        // As text, 9 sorts after 10.
+        for (token, version, is_accepted, now) in
+            [(9, 1, true, 1), (10, 2, true, 2), (10, 3, true, 3), (9, 4, false, 3)]
+        {
+            let done = self.write(token, version).done();
+            assert_eq!((done.status.success(), done.stderr.contains(refusal)), (is_accepted, !is_accepted), "{done:?}");
+            has(now);
+        }
+        for no_token in ["", "RLOCK_TOKEN=", "RLOCK_TOKEN='11\n12'"] {
+            assert!(!self.shell(&format!("{no_token} sh set-version 5")).done().status.success(), "{no_token}");
+        }
+        has(3);
+        for writer in [23, 21, 26, 27, 22, 25, 24].map(|token| self.write(token, token)) {
+            let done = writer.done();
+            assert!(done.status.success() || done.stderr.contains(refusal), "{done:?}");
+        }
+        has(27);
+
+        // A paused machine cannot kill its command in time. `--on-lost warn` has the same effect.
+        let job = "sh set-version 100; echo $? > early; echo $$ > pid; kill -STOP $$; sh set-version 102";
+        let holder = self.shell(&format!("exec rlock run -k deploy --ttl 2s --on-lost warn -c '{job}'")).start();
+        let pid = self.stage.written("pid");
+        until("the command is frozen", || state(&pid) == Some('T'));
+        holder.signal(Signal::SIGSTOP);
+        assert_eq!(self.stage.written("early"), "0");
+        self.shell("rlock run -k deploy -- sh set-version 101").done().code(0);
+        send(&pid, Signal::SIGCONT);
+        dies(&pid);
+        holder.signal(Signal::SIGCONT);
+        let late = holder.done();
+        assert!(!late.status.success() && late.stderr.contains(refusal), "{late:?}");
+        has(101);
+    }
+}
+
+#[test]
+fn a_host_rejects_a_frozen_holder() {
+    Example::new("A host", "").check("cat app/version", "is too old");
+}
+
+#[test]
+fn sqlite_rejects_a_frozen_holder() {
+    Example::new("SQLite", "").check("sqlite3 app.db 'SELECT version FROM app'", "stale_token");
+}
+
+#[test]
+fn etcd_rejects_a_frozen_holder() {
+    let dir = tempfile::tempdir().unwrap();
+    let etcd = Etcd::start(dir.path()).expect("etcd must be installed; tests/run.sh does that");
+    let variables = format!("ETCDCTL_ENDPOINTS=127.0.0.1:{} ETCDCTL_COMMAND_TIMEOUT=30s", etcd.port);
+    Example::new("etcd", &variables).check("etcdctl get --print-value-only app/version", "stale token");
+}
+
+#[test]
+fn postgresql_rejects_a_frozen_holder() {
+    let server = Postgres::start();
+    let variables = format!("PGHOST='{}' PGPORT=5432 PGUSER=app PGDATABASE=postgres", server.0.path().display());
+    let example = Example::new("PostgreSQL", &variables);
+    example.check("psql -XAtc 'SELECT version FROM app'", "stale_token");
+
+    // A stale write that begins before the newer token is committed must fail too.
+    let is_seen = |condition: &str| {
+        let query = format!("psql -XAtc \"SELECT count(*) FROM pg_stat_activity WHERE {condition}\"");
+        example.shell(&query).done().stdout == "1\n"
+    };
+    let (reader, mut session) = std::io::pipe().unwrap();
+    let _newer = example.shell("exec psql -Xq").stdin(reader).start();
+    writeln!(session, "BEGIN; UPDATE fence SET token = {};", i64::MAX).unwrap();
+    until("the row is locked", || is_seen("state = 'idle in transaction' AND backend_xid IS NOT NULL"));
+    let stale = example.write(1 << 62, 200);
+    until("the stale write waits", || is_seen("wait_event_type = 'Lock'"));
+    writeln!(session, "COMMIT;").unwrap();
+    assert!(stale.done().code(3).stderr.contains("stale_token"));
+}
+
+/// A private server with a unix socket in this directory, stopped on drop.
+struct Postgres(tempfile::TempDir);
+
+impl Postgres {
+    fn start() -> Self {
+        let server = Self(tempfile::tempdir().unwrap());
+        fs::set_permissions(server.0.path(), Permissions::from_mode(0o1777)).unwrap();
+        server.pg_ctl("init -o '--no-sync --no-locale -A trust -U app'").code(0);
+        server.pg_ctl("start -l log -o \"-F -h '' -p 5432 -k '$PWD'\"").code(0);
+        server
+    }
+
+    fn pg_ctl(&self, arguments: &str) -> Done {
+        // Debian keeps the server's programs out of PATH.
+        let line =
+            format!("for bin in /usr/lib/postgresql/*/bin; do PATH=$bin:$PATH; done; pg_ctl -D data {arguments}");
+        let mut command = Command::new("sh");
+        command.args(["-c", &line]).current_dir(self.0.path());
+        // The server refuses to run as root.
+        if geteuid().is_root() {
+            let user = User::from_name("nobody").unwrap().unwrap();
+            command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
+        }
+        Cmd(command).done()
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        self.pg_ctl("stop -m immediate");
+    }
+}

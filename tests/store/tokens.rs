@@ -1,0 +1,91 @@
+//! Tokens strictly grow, even if the store forgets the last one.
+
+use kit::{Directory, Place as _, Server, open, until};
+
+use crate::steps::{Steps as _, run};
+
+/// Each claim queues behind the holder and gets the key by its release.
+fn hand_over_10_000_times(url: &str) {
+    let enrolled = |claim| {
+        let mut store = open(url).0;
+        store.enrol(kit::id(claim));
+        store
+    };
+    let mut holder = enrolled(1);
+    let mut last = holder.acquire("job", 1);
+    for claim in 2..=10_001 {
+        let mut next = enrolled(claim);
+        assert_eq!(next.enqueue("job", claim), 1);
+        holder.release("job", claim - 1);
+        let token = next.acquire("job", claim);
+        assert!(token > last, "claim {claim}: {token} after {last}");
+        (holder, last) = (next, token);
+    }
+}
+
+#[test]
+fn they_grow_over_hand_overs_on_redis() {
+    hand_over_10_000_times(&Server::start().unix_url());
+}
+
+#[test]
+fn they_grow_over_hand_overs_in_a_directory() {
+    hand_over_10_000_times(&Directory::start().url());
+}
+
+/// Calls `disturb` between grants; `remembers` is whether the store should still know the last token afterwards.
+fn grow_despite(url: &str, remembers: bool, mut disturb: impl FnMut()) {
+    let mut last = 0;
+    for claim in 1..=10 {
+        let mut store = open(url).0;
+        assert_eq!(store.see("job").number, if remembers { last } else { 0 });
+        let token = store.acquire("job", claim);
+        assert!(token > last, "{token} after {last}");
+        last = token;
+        // Every other loss hits a held key.
+        if remembers || claim % 2 == 0 {
+            store.release("job", claim);
+        }
+        disturb();
+    }
+}
+
+#[test]
+fn they_grow_over_flushall() {
+    let server = Server::start();
+    grow_despite(&server.url(), false, || run(&server, &["FLUSHALL"]));
+}
+
+#[test]
+fn they_grow_over_a_restart_without_persistence() {
+    let mut server = Server::start();
+    grow_despite(&server.url(), false, || server.restart());
+}
+
+#[test]
+fn they_grow_over_the_expiry_of_the_side_keys() {
+    let server = Server::start();
+    let keys = || redis::cmd("KEYS").arg("*").query::<Vec<String>>(&mut server.connect()).unwrap();
+    // Shortening the TTLs is a harder test than moving the clock by a week.
+    grow_despite(&server.url(), false, || {
+        for key in keys() {
+            run(&server, &["PEXPIRE", &key, "1"]);
+        }
+        until("every key has expired", || keys().is_empty());
+    });
+}
+
+#[test]
+fn they_grow_while_the_servers_clock_goes_back() {
+    let (server, mut ahead_ms) = (Server::with_own_clock(&[]), 0);
+    grow_despite(&server.url(), true, || {
+        ahead_ms -= 60_000;
+        server.set_clock(ahead_ms);
+    });
+}
+
+#[test]
+fn they_grow_over_the_removal_of_the_directory() {
+    let directory = Directory::start();
+    grow_despite(&directory.url(), false, || std::fs::remove_dir_all(directory.path()).unwrap());
+}
