@@ -135,7 +135,11 @@ fn fish_completes_options_held_keys_and_the_command() {
         done.stdout.lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect::<Vec<_>>()
     };
     for (typed, wanted) in [
-        ("rlock ", &["completions", "fence", "force-release", "inspect", "list", "run", "ttl"][..]),
+        (
+            "rlock ",
+            &["acquire", "completions", "fence", "force-release", "inspect", "list", "release", "renew", "run", "ttl"]
+                [..],
+        ),
         ("rlock run --o", &["--on-lost"]),
         ("rlock run --on-lost ", &["kill", "terminate", "warn"]),
         ("rlock run --signal WIN", &["WINCH"]),
