@@ -67,11 +67,10 @@ fn no_zombie_is_left_to_an_init_that_does_not_reap() {
 }
 
 #[test]
-fn nesting_is_refused_for_the_same_key_and_appends_the_claim_for_another() {
+fn nesting_adopts_the_claim_on_the_same_key_and_appends_one_on_another() {
     let stage = Stage::new();
     let inner = |key: &str, args: &[&str]| stage.run("outer", &[&["--", RLOCK, "run", "-k", key], args].concat());
-    inner("outer", &["--", "touch", "wrong"]).done().says(64, &["`outer`", "around this one", "not run"]);
-    assert!(!stage.path("wrong").exists());
+    inner("outer", &["--", "echo", "adopted"]).done().is(0, "adopted\n");
     let done = inner("inner", &["--", "sh", "-c", "echo $RLOCK_CLAIM; echo $RLOCK_KEY"]).done().code(0);
     let lines: Vec<_> = done.stdout.lines().collect();
     let keys: Vec<_> = lines[0].split(',').map(|word| word.split_once('@').unwrap().1).collect();
@@ -81,9 +80,11 @@ fn nesting_is_refused_for_the_same_key_and_appends_the_claim_for_another() {
 #[test]
 fn an_environment_that_is_too_long_for_the_command_is_126() {
     let stage = Stage::new();
-    // The longest value the kernel accepts; the second grows sixfold when encoded for the keeper.
-    for filling in ["a", "\u{1}"] {
-        let claim = format!("{}@{}", "1".repeat(32), filling.repeat(131_000));
+    // 256 claims of 512 bytes, less 20: about the longest value the kernel accepts. Blanks triple when encoded, which is
+    // too much even for the message to the keeper.
+    for filling in ["a", " "] {
+        let mut claim = (0..256).map(|id| format!("{id:032x}@{}", filling.repeat(478))).collect::<Vec<_>>().join(",");
+        claim.truncate(claim.len() - 20);
         let run = stage.run("job", &["--", "true"]).env("RLOCK_CLAIM", claim);
         run.done().says(126, &["`/", "true` cannot be run"]);
         assert!(!stage.is_held("job"));

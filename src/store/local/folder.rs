@@ -48,7 +48,6 @@ type Locked = Flock<OwnedFd>;
 /// A locked directory.
 pub(super) struct Folder {
     pub(super) root: OwnedFd,
-    parent: OwnedFd,
     pub(super) name: String,
     pub(super) fd: Locked,
     pub(super) identity: FileId,
@@ -70,7 +69,7 @@ impl Folder {
             let fd = lock(at, fd, identity, access, by, cancel)?;
             // The directory may have been removed or replaced while we waited.
             if file_id(&parent, name) == Some(identity) {
-                return Ok(Some(Self { root, parent, name: name.to_owned(), fd, identity }));
+                return Ok(Some(Self { root, name: name.to_owned(), fd, identity }));
             }
         }
     }
@@ -79,6 +78,8 @@ impl Folder {
     pub(super) fn create(at: &Location, name: &str, first: &[u8]) -> Reply<()> {
         let Some(root) = at.open(true)? else { return Ok(()) };
         let created = create_dir(&root, KEYS).and_then(|()| open_dir(&root, KEYS, TRAVERSE)).and_then(|keys| {
+            // A run must fit in 16 descriptors.
+            drop(root);
             let draft = format!(".{}.{}", gettid(), Boot::now().since_boot().as_nanos());
             create_dir(&keys, draft.as_str())?;
             let fd = open_dir(&keys, &draft, READ_DIR)?;
@@ -93,7 +94,9 @@ impl Folder {
 
     /// Removes the directory and its record. Processes that are waiting for the lock notice and start over.
     pub(super) fn remove(self) {
-        remove(&self.parent, &self.name, &self.fd);
+        if let Ok(keys) = open_dir(&self.root, KEYS, TRAVERSE) {
+            remove(&keys, &self.name, &self.fd);
+        }
     }
 
     /// Removes the temporary directories of processes that were killed before the rename.
