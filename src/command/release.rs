@@ -35,6 +35,9 @@ pub fn release(settings: &Settings, claims: &Nest) -> anyhow::Result<Exit> {
             // `RLOCK_CLAIM` also names the claims of enclosing runs, which release them themselves.
             (Some(held), _) if !Who::from_members(&held.record).acquired => {}
             (_, Some(Charter { acquired: false, .. })) => {}
+            (None, Some(charter)) if charter.key != key.as_str() => {
+                return Ok(claim.say(&client, Detached::OtherKey, Code::Usage).exit());
+            }
             (None, Some(Charter { store, .. })) if *store != client.store.name() => {
                 return Ok(claim.say(&client, Detached::OtherStore { store }, Code::Config).exit());
             }
@@ -46,8 +49,7 @@ pub fn release(settings: &Settings, claims: &Nest) -> anyhow::Result<Exit> {
         return Ok(Code::Usage.exit());
     }
     let runs = nest::enclosing_runs();
-    let is_around = |gate: &Gate| runs.iter().any(|run| gate.is_used_by(*run));
-    if let Some(claim) = acquired.iter().find(|claim| claim.gate.as_ref().is_some_and(is_around)) {
+    if let Some(claim) = acquired.iter().find(|claim| runs.iter().any(|run| Gate::is_used_by(claim.id, *run))) {
         return Ok(claim.say(&client, Detached::InsideAdopter, Code::Usage).exit());
     }
     outwait_adopters(&mut client, &acquired)?;

@@ -219,13 +219,13 @@ impl Claimant {
             Phase::Holding { number } => {
                 let number = *number;
                 if now < self.pace.due() {
+                    // A wake-up reaches only one of a claim's processes. If the connection is down it reaches none, and
+                    // a restarted server may have forgotten the claim.
+                    if self.adoption.is_some() || !line.is_up {
+                        self.pace.listener_lost(now);
+                    }
                     if self.adoption.is_some_and(|adoption| adoption.has_owner) {
                         return Due::Rest(self.pace.due());
-                    }
-                    // The connection is down, so a wake-up may be lost, and a restarted server may have forgotten the
-                    // claim.
-                    if !line.is_up {
-                        self.pace.listener_lost(now);
                     }
                     return Due::Listen(self.pace.due().min(now + timing::LONGEST_LISTEN));
                 }

@@ -39,7 +39,9 @@ const ENTER_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Charter {
     /// The store's name.
     pub store: String,
-    /// The claim's limit.
+    /// The claim's key.
+    pub key: String,
+    /// Its limit.
     pub limit: Limit,
     /// The length of its lease.
     pub ttl_ms: u64,
@@ -74,7 +76,7 @@ impl Gate {
     }
 
     fn each(id: ClaimId, options: &mut OpenOptions) -> impl Iterator<Item = Self> {
-        let name = format!("{PREFIX}{}-{id}", fs::read_to_string(proc::BOOT_ID).unwrap_or_default().trim());
+        let name = file_name(id);
         FOLDERS.into_iter().filter_map(move |folder| Self::at(Path::new(folder).join(&name), options))
     }
 
@@ -141,12 +143,11 @@ impl Gate {
         let _ = fs::remove_file(&self.path);
     }
 
-    /// Whether the process `pid` has this gate open.
-    pub fn is_used_by(&self, pid: Pid) -> bool {
-        let identity = |stat: Metadata| (stat.dev(), stat.ino());
-        let Ok(own) = self.file.metadata().map(identity) else { return false };
+    /// Whether the process `pid` has the claim's gate open. Goes by name, so that it also works across `sudo`.
+    pub fn is_used_by(id: ClaimId, pid: Pid) -> bool {
+        let name = file_name(id);
         let mut fds = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        fds.any(|fd| fs::metadata(fd.path()).is_ok_and(|stat| identity(stat) == own))
+        fds.any(|fd| fs::read_link(fd.path()).is_ok_and(|path| path.ends_with(&name)))
     }
 
     /// Sets the lock on the whole file without blocking; false if another lock is in the way.
@@ -163,7 +164,11 @@ impl AsRawFd for Gate {
     }
 }
 
-/// Removes this user's old gates: those of killed runs, and those of `acquire`, which outlive their release.
+fn file_name(id: ClaimId) -> String {
+    format!("{PREFIX}{}-{id}", fs::read_to_string(proc::BOOT_ID).unwrap_or_default().trim())
+}
+
+/// Removes this user's old gates: those of runs that could not release, and those of `acquire`, which outlive theirs.
 fn sweep(folder: &Path) {
     let is_old = |stat: Metadata| stat.modified().is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED));
     let is_gate = |name: &str| name.starts_with(PREFIX) && name.rsplit('-').next().and_then(ClaimId::parse).is_some();
@@ -189,7 +194,14 @@ mod tests {
 
     fn opened(folder: &Path, name: &str) -> Gate {
         let gate = gate(folder, name);
-        gate.open(&Charter { store: "s".into(), limit: Limit::EXCLUSIVE, ttl_ms: 1, number: 7, acquired: false });
+        gate.open(&Charter {
+            store: "s".into(),
+            key: "k".into(),
+            limit: Limit::EXCLUSIVE,
+            ttl_ms: 1,
+            number: 7,
+            acquired: false,
+        });
         gate
     }
 

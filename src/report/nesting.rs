@@ -52,6 +52,7 @@ pub enum Detached<'a> {
     NotRenewed { store: &'a str },
     Condemned,
     OtherStore { store: &'a str },
+    OtherKey,
     OwnedByRun,
     InsideAdopter,
     Waiting,
@@ -70,6 +71,7 @@ impl Detached<'_> {
             }
             Self::Condemned => format!("not renewed: force-release asks for it; stop the work and release ({hint})"),
             Self::OtherStore { store } => format!("not released: it was acquired in {store}; give that store as --url"),
+            Self::OtherKey => "not released: the claim is for another key; pass the word as acquire printed it".into(),
             Self::OwnedByRun => {
                 "not released: the claim belongs to an `rlock run`, which releases it itself; or use force-release"
                     .into()

@@ -166,6 +166,7 @@ impl<'a> Account<'a> {
                 return Some(Input::Lost(loss));
             }
             News::Released(release) => {
+                self.claims.may_still_hold = matches!(release, Release::Unanswered(_));
                 self.released(&release, lease.map(|lease| lease.deadline().left()).unwrap_or_default());
                 return Some(Input::Released);
             }
@@ -181,8 +182,9 @@ impl<'a> Account<'a> {
     }
 
     fn obtained(&mut self, numbers: Vec<u64>) {
-        let (run, store, acquired) = (self.run, self.report.store.clone(), self.report.who.acquired);
-        self.claims.granted(numbers, &Charter { store, limit: run.limit, ttl_ms: ms(run.ttl), number: 0, acquired });
+        let (limit, ttl_ms, acquired) = (self.run.limit, ms(self.run.ttl), self.report.who.acquired);
+        let charter = |key, number| Charter { store: self.report.store.clone(), key, limit, ttl_ms, number, acquired };
+        self.claims.granted(numbers, charter);
         self.report_claims();
         self.granted = Some(Boot::now());
         self.progress.end();

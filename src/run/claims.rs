@@ -1,6 +1,7 @@
 //! The claims of a run in the order of taking, and their ties to the claims held around it.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::os::fd::{AsRawFd as _, RawFd};
 
 use nix::unistd::Pid;
@@ -44,14 +45,21 @@ pub(super) struct Claims {
     /// The first `first_level` are those of `--local-first`, which the command never hears of.
     pub(super) all: Vec<RunClaim>,
     pub(super) first_level: usize,
+    /// The release went unanswered, so the claims may hold for a while yet.
+    pub(super) may_still_hold: bool,
     nest: Nest,
+    /// The claims of `nest` that had a gate at the start, and whether it was open. A later look could miss a gate whose
+    /// owner has released since the store named it as a holder.
+    in_reach: BTreeMap<ClaimId, bool>,
     /// Read only if the run has to wait.
     enclosing_runs: OnceCell<Vec<Pid>>,
 }
 
 impl Claims {
     pub(super) fn new() -> Self {
-        Self { nest: Nest::inherited(), ..Self::default() }
+        let nest = Nest::inherited();
+        let in_reach = nest.0.iter().filter_map(|(id, _)| Some((*id, Gate::find(*id)?.charter().is_some()))).collect();
+        Self { nest, in_reach, ..Self::default() }
     }
 
     /// Enters the gate of the innermost claim on `key` in `store`. Failing that, any store's claim is worth a try, since
@@ -79,11 +87,11 @@ impl Claims {
     }
 
     /// Records each member's grant, and admits adopters to the run's own claims.
-    pub(super) fn granted(&mut self, numbers: Vec<u64>, charter: &Charter) {
+    pub(super) fn granted(&mut self, numbers: Vec<u64>, charter: impl Fn(String, u64) -> Charter) {
         for (claim, number) in self.all.iter_mut().zip(numbers) {
             claim.number = Some(number);
             if let (Some(gate), None) = (&claim.gate, &claim.outer) {
-                gate.open(&Charter { number, ..charter.clone() });
+                gate.open(&charter(claim.key.to_string(), number));
             }
         }
     }
@@ -93,9 +101,9 @@ impl Claims {
         Gate::close_all(&self.own_gates().collect::<Vec<_>>())
     }
 
-    /// At exit, removes the closed gates. Until then they tell a nested run that the key is about to be released.
+    /// At exit, removes the closed gates. While its claim holds, a closed gate tells a nested run that waiting will work.
     pub(super) fn clean_up(&self) {
-        self.own_gates().filter(|gate| gate.charter().is_none()).for_each(Gate::remove);
+        self.own_gates().filter(|gate| !self.may_still_hold && gate.charter().is_none()).for_each(Gate::remove);
         self.outer_gates().for_each(Gate::touch);
     }
 
@@ -109,12 +117,16 @@ impl Claims {
         let who = Who::from_members(&holder.record);
         if self.nest.on(key).any(|id| id == holder.id) {
             // If the gate is in reach and the claim was not adopted, it is being released or is condemned.
-            let is_stuck = (holder.process || who.acquired) && Gate::find(holder.id).is_none();
+            let is_stuck = (holder.process || who.acquired) && !self.in_reach.contains_key(&holder.id);
             return is_stuck.then_some(Deadlock::OutOfReach);
         }
-        let pid = who.pid.filter(|_| holder.process && !who.acquired && who.host == here.host)?;
-        let mut runs = self.enclosing_runs.get_or_init(nest::enclosing_runs).iter();
-        runs.any(|run| u32::try_from(run.as_raw()) == Ok(pid)).then_some(Deadlock::NotInherited { pid })
+        let owner = who.pid.filter(|_| !who.acquired && who.host == here.host);
+        self.enclosing_runs.get_or_init(nest::enclosing_runs).iter().find_map(|run| {
+            let pid = u32::try_from(run.as_raw()).ok()?;
+            // The record names only the owner; an adopter is known by its gate.
+            let holds = holder.process && (owner == Some(pid) || Gate::is_used_by(holder.id, *run));
+            holds.then_some(Deadlock::NotInherited { pid })
+        })
     }
 
     /// The claims as the report shows them. Only an exclusive `limit` has tokens.
@@ -137,7 +149,9 @@ impl Claims {
     pub(super) fn environment(&self, limit: Limit) -> Environment {
         let views = self.views(limit);
         let keys: Vec<_> = views.iter().map(|view| view.key.as_str()).collect();
-        let claims = self.nest.clone().with(self.word().0).to_string();
+        // A released claim stays in a script's environment, where it would fail every `renew "$RLOCK_CLAIM"`.
+        let outer = self.nest.0.iter().filter(|(id, _)| self.in_reach.get(id) != Some(&false));
+        let claims = Nest(outer.cloned().collect()).with(self.word().0).to_string();
         let set = vec![(nest::CLAIM.into(), claims), ("RLOCK_KEY".into(), keys.join("\n"))];
         let mut environment = Environment { set, unset: Vec::new() };
         match views.iter().map(|view| Some(view.token?.to_string())).collect::<Option<Vec<_>>>() {
