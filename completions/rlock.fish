@@ -233,6 +233,6 @@ function __rlock_keys
 end
 
 complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl force-release" -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand list" -f
+complete -c rlock -n "__fish_rlock_using_subcommand list acquire renew release" -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -f -a "bash zsh fish"
 complete -c rlock -n __rlock_in_command -f -a "(__rlock_complete_command)"

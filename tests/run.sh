@@ -20,6 +20,7 @@ need ps procps
 need perl perl
 need strace strace
 need cc gcc
+need make make
 need dash dash
 need ip iproute2
 need hostname hostname

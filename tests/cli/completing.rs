@@ -48,10 +48,18 @@ fn complete(terminal: &Terminal<Directory>, lines: &[(&str, &str)]) {
 }
 
 /// Completions that bash and zsh share.
-const IN_EACH: [(&str, &str); 17] = [
+const IN_EACH: [(&str, &str); 25] = [
     ("rlock ru", "> rlock run"),
     ("rlock fence --state some", r"> rlock fence --state some\ file"),
     ("rlock fence --state s --token 1 whoam", "> rlock fence --state s --token 1 whoami"),
+    ("rlock acq", "> rlock acquire"),
+    ("rlock ren", "> rlock renew"),
+    ("rlock rel", "> rlock release"),
+    ("rlock acquire -k a -k job:b", "> rlock acquire -k a -k job:backup"),
+    ("rlock acquire --key=i", r"> rlock acquire --key=it\'s"),
+    ("rlock acquire --format e", "> rlock acquire --format env"),
+    ("rlock renew c --t", "> rlock renew c --ttl"),
+    ("rlock run -k a --permits 2 whoam", "> rlock run -k a --permits 2 whoami"),
     ("rlock force", "> rlock force-release"),
     ("rlock run --on-lost w", "> rlock run --on-lost warn"),
     ("rlock run --signal WIN", "> rlock run --signal WINCH"),
@@ -145,6 +153,10 @@ fn fish_completes_options_held_keys_and_the_command() {
         ("rlock run --signal WIN", &["WINCH"]),
         ("rlock completions ", &["bash", "fish", "zsh"]),
         ("rlock list ", &[]),
+        ("rlock release ", &[]),
+        ("rlock renew --t", &["--ttl"]),
+        ("rlock acquire -k a -k job:b", &["job:backup"]),
+        ("rlock acquire --format ", &["env", "json", "sh", "word"]),
         ("rlock fence --tok", &["--token"]),
         ("rlock fence --state s --token 1 whoam", &["whoami"]),
         ("rlock fence --state s -- ls --toke", &[]),

@@ -185,7 +185,7 @@ fn a_wholly_stopped_tree_is_dead_before_the_lease() {
 }
 
 /// Simulates a system suspend: until the result is dropped, these processes do not run, even for a signal.
-fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed {
+pub(super) fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed {
     let threads = |pid: &String| std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
     let threads = pids.into_iter().flat_map(threads).map(|thread| thread.path()).collect::<Vec<_>>();
     let ids = threads.iter().map(|thread| thread.file_name().unwrap());

@@ -5,6 +5,7 @@
 #![allow(clippy::print_stdout, reason = "measurements and skipped cases")]
 #![allow(clippy::duplicate_mod, reason = "the same tests run on each store")]
 
+mod job;
 mod look;
 mod tmux;
 
@@ -43,16 +44,22 @@ mod redis {
     mod lost;
     /// A search of a large server.
     mod many;
+    /// A run inside a run: who adopts a claim, and how long the key stays held.
+    mod nested;
     /// Renewal and release without new connections, logins or threads.
     mod open;
     /// `force-release` of a live holder.
     mod passing;
     /// Lines that are meant to be pasted into a shell.
     mod pasting;
+    /// The patterns of rlock-steps(7).
+    mod pipelines;
     /// Proxies, and servers without MULTI and SCAN.
     mod proxies;
     /// Queue order, and the messages of a wait.
     mod queue;
+    /// The end of a claim's owner against the start of an adopter.
+    mod races;
     /// Usage errors and their messages.
     mod refused;
     /// A command that rlock may not signal.
@@ -61,6 +68,8 @@ mod redis {
     mod server;
     /// Signals to rlock, to the command and to both; leftover processes after a stop signal.
     mod signals;
+    /// `acquire`, `renew` and `release`.
+    mod steps;
     /// Peers that are not Redis, or that deny access.
     mod strangers;
     /// Streams that are closed, full or not read.
@@ -71,6 +80,8 @@ mod redis {
     mod syscalls;
     /// Job control, the keyboard's signals and pagers on a real terminal.
     mod terminal;
+    /// Adoption and release when the server is late, down or forgetful.
+    mod unanswered;
 }
 
 /// On a directory of this host.
@@ -96,12 +107,16 @@ mod local {
     mod looking;
     /// Containers that share a directory, but not the boot id or the clock.
     mod namespaces;
+    mod nested;
     mod passing;
     /// The directory's path: who could tamper with it, and the modes of new files.
     mod path;
+    mod pipelines;
     mod queue;
+    mod races;
     mod refused;
     mod signals;
+    mod steps;
     mod streams;
     mod surroundings;
     mod syscalls;

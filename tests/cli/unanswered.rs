@@ -1,0 +1,71 @@
+use kit::{Proxy, Way, until};
+use nix::sys::signal::Signal;
+
+use super::Stage;
+use super::steps::acquire;
+use crate::job::Job;
+
+#[test]
+fn a_claim_whose_drop_is_still_on_its_way_is_not_adopted() {
+    let stage = Stage::new();
+    let proxy = Proxy::before(stage.server().port());
+    let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
+    let owner = outer.run("job", &["--url", &proxy.url()]).start();
+    let claim = outer.inside().claim;
+    let next = stage.waiter("job", 1, &["sh", "stranger"]);
+    proxy.set(Way::Held, Way::Open);
+    outer.exit(0);
+    owner.done().code(0);
+    let mut adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claim).start();
+    until("it has decided", || inner.has_started() || adopter.is_over() || stage.look("job").queue.len() == 2);
+    proxy.set(Way::Open, Way::Open);
+    stranger.inside();
+    stranger.exit(0);
+    inner.exit(0);
+    next.done().code(0);
+    adopter.done().is(0, "");
+    assert_ne!(inner.inside().claim, claim);
+}
+
+#[test]
+fn an_adopter_does_not_start_without_the_stores_word_and_can_be_interrupted() {
+    let stage = Stage::new();
+    let claim = acquire(&stage, &[]);
+    let proxy = Proxy::before(stage.server().port());
+    proxy.set(Way::Open, Way::Held);
+    let adopter = |option| stage.run("job", &["--url", &proxy.url(), "-q", option, "echo"]).env("RLOCK_CLAIM", &claim);
+    let mut run = adopter("--store-timeout=1h").start();
+    until("it has connected", || proxy.made() > 0);
+    run.signal(Signal::SIGTERM);
+    kit::promptly("it ends", || run.is_over());
+    assert_eq!(run.done().died(Signal::SIGTERM).stdout, "");
+    for option in ["--store-timeout=1s", "--wait=0.5"] {
+        let mut run = adopter(option).start();
+        kit::promptly(option, || run.is_over());
+        assert_eq!(run.done().code(69).stdout, "");
+    }
+    assert!(stage.is_held("job"));
+}
+
+#[test]
+fn a_release_that_failed_can_be_repeated() {
+    let stage = Stage::new();
+    let claim = acquire(&stage, &[]);
+    let down = format!("redis://127.0.0.1:{}", kit::free_port());
+    for verb in ["renew", "release"] {
+        stage.rlock([verb, &claim, "--url", &down, "--store-timeout=1s"]).done().code(69);
+    }
+    stage.rlock(["release", &claim]).done().is(0, "");
+    assert!(!stage.is_held("job"));
+}
+
+#[test]
+fn an_adopter_does_not_restore_a_claim_that_the_server_lost() {
+    let stage = Stage::new();
+    let inner = Job::new(&stage, "inner");
+    let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", acquire(&stage, &["--ttl=3s"])).start();
+    inner.inside();
+    stage.redis::<()>(&["FLUSHALL"]);
+    adopter.done().code(79);
+    assert!(!stage.is_held("job"));
+}
