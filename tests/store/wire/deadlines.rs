@@ -191,6 +191,33 @@ fn an_ask_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
 }
 
 #[test]
+fn each_of_two_unanswered_asks_is_followed_by_its_own_drop() {
+    let server = Server::start();
+    let (mut other, _) = open(&server.unix_url());
+    let proxy = Proxy::before(server.port());
+    let (mut store, _) = open(&proxy.url());
+    // Loads the script, so that the server can run the asks later.
+    store.try_renew("x", 9).unwrap();
+    server.freeze();
+    let claims = [("a", 1), ("b", 2)];
+    for (name, claim) in claims {
+        expect!(store.ask(&key(name), &ask(claim, true), after(300)), Err(StoreError::Indeterminate(_)));
+    }
+    promptly("each ask has a connection", || proxy.made() == 2);
+    proxy.close();
+    for (name, claim) in claims {
+        expect!(store.drop_claim(&key(name), id(claim), TTL, after(300)), Err(StoreError::Indeterminate(_)));
+    }
+    server.thaw();
+    for (name, _) in claims {
+        promptly("the key was granted and dropped", || {
+            let look = other.see(name);
+            look.number > 0 && look.is_free()
+        });
+    }
+}
+
+#[test]
 fn the_next_request_reconnects_to_a_restarted_server() {
     let mut server = Server::start();
     let (mut store, _) = open(&server.url());
