@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # What flock(1), etcdctl lock, consul lock and rlock cost, and what each does when something breaks: two tables.
 #
-#   benches/peers.sh [RLOCK [costs]]     RLOCK: the program, target/release/rlock unless given; costs: the first table
+#   benches/peers.sh [RLOCK [costs]]     RLOCK defaults to target/release/rlock; costs prints only the first table
 #
 # As root, on Linux: every row runs in namespaces of its own, with its own servers. Needs flock, ip and redis-server;
-# etcd, etcdctl and consul have rows where they are installed. Takes about ten minutes.
+# etcd, etcdctl and consul get rows if they are installed. Takes about ten minutes.
 set -euo pipefail
 
 readonly SERVER=10.9.0.1 RUNS=${RUNS:-100}

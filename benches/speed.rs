@@ -23,7 +23,7 @@ use rlock::stores::Url;
 const RUNS: usize = 300;
 /// Keys to rotate through: a key acquired a hundred times a second has an unusually long record.
 const KEYS: usize = 20;
-/// Hand-overs of each size in the second table, at least, and drains that they are spread over, at least.
+/// The minimum number of hand-overs, and of queue drains, for each size in the second table.
 const HAND_OVERS: usize = 200;
 const DRAINS: usize = 5;
 
@@ -62,7 +62,7 @@ fn main() {
 }
 
 impl Bench {
-    /// `what` under the lock `name`, with nothing on its streams.
+    /// A command that runs `what` under the lock `name`, with stdin and stdout on /dev/null.
     fn locked(&self, kind: Kind, name: &str, what: &[&str]) -> Command {
         let mut command = match kind {
             Kind::Flock => Command::new("flock"),
@@ -246,7 +246,7 @@ fn head(size: &str) {
     println!("{:<16}{size:>8}{:>12}{:>12}{:>12}{:>16}{:>10}", "", "least", "median", "p90", "times flock's", "least");
 }
 
-/// One row for each kind. The least is the second percentile: a single lucky run says nothing.
+/// One row for each kind. "least" is the second percentile, which ignores a single lucky run.
 fn rows(size: &str, mut times: [Vec<Duration>; 3]) {
     let [base, ..] = &mut times;
     let base = [50, 2].map(|percent| quantile(base, percent));

@@ -1,4 +1,4 @@
-//! A claim from its first ask to its last word. The decisions are pure state machines; `carrier.rs` and `handle.rs`
+//! A claim from its first ask to its release. The decisions are pure state machines; `carrier.rs` and `handle.rs`
 //! carry them out on the stores, and `gate.rs` is the lock file that adopters share with an owner.
 
 mod carrier;

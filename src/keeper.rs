@@ -128,7 +128,7 @@ pub struct Keeper {
     unrelated_children: Vec<Pid>,
     /// The keeper was asked to start the command and has not replied yet.
     is_starting: bool,
-    gone: bool,
+    is_gone: bool,
 }
 
 impl Keeper {
@@ -157,7 +157,7 @@ impl Keeper {
             has_ended: false,
             unrelated_children,
             is_starting: false,
-            gone: false,
+            is_gone: false,
         })
     }
 
@@ -178,7 +178,7 @@ impl Keeper {
     pub fn spawn(&mut self, environment: Environment) -> io::Result<()> {
         let sent = transmit(&self.socket, &Instruction::Spawn(environment));
         self.is_starting = sent.is_ok();
-        self.gone |= sent.as_ref().is_err_and(|error| matches!(error.kind(), BrokenPipe | ConnectionReset));
+        self.is_gone |= sent.as_ref().is_err_and(|error| matches!(error.kind(), BrokenPipe | ConnectionReset));
         sent
     }
 
@@ -207,7 +207,7 @@ impl Keeper {
 
     /// The next event, if any. Never blocks.
     pub fn try_recv(&mut self) -> Option<KeeperEvent> {
-        if self.gone {
+        if self.is_gone {
             return None;
         }
         match receive(&self.socket) {
@@ -221,7 +221,7 @@ impl Keeper {
             }
             Incoming::Nothing => None,
             Incoming::End => {
-                self.gone = true;
+                self.is_gone = true;
                 Some(KeeperEvent::Gone)
             }
         }
@@ -238,7 +238,7 @@ impl Keeper {
 
     /// Whether the keeper is known to be dead.
     pub fn is_gone(&self) -> bool {
-        self.gone
+        self.is_gone
     }
 
     /// The keeper's pid, which cannot be reused while this value exists.
@@ -251,12 +251,12 @@ impl Keeper {
     /// start the command later.
     pub fn tree(&self) -> Tree {
         let tree = self.own_children().without(&self.unrelated_children);
-        if self.gone || self.is_starting { tree } else { tree.through(self.pid) }
+        if self.is_gone || self.is_starting { tree } else { tree.through(self.pid) }
     }
 
     /// The number of live processes in the command's tree.
     pub fn count(&self) -> usize {
-        self.tree().count(self.first.filter(|_| self.has_ended && !self.gone))
+        self.tree().count(self.first.filter(|_| self.has_ended && !self.is_gone))
     }
 
     /// Whether `pid` is the command's first process.

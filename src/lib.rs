@@ -23,10 +23,10 @@
 //! | `settings.rs` | merges options, environment and config file: `settings/resolve.rs`, `settings/sources.rs`, `settings/duration.rs`, `settings/file.rs`, `settings/password.rs` |
 //! | `cli.rs` | reads the command line, or says what is wrong with it; `cli/options.rs` (with `cli/lock.rs`, `cli/steps.rs`) declares the options, and its comments are the help and the man pages |
 //! | `stores.rs` | THE LIST of stores: which scheme names which, and how it is opened |
-//! | `hold.rs` | a claim, from its first ask to its last word: `hold/claimant.rs` decides what is due (`hold/claimant/adopting.rs`, `hold/claimant/asking.rs` until the grant, `hold/claimant/holding.rs` from then on), `hold/party.rs` makes several look like one, `hold/pace.rs` schedules renewals, `hold/lease.rs` decides when the command must stop, `hold/store_clock.rs` detects a step of the store's clock; `hold/carrier.rs` is the thread of a store, `hold/gate.rs` the adopters' lock file, `hold/handle.rs` the main thread's side, `hold/words.rs` the messages |
+//! | `hold.rs` | a claim, from its first ask to its release: `hold/claimant.rs` decides what is due (`hold/claimant/adopting.rs`, `hold/claimant/asking.rs` until the grant, `hold/claimant/holding.rs` from then on), `hold/party.rs` makes several look like one, `hold/pace.rs` schedules renewals, `hold/lease.rs` decides when the command must stop, `hold/store_clock.rs` detects a step of the store's clock; `hold/carrier.rs` is the thread of a store, `hold/gate.rs` the adopters' lock file, `hold/handle.rs` the main thread's side, `hold/words.rs` the messages |
 //! | `nest.rs` | a run inside a run |
-//! | `keeper.rs` | the process between rlock and the command, that ends the tree when rlock cannot; `keeper/serve.rs` is its side |
-//! | `child.rs` | the command: found, started, ended; `child/tree.rs` is everything below it |
+//! | `keeper.rs` | the process between rlock and the command, which kills the tree when rlock cannot; `keeper/serve.rs` is its side |
+//! | `child.rs` | the command's lookup and exit status; `child/tree.rs` is its process tree |
 //! | `signal.rs` | signals: naming them, reading them, dying of one |
 //! | `store/redis.rs` | one Redis server: `store/redis/url.rs` and `store/redis/login.rs` reach it, `store/redis/wire.rs` is the protocol, `store/redis/script.rs` and `store/redis/claim.lua` are the rule there, `store/redis/reads.rs` reads keys, `store/redis/look.rs`, `store/redis/list.rs` and `store/redis/foreign.rs` look, `store/redis/watch.rs` watches what other programs hold, `store/redis/errors.rs` classifies errors, `store/redis/rights.rs` names missing permissions |
 //! | `store/local.rs` | a directory of this host: `store/local/location.rs` names it, `store/local/path.rs` walks its path, `store/local/root.rs` opens it, `store/local/folder.rs` locks a key in it, `store/local/resume.rs` resumes a stopped process that has it locked, `store/local/record.rs` is a key's file, `store/local/saved.rs` its content, `store/local/reading.rs` handles damage, `store/local/host.rs` identifies the boot and the clock, `store/local/fifo.rs` detects dead claims and wakes live ones |
@@ -37,7 +37,7 @@
 //! | `exit.rs` | exit codes, errors and outcomes |
 //! | `clock.rs` | a clock that counts suspend |
 //! | `timing.rs` | every constant, with its arithmetic |
-//! | `text.rs` | escaping, cutting, durations for people |
+//! | `text.rs` | escaping, truncation and readable durations |
 //! | `file.rs` | reads config and password files without blocking |
 //! | `proc.rs` | process state from /proc |
 //! | `sys.rs` | the only `unsafe` |

@@ -23,7 +23,7 @@ use crate::net::cancel::Cancel;
 use crate::text::short;
 use crate::timing;
 
-/// The greatest length of a claim's record, in bytes.
+/// The maximum length of a claim's record, in bytes.
 pub const LONGEST_RECORD: usize = 1024;
 
 /// What a store can do.
@@ -79,7 +79,8 @@ impl Can {
     /// Why the store cannot provide `wanted`, and what to do instead; `None` if it can.
     pub fn refusal(&self, wanted: Wanted) -> Option<String> {
         let Wanted::Claim { limit, ttl, detached, replicas } = wanted else {
-            return (!self.condemn).then(|| "it cannot stop a holder; wait for the lease to end, or give --now".into());
+            return (!self.condemn)
+                .then(|| "this store cannot stop a holder; wait for the lease to end, or give --now".into());
         };
         let keeps_limit = match self.limits {
             Limits::Any => true,
@@ -87,18 +88,18 @@ impl Can {
             Limits::Exclusive => limit.is_exclusive(),
         };
         Some(match () {
-            () if !keeps_limit && limit == Limit::SHARED => "a store without shared locks; leave --shared out".into(),
-            () if !keeps_limit => "a store without permits; leave --permits out".into(),
+            () if !keeps_limit && limit == Limit::SHARED => "shared locks are not supported; omit --shared".into(),
+            () if !keeps_limit => "permits are not supported; omit --permits".into(),
             () if ttl < self.least_ttl => {
-                format!("a store without leases under {}; give a longer --ttl", short(self.least_ttl))
+                format!("leases under {} are not supported; give a longer --ttl", short(self.least_ttl))
             }
             () if ttl > self.greatest_ttl => {
-                format!("a store without leases over {}; give a shorter --ttl", short(self.greatest_ttl))
+                format!("leases over {} are not supported; give a shorter --ttl", short(self.greatest_ttl))
             }
             () if detached && !self.detached => {
-                "a store whose claims end with their process; use `run` without --hold-at-least".into()
+                "a claim cannot outlive its process in this store; use `run` without --hold-at-least".into()
             }
-            () if replicas > 0 && !self.replicas => "a store without replicas; leave --wait-replicas out".into(),
+            () if replicas > 0 && !self.replicas => "this store has no replicas; omit --wait-replicas".into(),
             () => return None,
         })
     }
@@ -214,24 +215,24 @@ impl Look {
         self.holders.is_empty() && self.foreign.is_none()
     }
 
-    /// Whether nobody holds the key nor waits for it.
+    /// Whether the key has neither a holder nor a waiter.
     pub fn is_unknown(&self) -> bool {
         self.is_free() && self.queue.is_empty()
     }
 }
 
-/// Something that holds the key and is not rlock's, or a newer rlock's.
+/// A value that another program, or a newer rlock, has stored at the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Foreign {
-    /// What it is, in the store's words: `string`, `hash`, `list`, …
+    /// Its type in the store: `string`, `hash`, `list`, …
     pub kind: String,
-    /// What it is, in words for people: "another program's string", "a newer rlock's lock".
+    /// A description: "another program's string", "a newer rlock's lock".
     pub what: String,
-    /// Its value as far as it is shown, unescaped; empty where it was not read.
+    /// The part of the value to display, unescaped; empty if it was not read.
     pub value: Vec<u8>,
-    /// What is left of it; none where it has no end.
+    /// Time until it expires; `None` if it never does.
     pub left: Option<Duration>,
-    /// The store's own mark of what was shown, compared before it is removed; empty where it cannot be removed.
+    /// A snapshot that the store compares before removing the value; empty if the value cannot be removed.
     pub seen: Vec<Vec<u8>>,
 }
 

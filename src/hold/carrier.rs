@@ -29,7 +29,7 @@ struct Carrier {
     outbox: Outbox,
 }
 
-/// The way to the main thread. `None` reports a panic.
+/// The channel to the main thread. `None` reports a panic.
 pub(super) struct Outbox {
     /// The party's number for this carrier's first member.
     pub(super) first: usize,

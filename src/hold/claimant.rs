@@ -1,4 +1,4 @@
-//! One claim, from its first ask to its last word, as a pure state machine.
+//! One claim, from its first ask to its release, as a pure state machine.
 //!
 //! [`Claimant::next`] says what is due, [`Claimant::heard`] and [`Claimant::listened`] take the result, and
 //! [`Claimant::interrupted`] takes the main thread's orders. The carrier drives the machine, and so does the simulator.
@@ -20,12 +20,12 @@ use crate::clock::{Boot, ms};
 use crate::store::{Line, Look, Reply, StoreError};
 use crate::timing;
 
-/// What a claim asks for, and how patiently.
+/// What a claim asks for, and its timeouts.
 #[derive(Clone, Debug)]
 pub struct Terms {
     /// The request.
     pub ask: Ask,
-    /// How long to wait for the key; `None` is for ever. Zero if `ask.wait` is false.
+    /// How long to wait for the key; `None` for no limit. Zero if `ask.wait` is false.
     pub wait: Option<Duration>,
     /// How long the store may be silent.
     pub store_timeout: Duration,

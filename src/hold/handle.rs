@@ -15,7 +15,7 @@ use crate::store::Store;
 /// A store, the cancel that it was opened with, and the claims to make there.
 pub(crate) type Load = (Box<dyn Store>, Cancel, Vec<Member>);
 
-/// The way to one carrier: its first member, its orders and its cancel.
+/// The link to one carrier: its first member, its orders and its cancel.
 type Route = (usize, Sender<(usize, Order)>, Cancel);
 
 /// A party and the threads that serve it.

@@ -66,7 +66,7 @@ pub enum Act {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaseState {
     Held,
-    /// The first signal is out: there is no way back.
+    /// The first signal was sent, so the loss is final.
     Signalled {
         loss: Loss,
         kill_at: Boot,
@@ -75,7 +75,7 @@ enum LeaseState {
     Over,
 }
 
-/// A lease that is held, from the grant to its end.
+/// A held lease, from the grant to its end.
 #[derive(Clone, Debug)]
 pub struct Lease {
     plan: Plan,
@@ -149,7 +149,7 @@ impl Lease {
         }
     }
 
-    /// When [`Lease::due`] has something to say next.
+    /// When to call [`Lease::due`] next.
     pub fn next_at(&self) -> Option<Boot> {
         match self.state {
             LeaseState::Held if self.has_warned => Some(self.first_due()),

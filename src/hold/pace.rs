@@ -50,7 +50,7 @@ impl Pace {
         *self = Self::new(self.ttl, sent);
     }
 
-    /// The try that `began` then failed. After a timeout the next follows at once; after a quick failure there is a
+    /// The try started at `began` failed. After a timeout the next follows at once; after a quick failure there is a
     /// pause that doubles up to `limit`.
     pub(super) fn failed(&mut self, began: Boot, now: Boot, limit: Duration) {
         self.due = now.max(began + self.pause);

@@ -45,7 +45,7 @@ pub enum News {
     Waiting { position: usize, held: Box<Look> },
     /// The store has given no usable answer `since`; the claimant retries `until`.
     Silent { error: String, since: Boot, until: Boot },
-    /// The request `sent` then was granted with this `number` and `left` of a lease of `ttl`.
+    /// The request sent at `sent` was granted with this `number` and `left` of a lease of `ttl`.
     Granted { number: u64, sent: Boot, left: Duration, ttl: Duration },
     /// The enclosing claim no longer holds, so the claimant asks for one of its own.
     NotAdopted,
@@ -53,7 +53,7 @@ pub enum News {
     ShortTtl(Duration),
     /// The wait ended without the key.
     NotObtained(End),
-    /// The renewal `sent` then has `left` of the lease; `restored` if the store had forgotten the claim.
+    /// The renewal sent at `sent` has `left` of the lease; `restored` if the store had forgotten the claim.
     Renewed { sent: Boot, left: Duration, restored: bool },
     /// A warning from the store.
     Warning(String),

@@ -32,7 +32,7 @@ enum Latest {
 }
 
 impl WaitProgress {
-    /// The store has just answered a wait that `began` then.
+    /// The store has just answered a wait that started at `began`.
     pub fn queued(&mut self, key: &str, began: Boot, position: usize, held: Box<Look>) {
         self.latest = Some(Latest::Queued { key: key.into(), began, position, held, at: Boot::now() });
     }
@@ -84,7 +84,7 @@ impl WaitProgress {
                 let (waited, is_live, lines) = (now.since(*began), voice.can_be_live(), &mut self.lines);
                 let notice = |is_live| Notice::Queued { key, held, position: *position, waited, is_live };
                 let is_endless = held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none());
-                // A wait without end gets a permanent line even on a terminal.
+                // An unlimited wait gets a permanent line even on a terminal.
                 let at_once = is_endless && !lines.said_endless && (is_live || lines.said.is_none());
                 let holder = held.holders.first().map(|holder| holder.id);
                 if at_once || !is_live && lines.is_due(waited, holder, is_endless) {

@@ -63,7 +63,7 @@ fn a_hang_up_that_was_ignored_at_entry_stays_ignored() {
 #[test]
 fn an_empty_environment_is_enough() {
     let stage = Stage::new();
-    // As cron gives it, and less.
+    // Cron's environment, then an empty one.
     for given in ["HOME=/ LOGNAME=root SHELL=/bin/sh PATH=/usr/bin:/bin", ""] {
         let line = format!("exec env -i {given} \"$R\" --url \"$RLOCK_URL\" run -k job -- sh -c 'echo ran; exit 3'");
         let done = stage.through("sh", &["-c", &line]).done().code(3);

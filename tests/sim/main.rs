@@ -35,7 +35,7 @@
 //!   counted from the last death in the queue or the end of a server outage.
 //! - No id is used after its drop, and no run gets the key after it has ended. Every run ends; everything expires.
 //!
-//! A claim is exempt while the server has lost it, and after `force-release --now`: DESIGN 9 excludes nothing else.
+//! A claim is exempt while the server has lost it, and after `force-release --now`; there are no other exemptions.
 //!
 //! # Findings
 //!

@@ -91,7 +91,7 @@ fn the_next_waiter_gets_the_key_in_time_however_many_died() {
     assert!(counts.longest_idle > 12 * S, "{counts:?}");
 }
 
-/// DESIGN assumes that the store's clock never steps and that replicas agree with it. The laws must notice otherwise.
+/// rlock assumes that the store's clock never steps and that replicas agree with it. The laws must notice otherwise.
 #[test]
 fn a_wrong_clock_breaks_the_laws() {
     // The clock is set forward an hour, or a replica that is a second ahead takes over.

@@ -1,4 +1,4 @@
-//! The connection to a Redis server and what stands on it, against real servers and a proxy that misbehaves.
+//! The connection to a Redis server and the requests over it, against real servers and a faulty proxy.
 
 mod deadlines;
 mod foreign;

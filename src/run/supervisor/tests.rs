@@ -195,7 +195,7 @@ fn an_unrenewed_lease_ends_the_tree_and_then_releases() {
     let todo = run.next(Input::Tick, at(24_398));
     let instants = Some(Instants { signal_at: None, kill_at: at(29_398) });
     assert_eq!(todo, [Do::SayLost(Loss::Late), Do::SignalTree(TERM), Do::ArmKeeper(instants)]);
-    // Renewing works again: the kill comes all the same, and the command's own 0 does not count.
+    // Renewing works again: the kill still comes, and the command's own 0 does not count.
     run.next(Input::Renewed { sent: at(25_000), left: TTL }, at(25_001));
     let mut early = run.next(Input::Tick, at(29_397));
     assert_eq!(early, []);

@@ -17,7 +17,7 @@ const MOST_LINES: usize = 1 << 20;
 pub(super) struct Wire {
     stream: Stream,
     parser: Parser,
-    open: bool,
+    is_open: bool,
     /// The number of replies due for a request that was written in full, until their first byte arrives.
     owed: Option<usize>,
     /// How long the last answered request took.
@@ -26,7 +26,7 @@ pub(super) struct Wire {
 
 impl Wire {
     pub(super) fn new(stream: Stream) -> Self {
-        Self { stream, parser: Parser::new(), open: true, owed: None, round_trip: None }
+        Self { stream, parser: Parser::new(), is_open: true, owed: None, round_trip: None }
     }
 
     /// Sets the deadline for later requests.
@@ -85,7 +85,7 @@ impl Wire {
                 reply => replies.push(reply),
             }
         }
-        self.open = true;
+        self.is_open = true;
         Ok(replies)
     }
 }
@@ -119,7 +119,7 @@ impl ConnectionLike for Wire {
 
     fn req_packed_commands(&mut self, request: &[u8], offset: usize, count: usize) -> RedisResult<Vec<Value>> {
         // Closed until the last reply is read: half a request or half a reply leaves the connection unusable.
-        if !std::mem::take(&mut self.open) {
+        if !std::mem::take(&mut self.is_open) {
             return Err(io::Error::from(io::ErrorKind::NotConnected).into());
         }
         let started = Boot::now();
@@ -140,7 +140,7 @@ impl ConnectionLike for Wire {
     }
 
     fn is_open(&self) -> bool {
-        self.open
+        self.is_open
     }
 }
 

@@ -70,7 +70,7 @@ fn a_directory_deleted_during_the_wait_for_its_lock_is_opened_again() {
     let guard = guard.expect("a lock");
     let mut store = place.open();
     let asking = std::thread::spawn(move || store.acquire("job", 2));
-    // The store waits for the lock as ample as it has opened the directory.
+    // The store waits for the lock as soon as it has opened the directory.
     let inode = guard.metadata().unwrap().ino();
     let is_it = |fd: &fs::DirEntry| fs::metadata(fd.path()).is_ok_and(|meta| meta.ino() == inode);
     promptly("the store waits", || fs::read_dir("/proc/self/fd").unwrap().flatten().filter(is_it).count() > 1);
