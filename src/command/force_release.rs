@@ -16,7 +16,8 @@ use crate::exit::{Code, Error, Exit};
 use crate::key::Key;
 use crate::report::{Eviction, ForeignView, HolderView, KeyView, Notice, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
-use crate::store::{Foreign, Look, StoreError};
+use crate::store::{Foreign, Look, StoreError, Wanted};
+use crate::stores;
 use crate::text::{escape, shown};
 
 /// What to remove from a key.
@@ -81,6 +82,9 @@ struct ReleaseView<'a> {
 /// any key: 0 if released or not held, 1 if left alone, 75 if the wait timed out.
 pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
+    if !force.now {
+        stores::check(client.store.as_ref(), Wanted::Condemn)?;
+    }
     let cases = force.keys.iter().map(|key| Case::open(&mut client, force, key)).collect::<anyhow::Result<Vec<_>>>()?;
     // An interrupted wait must report whether the holder was told to stop.
     if !force.now && cases.iter().any(|case| matches!(case.target, Target::Holders(_)) && !case.is_declined) {
@@ -179,7 +183,9 @@ impl<'a> Case<'a> {
             Target::Holders(targets) if self.force.now => {
                 for &Entry { id, ttl_ms, .. } in targets {
                     // Condemning wakes the holder immediately; it would notice a drop only at its next renewal.
-                    client.obey(self.key, &Op::Condemn { id, ttl_ms })?;
+                    if stores::check(client.store.as_ref(), Wanted::Condemn).is_ok() {
+                        client.obey(self.key, &Op::Condemn { id, ttl_ms })?;
+                    }
                     client.obey(self.key, &Op::Drop { id, ttl_ms })?;
                 }
                 (Verdict::PassedAtOnce, Eviction::PassedAtOnce { was, may_run: may_run(targets) })

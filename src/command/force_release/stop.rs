@@ -8,8 +8,8 @@ use crate::clock::Boot;
 use crate::command::client::Client;
 use crate::exit::Code;
 use crate::report::{Eviction, HolderView};
-use crate::store::{Look, Wanted};
-use crate::{stores, timing};
+use crate::store::Look;
+use crate::timing;
 
 /// How long past the lease's expiry to wait by default.
 const PAST_EXPIRY: Duration = Duration::from_secs(2);
@@ -27,7 +27,6 @@ pub(super) fn stop_and_wait<'a>(
     case: &'a Case<'_>,
     targets: &[Entry],
 ) -> anyhow::Result<Explained<'a>> {
-    stores::check(client.store.as_ref(), Wanted::Condemn)?;
     let (Case { was, .. }, mut told) = (case, false);
     let released = wait(client, case, targets, &mut told);
     client.flush();
