@@ -1,13 +1,12 @@
 //! The command that runs under a lock: this program, re-executed. It and its background child log their lives.
 //!
-//! Each line is one append, stamped with `CLOCK_BOOTTIME`: `start`, a `beat` every few milliseconds, `end`. As a second
-//! witness, the command and its child hold a `flock` on a file per key.
+//! Each line is one append, stamped with `CLOCK_BOOTTIME`: `start`, a `beat` every few milliseconds, `end`. A stopped
+//! process logs nothing, so the command and its child also hold a `flock` on a witness file, and each new command logs
+//! the others that still hold theirs as `seen`.
 
 use std::ffi::OsString;
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{Read as _, Write as _};
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::thread;
 use std::time::Duration;
@@ -16,7 +15,10 @@ use kit::Random;
 use nix::fcntl::{FcntlArg, Flock, FlockArg, OFlag, fcntl};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use percent_encoding::percent_decode_str;
 use rlock::clock::Boot;
+
+use crate::plan::KEYS;
 
 /// The first argument that makes this program act as the command.
 pub(crate) const ROLE: &str = "--inside";
@@ -26,6 +28,8 @@ const CHILD: &str = "--child";
 pub(crate) const PLACE: &str = "RLOCK_TEST_PLACE";
 /// The history's file name.
 pub(crate) const HISTORY: &str = "history";
+/// This file appears when the faults are over; commands that start later need not last.
+pub(crate) const CALM: &str = "calm";
 const EVERY: Duration = Duration::from_millis(8);
 /// A child that a bug leaves behind exits after this time.
 const LONGEST: Duration = Duration::from_secs(90);
@@ -49,39 +53,51 @@ pub(crate) enum Family {
     Child,
     /// A child in a session of its own.
     Session,
+    /// A nested rlock, which the command waits for.
+    Nested,
+    /// A nested rlock, which the command leaves running.
+    NestedLeft,
 }
 
 /// The command's arguments.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Job {
     /// The number of its run.
     pub(crate) run: usize,
-    pub(crate) key: usize,
+    /// Indices into [`KEYS`], ascending.
+    pub(crate) keys: Vec<usize>,
+    /// How many may hold each key at once.
+    pub(crate) limit: usize,
     pub(crate) on_term: OnTerm,
     pub(crate) family: Family,
     pub(crate) lasts: Duration,
 }
 
 impl Job {
-    pub(crate) fn random(dice: &mut Random, run: usize, key: usize) -> Self {
+    pub(crate) fn random(dice: &mut Random, run: usize, keys: Vec<usize>, limit: usize) -> Self {
         // Some commands outlast a lease that is not renewed.
         let lasts = if dice.one_in(4) { dice.ms(1_000, 7_000) } else { dice.ms(10, 250) };
         let on_term = dice.pick(&[OnTerm::Obeys, OnTerm::Cleans, OnTerm::Ignores]);
         let family = dice.pick(&[Family::Alone, Family::Child, Family::Child, Family::Session]);
-        Self { run, key, on_term, family, lasts }
+        Self { run, keys, limit, on_term, family, lasts }
     }
 
-    /// The command line to pass to rlock.
+    /// The command line to pass to rlock. That of a nested rlock may follow it.
     pub(crate) fn words(&self) -> Vec<String> {
         self.line(ROLE)
     }
 
     fn line(&self, role: &str) -> Vec<String> {
         let program = std::env::current_exe().unwrap().to_str().unwrap().to_owned();
-        let numbers = [self.run, self.key, self.on_term as usize, self.family as usize];
+        let numbers = [self.run, self.limit, self.on_term as usize, self.family as usize];
         let lasts = self.lasts.as_millis().to_string();
         let numbers = numbers.iter().map(ToString::to_string);
-        [program, role.to_owned()].into_iter().chain(numbers).chain([lasts]).collect()
+        [program, role.to_owned()].into_iter().chain(numbers).chain([lasts, self.digits()]).collect()
+    }
+
+    /// The keys as one word.
+    fn digits(&self) -> String {
+        self.keys.iter().map(ToString::to_string).collect()
     }
 
     fn read(words: &[OsString]) -> Self {
@@ -89,9 +105,10 @@ impl Job {
         let index = |at: usize| usize::try_from(number(at)).unwrap();
         Self {
             run: index(0),
-            key: index(1),
+            keys: words[5].as_encoded_bytes().iter().map(|digit| usize::from(digit - b'0')).collect(),
+            limit: index(1),
             on_term: [OnTerm::Obeys, OnTerm::Cleans, OnTerm::Ignores][index(2)],
-            family: [Family::Alone, Family::Child, Family::Session][index(3)],
+            family: [Family::Alone, Family::Child, Family::Session, Family::Nested, Family::NestedLeft][index(3)],
             lasts: Duration::from_millis(number(4)),
         }
     }
@@ -104,9 +121,13 @@ pub(crate) fn main(words: &[OsString]) -> Option<ExitCode> {
     if !is_first && role != CHILD {
         return None;
     }
-    let job = Job::read(&words[2..]);
-    let act = if is_first { first } else { child };
-    act(job);
+    let (own, nested) = words[2..].split_at(6);
+    let job = Job::read(own);
+    if is_first {
+        first(&job, nested);
+    } else {
+        child(&job);
+    }
     Some(ExitCode::SUCCESS)
 }
 
@@ -118,28 +139,35 @@ fn place() -> std::path::PathBuf {
 struct Log {
     file: File,
     who: &'static str,
-    job: Job,
+    run: usize,
 }
 
 impl Log {
-    fn new(who: &'static str, job: Job) -> Self {
+    fn start(who: &'static str, run: usize, keys: &str) -> Self {
         let file = OpenOptions::new().append(true).create(true).open(place().join(HISTORY)).unwrap();
-        Self { file, who, job }
+        let mut log = Self { file, who, run };
+        log.append(Boot::now(), &format!("start:{} {run} {who}{keys}", std::process::id()));
+        log
     }
 
     fn write(&mut self, what: &str) {
-        let at = Boot::now().since_boot().as_nanos();
-        let line = format!("{at} {what} {} {} {}\n", self.job.run, self.job.key, self.who);
-        self.file.write_all(line.as_bytes()).unwrap();
+        self.append(Boot::now(), &format!("{what} {} {}", self.run, self.who));
     }
 
-    fn start(&mut self) {
-        let name = |name: &str| std::env::var(name).unwrap_or_default();
-        let (claims, token) = (name("RLOCK_CLAIM"), name("RLOCK_TOKEN"));
-        let claim = claims.split(',').next_back().and_then(|claim| claim.split('@').next()).unwrap_or_default();
-        let or = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
-        self.write(&format!("start:{}:{}:{}", std::process::id(), or(&token), or(claim)));
+    fn append(&mut self, at: Boot, text: &str) {
+        self.file.write_all(format!("{} {text}\n", at.since_boot().as_nanos()).as_bytes()).unwrap();
     }
+}
+
+/// ` key:limit:claim:token` for each key, with the claim and token that the environment gives.
+fn held(job: &Job) -> String {
+    let [claims, tokens] = ["RLOCK_CLAIM", "RLOCK_TOKEN"].map(|name| std::env::var(name).unwrap_or_default());
+    let word = |(at, key): (usize, &usize)| {
+        let mut claims = claims.split(',').filter_map(|word| word.split_once('@'));
+        let (claim, _) = claims.rfind(|(_, name)| percent_decode_str(name).eq(KEYS[*key].bytes())).unwrap_or_default();
+        format!(" {key}:{}:{claim}:{}", job.limit, tokens.lines().nth(at).unwrap_or_default())
+    };
+    job.keys.iter().enumerate().map(word).collect()
 }
 
 /// Blocks the terminating signals, unless the command is to die of them.
@@ -152,17 +180,14 @@ fn block_signals(on_term: OnTerm) -> Option<SignalFd> {
     Some(SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC).unwrap())
 }
 
-fn first(job: Job) {
+fn first(job: &Job, nested: &[OsString]) {
     let mut signals = block_signals(job.on_term);
-    let mut log = Log::new("first", job);
-    log.start();
-    let witness = witness(&place(), job.key);
-    if witness.is_none() {
-        log.write(&format!("witness:{}", witness_holder(&place(), job.key)));
-    }
-    let mut child = start_child(job, witness.as_deref());
-    let mut end = Boot::now() + job.lasts;
-    while Boot::now() < end {
+    let mut log = Log::start("first", job.run, &held(job));
+    let witness = witness(job, &mut log);
+    let mut child = start_child(job, &witness);
+    let mut awaited = start_nested(job, nested).filter(|_| job.family == Family::Nested);
+    let mut end = Boot::now() + if place().join(CALM).exists() { EVERY } else { job.lasts };
+    while Boot::now() < end || awaited.as_mut().is_some_and(|rlock| rlock.try_wait().unwrap().is_none()) {
         thread::sleep(EVERY);
         log.write("beat");
         let is_signalled = signals.as_mut().is_some_and(|signals| matches!(signals.read_signal(), Ok(Some(_))));
@@ -178,38 +203,46 @@ fn first(job: Job) {
     log.write("end");
 }
 
-/// Locks the key's witness file; `None` if another command's tree still holds it.
-fn witness(place: &Path, key: usize) -> Option<Flock<File>> {
-    let file = OpenOptions::new().append(true).create(true).open(place.join(format!("witness {key}"))).unwrap();
-    Flock::lock(file, FlockArg::LockExclusiveNonblock).ok()
+/// Logs the trees that are alive under one of the job's keys, and locks the job's own witness file.
+fn witness(job: &Job, log: &mut Log) -> Flock<File> {
+    let (now, folder, own) = (Boot::now(), place().join("witnesses"), job.digits());
+    fs::create_dir_all(&folder).unwrap();
+    for entry in fs::read_dir(&folder).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        let (run, keys) = name.split_once(' ').unwrap();
+        let is_alive = || Flock::lock(File::open(folder.join(&name)).unwrap(), FlockArg::LockSharedNonblock).is_err();
+        if keys.contains(|key| own.contains(key)) && is_alive() {
+            log.append(now, &format!("seen {run} witness"));
+        }
+    }
+    // Lock the file before the others can find it: one of them could be stopped while it probes.
+    let name = format!("{} {own}", job.run);
+    let lock = Flock::lock(File::create(place().join(&name)).unwrap(), FlockArg::LockExclusive).unwrap();
+    fs::rename(place().join(&name), folder.join(&name)).unwrap();
+    lock
 }
 
-/// The pid, state and parent of the process that locked the witness file. Its children may hold the lock now.
-fn witness_holder(place: &Path, key: usize) -> String {
-    let inode = std::fs::metadata(place.join(format!("witness {key}"))).unwrap().ino();
-    let locks = std::fs::read_to_string("/proc/locks").unwrap_or_default();
-    let line = locks.lines().find(|line| line.contains("FLOCK") && line.contains(&format!(":{inode} ")));
-    let Some(pid) = line.and_then(|line| line.split_whitespace().nth(4)) else { return "nobody".into() };
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let about = stat.rsplit_once(") ").map_or("gone".into(), |(_, rest)| rest.replace(' ', ","));
-    format!("{pid}:{}", about.split(',').take(2).collect::<Vec<_>>().join(":"))
+fn start_nested(job: &Job, line: &[OsString]) -> Option<Child> {
+    let (program, words) = line.split_first()?;
+    // It may outlive the pipes of the outer run.
+    let stderr = File::create(place().join(format!("stderr inside {}", job.run))).unwrap();
+    Some(Command::new(program).args(words).stderr(stderr).spawn().unwrap())
 }
 
-fn start_child(job: Job, witness: Option<&File>) -> Option<Child> {
-    let line = (job.family != Family::Alone).then(|| job.line(CHILD))?;
+fn start_child(job: &Job, witness: &File) -> Option<Child> {
+    let line = matches!(job.family, Family::Child | Family::Session).then(|| job.line(CHILD))?;
     // The child inherits the witness lock with the descriptor.
-    let witness = witness.map_or_else(Stdio::null, |file| file.try_clone().unwrap().into());
+    let witness = witness.try_clone().unwrap();
     Some(Command::new(&line[0]).args(&line[1..]).stdin(Stdio::piped()).stdout(witness).spawn().unwrap())
 }
 
 /// Beats until the first process writes a byte to stdin; that process's death alone does not stop the child.
-fn child(job: Job) {
+fn child(job: &Job) {
     let _kept = block_signals(if job.on_term == OnTerm::Cleans { OnTerm::Obeys } else { job.on_term });
     if job.family == Family::Session {
         nix::unistd::setsid().unwrap();
     }
-    let mut log = Log::new("child", job);
-    log.start();
+    let mut log = Log::start("child", job.run, "");
     let mut stdin = std::io::stdin();
     fcntl(&stdin, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
     let end = Boot::now() + LONGEST;

@@ -8,6 +8,8 @@ pub(crate) struct Figures {
     pub(crate) worlds: usize,
     pub(crate) runs: usize,
     pub(crate) grants: usize,
+    /// The grants of each kind; one grant may be of several.
+    pub(crate) kinds: BTreeMap<String, usize>,
     pub(crate) faults: BTreeMap<String, usize>,
     pub(crate) codes: BTreeMap<String, usize>,
     pub(crate) lost: usize,
@@ -27,7 +29,8 @@ impl Figures {
         self.worlds += other.worlds;
         self.runs += other.runs;
         self.grants += other.grants;
-        for (sum, part) in [(&mut self.faults, other.faults), (&mut self.codes, other.codes)] {
+        let sums = [&mut self.kinds, &mut self.faults, &mut self.codes];
+        for (sum, part) in sums.into_iter().zip([other.kinds, other.faults, other.codes]) {
             for (name, count) in part {
                 *sum.entry(name).or_default() += count;
             }
@@ -57,7 +60,7 @@ impl fmt::Display for Figures {
         let list = |counts: &BTreeMap<String, usize>| {
             counts.iter().map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>().join(", ")
         };
-        writeln!(f, "{} worlds, {} runs, {} grants", self.worlds, self.runs, self.grants)?;
+        writeln!(f, "{} worlds, {} runs, {} grants: {}", self.worlds, self.runs, self.grants, list(&self.kinds))?;
         writeln!(f, "{} faults: {}", self.faults.values().sum::<usize>(), list(&self.faults))?;
         writeln!(f, "ended with: {}", list(&self.codes))?;
         let (busy, needless) = (self.lost_when_busy, self.needless.len());

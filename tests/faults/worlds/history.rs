@@ -1,109 +1,131 @@
 //! Parses and checks the commands' history, without knowledge of faults or stores.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rlock::clock::Boot;
 
-/// Everything that one command and its child logged.
+/// The limit of a shared lock.
+pub(crate) const SHARED: usize = usize::MAX;
+
+/// The time that one command and its child spent under one key.
 #[derive(Clone, Debug)]
 pub(crate) struct Life {
     pub(crate) run: usize,
     pub(crate) key: usize,
     pub(crate) claim: String,
-    pub(crate) token: u64,
+    /// The limit that the claim's owner asked for.
+    pub(crate) limit: usize,
+    pub(crate) token: Option<u64>,
+    /// An earlier command had the same claim.
+    pub(crate) is_adopted: bool,
     pub(crate) from: Boot,
-    /// The time of the last line from either.
+    /// The last time that either logged a line or was seen alive.
     pub(crate) to: Boot,
     /// The first process ran to completion.
     pub(crate) has_ended: bool,
-    /// The holder of the witness lock, if it was taken when the command started.
-    witness: Option<String>,
 }
 
-/// Two commands that ran under one key at once.
+/// More commands ran under one key than one of them allowed.
 #[derive(Clone, Debug)]
 pub(crate) struct Overlap {
-    pub(crate) runs: (usize, usize),
+    pub(crate) runs: Vec<usize>,
     pub(crate) key: usize,
     pub(crate) from: Boot,
     pub(crate) to: Boot,
-    pub(crate) witness: Option<String>,
 }
 
-impl Overlap {
-    fn of(earlier: &Life, later: &Life, to: Boot) -> Self {
-        Self { runs: (earlier.run, later.run), key: later.key, from: later.from, to, witness: later.witness.clone() }
-    }
-}
-
-/// The commands in order of their start. Panics on a malformed line.
+/// The lives in order of their start. Panics on a malformed line.
 pub(crate) fn read(text: &str) -> Vec<Life> {
-    let mut lives: BTreeMap<usize, Life> = BTreeMap::new();
+    let mut runs: BTreeMap<usize, Vec<Life>> = BTreeMap::new();
     for line in text.lines() {
         let words: Vec<&str> = line.split(' ').collect();
-        let [at, what, run, key, who] = words[..] else { panic!("{line}") };
-        let at = Boot::at(Duration::from_nanos(at.parse().unwrap()));
-        let (run, key) = (run.parse().unwrap(), key.parse().unwrap());
-        if let Some(start) = what.strip_prefix("start:").filter(|_| who == "first") {
-            let parts: Vec<&str> = start.split(':').collect();
-            let [_, token, claim] = parts[..] else { panic!("{line}") };
-            // Other wrappers set no token.
-            let (token, claim) = (if token == "-" { 0 } else { token.parse().unwrap() }, claim.to_owned());
-            let life = Life { run, key, claim, token, from: at, to: at, has_ended: false, witness: None };
-            assert!(lives.insert(run, life).is_none(), "run {run} ran its command twice");
+        let [at, what, run, who, ref keys @ ..] = words[..] else { panic!("{line}") };
+        let (at, run) = (Boot::at(Duration::from_nanos(at.parse().unwrap())), run.parse().unwrap());
+        if !keys.is_empty() {
+            let lives = keys.iter().map(|word| started(word, run, at)).collect();
+            assert!(runs.insert(run, lives).is_none(), "run {run} ran its command twice");
         }
-        let life = lives.get_mut(&run).unwrap_or_else(|| panic!("no start before {line}"));
-        life.to = life.to.max(at);
-        life.witness = what.strip_prefix("witness:").map(str::to_owned).or(life.witness.take());
-        life.has_ended |= (what, who) == ("end", "first");
+        for life in runs.get_mut(&run).unwrap_or_else(|| panic!("no start before {line}")) {
+            life.to = life.to.max(at);
+            life.has_ended |= (what, who) == ("end", "first");
+        }
     }
-    let mut lives: Vec<Life> = lives.into_values().collect();
+    let mut lives: Vec<Life> = runs.into_values().flatten().collect();
     lives.sort_by_key(|life| life.from);
+    let mut owners = BTreeMap::new();
+    for life in &mut lives {
+        let (owner, limit) = *owners.entry(life.claim.clone()).or_insert((life.run, life.limit));
+        (life.is_adopted, life.limit) = (owner != life.run, limit);
+    }
     lives
 }
 
-/// Finds commands, or their children, that ran under one key at once.
-pub(crate) fn overlaps(lives: &[Life]) -> Vec<Overlap> {
-    let mut found = Vec::new();
-    for (at, later) in lives.iter().enumerate() {
-        let mut before = lives[..at].iter().filter(|life| life.key == later.key);
-        let together: Vec<_> = before.clone().filter(|life| life.to > later.from).collect();
-        for earlier in &together {
-            found.push(Overlap::of(earlier, later, later.to.min(earlier.to)));
-        }
-        // A stopped process logs nothing, but still holds the witness lock.
-        if let Some(earlier) = before.next_back().filter(|_| later.witness.is_some() && together.is_empty()) {
-            found.push(Overlap::of(earlier, later, later.from));
-        }
-    }
-    found
+/// Parses `key:limit:claim:token`.
+fn started(word: &str, run: usize, at: Boot) -> Life {
+    let parts: Vec<&str> = word.split(':').collect();
+    let [key, limit, claim, token] = parts[..] else { panic!("{word}") };
+    let (key, limit, token) = (key.parse().unwrap(), limit.parse().unwrap(), token.parse().ok());
+    // Other wrappers have no claims.
+    let claim = if claim.is_empty() { format!("run {run}") } else { claim.to_owned() };
+    Life { run, key, claim, limit, token, is_adopted: false, from: at, to: at, has_ended: false }
 }
 
-/// Pairs of consecutive runs whose token did not grow.
-pub(crate) fn regressions(lives: &[Life]) -> Vec<(usize, usize)> {
-    let mut last: BTreeMap<usize, &Life> = BTreeMap::new();
-    let mut found = Vec::new();
-    for life in lives {
-        if let Some(before) = last.insert(life.key, life).filter(|before| before.token >= life.token) {
-            found.push((before.run, life.run));
-        }
-    }
-    found
+/// The lives under the key of `life` at its start, itself included.
+pub(crate) fn company<'a>(lives: &'a [Life], life: &Life) -> Vec<&'a Life> {
+    lives.iter().filter(|other| other.key == life.key && (other.from..=other.to).contains(&life.from)).collect()
+}
+
+/// An owner and its adopters count as one.
+pub(crate) fn claims(lives: &[&Life]) -> usize {
+    lives.iter().map(|life| &life.claim).collect::<BTreeSet<_>>().len()
+}
+
+/// Finds the starts that exceeded a limit, and how long the excess lasted.
+pub(crate) fn overlaps(lives: &[Life]) -> Vec<Overlap> {
+    let is_excess = |lives: &[&Life]| lives.iter().any(|life| life.limit < claims(lives));
+    let overlap = |life: &Life| {
+        let mut company = company(lives, life);
+        company.sort_by_key(|life| life.to);
+        let last = (0..company.len()).rfind(|ended| is_excess(&company[*ended..]))?;
+        let runs = company.iter().map(|life| life.run).collect();
+        Some(Overlap { runs, key: life.key, from: life.from, to: company[last].to })
+    };
+    lives.iter().filter_map(overlap).collect()
+}
+
+/// Pairs of consecutive exclusive owners of a key whose token did not grow.
+pub(crate) fn regressions(lives: &[Life]) -> Vec<(&Life, &Life)> {
+    let mut last = BTreeMap::new();
+    let owners = lives.iter().filter(|life| life.limit == 1 && !life.is_adopted);
+    let pairs = owners.filter_map(|life| Some((last.insert(life.key, life)?, life)));
+    pairs.filter(|(before, life)| before.token >= life.token).collect()
 }
 
 /// The checks detect planted violations.
 pub(crate) fn self_test() {
-    let start = |at: u64, run: usize, token: u64| format!("{at} start:9:{token}:c{run} {run} 0 first\n");
-    let clean = start(1, 0, 5) + "2 beat 0 0 first\n3 beat 0 0 child\n4 end 0 0 first\n" + &start(5, 1, 6);
-    let lives = read(&clean);
-    assert!(overlaps(&lives).is_empty() && regressions(&lives).is_empty() && lives[0].has_ended);
-    // A child that beats once more.
-    let late = read(&(clean.clone() + "6 beat 0 0 child\n"));
-    assert_eq!(overlaps(&late).len(), 1);
-    // Different keys may overlap.
-    assert!(overlaps(&read(&clean.replace("1 0 first", "1 1 first").replace("4 end 1 1", "4 end 0 0"))).is_empty());
-    // No beats overlap, but the witness lock was taken.
-    assert_eq!(overlaps(&read(&(clean.clone() + "6 witness:9:S:1 1 0 first\n"))).len(), 1);
-    assert_eq!(regressions(&read(&(start(1, 0, 5) + &start(2, 1, 5)))), [(0, 1)]);
+    // Run n starts at n and logs until 10.
+    let together = |runs: &[&str], more: &str| {
+        let lines = |(run, keys)| format!("{run} start:9 {run} first {keys}\n10 end {run} first\n");
+        read(&(runs.iter().enumerate().map(lines).collect::<String>() + more).replace('S', &SHARED.to_string()))
+    };
+    for (runs, excesses) in [
+        (&["0:1:a:5", "0:1:b:6"][..], 1),
+        (&["0:1:a:5", "1:1:b:6"], 0),
+        (&["0:S:a:", "0:S:b:", "0:S:c:"], 0),
+        (&["0:S:a:", "0:1:b:5"], 1),
+        (&["0:2:a:", "0:2:b:", "0:2:c:"], 1),
+        (&["0:2:a:", "0:3:b:", "0:S:c:"], 1),
+        (&["0:1:a:5 2:1:b:5", "1:1:c:6 2:1:d:6"], 1),
+        (&["0:2:a:", "0:2:a:", "0:2:b:"], 0),
+    ] {
+        assert_eq!(overlaps(&together(runs, "")).len(), excesses, "{runs:?}");
+    }
+    // A reader follows a writer and its shared adopter, which are gone, or beat once more, or are stopped but alive.
+    for (late, excesses) in [("", 0), ("12 beat 0 child\n", 1), ("12 beat 1 first\n", 1), ("12 seen 0 witness\n", 1)] {
+        let lives = together(&["0:1:a:5", "0:S:a:5"], &format!("11 start:9 2 first 0:S:b:\n{late}"));
+        assert_eq!(overlaps(&lives).len(), excesses, "{late}");
+        assert!(regressions(&lives).is_empty() && lives[0].has_ended);
+    }
+    assert_eq!(regressions(&together(&["0:1:a:5 1:1:b:5", "1:S:c:", "0:1:d:6 1:1:e:5"], "")).len(), 1);
 }

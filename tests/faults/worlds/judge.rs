@@ -6,9 +6,10 @@ use std::time::Duration;
 use rlock::clock::Boot;
 use rlock::timing;
 
+use crate::command::Family;
 use crate::figures::Figures;
 use crate::history::{self, Life, Overlap};
-use crate::plan::{Jobs, ServerFault, Sig, Target, Wait, What};
+use crate::plan::{Backend, HOSTS, Jobs, NESTED, RunPlan, ServerFault, Sig, Target, Wait, What};
 use crate::world::{Applied, EndedRun, Recording, Sample};
 
 /// How long a fault has effects after it ends: a reconnect, a late reply.
@@ -29,18 +30,25 @@ struct Judge<'a> {
 pub(crate) fn judge(past: &Recording) -> Figures {
     let lives = &history::read(&past.history);
     let (runs, wrong, left_out) = (past.runs.len(), past.wrong.clone(), past.left_out.clone());
-    let mut figures = Figures { worlds: 1, runs, grants: lives.len(), wrong, left_out, ..Figures::default() };
+    let mut figures = Figures { worlds: 1, runs, wrong, left_out, ..Figures::default() };
     for fault in &past.faults {
         *figures.faults.entry(fault.what.kind()).or_default() += 1;
     }
     let mut judge = Judge { past, lives, runs: past.runs.iter().map(|run| (run.number, run)).collect(), figures };
-    judge.commands_never_overlap();
+    judge.limits_are_kept();
     judge.tokens_grow();
+    judge.tokens_are_the_stores();
     judge.running_commands_hold_their_key();
-    judge.waiters_start_in_order();
+    judge.waiters_are_served_in_order();
+    judge.hosts_queue_locally_first();
     for run in &past.runs {
+        judge.count(&run.plan);
         judge.exit_is_truthful(run);
-        judge.claim_ends_with_the_run(run);
+        run.claims().for_each(|claim| judge.claim_ends_with_the_run(run, claim));
+        if let Some(nested) = &run.plan.nested {
+            judge.count(nested);
+            judge.nested_run_adopts(run, nested);
+        }
     }
     let mut figures = judge.figures;
     let name = format!("seed {} world {} {:?}: ", past.plan.seed, past.plan.world, past.plan.backend);
@@ -61,7 +69,9 @@ impl<'a> Judge<'a> {
 
     /// Whether the span lies within the run's ttl after a FLUSHALL: the time it has to notice that its claim is gone.
     fn follows_flush(&self, run: usize, from: Boot, to: Boot) -> bool {
-        let ttl = self.runs.get(&run).map_or(Duration::ZERO, |run| run.plan.ttl);
+        let outer = self.past.plan.run(run % NESTED);
+        let has_own_claim = run >= NESTED && self.life(run).is_some_and(|life| !life.is_adopted);
+        let ttl = outer.nested.filter(|_| has_own_claim).map_or(outer.ttl, |nested| nested.ttl);
         self.past.faults.iter().any(|fault| fault.what == FLUSH && from >= fault.from && to <= fault.to + ttl)
     }
 
@@ -69,25 +79,56 @@ impl<'a> Judge<'a> {
         self.lives.iter().find(|life| life.run == run)
     }
 
-    fn commands_never_overlap(&mut self) {
-        for Overlap { runs, key, from, to, witness } in history::overlaps(self.lives) {
-            if self.follows_flush(runs.0, from, to) {
+    /// Counts the run's grant, if it had one, by its kind and by what it met on its first key.
+    fn count(&mut self, run: &RunPlan) {
+        let Some(life) = self.life(run.job.run) else { return };
+        let company = history::company(self.lives, life);
+        let outlives_owner = self.life(life.run % NESTED).is_some_and(|owner| owner.to < life.to);
+        let met = [
+            (history::claims(&company) > 1, "beside others"),
+            (company.iter().any(|other| other.limit != life.limit), "beside another limit"),
+            (life.limit > 1 && history::claims(&company) == life.limit, "last permit"),
+            (life.is_adopted, "adopted"),
+            (life.is_adopted && outlives_owner, "adopted and outlived the owner's command"),
+        ];
+        self.figures.grants += 1;
+        for kind in run.kinds().chain(met.into_iter().filter_map(|(applies, name)| applies.then_some(name))) {
+            *self.figures.kinds.entry(kind.into()).or_default() += 1;
+        }
+    }
+
+    fn limits_are_kept(&mut self) {
+        for Overlap { runs, key, from, to } in history::overlaps(self.lives) {
+            if runs.iter().any(|run| self.follows_flush(*run, from, to)) {
                 self.figures.not_promised += 1;
             } else {
-                let line = format!("runs {runs:?} on key {key} for {:?} at {from:?}, with {witness:?}", to.since(from));
-                self.figures.overlaps.push(line);
+                self.figures.overlaps.push(format!("runs {runs:?} on key {key} for {:?} at {from:?}", to.since(from)));
             }
         }
     }
 
     /// Except that a run granted before a FLUSHALL may start later than one granted after it.
     fn tokens_grow(&mut self) {
-        for runs in history::regressions(self.lives) {
-            if self.life(runs.1).is_some_and(|life| self.follows_flush(life.run, life.from, life.from)) {
+        for (before, life) in history::regressions(self.lives) {
+            if self.follows_flush(life.run, life.from, life.from) {
                 self.figures.not_promised += 1;
             } else {
-                self.figures.regressions.push(format!("runs {runs:?}"));
+                self.figures.regressions.push(format!("{before:?}, then {life:?}"));
             }
+        }
+    }
+
+    /// An exclusive command is given each key's own number in the configured store; other owners are given none.
+    fn tokens_are_the_stores(&mut self) {
+        for life in self.lives {
+            let during = self.past.samples.iter().filter(|sample| life.from < sample.from && sample.to < life.to);
+            let mut numbers = during.filter_map(|sample| sample.holders.get(&life.claim));
+            let asked = self.past.plan.run(life.run % NESTED).nested.filter(|_| life.is_adopted);
+            let is_right = match life.token {
+                Some(token) => life.limit == 1 && numbers.all(|number| *number == token),
+                None => asked.map_or(life.limit, |nested| nested.job.limit) > 1,
+            };
+            self.figures.wrong.extend((!is_right).then(|| format!("a wrong token: {life:?}")));
         }
     }
 
@@ -95,7 +136,8 @@ impl<'a> Judge<'a> {
     fn running_commands_hold_their_key(&mut self) {
         for life in self.lives {
             let is_during = |sample: &&Sample| sample.key == life.key && life.from < sample.from && sample.to < life.to;
-            let mut unheld = self.past.samples.iter().filter(is_during).filter(|it| !it.holders.contains(&life.claim));
+            let mut unheld =
+                self.past.samples.iter().filter(is_during).filter(|it| !it.holders.contains_key(&life.claim));
             // The store was read at some instant of the sample: any contact with the flush's span excuses it.
             if let Some(sample) = unheld.find(|sample| !self.follows_flush(life.run, sample.to, sample.from)) {
                 self.figures.wrong.push(format!("a command ran without its claim: {life:?}, {sample:?}"));
@@ -104,15 +146,23 @@ impl<'a> Judge<'a> {
     }
 
     /// Except that a fault may cost a waiter its place.
-    fn waiters_start_in_order(&mut self) {
-        let by_claim: HashMap<&String, &Life> = self.lives.iter().map(|life| (&life.claim, life)).collect();
+    fn waiters_are_served_in_order(&mut self) {
+        let owners = self.lives.iter().filter(|life| !life.is_adopted);
+        let by_claim: HashMap<&String, &Life> = owners.map(|life| (&life.claim, life)).collect();
         let mut found = BTreeMap::new();
-        for sample in &self.past.samples {
+        for (index, sample) in self.past.samples.iter().enumerate() {
+            let next = self.past.samples[index + 1..].iter().find(|next| next.key == sample.key);
             let queued: Vec<_> = sample.queue.iter().filter_map(|claim| by_claim.get(claim)).collect();
             for (at, ahead) in queued.iter().enumerate() {
                 let Some(run) = self.runs.get(&ahead.run) else { continue };
-                for behind in queued[at + 1..].iter().filter(|behind| behind.from < ahead.from) {
-                    if self.faults(run, sample.from.before(QUEUE_AFTERMATH), behind.from).is_empty() {
+                for behind in &queued[at + 1..] {
+                    // Commands that may run together may also start in either order; then only the store can tell.
+                    let started =
+                        (ahead.limit.min(behind.limit) == 1 && behind.from < ahead.from).then_some(behind.from);
+                    let served =
+                        next.filter(|next| next.queues(&ahead.claim) && next.holders.contains_key(&behind.claim));
+                    let Some(by) = served.map(|next| next.to).or(started) else { continue };
+                    if self.faults(run, sample.from.before(QUEUE_AFTERMATH), by).is_empty() {
                         let line = format!("run {} overtook run {} after {sample:?}", behind.run, ahead.run);
                         found.insert((ahead.run, behind.run), line);
                     }
@@ -120,6 +170,51 @@ impl<'a> Judge<'a> {
             }
         }
         self.figures.wrong.extend(found.into_values());
+    }
+
+    /// Of a host's runs with `--local-first`, no more are at the server, even as waiters, than may hold together. Except
+    /// that a stalled run may lose its local claim, and a run that leaves may be unable to drop the other.
+    fn hosts_queue_locally_first(&mut self) {
+        let counts = |run: &EndedRun, sample: &Sample| {
+            let stalls = |fault: &&Applied| matches!(fault.what, What::Process { .. } | What::Busy);
+            let may_stay = run.plan.hold_at_least.is_some() || !self.faults(run, run.from, run.to).is_empty();
+            run.claims().any(|claim| sample.has(claim))
+                && !self.faults(run, run.from, run.to).iter().any(stalls)
+                && (!may_stay || sample.to + AFTERMATH < run.to)
+        };
+        let crowd = |host: usize| {
+            let runs = self.past.runs.iter().filter(|run| run.plan.is_local_first && run.plan.host == host);
+            self.past.samples.iter().find_map(|sample| {
+                let jobs: Vec<_> = runs.clone().filter(|run| counts(run, sample)).map(|run| &run.plan.job).collect();
+                let is_crowd = jobs.iter().any(|job| job.limit < jobs.len());
+                is_crowd.then(|| format!("too many of host {host} are at the server: {jobs:?}, {sample:?}"))
+            })
+        };
+        if self.past.plan.backend != Backend::Directory {
+            let found: Vec<_> = (0..HOSTS).filter_map(crowd).collect();
+            self.figures.wrong.extend(found);
+        }
+    }
+
+    /// A nested run is never refused. It needs a claim of its own only once the outer command or its lease has ended.
+    fn nested_run_adopts(&mut self, outer: &EndedRun, nested: &RunPlan) {
+        let (report, life) = (self.past.report(nested), self.life(nested.job.run));
+        let faults = self.faults(outer, outer.from, outer.to);
+        let is_flushed = faults.iter().any(|fault| fault.what == FLUSH);
+        // An outer run that kills its tree may hit the nested keeper first.
+        let is_cut_short = !outer.done.status.success() || faults.iter().any(|fault| fault.run.is_some());
+        let must_adopt = outer.plan.job.family == Family::Nested && !is_cut_short && !is_flushed;
+        for (is_wrong, what) in [
+            (report["code"] == 64 && !is_flushed, "was refused"),
+            (report["code"] == 70 && !is_cut_short, "failed"),
+            (must_adopt && (report["code"] == 75 || life.is_some_and(|life| !life.is_adopted)), "did not adopt"),
+            (must_adopt && faults.is_empty() && report["code"] != 0, "failed without a fault"),
+            (report["code"] == 0 && !life.is_some_and(|life| life.has_ended), "did not complete"),
+        ] {
+            self.figures
+                .wrong
+                .extend(is_wrong.then(|| format!("a nested run {what}: {report}, {outer:?}, {faults:?}")));
+        }
     }
 
     /// The exit status, the report, the command's log and the faults all agree.
@@ -170,7 +265,8 @@ impl<'a> Judge<'a> {
         let unused = timing::grace(ttl) + timing::slack(ttl, 0) + timing::margin(ttl) + one_try * 2;
         let tolerance = (ttl * 2 / 3).saturating_sub(unused);
         // A stopped command logs nothing, and rlock may keep trying to release after a loss: look back from the log.
-        let from = self.life(number).map_or(run.to, |life| life.to).before(ttl + timing::grace(ttl));
+        let last = [number, number + NESTED].into_iter().filter_map(|run| Some(self.life(run)?.to)).max();
+        let from = last.unwrap_or(run.to.before(LEAVING)).before(ttl + timing::grace(ttl));
         let faults = self.faults(run, from, run.to);
         let outage = |counts: fn(&What) -> bool| {
             let counted = faults.iter().filter(|fault| counts(&fault.what));
@@ -190,10 +286,9 @@ impl<'a> Judge<'a> {
     }
 
     /// Except with `--hold-at-least`, after a lost lease, or if a fault may have lost or delayed the drop.
-    fn claim_ends_with_the_run(&mut self, run: &EndedRun) {
-        let Some(claim) = &run.report["claim"].as_str().map(str::to_owned) else { return };
+    fn claim_ends_with_the_run(&mut self, run: &EndedRun, claim: &str) {
         // A waiter that has to reconnect cannot send its drop until the login is answered.
-        let was_queued = self.past.samples.iter().any(|sample| sample.to < run.to && sample.queue.contains(claim));
+        let was_queued = self.past.samples.iter().any(|sample| sample.to < run.to && sample.queues(claim));
         let could_not_leave = was_queued && !self.faults(run, run.to.before(LEAVING), run.to).is_empty();
         if run.plan.hold_at_least.is_some() || run.report["outcome"] == "lost" || could_not_leave {
             return;
@@ -202,8 +297,7 @@ impl<'a> Judge<'a> {
         let due = if run.done.status.success() { run.to } else { run.to + AFTERMATH };
         let ghost = self.past.samples.iter().filter(|sample| sample.from >= due).rfind(|sample| {
             let excuses = |fault: &&Applied| fault.what.loses() || fault.to + AFTERMATH > sample.from;
-            let is_there = sample.holders.contains(claim) || sample.queue.contains(claim);
-            is_there && !self.faults(run, run.from, sample.to).iter().any(excuses)
+            sample.has(claim) && !self.faults(run, run.from, sample.to).iter().any(excuses)
         });
         let late = ghost.map(|sample| sample.from.since(run.to));
         self.figures.wrong.extend(late.map(|late| format!("a claim outlived its run by {late:?}: {run:?}")));

@@ -4,6 +4,10 @@
 //! one local store with its own file system). Connections lose, hold, delay or drip data, one way or both, or are cut.
 //! The server is frozen, restarted, paused, flushed, full, demoted or slow, forgets scripts, revokes permissions or has
 //! its clock stepped. rlock, keeper, command and process group get STOP, CONT, TERM and KILL. The disk fills up.
+//!
+//! Worlds take turns at being exclusive, mixed, all permits, and readers with writers. In each, some runs name several
+//! keys in any order, some use `--local-first` with their host's own `/run`, and some start a nested run on their keys.
+//!
 //! `plan.rs` is the schedule, `place.rs` the store, `world.rs` runs the schedule, `command.rs` is the command,
 //! `history.rs` checks its log, `judge.rs` decides whether the faults explain the rest, and `table.rs` compares other
 //! wrappers.
@@ -17,10 +21,13 @@
 //!
 //! # What counts as a violation
 //!
-//! Two commands under one key at once, background children included; a command that runs without its claim; a token
-//! that does not grow; an unexplained exit status; a command that ran although rlock says otherwise; an overtaken
-//! waiter; a claim that outlives its run; a run that hangs. A lost lease is needless if the faults in its last ttl add
-//! up to less than DESIGN section 5 tolerates and the machine never stalled; a few are allowed.
+//! More claims' commands under one key than the smallest of their limits, background children included; a command that
+//! runs without one of its claims; a token that does not grow or is not the store's; an unexplained exit status; a
+//! command that ran although rlock says otherwise; an overtaken waiter; a run that reaches the server before its turn on
+//! its host; a nested run that is refused or fails to adopt; a claim that outlives its run; a run that hangs.
+//!
+//! A lost lease is needless if the faults in its last ttl add up to less than DESIGN section 5 tolerates and the machine
+//! never stalled; a few are allowed.
 //!
 //! # What is not promised, and so not injected or not counted
 //!
@@ -87,7 +94,7 @@ fn main() -> ExitCode {
         ("commands_that_outlive_their_lease_are_detected", warn_only),
         ("late_replies_move_no_deadline", late_answers),
         ("side_by_side_with_other_wrappers", table::side_by_side),
-        ("whatever_fails_no_two_commands_overlap", worlds),
+        ("whatever_fails_no_limit_is_exceeded", worlds),
     ];
     let trials = trials.into_iter().map(|(name, test)| {
         Trial::test(name, move || {

@@ -4,12 +4,34 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
 
-use kit::{Proxy, Server, Way};
+use kit::{Cmd, Proxy, Server, Way, rlock};
 
 use crate::plan::{Backend, Fault, HOSTS, Line, ServerFault, What};
+
+/// Whether [`on_host`] works here: only root may mount, and not in every container.
+pub(crate) static HAS_HOSTS: LazyLock<bool> = LazyLock::new(|| {
+    let dir = tempfile::tempdir().unwrap();
+    on_host(rlock(["--version"]), dir.path(), 0).0.output().is_ok_and(|done| done.status.success())
+});
+
+/// Gives the command this host's own `/run`, and with it its own default local store. The pid stays the same.
+pub(crate) fn on_host(command: Cmd, dir: &Path, host: usize) -> Cmd {
+    let run = dir.join(format!("host {host}"));
+    fs::create_dir_all(&run).unwrap();
+    fs::set_permissions(&run, fs::Permissions::from_mode(0o755)).unwrap();
+    command.under(&[
+        "unshare",
+        "--mount",
+        "sh",
+        "-c",
+        r#"mount -n --bind "$0" /run && exec "$@""#,
+        run.to_str().unwrap(),
+    ])
+}
 
 pub(crate) enum Place {
     Server(Box<Site>),

@@ -5,9 +5,15 @@ use std::time::Duration;
 use kit::Random;
 
 use crate::command::{Family, Job, OnTerm};
+use crate::history::SHARED;
 
+/// In the order in which rlock takes them.
 pub(crate) const KEYS: [&str; 3] = ["a", "b b", "{c}d"];
 pub(crate) const HOSTS: usize = 3;
+/// A nested run has the number of its outer run plus this.
+pub(crate) const NESTED: usize = 1_000_000;
+/// The limits that a world's runs pick from: exclusive, everything, permits, readers and writers.
+const MIXTURES: [&[usize]; 4] = [&[1], &[1, 1, 2, 3, SHARED, SHARED], &[2, 2, 3], &[1, SHARED, SHARED]];
 
 /// Where a world keeps its locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +36,10 @@ pub(crate) struct Plan {
     /// In order of time.
     pub(crate) faults: Vec<Fault>,
     pub(crate) jobs: Jobs,
+    /// Each run picks one of these.
+    pub(crate) limits: &'static [usize],
+    /// Whether runs also use several keys, `--local-first` and nesting.
+    pub(crate) is_varied: bool,
 }
 
 /// The kind of commands that a world runs.
@@ -116,6 +126,8 @@ pub(crate) enum Target {
     Command,
     /// rlock's process group, as a terminal or a supervisor would signal it.
     Group,
+    /// The rlock that the command started.
+    Nested,
     All,
 }
 
@@ -191,7 +203,8 @@ impl Plan {
             }
         }
         faults.sort_by_key(|fault| fault.at);
-        Self { seed, world, backend, lasts, faults, jobs: Jobs::Any }
+        let limits = MIXTURES[usize::try_from(world).unwrap() % MIXTURES.len()];
+        Self { seed, world, backend, lasts, faults, jobs: Jobs::Any, limits, is_varied: true }
     }
 
     /// A plan with just these faults, each with its start and duration in milliseconds.
@@ -201,7 +214,8 @@ impl Plan {
             faults.iter().map(|(what, at, lasts)| Fault { at: ms(*at), lasts: ms(*lasts), what: *what }).collect();
         faults.sort_by_key(|fault| fault.at);
         let lasts = faults.iter().map(|fault| fault.at + fault.lasts).max().unwrap_or_default();
-        Self { seed: 0, world, backend, lasts: lasts + Duration::from_secs(1), faults, jobs: Jobs::Any }
+        let lasts = lasts + Duration::from_secs(1);
+        Self { seed: 0, world, backend, lasts, faults, jobs: Jobs::Any, limits: &[1], is_varied: false }
     }
 
     /// The `number`th run.
@@ -215,7 +229,7 @@ impl Plan {
         let on_lost = if self.jobs == Jobs::Warned { "warn" } else { on_lost };
         let mut max_runtime = dice.one_in(12).then_some(Duration::from_secs(1));
         let hold_at_least = dice.one_in(12).then_some(Duration::from_millis(500));
-        let mut job = Job::random(&mut dice, number, key);
+        let mut job = Job::random(&mut dice, number, vec![key], 1);
         match self.jobs {
             Jobs::Any => {}
             // The first three runs are on a host that is cut off; the later ones are not.
@@ -225,7 +239,21 @@ impl Plan {
             Jobs::Stubborn => (ttl, job.lasts, job.on_term) = (3, Duration::from_secs(10), OnTerm::Ignores),
         }
         let pause = dice.ms(5, 60);
-        RunPlan { host, ttl: Duration::from_secs(ttl), wait, on_lost, max_runtime, hold_at_least, job, pause }
+        let ttl = Duration::from_secs(ttl);
+        let plain = RunPlan {
+            host,
+            typed_keys: vec![key],
+            ttl,
+            wait,
+            on_lost,
+            max_runtime,
+            hold_at_least,
+            is_local_first: false,
+            job,
+            nested: None,
+            pause,
+        };
+        if self.is_varied { plain.varied(&mut dice, self.limits) } else { plain }
     }
 }
 
@@ -290,10 +318,10 @@ fn server_faults(dice: &mut Random, end: Duration, is_stepped: bool) -> Vec<Faul
 
 /// Signals to processes.
 fn processes(dice: &mut Random, end: Duration) -> Vec<Fault> {
-    use Target::{All, Both, Command, Group, Keeper, Rlock};
+    use Target::{All, Both, Command, Group, Keeper, Nested, Rlock};
     let signals = series(dice, end, (50, 450), |dice| {
         let how = dice.pick(&[Sig::Stop, Sig::Stop, Sig::Kill, Sig::Kill, Sig::Kill, Sig::Term, Sig::Cont]);
-        let target = dice.pick(&[Rlock, Rlock, Keeper, Keeper, Command, Command, Both, Group, All]);
+        let target = dice.pick(&[Rlock, Rlock, Keeper, Keeper, Command, Command, Both, Group, All, Nested]);
         let what = What::Process { pick: dice.bits(), target, how };
         // These faults may overlap.
         (what, Duration::ZERO)
@@ -338,29 +366,86 @@ pub(crate) enum Wait {
 #[derive(Clone, Debug)]
 pub(crate) struct RunPlan {
     pub(crate) host: usize,
+    /// The keys as on the command line: in any order, perhaps with repeats.
+    typed_keys: Vec<usize>,
     pub(crate) ttl: Duration,
     pub(crate) wait: Wait,
     on_lost: &'static str,
     pub(crate) max_runtime: Option<Duration>,
     pub(crate) hold_at_least: Option<Duration>,
+    pub(crate) is_local_first: bool,
     pub(crate) job: Job,
+    /// The run that the command starts.
+    pub(crate) nested: Option<Box<RunPlan>>,
     /// The time until the next run starts.
     pub(crate) pause: Duration,
 }
 
 impl RunPlan {
+    fn varied(mut self, dice: &mut Random, limits: &[usize]) -> Self {
+        for _ in 0..dice.pick(&[0, 0, 0, 0, 1, 1, 2]) {
+            self.typed_keys.push(dice.index(KEYS.len()));
+        }
+        self.job.keys = (0..KEYS.len()).filter(|key| self.typed_keys.contains(key)).collect();
+        self.job.limit = dice.pick(limits);
+        self.is_local_first = dice.one_in(3);
+        if dice.one_in(5) {
+            self.nested = Some(Box::new(self.inner(dice)));
+            self.job.family = dice.pick(&[Family::Nested, Family::NestedLeft, Family::NestedLeft]);
+            if dice.one_in(2) {
+                // The owner's end races with the adopter's start.
+                self.job.lasts = Duration::from_millis(dice.pick(&[0, 5, 15]));
+            }
+        }
+        self
+    }
+
+    /// A run that may adopt one or all of this run's claims.
+    fn inner(&self, dice: &mut Random) -> Self {
+        let keys = if dice.one_in(2) { self.job.keys.clone() } else { vec![dice.pick(&self.job.keys)] };
+        let limit = dice.pick(&[self.job.limit, self.job.limit, SHARED]);
+        let job = Job::random(dice, self.job.run + NESTED, keys.clone(), limit);
+        let ttl = Duration::from_secs(dice.pick(&[2, 5]));
+        // A run that comes too late to adopt is an orphan, and must end by itself.
+        Self { typed_keys: keys, ttl, wait: Wait::Limited, max_runtime: None, hold_at_least: None, job, ..self.clone() }
+    }
+
+    /// What the summary counts this run as.
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = &'static str> {
+        let (limit, is_set) = (self.job.limit, self.job.keys.len() > 1);
+        let kinds = [
+            (limit == 1, "exclusive"),
+            (limit == SHARED, "shared"),
+            (limit != 1 && limit != SHARED, "permits"),
+            (is_set && self.typed_keys.is_sorted(), "set in order"),
+            (is_set && !self.typed_keys.is_sorted(), "set out of order"),
+            (self.is_local_first, "local first"),
+            (self.job.run >= NESTED, "nested"),
+        ];
+        kinds.into_iter().filter_map(|(applies, name)| applies.then_some(name))
+    }
+
     /// The report's file name.
     pub(crate) fn report(&self) -> String {
         format!("report {}", self.job.run)
     }
 
-    pub(crate) fn words(&self) -> Vec<String> {
+    /// rlock's arguments, beginning with those that name the `store`.
+    pub(crate) fn words(&self, store: &[String]) -> Vec<String> {
         let wait: &[&str] = match self.wait {
             Wait::Forever => &[],
             Wait::Limited => &["-w", "1500ms"],
             Wait::Not => &["-n"],
         };
-        let mut words = vec!["-q".to_owned(), "--ttl".into(), format!("{}s", self.ttl.as_secs())];
+        let mut words = store.to_vec();
+        words.extend(["run".into(), "-q".into(), "--ttl".into(), format!("{}s", self.ttl.as_secs())]);
+        words.extend(self.typed_keys.iter().flat_map(|key| ["-k", KEYS[*key]]).map(str::to_owned));
+        words.push(match self.job.limit {
+            1 => "-x".into(),
+            SHARED => "-s".into(),
+            permits => format!("--permits={permits}"),
+        });
+        words.extend(self.is_local_first.then(|| "--local-first".into()));
         words.extend(wait.iter().map(ToString::to_string));
         words.extend(["--report".into(), self.report()]);
         words.extend(["--on-lost", self.on_lost].map(str::to_owned));
@@ -370,7 +455,16 @@ impl RunPlan {
         }
         words.push("--".into());
         words.extend(self.job.words());
+        if let Some(nested) = &self.nested {
+            words.push(kit::binary().to_str().unwrap().into());
+            words.extend(nested.words(store));
+        }
         words
+    }
+
+    pub(crate) fn skip_local_level(&mut self) {
+        self.is_local_first = false;
+        self.nested.iter_mut().for_each(|nested| nested.skip_local_level());
     }
 
     /// Whether the command is a single process.

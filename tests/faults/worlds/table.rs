@@ -65,7 +65,7 @@ struct Seen {
     together: Option<Duration>,
 }
 
-fn wrapper(tool: Tool, port: Option<u16>, dir: &Path, job: Job) -> Command {
+fn wrapper(tool: Tool, port: Option<u16>, dir: &Path, job: &Job) -> Command {
     let mut command = match tool {
         Tool::RlockRedis | Tool::RlockLocal => {
             let url = match port {
@@ -104,11 +104,11 @@ fn see(tool: Tool, harm: Harm) -> Option<Seen> {
     let etcd = if tool == Tool::Etcdctl { Some(Etcd::start(dir)?) } else { None };
     let port = redis.as_ref().map(Server::port).or(etcd.as_ref().map(|etcd| etcd.port));
     let proxy = port.map(Proxy::before);
-    let job = |run, family, lasts| Job { run, key: 0, on_term: OnTerm::Obeys, family, lasts };
-    let mut holder = wrapper(tool, proxy.as_ref().map(Proxy::port), dir, job(0, Family::Child, WORK)).spawn().ok()?;
-    let has_child = || std::fs::read_to_string(dir.join(HISTORY)).is_ok_and(|text| text.contains("beat 0 0 child\n"));
+    let job = |run, family, lasts| Job { run, keys: vec![0], limit: 1, on_term: OnTerm::Obeys, family, lasts };
+    let mut holder = wrapper(tool, proxy.as_ref().map(Proxy::port), dir, &job(0, Family::Child, WORK)).spawn().ok()?;
+    let has_child = || std::fs::read_to_string(dir.join(HISTORY)).is_ok_and(|text| text.contains("beat 0 child\n"));
     until("the command and its child run", || has_child().then_some(()));
-    let mut next = wrapper(tool, port, dir, job(1, Family::Alone, WORK)).spawn().unwrap();
+    let mut next = wrapper(tool, port, dir, &job(1, Family::Alone, WORK)).spawn().unwrap();
     // Time for the second wrapper to start waiting; exclusion must hold either way.
     thread::sleep(Duration::from_millis(500));
     let pid = Pid::from_raw(i32::try_from(holder.id()).unwrap());
@@ -138,7 +138,7 @@ fn see(tool: Tool, harm: Harm) -> Option<Seen> {
 /// Kills the commands that still run.
 fn kill_leftovers(dir: &Path) {
     let text = std::fs::read_to_string(dir.join(HISTORY)).unwrap_or_default();
-    for pid in text.lines().filter_map(|line| line.split("start:").nth(1)?.split(':').next()) {
+    for pid in text.lines().filter_map(|line| line.split("start:").nth(1)?.split(' ').next()) {
         let is_ours = std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == dir);
         if is_ours {
             let _ = kill(Pid::from_raw(pid.parse().unwrap()), Signal::SIGKILL);

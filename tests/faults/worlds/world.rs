@@ -1,8 +1,8 @@
 //! Plays one world: starts rlocks, injects the planned faults, and records everything for the judge.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use rlock::store::Options;
 use rlock::stores::Url;
 use serde_json::Value;
 
-use crate::command::{HISTORY, OnTerm, PLACE};
-use crate::place::Place;
+use crate::command::{CALM, HISTORY, OnTerm, PLACE};
+use crate::place::{HAS_HOSTS, Place, on_host};
 use crate::plan::{Backend, Fault, Jobs, KEYS, Plan, RunPlan, Sig, Target, What};
 
 /// Runs at a time.
@@ -46,6 +46,11 @@ pub(crate) struct Recording {
 }
 
 impl Recording {
+    /// The report of a run; null if it wrote none.
+    pub(crate) fn report(&self, run: &RunPlan) -> Value {
+        report(self.dir.path(), run)
+    }
+
     /// Keeps the world's directory, with the faults, samples and runs, for debugging.
     pub(crate) fn keep(self) -> PathBuf {
         let mut faults: Vec<String> = self.faults.iter().map(|fault| format!("{fault:?}\n")).collect();
@@ -67,6 +72,18 @@ pub(crate) struct EndedRun {
     pub(crate) report: Value,
 }
 
+impl EndedRun {
+    /// The claims that the report names.
+    pub(crate) fn claims(&self) -> impl Iterator<Item = &str> {
+        self.report["claims"].as_array().into_iter().flatten().filter_map(|claim| claim["claim"].as_str())
+    }
+}
+
+fn report(dir: &Path, run: &RunPlan) -> Value {
+    let text = std::fs::read_to_string(dir.join(run.report())).unwrap_or_default();
+    serde_json::from_str(&text).unwrap_or_default()
+}
+
 /// A fault as it actually happened.
 #[derive(Debug)]
 pub(crate) struct Applied {
@@ -83,8 +100,19 @@ pub(crate) struct Sample {
     pub(crate) key: usize,
     pub(crate) from: Boot,
     pub(crate) to: Boot,
-    pub(crate) holders: Vec<String>,
+    /// Each holder's claim and number.
+    pub(crate) holders: BTreeMap<String, u64>,
     pub(crate) queue: Vec<String>,
+}
+
+impl Sample {
+    pub(crate) fn queues(&self, claim: &str) -> bool {
+        self.queue.iter().any(|waiter| waiter == claim)
+    }
+
+    pub(crate) fn has(&self, claim: &str) -> bool {
+        self.holders.contains_key(claim) || self.queues(claim)
+    }
 }
 
 /// If a signalled child takes longer than this to die, its first process is spared.
@@ -155,8 +183,8 @@ fn look(url: &str, is_over: &AtomicBool) -> Vec<Sample> {
         for (key, name) in KEYS.into_iter().enumerate() {
             let from = Boot::now();
             let Ok(seen) = store.look(&Key::parse(name).unwrap(), from + LOOK_LIMIT) else { continue };
-            let ids = |entries: &[rlock::claim::Entry]| entries.iter().map(|entry| entry.id.to_string()).collect();
-            let (holders, queue) = (ids(&seen.holders), ids(&seen.queue));
+            let holders = seen.holders.iter().map(|entry| (entry.id.to_string(), entry.number)).collect();
+            let queue = seen.queue.iter().map(|entry| entry.id.to_string()).collect();
             samples.push(Sample { key, from, to: Boot::now(), holders, queue });
         }
         thread::sleep(LOOK);
@@ -203,11 +231,15 @@ impl World {
     fn start_one(&mut self) {
         let number = self.made;
         self.made += 1;
-        let plan = self.plan.run(number);
-        let mut words = self.place.words(plan.host);
-        words.extend(["run", "-k", KEYS[plan.job.key]].map(str::to_owned));
-        words.extend(plan.words());
-        let mut command = rlock(words).env(PLACE, self.dir.path());
+        let mut plan = self.plan.run(number);
+        if plan.is_local_first && !*HAS_HOSTS {
+            self.left_out.insert("local first".into());
+            plan.skip_local_level();
+        }
+        let mut command = rlock(plan.words(&self.place.words(plan.host))).env(PLACE, self.dir.path());
+        if plan.is_local_first {
+            command = on_host(command, self.dir.path(), plan.host);
+        }
         command.0.current_dir(self.dir.path()).process_group(0);
         let from = Boot::now();
         self.next_start = from + plan.pause;
@@ -217,8 +249,7 @@ impl World {
     fn reap(&mut self) {
         for Run { number, plan, running, from, .. } in self.runs.extract_if(.., |run| run.running.is_over()) {
             let (to, done) = (Boot::now(), running.done());
-            let report = std::fs::read_to_string(self.dir.path().join(plan.report())).ok();
-            let report = report.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+            let report = report(self.dir.path(), &plan);
             self.over.push(EndedRun { number, plan, from, to, done, report });
         }
     }
@@ -232,7 +263,9 @@ impl World {
         let to = if fault.what.is_instant() { from } else { from + fault.lasts };
         let (run, stopped) = if let What::Process { pick, target, how } = fault.what {
             let is_remote = self.plan.backend != Backend::Directory;
-            let Some(run) = self.choose(pick).filter(|run| run.may_signal(target, how, is_remote)) else { return };
+            let Some(run) = self.choose(pick, target).filter(|run| run.may_signal(target, how, is_remote)) else {
+                return;
+            };
             let Some(stopped) = run.signal(target, how) else { return };
             (Some(run.number), stopped)
         } else {
@@ -256,7 +289,10 @@ impl World {
     }
 
     /// The run to signal: of five, two hold their key, two are any, and one is in its first 10 ms.
-    fn choose(&mut self, pick: u64) -> Option<&mut Run> {
+    fn choose(&mut self, pick: u64, target: Target) -> Option<&mut Run> {
+        if target == Target::Nested {
+            return self.runs.iter_mut().find(|run| run.nested().is_some());
+        }
         let (pick, kind) = (pick / 5, pick % 5);
         if kind == 4 {
             self.start_one();
@@ -272,6 +308,7 @@ impl World {
     /// Ends all faults, waits for all runs, and checks that they leave nothing behind.
     fn end(&mut self) {
         self.undo(|_| true);
+        std::fs::write(self.dir.path().join(CALM), "").unwrap();
         if self.plan.jobs != Jobs::Any {
             // These commands are long, and have served their purpose.
             self.runs.iter().for_each(|run| run.running.signal(Signal::SIGTERM));
@@ -307,6 +344,11 @@ impl World {
 }
 
 impl Run {
+    /// The rlock that the command started, once it has a keeper.
+    fn nested(&self) -> Option<Pid> {
+        descendants(keeper(self.running.pid())?).into_iter().find(|pid| keeper(*pid).is_some())
+    }
+
     /// Whether DESIGN section 9 still promises exclusion after this signal: rlock or its keeper must get to run.
     /// Otherwise only the first process dies, and only a lease on a server is sure to outlast it.
     fn may_signal(&self, target: Target, how: Sig, is_remote: bool) -> bool {
@@ -327,6 +369,9 @@ impl Run {
             Target::Rlock => vec![rlock],
             Target::Keeper => vec![keeper?],
             Target::Both => [rlock].into_iter().chain(keeper).collect(),
+            Target::Nested => vec![self.nested()?],
+            // That would take out both the nested rlock and its keeper.
+            Target::Command if self.plan.nested.is_some() => return None,
             // Until the child is there too, the signal would miss it.
             Target::Command if tree.len() != if self.plan.is_alone() { 1 } else { 2 } => return None,
             Target::Command => tree.into_iter().rev().collect(),
