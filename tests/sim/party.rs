@@ -1,22 +1,30 @@
-//! Runs that claim several keys, each on its own store, using the real party, claimants and rule. Messages are lost,
-//! stores freeze, runs are killed and claims are condemned.
+//! Runs that claim several keys, each on its own store, using the real party, claimants and rule. Runs are exclusive,
+//! shared or permits; some take their host's local level first; some adopt the claims of a run with another ttl, whose
+//! gate is modelled. Messages are lost, stores freeze, runs are killed and claims are condemned.
 //!
-//! The laws: a running command holds every key of its set; it starts with over half its lease left; a set that loses a
-//! member before the start ends promptly; every set ends, and leaves nothing behind unless messages are lost.
+//! The laws: a running command holds every key of its set; no start exceeds a limit; tokens grow on every key; a command
+//! starts with over half its lease left; a set that loses a member before the start ends promptly; every set ends.
+//! Without faults, a run is at the server only while it holds its local level, and nothing is left behind.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kit::Random;
 use rlock::claim::{Ask, ClaimId, Limit, State};
-use rlock::clock::Boot;
-use rlock::hold::claimant::{Claimant, Due, Heard, Request, Terms};
+use rlock::clock::{Boot, ms};
+use rlock::hold::claimant::{Adoption, Claimant, Due, Heard, Request, Terms};
 use rlock::hold::party::{Party, Wants};
 use rlock::hold::words::{News, Order};
 use rlock::store::{Line, Look, Reply, StoreError};
 use rlock::timing;
 
-const TTL: Duration = Duration::from_secs(5);
-const STORES: usize = 4;
+const KEYS: usize = 4;
+const HOSTS: usize = 2;
+/// The server's keys come first, then each host's local ones.
+const STORES: usize = KEYS * (1 + HOSTS);
+/// The limits that a world's runs pick from; 0 is shared.
+const MIXTURES: [&[u32]; 5] = [&[1], &[1, 1, 2, 3, 0, 0], &[2, 3], &[1, 0, 0], &[1, 2]];
+const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 const SETS: usize = 40;
 /// How long a set may outlive a lost member, in milliseconds; a release takes up to 3 s.
 const SOON: u64 = 4000;
@@ -36,11 +44,35 @@ enum Bug {
     LossUnheard,
     /// The command starts however old the others' leases are.
     StaleStart,
+    /// Keys are taken in the order in which they were named.
+    Unsorted,
+    /// Only the first member asks with the run's limit; the others are shared.
+    LimitOfFirstOnly,
+    /// Every key gets the first member's token.
+    TokenOfFirst,
+    /// Both levels are released at once.
+    LevelsTogether,
+    /// An adopter counts on a lease of its own ttl.
+    OwnTtl,
+    /// An owner releases while its adopters run.
+    NoLingering,
 }
+
+/// The commands started, by kind.
+type Counts = BTreeMap<&'static str, u64>;
 
 /// One run.
 struct Set {
-    members: Vec<(usize, ClaimId, Claimant)>,
+    /// Each member's store and claimant; the first `first_level` are local.
+    members: Vec<(usize, Claimant)>,
+    first_level: usize,
+    limit: u32,
+    ttl: Duration,
+    /// The run whose command started this one.
+    outer: Option<usize>,
+    /// The ttl and the members' numbers that the grant announced.
+    granted_ttl: Duration,
+    numbers: Vec<u64>,
     party: Party,
     /// Set by the grant.
     deadline: Option<Boot>,
@@ -48,9 +80,25 @@ struct Set {
     /// Each member's own deadline; only the bugs use these.
     deadlines: Vec<Boot>,
     lost_at: Option<u64>,
+    is_lost: bool,
     is_released: bool,
     /// Ended or killed.
     is_over: bool,
+}
+
+impl Set {
+    fn acts(&self, now: Boot) -> bool {
+        !self.is_over && !self.is_released && self.deadline.is_some_and(|deadline| now < deadline.min(self.work_until))
+    }
+
+    fn claim(&self, store: usize) -> Option<ClaimId> {
+        self.members.iter().find(|(own, _)| *own == store).map(|(_, claimant)| claimant.id())
+    }
+
+    fn adoption(&self, store: usize) -> Option<Adoption> {
+        let number = *self.numbers.get(self.members.iter().position(|(own, _)| *own == store)?)?;
+        Some(Adoption { id: self.claim(store)?, number, ttl_ms: ms(self.ttl), has_owner: true, is_enough: true })
+    }
 }
 
 struct World {
@@ -62,24 +110,37 @@ struct World {
     states: Vec<State>,
     sets: Vec<Set>,
     bug: Option<Bug>,
-    started: u64,
+    limits: &'static [u32],
+    /// The token of the last exclusive command on each key.
+    tokens: [u64; STORES],
+    started: Counts,
 }
 
 fn at(ms: u64) -> Boot {
     Boot::at(Duration::from_millis(1_000_000 + ms))
 }
 
-fn deadline(sent: Boot, left: Duration) -> Boot {
-    (sent + left.min(TTL)).before(timing::margin(TTL))
+fn deadline(sent: Boot, left: Duration, ttl: Duration) -> Boot {
+    (sent + left.min(ttl)).before(timing::margin(ttl))
 }
 
-/// Returns the number of commands started, or the broken law.
-fn play(seed: u64, bug: Option<Bug>) -> Result<u64, String> {
-    let (random, states, has_faults) = (Random::new(seed), vec![State::default(); STORES], seed % 2 == 1);
-    let mut world =
-        World { has_faults, random, now_ms: 0, frozen_until: [0; STORES], states, sets: Vec::new(), bug, started: 0 };
+/// Returns the commands started, or the broken law.
+fn play(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
+    let (mut random, states, has_faults) = (Random::new(seed), vec![State::default(); STORES], seed % 2 == 1);
+    let mut world = World {
+        limits: random.pick(&MIXTURES),
+        tokens: [0; STORES],
+        has_faults,
+        random,
+        now_ms: 0,
+        frozen_until: [0; STORES],
+        states,
+        sets: Vec::new(),
+        bug,
+        started: Counts::new(),
+    };
     for _ in 0..MAX_TURNS {
-        if world.sets.len() == SETS && world.sets.iter().all(|set| set.is_over) {
+        if world.sets.len() >= SETS && world.sets.iter().all(|set| set.is_over) {
             // If messages are lost, a claim that could not be dropped expires with its lease.
             let left = world.states.iter().find(|state| !state.holders.is_empty() || !state.queue.is_empty());
             return left.filter(|_| !has_faults).map_or(Ok(world.started), |state| Err(format!("{state:?} remains")));
@@ -92,11 +153,12 @@ fn play(seed: u64, bug: Option<Bug>) -> Result<u64, String> {
 impl World {
     fn turn(&mut self) -> Result<(), String> {
         if self.has_faults && self.random.one_in(2000) {
-            let store = self.random.index(STORES);
+            let among = self.random.pick(&[KEYS, KEYS, STORES]);
+            let store = self.random.index(among);
             self.frozen_until[store] = self.now_ms + self.random.below(9000);
         }
         if self.sets.len() < SETS && self.random.one_in(20) {
-            self.add();
+            self.add(None);
         }
         let first = self.random.index(self.sets.len().max(1));
         for turn in 0..self.sets.len() {
@@ -105,11 +167,14 @@ impl World {
                 continue;
             }
             self.act(one)?;
+            if self.sets[one].outer.is_none() && self.sets[one].acts(at(self.now_ms)) && self.random.one_in(1000) {
+                self.add(Some(one));
+            }
             self.sets[one].is_over |= self.has_faults && self.random.one_in(3000);
             if self.has_faults && self.random.one_in(3000) {
                 let member = self.random.index(self.sets[one].members.len());
-                let (store, id, _) = self.sets[one].members[member];
-                self.states[store].at((1_000_000 + self.now_ms) * 1000).condemn(id, 5000);
+                let (store, claimant) = &self.sets[one].members[member];
+                self.states[*store].at((1_000_000 + self.now_ms) * 1000).condemn(claimant.id(), 5000);
             }
             self.check()?;
         }
@@ -117,25 +182,46 @@ impl World {
         Ok(())
     }
 
-    fn add(&mut self) {
-        let now = at(self.now_ms);
-        let mut stores: Vec<usize> = (0..=self.random.index(3)).map(|_| self.random.index(STORES)).collect();
-        stores.sort_unstable();
-        stores.dedup();
+    /// A run's keys. A nested run takes no new key out of order, which could deadlock.
+    fn keys(&mut self, outer: Option<usize>) -> Vec<usize> {
+        let held = |key: &usize| outer.is_some_and(|outer| self.sets[outer].claim(*key).is_some());
+        let allowed: Vec<_> = (0..KEYS).filter(|key| held(key) || Some(*key) > (0..KEYS).rfind(held)).collect();
+        let keys: BTreeSet<_> = (0..=self.random.index(3)).map(|_| self.random.pick(&allowed)).collect();
+        let mut keys = Vec::from_iter(keys);
+        if self.bug == Some(Bug::Unsorted) && self.random.one_in(2) {
+            keys.reverse();
+        }
+        keys
+    }
+
+    fn add(&mut self, outer: Option<usize>) {
+        let (now, keys) = (at(self.now_ms), self.keys(outer));
+        let first_level = if outer.is_none() && self.random.one_in(3) { keys.len() } else { 0 };
+        let host = self.random.index(HOSTS);
+        let local = keys[..first_level].iter().map(|key| KEYS * (1 + host) + key);
+        let limit = outer.map_or(self.random.pick(self.limits), |outer| self.sets[outer].limit);
+        let ttl = Duration::from_secs(self.random.pick(if outer.is_some() { &[2, 5, 30] } else { &[3, 5, 5] }));
         let wait = self.random.pick(&[None, None, Some(Duration::from_secs(2)), Some(Duration::ZERO)]);
-        let store_timeout = Duration::from_secs(20);
-        let member = |(place, store): (usize, &usize)| {
+        let member = |(place, store): (usize, usize)| {
             let id = ClaimId::from_bits((self.sets.len() * 10 + place) as u128);
-            let (limit, record, queues) = (Limit::EXCLUSIVE, String::new(), wait != Some(Duration::ZERO));
-            let ask = Ask { id, limit, ttl_ms: 5000, process: true, wait: queues, record };
-            let terms = Terms { ask, wait, store_timeout, store: "sim".into() };
+            let limit = Limit::of(if place > 0 && self.bug == Some(Bug::LimitOfFirstOnly) { 0 } else { limit });
+            let (record, queues) = (String::new(), wait != Some(Duration::ZERO));
+            let ask = Ask { id, limit, ttl_ms: ms(ttl), process: true, wait: queues, record };
+            let terms = Terms { ask, wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
             let begin = if place == 0 { Claimant::new } else { Claimant::ahead };
-            (*store, id, begin(terms, now))
+            (store, begin(terms, now).adopting(outer.and_then(|outer| self.sets[outer].adoption(store))))
         };
-        let members: Vec<_> = stores.iter().enumerate().map(member).collect();
-        let fresh = if self.bug == Some(Bug::StaleStart) { TTL * 100 } else { TTL };
+        let members: Vec<_> = local.chain(keys.iter().copied()).enumerate().map(member).collect();
+        let released_last = if self.bug == Some(Bug::LevelsTogether) { 0 } else { first_level };
         self.sets.push(Set {
-            party: Party::of(members.len(), fresh, store_timeout),
+            party: Party::of(members.len(), ttl, STORE_TIMEOUT).with_first_level(released_last),
+            first_level,
+            limit,
+            ttl,
+            outer,
+            granted_ttl: ttl,
+            numbers: Vec::new(),
+            is_lost: false,
             deadlines: vec![now; members.len()],
             members,
             deadline: None,
@@ -146,32 +232,43 @@ impl World {
         });
     }
 
+    /// Releases once the command and the nested runs have ended. A lost lease ends them all.
+    fn release_if_due(&mut self, one: usize) -> Result<(), String> {
+        let (now, set) = (at(self.now_ms), &self.sets[one]);
+        let Some(deadline) = set.deadline.filter(|_| !set.is_released && !set.acts(now)) else { return Ok(()) };
+        let is_lost = set.is_lost || now >= deadline;
+        let mut nested = self.sets.iter_mut().filter(|set| set.outer == Some(one) && !set.is_over);
+        if is_lost {
+            nested.for_each(|set| set.is_over = true);
+        } else if nested.next().is_some() && self.bug != Some(Bug::NoLingering) {
+            return Ok(());
+        }
+        self.sets[one].is_released = true;
+        let wants = self.sets[one].party.order(Order::release(deadline, now, None));
+        self.carry_out(one, wants)
+    }
+
     /// One turn of a run: its main thread first, then one step for each member.
     fn act(&mut self, one: usize) -> Result<(), String> {
-        let (now, set) = (at(self.now_ms), &mut self.sets[one]);
-        if let Some(deadline) = set.deadline.filter(|deadline| now >= set.work_until.min(*deadline))
-            && !set.is_released
-        {
-            set.is_released = true;
-            let wants = set.party.order(Order::release(deadline, now, None));
-            self.carry_out(one, wants)?;
-        }
+        let now = at(self.now_ms);
+        self.release_if_due(one)?;
         for member in 0..self.sets[one].members.len() {
             let line =
                 Line { round_trip: Some(Duration::from_millis(1)), is_up: true, clock: None, now_ms: self.now_ms };
             let is_called = self.random.one_in(4);
-            let (_, _, claimant) = &mut self.sets[one].members[member];
+            let (_, claimant) = &mut self.sets[one].members[member];
             match claimant.next(now, &line) {
                 Due::Send(request, _) => {
                     let reply = self.ask(self.sets[one].members[member].0, request);
                     let took = if reply.is_err() { Duration::from_millis(300) } else { Duration::ZERO };
-                    let (_, _, claimant) = &mut self.sets[one].members[member];
+                    let (_, claimant) = &mut self.sets[one].members[member];
                     claimant.heard((now, now + took), &line, timing::rest, reply);
                 }
                 Due::Listen(until) if is_called => claimant.listened(now, until, Ok(true)),
                 _ => {}
             }
             self.hear(one, member)?;
+            self.check_levels(one)?;
         }
         Ok(())
     }
@@ -192,10 +289,10 @@ impl World {
 
     fn hear(&mut self, one: usize, member: usize) -> Result<(), String> {
         let now = at(self.now_ms);
-        for news in self.sets[one].members[member].2.news() {
+        for news in self.sets[one].members[member].1.news() {
             let set = &mut self.sets[one];
             if let News::Granted { sent, left, .. } | News::Renewed { sent, left, .. } = news {
-                set.deadlines[member] = deadline(sent, left);
+                set.deadlines[member] = deadline(sent, left, set.ttl);
             }
             let is_loss = matches!(news, News::Lost(..)) && set.deadline.is_none();
             if is_loss {
@@ -203,13 +300,14 @@ impl World {
             }
             if self.bug == Some(Bug::StartsWithOne) && matches!(news, News::Granted { .. }) && set.deadline.is_none() {
                 set.deadline = Some(set.deadlines[member]);
-                set.work_until = now + TTL;
+                set.work_until = now + set.ttl;
             }
             let is_end = matches!(news, News::NotObtained(_));
             if is_loss && self.bug == Some(Bug::LossUnheard) {
                 continue;
             }
-            let mut wants = set.party.heard(member, news, now);
+            let told = if self.bug == Some(Bug::StaleStart) { at(0) } else { now };
+            let mut wants = set.party.heard(member, news, told);
             if is_end && self.bug == Some(Bug::OthersKept) {
                 wants.retain(|want| !matches!(want, Wants::Order(..)));
             }
@@ -224,26 +322,27 @@ impl World {
             let set = &mut self.sets[one];
             match want {
                 Wants::Order(member, order) => {
-                    set.members[member].2.interrupted(Some(order), now);
+                    set.members[member].1.interrupted(Some(order), now);
                     self.hear(one, member)?;
                 }
-                Wants::Tell(_, News::Granted { sent, left, .. }) => {
-                    self.started += 1;
-                    let ends = deadline(sent, left);
-                    if ends.since(now) < TTL / 2 {
-                        return Err(format!("{one} starts with {:?} left", ends.since(now)));
+                Wants::Tell(_, News::Granted { sent, left, ttl, .. }) => {
+                    let ends = deadline(sent, left, ttl);
+                    if ends.since(now) < ttl / 2 {
+                        return Err(format!("{one} starts with {:?} of {ttl:?} left", ends.since(now)));
                     }
-                    set.deadline = Some(ends);
-                    set.work_until = now + Duration::from_millis(self.random.below(9000));
+                    (set.deadline, set.granted_ttl, set.numbers) = (Some(ends), ttl, set.party.numbers());
+                    set.work_until = now + Duration::from_millis(1 + self.random.below(9000));
+                    self.check_start(one)?;
                 }
                 Wants::Tell(_, News::Renewed { sent, left, .. }) => {
-                    let mut ends = deadline(sent, left);
-                    if self.bug == Some(Bug::LastDeadline) {
-                        ends = set.deadlines.iter().copied().max().unwrap_or(ends);
-                    }
+                    let ends = match self.bug {
+                        Some(Bug::LastDeadline) => set.deadlines.iter().copied().fold(now, Boot::max),
+                        Some(Bug::OwnTtl) => deadline(sent, set.ttl, set.ttl),
+                        _ => deadline(sent, left, set.granted_ttl),
+                    };
                     set.deadline = set.deadline.map(|old| old.max(ends));
                 }
-                Wants::Tell(_, News::Lost(..)) => set.work_until = now,
+                Wants::Tell(_, News::Lost(..)) => (set.work_until, set.is_lost) = (now, true),
                 Wants::Tell(_, News::NotObtained(_) | News::Released(_)) => set.is_over = true,
                 Wants::Tell(..) => {}
             }
@@ -251,15 +350,67 @@ impl World {
         Ok(())
     }
 
+    /// Checks limits and tokens by the commands alone, and counts the start.
+    fn check_start(&mut self, one: usize) -> Result<(), String> {
+        let (now, set) = (at(self.now_ms), &self.sets[one]);
+        let (mut most, mut adopted) = (0, 0);
+        for (member, (store, claimant)) in set.members.iter().enumerate() {
+            let acting = self.sets.iter().filter(|set| set.acts(now));
+            let claims: BTreeMap<_, _> = acting.filter_map(|set| Some((set.claim(*store)?, set.limit))).collect();
+            if claims.values().any(|limit| (1..claims.len()).contains(&(*limit as usize))) {
+                return Err(format!("{one} exceeds a limit in store {store}: {claims:?}"));
+            }
+            let is_adopted = set.outer.is_some_and(|outer| self.sets[outer].claim(*store) == Some(claimant.id()));
+            if set.limit == 1 {
+                let token = set.numbers[if self.bug == Some(Bug::TokenOfFirst) { 0 } else { member }];
+                let last = std::mem::replace(&mut self.tokens[*store], token);
+                if token < last || (token == last) != is_adopted {
+                    return Err(format!("{one} has token {token} after {last} in store {store}"));
+                }
+            }
+            (most, adopted) = (most.max(claims.len()), adopted + usize::from(is_adopted));
+        }
+        let has_other_ttl = set.outer.is_some_and(|outer| self.sets[outer].ttl != set.ttl);
+        for (applies, kind) in [
+            (true, "all"),
+            (set.limit == 1, "exclusive"),
+            (set.limit == 0, "shared"),
+            (set.limit > 1, "permits"),
+            (most > 1, "beside others"),
+            (set.members.len() > set.first_level + 1, "several keys"),
+            (set.first_level > 0, "two levels"),
+            (adopted > 0, "adopters"),
+            (adopted > 0 && adopted < set.members.len() && has_other_ttl, "two ttls"),
+        ] {
+            *self.started.entry(kind).or_default() += u64::from(applies);
+        }
+        Ok(())
+    }
+
+    fn holds(&self, (store, claimant): &(usize, Claimant)) -> bool {
+        self.states[*store]
+            .holders
+            .iter()
+            .any(|held| held.id == claimant.id() && held.until_ms > 1_000_000 + self.now_ms)
+    }
+
+    fn check_levels(&self, one: usize) -> Result<(), String> {
+        let (local, remote) = self.sets[one].members.split_at(self.sets[one].first_level);
+        let is_there = |member: &(usize, Claimant)| {
+            self.holds(member) || self.states[member.0].queue.iter().any(|waiter| waiter.id == member.1.id())
+        };
+        if !self.has_faults && !local.iter().all(|member| self.holds(member)) && remote.iter().any(is_there) {
+            return Err(format!("{one} is at the server without its local level"));
+        }
+        Ok(())
+    }
+
     fn check(&self) -> Result<(), String> {
         let now = at(self.now_ms);
         for (one, set) in self.sets.iter().enumerate().filter(|(_, set)| !set.is_over) {
-            let acts = !set.is_released && set.deadline.is_some_and(|deadline| now < deadline.min(set.work_until));
-            let has_lost = |(store, id, _): &&(usize, ClaimId, Claimant)| {
-                let holders = &self.states[*store].holders;
-                !holders.iter().any(|held| held.id == *id && held.until_ms > 1_000_000 + self.now_ms)
-            };
-            if let Some((store, ..)) = set.members.iter().filter(|_| acts).find(has_lost) {
+            if set.acts(now)
+                && let Some((store, _)) = set.members.iter().find(|member| !self.holds(member))
+            {
                 return Err(format!("{one} acts without its key in store {store}"));
             }
             if set.deadline.is_none() && set.lost_at.is_some_and(|lost_at| self.now_ms > lost_at + SOON) {
@@ -272,9 +423,14 @@ impl World {
 
 #[test]
 fn all_keys_or_none_are_held_over_several_stores() {
-    let started: u64 = (0..600).map(|seed| play(seed, None).unwrap_or_else(|law| panic!("seed {seed}: {law}"))).sum();
-    println!("{started} commands were started");
-    assert!(started > 600 * 10, "{started}");
+    let (seeds, mut started) = (kit::env_number("RLOCK_SEEDS").unwrap_or(600), Counts::new());
+    for seed in 0..seeds {
+        for (kind, count) in play(seed, None).unwrap_or_else(|law| panic!("seed {seed}: {law}")) {
+            *started.entry(kind).or_default() += count;
+        }
+    }
+    println!("commands started: {started:?}");
+    assert!(started["all"] > seeds * 10 && started.values().all(|count| *count > seeds / 10), "{started:?}");
 }
 
 #[test]
@@ -285,6 +441,12 @@ fn every_bug_of_a_party_is_caught() {
         (Bug::OthersKept, "does not end"),
         (Bug::LossUnheard, "outlives a lost member"),
         (Bug::StaleStart, "starts with"),
+        (Bug::Unsorted, "does not end"),
+        (Bug::LimitOfFirstOnly, "exceeds a limit"),
+        (Bug::TokenOfFirst, "has token"),
+        (Bug::LevelsTogether, "without its local level"),
+        (Bug::OwnTtl, "acts without its key"),
+        (Bug::NoLingering, "acts without its key"),
     ] {
         let caught = (0..600).find_map(|seed| play(seed, Some(bug)).err().filter(|one| one.contains(law)));
         println!("{bug:?}: {}", caught.unwrap_or_else(|| panic!("{bug:?} was not caught by \"{law}\"")));
