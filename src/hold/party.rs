@@ -53,7 +53,8 @@ pub struct Party {
     members: Vec<Standing>,
     /// This many members, from the first, are released only once all others are over.
     first_level: usize,
-    ttl: Duration,
+    /// Since when every member holds, if an overdue renewal delayed the start.
+    delayed_since: Option<Boot>,
     /// How long a held member's store may be silent while later members wait.
     store_timeout: Duration,
     /// Why the party gave up, and because of which member.
@@ -71,13 +72,13 @@ pub struct Party {
 
 impl Party {
     /// A party of `count` members, numbered in the order of taking. The first is already asking.
-    pub fn of(count: usize, ttl: Duration, store_timeout: Duration) -> Self {
+    pub fn of(count: usize, store_timeout: Duration) -> Self {
         let mut members = vec![Standing::Ahead; count];
         members[0] = Standing::Asking;
         Self {
             members,
             first_level: 0,
-            ttl,
+            delayed_since: None,
             store_timeout,
             end: None,
             is_granted: false,
@@ -171,14 +172,26 @@ impl Party {
     /// Announces the grant if every member holds. The other leases must be as fresh as a single claim's would be, so an
     /// overdue renewal delays the start.
     fn start(&mut self, at: usize, now: Boot) -> Vec<Wants> {
-        let is_fresh = |grant: &Grant| now.since(grant.sent) < timing::renew_every(self.ttl.max(grant.ttl));
+        let is_fresh = |grant: &Grant| now.since(grant.sent) < timing::renew_every(grant.ttl);
         let is_ready =
             |(other, one): (usize, &Standing)| matches!(one, Standing::Held(grant) if other == at || is_fresh(grant));
-        let all_ready = self.end.is_none() && self.members.iter().enumerate().all(is_ready);
-        let Some(Grant { number, sent, left, ttl }) = self.lease().filter(|_| all_ready) else { return Vec::new() };
+        let (Some(Grant { number, sent, left, ttl }), None) = (self.lease(), &self.end) else { return Vec::new() };
+        if !self.members.iter().enumerate().all(is_ready) {
+            return self.delay(at, now);
+        }
         self.is_granted = true;
         self.kept_back.insert(0, Wants::Tell(at, News::Granted { number, sent, left, ttl }));
         mem::take(&mut self.kept_back)
+    }
+
+    /// Keys are renewed one by one, so on a slow line one may always be overdue. That must not block them for ever.
+    fn delay(&mut self, at: usize, now: Boot) -> Vec<Wants> {
+        let after = now.since(*self.delayed_since.get_or_insert(now));
+        if after < self.store_timeout {
+            return Vec::new();
+        }
+        let last = StoreError::Unavailable("the store is too slow to renew all keys in time; raise --ttl".into());
+        self.give_up(at, End::Silent { after, last }, now)
     }
 
     fn grants(&self) -> impl Iterator<Item = Grant> {

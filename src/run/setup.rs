@@ -112,7 +112,7 @@ pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>) -> anyhow::Res
         let members = range.map(|at| member(account, at, store.name())).collect();
         (store, cancel, members)
     });
-    let party = Party::of(count, account.run.ttl, account.settings.store.timeout).with_first_level(first_level);
+    let party = Party::of(count, account.settings.store.timeout).with_first_level(first_level);
     Handle::start(party, loads.collect()).context(Code::Os.error("cannot start a thread (see ulimit -u and -v)"))
 }
 

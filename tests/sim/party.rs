@@ -14,7 +14,7 @@ use rlock::claim::{Ask, ClaimId, Limit, State};
 use rlock::clock::{Boot, ms};
 use rlock::hold::claimant::{Adoption, Claimant, Due, Heard, Request, Terms};
 use rlock::hold::party::{Party, Wants};
-use rlock::hold::words::{News, Order};
+use rlock::hold::words::{End, News, Order, Release};
 use rlock::store::{Line, Look, Reply, StoreError};
 use rlock::timing;
 
@@ -176,8 +176,8 @@ impl World {
                 let (store, claimant) = &self.sets[one].members[member];
                 self.states[*store].at((1_000_000 + self.now_ms) * 1000).condemn(claimant.id(), 5000);
             }
-            self.check()?;
         }
+        self.check()?;
         self.now_ms += 1 + self.random.below(30);
         Ok(())
     }
@@ -214,7 +214,7 @@ impl World {
         let members: Vec<_> = local.chain(keys.iter().copied()).enumerate().map(member).collect();
         let released_last = if self.bug == Some(Bug::LevelsTogether) { 0 } else { first_level };
         self.sets.push(Set {
-            party: Party::of(members.len(), ttl, STORE_TIMEOUT).with_first_level(released_last),
+            party: Party::of(members.len(), STORE_TIMEOUT).with_first_level(released_last),
             first_level,
             limit,
             ttl,
@@ -341,6 +341,7 @@ impl World {
                         _ => deadline(sent, left, set.granted_ttl),
                     };
                     set.deadline = set.deadline.map(|old| old.max(ends));
+                    self.check_deadline(one)?;
                 }
                 Wants::Tell(_, News::Lost(..)) => (set.work_until, set.is_lost) = (now, true),
                 Wants::Tell(_, News::NotObtained(_) | News::Released(_)) => set.is_over = true,
@@ -394,6 +395,15 @@ impl World {
             .any(|held| held.id == claimant.id() && held.until_ms > 1_000_000 + self.now_ms)
     }
 
+    fn check_deadline(&self, one: usize) -> Result<(), String> {
+        let set = &self.sets[one];
+        let ends_early = |(store, claimant): &(usize, Claimant)| {
+            let held = self.states[*store].holders.iter().find(|held| held.id == claimant.id());
+            held.is_some_and(|held| set.deadline > Some(Boot::at(Duration::from_millis(held.until_ms))))
+        };
+        if set.members.iter().any(ends_early) { Err(format!("{one} has a deadline beyond a lease")) } else { Ok(()) }
+    }
+
     fn check_levels(&self, one: usize) -> Result<(), String> {
         let (local, remote) = self.sets[one].members.split_at(self.sets[one].first_level);
         let is_there = |member: &(usize, Claimant)| {
@@ -436,7 +446,7 @@ fn all_keys_or_none_are_held_over_several_stores() {
 #[test]
 fn every_bug_of_a_party_is_caught() {
     for (bug, law) in [
-        (Bug::LastDeadline, "acts without its key"),
+        (Bug::LastDeadline, "deadline beyond a lease"),
         (Bug::StartsWithOne, "acts without its key"),
         (Bug::OthersKept, "does not end"),
         (Bug::LossUnheard, "outlives a lost member"),
@@ -445,10 +455,26 @@ fn every_bug_of_a_party_is_caught() {
         (Bug::LimitOfFirstOnly, "exceeds a limit"),
         (Bug::TokenOfFirst, "has token"),
         (Bug::LevelsTogether, "without its local level"),
-        (Bug::OwnTtl, "acts without its key"),
+        (Bug::OwnTtl, "deadline beyond a lease"),
         (Bug::NoLingering, "acts without its key"),
     ] {
         let caught = (0..600).find_map(|seed| play(seed, Some(bug)).err().filter(|one| one.contains(law)));
         println!("{bug:?}: {}", caught.unwrap_or_else(|| panic!("{bug:?} was not caught by \"{law}\"")));
     }
+}
+
+/// Three renewals of 400 ms take longer than a third of 3 s, so one of the leases is always overdue.
+#[test]
+fn a_set_that_is_never_fresh_gives_up() {
+    let (mut party, ttl) = (Party::of(3, STORE_TIMEOUT), Duration::from_secs(3));
+    let gave_up = (0..100).zip((0..3).cycle()).find_map(|(turn, member)| {
+        let (sent, now) = (at(turn * 400), at(turn * 400 + 400));
+        let granted = News::Granted { number: 1, sent, left: ttl, ttl };
+        let news = if turn < 3 { granted } else { News::Renewed { sent, left: ttl, restored: false } };
+        matches!(party.heard(member, news, now)[..], [Wants::Order(_, Order::Release { .. }), _, _]).then_some(now)
+    });
+    let now = at(3 * 400) + STORE_TIMEOUT;
+    assert_eq!(gave_up, Some(now));
+    let told: Vec<_> = (0..3).flat_map(|member| party.heard(member, News::Released(Release::Done), now)).collect();
+    assert!(matches!(told[..], [Wants::Tell(_, News::NotObtained(End::Silent { .. }))]), "{told:?}");
 }

@@ -109,6 +109,13 @@ impl Place {
         }
     }
 
+    /// Ends late replies too, which otherwise last until the line's next fault.
+    pub(crate) fn open_lines(&self) {
+        if let Self::Server(site) = self {
+            site.lines.iter().for_each(|line| line.set(Way::Open, Way::Open));
+        }
+    }
+
     /// The server's keys without a TTL; there must be none.
     pub(crate) fn keys_without_ttl(&self) -> Vec<String> {
         let Self::Server(site) = self else { return Vec::new() };

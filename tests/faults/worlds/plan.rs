@@ -319,9 +319,9 @@ fn server_faults(dice: &mut Random, end: Duration, is_stepped: bool) -> Vec<Faul
 /// Signals to processes.
 fn processes(dice: &mut Random, end: Duration) -> Vec<Fault> {
     use Target::{All, Both, Command, Group, Keeper, Nested, Rlock};
-    let signals = series(dice, end, (50, 450), |dice| {
+    let signals = series(dice, end, (50, 360), |dice| {
         let how = dice.pick(&[Sig::Stop, Sig::Stop, Sig::Kill, Sig::Kill, Sig::Kill, Sig::Term, Sig::Cont]);
-        let target = dice.pick(&[Rlock, Rlock, Keeper, Keeper, Command, Command, Both, Group, All, Nested]);
+        let target = dice.pick(&[Rlock, Rlock, Keeper, Keeper, Command, Command, Both, Group, All, Nested, Nested]);
         let what = What::Process { pick: dice.bits(), target, how };
         // These faults may overlap.
         (what, Duration::ZERO)

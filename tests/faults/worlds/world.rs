@@ -308,6 +308,7 @@ impl World {
     /// Ends all faults, waits for all runs, and checks that they leave nothing behind.
     fn end(&mut self) {
         self.undo(|_| true);
+        self.place.open_lines();
         std::fs::write(self.dir.path().join(CALM), "").unwrap();
         if self.plan.jobs != Jobs::Any {
             // These commands are long, and have served their purpose.
