@@ -28,8 +28,8 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 const SETS: usize = 40;
 /// How long a set may outlive a lost member, in milliseconds; a release takes up to 3 s.
 const SOON: u64 = 4000;
-/// More turns than this mean a livelock.
-const MAX_TURNS: u64 = 300_000;
+/// More turns than this mean a livelock: at 15 ms each, enough for 100 commands of 9 s in a row.
+const MAX_TURNS: u64 = 60_000;
 
 /// A bug planted between the party and its run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::CommandExt as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -29,6 +30,8 @@ const LOOK: Duration = Duration::from_millis(100);
 const LOOK_LIMIT: Duration = Duration::from_millis(150);
 /// If a 10 ms sleep takes this long, the machine was busy.
 const PAUSED: Duration = Duration::from_millis(120);
+/// The least time between two faults of the server.
+const RECOVERY: Duration = Duration::from_millis(400);
 
 /// What happened in a world.
 pub(crate) struct Recording {
@@ -164,9 +167,13 @@ pub(crate) fn play(plan: Plan) -> Recording {
     let samples = thread::scope(|scope| {
         let samples = scope.spawn(|| look(&url, &is_over));
         let busy = scope.spawn(|| watch(&is_over));
-        world.live();
-        world.end();
+        // The scope waits for the observers, so they must end after a panic too.
+        let played = catch_unwind(AssertUnwindSafe(|| {
+            world.live();
+            world.end();
+        }));
         is_over.store(true, Ordering::Relaxed);
+        played.unwrap();
         world.faults.extend(busy.join().unwrap());
         samples.join().unwrap()
     });
@@ -217,7 +224,7 @@ impl World {
                 return;
             }
             self.undo(|end| end <= now);
-            while let Some(fault) = faults.next_if(|fault| fault.at <= at) {
+            while let Some(fault) = faults.next_if(|fault| fault.at <= at && !self.must_wait(fault)) {
                 self.inject(fault);
             }
             self.reap();
@@ -226,6 +233,14 @@ impl World {
             }
             thread::sleep(Duration::from_millis(5));
         }
+    }
+
+    /// On a busy machine a server fault may begin and end late, and the next one needs a server that answers.
+    fn must_wait(&self, fault: &Fault) -> bool {
+        let of_server = |what: What| matches!(what, What::Server(_));
+        let is_recent = |last: &Applied| of_server(last.what) && Boot::now() < last.to + RECOVERY;
+        of_server(fault.what)
+            && (self.lasting.iter().any(|(_, what, ..)| of_server(*what)) || self.faults.iter().any(is_recent))
     }
 
     fn start_one(&mut self) {
