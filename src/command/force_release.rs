@@ -134,7 +134,8 @@ impl<'a> Case<'a> {
     fn open(client: &mut Client<'_>, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
         let look = client.look(key)?;
         let (view, name) = (client.view(key, &look), shown(key.as_str(), 120));
-        let (is, was) = match (&view.holders[..], &view.foreign) {
+        let named = view.holders.iter().find(|held| Some(held.claim) == force.claim);
+        let (is, was) = match (named.map_or(&view.holders[..], std::slice::from_ref), &view.foreign) {
             ([first, more @ ..], _) => {
                 let more = and_more(more.len());
                 (first.line() + &more, first.past() + &more)

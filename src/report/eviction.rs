@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::phrases::{MOST_SHOWN, inspect_hint, ticked};
+use super::phrases::{MOST_SHOWN, and_more, inspect_hint, ticked};
 use super::{HolderView, Who};
 use crate::claim::ClaimId;
 use crate::store::Look;
@@ -22,7 +22,7 @@ pub enum Eviction<'a> {
     Condemned { left_ms: u64 },
     Waiting { holder: &'a HolderView, waited: Duration, not_renewed: bool },
     Interrupted { told: bool },
-    Passed { was: &'a str, now: Box<Look> },
+    Passed { was: &'a str, before: &'a [HolderView], now: Box<Look> },
     PassedAtOnce { was: &'a str, may_run: bool },
     NotPassed { was: &'a str },
 }
@@ -60,7 +60,7 @@ impl Eviction<'_> {
             Self::Interrupted { told: false } => {
                 format!("stopped waiting; whether the holder of {key} was told to stop is not known ({hint})")
             }
-            Self::Passed { was, ref now } => format!("{key} was held by {was}; it {}", successor(now)),
+            Self::Passed { was, before, ref now } => format!("{key} was held by {was}; it {}", successor(before, now)),
             Self::PassedAtOnce { was, may_run } => format!(
                 "{key} was held by {was}; passed on at once: {}",
                 if may_run {
@@ -77,9 +77,13 @@ impl Eviction<'_> {
     }
 }
 
-fn successor(look: &Look) -> String {
+fn successor(before: &[HolderView], look: &Look) -> String {
     match (&look.holders[..], &look.foreign) {
-        ([next, ..], _) => format!("has passed to {}", Who::from_members(&next.record).shown()),
+        ([next, more @ ..], _) => {
+            let how =
+                if before.iter().any(|held| held.claim == next.id) { "is still held by" } else { "has passed to" };
+            format!("{how} {}{}", Who::from_members(&next.record).shown(), and_more(more.len()))
+        }
         ([], Some(foreign)) => format!("is now {}", shown(&foreign.what, MOST_SHOWN)),
         ([], None) => "is free".into(),
     }

@@ -41,7 +41,7 @@ pub enum Notice<'a> {
     NotDone { last: &'a StoreError, within: Duration, advice: Option<&'a str> },
     Queued { key: &'a str, held: &'a Look, position: usize, waited: Duration, is_live: bool },
     WaitSuspended(&'a str),
-    Busy { key: &'a str, held: &'a Look, waited: Option<Duration> },
+    Busy { key: &'a str, held: &'a Look, waited: Option<Duration>, is_first_level: bool },
     SelfDeadlock(&'a str, Deadlock),
     Claim(&'a str, Detached<'a>),
     StoreSilent { error: &'a str, tried: Duration, left: Duration },
@@ -102,9 +102,14 @@ impl fmt::Display for Notice<'_> {
                 let (key, left) = (ticked(key), short(timing::HEARTBEAT));
                 format!("waiting for {key}: stopped; the place in the queue lapses in {left}")
             }
-            Self::Busy { key, held, waited } => {
+            Self::Busy { key, held, waited, is_first_level } => {
                 let waited = waited.map(|waited| format!("gave up after {}, ", short(waited))).unwrap_or_default();
-                format!("{}; {waited}not run ({})", is_held(key, held), inspect_hint(key))
+                let hint = if is_first_level {
+                    format!("--local-first; see: rlock inspect --url local: {}", operand(key))
+                } else {
+                    inspect_hint(key)
+                };
+                format!("{}; {waited}not run ({hint})", is_held(key, held))
             }
             Self::SelfDeadlock(key, why) => format!("{} {}", ticked(key), why.text()),
             Self::Claim(key, what) => format!("{}: {}", ticked(key), what.text(&inspect_hint(key))),
@@ -178,7 +183,9 @@ mod tests {
 
     #[test]
     fn a_busy_line_names_the_holder_and_where_to_look() {
-        let busy = |key, holders, waited| Notice::Busy { key, held: &held(holders), waited }.to_string();
+        let busy = |key, holders, waited| {
+            Notice::Busy { key, held: &held(holders), waited, is_first_level: false }.to_string()
+        };
         assert_eq!(busy("job:a", 1, None), format!("`job:a` is {HELD}; not run (see: rlock inspect job:a)"));
         assert_eq!(
             busy("a b", 0, Some(Duration::from_secs(30))),

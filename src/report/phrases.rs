@@ -70,7 +70,8 @@ pub(super) fn held_by(held: &Look) -> String {
     if !first.process && !owner.acquired {
         return format!("kept until {}, {left} left, after a run of {who} that ended{more}", instant(first.until_ms));
     }
-    let kind = if first.limit.is_exclusive() { String::new() } else { format!(" ({})", kind(first.limit)) };
+    let limit = held.holders.iter().fold(first.limit, |limit, holder| limit.stricter(holder.limit));
+    let kind = if limit.is_exclusive() { String::new() } else { format!(" ({})", kind(limit)) };
     format!("held by {who} for {}, lease {left} left{more}{kind}", short_ms(held.now_ms.saturating_sub(first.since_ms)))
 }
 

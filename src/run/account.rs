@@ -222,7 +222,8 @@ impl<'a> Account<'a> {
             }
             End::Busy { held, waited } => {
                 self.report.holder = held.holders.first().map(|holder| HolderView::new(holder, false, held.now_ms));
-                (Code::Busy, Notice::Busy { key: self.key(), held, waited: *waited })
+                let is_first_level = self.subject < self.claims.first_level;
+                (Code::Busy, Notice::Busy { key: self.key(), held, waited: *waited, is_first_level })
             }
             End::Removed => (Code::Busy, Notice::Run(self.key(), Incident::Removed)),
             End::Silent { after, last } => {

@@ -34,7 +34,7 @@ pub(super) fn stop_and_wait<'a>(
         client.voice.say(&case.notice(Eviction::Interrupted { told }));
     }
     let Some(look) = released? else { return Ok((Verdict::NotPassed, Eviction::NotPassed { was })) };
-    Ok((Verdict::Passed, Eviction::Passed { was, now: Box::new(look) }))
+    Ok((Verdict::Passed, Eviction::Passed { was, before: &case.view.holders, now: Box::new(look) }))
 }
 
 /// Returns the first look without any target, or `None` on timeout. Sets `told` once the store acknowledges a condemn.
