@@ -115,7 +115,8 @@ pub struct Entry {
     pub until_ms: u64,
     /// The requested lease.
     pub ttl_ms: u64,
-    /// Describes the owner to people. Opaque to the rule.
+    /// Describes the owner to people. Opaque to the rule, and preserved verbatim by every store: a later version adds
+    /// its fields here. A new field anywhere else needs a new layout number.
     pub record: String,
 }
 

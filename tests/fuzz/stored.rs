@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use kit::{Calls as _, Server, TTL, after, ample, ask, id, key, open, record, renew};
 use proptest::collection::vec;
 use proptest::prelude::*;
+use rlock::claim::{Ask, Limit};
 use rlock::store::{Store, StoreError};
 use serde_json::Value;
 
@@ -43,7 +44,7 @@ fn put() -> impl Strategy<Value = Vec<Vec<u8>>> {
         1 => Just(words(&["SET", "k", rlock::store::redis::script::MARKER])),
         3 => (prop::sample::select(vec!["waiters", "holders"]), claim(), text())
             .prop_map(move |(name, id, text)| end(words(&["HSET", &side(name), &id]), text)),
-        3 => (prop::sample::select(vec!["queue", "gone"]), number(), claim())
+        3 => (prop::sample::select(vec!["queue", "gone", "index"]), number(), claim())
             .prop_map(move |(name, score, id)| words(&["ZADD", &side(name), &score.to_string(), &id])),
         2 => prop_oneof![number().prop_map(|number| number.to_string()), ".{0,20}"]
             .prop_map(move |number| words(&["SET", &side("token"), &number])),
@@ -55,16 +56,19 @@ proptest! {
 
     /// Every operation succeeds, and the script never aborts, whatever the server's keys contain.
     #[test]
-    fn any_value_in_redis_is_handled(puts in vec(put(), 1..6)) {
+    fn any_value_in_redis_is_handled(readers in 0..4_u128, puts in vec(put(), 1..6)) {
         thread_local!(static SERVER: Server = Server::start());
         SERVER.with(|server| {
             let mut redis = server.connect();
             redis::cmd("FLUSHALL").exec(&mut redis).unwrap();
+            let (mut store, _) = open(&server.unix_url());
+            for bits in 0..readers {
+                store.ask(&key("k"), &Ask { limit: Limit::SHARED, ..ask(bits, false) }, ample()).unwrap();
+            }
             for words in &puts {
                 // One command may conflict with an earlier one.
                 let _ = redis::cmd(std::str::from_utf8(&words[0]).unwrap()).arg(&words[1..]).exec(&mut redis);
             }
-            let (mut store, _) = open(&server.unix_url());
             let errors = every_operation(&mut *store);
             assert!(errors.is_empty(), "{errors:?}");
         });

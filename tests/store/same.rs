@@ -155,8 +155,8 @@ impl Player {
         let mut commands = vec![];
         if step.expire {
             let mut expire = redis::cmd("EVALSHA");
-            expire.arg(&self.scripts[2]).arg(4).arg(key.as_str());
-            expire.arg(&[side("waiters"), side("holders"), side("gone")]).arg(self.now_us / 1000);
+            expire.arg(&self.scripts[2]).arg(5).arg(key.as_str());
+            expire.arg(&[side("waiters"), side("holders"), side("gone"), side("index")]).arg(self.now_us / 1000);
             commands.push(expire);
         }
         commands.extend(step.before.iter().cloned());
@@ -165,8 +165,8 @@ impl Player {
         let mut ids = self.places[place].ids();
         ids.extend(step.fresh.iter().filter(|id| !ids.contains(id)).copied().collect::<Vec<_>>());
         let mut look = redis::cmd("EVALSHA");
-        look.arg(&self.scripts[1]).arg(7 + ids.len()).arg(key.as_str());
-        for name in ["queue", "waiters", "holders", "token", "gone", "log"] {
+        look.arg(&self.scripts[1]).arg(8 + ids.len()).arg(key.as_str());
+        for name in ["queue", "waiters", "holders", "token", "gone", "log", "index"] {
             look.arg(side(name));
         }
         for id in &ids {

@@ -65,8 +65,9 @@ fn everything(connection: &mut Connection, key: &Key) {
 fn it_needs_no_more_than_the_keys_of_its_lock() {
     let server = Server::start();
     let mut connection = server.connect();
-    let commands = "+eval +time +type +strlen +get +set +del +pttl +pexpire +pexpireat +hget +hset +hdel +hvals +zadd \
-                    +zrem +zrank +zscore +zcard +zrange +zrevrange +zremrangebyscore +rpush +xadd +llen +xlen +exists";
+    let commands = "+eval +time +type +strlen +get +set +del +pttl +pexpire +pexpireat +hget +hset +hdel +hvals +hlen \
+                    +zadd +zrem +zrank +zscore +zcard +zrange +zrevrange +zremrangebyscore +rpush +xadd \
+                    +llen +xlen +exists";
     let mut words = vec!["ACL", "SETUSER", "default", "resetkeys", "~job:*", "-@all"];
     words.extend(commands.split_whitespace());
     set(&mut connection, &words);
@@ -159,6 +160,46 @@ fn the_log_keeps_its_last_entries() {
     let log = script::side_key(&job(), "log");
     let events: u64 = redis::cmd("XLEN").arg(&log).query(&mut connection).expect("XLEN");
     assert_eq!(events, 64);
+}
+
+/// The commands that the server runs for one of each operation, while `size` claims hold and as many wait.
+fn commands_in_a_crowd(size: u32) -> u64 {
+    let server = Server::start();
+    let mut connection = server.connect();
+    let (limit, first_waiter) = (Limit::of(size), kit::id(u128::from(size) + 1));
+    let crowd = (1..=2 * size).map(|bits| Call::of(&job(), &ask(kit::id(bits.into()), limit)).by_name());
+    set(&mut connection, &["SCRIPT", "LOAD", script::SOURCE]);
+    crowd.fold(&mut redis::pipe(), redis::Pipeline::add_command).exec(&mut connection).expect("a crowd");
+    set(&mut connection, &["CONFIG", "RESETSTAT"]);
+    for op in [ask(kit::id(0), limit), renew(FIRST), Op::Condemn { id: FIRST, ttl_ms: 30_000 }, drop_claim(FIRST)] {
+        said(&mut connection, &job(), &op);
+    }
+    expect!(said(&mut connection, &job(), &ask(first_waiter, limit)), Said::Ask(Answer::Granted { .. }));
+    let stats: redis::InfoDict = redis::cmd("INFO").arg("stats").query(&mut connection).expect("INFO");
+    assert_eq!(server.calls("hvals"), 0, "an operation read a whole hash");
+    stats.get("total_commands_processed").expect("a count")
+}
+
+#[test]
+fn a_thousand_holders_and_waiters_take_no_more_commands_than_ten() {
+    assert_eq!(commands_in_a_crowd(1000), commands_in_a_crowd(10));
+}
+
+#[test]
+fn an_index_that_disagrees_with_the_holders_is_rebuilt() {
+    let server = Server::start();
+    let (mut connection, holders) = (server.connect(), script::side_key(&job(), "holders"));
+    for id in [FIRST, SECOND] {
+        said(&mut connection, &job(), &ask(id, Limit::SHARED));
+    }
+    let entry: String = Cmd::hget(&holders, FIRST.to_string()).query(&mut connection).expect("HGET");
+    // An unreadable holder makes the key foreign, which a reply shows as no holders.
+    for (text, holding) in [(entry.replace(r#""limit":0"#, r#""limit":2"#), 2), ("?".into(), 0), (entry, 3)] {
+        set(&mut connection, &["HSET", &holders, &FIRST.to_string(), &text]);
+        said(&mut connection, &job(), &ask(kit::id(3), Limit::SHARED));
+        let writer = said(&mut connection, &job(), &ask(kit::id(4), Limit::EXCLUSIVE));
+        expect!(writer, Said::Ask(Answer::Waiting { count, .. }) if count == holding);
+    }
 }
 
 #[test]

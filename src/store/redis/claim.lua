@@ -1,6 +1,6 @@
 -- The rule of claim.rs, applied to the keys of one lock. script.rs describes the keys and their formats.
 --
--- KEYS: the key itself, queue, waiters, holders, token, gone, log, and the wake list of the claim in ARGV[2].
+-- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, and the wake list of the claim in ARGV[2].
 -- ARGV: the operation, the claim, its ttl_ms; then
 --   ask:    limit, process (0 or 1), record, wait (0 or 1)
 --   renew:  limit, process, record, number (empty: none)
@@ -11,7 +11,7 @@
 -- Decisions use the times stored in the entries. Key expiries are set to match: other programs see those, and they
 -- clean up after an abandoned lock.
 
-local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, LOG, WAKE = unpack(KEYS)
+local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, LOG, INDEX, WAKE = unpack(KEYS)
 local HEARTBEAT, WINDOW, TOMBSTONE, WEEK = 10000, 3000, 60000, 604800000
 local SECOND = 1000
 local MARKER = '{"rlock":1,"holders":"aside"}'
@@ -53,66 +53,121 @@ local function text(e)
   ) .. e.tail .. '}'
 end
 
--- `foreign`: the key holds another program's value or an unreadable one, and is never modified. `marked`: the holders
--- are in the side hash.
-local holders, foreign, marked, changed = {}, false, false, false
+-- `sole`: an exclusive holder, stored in the key itself; any others are in the side hash. `count`: how many hold.
+-- `foreign`: the key holds another program's value or an unreadable one, and is never modified.
+local sole, count, foreign, changed = nil, 0, false, false
 local number = tonumber(redis.call('GET', TOKEN) or 0) or 0
 -- rlock never writes such a number. The next grant falls back on the clock.
 if not (number >= 0 and number < GREATEST) then
   number = 0
 end
 
+-- The index lists the side hash in four orders, one after the other, so that no operation reads every holder. All
+-- scores are 0, which sorts the members as text: one digit for the order, 16 for the value, then the claim.
+local BY_END, BY_LIMIT, BY_AGE, BY_RENEWAL, ORDERS = 1, 2, 3, 4, 4
+
+local function index_members(e)
+  local all = { e.ends, e.limit == 0 and GREATEST or e.limit, e.since, e.process and math.max(e.ends - e.ttl, 0) or 0 }
+  for order, value in ipairs(all) do
+    all[order] = string.format('%d%016.0f%s', order, value, e.id)
+  end
+  return all
+end
+
+local function index(e)
+  e.indexed = index_members(e)
+  redis.call('ZADD', INDEX, 0, e.indexed[1], 0, e.indexed[2], 0, e.indexed[3], 0, e.indexed[4])
+end
+
+-- The hash is the truth: an index that was evicted, or disagrees with it, is rebuilt.
+local function reindex()
+  redis.call('DEL', INDEX)
+  for _, one in ipairs(redis.call('HVALS', HOLDERS)) do
+    local e = parse(one)
+    if not e or redis.call('HGET', HOLDERS, e.id) ~= one then
+      break
+    end
+    index(e)
+  end
+  changed = true
+  if redis.call('ZCARD', INDEX) ~= ORDERS * count then
+    redis.call('DEL', INDEX)
+    count, foreign = 0, true
+  end
+end
+
+local function find(who)
+  if sole or count == 0 then
+    return sole and sole.id == who and sole or nil
+  end
+  local e = parse(redis.call('HGET', HOLDERS, who) or '')
+  if e and e.id == who then
+    e.indexed = index_members(e)
+    return e
+  end
+end
+
+-- The holder at position `at` (1 to `count`) of `order`; nil if nobody holds, or the key turns out to be foreign.
+local function nth(order, at)
+  if sole or count == 0 then
+    return sole
+  end
+  local rank = (order - 1) * count + at - 1
+  local member = redis.call('ZRANGE', INDEX, rank, rank)[1] or ''
+  local e = find(string.sub(member, -32))
+  if e and e.indexed[order] == member then
+    return e
+  end
+  reindex()
+  return nth(order, at)
+end
+
+-- Stores a new or changed holder.
+local function put(e)
+  changed = true
+  if sole or (count == 0 and e.limit == 1) then
+    sole, count = e, 1
+    return
+  elseif count == 0 then
+    -- Side keys that outlived their marker are stale.
+    redis.call('DEL', HOLDERS, INDEX)
+  elseif e.indexed then
+    redis.call('ZREM', INDEX, unpack(e.indexed))
+  end
+  index(e)
+  count = count + redis.call('HSET', HOLDERS, e.id, text(e))
+end
+
+local function leave(e)
+  if not sole then
+    redis.call('ZREM', INDEX, unpack(e.indexed))
+    redis.call('HDEL', HOLDERS, e.id)
+  end
+  sole, count, changed = nil, count - 1, true
+end
+
 local function load()
   local kind = redis.call('TYPE', KEY).ok
-  if kind == 'none' then
-    return
-  end
-  if kind ~= 'string' or redis.call('STRLEN', KEY) > LONGEST_VALUE then
-    foreign = true
-    return
-  end
-  local value = redis.call('GET', KEY)
-  marked = value == MARKER
-  local texts = marked and redis.call('HVALS', HOLDERS) or { value }
-  -- A marker whose hash is lost blocks the key until it expires.
-  foreign = #texts == 0
-  for i, one in ipairs(texts) do
-    holders[i] = parse(one)
-    if not holders[i] then
-      holders, foreign, marked = {}, true, false
-      return
-    end
+  local value = kind == 'string' and redis.call('STRLEN', KEY) <= LONGEST_VALUE and redis.call('GET', KEY) or ''
+  sole = parse(value)
+  count = sole and 1 or value == MARKER and redis.call('HLEN', HOLDERS) or 0
+  -- A marker whose hash is lost is foreign too: it blocks the key until it expires.
+  foreign = kind ~= 'none' and count == 0
+  if value == MARKER and redis.call('ZCARD', INDEX) ~= ORDERS * count then
+    reindex()
   end
 end
 
 local function save()
-  if not changed then
-    return
-  end
-  if #holders == 0 then
-    redis.call('DEL', KEY, HOLDERS)
-    return
-  end
-  local last = 0
-  for _, e in ipairs(holders) do
-    last = math.max(last, e.ends)
-  end
-  if #holders == 1 and holders[1].limit == 1 then
-    redis.call('SET', KEY, text(holders[1]))
-    redis.call('DEL', HOLDERS)
-  else
-    if not marked then
-      redis.call('DEL', HOLDERS)
-      redis.call('SET', KEY, MARKER)
+  local last = changed and nth(BY_END, count)
+  if last then
+    redis.call('SET', KEY, sole and text(sole) or MARKER)
+    for _, key in ipairs(sole and { KEY } or { KEY, HOLDERS, INDEX }) do
+      redis.call('PEXPIREAT', key, int(last.ends))
     end
-    for _, e in ipairs(holders) do
-      if e.changed or not marked then
-        redis.call('HSET', HOLDERS, e.id, text(e))
-      end
-    end
-    redis.call('PEXPIREAT', HOLDERS, int(last))
+  elseif changed and not foreign then
+    redis.call('DEL', KEY, HOLDERS, INDEX)
   end
-  redis.call('PEXPIREAT', KEY, int(last))
 end
 
 -- The number outlives the lock by a week. `list` scans for this key, so it must exist while any claim does.
@@ -138,26 +193,6 @@ local function wake(who, why)
   local list = KEY .. ':rlock1:wake:' .. who .. tag
   redis.pcall('RPUSH', list, why)
   redis.pcall('PEXPIRE', list, WINDOW)
-end
-
-local function find(who)
-  for at, e in ipairs(holders) do
-    if e.id == who then
-      return e, at
-    end
-  end
-end
-
-local function touch(e)
-  e.changed, changed = true, true
-end
-
-local function leave(at)
-  if marked then
-    redis.call('HDEL', HOLDERS, holders[at].id)
-  end
-  changed = true
-  return table.remove(holders, at)
 end
 
 local function waiter(who)
@@ -198,16 +233,9 @@ local function mark(who, ends, condemned)
 end
 
 local function may_hold(limit)
-  local together = #holders + 1
-  if foreign or (limit ~= 0 and together > limit) then
-    return false
-  end
-  for _, e in ipairs(holders) do
-    if e.limit ~= 0 and together > e.limit then
-      return false
-    end
-  end
-  return true
+  local strictest = nth(BY_LIMIT, 1)
+  local in_force = strictest and strictest.limit or 0
+  return not foreign and not sole and (limit == 0 or count < limit) and (in_force == 0 or count < in_force)
 end
 
 local function grant(e, lease)
@@ -215,18 +243,17 @@ local function grant(e, lease)
   e.token = number
   log('acquired', e, 'waited_ms', now - e.since)
   e.since, e.ends = now, now + lease
-  holders[#holders + 1] = e
-  touch(e)
+  put(e)
 end
 
 -- After the clock is set back, expiries lie further ahead than their owners expect. The waiters' hash expires with its
 -- last waiter, so its TTL shows whether any of them is affected.
 local function shorten()
-  for _, e in ipairs(holders) do
-    if e.process and e.ends > now + e.ttl then
-      e.ends = now + e.ttl
-      touch(e)
-    end
+  local held = nth(BY_RENEWAL, count)
+  while held and held.process and held.ends > now + held.ttl do
+    held.ends = now + held.ttl
+    put(held)
+    held = nth(BY_RENEWAL, count)
   end
   if redis.call('PTTL', WAITERS) <= HEARTBEAT + SECOND then
     return
@@ -244,17 +271,14 @@ end
 local function serve()
   redis.call('ZREMRANGEBYSCORE', GONE, '-inf', int(now))
   shorten()
-  local at = 1
-  while holders[at] do
-    if holders[at].ends > now then
-      at = at + 1
-    else
-      local e = leave(at)
-      -- A finished claim was logged when it finished.
-      if trace(e.id) ~= 'dropped' then
-        log('lost', e, 'held_ms', e.ends - e.since)
-      end
+  local held = nth(BY_END, 1)
+  while held and held.ends <= now do
+    leave(held)
+    -- A finished claim was logged when it finished.
+    if trace(held.id) ~= 'dropped' then
+      log('lost', held, 'held_ms', held.ends - held.since)
     end
+    held = nth(BY_END, 1)
   end
   while true do
     local who = redis.call('ZRANGE', QUEUE, 0, 0)[1]
@@ -276,9 +300,9 @@ end
 
 local function remove()
   local ends, reply = now + ttl, { 'unknown', now }
-  local held, at = find(id)
+  local held = find(id)
   if held then
-    leave(at)
+    leave(held)
     ends = math.max(ends, held.ends)
     log('released', held, 'held_ms', now - held.since)
     reply = { 'held', now, text(held) }
@@ -292,25 +316,17 @@ local function remove()
 end
 
 local function with_holders(reply)
-  table.sort(holders, function(a, b)
-    return a.since < b.since or (a.since == b.since and a.id < b.id)
-  end)
-  reply[#reply + 1] = #holders
-  for at = 1, math.min(#holders, MOST_SHOWN) do
-    reply[#reply + 1] = text(holders[at])
+  reply[#reply + 1] = count
+  for at = 1, math.min(count, MOST_SHOWN) do
+    local held = nth(BY_AGE, at)
+    reply[#reply + 1] = held and text(held)
   end
   return reply
 end
 
 local function lapse()
-  if foreign then
-    return math.max(redis.call('PTTL', KEY), -1)
-  end
-  local first = holders[1].ends
-  for _, e in ipairs(holders) do
-    first = math.min(first, e.ends)
-  end
-  return first - now
+  local first = nth(BY_END, 1)
+  return first and math.max(first.ends - now, 0) or math.max(redis.call('PTTL', KEY), -1)
 end
 
 local function new_entry()
@@ -330,7 +346,7 @@ function operations.ask()
   local held = find(id)
   if held then
     held.ends, held.ttl = math.max(held.ends, now + ttl), math.max(held.ttl, ttl)
-    touch(held)
+    put(held)
     keep_number()
     return { 'granted', now, int(held.token), held.ends - now }
   end
@@ -370,7 +386,7 @@ function operations.renew()
     held.ends, held.ttl = math.max(held.ends, now + ttl), math.max(held.ttl, ttl)
     held.process = held.process or ARGV[5] == '1'
     held.token = math.max(held.token, given or 0)
-    touch(held)
+    put(held)
     keep_number(held.token > number and held.token or nil)
     return { 'renewed', now, held.ends - now, 0 }
   end
@@ -381,8 +397,7 @@ function operations.renew()
   keep_number(given)
   entry.token, entry.ends = given, now + ttl
   log('restored', entry, 'held_ms', 0)
-  holders[#holders + 1] = entry
-  touch(entry)
+  put(entry)
   return { 'renewed', now, ttl, 1 }
 end
 
@@ -412,7 +427,7 @@ function operations.finish()
   end
   mark(id, math.max(held.ends, ends) + TOMBSTONE, false)
   held.ends, held.process = ends, false
-  touch(held)
+  put(held)
   serve()
   return { 'renewed', now, ends - now, 0 }
 end

@@ -4,8 +4,8 @@ use crate::key::Key;
 use crate::text::{escape, quoted};
 
 /// The commands that `claim.lua` calls. A test compares this list with the script.
-const SCRIPT: &str = "del get hdel hget hset hvals pexpire pexpireat pttl rpush set strlen time type xadd zadd zcard \
-                      zrange zrank zrem zremrangebyscore zrevrange zscore";
+const SCRIPT: &str = "del get hdel hget hlen hset hvals pexpire pexpireat pttl rpush set strlen time type xadd zadd \
+                      zcard zrange zrank zrem zremrangebyscore zrevrange zscore";
 const CALLS: &str = "eval evalsha blpop";
 const REMOVAL: &str = "eval pexpire type strlen get hlen hget del";
 const LOOK: &str = "multi exec time type pttl strlen getrange get zrange hvals zscore";

@@ -3,7 +3,8 @@
 //! The key itself is a string: the entry ([`entry_text`]) of a single exclusive holder, or else [`MARKER`], with the
 //! entries in the hash `holders`, which is valid only while the marker exists. The sorted set `queue` has the waiters'
 //! ids and the hash `waiters` their entries. The sorted set `gone` has traces scored by expiry: a plain id is a
-//! tombstone, and one prefixed with `c:` is a condemned mark.
+//! tombstone, and one prefixed with `c:` is a condemned mark. The sorted set `index` orders the entries of `holders`;
+//! only the script reads it, and rebuilds it if it is lost.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -17,7 +18,7 @@ use crate::text::cut;
 /// The script.
 pub const SOURCE: &str = include_str!("claim.lua");
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "050df960f0dfd355865891f06a8a8345e1a8dc95";
+pub const SHA1: &str = "4934208a9e35a175c590998ed073af39469ffab9";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
@@ -58,7 +59,7 @@ pub struct Call {
 impl Call {
     /// The call for `op` on `key`. A record is a list of JSON members, as in [`entry_text`].
     pub fn of(key: &Key, op: &Op) -> Self {
-        let sides = ["queue", "waiters", "holders", "token", "gone", "log"].map(|name| side_key(key, name));
+        let sides = ["queue", "waiters", "holders", "token", "gone", "log", "index"].map(|name| side_key(key, name));
         let keys = [key.to_string()].into_iter().chain(sides).chain([wake_key(key, op.id())]).collect();
         let call = |name: &str, ttl_ms: &u64| Self { keys, args: Vec::new() }.with(&name).with(&op.id()).with(ttl_ms);
         match op {

@@ -33,7 +33,7 @@ impl Interference {
             50..58 => Self::Set(end),
             58..62 => Self::Set(NEVER),
             62..66 => Self::Hash,
-            66..91 => Self::Evict(rng.pick(&["holders", "token", "gone"])),
+            66..91 => Self::Evict(rng.pick(&["holders", "token", "gone", "index"])),
             _ => Self::Evict(rng.pick(&["queue", "waiters"])),
         }
     }
@@ -61,6 +61,7 @@ impl Interference {
             Self::Evict("holders") => {
                 *holders = Vec::from_iter(holders.iter().map(|it| it.until_ms).max().map(foreign));
             }
+            Self::Evict("index") => {}
             Self::Evict("token") => *number = 0,
             Self::Evict("gone") => traces.clear(),
             Self::Evict(_) => queue.clear(),

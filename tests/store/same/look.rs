@@ -6,15 +6,15 @@ use redis::Value;
 use rlock::claim::{ClaimId, Entry, Trace};
 use rlock::store::redis::script::{self, Stored};
 
-/// Reads all of one key's state atomically. KEYS: the key, its six side keys, then wake lists. ARGV: 1 for each wake
+/// Reads all of one key's state atomically. KEYS: the key, its seven side keys, then wake lists. ARGV: 1 for each wake
 /// list to consume, as a woken client would. It keeps keys from expiring in real time, and empties the log so that the
 /// next look sees only the next operation's entries.
 pub(crate) const LOOK: &str = r"
 local day, ends, wakes = 86400000, {}, {}
-for i = 1, 7 do ends[i] = redis.call('PEXPIRETIME', KEYS[i]) end
-for i = 8, #KEYS do
-  wakes[i - 7] = { redis.call('LLEN', KEYS[i]), redis.call('PTTL', KEYS[i]) }
-  if ARGV[i - 7] == '1' then redis.call('DEL', KEYS[i]) else redis.call('PEXPIRE', KEYS[i], day) end
+for i = 1, 8 do ends[i] = redis.call('PEXPIRETIME', KEYS[i]) end
+for i = 9, #KEYS do
+  wakes[i - 8] = { redis.call('LLEN', KEYS[i]), redis.call('PTTL', KEYS[i]) }
+  if ARGV[i - 8] == '1' then redis.call('DEL', KEYS[i]) else redis.call('PEXPIRE', KEYS[i], day) end
 end
 redis.call('PEXPIRE', KEYS[2], day)
 local clock, log, kind = redis.call('TIME'), redis.call('XRANGE', KEYS[7], '-', '+'), redis.call('TYPE', KEYS[1]).ok
@@ -138,8 +138,8 @@ fn check_ends(ends: &[i64], foreign: bool, holders: &[Entry], queue: &[Entry], t
         return Err(format!("the key ends at {}, its last lease at {lease}", ends[0]));
     }
     let aside = holders.len() > 1 || holders.iter().any(|held| !held.limit.is_exclusive());
-    if aside && ends[3] != lease {
-        return Err(format!("the holders end at {}, the last lease at {lease}", ends[3]));
+    if aside && [ends[3], ends[7]] != [lease; 2] {
+        return Err(format!("the holders end at {}, their index at {}, the last lease at {lease}", ends[3], ends[7]));
     }
     let beat = last(queue.iter().map(|waiter| waiter.until_ms).collect());
     if ends[2] < beat || (queue.is_empty() && ends[1] != -2) {

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use kit::{Calls as _, Server, TTL, after, ample, ask, cut, id, key, open, promptly, renew};
-use rlock::claim::{Answer, Renewal};
+use rlock::claim::{Answer, Ask, Limit, Renewal};
 use rlock::net::cancel::Cancel;
 use rlock::store::{Options, Store, StoreError};
 use rlock::stores::Url;
@@ -162,6 +162,8 @@ fn every_operation(store: &mut dyn Store, name: &str, check: &mut dyn FnMut(&str
     check("condemn", store.condemn(&key, id(1), TTL, ample()).err());
     check("drop", store.drop_claim(&key, id(1), TTL, ample()).err());
     check("finish", store.finish(&key, id(2), Duration::ZERO, TTL, ample()).err());
+    check("share", store.ask(&key, &Ask { limit: Limit::SHARED, ..ask(4, false) }, ample()).err());
+    check("drop a share", store.drop_claim(&key, id(4), TTL, ample()).err());
 }
 
 #[test]
