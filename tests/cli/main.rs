@@ -28,6 +28,8 @@ mod redis {
     mod hosts;
     /// SIGKILL and SIGSTOP of rlock, its keeper, its tree and of waiters.
     mod kills;
+    /// Shared locks, permits and their mixtures.
+    mod kinds;
     /// Renewal and release.
     mod lease;
     /// Leaving the queue promptly.
@@ -38,6 +40,8 @@ mod redis {
     mod limits;
     /// What a wait shows on a terminal.
     mod live;
+    /// `--local-first`.
+    mod local_first;
     /// What `inspect`, `list` and `ttl` show.
     mod looking;
     /// The lease is lost: replaced, condemned, frozen, cut off.
@@ -66,6 +70,8 @@ mod redis {
     mod risen;
     /// Behaviour specific to a server: other programs' keys, ACLs, logins, timeouts.
     mod server;
+    /// Several keys in one run.
+    mod sets;
     /// Signals to rlock, to the command and to both; leftover processes after a stop signal.
     mod signals;
     /// `acquire`, `renew` and `release`.
@@ -82,6 +88,8 @@ mod redis {
     mod terminal;
     /// Adoption and release when the server is late, down or forgetful.
     mod unanswered;
+    /// A later rlock on the same key.
+    mod versions;
 }
 
 /// On a directory of this host.
@@ -101,6 +109,7 @@ mod local {
     mod fence;
     mod hosts;
     mod kills;
+    mod kinds;
     mod lease;
     mod limits;
     mod live;
@@ -115,6 +124,7 @@ mod local {
     mod queue;
     mod races;
     mod refused;
+    mod sets;
     mod signals;
     mod steps;
     mod streams;
@@ -123,4 +133,5 @@ mod local {
     mod terminal;
     /// Ownership and default location of the directory.
     mod users;
+    mod versions;
 }

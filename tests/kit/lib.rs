@@ -5,6 +5,7 @@
 
 mod calls;
 mod etcd;
+mod machine;
 mod ops;
 mod process;
 mod proxy;
@@ -16,6 +17,7 @@ mod wait;
 
 pub use calls::*;
 pub use etcd::*;
+pub use machine::*;
 pub use ops::*;
 pub use process::*;
 pub use proxy::*;

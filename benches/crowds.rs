@@ -1,0 +1,193 @@
+//! What many holders and waiters cost: `cargo bench --bench crowds`. The figures are counts and CPU time (the server's
+//! for Redis, the caller's for the local store), which depend little on the machine's load.
+//!
+//! Needs redis-server and, for the last table, root.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints, and panics on errors")]
+#![allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
+
+use std::time::Duration;
+
+use kit::{Calls as _, Directory, Machine, Place as _, Redis, Server, Stage, TTL, ample, id, until};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::time::ClockId;
+use nix::unistd::Pid;
+use rlock::claim::{Answer, Ask, Limit, Renewal};
+use rlock::clock::Boot;
+use rlock::key::Key;
+use rlock::store::Store;
+
+const SIZES: [u32; 2] = [10, 1000];
+/// Samples behind each median.
+const ROUNDS: u32 = 101;
+const HOSTS: usize = 10;
+const WAITERS_PER_HOST: usize = 50;
+
+fn main() {
+    // Each local claim keeps a FIFO open.
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
+    let stores = [("Redis", Crowd::on_redis as fn() -> Crowd), ("local", Crowd::on_disk)];
+
+    println!("One operation among many holders: median CPU time (commands that the server runs)\n");
+    row("holders", &["release", "acquire", "renew", "busy"]);
+    for (name, open) in stores {
+        for size in SIZES {
+            row(&format!("{name}, {size} shared"), &operations(open(), size, Limit::SHARED));
+            row(&format!("{name}, {size} permits"), &operations(open(), size, Limit::of(size)));
+        }
+    }
+
+    println!("\nOne grant (a release, and the next waiter's confirmation), and one waiter joining the queue\n");
+    row("waiters", &["grant", "join"]);
+    for (name, open) in stores {
+        for size in SIZES {
+            row(&format!("{name}, {size}"), &grants(open(), size));
+        }
+    }
+
+    println!("\n{HOSTS} hosts with {WAITERS_PER_HOST} runs of `sleep 0.02` each: requests to the server\n");
+    row("", &["in its queue", "a second, held", "a hand-over", "drained in"]);
+    for (name, options) in [("direct", &[][..]), ("--local-first", &["--local-first"])] {
+        let Some(cells) = fleet(options) else { return };
+        row(name, &cells);
+    }
+}
+
+fn row(name: &str, cells: &[impl AsRef<str>]) {
+    let cells: Vec<_> = cells.iter().map(|cell| format!("{:>16}", cell.as_ref())).collect();
+    println!("{name:<22}{}", cells.concat());
+}
+
+/// CPU time and, on Redis, the number of commands.
+type Cost = (Duration, Option<u64>);
+
+fn median(mut costs: Vec<Cost>) -> String {
+    costs.sort_unstable();
+    let (time, commands) = costs[costs.len() / 2];
+    format!("{} us{}", time.as_micros(), commands.map(|count| format!(" ({count})")).unwrap_or_default())
+}
+
+/// Many claims on one key, numbered by this process.
+struct Crowd {
+    store: Box<dyn Store>,
+    key: Key,
+    redis: Option<Stage<Redis>>,
+    _directory: Option<Directory>,
+}
+
+impl Crowd {
+    fn on_redis() -> Self {
+        let stage = Stage::<Redis>::new();
+        let store = kit::open(&stage.server().unix_url()).0;
+        Self { store, key: kit::key("job"), redis: Some(stage), _directory: None }
+    }
+
+    fn on_disk() -> Self {
+        let directory = Directory::start();
+        Self { store: kit::open(&directory.url()).0, key: kit::key("job"), redis: None, _directory: Some(directory) }
+    }
+
+    fn ask(&mut self, claim: u32, limit: Limit, wait: bool) -> Answer {
+        self.store.enrol(id(claim.into()));
+        let ask = Ask { limit, ttl_ms: 3_600_000, ..kit::ask(claim.into(), wait) };
+        self.store.ask(&self.key, &ask, ample()).unwrap()
+    }
+
+    fn acquire(&mut self, claim: u32, limit: Limit) {
+        assert!(matches!(self.ask(claim, limit, true), Answer::Granted { .. }), "too slow: a heartbeat expired");
+    }
+
+    fn renew(&mut self, claim: u32) {
+        let renewal = self.store.renew(&self.key, &kit::renew(claim.into()), ample());
+        assert!(matches!(renewal, Ok(Renewal::Renewed { .. })));
+    }
+
+    fn release(&mut self, claim: u32) {
+        self.store.drop_claim(&self.key, id(claim.into()), TTL, ample()).unwrap();
+    }
+
+    fn commands(&self) -> Option<u64> {
+        self.redis.as_ref()?.redis::<redis::InfoDict>(&["INFO", "stats"]).get("total_commands_processed")
+    }
+
+    fn cpu(&self) -> Duration {
+        let worker = self.redis.as_ref().map_or_else(Pid::this, |stage| stage.server().pid());
+        // The kernel brings another process's clock up to date only when that process sleeps.
+        until("the server is idle", || worker == Pid::this() || kit::state(&worker.to_string()) == Some('S'));
+        ClockId::pid_cpu_clock_id(worker).unwrap().now().unwrap().into()
+    }
+
+    fn cost<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Cost {
+        let (commands, cpu) = (self.commands(), self.cpu());
+        work(self);
+        // The first INFO is a command too.
+        (self.cpu().saturating_sub(cpu), self.commands().zip(commands).map(|(after, before)| after - before - 1))
+    }
+}
+
+/// Replaces the oldest of `size` holders in each round.
+fn operations(mut crowd: Crowd, size: u32, limit: Limit) -> [String; 4] {
+    (0..size).for_each(|claim| crowd.acquire(claim, limit));
+    let [mut release, mut acquire, mut renew, mut busy] = [const { Vec::new() }; 4];
+    for oldest in 0..ROUNDS {
+        release.push(crowd.cost(|crowd| crowd.release(oldest)));
+        acquire.push(crowd.cost(|crowd| crowd.acquire(oldest + size, limit)));
+        renew.push(crowd.cost(|crowd| crowd.renew(oldest + size / 2)));
+        busy.push(crowd.cost(|crowd| crowd.ask(u32::MAX, Limit::EXCLUSIVE, false)));
+    }
+    [release, acquire, renew, busy].map(median)
+}
+
+/// Passes an exclusive lock down a queue that stays `size` long.
+fn grants(mut crowd: Crowd, size: u32) -> [String; 2] {
+    for claim in 0..=size {
+        crowd.ask(claim, Limit::EXCLUSIVE, true);
+        // Keep the head's heartbeat alive, however long the queue takes to fill.
+        crowd.ask(claim.min(1), Limit::EXCLUSIVE, true);
+    }
+    let [mut grant, mut join] = [const { Vec::new() }; 2];
+    for holder in 0..ROUNDS {
+        crowd.ask(holder + 2, Limit::EXCLUSIVE, true);
+        grant.push(crowd.cost(|crowd| {
+            crowd.release(holder);
+            crowd.acquire(holder + 1, Limit::EXCLUSIVE);
+        }));
+        join.push(crowd.cost(|crowd| crowd.ask(holder + size + 1, Limit::EXCLUSIVE, true)));
+    }
+    assert!(
+        matches!(crowd.ask(u32::MAX, Limit::SHARED, true), Answer::Waiting { position, .. } if position > size as usize)
+    );
+    [grant, join].map(median)
+}
+
+fn requests(server: &Server) -> f64 {
+    ["eval", "evalsha", "blpop"].iter().map(|command| server.calls(command)).sum::<u64>() as f64
+}
+
+/// Queues real runs behind a holder, counts their requests while they wait, then drains the queue.
+fn fleet(options: &[&str]) -> Option<[String; 4]> {
+    let stage = Stage::<Redis>::new();
+    let hosts: Vec<_> = (0..HOSTS).map(|_| Stage::<Machine>::boot()).collect::<Option<_>>()?;
+    let holder = stage.holder_until_go(&[]);
+    let (args, all) = ([options, &["-q", "--", "sleep", "0.02"]].concat(), HOSTS * WAITERS_PER_HOST);
+    let (mut runs, queued) = (Vec::new(), || stage.look("job").queue.len());
+    while runs.len() < all {
+        runs.extend(hosts.iter().map(|host| host.hosting(stage.run("job", &args)).start()));
+        let at_home = || hosts.iter().map(|host| host.look("job").queue.len()).sum::<usize>();
+        until("all are queued", || queued() + at_home() == runs.len());
+    }
+    let (in_queue, before, began) = (queued(), requests(stage.server()), Boot::now());
+    std::thread::sleep(2 * rlock::timing::LONGEST_REFRESH);
+    let (held, freed) = (requests(stage.server()), Boot::now());
+    stage.go();
+    for run in runs.into_iter().chain([holder]) {
+        run.done().code(0);
+    }
+    Some([
+        in_queue.to_string(),
+        format!("{:.0}", (held - before) / freed.since(began).as_secs_f64()),
+        format!("{:.1}", (requests(stage.server()) - held) / all as f64),
+        format!("{:.1} s", Boot::now().since(freed).as_secs_f64()),
+    ])
+}

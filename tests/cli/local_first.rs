@@ -1,0 +1,132 @@
+use kit::{Directory, Machine, Running, promptly};
+use nix::sys::signal::Signal;
+
+use super::Stage;
+
+type Host = kit::Stage<Machine>;
+
+fn start(stage: &Stage, host: &Host, args: &[&str]) -> Running {
+    host.hosting(stage.run("job", &[&["-q", "--local-first"], args].concat())).start()
+}
+
+#[test]
+fn one_waiter_per_host_stands_in_the_servers_queue_and_each_host_keeps_its_order() {
+    let (stage, [Some(one), Some(two)]) = (Stage::new(), [Host::boot(), Host::boot()]) else { return };
+    let mut runs = vec![stage.holder_until_go(&[])];
+    for (name, host) in [("one", &one), ("two", &two)] {
+        for at in 0..10 {
+            let line = format!(
+                "mkdir inside && echo {at} >> {name} && echo $RLOCK_TOKEN >> tokens && \
+                 {} inspect --json job >> seen && rmdir inside",
+                crate::RLOCK
+            );
+            runs.push(start(&stage, host, &["-c", &line]));
+            host.held("job");
+            host.waiting("job", at);
+        }
+    }
+    stage.waiting("job", 2);
+    stage.go();
+    for run in runs {
+        run.done().is(0, "");
+    }
+    assert_eq!(["one", "two"].map(|name| stage.lines(name).concat()), ["0123456789"; 2]);
+    for (seen, token) in stage.reports("seen").iter().zip(stage.reports("tokens")) {
+        assert!(seen["queue"].as_array().unwrap().len() <= 1, "{seen}");
+        assert_eq!(seen["holders"][0]["token"], token, "the token is the server's");
+    }
+    assert!(stage.keys().is_empty() && one.keys().is_empty() && two.keys().is_empty());
+}
+
+#[test]
+fn the_command_and_the_report_see_only_the_servers_claims() {
+    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    stage.fifo("go");
+    let line = "echo $RLOCK_KEY $RLOCK_TOKEN $RLOCK_CLAIM > seen; read x < go";
+    let run = start(&stage, &host, &["-ka", "--report=report", "-c", line]);
+    let (seen, a, job) = (stage.written("seen"), stage.held("a"), stage.held("job"));
+    assert_eq!(seen, format!("a job {} {} {}@a,{}@job", a.number, job.number, a.id, job.id));
+    assert_eq!(host.keys().len(), 2);
+    stage.go();
+    run.done().is(0, "");
+    let report = stage.report();
+    assert!(report["store"] == stage.url() && report["token"] == a.number, "{report}");
+    assert_eq!(report["claims"].as_array().unwrap().len(), 2, "{report}");
+}
+
+#[test]
+fn permits_count_across_hosts() {
+    let (stage, [Some(one), Some(two)]) = (Stage::new(), [Host::boot(), Host::boot()]) else { return };
+    let four = |host| [(); 4].map(|()| start(&stage, host, &["--permits=3", "sleep", "600"]));
+    let _runs = [&one, &two].map(four);
+    one.waiting("job", 1);
+    two.waiting("job", 1);
+    stage.waiting("job", 3);
+    assert_eq!(stage.look("job").holders.len(), 3);
+}
+
+#[test]
+fn busy_at_either_level_leaves_nothing_at_the_other() {
+    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    let holder = host.holder_until_go(&[]);
+    for wait in ["-n", "-w0.3"] {
+        // The advice must lead to the store that is busy.
+        start(&stage, &host, &[wait, "true"]).done().says(75, &[&format!("pid {}", holder.pid()), "--url local:"]);
+    }
+    assert_eq!(stage.server().calls("evalsha"), 0);
+    host.go();
+    holder.done().code(0);
+    let holder = stage.holder_until_go(&[]);
+    for wait in ["-n", "-w0.3"] {
+        start(&stage, &host, &[wait, "true"]).done().says(75, &[&format!("pid {}", holder.pid())]);
+        assert!(host.keys().is_empty() && stage.look("job").queue.is_empty());
+    }
+}
+
+#[test]
+fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
+    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    stage.server().freeze();
+    let done = start(&stage, &host, &["--store-timeout=1s", "touch", "ran"]).done();
+    done.says(69, &[&stage.url()]);
+    assert!(host.keys().is_empty() && !stage.path("ran").exists());
+}
+
+#[test]
+fn the_next_on_the_host_steps_in_for_a_killed_waiter() {
+    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    let _holder = stage.holder_until_go(&[]);
+    let first = start(&stage, &host, &["--ttl=1h", "true"]);
+    stage.waiting("job", 1);
+    let _second = start(&stage, &host, &["true"]);
+    host.waiting("job", 1);
+    first.signal(Signal::SIGKILL);
+    promptly("the second has joined the server's queue", || stage.look("job").queue.len() == 2);
+}
+
+#[test]
+fn losing_either_level_stops_the_command_and_frees_both() {
+    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    for (name, url) in [("server", stage.url()), ("host", host.url())] {
+        let run = start(&stage, &host, &["--ttl=1h", "-c", &format!("echo > {name}; exec sleep 600")]);
+        stage.written(name);
+        stage.rlock(["force-release", "--yes", "-w10", "--url", &url, "job"]).done().code(0);
+        run.done().says(79, &["force-release"]);
+        assert!(stage.keys().is_empty() && host.keys().is_empty(), "{name}");
+    }
+}
+
+#[test]
+fn a_nested_run_does_not_wait_for_its_parents_local_claim() {
+    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    let inner = [crate::RLOCK, "run", "-n", "--local-first", "-kjob", "-kother", "echo", "in"];
+    start(&stage, &host, &inner).done().is(0, "in\n");
+}
+
+#[test]
+fn it_has_no_effect_if_the_store_is_local() {
+    let (stage, Some(host)) = (kit::Stage::<Directory>::new(), Host::boot()) else { return };
+    host.hosting(host.run("job", &["-n", "--local-first", "--url=local:", "true"])).done().is(0, "");
+    let _holder = host.holder_until_go(&[]);
+    host.hosting(stage.run("job", &["-n", "--local-first", "true"])).done().is(0, "");
+}

@@ -1,0 +1,38 @@
+//! Several hosts on one kernel, each with its own default local store.
+
+use crate::{Cmd, Place, Stage, rlock};
+
+/// Root's default local store on a host that has its own `/run`.
+pub struct Machine(tempfile::TempDir);
+
+impl Place for Machine {
+    const DETECTS_DEATH: bool = true;
+
+    fn start() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn url(&self) -> String {
+        format!("local:{}/rlock", self.0.path().display())
+    }
+}
+
+impl Stage<Machine> {
+    /// A new host; `None` if mounting is not allowed, which is an error in CI.
+    #[allow(clippy::print_stdout, reason = "a skipped case")]
+    pub fn boot() -> Option<Self> {
+        let host = Self::new();
+        if host.hosting(rlock(["--version"])).done().status.success() {
+            return Some(host);
+        }
+        assert!(std::env::var_os("CI").is_none(), "CI must run as root, where mounts are allowed");
+        println!("skipped: only root can mount another /run, where mounts are allowed");
+        None
+    }
+
+    /// Moves `command` to this host. The wrappers exec it, so the pid is the command's.
+    pub fn hosting(&self, command: Cmd) -> Cmd {
+        let (line, run) = (r#"mount -n --bind "$0" /run && exec "$@""#, self.place.0.path().to_str().unwrap());
+        command.under(&["unshare", "--mount", "--propagation", "private", "sh", "-c", line, run])
+    }
+}
