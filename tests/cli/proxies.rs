@@ -187,3 +187,18 @@ fn a_server_older_than_redis_6_works_with_one_warning() {
         waiter.done().says(0, &[name, way_out]);
     }
 }
+
+/// One round of renewals takes 20 x 40 ms, but is due every 667 ms.
+#[test]
+fn a_set_that_cannot_be_renewed_in_time_is_given_up() {
+    let stage = Stage::new();
+    let proxy = Proxy::on_replies(stage.server().port(), |_| {
+        std::thread::sleep(std::time::Duration::from_millis(40));
+        Fate::Pass
+    });
+    let mut run =
+        stage.rlock(["run", "-q", "--url", &proxy.url(), "--ttl=2s", "--store-timeout=2s", "-c", "touch ran"]);
+    run.0.args((0..20).map(|key| format!("-k{key}")));
+    run.done().says(69, &["too slow", "not run", "--ttl"]);
+    assert!(stage.keys().is_empty() && !stage.path("ran").exists());
+}
