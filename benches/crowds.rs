@@ -1,7 +1,7 @@
 //! What many holders and waiters cost: `cargo bench --bench crowds`. The figures are counts and CPU time (the server's
 //! for Redis, the caller's for the local store), which depend little on the machine's load.
 //!
-//! Needs redis-server and, for the last table, root.
+//! Needs redis-server and, for the last table, root. Append `-- fleet` for that table alone.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints, and panics on errors")]
 #![allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
@@ -19,11 +19,18 @@ use rlock::store::Store;
 
 const SIZES: [u32; 2] = [10, 1000];
 /// Samples behind each median.
-const ROUNDS: u32 = 101;
+const ROUNDS: u32 = 31;
 const HOSTS: usize = 10;
 const WAITERS_PER_HOST: usize = 50;
 
 fn main() {
+    if !std::env::args().any(|word| word == "fleet") {
+        one_key();
+    }
+    fleets();
+}
+
+fn one_key() {
     // Each local claim keeps a FIFO open.
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
@@ -45,10 +52,12 @@ fn main() {
             row(&format!("{name}, {size}"), &grants(open(), size));
         }
     }
+}
 
+fn fleets() {
     println!("\n{HOSTS} hosts with {WAITERS_PER_HOST} runs of `sleep 0.02` each: requests to the server\n");
     row("", &["in its queue", "a second, held", "a hand-over", "drained in"]);
-    for (name, options) in [("direct", &[][..]), ("--local-first", &["--local-first"])] {
+    for (name, options) in [("--local-first", &["--local-first"][..]), ("direct", &[])] {
         let Some(cells) = fleet(options) else { return };
         row(name, &cells);
     }
