@@ -3,6 +3,7 @@
 //! Except for `fence`, they have nothing to clean up, so signals keep their default action, even at a pager or a prompt.
 //! SIGINT is caught only by `force-release`, to report the state it leaves behind, and by `list`, to erase its progress.
 
+mod acquired;
 mod client;
 pub mod completions;
 pub mod fence;

@@ -16,7 +16,7 @@
 //! |---|---|
 //! | `main.rs` | the entry point |
 //! | `lib.rs` | this map; from the command line to an exit |
-//! | `command.rs` | the other subcommands: `command/renew.rs`, `command/release.rs`, `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
+//! | `command.rs` | the other subcommands: `command/renew.rs` and `command/release.rs` with `command/acquired.rs`, `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
 //! | `command/fence.rs` | checks a token at the resource: `command/fence/state.rs` is its file, `command/fence/guard.rs` runs its command, `cli/fence.rs` has its options |
 //! | `run.rs` | the main job: `run/setup.rs` prepares it, `run/supervisor.rs` decides in terms of `run/events.rs` and `run/supervisor/stage.rs`, `run/event_loop.rs` acts, `run/account.rs` reports, `run/claims.rs` ties its claims to those around it; `run/acquire.rs` stops at the grant |
 //! | `report.rs` | output: `report/notice.rs` lists every line (with `report/incident.rs`, `report/eviction.rs`, `report/nesting.rs`, `report/phrases.rs`), `report/progress.rs` times those of a wait, `report/voice.rs` writes them, `report/terminal.rs` restores the terminal; `report/view.rs` shows a key, `report/who.rs` a holder; `report/outcome.rs` is `--report` |

@@ -136,6 +136,14 @@ pub fn restore_priority() {
 
 static PRIORITY_RAISED: AtomicBool = AtomicBool::new(false);
 
+/// Sets or removes an open file description lock on a whole file, without blocking. Returns whether that succeeded.
+pub fn set_file_lock(fd: RawFd, kind: i32) -> bool {
+    let Ok(l_type) = kind.try_into() else { return false };
+    let lock = libc::flock { l_type, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
+    // SAFETY: the call only reads `lock`, and fails if `fd` is not open.
+    unsafe { libc::fcntl(fd, libc::F_OFD_SETLK, &raw const lock) == 0 }
+}
+
 /// Exits at once, without flushing buffers or running destructors: for a forked child.
 pub fn exit_now(code: i32) -> ! {
     // SAFETY: the call only ends the process.

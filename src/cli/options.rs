@@ -203,7 +203,8 @@ pub struct RunArgs {
     /// Queue on this host first, so that only one of its waiters queues in the store
     ///
     /// Takes each key in the user's `local:` store before the configured one. Waiters on a host keep their order, and
-    /// hosts take turns. Has no effect if the configured store is local.
+    /// hosts take turns. If the host's first waiter is suspended, the others wait for its ttl.
+    /// Has no effect if the configured store is local.
     #[arg(long)]
     pub local_first: bool,
     /// Append the outcome as one line of JSON to a file, or write it to an open descriptor

@@ -56,6 +56,8 @@ pub struct RenewArgs {
 #[command(after_long_help = AFTER_RELEASE)]
 pub struct ReleaseArgs {
     /// The word that acquire printed; an empty word releases nothing
+    ///
+    /// Every acquired claim in the word is released. RLOCK_CLAIM also names those of a script's caller.
     #[arg(value_hint = ValueHint::Other)]
     pub claim: OsString,
 }
@@ -75,6 +77,7 @@ Examples:
 const AFTER_RENEW: &str = "\
 Exit codes:
   0    renewed
+  64   the claim belongs to a run
   69   the store is unreachable or failing
   79   the claim no longer holds the key
 

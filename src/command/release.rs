@@ -2,52 +2,23 @@
 
 use std::time::Duration;
 
+use super::acquired::Acquired;
 use super::client::Client;
-use crate::claim::{Answer, Ask, ClaimId, Condemnation, Entry, Limit, Op, Said};
+use crate::claim::{Answer, Ask, Condemnation, Entry, Limit, Op, Said};
 use crate::clock::{Boot, ms};
 use crate::exit::{Code, Exit};
-use crate::hold::gate::{Charter, Gate};
-use crate::key::Key;
+use crate::hold::gate::Gate;
 use crate::nest::{self, Nest};
-use crate::report::{Detached, Notice, Who};
+use crate::report::{Detached, Who};
 use crate::settings::Settings;
 use crate::store::Look;
 use crate::timing;
 
-/// One claim, and what this host knew of it before the release.
-struct Acquired<'a> {
-    id: ClaimId,
-    key: &'a Key,
-    /// `None` on another host, user or container.
-    gate: Option<Gate>,
-    /// `None` also if an earlier release closed the gate.
-    charter: Option<Charter>,
-}
-
 /// Releases in reverse order. Exits with the highest code of any claim: 79 if another got the key after it expired.
 pub fn release(settings: &Settings, claims: &Nest) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let mut acquired = Vec::new();
-    for &(id, ref key) in claims.0.iter().rev() {
-        let (gate, look) = (Gate::find(id), client.look(key)?);
-        let claim = Acquired { id, key, charter: gate.as_ref().and_then(Gate::charter), gate };
-        match (claim.entry(&look), &claim.charter) {
-            // `RLOCK_CLAIM` also names the claims of enclosing runs, which release them themselves.
-            (Some(held), _) if !Who::from_members(&held.record).acquired => {}
-            (_, Some(Charter { acquired: false, .. })) => {}
-            (None, Some(charter)) if charter.key != key.as_str() => {
-                return Ok(claim.say(&client, Detached::OtherKey, Code::Usage).exit());
-            }
-            (None, Some(Charter { store, .. })) if *store != client.store.name() => {
-                return Ok(claim.say(&client, Detached::OtherStore { store }, Code::Config).exit());
-            }
-            _ => acquired.push(claim),
-        }
-    }
-    if let (Some((_, key)), []) = (claims.0.last(), &acquired[..]) {
-        client.voice.say(&Notice::Claim(key.as_str(), Detached::OwnedByRun));
-        return Ok(Code::Usage.exit());
-    }
+    let mut acquired = Acquired::among(claims, &mut client)?;
+    acquired.reverse();
     let runs = nest::enclosing_runs();
     if let Some(claim) = acquired.iter().find(|claim| runs.iter().any(|run| Gate::is_used_by(claim.id, *run))) {
         return Ok(claim.say(&client, Detached::InsideAdopter, Code::Usage).exit());
@@ -71,15 +42,6 @@ fn outwait_adopters(client: &mut Client<'_>, claims: &[Acquired<'_>]) -> anyhow:
 }
 
 impl Acquired<'_> {
-    fn entry<'a>(&self, look: &'a Look) -> Option<&'a Entry> {
-        look.holders.iter().find(|holder| holder.id == self.id)
-    }
-
-    fn say(&self, client: &Client<'_>, what: Detached<'_>, code: Code) -> Code {
-        client.voice.say(&Notice::Claim(self.key.as_str(), what));
-        code
-    }
-
     fn release(&self, client: &mut Client<'_>) -> anyhow::Result<Code> {
         let look = client.look(self.key)?;
         let Some(held @ &Entry { id, ttl_ms, .. }) = self.entry(&look) else { return self.not_held(client, &look) };

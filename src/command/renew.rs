@@ -2,34 +2,34 @@
 
 use std::time::Duration;
 
+use super::acquired::Acquired;
 use super::client::Client;
 use crate::claim::{Op, Renew, Renewal, Said};
 use crate::clock::ms;
 use crate::exit::{Code, Exit};
 use crate::hold::gate::Gate;
 use crate::nest::Nest;
-use crate::report::{Detached, Notice};
+use crate::report::Detached;
 use crate::settings::Settings;
 
 /// Renews each claim for `ttl`, or for its own ttl. Restores nothing: exits 79 at the first that no longer holds.
 pub fn renew(settings: &Settings, claims: &Nest, ttl: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    for &(id, ref key) in &claims.0 {
+    for claim @ Acquired { id, key, .. } in Acquired::among(claims, &mut client)? {
         let look = client.look(key)?;
-        let renewal = look.holders.iter().find(|holder| holder.id == id).map(|held| {
+        let renewal = claim.entry(&look).map(|held| {
             let ttl_ms = ttl.map_or(held.ttl_ms, ms);
             Op::Renew(Renew { id, limit: held.limit, ttl_ms, process: false, number: None, record: String::new() })
         });
         let why = match renewal.map(|renewal| client.obey(key, &renewal)).transpose()? {
             Some(Said::Renew(Renewal::Renewed { .. })) => {
-                Gate::find(id).iter().for_each(Gate::touch);
+                claim.gate.iter().for_each(Gate::touch);
                 continue;
             }
             Some(Said::Renew(Renewal::Condemned)) => Detached::Condemned,
             _ => Detached::NotRenewed { store: &client.store.name() },
         };
-        client.voice.say(&Notice::Claim(key.as_str(), why));
-        return Ok(Code::Lost.exit());
+        return Ok(claim.say(&client, why, Code::Lost).exit());
     }
     Ok(Code::Ok.exit())
 }

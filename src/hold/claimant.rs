@@ -109,6 +109,8 @@ enum Phase {
 pub struct Claimant {
     terms: Terms,
     adoption: Option<Adoption>,
+    /// The enclosing claim, if the store did not know it.
+    missed: Option<ClaimId>,
     phase: Phase,
     /// See [`Order::ListHolders`].
     lists_holders: bool,
@@ -150,6 +152,7 @@ impl Claimant {
         Self {
             pace: Pace::new(Duration::from_millis(terms.ask.ttl_ms), began),
             adoption: None,
+            missed: None,
             lists_holders: false,
             terms,
             phase: Phase::Asking,
@@ -287,8 +290,11 @@ impl Claimant {
             },
             Phase::LookingAtLoss(loss) => {
                 let look = if let Ok(Heard::Look(look)) = reply { Some(Box::new(look)) } else { None };
-                self.news.push(News::Lost(*loss, look));
-                self.phase = Phase::Lost;
+                let loss = *loss;
+                if !(loss == Loss::Gone && look.as_ref().is_some_and(|look| self.awaits_restore(look, sent, now))) {
+                    self.news.push(News::Lost(loss, look));
+                    self.phase = Phase::Lost;
+                }
             }
             Phase::Releasing { .. } => self.released(sent, now, line, reply),
             Phase::Ahead | Phase::Lost | Phase::Over => {}

@@ -15,13 +15,12 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
-use nix::fcntl::{FcntlArg, fcntl};
 use nix::unistd::{Pid, geteuid};
 use serde::{Deserialize, Serialize};
 
 use crate::claim::{ClaimId, Limit};
 use crate::clock::Boot;
-use crate::{proc, timing};
+use crate::{proc, sys, timing};
 
 /// Where gates live. The first is in memory, so it never blocks, and it needs no home directory. Both are open to all
 /// users, but a gate is created before its random name is published, and only the user's own files count.
@@ -116,6 +115,11 @@ impl Gate {
         self.lock(libc::F_UNLCK);
     }
 
+    /// Whether no process is inside at this instant.
+    pub fn is_vacant(self) -> bool {
+        self.lock(libc::F_WRLCK)
+    }
+
     /// Closes all of `gates`, or none if one has an adopter: that adopter may yet nest a run on another of the keys.
     pub fn close_all(gates: &[&Self]) -> bool {
         let locked = gates.iter().take_while(|gate| gate.lock(libc::F_WRLCK)).count();
@@ -152,9 +156,7 @@ impl Gate {
 
     /// Sets the lock on the whole file without blocking; false if another lock is in the way.
     fn lock(&self, kind: i32) -> bool {
-        let Ok(l_type) = kind.try_into() else { return false };
-        let lock = libc::flock { l_type, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
-        fcntl(&self.file, FcntlArg::F_OFD_SETLK(&lock)).is_ok()
+        sys::set_file_lock(self.as_raw_fd(), kind)
     }
 }
 

@@ -38,7 +38,7 @@ impl Handle {
     pub(crate) fn start(party: Party, loads: Vec<Load>) -> io::Result<Self> {
         let ((news, inbox), notifier) = (channel(), Cancel::new()?);
         let (mut carriers, mut first) = (Vec::new(), loads.iter().map(|(.., members)| members.len()).sum());
-        // The first carrier asks at once, so it starts last: a failure here leaves nothing in any store.
+        // The first level starts last, so that a failure here comes before its ask.
         for (store, cancel, members) in loads.into_iter().rev() {
             first -= members.len();
             let outbox = Outbox { first, news: news.clone(), notifier: notifier.clone() };

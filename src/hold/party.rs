@@ -51,6 +51,8 @@ impl Grant {
 #[derive(Debug)]
 pub struct Party {
     members: Vec<Standing>,
+    /// The members in the order of taking.
+    sequence: Vec<usize>,
     /// This many members, from the first, are released only once all others are over.
     first_level: usize,
     /// Since when every member holds, if an overdue renewal delayed the start.
@@ -77,6 +79,7 @@ impl Party {
         members[0] = Standing::Asking;
         Self {
             members,
+            sequence: (0..count).collect(),
             first_level: 0,
             delayed_since: None,
             store_timeout,
@@ -96,6 +99,26 @@ impl Party {
         Self { first_level: count, ..self }
     }
 
+    /// Takes the members by `key`, and those of one key by level. Taking a whole level first would
+    /// deadlock with a run that holds `a` and then nests a `--local-first` run on `b`.
+    #[must_use]
+    pub fn sorted_by<K: Ord>(mut self, key: impl Fn(usize) -> K) -> Self {
+        self.sequence.sort_by_key(|at| key(*at));
+        self.members.swap(0, self.sequence[0]);
+        self
+    }
+
+    /// The member that asks without waiting for [`Order::Ask`].
+    pub fn first(&self) -> usize {
+        self.sequence[0]
+    }
+
+    /// Whether every member that held has had its release answered.
+    pub fn has_released_all(&self) -> bool {
+        !self.members.iter().any(|one| matches!(one, Standing::Held(_)))
+            && !matches!(self.release.1, Release::Unanswered(_))
+    }
+
     /// At the grant, each member's number.
     pub fn numbers(&self) -> Vec<u64> {
         self.grants().map(|grant| grant.number).collect()
@@ -106,7 +129,7 @@ impl Party {
         match (news, self.members[at]) {
             (News::Granted { number, sent, left, ttl }, _) => {
                 self.members[at] = Standing::Held(Grant { number, sent, left, ttl });
-                let next = self.members.iter().position(|one| *one == Standing::Ahead);
+                let next = self.sequence.iter().copied().find(|at| self.members[*at] == Standing::Ahead);
                 let Some(next) = next else { return self.start(at, now) };
                 self.members[next] = Standing::Asking;
                 vec![Wants::Order(next, Order::Ask)]

@@ -297,6 +297,12 @@ impl Serve {
         if self.is_orphaned && is_over && (left.is_empty() || self.slot.has_ended()) {
             sys::exit_now(Code::Ok.number().into());
         }
+        if left.is_empty() {
+            // A frozen rlock shares our locks on gates, and would make the owner of its claim wait for ever.
+            for fd in &self.spec.keep {
+                sys::set_file_lock(*fd, libc::F_UNLCK);
+            }
+        }
         // Report a slow process only if it survives two rounds: most are gone by then.
         let is_stuck = |left: &&Survivor| left.why == Why::NotPermitted || previous.unwrap_or_default().contains(left);
         let stuck = capped(left.iter().filter(is_stuck).cloned().collect());

@@ -10,7 +10,7 @@ use crate::store::Look;
 use crate::text::{instant, short};
 
 /// Why a lease was not renewed if no renewal failed.
-const STARVED: &str = "this process did not get to run";
+const STARVED: &str = "this process was stopped or starved of CPU";
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 
 /// Something that happened to a run. `error` is the store's last error, `keep` whether `--hold-at-least` was given, and
@@ -31,6 +31,8 @@ pub enum Incident<'a> {
     KeeperGone { is_spawned: bool },
     ThreadGone { is_held: bool },
     Outlived(&'a [i32]),
+    AdopterCannotKeep,
+    AdoptersStopped(i32),
     LeftToAdopter,
     Kept { until_ms: u64 },
     WasNotHeld { keep: bool },
@@ -44,7 +46,7 @@ impl Incident<'_> {
             Self::Delayed(delay) => format!("asking for it in {} (--jitter)", short(delay)),
             Self::Removed => format!("somebody removed this run from the queue (force-release); not run ({hint})"),
             Self::Obtained(waited) => format!("obtained after {}", short(waited)),
-            Self::NotRenewed(error) => format!("not renewed just now: {error}"),
+            Self::NotRenewed(error) => format!("a renewal failed: {error}"),
             Self::Restored => "the store had lost the lock, and it was taken again with its token".into(),
             Self::ClockJumped { store, ms } => clock_jumped(store, ms),
             Self::AtRisk { silent, left, error, on_lost } => {
@@ -75,6 +77,10 @@ impl Incident<'_> {
                  signal them: kill -9 {}",
                 pids.iter().take(MOST_NAMED).map(ToString::to_string).collect::<Vec<_>>().join(" ")
             ),
+            Self::AdopterCannotKeep => format!("{NOT_KEPT}: the claim is adopted; give that option to the outer run"),
+            Self::AdoptersStopped(number) => {
+                format!("{} stops the nested runs that outlived the command", signal::name(number))
+            }
             Self::LeftToAdopter => format!(
                 "not released: a run outside this command has adopted the claim; the lease expires after it ({hint})"
             ),
@@ -94,7 +100,7 @@ impl Incident<'_> {
 fn cause(loss: Loss, error: Option<&str>, look: &Look) -> String {
     match loss {
         Loss::Late => format!("not renewed in time ({})", error.unwrap_or(STARVED)),
-        Loss::Condemned => "force-release asks for it".into(),
+        Loss::Condemned => "force-release revoked it".into(),
         Loss::Gone if look.is_free() => "the store no longer knows this claim".into(),
         Loss::Gone => format!("the key is now {}", held_by(look)),
     }

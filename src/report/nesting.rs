@@ -3,6 +3,7 @@
 use super::Who;
 use super::phrases::{held_by, kind};
 use crate::claim::Limit;
+use crate::nest::Nest;
 use crate::store::Look;
 use crate::text::short_ms;
 
@@ -37,7 +38,7 @@ impl Deadlock {
                     .into()
             }
             Self::AcquiredAgain => {
-                "is already held by a claim in RLOCK_CLAIM, so the wait would never end; use that claim \
+                "is already held by a claim in RLOCK_CLAIM, so a wait might never end; use that claim \
                  (rlock run, rlock renew), or give --no-reenter to wait anyway"
                     .into()
             }
@@ -57,6 +58,7 @@ pub enum Detached<'a> {
     InsideAdopter,
     Waiting,
     AdoptedElsewhere { who: &'a Who, left_ms: u64 },
+    LeftHeld(&'a Nest),
     Expired,
     Overtaken(&'a Look),
 }
@@ -69,17 +71,18 @@ impl Detached<'_> {
             Self::NotRenewed { store } => {
                 format!("not renewed: the claim has expired or was released in {store}; stop the work ({hint})")
             }
-            Self::Condemned => format!("not renewed: force-release asks for it; stop the work and release ({hint})"),
-            Self::OtherStore { store } => format!("not released: it was acquired in {store}; give that store as --url"),
-            Self::OtherKey => "not released: the claim is for another key; pass the word as acquire printed it".into(),
+            Self::Condemned => format!("not renewed: force-release revoked it; stop the work and release ({hint})"),
+            Self::OtherStore { store } => format!("left alone: it was acquired in {store}; give that store as --url"),
+            Self::OtherKey => "left alone: the claim is for another key; pass the word as acquire printed it".into(),
             Self::OwnedByRun => {
-                "not released: the claim belongs to an `rlock run`, which releases it itself; or use force-release"
+                "left alone: the claim belongs to an `rlock run`, which renews and releases it; see force-release"
                     .into()
             }
             Self::InsideAdopter => {
                 "not released: the `rlock run` around this one has adopted the claim; release it after that run".into()
             }
-            Self::Waiting => "waiting for the runs that adopted the claim to end".into(),
+            Self::LeftHeld(word) => format!("not acquired, but some keys may still be held; run: rlock release {word}"),
+            Self::Waiting => "waiting for the runs that adopted this claim, or one released with it, to end".into(),
             Self::AdoptedElsewhere { who, left_ms } => format!(
                 "not released: a run has adopted the claim of {} and may still be running; release it on that host as \
                  that user, or let it expire in {}",
@@ -87,7 +90,7 @@ impl Detached<'_> {
                 short_ms(left_ms)
             ),
             Self::Expired => format!(
-                "the claim had expired or was force-released, but nobody is known to have taken the key; {LONGER}"
+                "the claim had expired or was force-released, but no exclusive lock was granted since; {LONGER}"
             ),
             Self::Overtaken(look) => {
                 let now = if look.is_free() {

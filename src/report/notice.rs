@@ -80,7 +80,7 @@ impl fmt::Display for Notice<'_> {
             Self::Panic { place, what } => format!("internal error at {place}: {what}; please report it"),
             Self::Warning(text) => text.into(),
             Self::Unconfigured(store) => format!(
-                "no store is configured: locking on this host alone, in {store}; name a server, or silence this with \
+                "no store is configured: locking on this host only, in {store}; name a server, or silence this with \
                  RLOCK_URL=local: or url = \"local:\" in {DEFAULT_PATH}"
             ),
             Self::NotAPattern(key) => {

@@ -188,6 +188,11 @@ impl<'a> Account<'a> {
         self.report_claims();
         self.granted = Some(Boot::now());
         self.progress.end();
+        if self.run.hold_at_least.is_some()
+            && let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted)
+        {
+            self.voice.say(&Notice::Run(&claim.key, Incident::AdopterCannotKeep));
+        }
         if self.progress.was_shown() {
             self.say(Incident::Obtained(Duration::from_millis(self.report.waited_ms)));
         }

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use serde::Serialize;
@@ -17,11 +18,14 @@ use crate::hold::handle::Handle;
 use crate::hold::lease::Loss;
 use crate::hold::words::Order;
 use crate::keeper::Environment;
-use crate::report::{self, ClaimView, Notice};
+use crate::report::{self, ClaimView, Detached, Notice};
 use crate::settings::{RunSettings, Settings};
 use crate::signal::{self, Signals};
 use crate::text::safe_json;
 use crate::timing;
+
+/// The time that each key adds to giving up: a round trip between continents. A key left held costs its whole ttl.
+const PER_KEY: Duration = Duration::from_millis(200);
 
 #[derive(Serialize)]
 struct AcquiredView<'a> {
@@ -41,9 +45,10 @@ struct AcquiredView<'a> {
     claims: &'a [ClaimView],
 }
 
-/// Waits for the keys as `run` does, and prints the claims in `format`. On any failure nothing stays held.
+/// Waits for the keys as `run` does, and prints the claims in `format`. On failure it releases what it has.
 pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow::Result<Exit> {
     let mut account = Account::new(settings, run);
+    account.claims.forget_released();
     let exit = obtain(&mut account, format);
     account.claims.clean_up();
     account.voice.finish(FLUSH_TIMEOUT);
@@ -60,7 +65,10 @@ fn obtain(account: &mut Account<'_>, format: Format) -> anyhow::Result<Exit> {
         return Ok(Code::Ok.exit());
     };
     if account.claims.close() {
-        carrier.give_up(Boot::now() + timing::LONGEST_TRY);
+        carrier.give_up(account.run.keys.iter().fold(Boot::now() + timing::LONGEST_TRY, |by, _| by + PER_KEY));
+    }
+    if !carrier.party.has_released_all() {
+        account.voice.say(&Notice::Claim(account.key(), Detached::LeftHeld(&account.claims.word())));
     }
     failure
 }

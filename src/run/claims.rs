@@ -1,4 +1,4 @@
-//! The claims of a run in the order of taking, and their ties to the claims held around it.
+//! The claims of a run, level by level, and their ties to the claims held around it.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -67,6 +67,11 @@ impl Claims {
     pub(super) fn enter(&self, key: &Key, store: &str) -> Option<Outer> {
         let enter = |id| Gate::find(id).and_then(|gate| Some(Outer { id, charter: gate.enter()?, gate }));
         self.nest.on(key).filter_map(enter).min_by_key(|outer| outer.charter.store != store)
+    }
+
+    /// Drops released claims from the inherited word, or a later `renew` of it would fail.
+    pub(super) fn forget_released(&mut self) {
+        self.nest.0.retain(|(id, _)| Gate::find(*id).is_none_or(|gate| gate.charter().is_some()));
     }
 
     fn visible(&self) -> impl Iterator<Item = &RunClaim> {

@@ -215,6 +215,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 return Some(Input::Survivors(self.account.report.left_running));
             }
             Do::SayLost(loss) => _ = self.account.lost(loss),
+            Do::SayAdoptersStopped(number) => {
+                let notice = Notice::Run(self.account.key(), Incident::AdoptersStopped(number));
+                self.account.conclude(self.account.report.outcome, &notice);
+            }
             Do::SayLeftToAdopter => self.account.say(Incident::LeftToAdopter),
             Do::SayAtRisk { since, ends } => self.account.at_risk(since, ends),
             Do::SayOverrun => self.account.overran(),

@@ -99,6 +99,8 @@ pub enum Do {
     SayOverrun,
     /// Say that some processes survived KILL, and that the key stays held until they end.
     SayOutlived,
+    /// Say that this signal ends the adopters, since the exit status, which is the command's, will not show it.
+    SayAdoptersStopped(i32),
     /// Say that the claim is left to an adopter outside the tree.
     SayLeftToAdopter,
     /// Say when the lease ends, then stop with the signal that stopped the command, which the shell will name.

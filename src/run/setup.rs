@@ -103,20 +103,22 @@ fn new_claim(key: &Key, store: &mut dyn Store, keep: &mut Vec<RawFd>) -> Result<
     Ok(RunClaim { key: key.clone(), id, gate: None, outer: None, number: None })
 }
 
-/// Starts a carrier for each store; the first asks for the first key.
+/// Starts a carrier for each store, and asks for the first key.
 pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>) -> anyhow::Result<Handle> {
     account.begin(random_delay(account.run.jitter)?);
     let (count, first_level) = (account.claims.all.len(), account.claims.first_level);
+    let party = Party::of(count, account.settings.store.timeout).with_first_level(first_level);
+    let party = party.sorted_by(|at| &account.claims.all[at].key);
+    let first = party.first();
     let ranges = [0..first_level, first_level..count].into_iter().filter(|range| !range.is_empty());
     let loads = levels.into_iter().zip(ranges).map(|((store, cancel), range)| {
-        let members = range.map(|at| member(account, at, store.name())).collect();
+        let members = range.map(|at| member(account, at, at == first, store.name())).collect();
         (store, cancel, members)
     });
-    let party = Party::of(count, account.settings.store.timeout).with_first_level(first_level);
     Handle::start(party, loads.collect()).context(Code::Os.error("cannot start a thread (see ulimit -u and -v)"))
 }
 
-fn member(account: &Account<'_>, at: usize, store: String) -> (Key, Claimant) {
+fn member(account: &Account<'_>, at: usize, is_first: bool, store: String) -> (Key, Claimant) {
     let (run, claim) = (account.run, &account.claims.all[at]);
     let (wait, record) = (run.wait != Some(Duration::ZERO), account.report.who.to_members());
     let ask = Ask { id: claim.id, limit: run.limit, ttl_ms: ms(run.ttl), process: run.command.is_some(), wait, record };
@@ -129,7 +131,7 @@ fn member(account: &Account<'_>, at: usize, store: String) -> (Key, Claimant) {
         is_enough: ask.process && charter.limit.stricter(run.limit) == charter.limit,
     });
     let terms = Terms { ask, wait: run.wait, store_timeout: account.settings.store.timeout, store };
-    let claimant = if at == 0 { Claimant::new } else { Claimant::ahead };
+    let claimant = if is_first { Claimant::new } else { Claimant::ahead };
     (claim.key.clone(), claimant(terms, account.began).adopting(adoption))
 }
 

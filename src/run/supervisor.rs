@@ -292,7 +292,10 @@ impl Supervisor {
                 self.exit = Exit::Signal(number);
                 self.release();
             }
-            Stage::Lingering { .. } if signal::is_stop(number) => self.stop_later(number, None),
+            Stage::Lingering { .. } if signal::is_stop(number) && self.stopping.is_none() => {
+                self.todo.push(Do::SayAdoptersStopped(number));
+                self.stop_later(number, None);
+            }
             Stage::Starting | Stage::Running => {
                 let is_starting = self.stage == Stage::Starting;
                 if signal::is_stop(number) {

@@ -76,7 +76,7 @@ impl File {
         let path = chosen.unwrap_or(Path::new(DEFAULT_PATH));
         let error = match read(path) {
             Ok(text) if chosen.is_none() && text.is_empty() => {
-                let advice = "rewrite it, with url = \"local:\" to lock on this host alone";
+                let advice = "rewrite it, with url = \"local:\" to lock on this host only";
                 return Err(
                     Code::Config.error(format!("{DEFAULT_PATH} is empty, perhaps because the disk was full; {advice}"))
                 );

@@ -59,7 +59,12 @@ fn an_adopter_neither_drops_the_claim_nor_changes_its_ttl_or_owner() {
     let _owner = outer.run("job", &["--ttl", "1m"]).start();
     let (claim, before) = (outer.inside().claim, stage.held("job"));
     for options in [["--ttl", "2s"], ["--ttl", "1h"], ["--hold-at-least", "1s"], ["--label", "mine"], ["-k", "more"]] {
-        around(&stage, &options, "exit 3").env("RLOCK_CLAIM", &claim).done().is(3, "");
+        let done = around(&stage, &options, "exit 3").env("RLOCK_CLAIM", &claim).done();
+        if options.concat().contains("--hold-at-least") {
+            done.says(3, &["not kept"]);
+        } else {
+            done.is(3, "");
+        }
         let after = stage.held("job");
         assert_eq!((after.id, after.ttl_ms, &after.record), (before.id, 60_000, &before.record), "{options:?}");
         assert!(after.until_ms >= before.until_ms && outer.is_running() && stage.keys() == ["job"], "{options:?}");
@@ -347,4 +352,28 @@ fn the_command_does_not_inherit_the_gate_and_none_is_left_behind() {
     let line = "$R run -k job -c 'ls -l /proc/$$/fd | grep /dev/shm; ls /dev/shm/rlock-*-${RLOCK_CLAIM%@*}'";
     let gate = around(&stage, &[], line).done().code(0).stdout;
     assert!(gate.lines().count() == 1 && !std::fs::exists(gate.trim_end()).unwrap(), "{gate}");
+}
+
+#[test]
+fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
+    let stage = Stage::new();
+    let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
+    let owner = outer.run("job", &["--ttl", "3s"]).start();
+    let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
+    inner.inside();
+    let _next = queue_stranger(&stage);
+    adopter.signal(Signal::SIGSTOP);
+    outer.exit(4);
+    promptly("the key passes", || stranger.has_started());
+    owner.done().code(4);
+    adopter.signal(Signal::SIGCONT);
+    adopter.done().code(79);
+}
+
+#[test]
+fn nothing_inside_a_run_can_prolong_its_lease() {
+    let stage = Stage::new();
+    around(&stage, &[], "$R renew --ttl 24h $RLOCK_CLAIM").done().says(64, &["belongs to an `rlock run`"]);
+    around(&stage, &[], "$R run -k job --hold-at-least 1h true").done().says(0, &["not kept", "outer run"]);
+    assert!(!stage.is_held("job"));
 }

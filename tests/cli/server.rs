@@ -338,7 +338,7 @@ fn a_failed_renewal_is_reported_once_per_reason() {
     let run = stage.holder("job", &["-v", "--ttl", "9s", "--", "sleep", "100"]);
     stage.server_mut().stop();
     let said = run.done().code(79).stderr;
-    let failed: Vec<_> = said.lines().filter(|line| line.contains("not renewed just now")).collect();
+    let failed: Vec<_> = said.lines().filter(|line| line.contains("a renewal failed")).collect();
     assert!(failed.iter().any(|line| line.contains("refused")), "{said}");
     assert!(failed.windows(2).all(|pair| pair[0] != pair[1]), "{said}");
 }

@@ -269,3 +269,19 @@ fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
     until("the key passes", || stranger.has_started());
     force.done().code(0);
 }
+
+#[test]
+fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
+    let stage = Stage::new();
+    let claim = acquire(&stage, &["--ttl=1h"]);
+    stage.run("job", &["true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
+    stage.rlock(["force-release", "--yes", "-w10", "job"]).done().code(0);
+    assert!(!stage.is_held("job"));
+}
+
+#[test]
+fn a_released_claim_is_not_carried_into_the_next_acquire() {
+    let take = r#"eval "$($R acquire -k job --format sh)""#;
+    let line = format!("{take}; $R release $RLOCK_CLAIM; {take}; $R renew $RLOCK_CLAIM && $R release $RLOCK_CLAIM");
+    Stage::new().through("sh", &["-c", &line]).done().is(0, "");
+}

@@ -69,3 +69,38 @@ fn an_adopter_does_not_restore_a_claim_that_the_server_lost() {
     adopter.done().code(79);
     assert!(!stage.is_held("job"));
 }
+
+#[test]
+fn an_adopter_waits_for_its_owner_to_restore_the_claim() {
+    let stage = Stage::new();
+    let [outer, inner] = ["outer", "inner"].map(|name| Job::new(&stage, name));
+    let owner = outer.run("job", &["--ttl=9s"]).start();
+    let adopter = inner.run("job", &["-v"]).env("RLOCK_CLAIM", outer.inside().claim).start();
+    inner.inside();
+    owner.signal(Signal::SIGSTOP);
+    stage.redis::<()>(&["FLUSHALL"]);
+    let before = stage.server().calls("evalsha");
+    kit::promptly("the adopter has tried again", || stage.server().calls("evalsha") >= before + 3);
+    assert!(!stage.is_held("job"), "an adopter restores nothing");
+    owner.signal(Signal::SIGCONT);
+    stage.held("job");
+    inner.exit(5);
+    outer.exit(6);
+    adopter.done().says(5, &["its owner has not restored it"]);
+    owner.done().code(6);
+}
+
+#[test]
+fn an_acquire_that_cannot_release_its_first_key_says_how() {
+    let stage = Stage::new();
+    let _holder = stage.holder_until_go(&[]);
+    let proxy = kit::Proxy::before(stage.server().port());
+    let waiting = stage.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h", "--url", &proxy.url()]).start();
+    stage.waiting("job", 1);
+    proxy.set(kit::Way::Lost, kit::Way::Lost);
+    waiting.signal(Signal::SIGTERM);
+    let said = waiting.done().stderr;
+    assert!(stage.is_held("a"));
+    stage.rlock(["release", said.split_once("run: rlock release ").unwrap().1.trim()]).done();
+    assert_eq!(stage.keys(), ["job"]);
+}

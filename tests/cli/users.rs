@@ -35,7 +35,7 @@ pub(super) fn in_sandbox(script: &str) -> Option<(i32, String, String)> {
     Some((output.status.code().unwrap(), text(&output.stdout), text(&output.stderr)))
 }
 
-const NOTICE: &str = "rlock: no store is configured: locking on this host alone, in local:";
+const NOTICE: &str = "rlock: no store is configured: locking on this host only, in local:";
 
 #[test]
 fn with_nothing_configured_it_locks_in_the_users_own_directory_and_says_so() {

@@ -313,7 +313,12 @@ impl World {
                 self.checker.counts.late += u64::from(loss == Loss::Late);
                 self.expect_death(owner);
             }
-            Do::StopSelf(_) | Do::SayOverrun | Do::SayAtRisk { .. } | Do::SayOutlived | Do::SayLeftToAdopter => {}
+            Do::StopSelf(_)
+            | Do::SayOverrun
+            | Do::SayAtRisk { .. }
+            | Do::SayOutlived
+            | Do::SayAdoptersStopped(_)
+            | Do::SayLeftToAdopter => {}
             Do::Release { keep_until } => {
                 self.owners[owner].keeper.is_gone = true;
                 let deadline = self.owners[owner].run.lease().map_or(now, Lease::deadline);

@@ -52,6 +52,8 @@ enum Bug {
     TokenOfFirst,
     /// Both levels are released at once.
     LevelsTogether,
+    /// All local keys are taken before the first key on the server.
+    LevelByLevel,
     /// An adopter counts on a lease of its own ttl.
     OwnTtl,
     /// An owner releases while its adopters run.
@@ -196,9 +198,16 @@ impl World {
 
     fn add(&mut self, outer: Option<usize>) {
         let (now, keys) = (at(self.now_ms), self.keys(outer));
-        let first_level = if outer.is_none() && self.random.one_in(3) { keys.len() } else { 0 };
-        let host = self.random.index(HOSTS);
-        let local = keys[..first_level].iter().map(|key| KEYS * (1 + host) + key);
+        let (is_local_first, host) = (self.random.one_in(3), self.random.index(HOSTS));
+        let is_queued =
+            |key: &&usize| is_local_first && outer.is_none_or(|outer| self.sets[outer].claim(**key).is_none());
+        let mut stores: Vec<_> = keys.iter().filter(is_queued).map(|key| KEYS * (1 + host) + key).collect();
+        let first_level = stores.len();
+        stores.extend(keys);
+        let released_last = if self.bug == Some(Bug::LevelsTogether) { 0 } else { first_level };
+        let is_sorted = !matches!(self.bug, Some(Bug::Unsorted | Bug::LevelByLevel));
+        let party = Party::of(stores.len(), STORE_TIMEOUT).with_first_level(released_last);
+        let party = party.sorted_by(|at| is_sorted.then_some(stores[at] % KEYS));
         let limit = outer.map_or(self.random.pick(self.limits), |outer| self.sets[outer].limit);
         let ttl = Duration::from_secs(self.random.pick(if outer.is_some() { &[2, 5, 30] } else { &[3, 5, 5] }));
         let wait = self.random.pick(&[None, None, Some(Duration::from_secs(2)), Some(Duration::ZERO)]);
@@ -208,13 +217,12 @@ impl World {
             let (record, queues) = (String::new(), wait != Some(Duration::ZERO));
             let ask = Ask { id, limit, ttl_ms: ms(ttl), process: true, wait: queues, record };
             let terms = Terms { ask, wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
-            let begin = if place == 0 { Claimant::new } else { Claimant::ahead };
+            let begin = if place == party.first() { Claimant::new } else { Claimant::ahead };
             (store, begin(terms, now).adopting(outer.and_then(|outer| self.sets[outer].adoption(store))))
         };
-        let members: Vec<_> = local.chain(keys.iter().copied()).enumerate().map(member).collect();
-        let released_last = if self.bug == Some(Bug::LevelsTogether) { 0 } else { first_level };
+        let members: Vec<_> = stores.into_iter().enumerate().map(member).collect();
         self.sets.push(Set {
-            party: Party::of(members.len(), STORE_TIMEOUT).with_first_level(released_last),
+            party,
             first_level,
             limit,
             ttl,
@@ -409,7 +417,8 @@ impl World {
         let is_there = |member: &(usize, Claimant)| {
             self.holds(member) || self.states[member.0].queue.iter().any(|waiter| waiter.id == member.1.id())
         };
-        if !self.has_faults && !local.iter().all(|member| self.holds(member)) && remote.iter().any(is_there) {
+        let lacks_local = |key| local.iter().any(|member| member.0 % KEYS == key && !self.holds(member));
+        if !self.has_faults && remote.iter().any(|member| is_there(member) && lacks_local(member.0)) {
             return Err(format!("{one} is at the server without its local level"));
         }
         Ok(())
@@ -452,6 +461,7 @@ fn every_bug_of_a_party_is_caught() {
         (Bug::LossUnheard, "outlives a lost member"),
         (Bug::StaleStart, "starts with"),
         (Bug::Unsorted, "does not end"),
+        (Bug::LevelByLevel, "does not end"),
         (Bug::LimitOfFirstOnly, "exceeds a limit"),
         (Bug::TokenOfFirst, "has token"),
         (Bug::LevelsTogether, "without its local level"),

@@ -7,7 +7,8 @@ use crate::claim::{Condemnation, Entry, Op, Said};
 use crate::clock::Boot;
 use crate::command::client::Client;
 use crate::exit::Code;
-use crate::report::{Eviction, HolderView};
+use crate::hold::gate::Gate;
+use crate::report::{Eviction, HolderView, Who};
 use crate::store::Look;
 use crate::timing;
 
@@ -58,6 +59,13 @@ fn wait(client: &mut Client<'_>, case: &Case<'_>, targets: &[Entry], told: &mut 
         let Some(first) = remaining.clone().next() else { return Ok(Some(look)) };
         if end.left().is_zero() {
             return Ok(None);
+        }
+        // The store cannot tell when the adopters of an acquired claim have ended, but a gate on this host can.
+        // No new adopter can start: its renewal would find the claim condemned.
+        for &Entry { id, ttl_ms, .. } in remaining.clone().filter(|held| Who::from_members(&held.record).acquired) {
+            if Gate::find(id).is_some_and(Gate::is_vacant) && look.condemned.contains(&id) {
+                client.obey(case.key, &Op::Drop { id, ttl_ms })?;
+            }
         }
         // Judge missed renewals by the first look: a condemned holder stops renewing anyway.
         let was_late = case.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());

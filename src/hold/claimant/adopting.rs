@@ -1,10 +1,10 @@
 //! The adoption of an enclosing claim: one renewal without a number, so that it restores nothing, decides.
 
-use super::Claimant;
+use super::{Claimant, Phase};
 use crate::claim::{ClaimId, Renewal};
 use crate::clock::Boot;
 use crate::hold::words::{End, News};
-use crate::store::Line;
+use crate::store::{Line, Look};
 
 /// An enclosing claim whose gate the run has entered.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +28,20 @@ impl Claimant {
         Self { adoption, ..self }
     }
 
+    /// Only an owner can restore a claim after the store has lost its data. While the key is untouched, its adopter treats
+    /// `gone` as a failed renewal; the deadline still applies.
+    pub(super) fn awaits_restore(&mut self, look: &Look, sent: Boot, now: Boot) -> bool {
+        let Some(Adoption { id, number, has_owner: true, .. }) = self.adoption else { return false };
+        let awaits =
+            look.is_unknown() && look.number == 0 || look.holders.iter().any(|held| held.id == id && held.process);
+        if awaits {
+            self.phase = Phase::Holding { number };
+            self.pace.failed(sent, now, self.limit);
+            self.news.push(News::NotRenewed("the store has lost the claim, and its owner has not restored it".into()));
+        }
+        awaits
+    }
+
     /// Takes the reply to the first renewal.
     pub(super) fn adopted(&mut self, times: (Boot, Boot), line: &Line, renewal: Renewal) {
         match (self.adoption, renewal) {
@@ -36,6 +50,7 @@ impl Claimant {
                 self.granted(times, line, number, left_ms);
             }
             _ => {
+                self.missed = (renewal == Renewal::Gone).then(|| self.id());
                 (self.adoption, self.answered, self.has_asked, self.may_be_queued) = (None, times.1, false, false);
                 self.news.push(News::NotAdopted);
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::{Claimant, Heard, Phase, Then};
 use crate::claim::{Answer, Entry};
 use crate::clock::Boot;
+use crate::hold::lease::Loss;
 use crate::hold::pace::Pace;
 use crate::hold::words::{End, News};
 use crate::store::{Line, Look, Reply, StoreError};
@@ -109,6 +110,10 @@ impl Claimant {
 
     /// Records the holders. The reply to an ask does not describe a foreign holder; that takes a look.
     pub(super) fn note_holders(&mut self, now: Boot, line: &Line, count: usize, holders: Vec<Entry>, then: Then) {
+        // The owner has restored the claim that could not be adopted, and is waiting for this run.
+        if holders.iter().any(|held| held.process && Some(held.id) == self.missed) {
+            return self.leave(End::Lost(Loss::Gone, None), now);
+        }
         if !holders.is_empty() && (count <= holders.len() || !mem::take(&mut self.lists_holders)) {
             let more = count.saturating_sub(holders.len());
             (self.held, self.looked) = (Look { holders, more, ..Look::default() }, None);

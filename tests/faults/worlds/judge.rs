@@ -257,7 +257,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// A lease is lost only to a FLUSHALL, or to an outage longer than DESIGN section 5 tolerates.
+    /// A lease is lost only to a FLUSHALL, or to an outage longer than `timing.rs` tolerates.
     fn loss_has_a_cause(&mut self, run: &EndedRun) {
         self.figures.lost += 1;
         let (number, ttl, why) = (run.number, run.plan.ttl, &run.report["why"]);

@@ -365,7 +365,7 @@ impl Run {
         descendants(keeper(self.running.pid())?).into_iter().find(|pid| keeper(*pid).is_some())
     }
 
-    /// Whether DESIGN section 9 still promises exclusion after this signal: rlock or its keeper must get to run.
+    /// Whether rlock still promises exclusion after this signal: rlock or its keeper must get to run.
     /// Otherwise only the first process dies, and only a lease on a server is sure to outlast it.
     fn may_signal(&self, target: Target, how: Sig, is_remote: bool) -> bool {
         let was_stopped = self.signals.iter().any(|(target, how)| *how == Sig::Stop && *target != Target::Keeper);
