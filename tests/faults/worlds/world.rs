@@ -177,6 +177,9 @@ pub(crate) fn play(plan: Plan) -> Recording {
         world.faults.extend(busy.join().unwrap());
         samples.join().unwrap()
     });
+    // The scheduler may wake a sleeper on time while it starves those that work; then a look succeeds past its limit.
+    let starved = samples.iter().filter(|sample| sample.to.since(sample.from) > LOOK_LIMIT + PAUSED);
+    world.faults.extend(starved.map(|&Sample { from, to, .. }| Applied { what: What::Busy, run: None, from, to }));
     let history = std::fs::read_to_string(world.dir.path().join(HISTORY)).unwrap_or_default();
     let World { plan, over, faults, left_out, wrong, dir, .. } = world;
     Recording { plan, runs: over, faults, samples, history, wrong, left_out, dir }
