@@ -160,8 +160,8 @@ fn lock(at: &Location, mut fd: OwnedFd, identity: FileId, access: Access, by: Bo
             return Err(at.unavailable(format!("{why} (fuser -v {}/*)", at.quoted(KEYS))));
         }
         let written = Record::written_at(&fd);
-        if written == last_write {
-            resume::holders_of(identity);
+        if written == last_write && resume::take_turn(&fd, written.into_iter().flatten().max()) {
+            resume::holders_of(identity, || Record::written_at(&fd) == written && !done.is_fired());
         }
         (last_write, interval) = (written, timing::backoff(interval, LONGEST_CHECK));
     }
