@@ -287,8 +287,10 @@ impl<'a> Judge<'a> {
 
     /// Except with `--hold-at-least`, after a lost lease, or if a fault may have lost or delayed the drop.
     fn claim_ends_with_the_run(&mut self, run: &EndedRun, claim: &str) {
-        // A waiter that has to reconnect cannot send its drop until the login is answered.
-        let was_queued = self.past.samples.iter().any(|sample| sample.to < run.to && sample.queues(claim));
+        // A waiter that has to reconnect cannot send its drop until the login is answered. A run that timed out on
+        // the reply to its grant is such a waiter too.
+        let waits = |sample: &Sample| sample.queues(claim) || (run.report["code"] == 69 && sample.has(claim));
+        let was_queued = self.past.samples.iter().any(|sample| sample.to < run.to && waits(sample));
         let could_not_leave = was_queued && !self.faults(run, run.to.before(LEAVING), run.to).is_empty();
         if run.plan.hold_at_least.is_some() || run.report["outcome"] == "lost" || could_not_leave {
             return;
