@@ -48,7 +48,6 @@ struct AcquiredView<'a> {
 /// Waits for the keys as `run` does, and prints the claims in `format`. On failure it releases what it has.
 pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow::Result<Exit> {
     let mut account = Account::new(settings, run);
-    account.claims.forget_released();
     let exit = obtain(&mut account, format);
     account.claims.clean_up();
     account.voice.finish(FLUSH_TIMEOUT);

@@ -69,11 +69,6 @@ impl Claims {
         self.nest.on(key).filter_map(enter).min_by_key(|outer| outer.charter.store != store)
     }
 
-    /// Drops released claims from the inherited word, or a later `renew` of it would fail.
-    pub(super) fn forget_released(&mut self) {
-        self.nest.0.retain(|(id, _)| Gate::find(*id).is_none_or(|gate| gate.charter().is_some()));
-    }
-
     fn visible(&self) -> impl Iterator<Item = &RunClaim> {
         self.all[self.first_level..].iter()
     }
