@@ -81,7 +81,8 @@ impl Limit {
         Self(self.0.into_iter().chain(other.0).min())
     }
 
-    pub(super) fn allows(self, holders: usize) -> bool {
+    /// Whether this many may hold at once.
+    pub fn allows(self, holders: usize) -> bool {
         self.0.is_none_or(|most| holders <= most.get() as usize)
     }
 }

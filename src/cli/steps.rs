@@ -67,6 +67,7 @@ Exit codes:
   0    the lock is held, and the claim was printed
   64   usage, or a claim in RLOCK_CLAIM holds the key already
   69   the store is unreachable or failing
+  71   the claim could not be printed, and was released
   75   busy: not obtained at once or within --wait (-E changes it)
   79   one key was lost during the wait for another
 
@@ -79,6 +80,7 @@ Exit codes:
   0    renewed
   64   the claim belongs to a run
   69   the store is unreachable or failing
+  78   the claim was acquired in another store
   79   the claim no longer holds the key
 
 Examples:
@@ -90,6 +92,7 @@ Exit codes:
   64   the claim belongs to a run, or a run around this command has adopted it
   69   the store is unreachable or failing
   75   not released: a run on another host has adopted the claim
+  78   the claim was acquired in another store
   79   the lease had expired, and someone else got the key
 
 Examples:

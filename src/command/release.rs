@@ -41,6 +41,12 @@ fn outwait_adopters(client: &mut Client<'_>, claims: &[Acquired<'_>]) -> anyhow:
     Ok(())
 }
 
+/// Whether a claim with `limit` could hold beside the present holders.
+fn has_room(look: &Look, limit: Limit) -> bool {
+    let strictest = look.holders.iter().map(|holder| holder.limit).fold(limit, Limit::stricter);
+    look.foreign.is_none() && strictest.allows(look.holders.len() + 1)
+}
+
 impl Acquired<'_> {
     fn release(&self, client: &mut Client<'_>) -> anyhow::Result<Code> {
         let look = client.look(self.key)?;
@@ -62,7 +68,7 @@ impl Acquired<'_> {
     /// Tells a claim that was released before from one that expired, and finds out whether anyone got the key since.
     fn not_held(&self, client: &mut Client<'_>, look: &Look) -> anyhow::Result<Code> {
         let was_overtaken = match (&self.gate, &self.charter) {
-            (_, Some(charter)) => look.number > charter.number || charter.limit != Limit::SHARED && !look.is_free(),
+            (_, Some(charter)) => look.number > charter.number || !has_room(look, charter.limit),
             (None, None) if !look.is_free() && !self.has_tombstone(client)? => true,
             (_, None) => return Ok(Code::Ok),
         };

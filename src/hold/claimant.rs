@@ -222,9 +222,9 @@ impl Claimant {
             Phase::Holding { number } => {
                 let number = *number;
                 if now < self.pace.due() {
-                    // A wake-up reaches only one of a claim's processes. If the connection is down it reaches none, and
-                    // a restarted server may have forgotten the claim.
-                    if self.adoption.is_some() || !line.is_up {
+                    // A wake-up reaches only one of a claim's processes, and a claim without a process gets none. If
+                    // the connection is down it may be lost, and a restarted server may have forgotten the claim.
+                    if self.adoption.is_some() || !self.terms.ask.process || !line.is_up {
                         self.pace.listener_lost(now);
                     }
                     if self.adoption.is_some_and(|adoption| adoption.has_owner) {
@@ -333,6 +333,7 @@ impl Claimant {
         };
         self.not_before = now;
         match (&self.phase, order) {
+            (_, Order::Renew) => self.pace.hurry(now),
             (_, Order::ListHolders) => (self.lists_holders, self.listen) = (true, None),
             (Phase::Ahead, Order::Ask) => (self.phase, self.answered) = (Phase::Asking, now),
             (Phase::Asking | Phase::LookingAtHolders { .. }, Order::Leave) => self.end(End::GivenUp),

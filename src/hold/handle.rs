@@ -53,9 +53,9 @@ impl Handle {
         self.carry_out(wants);
     }
 
-    /// Gives an order to one member.
-    pub(crate) fn order_member(&mut self, member: usize, order: Order) {
-        self.carry_out(vec![Wants::Order(member, order)]);
+    /// Gives an order to some members.
+    pub(crate) fn order_members(&mut self, members: impl IntoIterator<Item = usize>, order: Order) {
+        self.carry_out(members.into_iter().map(|member| Wants::Order(member, order)).collect());
     }
 
     /// Orders every member to leave the queue or release, and waits for that until `by`.

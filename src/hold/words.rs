@@ -24,6 +24,8 @@ pub enum Order {
     Ask,
     /// Report every holder once: the reply to an ask may list only the first few.
     ListHolders,
+    /// Renew now.
+    Renew,
 }
 
 impl Order {

@@ -127,7 +127,7 @@ impl<'a> Account<'a> {
             News::Waiting { held, .. } if self.is_deadlocked(&held) => return Some(Input::SelfDeadlock),
             News::Waiting { position, held } => {
                 if held.more > 0 && self.listed.replace(self.subject) != Some(self.subject) && self.claims.is_nested() {
-                    carrier.order_member(self.subject, Order::ListHolders);
+                    carrier.order_members([self.subject], Order::ListHolders);
                 }
                 self.progress.queued(self.key(), self.began, position, held);
             }

@@ -74,7 +74,7 @@ fn obtain(account: &mut Account<'_>, format: Format) -> anyhow::Result<Exit> {
 
 /// Returns `None` once every key is held, or else the exit.
 fn wait(account: &mut Account<'_>, carrier: &mut Handle, signals: &Signals) -> anyhow::Result<Option<Exit>> {
-    let timer = setup::timer()?;
+    let (timer, count) = (setup::timer()?, account.claims.all.len());
     loop {
         sleep(&timer, account.progress.next_at(&account.voice), &[Some(signals.as_fd()), carrier.fd()])
             .context(Code::Os.error("cannot wait for events"))?;
@@ -91,6 +91,12 @@ fn wait(account: &mut Account<'_>, carrier: &mut Handle, signals: &Signals) -> a
         carrier.clear();
         while let Some(input) = account.next_input(carrier, None) {
             return Ok(match input {
+                // No renewal follows that would reveal an earlier key's removal, so confirm them all now.
+                Input::Granted { .. } if count > 1 => {
+                    carrier.order_members(0..count, Order::Renew);
+                    continue;
+                }
+                Input::Renewed { sent, .. } if count > 1 && Some(sent) < account.granted => continue,
                 // This process was stopped after the reply: wait for the renewal, which is due.
                 Input::Granted { sent, .. } | Input::Renewed { sent, .. }
                     if Boot::now().since(sent) >= timing::renew_every(account.run.ttl) =>

@@ -112,6 +112,11 @@ impl Claims {
         !self.nest.0.is_empty() || !self.enclosing_runs.get_or_init(nest::enclosing_runs).is_empty()
     }
 
+    /// Whether `key` may be held around this run by a claim that it cannot adopt.
+    pub(super) fn may_deadlock(&self, key: &Key) -> bool {
+        self.nest.on(key).any(|id| !self.in_reach.contains_key(&id)) || self.nest.0.is_empty() && self.is_nested()
+    }
+
     /// Why a wait behind `holder` could never end. `here` is this run.
     pub(super) fn deadlock(&self, key: &Key, holder: &Entry, here: &Who) -> Option<Deadlock> {
         let who = Who::from_members(&holder.record);

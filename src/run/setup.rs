@@ -70,11 +70,12 @@ pub(super) fn enrol(
         keep.extend(outer.as_ref().and_then(|outer| store.join(outer.id)).map(|fd| fd.as_raw_fd()));
         claims.all.push(RunClaim { gate: Gate::create(claim.id), outer, ..claim });
     }
-    // An adopter skips the host's queue, which may be waiting for the very claim that it adopts.
+    // An adopter skips the host's queue, which may be waiting for the very claim that it adopts. So does a run
+    // that might have to be refused, which only the holders on the server can tell.
     let queued: Vec<Key> = claims
         .all
         .iter()
-        .filter(|claim| run.local_first && claim.outer.is_none())
+        .filter(|claim| run.local_first && claim.outer.is_none() && !claims.may_deadlock(&claim.key))
         .map(|claim| claim.key.clone())
         .collect();
     if !queued.is_empty()

@@ -152,7 +152,7 @@ fn limit(args: &LockArgs) -> Result<Limit, Error> {
     match &args.permits {
         Some(text) => Setting::typed("--permits", text)
             .parse(parse, "is not a number of holders; give 1 or more, or --shared for any number"),
-        None if args.shared && !args.exclusive => Ok(Limit::SHARED),
+        None if args.shared => Ok(Limit::SHARED),
         None => Ok(Limit::EXCLUSIVE),
     }
 }

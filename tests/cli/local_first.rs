@@ -130,3 +130,18 @@ fn it_has_no_effect_if_the_store_is_local() {
     let _holder = host.holder_until_go(&[]);
     host.hosting(stage.run("job", &["-n", "--local-first", "true"])).done().is(0, "");
 }
+
+#[test]
+fn a_waiter_on_the_host_deadlocks_no_nested_run() {
+    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    stage.fifo("go");
+    let line =
+        "read x < go; $R run -n --local-first -k later echo in; RLOCK_CLAIM= $R run -n --local-first -k job true";
+    let outer = host.hosting(stage.run("job", &["-c", line]).env("R", crate::RLOCK)).start();
+    stage.held("job");
+    let waiter = start(&stage, &host, &["-klater", "true"]);
+    stage.waiting("job", 1);
+    stage.go();
+    assert_eq!(outer.done().code(64).stdout, "in\n");
+    waiter.done().is(0, "");
+}

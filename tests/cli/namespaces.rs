@@ -75,7 +75,7 @@ fn time_namespaces_share_locks_and_agree_on_leases() {
         );
         let Some((out, err)) = run(TWO_CLOCKS, &script) else { return };
         let lines: Vec<_> = out.lines().collect();
-        let [first, second, waited, third, left, _, _, held, ..] = lines[..] else { panic!("{out}{err}") };
+        let [first, second, waited, third, left, _, _, _, held, ..] = lines[..] else { panic!("{out}{err}") };
         assert_eq!((first, second, waited, third), ("75", "75", "waited", "75"), "{out}{err}");
         assert!(left.starts_with("59m") || left == "1h", "{left}: {out}");
         assert!(held.contains("held"), "{out}");
@@ -83,16 +83,18 @@ fn time_namespaces_share_locks_and_agree_on_leases() {
 }
 
 /// If rlock and its keeper are killed together, a process that changed user survives with its children, unless rlock is
-/// PID 1 of a namespace: then the kernel kills them.
+/// PID 1 of a namespace: then the kernel kills them. The killer outranks both on one processor, so neither can react.
 #[test]
 fn survivors_of_rlock_and_its_keeper_die_if_rlock_is_pid_1() {
     let script = "export RLOCK_URL=local:$PWD/locks; mkdir -m 777 free; \
+        together() { for pid in $$ \"$@\"; do taskset -apc $cpu $pid > /dev/null; done; \
+            chrt -f 2 kill -9 \"$@\" || { kill -STOP \"$@\"; kill -9 \"$@\"; }; }; cpu=$(ps -o psr= -p $$); \
         alone() { $1 ./rlock run -k job -- setpriv --reuid=54321 --regid=54321 --clear-groups \
             sh -c 'setsid sleep 1000 & echo > free/up; exec sleep 1000' & started=$!; \
             until [ -e free/up ]; do sleep 0.01; done; rm free/up; \
             rlock=$started; [ -z \"$1\" ] || rlock=$(pgrep -P $started); keeper=$(pgrep -P $rlock); \
             first=$(pgrep -P $keeper); left=\"$first $(pgrep -P $first)\"; \
-            kill -STOP $rlock $keeper; kill -9 $keeper $rlock; wait $started; }; \
+            together $keeper $rlock; wait $started; }; \
         alone ''; until ./rlock run -q -n -k job -- true; do sleep 0.01; done; \
         for one in $left; do case $(ps -o stat= -p $one) in Z* | '') ;; *) echo lives;; esac; kill -9 $one; done; \
         alone 'unshare --pid --fork --mount-proc'; for one in $left; do kill -0 $one || echo dead; done";

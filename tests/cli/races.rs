@@ -142,6 +142,7 @@ fn at_every_step(paused: Paused, kills: bool) {
     }
     println!("{paused:?}, killed: {kills}: {steps} steps, adopted in {adopted}");
     assert!(steps > 3, "the tracer saw too little");
+    assert!(adopted > 0 || !matches!(paused, Paused::Adopter), "even an adopter that ran to its end adopted nothing");
 }
 
 fn resumed_and_killed(paused: Paused) {

@@ -42,7 +42,7 @@ fn usage_errors_are_one_line_that_ends_in_what_to_try() {
         &["run", "-k", "job"],
         &["run", "--", "true"],
         &["run", "-k", "job", "--no-such-option", "--", "true"],
-        &["run", "-k", "a", "-k", "b", "--", "true"],
+        &["run", "-k", "a", "-s", "--permits=2", "--", "true"],
         &["run", "-k", "job", "-c", "true", "--", "true"],
         &["nonsense"],
         &["ttl"],

@@ -92,7 +92,7 @@ fn after_max_runtime_the_key_is_held_until_unkillable_processes_exit() {
         send(&risen, Signal::SIGKILL);
         run.done().code(124);
         let named = format!("cannot stop pid {risen} (sleep, not ours to signal); ");
-        said(&stage, &["(--max-runtime)", &named, &format!("{KEPT}; as a user who may: kill -9 {risen}")]);
+        said(&stage, &["(--max-runtime)", &named, &format!("{KEPT}; as a user who may signal them: kill -9 {risen}")]);
         assert!(!stage.is_held("job"));
     }
 }

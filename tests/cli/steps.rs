@@ -285,3 +285,26 @@ fn a_released_claim_is_not_carried_into_the_next_acquire() {
     let line = format!("{take}; $R release $RLOCK_CLAIM; {take}; $R renew $RLOCK_CLAIM && $R release $RLOCK_CLAIM");
     Stage::new().through("sh", &["-c", &line]).done().is(0, "");
 }
+
+#[test]
+fn acquire_never_prints_a_set_whose_first_key_was_taken_away_during_the_wait() {
+    let stage = Stage::new();
+    let first = acquire(&stage, &[]);
+    let waiting = stage.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h"]).start();
+    stage.waiting("job", 1);
+    stage.rlock(["force-release", "--yes", "a"]).done().code(0);
+    release(&stage, &first).is(0, "");
+    let done = waiting.done().code(79);
+    assert!(done.stdout.is_empty() && stage.keys().is_empty(), "{done:?}");
+}
+
+#[test]
+fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
+    let stage = Stage::new();
+    let [one, two] = [(); 2].map(|()| acquire(&stage, &["--permits=2", "--ttl=2s"]));
+    stage.freed("job");
+    for (claim, code) in [(one, 0), (two, 79)] {
+        acquire(&stage, &["--permits=2"]);
+        release(&stage, &claim).notes(code, "`job`");
+    }
+}

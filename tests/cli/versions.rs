@@ -7,7 +7,7 @@ use rlock::claim::{Answer, Ask, Limit};
 use super::Stage;
 
 /// Unknown members around the known ones, some of which would not survive being parsed and written again.
-const LATER: &str = r#""zone":{"id":"x","limit":9,"until_ms":1},"host":"db9","pid":77,"user":"eve","cmd":"next","big":18446744073709551617,"odd":[1.50,null,{},[],"\u00fc\"}%s"]"#;
+const LATER: &str = r#""zone":{"id":"x","limit":9,"until_ms":1},"host":"db9","pid":77,"user":"eve","cmd":"next","acquired":true,"big":18446744073709551617,"odd":[1.50,null,{},[],"\u00fc\"}%s"]"#;
 
 #[test]
 fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {

@@ -20,12 +20,12 @@ fn rlock(words: &[&str], environment: &[(&str, &str)]) -> Done {
 
 #[test]
 fn a_wrong_command_line_is_64_and_one_line() {
-    rlock(&["run", "-k", "a", "-s", "x"], &[]).notes(64, "-s is a flock option: shared locks are not supported yet");
+    rlock(&["run", "-k", "a", "-F", "x"], &[]).notes(64, "-F is a flock option: omit it");
     rlock(&["inspect"], &[]).notes(64, "try: rlock inspect --help");
     rlock(&["run", "-k", "a", "--tll", "3s", "x"], &[])
         .notes(64, "a similar argument exists: '--ttl'; try: rlock run --help");
     rlock(&["run", "-k", "a", "--ttl", "0", "x"], &[]).notes(64, "give a duration from 2s to 24h");
-    rlock(&["run", "-k", "a", "-k", "b", "x"], &[]).notes(64, "give one key");
+    rlock(&["run", "-k", "a", "--permits=0", "x"], &[]).notes(64, "not a number of holders");
     rlock(&["run", "-k", "a", "-n", "-w", "3", "x"], &[]).notes(64, "cannot be used with");
     rlock(&["inspect", "a}b"], &[]).notes(64, "the key `a}b` has a brace");
     rlock(&["--url", "redis://u:hunter2@h", "list"], &[]).notes(64, "--password-file");
