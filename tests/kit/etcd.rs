@@ -1,6 +1,5 @@
 //! A private etcd server.
 
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -17,15 +16,21 @@ impl Etcd {
     pub fn start(dir: &Path) -> Option<Self> {
         for _ in 0..5 {
             let mut etcd = Self::begin(dir)?;
-            let is_up = until("etcd listens or ends", || match TcpStream::connect(("127.0.0.1", etcd.port)) {
-                Ok(_) if etcd.child.try_wait().unwrap().is_none() => Some(true),
-                _ => etcd.child.try_wait().unwrap().map(|_| false),
+            let is_up = until("etcd is healthy or ends", || match etcd.child.try_wait().unwrap() {
+                Some(_) => Some(false),
+                None => etcd.is_healthy().then_some(true),
             });
             if is_up {
                 return Some(etcd);
             }
         }
         panic!("etcd keeps exiting at startup");
+    }
+
+    /// etcd listens long before it has elected itself.
+    fn is_healthy(&self) -> bool {
+        let words = ["--endpoints", &format!("http://127.0.0.1:{}", self.port), "endpoint", "health"];
+        Command::new("etcdctl").args(words).output().expect("etcdctl is installed").status.success()
     }
 
     fn begin(dir: &Path) -> Option<Self> {

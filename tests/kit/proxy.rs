@@ -1,5 +1,6 @@
 //! A proxy between rlock and its server that cuts, holds, delays or loses traffic, separately for each direction.
 
+use std::io::ErrorKind::{Interrupted, WouldBlock};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
@@ -179,7 +180,8 @@ impl Pipe {
         let is_lost = loop {
             let (way, count) = match from.read(&mut buffer) {
                 Ok(count @ 1..) => (self.hold(), count),
-                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => (self.now(), 0),
+                // With a timeout set, even an ignored SIGCHLD can interrupt the read.
+                Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => (self.now(), 0),
                 _ => break false,
             };
             if way == Some(Way::Lost) {

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -201,12 +202,15 @@ impl Drop for Server {
     }
 }
 
-/// A currently unused port on 127.0.0.1, low enough that the cluster bus port (10000 higher) is valid too.
+/// An unused port on 127.0.0.1 that no other caller in this process gets. It and its cluster bus port (10000 higher) are
+/// below 32768, where the kernel's own choices begin, so no proxy or client takes it before the server has started.
 pub fn free_port() -> u16 {
+    static TRIED: AtomicU32 = AtomicU32::new(0);
     loop {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let port = listener.local_addr().expect("its address").port();
-        if port < 55_000 {
+        // Test processes that run side by side begin far apart.
+        let at = (std::process::id() % 12_000 * 997 + TRIED.fetch_add(1, Ordering::Relaxed)) % 12_000;
+        let port = 10_000 + u16::try_from(at).expect("a port");
+        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }
     }

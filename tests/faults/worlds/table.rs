@@ -107,7 +107,7 @@ fn see(tool: Tool, harm: Harm) -> Option<Seen> {
     let job = |run, family, lasts| Job { run, keys: vec![0], limit: 1, on_term: OnTerm::Obeys, family, lasts };
     let mut holder = wrapper(tool, proxy.as_ref().map(Proxy::port), dir, &job(0, Family::Child, WORK)).spawn().ok()?;
     let has_child = || std::fs::read_to_string(dir.join(HISTORY)).is_ok_and(|text| text.contains("beat 0 child\n"));
-    until("the command and its child run", || has_child().then_some(()));
+    until(&format!("the command of {tool:?} and its child run"), || has_child().then_some(()));
     let mut next = wrapper(tool, port, dir, &job(1, Family::Alone, WORK)).spawn().unwrap();
     // Time for the second wrapper to start waiting; exclusion must hold either way.
     thread::sleep(Duration::from_millis(500));
