@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_rlock_global_optspecs
-    string join \n url= config= store-timeout= password-file= json q/quiet v/verbose h/help V/version
+    string join \n url= config= store-timeout= password-file= tls-ca= tls-cert= tls-key= json q/quiet v/verbose h/help V/version
 end
 
 function __fish_rlock_needs_command
@@ -24,10 +24,13 @@ function __fish_rlock_using_subcommand
     contains -- $cmd[1] $argv
 end
 
-complete -c rlock -n "__fish_rlock_needs_command" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_needs_command" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_needs_command" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_needs_command" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_needs_command" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_needs_command" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_needs_command" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
@@ -60,10 +63,13 @@ complete -c rlock -n "__rlock_in_options run" -l jitter -d 'Sleep for a random t
 complete -c rlock -n "__rlock_in_options run" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69 [default: 0]' -r
 complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, or write it to an open descriptor' -r -F
 complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
-complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__rlock_in_options run" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__rlock_in_options run" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__rlock_in_options run" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
@@ -85,10 +91,13 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How t
 env\t'RLOCK_CLAIM=, RLOCK_KEY= and RLOCK_TOKEN= lines for a CI env file; with several keys the last two are empty'
 sh\t'The same variables as shell commands, for eval'
 json\t'One JSON object'"
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
@@ -98,42 +107,57 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s q -l quiet -d 'S
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l ttl -d 'Make the lease last this long from now; it never gets shorter [default: the claim\'s ttl]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l ms -d 'Print milliseconds: -1 for a lock that never expires, -2 for a free key'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
@@ -141,10 +165,13 @@ complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s v -l verbose -d 'Als
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l claim -d 'Act only on this holding or waiting claim, as shown by `inspect`' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s w -l wait -d 'How long to wait for the release [default: until 2s after the lease expires]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s y -l yes -d 'Do not ask for confirmation'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l now -d 'Release the key without waiting for the holder\'s command to stop: two commands may overlap'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l json -d 'Print one JSON object per line instead of a table'
@@ -154,18 +181,24 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help 
 complete -c rlock -n "__rlock_in_options fence" -l state -d 'The file that records the highest token seen, one per key; created if missing' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l token -d 'The lock holder\'s RLOCK_TOKEN' -r -f
 complete -c rlock -n "__rlock_in_options fence" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
-complete -c rlock -n "__rlock_in_options fence" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__rlock_in_options fence" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__rlock_in_options fence" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__rlock_in_options fence" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__rlock_in_options fence" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__rlock_in_options fence" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__rlock_in_options fence" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__rlock_in_options fence" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__rlock_in_options fence" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__rlock_in_options fence" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l url -d 'The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand completions" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand completions" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand completions" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand completions" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
@@ -190,7 +223,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --token --ttl --url --wait --wait-replicas -E -c -k -w
+            case --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-replicas -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]
@@ -223,8 +256,8 @@ end
 # Prints the keys that have a holder or a waiter, one per line.
 function __rlock_keys
     set -l words (commandline -opc)
-    set -l store (string match -r -- '^--(?:url|config|password-file)=.*' $words)
-    for option in --url --config --password-file
+    set -l store (string match -r -- '^--(?:url|config|password-file|tls-ca|tls-cert|tls-key)=.*' $words)
+    for option in --url --config --password-file --tls-ca --tls-cert --tls-key
         if set -l at (contains -i -- $option $words)
             set -a store $option $words[(math $at + 1)]
         end

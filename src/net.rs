@@ -4,3 +4,4 @@ pub mod cancel;
 pub(crate) mod dial;
 pub mod poll;
 pub(crate) mod stream;
+pub mod tls;

@@ -7,6 +7,7 @@ mod file;
 mod password;
 mod resolve;
 mod sources;
+mod tls;
 
 use std::ffi::OsString;
 use std::path::PathBuf;

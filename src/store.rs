@@ -20,6 +20,7 @@ use crate::clock::Boot;
 use crate::exit::{Code, Error};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::tls::TlsFiles;
 use crate::text::short;
 use crate::timing;
 
@@ -259,6 +260,8 @@ pub enum Find {
 pub struct Options {
     /// The file to read the password from at each login, if the URL has none.
     pub password_file: Option<PathBuf>,
+    /// The files for TLS, where the URL names none.
+    pub tls: TlsFiles,
     /// A hint to add if a login without a password is refused.
     pub login_hint: Option<String>,
     /// How many replicas must have a grant or a renewal; fewer is [`StoreError::NotReplicated`].
@@ -292,6 +295,11 @@ pub trait Site: fmt::Debug + fmt::Display + Send + Sync {
     /// Whether the URL contains a password.
     fn has_password(&self) -> bool {
         false
+    }
+
+    /// The files that the URL names, for each server or group of servers that is reached over TLS.
+    fn tls(&self) -> Vec<TlsFiles> {
+        Vec::new()
     }
 
     /// What to check once retries have ended in `error`, unless the error's text says so.

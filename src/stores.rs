@@ -14,11 +14,12 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["local://"], |_| Err("names a host, but the local store has none; write local: or local:/path".into())),
     (&["local:"], |rest| local::Location::parse(rest).map(Url::new)),
     (&["redis://", "valkey://"], |rest| redis::Address::parse_tcp(rest).map(Url::new)),
+    (&["rediss://", "valkeys://"], |rest| redis::Address::parse_tls(rest).map(Url::new)),
     (&["unix://", "redis+unix://", "valkey+unix://"], |rest| redis::Address::parse_unix(rest).map(Url::new)),
 ];
 
 /// Schemes that are planned but not supported yet.
-const LATER: [&str; 7] = ["rediss", "valkeys", "redis+sentinel", "redis+cluster", "etcd", "zk", "consul"];
+const LATER: [&str; 5] = ["redis+sentinel", "redis+cluster", "etcd", "zk", "consul"];
 const FORMS: &str = "write local:, redis://host:6379 or unix:///path";
 
 /// The URL of any store.
@@ -95,6 +96,8 @@ mod tests {
             ("redis://db1", "redis://db1:6379"),
             ("valkey://bob:hunter2@db1:7/2", "redis://db1:7/2"),
             ("unix:///run/r.sock?db=3", "unix:///run/r.sock?db=3"),
+            ("rediss://db1/2?tls-ca=/ca.pem", "rediss://db1:6379/2"),
+            ("valkeys://:hunter2@db1", "rediss://db1:6379"),
             ("redis+unix:///r", "unix:///r"),
             ("valkey+unix:///r", "unix:///r"),
         ] {
@@ -103,7 +106,7 @@ mod tests {
             assert_eq!(url.has_password(), good.contains("hunter2"));
             assert!(!format!("{url:?}").contains("hunter2"));
         }
-        for later in ["rediss://db1", "redis+sentinel://a,b/x", "etcd://a", "zk://a", "consul://a"] {
+        for later in ["redis+sentinel://a,b/x", "etcd://a", "zk://a", "consul://a"] {
             let told = Url::parse(later).unwrap_err();
             assert!(told.contains("not supported yet") && told.contains(later.split(':').next().unwrap()), "{told}");
         }

@@ -27,6 +27,7 @@ need hostname hostname
 need sqlite3 sqlite3
 need systemd-analyze systemd
 need git git
+need openssl openssl
 need nutcracker nutcracker
 need etcd etcd-server
 need etcdctl etcd-client

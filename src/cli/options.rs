@@ -36,7 +36,7 @@ pub struct Cli {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// The store: redis://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]
+    /// The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]
     ///
     /// local: is a per-user directory on this host: /run/rlock for root, ~/.local/state/rlock for everyone else. If no
     /// store is configured, rlock uses it and prints a notice; RLOCK_URL=local: silences the notice. Put a password in
@@ -53,7 +53,8 @@ pub struct Global {
     /// A TOML file (for example `url = "redis://db1"`) with defaults for these long options: conflict-exit-code,
     /// hold-at-least, jitter, json, kill-after, label, local-first, max-runtime, no-forward, no-reenter,
     /// nonblock, on-lost, password-file, quiet,
-    /// report, signal, store-timeout, ttl, url, verbose, wait, wait-replicas. Options of `run` apply only to `run`, but
+    /// report, signal, store-timeout, tls-ca, tls-cert, tls-key,
+    /// ttl, url, verbose, wait, wait-replicas. Options of `run` apply only to `run`, but
     /// `acquire` takes label, no-reenter, nonblock, ttl, wait and wait-replicas too. The
     /// command line overrides the environment, which overrides the file. There is no per-user file, so a manual run uses
     /// the same store as cron.
@@ -68,6 +69,15 @@ pub struct Global {
     /// Read the store's password from this file on every connect
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub password_file: Option<PathBuf>,
+    /// For rediss://, trust the CAs in this PEM file instead of the system's
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub tls_ca: Option<PathBuf>,
+    /// For rediss://, present the client certificate in this PEM file
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub tls_cert: Option<PathBuf>,
+    /// The client certificate's private key [default: in the file of --tls-cert]
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub tls_key: Option<PathBuf>,
     /// Print one JSON object per line instead of a table
     #[arg(long, global = true)]
     pub json: bool,

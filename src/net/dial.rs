@@ -33,20 +33,22 @@ pub(crate) struct Dialer {
     cancel: Cancel,
     /// A lookup that outlived its deadline; the next dial resumes it.
     lookup: Option<Lookup>,
-    /// The host's addresses at the last successful dial, used while the name does not resolve.
+    /// The host's addresses at the last successful dial, best first. They serve while the name does not resolve.
     known: Vec<SocketAddr>,
-    /// The index of the address to try first.
-    first: usize,
+    /// The first known address was reached last, and has not been given up since.
+    is_first_in_use: bool,
 }
 
 impl Dialer {
     pub(crate) fn new(endpoint: Endpoint, cancel: Cancel) -> Self {
-        Self { endpoint, cancel, lookup: None, known: Vec::new(), first: 0 }
+        Self { endpoint, cancel, lookup: None, known: Vec::new(), is_first_in_use: false }
     }
 
-    /// Makes later dials start with the host's next address.
+    /// Gives up the address that was reached last: later dials try it after the others.
     pub(crate) fn next_address(&mut self) {
-        self.first = self.first.wrapping_add(1);
+        if std::mem::take(&mut self.is_first_in_use) {
+            self.known.rotate_left(1);
+        }
     }
 
     /// Connects before `by`, which also becomes the stream's deadline. The error may carry an [`Abort`].
@@ -54,7 +56,7 @@ impl Dialer {
         let socket = match self.endpoint.clone() {
             Endpoint::Unix(path) => connect_unix(&path, &self.cancel, by)?,
             Endpoint::Tcp { host, port } => {
-                let mut found = match host.parse() {
+                let found = match host.parse() {
                     Ok(ip) => vec![SocketAddr::new(ip, port)],
                     Err(_) if self.known.is_empty() => self.resolve(host, port, by)?,
                     // With addresses to fall back on, a dead resolver costs no more than a silent address.
@@ -63,12 +65,26 @@ impl Dialer {
                         self.resolve(host, port, soon).unwrap_or_else(|_| self.known.clone())
                     }
                 };
-                let first = self.first % found.len();
-                found.rotate_left(first);
-                connect_tcp(&found, &self.cancel, by).inspect(|_| self.known = found)?
+                self.connect(found, by)?
             }
         };
         Ok(Stream::new(socket, self.cancel.clone(), by))
+    }
+
+    /// Tries the last good address first, in whatever order the resolver has listed them this time.
+    fn connect(&mut self, mut found: Vec<SocketAddr>, by: Boot) -> io::Result<Socket> {
+        // A new address ranks behind the one in use, but before those that have failed.
+        found.sort_by_key(|address| match self.known.iter().position(|known| known == address) {
+            Some(0) if self.is_first_in_use => 0,
+            None => 1,
+            Some(at) => at + 2,
+        });
+        let socket = connect_tcp(&found, &self.cancel, by)?;
+        let reached = socket.peer_addr().ok().and_then(|peer| peer.as_socket());
+        let failed = found.iter().position(|address| Some(*address) == reached).unwrap_or_default();
+        found.rotate_left(failed);
+        (self.known, self.is_first_in_use) = (found, true);
+        Ok(socket)
     }
 
     /// Returns at least one address.
@@ -209,6 +225,27 @@ mod tests {
         let by = in_ms(200);
         assert_eq!(Abort::of(&connect_tcp(&[silent], &cancel, by).unwrap_err()), Some(Abort::Late));
         assert!(by.left().is_zero() && Boot::now().since(by) < Duration::from_secs(1));
+    }
+
+    #[test]
+    fn the_last_good_address_comes_first_until_it_is_given_up() {
+        let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let ([a, b, c], closed) = (listeners.each_ref().map(|one| one.local_addr().unwrap()), listen_tcp().0);
+        let mut dialer = Dialer::new(Endpoint::Unix(PathBuf::new()), Cancel::new().unwrap());
+        for (failures, found, reached) in [
+            (0, &[closed, a, b][..], a),
+            (0, &[b, closed, a], a),
+            (1, &[a, b], b),
+            // Both connections of a holder fail together.
+            (2, &[b, a], a),
+            (0, &[c, a], a),
+            (0, &[b], b),
+            (1, &[b, c], c),
+        ] {
+            (0..failures).for_each(|_| dialer.next_address());
+            let socket = dialer.connect(found.to_vec(), in_ms(5000)).unwrap();
+            assert_eq!(socket.peer_addr().unwrap().as_socket(), Some(reached), "{failures}, {found:?}");
+        }
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! A socket whose reads and writes end at an absolute deadline, or at once on a cancel, whatever the peer does. A timeout
 //! per read would not do: a peer that sends one byte at a time never trips it.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::io::ErrorKind::{Interrupted, WouldBlock};
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::AsFd;
 
@@ -12,6 +13,7 @@ use socket2::Socket;
 
 use super::cancel::Cancel;
 use super::poll::{self, Woken};
+use super::tls::{TlsFailure, TlsSession};
 use crate::clock::Boot;
 
 /// Why we stopped waiting for the peer. It travels inside an [`io::Error`].
@@ -52,6 +54,8 @@ pub(crate) fn ready(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, by: Boot) -
 /// A connection with a deadline and a cancel.
 pub(crate) struct Stream {
     socket: Socket,
+    /// In a cell, because checking for unread data has to decrypt it.
+    tls: Option<Box<RefCell<TlsSession>>>,
     cancel: Cancel,
     deadline: Boot,
     /// Why a read or write gave up under the current deadline: for callers whose protocol library hides the error.
@@ -61,7 +65,23 @@ pub(crate) struct Stream {
 impl Stream {
     /// Wraps a connected, non-blocking socket.
     pub(crate) fn new(socket: Socket, cancel: Cancel, deadline: Boot) -> Self {
-        Self { socket, cancel, deadline, aborted: None }
+        Self { socket, tls: None, cancel, deadline, aborted: None }
+    }
+
+    /// Performs the TLS handshake. The error may carry an [`Abort`] or a [`TlsFailure`].
+    pub(crate) fn secure(mut self, session: TlsSession) -> io::Result<Self> {
+        self.tls = Some(Box::new(RefCell::new(session)));
+        self.flush()?;
+        while self.tls.as_ref().is_some_and(|tls| tls.borrow().is_handshaking()) {
+            self.receive_records()?;
+            self.flush()?;
+        }
+        Ok(self)
+    }
+
+    /// Why TLS has failed. In TLS 1.3 a server refuses a client only after the handshake, in place of the first reply.
+    pub(crate) fn tls_failure(&self) -> Option<TlsFailure> {
+        self.tls.as_ref()?.borrow().failure.clone()
     }
 
     /// Sets the deadline for later reads and writes. Past it, a write still sends as much as fits without waiting.
@@ -69,9 +89,20 @@ impl Stream {
         (self.deadline, self.aborted) = (deadline, None);
     }
 
-    /// Whether the peer has closed the connection or sent bytes that are still unread. Never blocks.
+    /// Whether the peer has closed the connection or sent data that is still unread. Never blocks.
     pub(crate) fn is_stale(&self) -> bool {
+        if let Some(tls) = &self.tls {
+            return !tls.borrow_mut().is_quiet(&mut &self.socket);
+        }
         !self.socket.peek(&mut [MaybeUninit::uninit()]).is_err_and(|err| matches!(err.kind(), WouldBlock | Interrupted))
+    }
+
+    fn receive_records(&mut self) -> io::Result<()> {
+        self.wait_for(PollFlags::POLLIN)?;
+        match self.tls.as_mut().map(|tls| tls.get_mut().receive(&mut self.socket)) {
+            Some(Err(err)) if !matches!(err.kind(), WouldBlock | Interrupted) => Err(err),
+            _ => Ok(()),
+        }
     }
 
     fn wait_for(&mut self, events: PollFlags) -> Result<(), Abort> {
@@ -84,6 +115,12 @@ impl Stream {
 
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(tls) = &mut self.tls {
+            match tls.get_mut().decrypted(buffer) {
+                Err(err) if err.kind() == WouldBlock => self.receive_records()?,
+                result => return result,
+            }
+        }
         loop {
             self.wait_for(PollFlags::POLLIN)?;
             match self.socket.read(buffer) {
@@ -96,12 +133,56 @@ impl Read for Stream {
 
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(tls) = &mut self.tls {
+            let count = tls.get_mut().encrypt(bytes)?;
+            return self.flush().map(|()| count);
+        }
         loop {
-            match self.socket.send_with_flags(bytes, libc::MSG_NOSIGNAL) {
+            match NoSigpipe(&self.socket).write(bytes) {
                 Err(err) if err.kind() == WouldBlock => self.wait_for(PollFlags::POLLOUT)?,
                 result => return result,
             }
         }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        while let Some(tls) = self.tls.as_deref_mut().map(RefCell::get_mut) {
+            match tls.send(&mut NoSigpipe(&self.socket)) {
+                Ok(()) => break,
+                Err(err) if err.kind() == WouldBlock => self.wait_for(PollFlags::POLLOUT)?,
+                Err(err) => {
+                    // The peer may have said why before it hung up.
+                    tls.is_quiet(&mut self.socket);
+                    return Err(tls.failure.clone().map_or(err, io::Error::other));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        if let Some(tls) = self.tls.as_deref_mut().map(RefCell::get_mut) {
+            // With a session ticket unread, the kernel would reset the connection and discard our last request.
+            tls.is_quiet(&mut self.socket);
+            tls.close();
+            // Nobody could act on an error.
+            let _ = tls.send(&mut NoSigpipe(&self.socket));
+        }
+    }
+}
+
+/// Writes to a socket without raising SIGPIPE.
+struct NoSigpipe<'a>(&'a Socket);
+
+impl Write for NoSigpipe<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.send_with_flags(bytes, libc::MSG_NOSIGNAL)
+    }
+
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.0.send_vectored_with_flags(parts, libc::MSG_NOSIGNAL)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -77,7 +77,7 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
             Url::parse(own).is_ok_and(|own| own.login().is_some() && own.login() == url.login())
         })
     };
-    let mut options = Options::default();
+    let mut options = Options { tls: super::tls::files(global, &url, sources)?, ..Options::default() };
     match sources.get("password-file", global.password_file.as_ref()) {
         Some(path) if path.is_typed() || is_own() => options.password_file = Some(PathBuf::from(path.checked()?)),
         Some(Setting { name, .. }) if given.is_some() && !url.has_password() => {

@@ -12,18 +12,19 @@ mod reads;
 mod rights;
 pub mod script;
 mod url;
+mod wait;
 mod watch;
 mod wire;
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redis::{ConnectionLike, RedisResult, Value, cmd};
+use redis::{ConnectionLike, RedisResult, cmd};
 
 use self::login::Connector;
 use self::reads::ReadMode;
 use self::rights::Purpose;
-use self::script::{Call, wake_key};
+use self::script::Call;
 pub(crate) use self::url::Address;
 use self::watch::Watch;
 use self::wire::Wire;
@@ -32,17 +33,12 @@ use crate::claim::{Answer, ClaimId, Op, Renewal, Said};
 use crate::clock::{self, Boot, ms};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::net::stream::{self, Abort};
+use crate::net::stream::Abort;
+use crate::net::tls::TlsFiles;
 use crate::timing;
 
 /// How late a server may notice a BLPOP timeout: its timer ticks ten times a second.
 const TICK: Duration = Duration::from_millis(110);
-/// A waiter's longest BLPOP. It blocks the waiter's only connection, which the final drop needs within
-/// [`timing::LAST_WORD`] if a new one is refused. With the tick that is 0.91 s, leaving 0.09 s for the refusal and the
-/// drop. The longest rest, 1.7 s, takes two BLPOPs.
-const LONGEST_BLOCK: Duration = Duration::from_millis(800);
-/// Shorter waits just sleep instead of listening for a wake-up.
-const LEAST_WAIT: Duration = Duration::from_millis(50);
 /// How many unanswered connections are kept: enough for an outage as long as the default store timeout.
 const MOST_UNANSWERED: usize = 64;
 
@@ -137,7 +133,7 @@ impl Redis {
             // A silent server is silent on every connection.
             Err(error) if by.left().is_zero() => Err(error),
             Err(StoreError::Indeterminate(_)) if self.connector.wants_tls(by) => {
-                let what = "wants TLS, which is not supported yet; use one of its plain-text ports";
+                let what = "wants TLS; write rediss:// instead of redis://";
                 Err(StoreError::Config(format!("{} {what}", self.name())))
             }
             Err(error) => match self.recover(by)? {
@@ -190,21 +186,6 @@ impl Redis {
             self.unanswered.truncate(MOST_UNANSWERED);
         }
         result
-    }
-
-    /// Runs `send` on the holder's second connection. The two then swap roles, so each proves in turn that it is alive.
-    fn listen(
-        &mut self,
-        key: Option<&Key>,
-        until: Boot,
-        send: impl FnMut(&mut Wire) -> RedisResult<Value>,
-    ) -> Reply<Value> {
-        std::mem::swap(&mut self.wire, &mut self.listener);
-        let heard = self.request((Purpose::Wait, key), until, send);
-        if heard.is_err() {
-            std::mem::swap(&mut self.wire, &mut self.listener);
-        }
-        heard
     }
 
     /// Runs the script.
@@ -269,15 +250,6 @@ impl Redis {
         Err(StoreError::NotReplicated(format!("{}: {what}; check the replicas", self.name())))
     }
 
-    /// Prepares the warning about an old server, once, with its version if INFO reveals it.
-    fn note_old(&mut self, by: Boot) {
-        if std::mem::replace(&mut self.is_old, true) {
-            return;
-        }
-        let info = self.request((Purpose::Look, None), by, |wire| cmd("INFO").arg("server").query::<String>(wire));
-        self.warning = Some(errors::old_server(&self.connector.address, &info.unwrap_or_default()));
-    }
-
     /// Looks at keys, of which `key` is the first. A closed connection may mean that a proxy rejects the read mode, or
     /// that the server or connection was killed. Both modes are always correct, so just switch after any close.
     fn look_at<T>(
@@ -314,11 +286,16 @@ impl Site for Address {
     }
 
     fn login(&self) -> Option<String> {
-        Some(format!("redis {:?} {:?}", self.endpoint, self.user))
+        // A password meant for TLS must not go out in plain text.
+        Some(format!("redis {:?} {:?} {}", self.endpoint, self.user, self.tls.is_some()))
     }
 
     fn has_password(&self) -> bool {
         self.password.is_some()
+    }
+
+    fn tls(&self) -> Vec<TlsFiles> {
+        self.tls.iter().cloned().collect()
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
@@ -330,7 +307,7 @@ impl Site for Address {
     }
 
     fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
-        Some(format!("{} DEL {}", self.redis_cli(options.password_file.is_some()), crate::text::quoted(key.as_str())))
+        Some(format!("{} DEL {}", self.redis_cli(options), crate::text::quoted(key.as_str())))
     }
 }
 
@@ -390,36 +367,7 @@ impl Store for Redis {
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
-        let standing = |store: &Self, wanted| claims.iter().any(|(_, id)| store.standing.get(id) == Some(&wanted));
-        if standing(self, ClaimState::BehindForeign) {
-            return self.watch(claims, until);
-        }
-        // A waiter's only connection must come free in time for its drop; a holder has a second one.
-        let holds = standing(self, ClaimState::Holds);
-        let lists: Vec<String> = claims.iter().map(|(key, id)| wake_key(key, *id)).collect();
-        let key = claims.first().map(|(key, _)| *key);
-        loop {
-            let rest = until.left().saturating_sub(self.spare());
-            if rest <= LEAST_WAIT {
-                return sleep(&self.cancel, until).map(|()| None);
-            }
-            let block = if holds { rest } else { rest / parts(rest) };
-            let mut is_old = false;
-            let pop = |wire: &mut Wire| {
-                let popped = cmd("BLPOP").arg(&lists).arg(format!("{:.3}", block.as_secs_f64())).query(wire);
-                popped.inspect_err(|err| is_old = errors::is_from_old_server(err))
-            };
-            let woken =
-                if holds { self.listen(key, until, pop) } else { self.request((Purpose::Wait, key), until, pop) };
-            if is_old {
-                self.note_old(until);
-            }
-            if let Value::Array(popped) = woken? {
-                let list = popped.first().and_then(script::text);
-                let at = lists.iter().position(|one| list.as_deref() == Some(one));
-                return Ok(Some(claims[at.unwrap_or_default()].1));
-            }
-        }
+        self.await_wake_up(claims, until)
     }
 
     fn warning(&mut self) -> Option<String> {
@@ -427,28 +375,9 @@ impl Store for Redis {
     }
 }
 
-fn sleep(cancel: &Cancel, until: Boot) -> Reply<()> {
-    stream::ready(&[], cancel, until).map(drop).map_err(|_| StoreError::Cancelled)
-}
-
-/// The number of equal BLPOPs into which a waiter splits `rest`.
-fn parts(rest: Duration) -> u32 {
-    u32::try_from(rest.as_micros().div_ceil(LONGEST_BLOCK.as_micros())).unwrap_or(u32::MAX).max(1)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_waiters_connection_is_free_in_time_for_its_drop() {
-        assert!(LONGEST_BLOCK + TICK < timing::LAST_WORD);
-        let ms = Duration::from_millis;
-        for (rest, count) in [(1, 1), (800, 1), (801, 2), (891, 2), (1600, 2), (1601, 3), (60_000, 75)] {
-            assert_eq!(parts(ms(rest)), count, "{rest} ms");
-            assert!(ms(rest) / count <= LONGEST_BLOCK);
-        }
-    }
 
     #[test]
     fn one_slow_reply_does_not_raise_the_round_trip() {

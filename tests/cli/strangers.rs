@@ -54,7 +54,7 @@ fn a_tls_server_is_78_at_once() {
     let _redis = Killed(redis.unwrap());
     until("it listens", || TcpStream::connect(("127.0.0.1", port.parse().unwrap())).ok());
     for database in ["", "/3"] {
-        run(port.parse().unwrap(), database).says(78, &["wants TLS", "not supported yet"]);
+        run(port.parse().unwrap(), database).says(78, &["wants TLS", "write rediss://"]);
     }
 }
 

@@ -13,6 +13,7 @@ mod random;
 pub mod record;
 mod server;
 mod stage;
+mod tls;
 mod wait;
 
 pub use calls::*;
@@ -24,4 +25,5 @@ pub use proxy::*;
 pub use random::*;
 pub use server::*;
 pub use stage::*;
+pub use tls::*;
 pub use wait::*;

@@ -36,6 +36,7 @@ macro_rules! suite {
 
 suite!(local, kit::Directory);
 suite!(redis, kit::Redis);
+suite!(tls, kit::Tls);
 
 fn supports(store: &dyn Store, limit: Limit, detached: bool) -> bool {
     store.can().refusal(Wanted::Claim { limit, ttl: TTL, detached, replicas: 0 }).is_none()

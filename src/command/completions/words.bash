@@ -74,7 +74,7 @@ _rlock_words() {
                 if [[ $sub =~ ^(run|fence)$ ]]; then at=$((i + 1)); fi
                 break
                 ;;
-            --url=* | --config=* | --password-file=*) store+=("$word") ;;
+            --url=* | --config=* | --password-file=* | --tls-*=*) store+=("$word") ;;
             --*=*) ;;
             -*)
                 # The last of several short options may take the next word.
@@ -83,7 +83,7 @@ _rlock_words() {
                     ((++i))
                     if ((i == last)); then takes=$word; fi
                     case $word in
-                        --url | --config | --password-file) store+=("$word" "${words[i]}") ;;
+                        --url | --config | --password-file | --tls-*) store+=("$word" "${words[i]}") ;;
                     esac
                 fi
                 ;;

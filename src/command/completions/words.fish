@@ -51,8 +51,8 @@ end
 # Prints the keys that have a holder or a waiter, one per line.
 function __rlock_keys
     set -l words (commandline -opc)
-    set -l store (string match -r -- '^--(?:url|config|password-file)=.*' $words)
-    for option in --url --config --password-file
+    set -l store (string match -r -- '^--(?:url|config|password-file|tls-ca|tls-cert|tls-key)=.*' $words)
+    for option in --url --config --password-file --tls-ca --tls-cert --tls-key
         if set -l at (contains -i -- $option $words)
             set -a store $option $words[(math $at + 1)]
         end

@@ -3,7 +3,7 @@
 _rlock_keys() {
     local option value
     local -a expl keys store
-    for option in --url --config --password-file; do
+    for option in --url --config --password-file --tls-ca --tls-cert --tls-key; do
         # The option may come after or before the subcommand.
         value=${opt_args[$option]:-$_rlock_opt_args[$option]}
         if [[ -n $value ]]; then

@@ -86,6 +86,11 @@ impl Context<'_> {
             (_, ErrorKind::Parse, _) => Config(format!(
                 "{address} does not speak the Redis protocol; check host and port, and whether it wants TLS"
             )),
+            // A refused client certificate. One that worked before is probably being replaced.
+            (_, ErrorKind::AuthenticationFailed, None) => {
+                let error = if self.answered { Unavailable } else { Refused };
+                error(format!("{address} {}", err.detail().unwrap_or_default()))
+            }
             (_, ErrorKind::Io, _) => broke(&why),
             (.., Some((code, detail))) => self.error_reply(code, detail),
             (.., None) => Config(format!("{address} sent an unexpected reply: {why}")),

@@ -15,7 +15,8 @@ use crate::file::read_password;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::{Dialer, Endpoint};
-use crate::net::stream::Abort;
+use crate::net::stream::{Abort, Stream};
+use crate::net::tls::{TlsClient, TlsFailure};
 use crate::store::{Options, Reply, StoreError};
 
 /// An empty TLS client hello. A TLS server replies with an alert; plain Redis waits for the end of the line.
@@ -31,6 +32,9 @@ pub(super) struct Connector {
     pub(super) answered: bool,
     options: Options,
     dialer: Dialer,
+    tls: Option<TlsClient>,
+    /// The last TLS handshake got no answer, which is how a plain Redis port behaves.
+    may_be_plain: bool,
     /// Whether the TLS probe was sent; `None` until the server accepts a connection.
     probed: Option<bool>,
     /// The password sent at the last login.
@@ -40,7 +44,8 @@ pub(super) struct Connector {
 impl Connector {
     pub(super) fn new(address: Address, options: Options, cancel: Cancel) -> Self {
         let dialer = Dialer::new(address.endpoint.clone(), cancel);
-        Self { address, answered: false, options, dialer, probed: None, password: None }
+        let tls = address.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls)));
+        Self { address, answered: false, options, dialer, tls, may_be_plain: false, probed: None, password: None }
     }
 
     /// The context for a request's error messages.
@@ -61,7 +66,7 @@ impl Connector {
             (None, Some(path)) => Some(read_password(path).map_err(unreadable)?),
             (password, _) => password.clone(),
         };
-        let mut wire = Wire::new(self.dialer.dial(by).map_err(|err| self.unreachable(&err))?);
+        let mut wire = Wire::new(self.dial(by)?);
         self.probed.get_or_insert(false);
         if let Err(err) = self.log_in(&mut wire) {
             self.next_address();
@@ -70,15 +75,45 @@ impl Connector {
         Ok(wire)
     }
 
+    /// Connects, with TLS if the address asks for it.
+    fn dial(&mut self, by: Boot) -> Reply<Stream> {
+        let session = match (&mut self.tls, &self.address.endpoint) {
+            (Some(tls), Endpoint::Tcp { host, .. }) => Some(tls.session(host).map_err(StoreError::Config)?),
+            _ => None,
+        };
+        if std::mem::take(&mut self.may_be_plain) && self.is_plain(by) {
+            return Err(self.no_session(&io::Error::other(TlsFailure::NotTls)));
+        }
+        let stream = self.dialer.dial(by).map_err(|err| self.unreachable(&err))?;
+        let Some(session) = session else { return Ok(stream) };
+        stream.secure(session).map_err(|err| {
+            if Abort::of(&err) != Some(Abort::Cancelled) {
+                self.next_address();
+            }
+            self.may_be_plain = !self.answered && Abort::of(&err) == Some(Abort::Late);
+            self.no_session(&err)
+        })
+    }
+
+    /// Whether the server answers a PING in plain text. Most of the time is left for the next handshake.
+    fn is_plain(&mut self, by: Boot) -> bool {
+        matches!(self.probe(b"*1\r\n$4\r\nPING\r\n", Boot::now() + by.left() / 3), Some([b'+' | b'-', _]))
+    }
+
+    /// The first bytes of the reply to `request` on a connection of its own.
+    fn probe(&mut self, request: &[u8], by: Boot) -> Option<[u8; 2]> {
+        let mut stream = self.dialer.dial(by.min(Boot::now() + TLS_PROBE_TIMEOUT)).ok()?;
+        let mut reply = [0; 2];
+        stream.write_all(request).and_then(|()| stream.read_exact(&mut reply)).ok().map(|()| reply)
+    }
+
     /// Probes, once, a server that accepts connections but has never answered: most TLS servers just hang up on plain text.
     pub(super) fn wants_tls(&mut self, by: Boot) -> bool {
-        if self.answered || self.probed != Some(false) {
+        if self.answered || self.tls.is_some() || self.probed != Some(false) {
             return false;
         }
         self.probed = Some(true);
-        let Ok(mut stream) = self.dialer.dial(by.min(Boot::now() + TLS_PROBE_TIMEOUT)) else { return false };
-        let mut reply = [0; 2];
-        stream.write_all(TLS_HELLO).is_ok() && stream.read_exact(&mut reply).is_ok() && TLS_REPLIES.contains(&reply)
+        self.probe(TLS_HELLO, by).is_some_and(|reply| TLS_REPLIES.contains(&reply))
     }
 
     /// Sends AUTH and SELECT, if needed, in one round trip. The first request is not pipelined with them: after a refused
@@ -93,6 +128,25 @@ impl Connector {
             commands.push(cmd("SELECT").arg(self.address.db).clone());
         }
         wire.pipeline(&commands)?.into_iter().try_for_each(|reply| reply.extract_error().map(drop))
+    }
+
+    /// The error for a failed TLS handshake.
+    fn no_session(&self, err: &io::Error) -> StoreError {
+        let name = &self.address;
+        match (Abort::of(err), TlsFailure::of(err)) {
+            (Some(Abort::Cancelled), _) => StoreError::Cancelled,
+            (Some(Abort::Late), _) => {
+                StoreError::Indeterminate(format!("{name} did not answer in time (TLS handshake)"))
+            }
+            (_, None) => StoreError::Indeterminate(format!("{name} broke the connection in the TLS handshake: {err}")),
+            // Certificates that worked before are probably being replaced.
+            _ if self.answered => StoreError::Unavailable(format!("{name} {err}")),
+            (_, Some(TlsFailure::Refused(_))) => StoreError::Refused(format!("{name} {err}")),
+            (_, Some(TlsFailure::Untrusted(_))) => StoreError::Config(format!("{name} {err}")),
+            (_, Some(TlsFailure::NotTls)) => {
+                StoreError::Config(format!("{name} {err}; name its TLS port, or write redis:// for plain text"))
+            }
+        }
     }
 
     fn unreachable(&self, err: &io::Error) -> StoreError {

@@ -3,6 +3,8 @@
 use std::fmt;
 
 use crate::net::dial::Endpoint;
+use crate::net::tls::TlsFiles;
+use crate::store::Options;
 use crate::text::{decode, decode_path, quoted};
 
 /// A server, a database and a login.
@@ -13,6 +15,8 @@ pub(crate) struct Address {
     pub(super) db: u32,
     pub(super) user: Option<String>,
     pub(super) password: Option<String>,
+    /// The files that the URL names, if the connection is encrypted.
+    pub(super) tls: Option<TlsFiles>,
 }
 
 const PORT: u16 = 6379;
@@ -23,6 +27,15 @@ const ENCODE: &str = "special characters in a user or a password must be percent
 impl Address {
     /// Parses the part after `redis://`. The error completes the sentence "the URL …".
     pub(crate) fn parse_tcp(rest: &str) -> Result<Self, String> {
+        Self::parse(rest, None)
+    }
+
+    /// Parses the part after `rediss://`. The error completes the sentence "the URL …".
+    pub(crate) fn parse_tls(rest: &str) -> Result<Self, String> {
+        Self::parse(rest, Some(TlsFiles::default()))
+    }
+
+    fn parse(rest: &str, mut tls: Option<TlsFiles>) -> Result<Self, String> {
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let (authority, tail) = rest.split_at(end);
         if tail.contains('@') {
@@ -36,13 +49,19 @@ impl Address {
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (user, password) = (credential(user)?, credential(password)?);
         let (host, port) = parse_host(endpoint)?;
-        match pairs(query).next() {
-            Some(("db", _)) => return Err("has `?db=`; after a host the database is written `/3`".into()),
-            Some((name, _)) => return Err(unknown(name)),
-            None => {}
+        for (name, value) in pairs(query) {
+            if name == "db" {
+                return Err("has `?db=`; after a host the database is written `/3`".into());
+            }
+            if !tls.as_mut().unwrap_or(&mut TlsFiles::default()).set("", name, value)? {
+                return Err(unknown(name));
+            }
+            if tls.is_none() {
+                return Err(format!("has `{name}` but is not encrypted; write rediss://"));
+            }
         }
         let db = path.strip_prefix('/').unwrap_or(path);
-        Ok(Self { endpoint: Endpoint::Tcp { host, port }, db: parse_db(db)?, user, password })
+        Ok(Self { endpoint: Endpoint::Tcp { host, port }, db: parse_db(db)?, user, password, tls })
     }
 
     /// Parses the part after `unix://`. The error completes the sentence "the URL …".
@@ -59,7 +78,7 @@ impl Address {
         if bytes > LONGEST_SOCKET {
             return Err(format!("has a path of {bytes} bytes; a socket's path has at most {LONGEST_SOCKET}"));
         }
-        let mut address = Self { endpoint: Endpoint::Unix(path), db: 0, user: None, password: None };
+        let mut address = Self { endpoint: Endpoint::Unix(path), db: 0, user: None, password: None, tls: None };
         for (name, value) in pairs(query) {
             match name {
                 "db" => address.db = parse_db(value)?,
@@ -72,23 +91,29 @@ impl Address {
     }
 
     /// The shell command that reaches this server with redis-cli. It prompts for a password if one is in use.
-    pub(crate) fn redis_cli(&self, is_password: bool) -> String {
+    pub(crate) fn redis_cli(&self, options: &Options) -> String {
+        let is_password = options.password_file.is_some();
         let endpoint = match &self.endpoint {
             Endpoint::Tcp { .. } => format!("-u {}", quoted(&self.to_string())),
             Endpoint::Unix(path) => format!("-s {} -n {}", quoted(&path.display().to_string()), self.db),
         };
         let user = self.user.as_ref().map(|user| format!(" --user {}", quoted(user))).unwrap_or_default();
         let asks = if is_password || self.password.is_some() || self.user.is_some() { " --askpass" } else { "" };
-        format!("redis-cli {endpoint}{user}{asks}")
+        let TlsFiles { ca, cert, key } = self.tls.as_ref().map(|own| own.or(&options.tls)).unwrap_or_default();
+        let files = [("cacert", ca), ("cert", cert.clone()), ("key", key.or(cert))].into_iter();
+        let files: String =
+            files.filter_map(|(name, path)| Some(format!(" --{name} {}", quoted(&path?.to_string_lossy())))).collect();
+        format!("redis-cli {endpoint}{files}{user}{asks}")
     }
 }
 
 /// The form used in messages: without user and password.
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.tls.is_some() { "rediss" } else { "redis" };
         match &self.endpoint {
-            Endpoint::Tcp { host, port } if host.contains(':') => write!(f, "redis://[{host}]:{port}")?,
-            Endpoint::Tcp { host, port } => write!(f, "redis://{host}:{port}")?,
+            Endpoint::Tcp { host, port } if host.contains(':') => write!(f, "{scheme}://[{host}]:{port}")?,
+            Endpoint::Tcp { host, port } => write!(f, "{scheme}://{host}:{port}")?,
             Endpoint::Unix(path) => write!(f, "unix://{}", path.display())?,
         }
         match (&self.endpoint, self.db) {
@@ -154,7 +179,8 @@ fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// Quotes a query key only if it looks like one.
 fn unknown(name: &str) -> String {
-    let plain = !name.is_empty() && name.len() <= 20 && name.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
+    let plain =
+        !name.is_empty() && name.len() <= 20 && name.bytes().all(|b| b.is_ascii_lowercase() || b"_-".contains(&b));
     if plain { format!("has the unknown parameter `?{name}=`") } else { format!("has an unknown `?` query; {ENCODE}") }
 }
 
@@ -164,7 +190,7 @@ mod tests {
 
     fn tcp(host: &str, port: u16, db: u32, user: Option<&str>, password: Option<&str>) -> Address {
         let endpoint = Endpoint::Tcp { host: host.into(), port };
-        Address { endpoint, db, user: user.map(Into::into), password: password.map(Into::into) }
+        Address { endpoint, db, user: user.map(Into::into), password: password.map(Into::into), tls: None }
     }
 
     #[test]
@@ -221,6 +247,16 @@ mod tests {
         }
         assert!(Address::parse_tcp("db1?protocol=resp3").unwrap_err().contains("protocol"));
         assert!(Address::parse_tcp("db1?db=3").unwrap_err().contains("/3"));
+    }
+
+    #[test]
+    fn tls_files() {
+        let read = Address::parse_tls("db1/2?tls-ca=/a%20b&tls-cert=c").unwrap();
+        assert_eq!(read.tls, Some(TlsFiles { ca: Some("/a b".into()), cert: Some("c".into()), key: None }));
+        for (query, why) in [("tls-ca", "without a file"), ("tls-key=a&tls-key=b", "twice"), ("tls-crt=a", "tls-crt")] {
+            assert!(Address::parse_tls(&format!("db1?{query}")).unwrap_err().contains(why), "{query}");
+        }
+        assert!(Address::parse_tcp("db1?tls-ca=a").unwrap_err().contains("rediss://"));
     }
 
     #[test]

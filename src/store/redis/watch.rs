@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::rights::Purpose;
 use super::script::wake_key;
+use super::wait::{LEAST_WAIT, sleep};
 use super::wire::Wire;
-use super::{ClaimState, LEAST_WAIT, Redis, sleep};
+use super::{ClaimState, Redis};
 use crate::claim::ClaimId;
 use crate::clock::Boot;
 use crate::key::Key;

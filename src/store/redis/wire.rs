@@ -3,10 +3,11 @@
 use std::io::{self, Read, Write as _};
 use std::time::Duration;
 
-use redis::{Cmd, ConnectionLike, Parser, RedisResult, Value};
+use redis::{Cmd, ConnectionLike, ErrorKind, Parser, RedisResult, Value};
 
 use crate::clock::Boot;
 use crate::net::stream::{Abort, Stream};
+use crate::net::tls::TlsFailure;
 
 /// The largest reply, in bytes: enough for over ten thousand waiters with full records.
 const LARGEST_REPLY: usize = 16 << 20;
@@ -123,8 +124,11 @@ impl ConnectionLike for Wire {
             return Err(io::Error::from(io::ErrorKind::NotConnected).into());
         }
         let started = Boot::now();
-        self.stream.write_all(request)?;
-        let mut replies = self.read(offset + count)?;
+        let replies = self.stream.write_all(request).map_err(Into::into).and_then(|()| self.read(offset + count));
+        let mut replies = replies.map_err(|err| match self.stream.tls_failure() {
+            Some(TlsFailure::Refused(why)) => (ErrorKind::AuthenticationFailed, "TLS", why).into(),
+            _ => err,
+        })?;
         self.round_trip = Some(Boot::now().since(started));
         // The skipped replies are a MULTI's `QUEUED`s; an error among them says more than EXEC's.
         replies.drain(..offset).try_for_each(|reply| reply.extract_error().map(drop))?;
@@ -148,7 +152,7 @@ impl ConnectionLike for Wire {
 mod tests {
     use std::os::unix::net::UnixStream;
 
-    use redis::{ErrorKind, RedisError};
+    use redis::RedisError;
 
     use super::*;
     use crate::net::cancel::Cancel;

@@ -1,0 +1,157 @@
+//! TLS for a client: which files it uses, and the configuration made from them.
+
+mod failure;
+mod session;
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rustls::client::Resumption;
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ClientConnection, InconsistentKeys, RootCertStore};
+
+pub(crate) use self::failure::TlsFailure;
+pub(crate) use self::session::TlsSession;
+use crate::file::open_regular;
+use crate::text::decode_path;
+
+/// How much of a PEM file is read, in bytes: twenty times a bundle of all public CAs (200 KiB).
+const LARGEST_PEM: u64 = 4 << 20;
+
+/// The PEM files of a TLS client.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// The certificate authorities to trust; `None` for the system's.
+    pub ca: Option<PathBuf>,
+    /// The client certificate, followed by any intermediate ones.
+    pub cert: Option<PathBuf>,
+    /// The client certificate's private key; `None` if it is in the same file.
+    pub key: Option<PathBuf>,
+}
+
+impl TlsFiles {
+    /// The file that the option `name` sets: `tls-ca`, `tls-cert` or `tls-key`.
+    pub(crate) fn named(&mut self, name: &str) -> Option<&mut Option<PathBuf>> {
+        match name {
+            "tls-ca" => Some(&mut self.ca),
+            "tls-cert" => Some(&mut self.cert),
+            "tls-key" => Some(&mut self.key),
+            _ => None,
+        }
+    }
+
+    /// Takes a pair from a URL's query if `name` is `prefix` and an option's name, and returns whether it is. The error
+    /// completes the sentence "the URL …".
+    pub(crate) fn set(&mut self, prefix: &str, name: &str, value: &str) -> Result<bool, String> {
+        let Some(file) = name.strip_prefix(prefix).and_then(|name| self.named(name)) else { return Ok(false) };
+        if value.is_empty() {
+            return Err(format!("has `{name}` without a file; write {name}=/path/file.pem"));
+        }
+        match file.replace(decode_path(value)?) {
+            Some(_) => Err(format!("has `{name}` twice; remove one")),
+            None => Ok(true),
+        }
+    }
+
+    /// These files, and those of `defaults` where there is none.
+    pub(crate) fn or(&self, defaults: &Self) -> Self {
+        let (own, defaults) = (self.clone(), defaults.clone());
+        Self { ca: own.ca.or(defaults.ca), cert: own.cert.or(defaults.cert), key: own.key.or(defaults.key) }
+    }
+
+    fn load(&self) -> Result<ClientConfig, String> {
+        #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is small and quick to build")]
+        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|err| format!("cannot set up TLS: {err}"))?
+            .with_root_certificates(self.ca.as_deref().map_or_else(system_roots, own_roots)?);
+        let mut config = match (&self.cert, &self.key) {
+            (None, None) => builder.with_no_client_auth(),
+            (None, Some(key)) => return Err(format!("tls-key {} has no certificate; add --tls-cert", key.display())),
+            (Some(cert), key) => builder.with_client_cert_resolver(identity(cert, key.as_ref().unwrap_or(cert))?),
+        };
+        // A configuration serves one connection, so no ticket would ever be used.
+        config.resumption = Resumption::disabled();
+        Ok(config)
+    }
+}
+
+/// Starts TLS sessions with one set of files.
+pub(crate) struct TlsClient {
+    files: TlsFiles,
+    last_good: Option<Arc<ClientConfig>>,
+}
+
+impl TlsClient {
+    pub(crate) fn new(files: TlsFiles) -> Self {
+        Self { files, last_good: None }
+    }
+
+    /// A session that accepts only a certificate for `host`. The files are read each time, since a run may outlive its
+    /// certificate; while they are being replaced, the last good ones serve. The error says what to fix.
+    pub(crate) fn session(&mut self, host: &str) -> Result<TlsSession, String> {
+        let config = self.files.load().map(Arc::new).or_else(|why| self.last_good.take().ok_or(why))?;
+        self.last_good = Some(Arc::clone(&config));
+        // The zone of an IPv6 address means something only on this host.
+        let name = ServerName::try_from(host.split('%').next().unwrap_or(host).to_owned())
+            .map_err(|_| format!("no certificate can have the name `{host}`; use the server's DNS name or address"))?;
+        let connection = ClientConnection::new(config, name).map_err(|err| format!("cannot set up TLS: {err}"))?;
+        Ok(TlsSession::new(connection, self.files.clone()))
+    }
+}
+
+/// Read once for all threads: it takes milliseconds.
+fn system_roots() -> Result<Arc<RootCertStore>, String> {
+    static ROOTS: Mutex<Option<Arc<RootCertStore>>> = Mutex::new(None);
+    let mut roots = ROOTS.lock().unwrap_or_else(PoisonError::into_inner);
+    if roots.is_none() {
+        *roots = root_store(rustls_native_certs::load_native_certs().certs);
+    }
+    roots.clone().ok_or_else(|| "this host has no root certificates; install ca-certificates, or give --tls-ca".into())
+}
+
+fn own_roots(path: &Path) -> Result<Arc<RootCertStore>, String> {
+    root_store(certificates("tls-ca", path)?)
+        .ok_or_else(|| format!("tls-ca {} has no valid certificate; copy it again from the CA", path.display()))
+}
+
+fn root_store(certificates: Vec<CertificateDer<'static>>) -> Option<Arc<RootCertStore>> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certificates);
+    (!roots.is_empty()).then(|| Arc::new(roots))
+}
+
+fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, String> {
+    let (chain, shown) = (certificates("tls-cert", cert)?, key.display());
+    // The parser's error could quote a line of the key.
+    let key = PrivateKeyDer::from_pem_slice(&read("tls-key", key)?)
+        .map_err(|_| format!("{shown} has no private key in PEM without a passphrase; name one with --tls-key"))?;
+    let key = ring::sign::any_supported_type(&key).map_err(|_| {
+        format!("the key in {shown} is not supported; use RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")
+    })?;
+    let identity = CertifiedKey::new(chain, key);
+    // Any other flaw is for the server to judge: OpenSSL issues and accepts version 1, which rustls cannot parse.
+    if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+        return Err(format!("the key in {shown} does not belong to tls-cert {}; correct --tls-key", cert.display()));
+    }
+    Ok(Arc::new(identity.into()))
+}
+
+fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(option, path)?).collect();
+    parsed.ok().filter(|all| !all.is_empty()).ok_or_else(|| {
+        format!("{option} {} has no certificate in PEM; name a file with BEGIN CERTIFICATE in it", path.display())
+    })
+}
+
+fn read(option: &str, path: &Path) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    match open_regular(path).and_then(|file| file.take(LARGEST_PEM).read_to_end(&mut bytes)) {
+        Ok(_) => Ok(bytes),
+        Err(err) => Err(format!("cannot read {option} {}: {err}; check the path and its permissions", path.display())),
+    }
+}

@@ -1,0 +1,110 @@
+//! Explains the TLS errors that no retry will mend.
+
+use std::time::{Duration, SystemTime};
+use std::{fmt, io};
+
+use rustls::pki_types::UnixTime;
+use rustls::{AlertDescription as Alert, CertificateError, Error};
+
+use super::TlsFiles;
+
+/// A lasting reason why there is no session. The text follows the server's name. It travels inside an [`io::Error`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum TlsFailure {
+    /// We do not accept the server.
+    Untrusted(String),
+    /// The server does not accept us.
+    Refused(String),
+    /// The server speaks another protocol.
+    NotTls,
+}
+
+impl TlsFailure {
+    pub(crate) fn of(err: &io::Error) -> Option<&Self> {
+        err.get_ref()?.downcast_ref()
+    }
+
+    /// Explains `err`; `None` if it may be an accident of one connection.
+    pub(super) fn explain(err: &Error, files: &TlsFiles, is_handshaking: bool) -> Option<Self> {
+        match err {
+            Error::InvalidCertificate(flaw) => Some(Self::Untrusted(untrusted(flaw, files))),
+            Error::InvalidMessage(_) if is_handshaking => Some(Self::NotTls),
+            Error::PeerIncompatible(_) | Error::AlertReceived(Alert::ProtocolVersion | Alert::InsufficientSecurity) => {
+                Some(Self::incompatible())
+            }
+            Error::AlertReceived(Alert::UnrecognisedName) => {
+                Some(Self::Untrusted("does not serve this host name (SNI); correct the URL".into()))
+            }
+            Error::AlertReceived(alert) => refused(*alert, files).map(Self::Refused),
+            _ => None,
+        }
+    }
+
+    pub(super) fn incompatible() -> Self {
+        Self::Untrusted("shares no TLS version or cipher with rlock; enable TLS 1.3, or 1.2 with ECDHE and GCM".into())
+    }
+}
+
+impl fmt::Display for TlsFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Untrusted(text) | Self::Refused(text) => f.write_str(text),
+            Self::NotTls => f.write_str("does not speak TLS"),
+        }
+    }
+}
+
+impl std::error::Error for TlsFailure {}
+
+fn untrusted(flaw: &CertificateError, files: &TlsFiles) -> String {
+    let date = |at: &UnixTime| humantime::format_rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(at.as_secs()));
+    let what = match flaw {
+        // The signature is bad if another CA has the same name.
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            let roots = files.ca.as_ref().map_or("this host's root certificates".into(), |ca| ca.to_string_lossy());
+            format!("from an unknown issuer, not in {roots}; give the issuer's certificate with --tls-ca")
+        }
+        CertificateError::NotValidForNameContext { expected, presented } if presented.is_empty() => {
+            format!("without a subjectAltName; reissue it with one for {}", expected.to_str())
+        }
+        CertificateError::NotValidForNameContext { expected, presented } => {
+            let names: Vec<_> = presented.iter().take(5).map(|name| bare_name(name)).collect();
+            format!("for {}, not for {}; use its name in the URL, or reissue it", names.join(", "), expected.to_str())
+        }
+        CertificateError::ExpiredContext { not_after, .. } => {
+            format!("that expired at {}; renew it, or correct this host's clock", date(not_after))
+        }
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            format!("that is not valid before {}; check this host's clock", date(not_before))
+        }
+        CertificateError::Other(why) => {
+            format!("that is unfit for a server ({why}); reissue it as version 3, with CA:FALSE and a subjectAltName")
+        }
+        other => format!("that is not valid: {other}; reissue it"),
+    };
+    format!("has a certificate {what}")
+}
+
+/// `db1` for `DnsName("db1")`, which is how rustls lists a name.
+fn bare_name(listed: &str) -> &str {
+    listed.split_once('(').map_or(listed, |(_, name)| name.trim_matches(['"', ')']))
+}
+
+fn refused(alert: Alert, files: &TlsFiles) -> Option<String> {
+    let why = match alert {
+        Alert::CertificateExpired => "it has expired; renew it",
+        Alert::CertificateRevoked => "it was revoked; get a new one",
+        Alert::UnknownCA | Alert::DecryptError => "unknown issuer; get one from a CA that the server trusts",
+        Alert::CertificateRequired
+        | Alert::HandshakeFailure
+        | Alert::BadCertificate
+        | Alert::UnsupportedCertificate
+        | Alert::CertificateUnknown
+        | Alert::AccessDenied => &format!("{alert:?}; see the server's log"),
+        _ => return None,
+    };
+    Some(match &files.cert {
+        Some(cert) => format!("refuses the client certificate {}: {why}", cert.display()),
+        None => "wants a client certificate; give --tls-cert and --tls-key".into(),
+    })
+}

@@ -1,0 +1,83 @@
+//! One TLS session over a non-blocking socket. Nothing here waits: `WouldBlock` leaves that to the stream.
+
+use std::io::{self, Read, Write};
+
+use rustls::{AlertDescription, ClientConnection, Error};
+
+use super::{TlsFailure, TlsFiles};
+
+/// The most reads in one check for unread data: 16 × 4 KiB hold any session tickets, and a flood cannot keep us there.
+const MOST_READS: usize = 16;
+
+/// The state of one encrypted connection.
+pub(crate) struct TlsSession {
+    connection: ClientConnection,
+    /// For error messages.
+    files: TlsFiles,
+    /// Why the session has ended, if a retry would end alike.
+    pub(crate) failure: Option<TlsFailure>,
+}
+
+impl TlsSession {
+    pub(super) fn new(connection: ClientConnection, files: TlsFiles) -> Self {
+        Self { connection, files, failure: None }
+    }
+
+    pub(crate) fn is_handshaking(&self) -> bool {
+        self.connection.is_handshaking()
+    }
+
+    /// Encrypts some of `bytes` for [`Self::send`], and returns how many.
+    pub(crate) fn encrypt(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.connection.writer().write(bytes)
+    }
+
+    /// Writes all pending records.
+    pub(crate) fn send(&mut self, socket: &mut dyn Write) -> io::Result<()> {
+        while self.connection.wants_write() {
+            self.connection.write_tls(socket)?;
+        }
+        Ok(())
+    }
+
+    /// Reads once, and processes the complete records. The error may carry a [`TlsFailure`].
+    pub(crate) fn receive(&mut self, socket: &mut dyn Read) -> io::Result<()> {
+        if self.connection.read_tls(socket)? == 0 {
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it was closed"));
+        }
+        let Err(err) = self.connection.process_new_packets() else { return Ok(()) };
+        // In TLS 1.2 this alert also stands for a missing client certificate, but only once a cipher is agreed.
+        let has_no_cipher = self.connection.negotiated_cipher_suite().is_none();
+        self.failure = match err {
+            Error::AlertReceived(AlertDescription::HandshakeFailure) if has_no_cipher => {
+                Some(TlsFailure::incompatible())
+            }
+            _ => TlsFailure::explain(&err, &self.files, self.is_handshaking()),
+        };
+        Err(self.failure.clone().map_or_else(|| io::Error::other(err), io::Error::other))
+    }
+
+    /// Takes bytes that [`Self::receive`] has decrypted.
+    pub(crate) fn decrypted(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.connection.reader().read(buffer)
+    }
+
+    /// Processes what has arrived, and returns whether that was only TLS's own traffic: session tickets, key updates.
+    pub(crate) fn is_quiet(&mut self, socket: &mut dyn Read) -> bool {
+        for _ in 0..MOST_READS {
+            let state = self.connection.process_new_packets();
+            if !state.is_ok_and(|state| state.plaintext_bytes_to_read() == 0 && !state.peer_has_closed()) {
+                return false;
+            }
+            if let Err(err) = self.receive(socket) {
+                return err.kind() == io::ErrorKind::WouldBlock;
+            }
+        }
+        false
+    }
+
+    /// Queues the notice of an orderly end, without which servers log an error.
+    pub(crate) fn close(&mut self) {
+        self.connection.send_close_notify();
+    }
+}

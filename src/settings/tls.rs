@@ -1,0 +1,29 @@
+//! Resolves `--tls-ca`, `--tls-cert` and `--tls-key`. The store reads the files when it connects.
+
+use super::sources::Sources;
+use crate::cli::Global;
+use crate::exit::Error;
+use crate::net::tls::TlsFiles;
+use crate::stores::Url;
+
+/// The files to use where `url` names none. An option that would have no effect is refused (64): whoever types it
+/// believes that it protects the connection.
+pub(super) fn files(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsFiles, Error> {
+    let mut in_url = url.tls();
+    let mut file = |name, typed| {
+        let Some(given) = sources.get(name, typed) else { return Ok(None) };
+        if given.is_typed() && in_url.is_empty() {
+            let advice = "use a URL with TLS, such as rediss://host";
+            return Err(given.error(&format!("would not be used: {} is not encrypted; {advice}", url.name())));
+        }
+        if given.is_typed() && in_url.iter_mut().all(|files| files.named(name).is_some_and(|file| file.is_some())) {
+            return Err(given.error(&format!("would not be used: the URL has its own `{name}`; remove one of them")));
+        }
+        Ok(Some(given.checked()?.into()))
+    };
+    Ok(TlsFiles {
+        ca: file("tls-ca", global.tls_ca.as_ref())?,
+        cert: file("tls-cert", global.tls_cert.as_ref())?,
+        key: file("tls-key", global.tls_key.as_ref())?,
+    })
+}
