@@ -156,7 +156,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__acquire)
-            opts="-k -n -w -x -s -E -q -v -h --key --nb --nonblock --timeout --wait --exclusive --shared --permits --conflict-exit-code --no-reenter --label --ttl --format --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --json --quiet --verbose --help"
+            opts="-k -n -w -x -s -E -q -v -h --key --nb --nonblock --timeout --wait --wait-log --exclusive --shared --permits --conflict-exit-code --no-reenter --label --ttl --format --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -191,6 +191,13 @@ _rlock() {
                     return 0
                     ;;
                 -w)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --wait-log)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -1108,7 +1115,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__run)
-            opts="-k -n -w -x -s -E -c -q -v -h --key --nb --nonblock --timeout --wait --exclusive --shared --permits --conflict-exit-code --no-reenter --label --ttl --skip --on-lost --signal --kill-after --max-runtime --hold-at-least --jitter --wait-replicas --local-first --report --no-forward --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --json --quiet --verbose --help"
+            opts="-k -n -w -x -s -E -c -q -v -h --key --nb --nonblock --timeout --wait --wait-log --exclusive --shared --permits --conflict-exit-code --no-reenter --label --ttl --skip --on-lost --signal --kill-after --max-runtime --hold-at-least --hold-tree --die-with-parent --jitter --wait-replicas --local-first --report --no-forward --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1143,6 +1150,13 @@ _rlock() {
                     return 0
                     ;;
                 -w)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --wait-log)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -1506,7 +1520,7 @@ _rlock_offer_command() {
 }
 
 _rlock_words() {
-    local valued=' --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-replicas -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
+    local valued=' --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
     COMPREPLY=()
     # Bash also splits words at : and =; join them again.
     for ((i = 0; i <= COMP_CWORD; i++)); do

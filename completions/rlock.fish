@@ -48,6 +48,7 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "fence" -d 'Run a comman
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print a shell completion script'
 complete -c rlock -n "__rlock_in_options run" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__rlock_in_options run" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__rlock_in_options run" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
@@ -75,6 +76,8 @@ complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an excl
 complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
 complete -c rlock -n "__rlock_in_options run" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
 complete -c rlock -n "__rlock_in_options run" -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
+complete -c rlock -n "__rlock_in_options run" -l hold-tree -d 'Hold the lock until every process that the command started has ended'
+complete -c rlock -n "__rlock_in_options run" -l die-with-parent -d 'Act as on TERM when the process that started rlock dies'
 complete -c rlock -n "__rlock_in_options run" -l local-first -d 'Queue on this host first, so that only one of its waiters queues in the store'
 complete -c rlock -n "__rlock_in_options run" -l no-forward -d 'Do not forward signals to the command'
 complete -c rlock -n "__rlock_in_options run" -l json -d 'Print one JSON object per line instead of a table'
@@ -83,6 +86,7 @@ complete -c rlock -n "__rlock_in_options run" -s v -l verbose -d 'Also report tr
 complete -c rlock -n "__rlock_in_options run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l label -d 'A note shown next to the holder' -r -f
@@ -223,7 +227,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-replicas -E -c -k -w
+            case --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

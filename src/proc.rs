@@ -64,6 +64,11 @@ pub(crate) fn children_of(pid: Pid) -> Vec<Pid> {
     if has_children_files() { listed_children(pid) } else { by_parent() }.unwrap_or_default()
 }
 
+/// Whether a child of `pid` was seen alive. Unlike a scan of the tree, this can miss one.
+pub(crate) fn has_live_child(pid: Pid) -> bool {
+    children_of(pid).into_iter().rev().filter_map(Stat::of).any(|stat| !stat.is_dead())
+}
+
 pub(crate) fn children_of_first_thread(pid: Pid) -> io::Result<Vec<Pid>> {
     read_children(Path::new(&format!("/proc/{pid}/task/{pid}")))
 }

@@ -7,6 +7,7 @@ mod account;
 mod acquire;
 mod claims;
 mod event_loop;
+mod parent;
 mod setup;
 // Public for the simulator.
 #[doc(hidden)]

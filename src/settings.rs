@@ -97,6 +97,7 @@ pub enum Task {
 
 /// The settings of `run` and `acquire`.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent flag")]
 pub struct RunSettings {
     /// The keys to lock: at least one, sorted and distinct.
     pub keys: Vec<Key>,
@@ -110,6 +111,8 @@ pub struct RunSettings {
     pub ttl: Duration,
     /// How long to wait for the lock: zero for not at all, `None` for no limit.
     pub wait: Option<Duration>,
+    /// The interval between lines about a wait; `None` for the default schedule.
+    pub wait_log: Option<Duration>,
     /// The exit code when the lock is busy.
     pub busy_code: u8,
     /// What happens when the lease is about to be lost.
@@ -122,6 +125,10 @@ pub struct RunSettings {
     pub max_runtime: Option<Duration>,
     /// How long after the command's start the lock is kept, if the command ends sooner.
     pub hold_at_least: Option<Duration>,
+    /// Whether the lock is held until the command's whole tree has ended.
+    pub hold_tree: bool,
+    /// Whether the death of rlock's parent counts as TERM.
+    pub die_with_parent: bool,
     /// The longest random delay before the first ask.
     pub jitter: Duration,
     /// A note shown next to the holder.

@@ -6,7 +6,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::{fs, io, ptr};
 
 use libc::{c_int, c_uint};
@@ -19,9 +19,11 @@ use nix::unistd::Pid;
 pub const LAST_SIGNAL: i32 = 64;
 
 static IGNORED_AT_ENTRY: AtomicU64 = AtomicU64::new(0);
+static PARENT_AT_ENTRY: AtomicI32 = AtomicI32::new(0);
 
 /// Runs before `main`, and so before Rust's runtime ignores SIGPIPE.
-extern "C" fn note_dispositions() {
+extern "C" fn note_entry() {
+    PARENT_AT_ENTRY.store(Pid::parent().as_raw(), Ordering::Relaxed);
     for signal in 1..=LAST_SIGNAL {
         let mut old = MaybeUninit::<libc::sigaction>::uninit();
         // SAFETY: without a new action, the call only writes the current one to `old`, which is large enough.
@@ -36,7 +38,7 @@ extern "C" fn note_dispositions() {
 // SAFETY: the section holds function pointers that libc calls before `main`. This function needs no Rust runtime.
 #[used]
 #[unsafe(link_section = ".init_array")]
-static NOTE_DISPOSITIONS: extern "C" fn() = note_dispositions;
+static NOTE_ENTRY: extern "C" fn() = note_entry;
 
 /// Makes all threads share one malloc arena. glibc reserves 64 MiB of address space per thread to avoid contention,
 /// which the few small allocations of two threads never cause.
@@ -56,6 +58,11 @@ pub const fn bit(signal: i32) -> u64 {
 /// The signals that were ignored when the process started, one [`bit`] each.
 pub fn ignored_at_entry() -> u64 {
     IGNORED_AT_ENTRY.load(Ordering::Relaxed)
+}
+
+/// The parent that the process started with.
+pub fn parent_at_entry() -> Pid {
+    Pid::from_raw(PARENT_AT_ENTRY.load(Ordering::Relaxed))
 }
 
 /// Ignores `signal`, or restores its default disposition.

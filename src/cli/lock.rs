@@ -22,6 +22,12 @@ pub struct LockArgs {
     /// Wait at most this long for the lock, then exit 75 [default: forever]
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, visible_alias = "timeout")]
     pub wait: Option<String>,
+    /// How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]
+    ///
+    /// At least 1s. The first line always comes after a second; -q suppresses them all. Use this if a CI system ends jobs
+    /// that print nothing for a while.
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub wait_log: Option<String>,
     /// Take an exclusive lock (the default)
     #[arg(short = 'x', long, short_alias = 'e', conflicts_with_all = ["shared", "permits"])]
     pub exclusive: bool,

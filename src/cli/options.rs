@@ -51,11 +51,11 @@ pub struct Global {
     /// The config file [default: /etc/rlock/config.toml]
     ///
     /// A TOML file (for example `url = "redis://db1"`) with defaults for these long options: conflict-exit-code,
-    /// hold-at-least, jitter, json, kill-after, label, local-first, max-runtime, no-forward, no-reenter,
+    /// die-with-parent, hold-at-least, hold-tree, jitter, json, kill-after, label, local-first, max-runtime, no-forward, no-reenter,
     /// nonblock, on-lost, password-file, quiet,
     /// report, signal, store-timeout, tls-ca, tls-cert, tls-key,
-    /// ttl, url, verbose, wait, wait-replicas. Options of `run` apply only to `run`, but
-    /// `acquire` takes label, no-reenter, nonblock, ttl, wait and wait-replicas too. The
+    /// ttl, url, verbose, wait, wait-log, wait-replicas. Options of `run` apply only to `run`, but
+    /// `acquire` takes label, no-reenter, nonblock, ttl, wait, wait-log and wait-replicas too. The
     /// command line overrides the environment, which overrides the file. There is no per-user file, so a manual run uses
     /// the same store as cron.
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath, env = "RLOCK_CONFIG", hide_env_values = true)]
@@ -201,6 +201,19 @@ pub struct RunArgs {
     /// the same time but that should run only once.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub hold_at_least: Option<String>,
+    /// Hold the lock until every process that the command started has ended
+    ///
+    /// By default the lock is released when the command's first process exits, and its background processes run on
+    /// unlocked. With this option rlock waits for them, daemons included, then exits with the first process's code.
+    /// A lost lease, --max-runtime, TERM, INT, HUP and QUIT stop them all.
+    #[arg(long)]
+    pub hold_tree: bool,
+    /// Act as on TERM when the process that started rlock dies
+    ///
+    /// For a CI runner that cancels a step by signalling only its shell. A waiting rlock leaves the queue. A running
+    /// command gets TERM, even with --no-forward, or KILL if rlock was started with TERM ignored.
+    #[arg(long)]
+    pub die_with_parent: bool,
     /// Sleep for a random time up to this long before requesting the lock [default: 0]
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub jitter: Option<String>,

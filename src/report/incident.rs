@@ -34,6 +34,9 @@ pub enum Incident<'a> {
     AdopterCannotKeep,
     AdoptersStopped(i32),
     LeftToAdopter,
+    HoldingTree(usize),
+    TreeStopped(i32),
+    ParentDied(Option<i32>),
     Kept { until_ms: u64 },
     WasNotHeld { keep: bool },
     NotReleased { keep: bool, error: &'a str, left: Duration },
@@ -84,6 +87,9 @@ impl Incident<'_> {
             Self::LeftToAdopter => format!(
                 "not released: a run outside this command has adopted the claim; the lease expires after it ({hint})"
             ),
+            Self::HoldingTree(count) => format!("the command has exited; waiting for {count} of its processes"),
+            Self::TreeStopped(number) => format!("{} stops what the command left running", signal::name(number)),
+            Self::ParentDied(signal) => parent_died(signal),
             Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),
             Self::WasNotHeld { keep } => {
                 let also = if keep { format!(", and it is {NOT_KEPT}") } else { String::new() };
@@ -112,6 +118,11 @@ fn consequence(on_lost: OnLost) -> &'static str {
         OnLost::Kill => "the command is killed",
         OnLost::Warn => "the command runs on without it (--on-lost warn)",
     }
+}
+
+fn parent_died(signal: Option<i32>) -> String {
+    let then = signal.map_or("not run".into(), |number| format!("the command gets {}", signal::name(number)));
+    format!("the process that started rlock has died (--die-with-parent); {then}")
 }
 
 fn clock_jumped(store: &str, ms: i64) -> String {

@@ -57,9 +57,9 @@ pub enum Notice<'a> {
 impl Notice<'_> {
     /// When this notice is printed.
     pub fn level(&self) -> Level {
-        use Incident::{Delayed, Kept, NotRenewed, Obtained, Restored};
+        use Incident::{Delayed, HoldingTree, Kept, NotRenewed, Obtained, Restored};
         match self {
-            Self::Run(_, Delayed(_) | Restored | NotRenewed(_) | Kept { .. })
+            Self::Run(_, Delayed(_) | HoldingTree(_) | Restored | NotRenewed(_) | Kept { .. })
             | Self::ForceRelease(_, Eviction::Condemned { .. }) => Level::Verbose,
             Self::Queued { .. }
             | Self::StoreSilent { .. }

@@ -2,6 +2,7 @@
 //!
 //! A terminal shows one live line from the first second on. Elsewhere there is a line after 1 s (2 s for a silent store),
 //! after 1, 2 and 4 minutes, then every 5, and when the holder changes; after the first, at most one a minute.
+//! `--wait-log` replaces all but the first line with one at each multiple of its interval.
 
 use std::time::Duration;
 
@@ -32,6 +33,11 @@ enum Latest {
 }
 
 impl WaitProgress {
+    /// Logs at this interval, which must not be zero, or on the default schedule.
+    pub fn every(interval: Option<Duration>) -> Self {
+        Self { lines: QueueLines { interval, ..QueueLines::default() }, ..Self::default() }
+    }
+
     /// The store has just answered a wait that started at `began`.
     pub fn queued(&mut self, key: &str, began: Boot, position: usize, held: Box<Look>) {
         self.latest = Some(Latest::Queued { key: key.into(), began, position, held, at: Boot::now() });
@@ -57,11 +63,11 @@ impl WaitProgress {
         let next_second = |from: Boot| from + Duration::from_secs(Boot::now().since(from).as_secs() + 1);
         match *self.latest.as_ref().filter(|_| voice.output().quiet == 0)? {
             Latest::Silent { since, .. } if voice.can_be_live() => Some(next_second(since)),
-            Latest::Silent { since, .. } => Some(silence_due(self.silence_said, since)),
+            Latest::Silent { since, .. } => Some(silence_due(self.silence_said, since, self.lines.interval)),
             Latest::Queued { began, .. } if self.lines.said.is_none() || voice.can_be_live() => {
                 Some(next_second(began))
             }
-            Latest::Queued { .. } => None,
+            Latest::Queued { began, .. } => Some(began + multiple_after(self.lines.said?, self.lines.interval?)),
         }
     }
 
@@ -74,7 +80,7 @@ impl WaitProgress {
                 let notice = Notice::StoreSilent { error, tried: now.since(*since), left: until.since(now) };
                 if voice.can_be_live() && now >= *since + FIRST {
                     voice.live(&notice);
-                } else if now >= silence_due(self.silence_said, *since) {
+                } else if now >= silence_due(self.silence_said, *since, self.lines.interval) {
                     self.silence_said = Some(now);
                     voice.say(&notice);
                 }
@@ -103,7 +109,9 @@ impl WaitProgress {
 /// The permanent lines printed about the queue so far.
 #[derive(Debug, Default)]
 struct QueueLines {
-    /// How far into the wait the last line came. The first counts as printed at the start.
+    /// `--wait-log`.
+    interval: Option<Duration>,
+    /// How far into the wait the last line came. On the default schedule, the first counts as printed at the start.
     said: Option<Duration>,
     holder: Option<ClaimId>,
     said_endless: bool,
@@ -112,21 +120,31 @@ struct QueueLines {
 impl QueueLines {
     fn is_due(&self, waited: Duration, holder: Option<ClaimId>, is_endless: bool) -> bool {
         let Some(said) = self.said else { return waited >= FIRST };
+        if let Some(interval) = self.interval {
+            return waited >= multiple_after(said, interval);
+        }
         let is_news = holder != self.holder || is_endless && !self.said_endless;
         waited >= said + MINUTE && (is_news || waited >= scheduled_after(said))
     }
 
     fn note(&mut self, waited: Duration, holder: Option<ClaimId>, is_endless: bool) {
-        self.said = Some(if self.said.is_none() { waited.saturating_sub(FIRST) } else { waited });
+        self.said = Some(if self.said.or(self.interval).is_none() { waited.saturating_sub(FIRST) } else { waited });
         self.holder = holder;
         self.said_endless |= is_endless;
     }
 }
 
 /// When the next line is due about a store that has been silent `since`, even if it answered after the last one.
-fn silence_due(said: Option<Boot>, since: Boot) -> Boot {
+fn silence_due(said: Option<Boot>, since: Boot, interval: Option<Duration>) -> Boot {
+    if let Some((said, interval)) = said.zip(interval) {
+        return (said + interval).max(since + 2 * FIRST);
+    }
     let next = since + said.filter(|said| *said >= since).map_or(2 * FIRST, |said| scheduled_after(said.since(since)));
     said.map_or(next, |said| next.max(said + MINUTE))
+}
+
+fn multiple_after(said: Duration, interval: Duration) -> Duration {
+    Duration::from_millis((ms(said) + 1).next_multiple_of(ms(interval)))
 }
 
 fn scheduled_after(said: Duration) -> Duration {
@@ -167,6 +185,21 @@ mod tests {
     }
 
     #[test]
+    fn an_interval_replaces_the_schedule() {
+        let second = Duration::from_secs;
+        for (interval, expected) in [(1, [1, 2, 3]), (10, [1, 10, 20]), (600, [1, 600, 1200])] {
+            let mut lines = QueueLines { interval: Some(second(interval)), ..QueueLines::default() };
+            let told = (0..20_000).filter_map(|tenth| {
+                let (at, holder) = (second(tenth) / 10, Some(ClaimId::from_bits(tenth.into())));
+                lines.is_due(at, holder, false).then(|| lines.note(at, holder, false)).map(|()| at)
+            });
+            assert_eq!(told.take(3).collect::<Vec<_>>(), expected.map(second));
+        }
+        let at = |seconds| Boot::at(second(seconds));
+        assert_eq!([None, Some(at(2))].map(|said| silence_due(said, at(0), Some(second(5)))), [at(2), at(7)]);
+    }
+
+    #[test]
     fn a_new_holder_is_reported_at_most_once_a_minute() {
         let told = at_each_second(400, u128::from);
         assert_eq!(told, [1, 60, 120, 180, 240, 300, 360]);
@@ -199,7 +232,7 @@ mod tests {
         let told = |is_silent_since: fn(u64) -> Option<u64>| {
             let mut said = None;
             let is_told = |now: &u64| {
-                let is_due = is_silent_since(*now).is_some_and(|since| at(*now) >= silence_due(said, at(since)));
+                let is_due = is_silent_since(*now).is_some_and(|since| at(*now) >= silence_due(said, at(since), None));
                 if is_due {
                     said = Some(at(*now));
                 }

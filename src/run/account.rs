@@ -62,7 +62,7 @@ impl<'a> Account<'a> {
             ttl: run.ttl,
             voice: Voice::new(settings.output),
             report: Report { limit: run.limit.into(), ..Report::new(&run.keys[0], settings.store.url.name()) },
-            progress: WaitProgress::default(),
+            progress: WaitProgress::every(run.wait_log),
             began: Boot::now(),
             granted: None,
             is_spawned: false,
@@ -257,7 +257,7 @@ impl<'a> Account<'a> {
             Release::NotOurs => Incident::WasNotHeld { keep },
             Release::Unanswered(error) => Incident::NotReleased { keep, error, left },
         };
-        self.conclude(self.report.outcome, &Notice::Run(self.key(), incident));
+        self.remark(incident);
     }
 
     /// Makes a member whose renewal failed the subject, and returns its error.
@@ -287,6 +287,11 @@ impl<'a> Account<'a> {
         Code::Lost.exit()
     }
 
+    /// Says `incident` and notes it in the report, without changing the outcome.
+    pub(super) fn remark(&mut self, incident: Incident<'_>) {
+        self.conclude(self.report.outcome, &Notice::Run(self.key(), incident));
+    }
+
     pub(super) fn overran(&mut self) {
         self.before_kill();
         self.conclude(Code::MaxRuntime, &Notice::Run(self.key(), Incident::Overran(self.run)));
@@ -306,8 +311,7 @@ impl<'a> Account<'a> {
     /// Once the account is closed, the carrier is expected to end.
     fn thread_gone(&mut self) -> Input {
         if !self.is_closed {
-            let incident = Incident::ThreadGone { is_held: self.granted.is_some() };
-            self.conclude(self.report.outcome, &Notice::Run(self.key(), incident));
+            self.remark(Incident::ThreadGone { is_held: self.granted.is_some() });
         }
         Input::ThreadGone
     }

@@ -16,6 +16,7 @@ use nix::unistd::Pid;
 
 use super::account::Account;
 use super::events::{Do, Input, Policy};
+use super::parent::Parent;
 use super::supervisor::Supervisor;
 use crate::child::{self, Program, Survivor, Why};
 use crate::clock::Boot;
@@ -46,6 +47,8 @@ pub(super) struct Parts {
     /// `None` once dismissed.
     pub(super) keeper: Option<Keeper>,
     pub(super) carrier: Handle,
+    /// With `--die-with-parent`, until it dies.
+    pub(super) parent: Option<Parent>,
 }
 
 /// The loop's state.
@@ -63,9 +66,10 @@ pub(super) struct EventLoop<'a, 'b> {
 
 impl<'a, 'b> EventLoop<'a, 'b> {
     pub(super) fn new(account: &'a mut Account<'b>, parts: Parts) -> Self {
-        let RunSettings { ttl, grace, on_lost, signal, forward, max_runtime, hold_at_least, .. } = *account.run;
+        let RunSettings { ttl, grace, on_lost, signal, forward, max_runtime, hold_at_least, hold_tree, .. } =
+            *account.run;
         let plan = Plan { ttl, grace, on_lost };
-        let supervisor = Supervisor::new(Policy { plan, signal, forward, max_runtime, hold_at_least });
+        let supervisor = Supervisor::new(Policy { plan, signal, forward, max_runtime, hold_at_least, hold_tree });
         Self { account, parts, supervisor, exiting_keeper: None, first: None, exit: None, has_resumed: false }
     }
 
@@ -90,6 +94,11 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             self.feed(Input::Tick);
             self.account.progress.show(&self.account.voice);
             self.hear_signals();
+            if self.parts.parent.take_if(|parent| parent.is_dead()).is_some() {
+                // A signal to the whole group may have killed it just now.
+                self.hear_signals();
+                self.feed(Input::ParentDied(Parent::death_signal()));
+            }
             self.hear_carrier();
         }
     }
@@ -119,6 +128,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn hear_signals(&mut self) {
         while let Some(received) = self.parts.signals.read() {
             if received.signal == libc::SIGCHLD {
+                self.parts.parent.iter_mut().for_each(|parent| parent.hear(received));
                 if let Some(keeper) = &mut self.parts.keeper {
                     keeper.resume_if_stopped();
                     keeper.reap();
@@ -210,15 +220,16 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             }
             Do::SignalTree(number) => self.account.cannot_stop(&keeper?.tree().signal(number)),
             Do::KillTree { by } => return Some(self.kill_tree(by)),
-            Do::CountSurvivors => {
+            Do::CheckTree if keeper.is_some_and(|keeper| crate::proc::has_live_child(keeper.pid())) => {}
+            Do::CountSurvivors | Do::CheckTree => {
                 self.account.report.left_running = keeper.map_or(0, Keeper::count);
                 return Some(Input::Survivors(self.account.report.left_running));
             }
             Do::SayLost(loss) => _ = self.account.lost(loss),
-            Do::SayAdoptersStopped(number) => {
-                let notice = Notice::Run(self.account.key(), Incident::AdoptersStopped(number));
-                self.account.conclude(self.account.report.outcome, &notice);
-            }
+            Do::SayAdoptersStopped(number) => self.account.remark(Incident::AdoptersStopped(number)),
+            Do::SayHoldingTree(count) => self.account.say(Incident::HoldingTree(count)),
+            Do::SayTreeStopped(number) => self.account.remark(Incident::TreeStopped(number)),
+            Do::SayParentDied(signal) => self.account.say(Incident::ParentDied(signal)),
             Do::SayLeftToAdopter => self.account.say(Incident::LeftToAdopter),
             Do::SayAtRisk { since, ends } => self.account.at_risk(since, ends),
             Do::SayOverrun => self.account.overran(),

@@ -21,6 +21,8 @@ pub struct Policy {
     pub max_runtime: Option<Duration>,
     /// How long after the command's start the key is kept, if the command ends sooner.
     pub hold_at_least: Option<Duration>,
+    /// Whether the key is held until the whole tree has ended.
+    pub hold_tree: bool,
 }
 
 /// Something that happened.
@@ -36,6 +38,8 @@ pub enum Input {
         /// The command's first process sent it.
         from_command: bool,
     },
+    /// rlock's parent has died, and the command is to get this signal (`--die-with-parent`).
+    ParentDied(i32),
     /// The ttl of the grant that follows. An adopted claim brings its own.
     Ttl(Duration),
     /// The key is ours: the request was sent at `sent` and answered with `left`.
@@ -91,6 +95,14 @@ pub enum Do {
     KillTree { by: Boot },
     /// Count the remaining processes; [`Input::Survivors`] follows.
     CountSurvivors,
+    /// Like [`Do::CountSurvivors`], unless a quick check finds a live process; then nothing follows.
+    CheckTree,
+    /// Say that `--hold-tree` waits for this many processes.
+    SayHoldingTree(usize),
+    /// Say that this signal ends that wait, since the exit status will not show it.
+    SayTreeStopped(i32),
+    /// Say that the parent has died, and which signal the command gets if there is one.
+    SayParentDied(Option<i32>),
     /// Warn that the lease has not been renewed `since`, and that the `--on-lost` action is due at `ends`.
     SayAtRisk { since: Boot, ends: Boot },
     /// Say that the lease is lost.

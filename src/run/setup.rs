@@ -9,6 +9,7 @@ use nix::sys::timerfd::{ClockId, TimerFd, TimerFlags};
 use super::account::Account;
 use super::claims::{Outer, RunClaim};
 use super::event_loop::Parts;
+use super::parent::Parent;
 use crate::child::Program;
 use crate::claim::{Ask, ClaimId};
 use crate::clock::{Boot, ms};
@@ -39,13 +40,14 @@ pub(super) fn start(account: &mut Account<'_>, open: impl FnOnce(&Cancel) -> Box
     };
     sys::share_heap();
     let signals = Signals::block_all()?;
+    let parent = account.run.die_with_parent.then(Parent::watch).transpose()?;
     let (levels, keep) = enrol(account, open)?;
     let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: account.run.signal, keep };
     let (keeper, timer) = (Keeper::fork(spec)?, timer()?);
     let mut carrier = ask(account, levels)?;
     // The keeper gets ready while the first request is in flight.
     keeper.wait_ready().inspect_err(|_| carrier.give_up(Boot::now() + DROP_TIMEOUT))?;
-    Ok(Parts { program, signals, timer, keeper: Some(keeper), carrier })
+    Ok(Parts { program, signals, timer, keeper: Some(keeper), carrier, parent })
 }
 
 pub(super) fn timer() -> anyhow::Result<TimerFd> {

@@ -2,6 +2,7 @@
 //!
 //! An [`Input`] and the current instant go in, [`Do`]s come out. Nothing here reads a clock, a socket or a process.
 
+mod relatives;
 mod stage;
 
 use std::mem;
@@ -75,11 +76,11 @@ impl Supervisor {
         [lease, stage, self.overrun_at(), self.kill_at()].into_iter().flatten().min()
     }
 
-    /// When `--max-runtime` expires. A command whose first process has ended was in time, unless adopters remain.
+    /// When `--max-runtime` expires. A command whose first process has ended was in time, unless rlock waits for others.
     fn overrun_at(&self) -> Option<Boot> {
         let applies =
             matches!(self.stage, Stage::Starting | Stage::Running | Stage::Lingering { .. }) && !self.is_cut_short();
-        Some(self.spawned_at.filter(|_| applies)? + self.policy.max_runtime?)
+        Some(self.spawned_at.filter(|_| applies || self.is_holding_tree())? + self.policy.max_runtime?)
     }
 
     fn kill_at(&self) -> Option<Boot> {
@@ -117,6 +118,7 @@ impl Supervisor {
             Input::Signal { number, from_terminal, from_command } => {
                 self.signalled(number, from_terminal, from_command, now);
             }
+            Input::ParentDied(number) => self.parent_died(number, now),
             Input::Ttl(ttl) => self.policy.plan = self.policy.plan.with_ttl(ttl),
             // Only on a tick: another input would find the stage `Releasing`, and be ignored.
             Input::Tick if matches!(self.stage, Stage::Lingering { retry_at } if now >= retry_at) => {
@@ -180,8 +182,7 @@ impl Supervisor {
             }
             self.kill(now);
         } else if matches!(self.stage, Stage::Draining { count_at } if now >= count_at) {
-            self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
-            self.todo.push(Do::CountSurvivors);
+            self.recount(now);
         }
     }
 
@@ -296,6 +297,7 @@ impl Supervisor {
                 self.todo.push(Do::SayAdoptersStopped(number));
                 self.stop_later(number, None);
             }
+            _ if self.is_holding_tree() => self.signalled_holding_tree(number, now),
             Stage::Starting | Stage::Running => {
                 let is_starting = self.stage == Stage::Starting;
                 if signal::is_stop(number) {
@@ -337,6 +339,7 @@ impl Supervisor {
         match (self.stage, self.cause()) {
             (Stage::Counting | Stage::Draining { .. } | Stage::Killing, _) if count == 0 => self.release(),
             (Stage::Killing, _) => self.outlived(now),
+            (Stage::Counting, None) if self.policy.hold_tree => self.hold_tree(count, now),
             (Stage::Counting, None) => self.release(),
             (Stage::Counting, Some(why)) => {
                 if let StopCause::Signal(number) = why {

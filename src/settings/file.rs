@@ -31,7 +31,9 @@ enum Kind {
 /// (names this file), the kind of lock (each job must state it) and `--skip` (shorthand for three others).
 const KEYS: &[(&str, Kind, &str)] = &[
     ("conflict-exit-code", Kind::Number, "75"),
+    ("die-with-parent", Kind::Switch, "true"),
     ("hold-at-least", Kind::Duration, "\"50s\""),
+    ("hold-tree", Kind::Switch, "true"),
     ("jitter", Kind::Duration, "\"10s\""),
     ("json", Kind::Switch, "true"),
     ("kill-after", Kind::Duration, "\"5s\""),
@@ -54,6 +56,7 @@ const KEYS: &[(&str, Kind, &str)] = &[
     ("url", Kind::Url, "\"redis://db1\""),
     ("verbose", Kind::Switch, "true"),
     ("wait", Kind::Duration, "\"10m\""),
+    ("wait-log", Kind::Duration, "\"30s\""),
     ("wait-replicas", Kind::Number, "1"),
 ];
 
@@ -244,7 +247,7 @@ mod tests {
         for (text, error) in [
             (
                 "url = 'x'\n\ntll = 3\n",
-                "/f.toml:3: unknown key `tll`; the file takes these long options: conflict-exit-code, hold-at-least,",
+                "/f.toml:3: unknown key `tll`; the file takes these long options: conflict-exit-code, die-with-parent,",
             ),
             ("store_timeout = 3\n", "/f.toml:1: unknown key `store_timeout`; write `store-timeout`"),
             ("ttl = true\n", "/f.toml:1: `ttl` must be a duration"),

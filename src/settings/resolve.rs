@@ -24,6 +24,7 @@ use crate::{signal, timing};
 
 const TTL: RangeInclusive<Duration> = timing::LEAST_TTL..=timing::GREATEST_TTL;
 const WAIT: RangeInclusive<Duration> = Duration::ZERO..=YEAR;
+const WAIT_LOG: RangeInclusive<Duration> = Duration::from_secs(1)..=YEAR;
 const HOLD: RangeInclusive<Duration> = Duration::ZERO..=timing::GREATEST_TTL;
 const STORE_TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(100)..=timing::GREATEST_TTL;
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
@@ -129,6 +130,7 @@ fn lock(args: &LockArgs, ttl: Option<&String>, skip: bool, sources: Sources<'_>)
         reenter: !(args.no_reenter || sources.file.is_on("no-reenter")),
         ttl,
         wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
+        wait_log: sources.duration("wait-log", args.wait_log.as_ref(), &WAIT_LOG)?,
         busy_code: match sources.get("conflict-exit-code", args.conflict_exit_code.as_ref()) {
             _ if skip => Code::Ok.number(),
             Some(code) => code.parse(|text| text.parse().ok(), "is not an exit code; give 0 to 255")?,
@@ -140,6 +142,8 @@ fn lock(args: &LockArgs, ttl: Option<&String>, skip: bool, sources: Sources<'_>)
         grace: timing::grace(ttl),
         max_runtime: None,
         hold_at_least: None,
+        hold_tree: false,
+        die_with_parent: false,
         jitter: Duration::ZERO,
         report: None,
         forward: false,
@@ -186,6 +190,8 @@ fn run(args: &RunArgs, sources: Sources<'_>) -> Result<RunSettings, Error> {
         grace: grace(args, sources, lock.ttl)?,
         max_runtime: sources.duration("max-runtime", args.max_runtime.as_ref(), &WAIT)?.filter(is_set),
         hold_at_least: sources.duration("hold-at-least", args.hold_at_least.as_ref(), &HOLD)?.filter(is_set),
+        hold_tree: args.hold_tree || sources.file.is_on("hold-tree"),
+        die_with_parent: args.die_with_parent || sources.file.is_on("die-with-parent"),
         jitter: sources.duration("jitter", args.jitter.as_ref(), &HOLD)?.unwrap_or_default(),
         report: sources.get("report", args.report.as_ref()).as_ref().map(report).transpose()?,
         forward: !(args.no_forward || sources.file.is_on("no-forward")),

@@ -66,6 +66,8 @@ mod redis {
     mod races;
     /// Usage errors and their messages.
     mod refused;
+    /// `--hold-tree` and `--die-with-parent`.
+    mod relatives;
     /// A command that rlock may not signal.
     mod risen;
     /// Behaviour specific to a server: other programs' keys, ACLs, logins, timeouts.
@@ -124,6 +126,7 @@ mod local {
     mod queue;
     mod races;
     mod refused;
+    mod relatives;
     mod sets;
     mod signals;
     mod steps;

@@ -101,3 +101,17 @@ fn a_short_store_timeout_does_not_fire_while_the_store_replies() {
         stage.run("job", &["--store-timeout", timeout, "-w", "2500ms", "-qq", "--", "touch", "ran"]).done().is(75, "");
     }
 }
+
+#[test]
+fn wait_log_sets_the_interval_between_lines() {
+    let stage = Stage::new();
+    let _holder = stage.holder_until_go(&[]);
+    stage.write("config", "wait-log = 2");
+    let waiters = [("--wait-log=1s", 3), ("--config=config", 2), ("--wait-log=1h", 1)]
+        .map(|(option, lines)| (stage.run("job", &[option, "-w3.8", "true"]).start(), lines));
+    for (waiter, lines) in waiters {
+        let done = waiter.done().code(75);
+        assert_eq!(done.stderr.lines().filter(|line| !line.contains("not run")).count(), lines, "{done:?}");
+    }
+    stage.run("job", &["--wait-log=0", "true"]).done().says(64, &["--wait-log", "1s"]);
+}

@@ -17,10 +17,10 @@ const MAX_LINES: usize = 500;
 
 /// Public items that src does not use, each with the reason to keep it.
 const KEPT_UNUSED: &[&str] = &[
-    "cli/lock: .exclusive",              // names the default; clap only checks it for conflicts
-    "keeper: .pid()",                    // the keeper's tests kill it
-    "store/redis/script: entry_text",    // the reference for the format that claim.lua writes
-    "store: Limits::Exclusive",          // part of the port; both present stores support any limit
+    "cli/lock: .exclusive", // names the default; clap only checks it for conflicts
+    // the keeper's tests kill it
+    "store/redis/script: entry_text", // the reference for the format that claim.lua writes
+    "store: Limits::Exclusive",       // part of the port; both present stores support any limit
     "store: Limits::ExclusiveAndShared", // likewise
 ];
 

@@ -71,6 +71,7 @@ impl Owner {
                 forward: true,
                 max_runtime: None,
                 hold_at_least: None,
+                hold_tree: false,
             }),
             tick_at: None,
             rlock_lives: true,
@@ -305,7 +306,7 @@ impl World {
                 self.kill(owner);
                 self.after(dies_in, Happening::Hears(owner, Input::Killed { all: true }));
             }
-            Do::CountSurvivors => {
+            Do::CountSurvivors | Do::CheckTree => {
                 let sees = self.owners[owner].runs() && self.bug != Some(Bug::SignalToOnePid);
                 return Some(Input::Survivors(usize::from(sees)));
             }
@@ -318,7 +319,10 @@ impl World {
             | Do::SayAtRisk { .. }
             | Do::SayOutlived
             | Do::SayAdoptersStopped(_)
-            | Do::SayLeftToAdopter => {}
+            | Do::SayLeftToAdopter
+            | Do::SayHoldingTree(_)
+            | Do::SayTreeStopped(_)
+            | Do::SayParentDied(_) => {}
             Do::Release { keep_until } => {
                 self.owners[owner].keeper.is_gone = true;
                 let deadline = self.owners[owner].run.lease().map_or(now, Lease::deadline);

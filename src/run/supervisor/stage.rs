@@ -14,7 +14,7 @@ pub(super) enum Stage {
     Running,
     /// The first process ended; the remaining processes are being counted.
     Counting,
-    /// The remaining processes were signalled; they are counted again at `count_at`.
+    /// The remaining processes were signalled, or `--hold-tree` waits for them; they are counted again at `count_at`.
     Draining { count_at: Boot },
     /// The tree is being killed.
     Killing,

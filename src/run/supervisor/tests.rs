@@ -14,7 +14,14 @@ fn at(ms: u64) -> Boot {
 
 fn run(on_lost: OnLost) -> Supervisor {
     let plan = Plan { ttl: TTL, grace: Duration::from_secs(5), on_lost };
-    Supervisor::new(Policy { plan, signal: TERM, forward: true, max_runtime: None, hold_at_least: None })
+    Supervisor::new(Policy {
+        plan,
+        signal: TERM,
+        forward: true,
+        max_runtime: None,
+        hold_at_least: None,
+        hold_tree: false,
+    })
 }
 
 fn signal(number: i32) -> Input {
