@@ -33,6 +33,7 @@
 //! | `store/local.rs` | a directory of this host: `store/local/location.rs` names it, `store/local/path.rs` walks its path, `store/local/root.rs` opens it, `store/local/folder.rs` locks a key in it, `store/local/resume.rs` resumes a stopped process that has it locked, `store/local/record.rs` is a key's file, `store/local/saved.rs` its content, `store/local/reading.rs` handles damage, `store/local/host.rs` identifies the boot and the clock, `store/local/fifo.rs` detects dead claims and wakes live ones |
 //! | `store.rs` | the port: what is asked of a store; `store/glob.rs` matches the patterns of `list` |
 //! | `net.rs` | waiting with a deadline and a cancel; knows no store: `net/dial.rs` connects, `net/stream.rs` reads and writes, `net/tls.rs` loads certificates, `net/tls/session.rs` encrypts, `net/tls/failure.rs` explains a failed handshake, `net/poll.rs` waits, `net/cancel.rs` ends the wait of another thread |
+//! | `log.rs` | a key's log and totals; `store/redis/log.lua` writes them there and `store/redis/history.rs` reads them, `store/local/journal.rs` does both |
 //! | `claim.rs` | THE RULE: who holds a key, and who is next; `claim/entry.rs` is a claim as it is kept, `claim/op.rs` the operations and their answers |
 //! | `key.rs` | a validated key |
 //! | `exit.rs` | exit codes, errors and outcomes |
@@ -53,6 +54,7 @@ mod file;
 pub mod hold;
 pub mod keeper;
 pub mod key;
+pub mod log;
 pub mod nest;
 pub mod net;
 mod proc;

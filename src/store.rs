@@ -19,6 +19,7 @@ use crate::claim::{ClaimId, Entry, Limit, Op, Said};
 use crate::clock::Boot;
 use crate::exit::{Code, Error};
 use crate::key::Key;
+use crate::log::{History, LogEntry, Retention};
 use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::text::short;
@@ -258,6 +259,8 @@ pub enum Find {
 /// A store's settings other than its URL.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
+    /// How much of each key's log is kept.
+    pub log: Retention,
     /// The file to read the password from at each login, if the URL has none.
     pub password_file: Option<PathBuf>,
     /// The files for TLS, where the URL names none.
@@ -342,6 +345,27 @@ pub trait Store: Send {
 
     /// Removes another program's lock if it still equals `shown`. Returns false if it has changed.
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool>;
+
+    /// Like [`Self::obey`], and adds `note`, which has a result, to the key's log in the same request. The note of an ask
+    /// is added only if the answer is busy. Best effort: a log that cannot be written is no error.
+    fn obey_noted(&mut self, key: &Key, op: &Op, _note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+        self.obey(key, op, by)
+    }
+
+    /// For each of at most 16 keys, the totals and the `newest` entries of its log. Needs no write permission.
+    fn history(&mut self, _keys: &[Key], _newest: usize, _by: Boot) -> Reply<Vec<History>> {
+        Err(StoreError::Config(format!("{} keeps no log; give your runs --report or --metrics", self.name())))
+    }
+
+    /// Like [`Self::search`], for the keys that have a log. Their looks are empty.
+    fn search_logs(
+        &mut self,
+        _pattern: Option<&str>,
+        step: Duration,
+        _each: &mut dyn FnMut(Find) -> bool,
+    ) -> Reply<()> {
+        self.history(&[], 0, Boot::now() + step).map(drop)
+    }
 
     /// Registers a claim before the keeper is forked. A store that learns from the kernel when a claim's processes are
     /// dead returns a descriptor: each of them keeps a copy, and the claim ends when the last copy closes. Otherwise

@@ -9,6 +9,7 @@
 mod fifo;
 mod folder;
 mod host;
+mod journal;
 mod location;
 mod path;
 mod reading;
@@ -33,6 +34,7 @@ use super::{Can, Find, Foreign, Limits, Line, Listed, Look, Options, Reply, Site
 use crate::claim::{Answer, ClaimId, Dropped, Entry, Event, Op, Renewal, Said, State, What};
 use crate::clock::{self, Boot};
 use crate::key::Key;
+use crate::log::{History, LogEntry, Retention};
 use crate::net::cancel::Cancel;
 use crate::timing;
 
@@ -52,6 +54,7 @@ const SWEEP_EVERY: u128 = 256;
 /// One user's local store.
 pub(crate) struct Local {
     location: Location,
+    retention: Retention,
     cancel: Cancel,
     /// Read on first use.
     host: Option<Host>,
@@ -106,12 +109,20 @@ impl Tracked {
 }
 
 impl Local {
-    pub(crate) fn new(location: Location, cancel: Cancel) -> Self {
-        Self { location, cancel, host: None, claims: HashMap::new(), pending: VecDeque::new(), broken: HashMap::new() }
+    pub(crate) fn new(location: Location, retention: Retention, cancel: Cancel) -> Self {
+        Self {
+            location,
+            retention,
+            cancel,
+            host: None,
+            claims: HashMap::new(),
+            pending: VecDeque::new(),
+            broken: HashMap::new(),
+        }
     }
 
     /// Runs one operation on a key.
-    fn change(&mut self, key: &Key, by: Boot, op: &Op, claim: &mut Tracked) -> Reply<Said> {
+    fn change(&mut self, key: &Key, by: Boot, op: &Op, note: Option<&LogEntry>, claim: &mut Tracked) -> Reply<Said> {
         let (id, host) = (op.id(), self.host()?);
         let folder = self.lock_or_create(key, by, &host)?;
         claim.directory = Some(folder.identity);
@@ -143,6 +154,10 @@ impl Local {
         if text != record.text {
             record.write(&folder.fd, &text).map_err(self.location.cannot("write a record"))?;
         }
+        // The log takes over the record's descriptors. A failure to write it undoes nothing.
+        drop(record);
+        let entries = journal::entries(op, &said, note, &events, saved.now_us(&host) / 1000);
+        let _ = journal::append(&folder.root, key, entries, self.retention);
 
         // Unlock first: a woken claim needs the directory at once.
         drop(folder);
@@ -252,12 +267,13 @@ impl Local {
         }
         Fifos::open(&root).sweep();
         Folder::sweep(&root);
+        journal::sweep(&root, self.retention);
     }
 }
 
 impl Site for Location {
-    fn open(&self, _: &Options, cancel: &Cancel) -> Box<dyn Store> {
-        Box::new(Local::new(self.clone(), cancel.clone()))
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Local::new(self.clone(), options.log, cancel.clone()))
     }
 }
 
@@ -296,8 +312,12 @@ impl Store for Local {
     }
 
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+        self.obey_noted(key, op, None, by)
+    }
+
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
         let mut claim = self.claims.remove(&op.id()).unwrap_or_default();
-        let said = self.change(key, by, op, &mut claim);
+        let said = self.change(key, by, op, note, &mut claim);
         self.claims.insert(op.id(), claim);
         if said.is_ok() && matches!(op, Op::Drop { id, .. } if id.bits() % SWEEP_EVERY == 0) {
             self.sweep();
@@ -327,6 +347,15 @@ impl Store for Local {
             }
         }
         Ok(())
+    }
+
+    fn history(&mut self, keys: &[Key], newest: usize, _: Boot) -> Reply<Vec<History>> {
+        let retention = Retention { entries: newest.min(self.retention.entries), ..self.retention };
+        keys.iter().map(|key| journal::history(&self.location, key, retention)).collect()
+    }
+
+    fn search_logs(&mut self, pattern: Option<&str>, _: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+        journal::search(&self.location, pattern, each)
     }
 
     fn remove_foreign(&mut self, _key: &Key, _shown: &Foreign, _by: Boot) -> Reply<bool> {

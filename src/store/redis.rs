@@ -5,6 +5,7 @@
 
 mod errors;
 mod foreign;
+mod history;
 mod list;
 mod login;
 mod look;
@@ -32,6 +33,7 @@ use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store,
 use crate::claim::{Answer, ClaimId, Op, Renewal, Said};
 use crate::clock::{self, Boot, ms};
 use crate::key::Key;
+use crate::log::{History, LogEntry, Retention};
 use crate::net::cancel::Cancel;
 use crate::net::stream::Abort;
 use crate::net::tls::TlsFiles;
@@ -66,6 +68,7 @@ pub(crate) struct Redis {
     warning: Option<String>,
     /// How many replicas must have a grant or a renewal.
     replicas: u32,
+    retention: Retention,
     round_trips: RoundTrips,
     /// The server's clock in its last reply, in milliseconds, and when that reply arrived.
     clock: Option<(u64, Boot)>,
@@ -110,6 +113,7 @@ impl Redis {
             is_old: false,
             warning: None,
             replicas: options.replicas,
+            retention: options.log,
             round_trips: RoundTrips::default(),
             clock: None,
         }
@@ -250,17 +254,17 @@ impl Redis {
         Err(StoreError::NotReplicated(format!("{}: {what}; check the replicas", self.name())))
     }
 
-    /// Looks at keys, of which `key` is the first. A closed connection may mean that a proxy rejects the read mode, or
+    /// Looks at keys, of which `what` names the first. A closed connection may mean that a proxy rejects the read mode, or
     /// that the server or connection was killed. Both modes are always correct, so just switch after any close.
     fn look_at<T>(
         &mut self,
-        key: Option<&Key>,
+        what: (Purpose, Option<&Key>),
         by: Boot,
         look: impl Fn(&mut Wire, &mut ReadMode) -> RedisResult<T>,
     ) -> Reply<T> {
         let once = |store: &mut Self| {
             let mut mode = store.mode;
-            let reply = store.request((Purpose::Look, key), by, |wire| {
+            let reply = store.request(what, by, |wire| {
                 look(wire, &mut mode)
                     .inspect_err(|err| mode = if err.is_connection_dropped() { mode.other() } else { mode })
             });
@@ -339,7 +343,11 @@ impl Store for Redis {
     }
 
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
-        let call = Call::of(key, op);
+        self.obey_noted(key, op, None, by)
+    }
+
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+        let call = Call::of(key, op).logging(self.retention, note);
         let said = self.call(key, op, &call, by);
         self.note(key, op, &call, &said);
         // A finish is answered like a renewal, but needs no replica.
@@ -351,11 +359,21 @@ impl Store for Redis {
     }
 
     fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
-        self.look_at(Some(key), by, |wire, mode| look::look(wire, mode, std::slice::from_ref(key))?.remove(0))
+        self.look_at((Purpose::Look, Some(key)), by, |wire, mode| {
+            look::look(wire, mode, std::slice::from_ref(key))?.remove(0)
+        })
     }
 
     fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
         list::search(self, pattern, step, each)
+    }
+
+    fn history(&mut self, keys: &[Key], newest: usize, by: Boot) -> Reply<Vec<History>> {
+        history::history(self, keys, newest, by)
+    }
+
+    fn search_logs(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+        history::search(self, pattern, step, each)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {

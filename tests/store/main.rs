@@ -6,6 +6,7 @@
 mod steps;
 
 mod local;
+mod log;
 mod same;
 mod script;
 mod suite;

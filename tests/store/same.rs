@@ -10,10 +10,12 @@ mod interference;
 mod look;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use kit::{Random, Server};
 use redis::{Cmd, Value};
 use rlock::claim::{Answer, ClaimId, Op, Renewal, Said};
+use rlock::log::Retention;
 use rlock::store::redis::script::{self, Call};
 
 use history::{Place, Step};
@@ -160,7 +162,12 @@ impl Player {
             commands.push(expire);
         }
         commands.extend(step.before.iter().cloned());
-        let timed = Call::of(&key, &step.op).with(&(self.now_us / 1_000_000)).with(&(self.now_us % 1_000_000));
+        // The stream's ids follow the server's own clock, by which the test's is decades ahead.
+        let forever = Retention { age: Duration::from_micros(BEGINNING_US), ..Retention::default() };
+        let timed = Call::of(&key, &step.op)
+            .logging(forever, None)
+            .with(&(self.now_us / 1_000_000))
+            .with(&(self.now_us % 1_000_000));
         commands.push(timed.command("EVALSHA", &self.scripts[0]));
         let mut ids = self.places[place].ids();
         ids.extend(step.fresh.iter().filter(|id| !ids.contains(id)).copied().collect::<Vec<_>>());

@@ -7,6 +7,7 @@ use kit::{Calls as _, TTL, after, ample, ask, id, key, open};
 use rlock::claim::{Answer, Ask, Condemnation, Entry, Limit, Renewal};
 use rlock::store::{Store, StoreError, Wanted};
 
+use crate::log::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
 use crate::steps::{Steps as _, WAKE_UP, runs};
 
 /// Runs each test on a fresh [`kit::Place`] of this type. A test that is missing from the list is reported as dead code.
@@ -19,6 +20,8 @@ macro_rules! suite {
             a_condemned_holder_is_woken_and_cannot_renew
             one_store_waits_for_several_claims_on_several_keys
             a_limit_admits_that_many_holders
+            the_log_counts_each_run_once
+            the_totals_outlast_a_flood_of_entries
             a_detached_claim_outlives_its_store
             a_cancel_ends_a_wait_and_every_request_until_cleared
         );

@@ -1,6 +1,7 @@
 -- The rule of claim.rs, applied to the keys of one lock. script.rs describes the keys and their formats.
 --
--- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, and the wake list of the claim in ARGV[2].
+-- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2], and two
+-- more for log.lua.
 -- ARGV: the operation, the claim, its ttl_ms; then
 --   ask:    limit, process (0 or 1), record, wait (0 or 1)
 --   renew:  limit, process, record, number (empty: none)
@@ -11,7 +12,7 @@
 -- Decisions use the times stored in the entries. Key expiries are set to match: other programs see those, and they
 -- clean up after an abandoned lock.
 
-local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, LOG, INDEX, WAKE = unpack(KEYS)
+local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, _, INDEX, WAKE = unpack(KEYS)
 local HEARTBEAT, WINDOW, TOMBSTONE, WEEK = 10000, 3000, 60000, 604800000
 local SECOND = 1000
 local MARKER = '{"rlock":1,"holders":"aside"}'
@@ -180,13 +181,7 @@ local function keep_number(given)
   end
 end
 
--- The log and wake-ups are best effort: a failure neither undoes nor blocks the operation.
-local function log(event, e, field, ms)
-  redis.pcall('XADD', LOG, 'MAXLEN', 64, '*', 'event', event, 'id', e.id, 'limit', int(e.limit),
-    'token', int(e.token), field, int(math.max(ms, 0)), 'record', string.sub(e.tail, 2))
-  redis.pcall('PEXPIRE', LOG, WEEK)
-end
-
+-- Wake-ups are best effort: a failure neither undoes nor blocks the operation.
 -- Builds the same name as wake_key in script.rs. A valid key with a brace has a hash tag already.
 local function wake(who, why)
   local tag = string.find(KEY, '{', 1, true) and '' or ':{' .. KEY .. '}'
@@ -241,7 +236,7 @@ end
 local function grant(e, lease)
   keep_number(e.limit == 1 and math.max(number + 1, now_us) or nil)
   e.token = number
-  log('acquired', e, 'waited_ms', now - e.since)
+  log.event(now, 'acquired', e, 'waited_ms', now - e.since)
   e.since, e.ends = now, now + lease
   put(e)
 end
@@ -276,7 +271,7 @@ local function serve()
     leave(held)
     -- A finished claim was logged when it finished.
     if trace(held.id) ~= 'dropped' then
-      log('lost', held, 'held_ms', held.ends - held.since)
+      log.event(now, 'lost', held, 'held_ms', held.ends - held.since)
     end
     held = nth(BY_END, 1)
   end
@@ -304,7 +299,7 @@ local function remove()
   if held then
     leave(held)
     ends = math.max(ends, held.ends)
-    log('released', held, 'held_ms', now - held.since)
+    log.event(now, 'released', held, 'held_ms', now - held.since)
     reply = { 'held', now, text(held) }
   elseif redis.call('ZSCORE', QUEUE, id) then
     local waited = waiter(id)
@@ -396,7 +391,7 @@ function operations.renew()
   end
   keep_number(given)
   entry.token, entry.ends = given, now + ttl
-  log('restored', entry, 'held_ms', 0)
+  log.event(now, 'restored', entry, 'held_ms', 0)
   put(entry)
   return { 'renewed', now, ttl, 1 }
 end
@@ -423,7 +418,7 @@ function operations.finish()
     -- A repeated finish: the first reply was lost, or this request was delayed.
     ends = math.min(ends, held.ends)
   else
-    log('released', held, 'held_ms', ends - held.since)
+    log.event(now, 'released', held, 'held_ms', ends - held.since)
   end
   mark(id, math.max(held.ends, ends) + TOMBSTONE, false)
   held.ends, held.process = ends, false
@@ -437,7 +432,7 @@ function operations.condemn()
   if held and held.process then
     reply = { 'marked', now, held.ends - now }
     mark(id, held.ends + TOMBSTONE, true)
-    log('condemned', held, 'held_ms', now - held.since)
+    log.event(now, 'condemned', held, 'held_ms', now - held.since)
     wake(id, 'condemned')
   elseif held or redis.call('ZSCORE', QUEUE, id) then
     remove()
@@ -451,7 +446,19 @@ function operations.condemn()
 end
 
 load()
+if count == 0 then
+  log.expired(now, parse)
+end
 serve()
+if ARGV[1] ~= 'ask' then
+  log.note(now)
+end
 local reply = operations[ARGV[1]]()
 save()
+local leased = (reply[1] == 'granted' or (reply[1] == 'renewed' and ARGV[1] == 'renew')) and find(id)
+if leased then
+  log.holder(id, text(leased))
+elseif reply[1] == 'busy' then
+  log.note(now)
+end
 return reply

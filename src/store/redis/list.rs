@@ -13,7 +13,7 @@ use crate::key::Key;
 use crate::store::{Find, Listed, Reply, StoreError, glob};
 
 /// Keys per SCAN: about a millisecond of server time (measured: 2.9 ms per 1,000 of a million, on two busy cores).
-const STEP: usize = 250;
+pub(super) const STEP: usize = 250;
 /// After this many keys the search may be long, so fetch the total to show progress.
 const FEW: u64 = 100 * STEP as u64;
 /// How many keys are looked at in one exchange, under one timeout.
@@ -39,12 +39,14 @@ pub(super) fn search(
         if !each(Find::Searched(searched, total)) {
             return Ok(());
         }
-        let (next, names) = scan(store, &cursor, step)?;
+        let (next, names) = scan(store, &cursor, "*:rlock1:token*", step)?;
         let keys = names.iter().filter_map(|name| script::key_of(std::str::from_utf8(name).ok()?, "token"));
         // SCAN may return a key twice.
         let fresh: Vec<Key> = keys.filter(|key| is_wanted(key) && seen.insert(key.clone())).collect();
         for keys in fresh.chunks(LOOKS) {
-            let looks = store.look_at(keys.first(), Boot::now() + step, |wire, mode| look::look(wire, mode, keys))?;
+            let looks = store.look_at((Purpose::Look, keys.first()), Boot::now() + step, |wire, mode| {
+                look::look(wire, mode, keys)
+            })?;
             for (key, look) in keys.iter().zip(looks) {
                 any_readable |= look.is_ok();
                 match look.map_err(|err| store.connector.context(Some(key), Purpose::Look).explain(&err, None)) {
@@ -69,7 +71,7 @@ pub(super) fn search(
 
 /// One SCAN: returns the next cursor and the names found. A dying server also closes connections, so a repeated close
 /// counts against SCAN only if the connection worked just before.
-fn scan(store: &mut Redis, cursor: &str, step: Duration) -> Reply<(String, Vec<Vec<u8>>)> {
+pub(super) fn scan(store: &mut Redis, cursor: &str, glob: &str, step: Duration) -> Reply<(String, Vec<Vec<u8>>)> {
     let before = store.scans_closed;
     let mut is_closed = false;
     let found = store.request((Purpose::List, None), Boot::now() + step, |wire| {
@@ -77,7 +79,7 @@ fn scan(store: &mut Redis, cursor: &str, step: Duration) -> Reply<(String, Vec<V
             // Even an error reply proves that the connection works.
             wire.req_packed_command(&cmd("PING").get_packed_command())?;
         }
-        let found = cmd("SCAN").arg(cursor).arg("MATCH").arg("*:rlock1:token*").arg("COUNT").arg(STEP).query(wire);
+        let found = cmd("SCAN").arg(cursor).arg("MATCH").arg(glob).arg("COUNT").arg(STEP).query(wire);
         found.inspect_err(|err| is_closed = err.is_connection_dropped())
     });
     store.scans_closed = if found.is_ok() { 0 } else { before + u32::from(is_closed) };

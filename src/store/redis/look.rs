@@ -162,7 +162,7 @@ fn entries(value: &Value) -> impl Iterator<Item = Option<Entry>> {
 }
 
 /// Converts a TIME reply to milliseconds.
-fn now(value: &Value) -> Option<u64> {
+pub(super) fn now(value: &Value) -> Option<u64> {
     let [seconds, micros] = items(value) else { return None };
     let [seconds, micros] = [seconds, micros].map(|part| text(part).and_then(|text| text.parse::<u64>().ok()));
     Some(seconds?.checked_mul(1000)? + micros? / 1000)

@@ -4,8 +4,8 @@ use crate::key::Key;
 use crate::text::{escape, quoted};
 
 /// The commands that `claim.lua` calls. A test compares this list with the script.
-const SCRIPT: &str = "del get hdel hget hlen hset hvals pexpire pexpireat pttl rpush set strlen time type xadd zadd \
-                      zcard zrange zrank zrem zremrangebyscore zrevrange zscore";
+const SCRIPT: &str = "del get hdel hget hlen hset hvals pexpire pexpireat pttl rpush set strlen time type xadd xtrim \
+                      zadd zcard zrange zrank zrem zremrangebyscore zrevrange zscore";
 const CALLS: &str = "eval evalsha blpop";
 const REMOVAL: &str = "eval pexpire type strlen get hlen hget del";
 const LOOK: &str = "multi exec time type pttl strlen getrange get zrange hvals zscore";
@@ -25,6 +25,8 @@ pub(super) enum Purpose {
     Replicate,
     /// To look at a key.
     Look,
+    /// To read a key's log.
+    History,
     /// To remove a foreign value.
     Remove,
     /// To find keys and look at them.
@@ -41,6 +43,7 @@ pub(super) fn rule(user: &str, key: Option<&Key>, purpose: Purpose) -> String {
         Purpose::Replicate => format!("{CALLS} wait {SCRIPT}"),
         Purpose::Remove => REMOVAL.to_owned(),
         Purpose::Look => LOOK.to_owned(),
+        Purpose::History => format!("xrevrange {LOOK}"),
         Purpose::List => format!("scan {LOOK}"),
     };
     // Quoted, because a shell would expand `~job` and `*`.

@@ -12,13 +12,15 @@ use std::fmt;
 use redis::{Cmd, Value};
 
 use crate::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Limit, Op, Renew, Renewal, Said};
+use crate::clock::ms;
 use crate::key::Key;
+use crate::log::{LogEntry, Retention, word};
 use crate::text::cut;
 
 /// The script.
-pub const SOURCE: &str = include_str!("claim.lua");
+pub const SOURCE: &str = concat!(include_str!("log.lua"), include_str!("claim.lua"));
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "4934208a9e35a175c590998ed073af39469ffab9";
+pub const SHA1: &str = "ebc766c03fedcf41ff3205b370609677da06f80a";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
@@ -53,6 +55,8 @@ pub fn key_of(side: &str, name: &str) -> Option<Key> {
 #[derive(Clone, Debug)]
 pub struct Call {
     keys: Vec<String>,
+    retention: Retention,
+    note: String,
     args: Vec<String>,
 }
 
@@ -60,8 +64,10 @@ impl Call {
     /// The call for `op` on `key`. A record is a list of JSON members, as in [`entry_text`].
     pub fn of(key: &Key, op: &Op) -> Self {
         let sides = ["queue", "waiters", "holders", "token", "gone", "log", "index"].map(|name| side_key(key, name));
-        let keys = [key.to_string()].into_iter().chain(sides).chain([wake_key(key, op.id())]).collect();
-        let call = |name: &str, ttl_ms: &u64| Self { keys, args: Vec::new() }.with(&name).with(&op.id()).with(ttl_ms);
+        let last = [wake_key(key, op.id()), side_key(key, "log-open"), side_key(key, "log-totals")];
+        let keys = [key.to_string()].into_iter().chain(sides).chain(last).collect();
+        let empty = Self { keys, retention: Retention::default(), note: String::new(), args: Vec::new() };
+        let call = |name: &str, ttl_ms: &u64| empty.with(&name).with(&op.id()).with(ttl_ms);
         match op {
             Op::Ask(Ask { limit, ttl_ms, process, wait, record, .. }) => {
                 call("ask", ttl_ms).with_claim(*limit, *process, record).with(&u8::from(*wait))
@@ -74,6 +80,15 @@ impl Call {
             Op::Finish { left_ms, ttl_ms, .. } => call("finish", ttl_ms).with(left_ms),
             Op::Condemn { ttl_ms, .. } => call("condemn", ttl_ms),
         }
+    }
+
+    /// Sets the bounds of the log, and the note to add to it.
+    #[must_use]
+    pub fn logging(self, retention: Retention, note: Option<&LogEntry>) -> Self {
+        // The result goes first, where the script can cut it off.
+        let rest = |note: &LogEntry| LogEntry { result: None, ..note.clone() }.to_json();
+        let note = note.map(|note| format!(r#"{{"result":"{}",{}"#, word(note.result), &rest(note)[1..]));
+        Self { retention, note: note.unwrap_or_default(), ..self }
     }
 
     /// The `EVALSHA` command; a server that has not cached the script replies `NOSCRIPT`.
@@ -89,7 +104,9 @@ impl Call {
     /// The command that runs another `script` with these keys and arguments.
     pub fn command(&self, verb: &str, script: &str) -> Cmd {
         let mut command = redis::cmd(verb);
-        command.arg(script).arg(self.keys.len()).arg(&self.keys).arg(&self.args);
+        command.arg(script).arg(self.keys.len()).arg(&self.keys);
+        command.arg(self.retention.entries).arg(ms(self.retention.age)).arg(ms(self.retention.of_totals()));
+        command.arg(&self.note).arg(&self.args);
         command
     }
 
@@ -386,6 +403,7 @@ mod tests {
         let [beat, window, tomb] = [timing::HEARTBEAT, timing::WINDOW, timing::TOMBSTONE].map(crate::clock::ms);
         let constants = format!("HEARTBEAT, WINDOW, TOMBSTONE, WEEK = {beat}, {window}, {tomb}, {}", 7 * 86_400_000);
         assert!(SOURCE.contains(&constants));
+        assert!(SOURCE.contains(&crate::log::BUCKETS_MS.map(|bound| bound.to_string()).join(", ")));
         assert!(SOURCE.contains(&format!("MARKER = '{MARKER}'")));
         assert!(SOURCE.contains(&format!("LONGEST_VALUE, MOST_SHOWN = {LONGEST_VALUE}, 8")));
     }

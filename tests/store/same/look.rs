@@ -18,7 +18,7 @@ for i = 9, #KEYS do
 end
 redis.call('PEXPIRE', KEYS[2], day)
 local clock, log, kind = redis.call('TIME'), redis.call('XRANGE', KEYS[7], '-', '+'), redis.call('TYPE', KEYS[1]).ok
-redis.call('DEL', KEYS[7])
+redis.call('DEL', KEYS[7], (string.gsub(KEYS[7], ':rlock1:log', ':rlock1:log-open')))
 return {
   kind, kind == 'string' and redis.call('GET', KEYS[1]) or '', redis.call('HVALS', KEYS[4]),
   redis.call('ZRANGE', KEYS[2], 0, -1), redis.call('HGETALL', KEYS[3]), redis.call('GET', KEYS[5]) or '0',
@@ -120,9 +120,8 @@ fn trace((member, until_ms): &(String, u64)) -> Result<Trace, String> {
 }
 
 fn event(fields: &BTreeMap<String, String>) -> Option<(String, ClaimId, u64, u64)> {
-    let number = |name| fields.get(name).and_then(|text: &String| text.parse().ok());
-    let ms = number("held_ms").or_else(|| number("waited_ms"))?;
-    Some((fields.get("event")?.clone(), ClaimId::parse(fields.get("id")?)?, number("token")?, ms))
+    let entry: rlock::log::LogEntry = serde_json::from_str(fields.get("entry")?).ok()?;
+    Some((rlock::log::word(entry.event), entry.id?, entry.token?, entry.held_ms.or(entry.waited_ms)?))
 }
 
 /// Every key has an expiry that matches its contents.

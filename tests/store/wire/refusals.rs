@@ -216,7 +216,7 @@ fn each_command_that_is_missing_is_a_refusal() {
             Some(other) => panic!("{what} without {command}: {other:?}"),
         });
         // The log and the wake-ups are best effort, and EVAL is needed only to load the script.
-        let optional = matches!(command, "xadd" | "rpush" | "eval");
+        let optional = matches!(command, "xadd" | "xtrim" | "rpush" | "eval");
         assert!(count > 0 || optional, "nothing is refused without {command}");
     }
 }

@@ -1,0 +1,197 @@
+//! A key's log: one file in `logs`, so that it outlives the key's directory.
+//!
+//! The first line is the size at which the file is next compacted, the second a [`Snapshot`], and each further line an
+//! entry. A writer, which has the key's directory locked, only appends; readers do the counting, and take no lock.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt as _;
+
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, renameat};
+use nix::sys::stat::{SFlag, fchmod};
+use nix::unistd::{UnlinkatFlags, unlinkat};
+use serde::{Deserialize, Serialize};
+
+use super::folder::name_of;
+use super::location::Location;
+use super::path::{FILE_MODE, TRAVERSE, create_dir, lstat, names_in, open_dir, open_file};
+use crate::claim::{Answer, ClaimId, Event, Limit, Op, Said, What};
+use crate::clock::{self, ms, wall_ms};
+use crate::key::Key;
+use crate::log::{History, LogEntry, LogEvent, Retention, RunResult, Totals};
+use crate::store::{Find, Listed, Look, Reply, glob};
+use crate::{sys, timing};
+
+/// The subdirectory with one log per key.
+const LOGS: &str = "logs";
+/// The length of the first line.
+const DIGITS: usize = 10;
+/// A file is compacted when it has doubled and grown by this many bytes, which is about 50 runs.
+const GROWTH: usize = 32 << 10;
+/// How many bytes of a file are read: more than twice the largest snapshot.
+const LONGEST: u64 = 64 << 20;
+
+/// A log with its runs counted.
+#[derive(Default, Serialize, Deserialize)]
+struct Snapshot {
+    key: String,
+    totals: Totals,
+    /// The grant of each holder whose run is not counted yet.
+    open: BTreeMap<ClaimId, LogEntry>,
+    entries: VecDeque<LogEntry>,
+}
+
+impl Snapshot {
+    /// Skips whatever is damaged.
+    fn read(file: File, retention: Retention) -> io::Result<Self> {
+        let mut bytes = Vec::new();
+        file.take(LONGEST).read_to_end(&mut bytes)?;
+        let mut lines = bytes.split(|byte| *byte == b'\n');
+        let mut log: Self = lines.nth(1).and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default();
+        lines.filter_map(|line| serde_json::from_slice(line).ok()).for_each(|entry| log.add(entry));
+        let oldest_ms = wall_ms().saturating_sub(ms(retention.age));
+        log.entries.retain(|entry| entry.at_ms >= oldest_ms);
+        log.entries.drain(..log.entries.len().saturating_sub(retention.entries));
+        Ok(log)
+    }
+
+    fn add(&mut self, entry: LogEntry) {
+        let Some(id) = entry.id else { return };
+        let is_grant = matches!(entry.event, LogEvent::Acquired | LogEvent::Restored);
+        let is_end = entry.result.is_some() || matches!(entry.event, LogEvent::Released | LogEvent::Lost);
+        let is_open = (is_grant || is_end) && self.open.remove(&id).is_some();
+        if is_grant {
+            // A holder that excludes this one has vanished without an event, as in a reboot.
+            let is_alone = |entry: &LogEntry| entry.limit == Some(Limit::EXCLUSIVE);
+            while let Some(old) = self.open.values().next().filter(|old| is_alone(old) || is_alone(&entry)).cloned() {
+                self.open.pop_first();
+                let lost = LogEntry { event: LogEvent::Lost, result: Some(RunResult::Lost), waited_ms: None, ..old };
+                self.entries.extend(self.totals.add(LogEntry { at_ms: entry.at_ms, ..lost }, true));
+            }
+            self.open.insert(id, entry.clone());
+        }
+        self.entries.extend(if entry.result.is_some() { self.totals.add(entry, is_open) } else { Some(entry) });
+    }
+
+    fn write(&self, mut file: &File) -> io::Result<()> {
+        let json = serde_json::to_string(self)?;
+        fchmod(file, FILE_MODE)?;
+        file.write_all(format!("{:0DIGITS$}\n{json}", 2 * json.len() + GROWTH).as_bytes())
+    }
+}
+
+/// The entries for one operation at `now_ms` of the store's clock, in the order that the Redis script writes them.
+pub(super) fn entries(op: &Op, said: &Said, note: Option<&LogEntry>, events: &[Event], now_ms: u64) -> Vec<LogEntry> {
+    let note = note.filter(|_| !matches!(op, Op::Ask(_)) || matches!(said, Said::Ask(Answer::Busy { .. })));
+    let own = events.iter().position(|event| matches!(event.what, What::Released | What::Condemned));
+    let (before, after) = events.split_at(own.unwrap_or(events.len()));
+    // The note of a condemnation says the same, and by whom.
+    let after = after.iter().filter(|event| event.what != What::Condemned || note.is_none());
+    let is_kept = matches!(op, Op::Finish { .. });
+    let entry = |event| entry(event, is_kept, now_ms);
+    before.iter().map(entry).chain(note.cloned()).chain(after.map(entry)).collect()
+}
+
+fn entry(Event { what, entry }: &Event, is_kept: bool, now_ms: u64) -> LogEntry {
+    let until = |end_ms: u64| Some(end_ms.saturating_sub(entry.since_ms));
+    let held = |event, end_ms| LogEntry { held_ms: until(end_ms), ..LogEntry::about(event, entry) };
+    match what {
+        What::Acquired | What::Served => {
+            LogEntry { waited_ms: until(now_ms), ..LogEntry::about(LogEvent::Acquired, entry) }
+        }
+        What::Restored => held(LogEvent::Restored, now_ms),
+        What::Condemned => held(LogEvent::Condemned, now_ms),
+        What::Released => held(LogEvent::Released, if is_kept && !entry.process { entry.until_ms } else { now_ms }),
+        What::Lost => {
+            // A waiter that missed its grant window may queue again: its run is not over.
+            let missed = until(entry.until_ms) == Some(ms(timing::WINDOW)) && entry.ttl_ms > ms(timing::WINDOW);
+            LogEntry { result: (!missed).then_some(RunResult::Lost), ..held(LogEvent::Lost, entry.until_ms) }
+        }
+    }
+}
+
+/// Appends to the log of a key whose directory is locked.
+pub(super) fn append(root: &OwnedFd, key: &Key, entries: Vec<LogEntry>, retention: Retention) -> io::Result<()> {
+    if entries.is_empty() || retention.entries == 0 {
+        return Ok(());
+    }
+    let open_logs = || open_dir(root, LOGS, TRAVERSE);
+    let (logs, name) = (open_logs().or_else(|_| create_dir(root, LOGS).and_then(|()| open_logs()))?, name_of(key));
+    let open_log = || open(&logs, &name, OFlag::O_RDWR | OFlag::O_APPEND | OFlag::O_CREAT);
+    let (mut file, size) = open_log()?;
+    if size == 0 {
+        Snapshot { key: key.to_string(), ..Snapshot::default() }.write(&file)?;
+    } else if compact_at(&file).is_none_or(|most| size >= most) {
+        let (log, draft) = (Snapshot { key: key.to_string(), ..Snapshot::read(file, retention)? }, format!(".{name}"));
+        // A killed writer may have left one.
+        let _ = unlinkat(&logs, draft.as_str(), UnlinkatFlags::NoRemoveDir);
+        log.write(&open(&logs, &draft, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?.0)?;
+        renameat(&logs, draft.as_str(), &logs, name.as_str())?;
+        file = open_log()?.0;
+    }
+    // The newline comes first, so that a torn write spoils only its own entry.
+    let at_ms = wall_ms();
+    let lines = entries.into_iter().flat_map(|entry| ["\n".into(), LogEntry { at_ms, ..entry }.to_json()]);
+    file.write_all(lines.collect::<String>().as_bytes())
+}
+
+fn compact_at(file: &File) -> Option<u64> {
+    let mut digits = [0; DIGITS];
+    file.read_exact_at(&mut digits, 0).ok()?;
+    str::from_utf8(&digits).ok()?.parse().ok()
+}
+
+/// Opens a regular file, and returns its size too.
+fn open(logs: &OwnedFd, name: &str, access: OFlag) -> io::Result<(File, u64)> {
+    let file = File::from(open_file(logs, name, access, SFlag::S_IFREG)?);
+    let stat = file.metadata()?;
+    if stat.is_file() { Ok((file, stat.len())) } else { Err(Errno::EINVAL.into()) }
+}
+
+fn read(at: &Location, name: &str, retention: Retention) -> Reply<Snapshot> {
+    let Some(root) = at.open(false)? else { return Ok(Snapshot::default()) };
+    let opened =
+        open_dir(&root, LOGS, TRAVERSE).map_err(Into::into).and_then(|logs| open(&logs, name, OFlag::O_RDONLY));
+    match opened.and_then(|(file, _)| Snapshot::read(file, retention)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Snapshot::default()),
+        log => log.map_err(|error| at.failed(&format!("read {LOGS}/{name}"), sys::errno_of(&error))),
+    }
+}
+
+pub(super) fn history(at: &Location, key: &Key, retention: Retention) -> Reply<History> {
+    let Snapshot { entries, totals, .. } = read(at, &name_of(key), retention)?;
+    Ok(History { entries: entries.into(), totals, now_ms: wall_ms() })
+}
+
+pub(super) fn search(at: &Location, pattern: Option<&str>, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    let names = match at.open(false)?.map(|root| names_in(&root, LOGS)) {
+        None | Some(Err(Errno::ENOENT)) => return Ok(()),
+        Some(names) => names.map_err(at.cannot("list the logs"))?,
+    };
+    for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
+        // Only a name that was cut, and so has a tilde, does not spell its key.
+        let spelled = percent_encoding::percent_decode_str(name).decode_utf8_lossy();
+        let key = if name.contains('~') { read(at, name, Retention::default())?.key.into() } else { spelled };
+        let is_wanted = pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
+        let key = Key::parse(&key).ok().filter(|_| is_wanted);
+        let find = key.map(|key| Find::Key(Box::new(Listed { key, look: Look::default() })));
+        if !find.into_iter().chain([Find::Searched(searched, Some(names.len() as u64))]).all(&mut *each) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the logs whose totals have expired. Best effort: a later sweep gets the rest.
+pub(super) fn sweep(root: &OwnedFd, retention: Retention) {
+    let Ok(logs) = open_dir(root, LOGS, TRAVERSE) else { return };
+    let oldest = clock::wall().saturating_sub(retention.of_totals()).as_secs().cast_signed();
+    for name in names_in(&logs, ".").unwrap_or_default() {
+        if lstat(&logs, &name).is_some_and(|stat| stat.st_mtime < oldest) {
+            let _ = unlinkat(&logs, name.as_str(), UnlinkatFlags::NoRemoveDir);
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Reads what `log.lua` has written, several keys per exchange.
+
+use std::collections::HashSet;
+use std::slice;
+use std::time::Duration;
+
+use redis::{RedisResult, Value, cmd};
+
+use super::reads::{ReadMode, malformed, read};
+use super::rights::Purpose;
+use super::script::{items, key_of, side_key, text};
+use super::wire::Wire;
+use super::{Redis, list, look};
+use crate::clock::Boot;
+use crate::key::Key;
+use crate::log::{History, LogEntry, LogEvent, RunResult};
+use crate::store::{Find, Listed, Look, Reply, glob};
+
+/// The most entries per key in a shared exchange: 16 keys × 512 × 1.5 KiB are 12 MiB. A longer log is read alone.
+const TOGETHER: usize = 512;
+
+pub(super) fn history(store: &mut Redis, keys: &[Key], newest: usize, by: Boot) -> Reply<Vec<History>> {
+    let most = if keys.len() == 1 { newest } else { newest.min(TOGETHER) };
+    let mut all = store.look_at((Purpose::History, keys.first()), by, |wire, mode| {
+        let first = exchange(wire, *mode, keys, most);
+        if first.as_ref().is_err_and(|err| err.code().is_some()) && mode.is_refused(&first) {
+            return exchange(wire, mode.other(), keys, most).inspect(|_| *mode = mode.other());
+        }
+        first
+    })?;
+    for (key, one) in keys.iter().zip(&mut all).filter(|(_, one)| most < newest && one.entries.len() == most) {
+        *one = history(store, slice::from_ref(key), newest, by)?.remove(0);
+    }
+    Ok(all)
+}
+
+fn exchange(wire: &mut Wire, mode: ReadMode, keys: &[Key], most: usize) -> RedisResult<Vec<History>> {
+    let reads = |key| {
+        let totals = cmd("GET").arg(side_key(key, "log-totals")).clone();
+        let entries = cmd("XREVRANGE").arg(side_key(key, "log")).arg(&["+", "-", "COUNT"]).arg(most).clone();
+        (key, vec![cmd("TIME"), totals, entries])
+    };
+    read(wire, mode, &keys.iter().map(reads).collect::<Vec<_>>())?.chunks(3).map(decode).collect()
+}
+
+fn decode(answers: &[Value]) -> RedisResult<History> {
+    if let Some(Value::ServerError(err)) = answers.iter().find(|answer| matches!(answer, Value::ServerError(_))) {
+        return Err(err.clone().into());
+    }
+    let [time, totals, entries] = answers else { return Err(malformed()) };
+    Ok(History {
+        now_ms: look::now(time).ok_or_else(malformed)?,
+        totals: text(totals).and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default(),
+        entries: items(entries).iter().rev().filter_map(entry).collect(),
+    })
+}
+
+/// An element of the stream, whose id starts with its time; `None` if it is not rlock's.
+fn entry(element: &Value) -> Option<LogEntry> {
+    let [id, fields] = items(element) else { return None };
+    let at_ms = text(id)?.split('-').next()?.parse().ok()?;
+    let entry = match items(fields) {
+        [name, json, more @ ..] if text(name)? == "entry" => {
+            let mut entry: LogEntry = serde_json::from_str(&text(json)?).ok()?;
+            entry.unknown.extend(members(more));
+            entry
+        }
+        fields => first_layout(fields)?,
+    };
+    Some(LogEntry { at_ms, ..entry })
+}
+
+/// The first layout had a field for each member, and no results.
+fn first_layout(fields: &[Value]) -> Option<LogEntry> {
+    let entry: LogEntry = serde_json::from_value(members(fields).collect()).ok()?;
+    let result = match entry.event {
+        LogEvent::Released => Some(RunResult::Released),
+        LogEvent::Lost => Some(RunResult::Lost),
+        _ => None,
+    };
+    entry.id.map(|_| LogEntry { result, ..entry })
+}
+
+fn members(fields: &[Value]) -> impl Iterator<Item = (String, serde_json::Value)> {
+    fields.chunks_exact(2).filter_map(|pair| {
+        let (name, value) = (text(&pair[0])?, text(&pair[1])?);
+        let number = value.parse::<u64>().ok().filter(|_| name != "id");
+        Some((name.into_owned(), number.map_or_else(|| value.into(), Into::into)))
+    })
+}
+
+pub(super) fn search(
+    store: &mut Redis,
+    pattern: Option<&str>,
+    step: Duration,
+    each: &mut dyn FnMut(Find) -> bool,
+) -> Reply<()> {
+    let (mut seen, mut cursor) = (HashSet::new(), "0".to_owned());
+    let is_wanted = |key: &Key| pattern.is_none_or(|glob| glob::matches(glob.as_bytes(), key.as_str().as_bytes()));
+    for searched in (0..).step_by(list::STEP) {
+        let (next, names) = list::scan(store, &cursor, "*:rlock1:log*", step)?;
+        let names = names.iter().filter_map(|name| str::from_utf8(name).ok());
+        let keys = names.filter_map(|name| key_of(name, "log").or_else(|| key_of(name, "log-totals")));
+        let fresh = keys.filter(|key| is_wanted(key) && seen.insert(key.clone()));
+        let finds = fresh.map(|key| Find::Key(Box::new(Listed { key, look: Look::default() })));
+        if !finds.chain([Find::Searched(searched, None)]).all(&mut *each) || next == "0" {
+            break;
+        }
+        cursor = next;
+    }
+    Ok(())
+}

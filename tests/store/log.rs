@@ -1,0 +1,81 @@
+//! The cases of the suite that concern a key's log.
+
+use kit::{ample, ask, id, key, open, until};
+use rlock::claim::{Ask, Op};
+use rlock::log::RunResult::{Busy, Failed, ForceReleased, Lost, Succeeded};
+use rlock::log::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
+use rlock::store::{Find, Store};
+
+use crate::steps::Steps as _;
+
+fn note(claim: u128, result: RunResult) -> LogEntry {
+    let event = if result == ForceReleased { LogEvent::Condemned } else { LogEvent::Finished };
+    let (id, held_ms, token) = (Some(id(claim)), (result != Busy).then_some(500), Some(1_700_000_000_000_001));
+    LogEntry { event, id, held_ms, token, result: Some(result), ..LogEntry::default() }
+}
+
+/// Sends the operation twice, as after a lost reply.
+fn send(store: &mut dyn Store, op: &Op, result: RunResult) {
+    for _ in 0..2 {
+        store.obey_noted(&key("job"), op, Some(&note(op.id().bits(), result)), ample()).unwrap();
+    }
+}
+
+fn finish(store: &mut dyn Store, claim: u128, result: RunResult) {
+    send(store, &Op::Drop { id: id(claim), ttl_ms: 30_000 }, result);
+}
+
+fn history(store: &mut dyn Store) -> History {
+    let [unused, job] = store.history(&[key("unused"), key("job")], MOST_ENTRIES, ample()).unwrap().try_into().unwrap();
+    assert_eq!(unused, History { now_ms: unused.now_ms, ..History::default() });
+    job
+}
+
+pub(crate) fn the_log_counts_each_run_once(url: &str) {
+    let store = &mut *open(url).0;
+    // The note of an ask that is granted is not logged.
+    send(store, &Op::Ask(ask(1, false)), Busy);
+    send(store, &Op::Ask(ask(2, false)), Busy);
+    finish(store, 1, Succeeded);
+    store.obey(&key("job"), &Op::Ask(Ask { ttl_ms: 2000, ..ask(3, false) }), ample()).unwrap();
+    until("the lease has expired", || store.see("job").is_free());
+    store.acquire("job", 4);
+    expect!(history(store).totals.runs.get(&Lost), Some(1));
+    finish(store, 3, Lost);
+    send(store, &Op::Condemn { id: id(4), ttl_ms: 30_000 }, ForceReleased);
+    finish(store, 4, Lost);
+    store.acquire("job", 5);
+    finish(store, 5, Failed);
+
+    let History { entries, totals, now_ms } = history(store);
+    let runs: Vec<_> = entries.iter().filter_map(|entry| Some((entry.id?.bits(), entry.result?))).collect();
+    assert_eq!(runs, [(2, Busy), (1, Succeeded), (3, Lost), (4, ForceReleased), (5, Failed)]);
+    assert_eq!(totals.runs, runs.iter().map(|(_, result)| (*result, 1)).collect());
+    assert_eq!((totals.held.count, &totals.held.buckets[..3]), (4, &[0, 3, 4][..]));
+    let [acquired, finished, released] = &entries[entries.len() - 3..] else { unreachable!() };
+    assert_eq!([&acquired.event, &released.event], [&LogEvent::Acquired, &LogEvent::Released]);
+    assert_eq!(acquired.record, ask(5, false).record);
+    assert_eq!(*finished, LogEntry { at_ms: finished.at_ms, ..note(5, Failed) });
+    assert!(now_ms.abs_diff(finished.at_ms) < 60_000);
+}
+
+pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
+    let store = &mut *open(url).0;
+    store.acquire("job", 1);
+    finish(store, 1, Succeeded);
+    store.acquire("job", 2);
+    (3..203).for_each(|claim| send(store, &Op::Ask(ask(claim, false)), Busy));
+    finish(store, 2, Failed);
+    let History { entries, totals, .. } = history(store);
+    assert_eq!((entries.len(), totals.runs), (64, [(Succeeded, 1), (Failed, 1), (Busy, 200)].into()));
+    assert!(totals.last_success_ms.is_some());
+    for (pattern, wanted) in [("j*", &[key("job")][..]), ("k*", &[])] {
+        let mut found = Vec::new();
+        let mut add = |find| {
+            found.extend(if let Find::Key(listed) = find { Some(listed.key) } else { None });
+            true
+        };
+        store.search_logs(Some(pattern), ample().left(), &mut add).unwrap();
+        assert_eq!(found, wanted);
+    }
+}
