@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::exit::{Code, Error};
+use crate::store::redis::Deployment;
 use crate::store::{Site, Store, Wanted, local, redis};
 
 /// Parses the rest of a URL after its prefix.
@@ -15,11 +16,15 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["local:"], |rest| local::Location::parse(rest).map(Url::new)),
     (&["redis://", "valkey://"], |rest| redis::Address::parse_tcp(rest).map(Url::new)),
     (&["rediss://", "valkeys://"], |rest| redis::Address::parse_tls(rest).map(Url::new)),
+    (&["redis+sentinel://", "valkey+sentinel://"], |rest| Deployment::parse_sentinel(rest, false).map(Url::new)),
+    (&["rediss+sentinel://", "valkeys+sentinel://"], |rest| Deployment::parse_sentinel(rest, true).map(Url::new)),
+    (&["redis+cluster://", "valkey+cluster://"], |rest| Deployment::parse_cluster(rest, false).map(Url::new)),
+    (&["rediss+cluster://", "valkeys+cluster://"], |rest| Deployment::parse_cluster(rest, true).map(Url::new)),
     (&["unix://", "redis+unix://", "valkey+unix://"], |rest| redis::Address::parse_unix(rest).map(Url::new)),
 ];
 
 /// Schemes that are planned but not supported yet.
-const LATER: [&str; 5] = ["redis+sentinel", "redis+cluster", "etcd", "zk", "consul"];
+const LATER: [&str; 3] = ["etcd", "zk", "consul"];
 const FORMS: &str = "write local:, redis://host:6379 or unix:///path";
 
 /// The URL of any store.
@@ -98,6 +103,8 @@ mod tests {
             ("unix:///run/r.sock?db=3", "unix:///run/r.sock?db=3"),
             ("rediss://db1/2?tls-ca=/ca.pem", "rediss://db1:6379/2"),
             ("valkeys://:hunter2@db1", "rediss://db1:6379"),
+            ("valkey+sentinel://a/x?sentinel-password=hunter2", "redis+sentinel://a:26379/x"),
+            ("valkeys+cluster://:hunter2@a,b", "rediss+cluster://a:6379,b:6379"),
             ("redis+unix:///r", "unix:///r"),
             ("valkey+unix:///r", "unix:///r"),
         ] {
@@ -106,7 +113,7 @@ mod tests {
             assert_eq!(url.has_password(), good.contains("hunter2"));
             assert!(!format!("{url:?}").contains("hunter2"));
         }
-        for later in ["redis+sentinel://a,b/x", "etcd://a", "zk://a", "consul://a"] {
+        for later in ["etcd://a", "zk://a", "consul://a"] {
             let told = Url::parse(later).unwrap_err();
             assert!(told.contains("not supported yet") && told.contains(later.split(':').next().unwrap()), "{told}");
         }

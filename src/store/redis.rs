@@ -3,6 +3,8 @@
 //! An operation takes one round trip, or two if the server has not cached the script. After a timeout the next request
 //! uses a new connection.
 
+mod deployment;
+mod discovery;
 mod errors;
 mod foreign;
 mod history;
@@ -11,7 +13,9 @@ mod login;
 mod look;
 mod reads;
 mod rights;
+mod router;
 pub mod script;
+mod topology;
 mod url;
 mod wait;
 mod watch;
@@ -20,12 +24,14 @@ mod wire;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redis::{ConnectionLike, RedisResult, cmd};
+use redis::{ConnectionLike, RedisError, RedisResult, cmd};
 
+pub(crate) use self::deployment::Deployment;
 use self::login::Connector;
 use self::reads::ReadMode;
 use self::rights::Purpose;
 use self::script::Call;
+use self::topology::Redirect;
 pub(crate) use self::url::Address;
 use self::watch::Watch;
 use self::wire::Wire;
@@ -60,6 +66,9 @@ pub(crate) struct Redis {
     /// requests, so a drop is sent behind them.
     unanswered: Vec<(Option<Key>, Wire)>,
     mode: ReadMode,
+    membership: Membership,
+    /// The last redirect from a cluster node, for the router to take.
+    redirect: Option<Redirect>,
     /// How many SCANs in a row ended in a closed connection.
     scans_closed: u32,
     /// The server turned out to be older than Redis 6.0.
@@ -72,6 +81,15 @@ pub(crate) struct Redis {
     round_trips: RoundTrips,
     /// The server's clock in its last reply, in milliseconds, and when that reply arrived.
     clock: Option<(u64, Boot)>,
+}
+
+/// Whether the server is used as a node of a cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Membership {
+    Alone,
+    Node,
+    /// A node that is importing the slot of the current request.
+    Importing,
 }
 
 /// The states of a claim that affect how it waits.
@@ -109,6 +127,8 @@ impl Redis {
             watch: Watch::Unset,
             unanswered: Vec::new(),
             mode: ReadMode::default(),
+            membership: Membership::Alone,
+            redirect: None,
             scans_closed: 0,
             is_old: false,
             warning: None,
@@ -135,7 +155,7 @@ impl Redis {
         match tried {
             Ok(_) | Err(StoreError::Cancelled) => tried,
             // A silent server is silent on every connection.
-            Err(error) if by.left().is_zero() => Err(error),
+            Err(error) if by.left().is_zero() || self.redirect.is_some() => Err(error),
             Err(StoreError::Indeterminate(_)) if self.connector.wants_tls(by) => {
                 let what = "wants TLS; write rediss:// instead of redis://";
                 Err(StoreError::Config(format!("{} {what}", self.name())))
@@ -169,12 +189,15 @@ impl Redis {
         by: Boot,
         send: &mut dyn FnMut(&mut Wire) -> RedisResult<T>,
     ) -> Reply<T> {
+        wire.is_asking = self.membership == Membership::Importing;
         let result = send(wire.until(by));
+        self.redirect = result.as_ref().err().and_then(|err| self.redirect_in(err));
         if wire.is_open() && !matches!(purpose, Purpose::Wait | Purpose::Replicate) {
             wire.round_trip.into_iter().for_each(|one| self.round_trips.add(one));
         }
         self.connector.answered |= wire.is_open();
-        let is_reusable = wire.is_open() && !result.as_ref().is_err_and(errors::needs_reconnect);
+        let is_reusable =
+            wire.is_open() && (self.redirect.is_some() || !result.as_ref().is_err_and(errors::needs_reconnect));
         let result = result.map_err(|err| self.connector.context(key, purpose).explain(&err, wire.aborted()));
         if is_reusable {
             self.wire = Some(wire);
@@ -192,9 +215,15 @@ impl Redis {
         result
     }
 
+    /// The redirect in `err`, if there is a router to follow it.
+    fn redirect_in(&self, err: &RedisError) -> Option<Redirect> {
+        Redirect::of(err, &self.connector.address.endpoint).filter(|_| self.membership != Membership::Alone)
+    }
+
     /// Runs the script.
     fn call(&mut self, key: &Key, op: &Op, call: &Call, by: Boot) -> Reply<Said> {
-        let value = self.request((Purpose::Change, Some(key)), by, |wire| match call.by_name().query(wire) {
+        let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
+        let value = self.request((Purpose::Change, Some(key)), by, |wire| match first.query(wire) {
             Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(wire),
             cached => cached,
         });

@@ -4,6 +4,7 @@
 #![allow(missing_docs, clippy::new_without_default, clippy::return_self_not_must_use, reason = "not a public API")]
 
 mod calls;
+mod cluster;
 mod etcd;
 mod machine;
 mod ops;
@@ -11,18 +12,21 @@ mod process;
 mod proxy;
 mod random;
 pub mod record;
+mod sentinel;
 mod server;
 mod stage;
 mod tls;
 mod wait;
 
 pub use calls::*;
+pub use cluster::*;
 pub use etcd::*;
 pub use machine::*;
 pub use ops::*;
 pub use process::*;
 pub use proxy::*;
 pub use random::*;
+pub use sentinel::*;
 pub use server::*;
 pub use stage::*;
 pub use tls::*;

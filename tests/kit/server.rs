@@ -29,7 +29,7 @@ impl Server {
         Self::with(&[])
     }
 
-    /// A server with extra configuration lines.
+    /// A server with extra configuration lines, in which `$PORT` stands for its port.
     pub fn with(lines: &[&str]) -> Self {
         Self::at(lines, false)
     }
@@ -52,6 +52,18 @@ impl Server {
             }
         }
         panic!("redis-server does not start: {}", server.log());
+    }
+
+    /// A server on a port that its peers know in advance, with these files in its directory; `None` if the port is taken.
+    pub(crate) fn on_port(port: u16, lines: Vec<String>, files: &[(&str, &str)]) -> Option<Self> {
+        let dir = tempfile::Builder::new().prefix("rlock-").tempdir().expect("a temporary directory");
+        for (name, text) in files {
+            std::fs::write(dir.path().join(name), text).expect("a file");
+        }
+        let mut server = Self { dir, lines, has_own_clock: false, port, child: None };
+        let is_up = server.spawn();
+        assert!(is_up || server.log().contains("already in use"), "redis-server does not start: {}", server.log());
+        is_up.then_some(server)
     }
 
     /// Its unix socket.
@@ -141,7 +153,7 @@ impl Server {
             path.display()
         );
         for line in &self.lines {
-            config.push_str(line);
+            config.push_str(&line.replace("$PORT", &self.port.to_string()));
             config.push('\n');
         }
         std::fs::write(path.join("redis.conf"), config).expect("the configuration");
@@ -152,6 +164,7 @@ impl Server {
         }
         let child = command
             .arg(path.join("redis.conf"))
+            .args(self.lines.iter().any(|line| line.starts_with("sentinel ")).then_some("--sentinel"))
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the log"))
             .stderr(log)

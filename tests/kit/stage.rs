@@ -79,7 +79,7 @@ impl<P: Place> Stage<P> {
         Self::at(P::start())
     }
 
-    fn at(place: P) -> Self {
+    pub fn at(place: P) -> Self {
         let store = RefCell::new(open(&place.url()).0);
         Self { place, dir: tempfile::tempdir().unwrap(), store }
     }

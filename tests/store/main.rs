@@ -7,6 +7,7 @@ mod steps;
 
 mod local;
 mod log;
+mod routing;
 mod same;
 mod script;
 mod suite;

@@ -39,6 +39,8 @@ macro_rules! suite {
 
 suite!(local, kit::Directory);
 suite!(redis, kit::Redis);
+suite!(sentinel, kit::Sentinel);
+suite!(cluster, kit::Cluster);
 suite!(tls, kit::Tls);
 
 fn supports(store: &dyn Store, limit: Limit, detached: bool) -> bool {

@@ -108,6 +108,9 @@ impl Context<'_> {
         let bad_login = |advice: &str| refused(&format!("refuses the login of user {user}"), advice);
         let log_in = format!("give a --password-file, and a user as redis://user@host{hint}");
         match meaning {
+            Meaning::Reconnect if code == "MOVED" => {
+                Unavailable(format!("{address} redirects: {said} (a cluster is named redis+cluster://HOSTS)"))
+            }
             Meaning::Retry | Meaning::Reconnect => Unavailable(format!("{address} is temporarily unavailable: {said}")),
             Meaning::NoRight if self.doubtful_user().is_some() => {
                 refused("denies permission to the URL's user", &grant("USER"))

@@ -7,7 +7,7 @@ use redis::{ConnectionLike as _, cmd};
 
 use super::errors::BYPASS_PROXY;
 use super::rights::Purpose;
-use super::{Redis, look, script};
+use super::{Membership, Redis, look, script};
 use crate::clock::Boot;
 use crate::key::Key;
 use crate::store::{Find, Listed, Reply, StoreError, glob};
@@ -21,23 +21,53 @@ const LOOKS: usize = 16;
 /// A peer that closes the connection on this many SCANs in a row does not support SCAN.
 const MOST_CLOSED: u32 = 3;
 
+/// What a search carries from one server to the next.
+#[derive(Default)]
+pub(super) struct Tally {
+    /// Keys that have left the cluster node on which they were found, or are leaving it.
+    pub(super) redirected: Vec<Key>,
+    /// Roughly how many keys the earlier servers have.
+    searched: u64,
+    refused: Option<StoreError>,
+    any_readable: bool,
+}
+
+impl Tally {
+    /// Fails if this user could read none of the keys that were found.
+    pub(super) fn result(self) -> Reply<()> {
+        self.refused.filter(|_| !self.any_readable).map_or(Ok(()), Err)
+    }
+}
+
 pub(super) fn search(
     store: &mut Redis,
     pattern: Option<&str>,
     step: Duration,
     each: &mut dyn FnMut(Find) -> bool,
 ) -> Reply<()> {
+    let mut tally = Tally::default();
+    if search_node(store, pattern, step, &mut tally, each)? { tally.result() } else { Ok(()) }
+}
+
+/// Searches one server. Returns false if `each` has ended the search.
+pub(super) fn search_node(
+    store: &mut Redis,
+    pattern: Option<&str>,
+    step: Duration,
+    tally: &mut Tally,
+    each: &mut dyn FnMut(Find) -> bool,
+) -> Reply<bool> {
     let mut seen = HashSet::new();
     let mut cursor = "0".to_owned();
-    let mut refused = None;
-    let (mut any_readable, mut total) = (false, None);
+    let mut total = None;
     let is_wanted = |key: &Key| pattern.is_none_or(|glob| glob::matches(glob.as_bytes(), key.as_str().as_bytes()));
-    for searched in (0..).step_by(STEP) {
-        if searched == FEW {
+    for searched in (tally.searched..).step_by(STEP) {
+        tally.searched = searched;
+        if searched == FEW && store.membership == Membership::Alone {
             total = size(store, step)?;
         }
         if !each(Find::Searched(searched, total)) {
-            return Ok(());
+            return Ok(false);
         }
         let (next, names) = scan(store, &cursor, "*:rlock1:token*", step)?;
         let keys = names.iter().filter_map(|name| script::key_of(std::str::from_utf8(name).ok()?, "token"));
@@ -48,14 +78,18 @@ pub(super) fn search(
                 look::look(wire, mode, keys)
             })?;
             for (key, look) in keys.iter().zip(looks) {
-                any_readable |= look.is_ok();
+                if look.as_ref().is_err_and(|err| store.redirect_in(err).is_some()) {
+                    tally.redirected.push(key.clone());
+                    continue;
+                }
+                tally.any_readable |= look.is_ok();
                 match look.map_err(|err| store.connector.context(Some(key), Purpose::Look).explain(&err, None)) {
                     // This user may have no access to other users' keys.
-                    Err(error @ StoreError::Refused(_)) => refused = Some(error),
+                    Err(error @ StoreError::Refused(_)) => tally.refused = Some(error),
                     Ok(look) if look.is_unknown() => {}
                     look => {
                         if !each(Find::Key(Box::new(Listed { key: key.clone(), look: look? }))) {
-                            return Ok(());
+                            return Ok(false);
                         }
                     }
                 }
@@ -66,7 +100,7 @@ pub(super) fn search(
         }
         cursor = next;
     }
-    refused.filter(|_| !any_readable).map_or(Ok(()), Err)
+    Ok(true)
 }
 
 /// One SCAN: returns the next cursor and the names found. A dying server also closes connections, so a repeated close

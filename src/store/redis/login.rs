@@ -4,10 +4,11 @@ use std::io::{self, Read as _, Write as _};
 use std::time::Duration;
 
 use nix::errno::Errno;
-use redis::{RedisResult, cmd};
+use redis::{RedisResult, Value, cmd};
 
 use super::errors::Context;
 use super::rights::Purpose;
+use super::script::{items, text};
 use super::url::Address;
 use super::wire::Wire;
 use crate::clock::Boot;
@@ -30,6 +31,8 @@ pub(super) struct Connector {
     pub(super) address: Address,
     /// The server has answered a request, so errors that look like misconfiguration are probably transient.
     pub(super) answered: bool,
+    /// Each login checks the role, since a sentinel may name a server that has been demoted.
+    pub(super) must_be_master: bool,
     options: Options,
     dialer: Dialer,
     tls: Option<TlsClient>,
@@ -45,7 +48,17 @@ impl Connector {
     pub(super) fn new(address: Address, options: Options, cancel: Cancel) -> Self {
         let dialer = Dialer::new(address.endpoint.clone(), cancel);
         let tls = address.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls)));
-        Self { address, answered: false, options, dialer, tls, may_be_plain: false, probed: None, password: None }
+        Self {
+            address,
+            answered: false,
+            must_be_master: false,
+            options,
+            dialer,
+            tls,
+            may_be_plain: false,
+            probed: None,
+            password: None,
+        }
     }
 
     /// The context for a request's error messages.
@@ -68,10 +81,11 @@ impl Connector {
         };
         let mut wire = Wire::new(self.dial(by)?);
         self.probed.get_or_insert(false);
-        if let Err(err) = self.log_in(&mut wire) {
+        let role = self.log_in(&mut wire).map_err(|err| {
             self.next_address();
-            return Err(self.context(None, Purpose::Login).explain(&err, wire.aborted()));
-        }
+            self.context(None, Purpose::Login).explain(&err, wire.aborted())
+        })?;
+        role.map_or(Ok(()), |role| self.check_role(role))?;
         Ok(wire)
     }
 
@@ -116,9 +130,9 @@ impl Connector {
         self.probe(TLS_HELLO, by).is_some_and(|reply| TLS_REPLIES.contains(&reply))
     }
 
-    /// Sends AUTH and SELECT, if needed, in one round trip. The first request is not pipelined with them: after a refused
-    /// login it would run as the default user.
-    fn log_in(&self, wire: &mut Wire) -> RedisResult<()> {
+    /// Sends AUTH, SELECT and ROLE, if needed, in one round trip, and returns the role. The first request is not
+    /// pipelined with them: after a refused login it would run as the default user.
+    fn log_in(&self, wire: &mut Wire) -> RedisResult<Option<Value>> {
         let mut commands = Vec::new();
         if self.address.user.is_some() || self.password.is_some() {
             // A `nopass` user accepts any password.
@@ -127,7 +141,21 @@ impl Connector {
         if self.address.db != 0 {
             commands.push(cmd("SELECT").arg(self.address.db).clone());
         }
-        wire.pipeline(&commands)?.into_iter().try_for_each(|reply| reply.extract_error().map(drop))
+        commands.extend(self.must_be_master.then(|| cmd("ROLE")));
+        let mut replies = wire.pipeline(&commands)?;
+        let role = replies.pop_if(|_| self.must_be_master);
+        replies.into_iter().try_for_each(|reply| reply.extract_error().map(drop)).map(|()| role)
+    }
+
+    fn check_role(&self, role: Value) -> Reply<()> {
+        let role = role.extract_error().map_err(|err| self.context(None, Purpose::CheckRole).explain(&err, None))?;
+        if items(&role).first().and_then(text).as_deref() == Some("master") {
+            return Ok(());
+        }
+        Err(StoreError::Unavailable(format!(
+            "{} is a READONLY replica, but the sentinels name it as the master",
+            self.address
+        )))
     }
 
     /// The error for a failed TLS handshake.

@@ -16,6 +16,9 @@ end
 return answers
 ";
 
+/// The codes with which a server, as opposed to a proxy, rejects a MULTI.
+const STANDARD_ERRORS: [&str; 8] = ["EXECABORT", "NOAUTH", "NOPERM", "OOM", "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"];
+
 /// How a key's reads are made atomic. Both modes are correct on every server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ReadMode {
@@ -37,7 +40,7 @@ impl ReadMode {
     pub(super) fn is_refused<T>(self, look: &RedisResult<T>) -> bool {
         let Err(err) = look else { return false };
         match self {
-            Self::Multi => !matches!(err.code(), Some("EXECABORT" | "NOAUTH" | "NOPERM" | "OOM")),
+            Self::Multi => !err.code().is_some_and(|code| STANDARD_ERRORS.contains(&code)),
             // A user who may not run scripts may still look.
             Self::Script => err.code() == Some("NOPERM"),
         }

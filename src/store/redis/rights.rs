@@ -7,6 +7,9 @@ use crate::text::{escape, quoted};
 const SCRIPT: &str = "del get hdel hget hlen hset hvals pexpire pexpireat pttl rpush set strlen time type xadd xtrim \
                       zadd zcard zrange zrank zrem zremrangebyscore zrevrange zscore";
 const CALLS: &str = "eval evalsha blpop";
+const SENTINEL: &str = "sentinel|master sentinel|get-master-addr-by-name";
+const ROLE: &str = "role";
+const CLUSTER: &str = "cluster|slots asking";
 const REMOVAL: &str = "eval pexpire type strlen get hlen hget del";
 const LOOK: &str = "multi exec time type pttl strlen getrange get zrange hvals zscore";
 
@@ -15,6 +18,12 @@ const LOOK: &str = "multi exec time type pttl strlen getrange get zrange hvals z
 pub(super) enum Purpose {
     /// To log in and select the database.
     Login,
+    /// To ask a sentinel for the master.
+    FindMaster,
+    /// To check that the server named by the sentinels is a master.
+    CheckRole,
+    /// To ask a cluster node for the masters.
+    FindSlots,
     /// To change a key's claims.
     Change,
     /// To wait for a wake-up.
@@ -36,9 +45,13 @@ pub(super) enum Purpose {
 /// The ACL SETUSER command that lets `user` make the request.
 pub(super) fn rule(user: &str, key: Option<&Key>, purpose: Purpose) -> String {
     let user = quoted(user);
+    let keyless = |commands: &str| format!("ACL SETUSER {user} '+{}'", commands.replace(' ', "' '+"));
     let commands = match purpose {
         // AUTH needs no permission.
         Purpose::Login => return format!("ACL SETUSER {user} +select"),
+        Purpose::FindMaster => return keyless(SENTINEL),
+        Purpose::CheckRole => return keyless(ROLE),
+        Purpose::FindSlots => return keyless(CLUSTER),
         Purpose::Change | Purpose::Wait | Purpose::Watch => format!("{CALLS} {SCRIPT}"),
         Purpose::Replicate => format!("{CALLS} wait {SCRIPT}"),
         Purpose::Remove => REMOVAL.to_owned(),

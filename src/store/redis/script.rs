@@ -9,7 +9,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use redis::{Cmd, Value};
+use redis::{Arg, Cmd, Value};
 
 use crate::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Limit, Op, Renew, Renewal, Said};
 use crate::clock::ms;
@@ -41,6 +41,12 @@ pub fn side_key(key: &Key, name: &str) -> String {
 /// The list that receives the wake-ups for `id`.
 pub fn wake_key(key: &Key, id: ClaimId) -> String {
     side_key(key, &format!("wake:{id}"))
+}
+
+/// The key and all its side keys, except the claims' wake lists.
+pub(super) fn lock_keys(key: &Key) -> impl Iterator<Item = String> {
+    let id = ClaimId::from_bits(0);
+    Call::of(key, &Op::Drop { id, ttl_ms: 0 }).keys.into_iter().filter(move |name| *name != wake_key(key, id))
 }
 
 /// The inverse of [`side_key`].
@@ -99,6 +105,19 @@ impl Call {
     /// The `EVAL` command, which also caches the script.
     pub fn by_text(&self) -> Cmd {
         self.command("EVAL", SOURCE)
+    }
+
+    /// The `EVAL` command for a cluster node that is importing the key's slot.
+    pub(super) fn for_importing(&self) -> Cmd {
+        let mut command = redis::cmd("EVAL");
+        command.arg([include_str!("importing.lua"), SOURCE].concat()).arg(1).arg(&self.keys[0]);
+        // What follows the verb and the script.
+        for word in self.by_name().args_iter().skip(2) {
+            if let Arg::Simple(word) = word {
+                command.arg(word);
+            }
+        }
+        command
     }
 
     /// The command that runs another `script` with these keys and arguments.

@@ -35,7 +35,8 @@ impl Address {
         Self::parse(rest, Some(TlsFiles::default()))
     }
 
-    fn parse(rest: &str, mut tls: Option<TlsFiles>) -> Result<Self, String> {
+    /// Parses the part after the scheme; `tls` is set if that is encrypted.
+    pub(super) fn parse(rest: &str, mut tls: Option<TlsFiles>) -> Result<Self, String> {
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let (authority, tail) = rest.split_at(end);
         if tail.contains('@') {
@@ -138,7 +139,7 @@ fn credential(text: &str) -> Result<Option<String>, String> {
 
 fn parse_host(text: &str) -> Result<(String, u16), String> {
     if text.contains(',') {
-        return Err("names several hosts; clusters and sentinels are not supported yet".into());
+        return Err("names several hosts; write redis+cluster://HOSTS or redis+sentinel://HOSTS/SERVICE".into());
     }
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => {

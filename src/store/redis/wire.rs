@@ -19,6 +19,8 @@ pub(super) struct Wire {
     stream: Stream,
     parser: Parser,
     is_open: bool,
+    /// Sends ASKING before each request, which lets its first command use a slot that the server is importing.
+    pub(super) is_asking: bool,
     /// The number of replies due for a request that was written in full, until their first byte arrives.
     owed: Option<usize>,
     /// How long the last answered request took.
@@ -27,7 +29,7 @@ pub(super) struct Wire {
 
 impl Wire {
     pub(super) fn new(stream: Stream) -> Self {
-        Self { stream, parser: Parser::new(), is_open: true, owed: None, round_trip: None }
+        Self { stream, parser: Parser::new(), is_open: true, is_asking: false, owed: None, round_trip: None }
     }
 
     /// Sets the deadline for later requests.
@@ -123,7 +125,9 @@ impl ConnectionLike for Wire {
         if !std::mem::take(&mut self.is_open) {
             return Err(io::Error::from(io::ErrorKind::NotConnected).into());
         }
-        let started = Boot::now();
+        let request =
+            if self.is_asking { &[&redis::cmd("ASKING").get_packed_command(), request].concat() } else { request };
+        let (offset, started) = (offset + usize::from(self.is_asking), Boot::now());
         let replies = self.stream.write_all(request).map_err(Into::into).and_then(|()| self.read(offset + count));
         let mut replies = replies.map_err(|err| match self.stream.tls_failure() {
             Some(TlsFailure::Refused(why)) => (ErrorKind::AuthenticationFailed, "TLS", why).into(),

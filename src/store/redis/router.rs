@@ -1,0 +1,312 @@
+//! The store for Sentinel and Cluster: sends each request to the master that has its key, and follows when that changes.
+
+mod listening;
+mod migration;
+
+use std::mem;
+use std::time::Duration;
+
+use super::deployment::Deployment;
+use super::discovery::Discovery;
+use super::list::Tally;
+use super::topology::{Redirect, Topology, slot};
+use super::wait::sleep;
+use super::{Membership, Redis, list};
+use crate::claim::{ClaimId, Op, Said};
+use crate::clock::{self, Boot};
+use crate::key::Key;
+use crate::log::{History, LogEntry};
+use crate::net::cancel::Cancel;
+use crate::net::dial::Endpoint;
+use crate::net::tls::TlsFiles;
+use crate::store::{Can, Find, Foreign, Line, Listed, Look, Options, Reply, Site, Store, StoreError};
+use crate::text::quoted;
+
+/// How long the sentinels' answer is trusted: a replaced master takes writes until they get round to demoting it. Less
+/// than the shortest renewal interval (2 s / 3), so that every renewal goes to the current master.
+const TRUSTED: Duration = Duration::from_millis(500);
+/// The most that silent sentinels delay a request to a master that works.
+const LONGEST_CHECK: Duration = Duration::from_millis(250);
+/// How long a new master may be short of replicas: a failover points them at it one by one, and a full
+/// resynchronisation starts only after `repl-diskless-sync-delay`, 5 s by default.
+const SETTLING: Duration = Duration::from_secs(10);
+/// The pause before each try of one request, in milliseconds. The first redirect is followed at once; more mean that a
+/// slot is on the move, which usually takes milliseconds.
+const PAUSES_MS: [u64; 6] = [0, 0, 10, 20, 40, 80];
+
+/// A store on the masters of a [`Deployment`].
+struct Router {
+    deployment: Deployment,
+    options: Options,
+    cancel: Cancel,
+    /// Created at the first request, because that can fail.
+    discovery: Option<Discovery>,
+    topology: Topology,
+    /// When the topology was last asked for.
+    checked: Boot,
+    trust: Trust,
+    /// When the masters last changed.
+    switched: Option<Boot>,
+    /// The masters that were used, the most recent first.
+    nodes: Vec<Redis>,
+}
+
+/// Whether the next request asks for the topology first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trust {
+    /// Only if it is old, or the master's connection was lost.
+    Usual,
+    /// Yes: a request has failed.
+    Suspect,
+    /// No: asking took so long that it may be why the last request failed.
+    Blind,
+}
+
+impl Router {
+    fn is_cluster(&self) -> bool {
+        self.deployment.service.is_none()
+    }
+
+    /// The store of the master at `endpoint`, which becomes the most recent.
+    fn node(&mut self, endpoint: &Endpoint) -> &mut Redis {
+        if let Some(at) = self.nodes.iter().position(|node| node.connector.address.endpoint == *endpoint) {
+            self.nodes[..=at].rotate_right(1);
+        } else {
+            let mut node = Redis::new(self.deployment.node(endpoint), &self.options, self.cancel.clone());
+            node.membership = if self.is_cluster() { Membership::Node } else { Membership::Alone };
+            node.connector.must_be_master = !self.is_cluster();
+            if let Some(last) = self.nodes.first() {
+                (node.round_trips, node.connector.answered) = (last.round_trips, last.connector.answered);
+            }
+            self.nodes.insert(0, node);
+        }
+        self.nodes[0].redirect = None;
+        &mut self.nodes[0]
+    }
+
+    /// Asks for the topology, and adopts it unless its epoch is below `least_epoch`.
+    fn refresh(&mut self, least_epoch: u64, by: Boot) -> Reply<()> {
+        let discovery = self.discovery.take().map_or_else(|| Discovery::new(&self.deployment, &self.options), Ok)?;
+        let found = self.discovery.insert(discovery).topology(&self.cancel, by);
+        if !matches!(found, Err(StoreError::Cancelled)) {
+            self.checked = Boot::now();
+        }
+        let found = found?;
+        if found.epoch >= least_epoch {
+            let (old, new) = (self.topology.masters(), found.masters());
+            if old.iter().any(|master| !new.contains(master)) {
+                self.switched = Some(Boot::now());
+            }
+            // The most recent node stays: its successor inherits its round trip.
+            let mut is_first = true;
+            self.nodes.retain(|node| mem::take(&mut is_first) || new.contains(&node.connector.address.endpoint));
+            self.topology = found;
+        }
+        Ok(())
+    }
+
+    /// The master of `slot`. Checking a known one takes only part of the time until `by`, and may fail: a lock must
+    /// outlive the sentinels.
+    fn locate(&mut self, slot: u16, by: Boot) -> Reply<Endpoint> {
+        let trust = mem::replace(&mut self.trust, Trust::Usual);
+        if let Some(master) = self.topology.master(slot) {
+            let is_lost = |node: &Redis| node.connector.address.endpoint == *master && !node.line().is_up;
+            let checked = if trust == Trust::Blind || by.left().is_zero() {
+                Ok(())
+            } else if trust == Trust::Suspect || self.nodes.iter().any(is_lost) {
+                // Any epoch counts here: sentinels that were set up anew start again at 0.
+                self.refresh(0, Boot::now() + by.left() / 2)
+            } else if !self.is_cluster() && Boot::now().since(self.checked) > TRUSTED {
+                self.refresh(self.topology.epoch, Boot::now() + LONGEST_CHECK.min(by.left() / 3))
+            } else {
+                Ok(())
+            };
+            if checked == Err(StoreError::Cancelled) {
+                return Err(StoreError::Cancelled);
+            }
+        } else {
+            self.refresh(0, by)?;
+        }
+        let unserved = || StoreError::Unavailable(format!("{} has no master for hash slot {slot}", self.deployment));
+        self.topology.master(slot).cloned().ok_or_else(unserved)
+    }
+
+    /// Runs `send` on the master of `key`, following redirects and failovers. A request that may have been executed is
+    /// never repeated here: the caller must know, or it would take a repeated release for a lost lock.
+    fn route<T>(&mut self, key: &Key, by: Boot, mut send: impl FnMut(&mut Redis) -> Reply<T>) -> Reply<T> {
+        let (slot, began) = (slot(key), Boot::now());
+        let mut master = self.locate(slot, by)?;
+        let was_slow = Boot::now().since(began) > by.since(began) / 4;
+        for pause in PAUSES_MS.map(Duration::from_millis) {
+            if !pause.is_zero() {
+                if by.left() < pause * 2 {
+                    break;
+                }
+                sleep(&self.cancel, Boot::now() + pause)?;
+            }
+            let (error, redirect) = match self.try_at(&master, key, by, &mut send) {
+                Ok(reply) => return Ok(reply),
+                Err(error) => (error, self.nodes[0].redirect.take()),
+            };
+            match (error, redirect) {
+                (StoreError::Unavailable(_), Some(Redirect::Moved(target))) => {
+                    self.topology.assign(slot, target.clone());
+                    (master, self.switched) = (target, Some(Boot::now()));
+                }
+                (StoreError::Unavailable(_), Some(_)) => {}
+                (error @ (StoreError::Unavailable(_) | StoreError::NotReplicated(_)), _) => {
+                    self.trust = Trust::Suspect;
+                    if mem::replace(&mut master, self.locate(slot, by)?) == master {
+                        return Err(error);
+                    }
+                }
+                (error @ StoreError::Indeterminate(_), _) => {
+                    self.trust = if was_slow { Trust::Blind } else { Trust::Suspect };
+                    return Err(error);
+                }
+                (error, _) => return Err(error),
+            }
+        }
+        let what = format!("hash slot {slot} is still moving between masters (see redis-cli --cluster check)");
+        Err(StoreError::Unavailable(format!("{} is temporarily unavailable: {what}", self.deployment)))
+    }
+
+    /// Calls `visit` for one master after another while it returns true. Returns whether it always did.
+    fn on_all_masters(&mut self, step: Duration, mut visit: impl FnMut(&mut Redis) -> Reply<bool>) -> Reply<bool> {
+        // SCAN is never redirected, so nothing else would reveal a new master.
+        self.refresh(0, Boot::now() + step)?;
+        for master in self.topology.masters() {
+            if !visit(self.node(&master))? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Store for Router {
+    fn name(&self) -> String {
+        self.deployment.to_string()
+    }
+
+    fn can(&self) -> Can {
+        self.deployment.data.open(&self.options, &self.cancel).can()
+    }
+
+    fn line(&self) -> Line {
+        self.nodes.first().map_or_else(|| Line { now_ms: clock::wall_ms(), ..Line::default() }, Redis::line)
+    }
+
+    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+        self.obey_noted(key, op, None, by)
+    }
+
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+        match self.route(key, by, |node| node.obey_noted(key, op, note, by)) {
+            // Worth a retry, or every failover would turn waiters away.
+            Err(StoreError::NotReplicated(text)) if self.switched.is_some_and(|at| Boot::now() < at + SETTLING) => {
+                Err(StoreError::Indeterminate(text))
+            }
+            said => said,
+        }
+    }
+
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+        self.listen(claims, until).inspect_err(|error| {
+            if error.is_transient() {
+                self.trust = Trust::Suspect;
+            }
+        })
+    }
+
+    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+        self.route(key, by, |node| node.look(key, by))
+    }
+
+    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+        let mut tally = Tally::default();
+        if !self.on_all_masters(step, |node| list::search_node(node, pattern, step, &mut tally, each))? {
+            return Ok(());
+        }
+        for key in mem::take(&mut tally.redirected) {
+            let look = self.look(&key, Boot::now() + step)?;
+            if !look.is_unknown() && !each(Find::Key(Box::new(Listed { key, look }))) {
+                return Ok(());
+            }
+        }
+        tally.result()
+    }
+
+    fn history(&mut self, keys: &[Key], newest: usize, by: Boot) -> Reply<Vec<History>> {
+        // A redirect is about one key.
+        let together = if self.is_cluster() { 1 } else { usize::MAX };
+        let mut all = Vec::new();
+        for keys in keys.chunks(together) {
+            all.extend(self.route(&keys[0], by, |node| node.history(keys, newest, by))?);
+        }
+        Ok(all)
+    }
+
+    fn search_logs(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+        let search = |node: &mut Redis| {
+            let mut goes_on = true;
+            node.search_logs(pattern, step, &mut |find| {
+                goes_on = each(find);
+                goes_on
+            })?;
+            Ok(goes_on)
+        };
+        self.on_all_masters(step, search).map(drop)
+    }
+
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+        self.route(key, by, |node| node.remove_foreign(key, shown, by))
+    }
+
+    fn warning(&mut self) -> Option<String> {
+        self.nodes.iter_mut().find_map(Redis::warning)
+    }
+}
+
+impl Site for Deployment {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Router {
+            deployment: self.clone(),
+            options: options.clone(),
+            cancel: cancel.clone(),
+            discovery: None,
+            topology: Topology::default(),
+            checked: Boot::now(),
+            trust: Trust::Usual,
+            switched: None,
+            nodes: Vec::new(),
+        })
+    }
+
+    fn login(&self) -> Option<String> {
+        Some(format!("{:?} {:?} {}", self.seeds, self.service, self.data.login()?))
+    }
+
+    fn has_password(&self) -> bool {
+        self.data.has_password() || self.seeds[0].has_password()
+    }
+
+    fn tls(&self) -> Vec<TlsFiles> {
+        [self.data.tls(), self.seeds[0].tls()].concat()
+    }
+
+    fn advice(&self, error: &StoreError) -> Option<&'static str> {
+        self.data.advice(error)
+    }
+
+    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
+        let key = quoted(key.as_str());
+        let Some(service) = &self.service else {
+            return Some(format!("{} -c DEL {key}", self.seeds[0].redis_cli(options)));
+        };
+        // The master may change before the command is typed, so the command asks for it. The last -h and -p win.
+        let sentinel = self.seeds[0].redis_cli(&self.seed_options(options));
+        let find = format!("{sentinel} SENTINEL GET-MASTER-ADDR-BY-NAME {}", quoted(service));
+        Some(format!("{} $(printf ' -h %s -p %s' $({find} | tail -2)) DEL {key}", self.data.redis_cli(options)))
+    }
+}

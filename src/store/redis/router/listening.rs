@@ -1,0 +1,89 @@
+//! Waits for wake-ups in several hash slots. One BLPOP covers one slot, and a connection for each would not scale. But
+//! keys are acquired in order, so only one claim is ever queued: that one gets the BLPOP, and the holders are polled.
+
+use std::time::Duration;
+
+use redis::{Value, cmd};
+
+use super::Router;
+use crate::claim::ClaimId;
+use crate::clock::Boot;
+use crate::key::Key;
+use crate::store::redis::ClaimState;
+use crate::store::redis::rights::Purpose;
+use crate::store::redis::script::wake_key;
+use crate::store::redis::topology::{Redirect, slot};
+use crate::store::redis::wait::sleep;
+use crate::store::{Reply, Store as _, StoreError};
+
+/// How often the other slots are polled: the most that news of a `force-release` is delayed.
+const POLL: Duration = Duration::from_millis(500);
+/// How long to rest when a migrating slot cannot be listened to.
+const MIGRATING: Duration = Duration::from_millis(200);
+
+impl Router {
+    /// [`Store::wait`](crate::store::Store::wait), for claims on any masters.
+    pub(super) fn listen(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+        let holds = |id| self.nodes.iter().any(|node| node.standing.get(id) == Some(&ClaimState::Holds));
+        let Some((key, _)) = claims.iter().min_by_key(|(_, id)| holds(id)) else {
+            return sleep(&self.cancel, until).map(|()| None);
+        };
+        let shares_slot = |(other, _): &(&Key, ClaimId)| !self.is_cluster() || slot(other) == slot(key);
+        let (blocking, polled): (Vec<_>, Vec<_>) = claims.iter().copied().partition(shares_slot);
+        if polled.is_empty() {
+            return self.block(&blocking, until);
+        }
+        loop {
+            let end = until.min(Boot::now() + POLL);
+            // A reply that comes too late would cost the connection.
+            let has_time = self.nodes.first().is_none_or(|node| end.left() > node.spare());
+            if has_time && let Some(id) = self.poll(&polled, end)? {
+                return Ok(Some(id));
+            }
+            match self.block(&blocking, end)? {
+                None if end < until => {}
+                woken => return Ok(woken),
+            }
+        }
+    }
+
+    /// Waits for claims that share a slot. A redirect counts as a wake-up, since one may have been missed.
+    fn block(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+        let (slot, id) = (slot(claims[0].0), claims[0].1);
+        let master = self.topology.master(slot).cloned().map_or_else(|| self.locate(slot, until), Ok)?;
+        let node = self.node(&master);
+        match (node.wait(claims, until), node.redirect.take()) {
+            (Err(StoreError::Unavailable(_)), Some(Redirect::Moved(_))) => Ok(Some(id)),
+            (Err(StoreError::Unavailable(_)), Some(_)) => {
+                sleep(&self.cancel, until.min(Boot::now() + MIGRATING)).map(|()| Some(id))
+            }
+            (woken, _) => woken,
+        }
+    }
+
+    /// Takes one pending wake-up, with one round trip per master to find it.
+    fn poll(&mut self, claims: &[(&Key, ClaimId)], by: Boot) -> Reply<Option<ClaimId>> {
+        for master in self.topology.masters() {
+            let here: Vec<_> =
+                claims.iter().filter(|(key, _)| self.topology.master(slot(key)) == Some(&master)).collect();
+            let Some((key, _)) = here.first() else { continue };
+            let probes: Vec<_> = here.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
+            let node = self.node(&master);
+            let replies = node.request((Purpose::Watch, Some(key)), by, |wire| wire.pipeline(&probes))?;
+            for ((key, id), reply) in here.into_iter().zip(replies) {
+                match reply {
+                    // A missing key is -2.
+                    Value::Int(-1..) => {
+                        let take = cmd("DEL").arg(wake_key(key, *id)).clone();
+                        return node
+                            .request((Purpose::Watch, Some(key)), by, |wire| take.exec(wire))
+                            .map(|()| Some(*id));
+                    }
+                    Value::ServerError(err) if err.code() == "MOVED" => return Ok(Some(*id)),
+                    _ => {}
+                }
+            }
+        }
+        Ok(None)
+    }
+}

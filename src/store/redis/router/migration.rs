@@ -1,0 +1,50 @@
+//! Follows `ASK` while a hash slot migrates.
+//!
+//! A lock is several keys, which migrate one by one, and some never exist. As long as one of them is on the old master,
+//! neither master sees the whole lock, so requests must wait. Once none is, none can appear there again.
+
+use redis::{Value, cmd};
+
+use super::Router;
+use crate::clock::Boot;
+use crate::key::Key;
+use crate::net::dial::Endpoint;
+use crate::store::Reply;
+use crate::store::redis::reads::ReadMode;
+use crate::store::redis::rights::Purpose;
+use crate::store::redis::topology::Redirect;
+use crate::store::redis::{Membership, Redis, script};
+
+impl Router {
+    /// Runs `send` on `master`, or on the node to which the whole lock has migrated. Any other redirect is left in the
+    /// most recent node.
+    pub(super) fn try_at<T>(
+        &mut self,
+        master: &Endpoint,
+        key: &Key,
+        by: Boot,
+        send: &mut dyn FnMut(&mut Redis) -> Reply<T>,
+    ) -> Reply<T> {
+        let source = self.node(master);
+        let reply = send(source);
+        let (Err(_), Some(Redirect::Ask(target))) = (&reply, source.redirect.clone()) else { return reply };
+        if !has_left(source, key, by)? {
+            source.redirect = Some(Redirect::TryAgain);
+            return reply;
+        }
+        // The new master rejects a MULTI over several keys if one is missing.
+        let target = self.node(&target);
+        (target.membership, target.mode) = (Membership::Importing, ReadMode::Script);
+        let reply = send(target);
+        (target.membership, target.mode) = (Membership::Node, ReadMode::Multi);
+        reply
+    }
+}
+
+/// Whether none of the lock's keys is on `source`. `ASK` does not prove that: a read or a wait names only one key, and
+/// before 7.0 one missing key of several is enough.
+fn has_left(source: &mut Redis, key: &Key, by: Boot) -> Reply<bool> {
+    let probes: Vec<_> = script::lock_keys(key).map(|name| cmd("PTTL").arg(name).clone()).collect();
+    let replies = source.request((Purpose::Watch, Some(key)), by, |wire| wire.pipeline(&probes))?;
+    Ok(replies.iter().all(|reply| matches!(reply, Value::ServerError(err) if err.code() == "ASK")))
+}

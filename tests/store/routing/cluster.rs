@@ -1,0 +1,133 @@
+use std::thread;
+
+use kit::{Calls as _, Certificates, Cluster, Place as _, ample, ask, hosts, id, key, open, until};
+use rlock::claim::{Answer, Ask, Limit};
+use rlock::clock::Boot;
+use rlock::store::StoreError;
+
+use super::{APP, only_tls, still_holds};
+use crate::steps::{Steps as _, WAKE_UP, runs};
+
+#[test]
+fn each_operation_is_one_request_and_none_is_redirected() {
+    let place = Cluster::with(&[APP]);
+    super::each_operation_is_one_request(&place.url(), place.servers());
+    // A replica will do as the only seed.
+    let mut store = open(&format!("redis+cluster://{}", hosts(&place.servers()[5..]))).0;
+    let surveys = || place.servers().iter().map(|one| one.calls("cluster|slots") + one.calls("cluster")).sum::<u64>();
+    let before = surveys();
+    for claim in 0..100 {
+        store.acquire(&format!("schlüssel:{claim}"), claim);
+    }
+    assert_eq!(surveys() - before, 1);
+    assert_eq!(store.names(None).len(), 100);
+    assert!(place.servers().iter().all(|one| !one.query::<String>(&["INFO", "errorstats"]).contains("MOVED")));
+}
+
+#[test]
+fn frozen_nodes_of_other_shards_cost_no_timeout_but_fail_a_list() {
+    let place = Cluster::start();
+    assert_eq!(place.shard_of("a"), 2);
+    place.servers()[..2].iter().for_each(kit::Server::freeze);
+    let (mut store, began) = (open(&place.url()).0, Boot::now());
+    store.acquire("a", 1);
+    still_holds(&mut *store, "a", 1);
+    store.release("a", 1);
+    assert!(Boot::now().since(began) < WAKE_UP);
+    expect!(store.list(None, WAKE_UP, &mut |_| true), Err(StoreError::Indeterminate(_)));
+}
+
+#[test]
+fn a_moved_slot_is_followed_by_its_holder_and_its_waiter() {
+    let place = Cluster::start();
+    let [mut holder, mut waiter, mut looker] = runs(&place.url());
+    let token = holder.acquire("job", 1);
+    assert_eq!((waiter.enqueue("job", 2), looker.see("job").queue.len()), (1, 1));
+    thread::scope(|scope| {
+        scope.spawn(|| waiter.wakes("job", 2));
+        place.migrate("job", 0, 1).finish();
+    });
+    still_holds(&mut *holder, "job", 1);
+    assert_eq!((looker.see("job").queue.len(), waiter.enqueue("job", 2)), (1, 1));
+    waiter.stays_asleep("job", 2);
+    holder.release("job", 1);
+    assert!(waiter.wakes("job", 2) < WAKE_UP && waiter.acquire("job", 2) > token);
+}
+
+#[test]
+fn a_lock_that_is_split_between_two_masters_is_neither_free_nor_lost() {
+    let place = Cluster::start();
+    let [mut holder, mut other] = runs(&place.url());
+    holder.acquire("job", 1);
+    // The key itself moves first on the way there, and last on the way back.
+    for (from, to) in [(0, 1), (1, 0)] {
+        let migration = place.migrate("job", from, to);
+        let mut names = migration.remaining();
+        names.rotate_left(from);
+        for name in names {
+            expect!(holder.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("slot 2906"));
+            expect!(other.try_acquire("job", 2), Err(StoreError::Unavailable(_)));
+            expect!(other.look(&key("job"), ample()), Err(StoreError::Unavailable(_)));
+            migration.carry(&name);
+        }
+        still_holds(&mut *holder, "job", 1);
+        migration.finish();
+        expect!(other.try_acquire("job", 2), Ok(Answer::Busy { .. }));
+    }
+}
+
+#[test]
+fn a_lock_works_on_the_importing_master_before_the_migration_ends() {
+    let place = Cluster::start();
+    let [mut holder, mut waiter] = runs(&place.url());
+    let migration = place.migrate("job", 0, 2);
+    holder.acquire("job", 1);
+    let shared = Ask { limit: Limit::SHARED, ..ask(2, true) };
+    expect!(waiter.ask(&key("job"), &shared, ample()), Ok(Answer::Waiting { position: 1, .. }));
+    assert_eq!((waiter.see("job").holders[0].id, waiter.names(None)), (id(1), vec!["job".to_owned()]));
+    holder.release("job", 1);
+    assert!(waiter.wakes("job", 2) < WAKE_UP);
+    expect!(waiter.ask(&key("job"), &shared, ample()), Ok(Answer::Granted { .. }));
+    waiter.release("job", 2);
+    assert!(holder.see("job").is_free() && migration.remaining().is_empty());
+    assert!(!holder.history(&[key("a"), key("job")], 9, ample()).unwrap()[1].entries.is_empty());
+}
+
+#[test]
+fn a_holder_outlives_the_only_node_in_its_url() {
+    let mut place = Cluster::start();
+    let mut store = open(&format!("redis+cluster://{}", hosts(&place.servers()[..1]))).0;
+    store.acquire("job", 1);
+    place.servers()[0].await_replicas(1);
+    place.servers_mut()[0].stop();
+    place.servers()[3].query::<()>(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
+    until("the new master is found", || store.try_renew("job", 1).is_ok());
+    store.release("job", 1);
+}
+
+#[test]
+fn a_missing_permission_or_scheme_is_named() {
+    let place = Cluster::with(&["user app on >pw ~a* +@all -cluster"]);
+    let mut store = open(&place.url().replace("://", "://app:pw@")).0;
+    expect!(store.try_acquire("a", 1), Err(StoreError::Refused(text)) if text.contains("+cluster|slots"));
+    place.servers().iter().for_each(|one| one.query(&["ACL", "SETUSER", "app", "+cluster|slots"]));
+    store.acquire("a", 1);
+    // A master that has only other users' keys is no error.
+    open(&place.url()).0.acquire("job", 2);
+    assert_eq!(store.names(None), ["a"]);
+    let direct = open(&place.servers()[0].url()).0.try_acquire("a", 3);
+    expect!(direct, Err(StoreError::Unavailable(text)) if text.contains("redis+cluster://"));
+}
+
+#[test]
+fn every_master_is_reached_over_tls() {
+    let certificates = Certificates::new();
+    let place = Cluster::with(&[&only_tls(&certificates), "tls-cluster yes"]);
+    let mut store = open(&format!("rediss+cluster://{}?{}", hosts(&place.servers()[..1]), certificates.query(""))).0;
+    for (claim, name) in (1..).zip(["a", "b", "c"]) {
+        store.acquire(name, claim);
+    }
+    place.migrate("b", 0, 1).finish();
+    still_holds(&mut *store, "b", 2);
+    assert_eq!(store.names(None), ["a", "b", "c"]);
+}

@@ -1,0 +1,141 @@
+use kit::{Calls as _, Certificates, Place as _, SERVICE, Sentinel, Server, after, hosts, key, open, renew, until};
+use rlock::claim::Renewal;
+use rlock::store::StoreError;
+
+use super::{APP, only_tls, still_holds};
+use crate::steps::{Steps as _, is_misconfigured};
+
+#[test]
+fn each_operation_is_one_request_after_one_role_check() {
+    let place = Sentinel::with(&[APP], &[]);
+    super::each_operation_is_one_request(&place.url(), place.servers());
+    assert_eq!(["auth", "role"].map(|command| place.servers()[0].calls(command)), [1, 1]);
+}
+
+#[test]
+fn one_sentinel_is_enough_to_start_and_none_to_go_on() {
+    let place = Sentinel::start();
+    place.sentinels()[..2].iter().for_each(Server::freeze);
+    let mut store = open(&place.url()).0;
+    store.acquire("job", 1);
+    place.sentinels()[2].freeze();
+    let error = open(&place.url()).0.look(&key("job"), after(600));
+    expect!(error, Err(StoreError::Indeterminate(text)) if text.contains("redis+sentinel://"));
+    still_holds(&mut *store, "job", 1);
+    kit::cut(&place.servers()[0], &*store);
+    expect!(store.renew(&key("job"), &renew(1), after(2000)), Ok(Renewal::Renewed { .. }));
+}
+
+#[test]
+fn a_cancel_ends_the_wait_for_frozen_sentinels() {
+    let place = Sentinel::start();
+    place.sentinels().iter().for_each(Server::freeze);
+    let ((mut store, cancel), by) = (open(&place.url()), kit::ample());
+    std::thread::scope(|scope| {
+        scope.spawn(|| cancel.fire());
+        assert_eq!(store.look(&key("job"), by), Err(StoreError::Cancelled));
+    });
+    assert!(!by.left().is_zero());
+}
+
+#[test]
+fn a_frozen_master_costs_the_time_limit() {
+    let place = Sentinel::start();
+    let mut store = open(&place.url()).0;
+    store.acquire("job", 1);
+    place.servers()[0].freeze();
+    for _ in 0..2 {
+        expect!(store.renew(&key("job"), &renew(1), after(200)), Err(StoreError::Indeterminate(_)));
+    }
+    place.servers()[0].thaw();
+    still_holds(&mut *store, "job", 1);
+}
+
+#[test]
+fn a_demoted_master_is_unavailable_even_if_it_takes_writes() {
+    let place = Sentinel::start();
+    let (mut store, master) = (open(&place.url()).0, &place.servers()[0]);
+    store.acquire("job", 1);
+    master.query::<()>(&["FLUSHALL"]);
+    master.query::<()>(&["REPLICAOF", "127.0.0.1", "1"]);
+    expect!(store.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("READONLY"));
+    master.query::<()>(&["CONFIG", "SET", "replica-read-only", "no"]);
+    expect!(store.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("replica"));
+    expect!(store.look(&key("job"), kit::ample()), Err(StoreError::Unavailable(_)));
+}
+
+#[test]
+fn a_sentinel_that_missed_a_failover_is_overruled() {
+    let old = Sentinel::start();
+    let new = Sentinel::with(&[], &[&format!("sentinel config-epoch {SERVICE} 1")]);
+    let [stale, current] = [&old, &new].map(|place| hosts(&place.sentinels()[..1]));
+    for (claim, hosts) in [(1, format!("{stale},{current}")), (2, format!("{current},{stale}"))] {
+        open(&format!("redis+sentinel://{hosts}/{SERVICE}")).0.acquire(&claim.to_string(), claim);
+    }
+    assert_eq!(open(&new.url()).0.names(None), ["1", "2"]);
+}
+
+#[test]
+fn a_release_goes_to_the_new_master_while_the_old_one_still_takes_writes() {
+    let place = Sentinel::start();
+    let mut store = open(&place.url()).0;
+    store.acquire("job", 1);
+    place.servers()[0].await_replicas(2);
+    place.fail_over();
+    until("the sentinels agree", || (0..3).all(|at| place.master_of(at) != 0));
+    // Lets the last answer of the sentinels grow old.
+    assert_eq!(store.hears(&key("job"), kit::id(1), after(600)), Ok(false));
+    store.release("job", 1);
+    assert!(!place.servers()[place.master_of(0)].query::<bool>(&["EXISTS", "job"]));
+}
+
+#[test]
+fn sentinels_and_servers_have_separate_logins() {
+    let place = Sentinel::with(&[APP, "user blind on >pw ~* +@all -role"], &["requirepass other"]);
+    let url = |login: &str, query: &str| format!("{}/3?{query}", place.url().replace("://", &format!("://{login}@")));
+    let refusal = |login, query| expect!(open(&url(login, query)).0.try_acquire("job", 1), Err(StoreError::Refused(text)) => text);
+    for query in ["", "sentinel-password=wrong", "sentinel-user=app&sentinel-password=other"] {
+        let text = refusal(":other", query);
+        assert!(text.starts_with("the sentinel ") && text.contains("sentinel-password-file="), "{text}");
+    }
+    assert!(!refusal("app:wrong", "sentinel-password=other").contains("sentinel"));
+    assert!(refusal("blind:pw", "sentinel-password=other").contains("+role"));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "other\n").unwrap();
+    open(&url("app:pw", &format!("sentinel-password-file={}", file.path().display()))).0.acquire("job", 1);
+    assert_eq!(open(&format!("{}/3", place.servers()[0].url())).0.names(None), ["job"]);
+}
+
+#[test]
+fn a_wrong_service_or_kind_of_server_is_named() {
+    let place = Sentinel::start();
+    let (sentinels, servers) = (hosts(place.sentinels()), hosts(place.servers()));
+    for (url, why) in [
+        (format!("redis+sentinel://127.0.0.1:1,{sentinels}/other"), "no service `other`"),
+        (format!("redis+sentinel://{servers}/{SERVICE}"), "not a sentinel"),
+        (format!("redis+cluster://{servers}"), "not a cluster node"),
+        (format!("redis+cluster://{sentinels}"), "not a cluster node"),
+    ] {
+        is_misconfigured(open(&url).0.try_acquire("job", 1), why);
+    }
+}
+
+#[test]
+fn sentinels_have_the_servers_tls_settings_or_their_own() {
+    let (ours, theirs) = (Certificates::new(), Certificates::new());
+    let (shared, own, plain) = (only_tls(&ours), only_tls(&theirs), String::new());
+    let (files, their_files) = (ours.query(""), theirs.query("sentinel-"));
+    for (data, sentinel, scheme, query) in [
+        (&shared, &shared, "rediss", files.clone()),
+        (&shared, &own, "valkeys", format!("{files}&{their_files}")),
+        (&shared, &plain, "rediss", format!("{files}&sentinel-tls=no")),
+        (&plain, &own, "valkey", format!("sentinel-tls=yes&{their_files}")),
+    ] {
+        let place = Sentinel::with(&[data], &[sentinel]);
+        let url = place.url().replace("redis", scheme);
+        open(&format!("{url}?{query}")).0.acquire("job", 1);
+        if scheme == "valkeys" {
+            is_misconfigured(open(&format!("{url}?{files}")).0.try_acquire("job", 1), "sentinel-tls-ca");
+        }
+    }
+}
