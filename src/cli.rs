@@ -16,6 +16,7 @@ pub use self::fence::FenceArgs;
 pub use self::lock::LockArgs;
 pub use self::options::{Cli, ForceRelease, Global, OnLostArg, RunArgs, Shell, TaskArgs};
 pub use self::steps::{AcquireArgs, Format};
+use crate::stores;
 use crate::text::quoted;
 
 /// `run` without the other subcommands. Nearly every invocation is a `run`, and building the full parser takes longer
@@ -39,8 +40,11 @@ struct Before {
 
 impl Global {
     fn note_source(&mut self, matches: &ArgMatches) -> Result<(), Stop> {
-        if matches.get_raw("url").is_some_and(|urls| urls.len() > 1) {
-            return Err(several_urls("several --url are given"));
+        if let Some(urls) = matches.get_raw("url").filter(|urls| urls.len() > 1) {
+            let urls: Option<Vec<_>> = urls.map(|url| url.to_str()).collect();
+            let wrong =
+                || Stop::Usage("several --url are given, and one is not a URL; write each as redis://HOST".into());
+            self.url = Some(urls.and_then(|urls| stores::joined(&urls)).ok_or_else(wrong)?.into());
         }
         let from_environment = |name| matches.value_source(name) == Some(ValueSource::EnvVariable);
         self.url_from_environment = from_environment("url");
@@ -62,16 +66,12 @@ impl Global {
         let Some((_, after)) = after.subcommand() else { return Ok(()) };
         let is_typed = |matches: &ArgMatches| matches.value_source("url") == Some(ValueSource::CommandLine);
         if is_typed(&before) && is_typed(after) {
-            return Err(several_urls(&format!("--url is given before `{name}` and after it")));
+            let advice = "give one, or all those of a quorum on the same side";
+            return Err(Stop::Usage(format!("--url is given before `{name}` and after it; {advice}")));
         }
         self.quiet = before.get_count("quiet").saturating_add(after.get_count("quiet"));
         Ok(())
     }
-}
-
-/// Using only the last URL would pass one server off as a quorum.
-fn several_urls(what: &str) -> Stop {
-    Stop::Usage(format!("{what}; several will mean a quorum, which is not supported yet: give one"))
 }
 
 /// Why parsing ended without a task, and the text to print.
@@ -269,14 +269,19 @@ mod tests {
     }
 
     #[test]
-    fn several_urls_are_rejected_in_any_position() {
+    fn several_urls_are_joined_if_they_are_on_one_side() {
+        for line in
+            ["--url a://1 --url a://2 list", "list --url a://1 --url a://2", "run -k k --url a://1 --url a://2 x"]
+        {
+            assert_eq!(global(line).url.unwrap(), "a://1 a://2", "{line}");
+        }
         for sub in ["run", "list", "inspect", "ttl", "force-release"] {
             let rest = if sub == "run" { "-k k --url b x" } else { "k --url b" };
             assert!(usage(&format!("{sub} --url a {rest}")).starts_with("several --url are given"));
             for before in ["--url a", "-v --url=a", "--config run --url list"] {
                 let line = usage(&format!("{before} {sub} {rest}"));
                 assert!(line.starts_with(&format!("--url is given before `{sub}` and after it")), "{line}");
-                assert!(line.ends_with("quorum, which is not supported yet: give one"), "{line}");
+                assert!(line.ends_with("quorum on the same side"), "{line}");
             }
         }
         for line in ["--url a list", "--url a run -k k -- x --url b", "-v list --url a"] {

@@ -5,6 +5,7 @@
 
 mod glob;
 pub mod local;
+pub mod quorum;
 pub mod redis;
 
 use std::fmt;
@@ -38,6 +39,8 @@ pub struct Can {
     pub greatest_ttl: Duration,
     /// The kinds of lock.
     pub limits: Limits,
+    /// Whether waiters are queued, woken and served in order. If not, they poll at position 0 and no look shows them.
+    pub ordered: bool,
     /// Whether a claim can be condemned.
     pub condemn: bool,
     /// Whether a claim outlives the process that asked for it.
@@ -199,6 +202,8 @@ pub struct Look {
     pub now_ms: u64,
     /// Whose keys these are, if the store keeps them per user: "root's directory /run/rlock".
     pub whose: Option<String>,
+    /// The name and the view of each server, if the store is a quorum.
+    pub servers: Vec<(String, Reply<Look>)>,
 }
 
 impl Look {
@@ -210,6 +215,13 @@ impl Look {
             *left = left.saturating_sub(Duration::from_millis(now_ms.saturating_sub(self.now_ms)));
         }
         later
+    }
+
+    /// Time until the key's last lease expires; `None` if it is free or never expires.
+    pub fn left(&self) -> Option<Duration> {
+        let last =
+            self.holders.iter().map(|held| Duration::from_millis(held.until_ms.saturating_sub(self.now_ms))).max();
+        self.foreign.as_ref().map_or(last, |foreign| foreign.left)
     }
 
     /// Whether nobody holds the key.
@@ -271,6 +283,19 @@ pub struct Options {
     pub replicas: u32,
 }
 
+/// What goes with an operation to one server of a quorum.
+#[derive(Clone, Debug, Default)]
+pub struct Ballot {
+    /// The claim's try, in which an ask is a vote, a renewal the write-back and a drop the undo; 0 outside a try.
+    pub attempt: u32,
+    /// A server that started less than this long ago declines.
+    pub sit_out: Duration,
+    /// How long the claim has waited, for the log.
+    pub waited: Duration,
+    /// As in [`Store::obey_noted`].
+    pub note: Option<LogEntry>,
+}
+
 /// The state of a store's connection to its server.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Line {
@@ -292,6 +317,11 @@ pub trait Site: fmt::Debug + fmt::Display + Send + Sync {
 
     /// Identifies the server and the user that a password would go to; `None` if the store has no login.
     fn login(&self) -> Option<String> {
+        None
+    }
+
+    /// Identifies the server, whatever the database and login; `None` if it cannot be one of a quorum.
+    fn voter(&self) -> Option<String> {
         None
     }
 
@@ -324,6 +354,11 @@ pub trait Store: Send {
 
     /// The store's capabilities. Only [`crate::stores`] reads them.
     fn can(&self) -> Can;
+
+    /// [`Can::refusal`], which a store may put more exactly.
+    fn refusal(&self, wanted: Wanted) -> Option<String> {
+        self.can().refusal(wanted)
+    }
 
     /// The state of the connection.
     fn line(&self) -> Line;
@@ -367,6 +402,11 @@ pub trait Store: Send {
         self.history(&[], 0, Boot::now() + step).map(drop)
     }
 
+    /// Like [`Self::obey`], as one server of a quorum.
+    fn vote(&mut self, _key: &Key, _op: &Op, _ballot: &Ballot, _by: Boot) -> Reply<Said> {
+        Err(StoreError::Config(format!("{} cannot be one of a quorum; give its URL alone", self.name())))
+    }
+
     /// Registers a claim before the keeper is forked. A store that learns from the kernel when a claim's processes are
     /// dead returns a descriptor: each of them keeps a copy, and the claim ends when the last copy closes. Otherwise
     /// only the lease counts.
@@ -400,6 +440,7 @@ mod tests {
             least_ttl: Duration::from_secs(10),
             greatest_ttl: Duration::from_secs(60),
             limits: Limits::Exclusive,
+            ordered: true,
             condemn: false,
             detached: false,
             replicas: false,

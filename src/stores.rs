@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::exit::{Code, Error};
 use crate::store::redis::Deployment;
-use crate::store::{Site, Store, Wanted, local, redis};
+use crate::store::{Site, Store, Wanted, local, quorum, redis};
 
 /// Parses the rest of a URL after its prefix.
 type Parse = fn(&str) -> Result<Url, String>;
@@ -43,8 +43,14 @@ impl Url {
         (Self::new(own), exists)
     }
 
-    /// Parses a URL. The error completes the sentence "the URL …" and repeats nothing that could be a password.
+    /// Parses a URL, or those of a quorum with blanks between them. The error completes the sentence "the URL …" and
+    /// repeats nothing that could be a password.
     pub fn parse(text: &str) -> Result<Self, String> {
+        // A blank alone does not make a list: it may be part of a path.
+        let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).collect();
+        if words.iter().skip(1).any(|word| has_scheme(word)) {
+            return quorum::Electorate::parse(&words, |one| Self::parse(one).map(|url| url.0)).map(Self::new);
+        }
         for (prefixes, parse) in STORES {
             if let Some(rest) = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)) {
                 return parse(rest);
@@ -70,9 +76,22 @@ impl Deref for Url {
     }
 }
 
+fn has_scheme(word: &str) -> bool {
+    word.contains("://") || word.starts_with("local:")
+}
+
+/// The one text for a list of URLs; `None` if it is empty, or one of several is no URL.
+pub fn joined(urls: &[&str]) -> Option<String> {
+    if let [url] = urls {
+        return Some((*url).into());
+    }
+    let each = urls.iter().map(|url| (has_scheme(url) && url.trim() == *url).then(|| url.replace(' ', "%20")));
+    Some(each.collect::<Option<Vec<_>>>()?.join(" ")).filter(|all| !all.is_empty())
+}
+
 /// Refuses, before anything is sent, what the store cannot do.
 pub fn check(store: &dyn Store, wanted: Wanted) -> Result<(), Error> {
-    let refusal = store.can().refusal(wanted);
+    let refusal = store.refusal(wanted);
     refusal.map_or(Ok(()), |why| Err(Code::Config.error(format!("{}: {why}", store.name()))))
 }
 

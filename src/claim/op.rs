@@ -31,7 +31,7 @@ pub enum Answer {
     },
     /// The claim is queued.
     Waiting {
-        /// 1 for the head of the queue.
+        /// 1 for the head of the queue; 0 in a store that keeps no order.
         position: usize,
         /// Time until the first holder's lease expires unless renewed; `None` if the key never expires.
         lapse_ms: Option<u64>,

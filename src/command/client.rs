@@ -128,6 +128,16 @@ impl<'a> Client<'a> {
         Code::No.exit()
     }
 
+    /// Says what each server of a quorum has, if they differ or with `--verbose`.
+    pub(super) fn note_servers(&self, view: &KeyView) {
+        let differ = view.servers.windows(2).any(|two| two[0].state != two[1].state || two[0].claims != two[1].claims);
+        let output = self.voice.output();
+        for server in view.servers.iter().filter(|_| (differ || output.verbose) && !output.json) {
+            self.voice.say(&Notice::OnServer(&view.key, &server.line));
+            self.flush();
+        }
+    }
+
     /// Names the store if none is configured, for users whose search came up empty.
     pub(super) fn note_default_store(&self) {
         if self.settings.unconfigured {

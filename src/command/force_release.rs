@@ -14,7 +14,7 @@ use super::client::{Client, catch_sigint};
 use crate::claim::{ClaimId, Entry, Op};
 use crate::exit::{Code, Error, Exit};
 use crate::key::Key;
-use crate::report::{Eviction, ForeignView, HolderView, KeyView, Notice, and_more};
+use crate::report::{Eviction, ForeignView, HolderView, KeyView, Notice, ServerView, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
 use crate::store::{Foreign, Look, StoreError, Wanted};
 use crate::stores;
@@ -76,6 +76,8 @@ struct ReleaseView<'a> {
     holders: &'a [HolderView],
     /// Another program's lock on the key, as in `rlock inspect --json`.
     foreign: Option<&'a ForeignView>,
+    /// What each server of a quorum says, as in `rlock inspect --json`.
+    servers: &'a [ServerView],
 }
 
 /// Confirms all keys first, so that the user need not stay, then releases them in order. Exits with the highest code of
@@ -98,14 +100,15 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
             Verdict::NotPassed => Code::Busy.number(),
             _ => Code::Ok.number(),
         };
-        let KeyView { key, store, holders, foreign, .. } = &case.view;
+        let KeyView { key, store, holders, foreign, servers, .. } = &case.view;
         if outcome == Verdict::NotHeld {
             client.note_default_store();
             client.hint_at_list(key);
         }
         if settings.output.json {
             let why = case.notice(why).to_string();
-            let view = ReleaseView { v: 1, key, store, outcome, code, why: &why, holders, foreign: foreign.as_ref() };
+            let view =
+                ReleaseView { v: 1, key, store, outcome, code, why: &why, holders, foreign: foreign.as_ref(), servers };
             client.print([view], String::new)?;
         } else {
             client.voice.say(&case.notice(why));
@@ -134,6 +137,7 @@ impl<'a> Case<'a> {
     fn open(client: &mut Client<'_>, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
         let look = client.look(key)?;
         let (view, name) = (client.view(key, &look), shown(key.as_str(), 120));
+        client.note_servers(&view);
         let named = view.holders.iter().find(|held| Some(held.claim) == force.claim);
         let (is, was) = match (named.map_or(&view.holders[..], std::slice::from_ref), &view.foreign) {
             ([first, more @ ..], _) => {

@@ -23,7 +23,8 @@ pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> 
     if views.is_empty() {
         client.note_default_store();
     } else {
-        let head = ["KEY", "KIND", "HOLDER", "HELD", "LEFT", "WAITERS"].map(str::to_owned).to_vec();
+        let last = if views.iter().all(|view| view.servers.is_empty()) { "WAITERS" } else { "SERVERS" };
+        let head = ["KEY", "KIND", "HOLDER", "HELD", "LEFT", last].map(str::to_owned).to_vec();
         let rows = std::iter::once(head).chain(views.iter().map(KeyView::row));
         client.print(&views, || aligned(&rows.collect::<Vec<_>>()))?;
     }

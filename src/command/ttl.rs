@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::client::Client;
 use crate::exit::Exit;
 use crate::key::Key;
-use crate::report::{KeyView, aligned};
+use crate::report::{KeyView, ServerView, aligned};
 use crate::settings::Settings;
 use crate::text::{short_ms, shown};
 
@@ -22,13 +22,25 @@ struct TtlView<'a> {
     free: bool,
     /// Time until the last lease expires; null if the key is free or never expires.
     left_ms: Option<u64>,
+    /// What each server of a quorum says, as in `rlock inspect --json`.
+    servers: &'a [ServerView],
 }
 
 /// Prints the time left, one line per key, labelled if there are several. Exits 1 if any key is free.
 pub fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let views = client.views(keys)?;
-    let json = views.iter().map(|k| TtlView { v: k.v, key: &k.key, store: &k.store, free: k.free, left_ms: k.left_ms });
+    for view in &views {
+        client.note_servers(view);
+    }
+    let json = views.iter().map(|k| TtlView {
+        v: k.v,
+        key: &k.key,
+        store: &k.store,
+        free: k.free,
+        left_ms: k.left_ms,
+        servers: &k.servers,
+    });
     client.print(json, || match &views[..] {
         [view] => left(view, ms) + "\n",
         _ => aligned(&views.iter().map(|view| vec![shown(&view.key, 120), left(view, ms)]).collect::<Vec<_>>()),

@@ -30,24 +30,59 @@ pub enum Level {
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum Notice<'a> {
     Error(&'a dyn fmt::Display),
-    Panic { place: &'a str, what: &'a str },
+    Panic {
+        place: &'a str,
+        what: &'a str,
+    },
     Warning(&'a str),
     Unconfigured(&'a str),
     NotAPattern(&'a str),
+    /// A key, and what one server of a quorum says about it.
+    OnServer(&'a str, &'a str),
     Run(&'a str, Incident<'a>),
     ForceRelease(&'a str, Eviction<'a>),
-    Searching { searched: u64, all: Option<u64>, found: usize },
+    Searching {
+        searched: u64,
+        all: Option<u64>,
+        found: usize,
+    },
     Retrying(&'a StoreError, Duration),
-    NotDone { last: &'a StoreError, within: Duration, advice: Option<&'a str> },
-    Queued { key: &'a str, held: &'a Look, position: usize, waited: Duration, is_live: bool },
+    NotDone {
+        last: &'a StoreError,
+        within: Duration,
+        advice: Option<&'a str>,
+    },
+    Queued {
+        key: &'a str,
+        held: &'a Look,
+        position: usize,
+        waited: Duration,
+        is_live: bool,
+    },
     WaitSuspended(&'a str),
-    Busy { key: &'a str, held: &'a Look, waited: Option<Duration>, is_first_level: bool },
+    Busy {
+        key: &'a str,
+        held: &'a Look,
+        waited: Option<Duration>,
+        is_first_level: bool,
+    },
     SelfDeadlock(&'a str, Deadlock),
     Claim(&'a str, Detached<'a>),
-    StoreSilent { error: &'a str, tried: Duration, left: Duration },
-    StoreTimedOut { last: &'a StoreError, after: Duration, advice: Option<&'a str> },
+    StoreSilent {
+        error: &'a str,
+        tried: Duration,
+        left: Duration,
+    },
+    StoreTimedOut {
+        last: &'a StoreError,
+        after: Duration,
+        advice: Option<&'a str>,
+    },
     StoreFailed(&'a StoreError),
-    ShortTtl { ttl: Duration, round_trip: Duration },
+    ShortTtl {
+        ttl: Duration,
+        round_trip: Duration,
+    },
     CannotStop(&'a [Survivor]),
     NotForwarded(i32, &'a Survivor),
     ReportNotWritten(&'a io::Error),
@@ -83,6 +118,7 @@ impl fmt::Display for Notice<'_> {
                 "no store is configured: locking on this host only, in {store}; name a server, or silence this with \
                  RLOCK_URL=local: or url = \"local:\" in {DEFAULT_PATH}"
             ),
+            Self::OnServer(key, line) => format!("{} on {line}", ticked(key)),
             Self::NotAPattern(key) => {
                 format!("{} is a key here, not a pattern (see: rlock list {})", ticked(key), operand(key))
             }
@@ -140,12 +176,13 @@ fn advised(advice: Option<&str>) -> String {
 }
 
 fn queued(key: &str, held: &Look, position: usize, waited: Duration, is_live: bool) -> String {
+    let position = if position == 0 { String::new() } else { format!(", position {position}") };
     if is_live {
         // The terminal may cut the line, so the holder comes first and the key, which may be long, last.
-        return format!("{}, position {position}, waited {} for {}", held_by(held), short(waited), ticked(key));
+        return format!("{}{position}, waited {} for {}", held_by(held), short(waited), ticked(key));
     }
     let waited = if waited.as_secs() == 0 { String::new() } else { format!(" for {}", short(waited)) };
-    format!("{}; waiting{waited}, position {position}", is_held(key, held))
+    format!("{}; waiting{waited}{position}", is_held(key, held))
 }
 
 const NEXT_TIME: &str =

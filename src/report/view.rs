@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::Who;
 use super::phrases::{self, MOST_SHOWN, and_more, kind, kind_name};
+use super::servers::ServerView;
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
 use crate::store::{Foreign, Look};
@@ -38,6 +39,8 @@ pub struct KeyView {
     pub queue: Vec<WaiterView>,
     /// Another program's lock on the key.
     pub foreign: Option<ForeignView>,
+    /// What each server of a quorum says; empty for any other store.
+    pub servers: Vec<ServerView>,
     /// Whose keys these are, if the store keeps them per user.
     #[serde(skip)]
     whose: Option<String>,
@@ -196,10 +199,11 @@ impl KeyView {
             kind: limit.map(kind_name),
             limit: limit.map(Into::into),
             token: (look.number > 0).then_some(look.number),
-            left_ms: left(look).map(ms),
+            left_ms: look.left().map(ms),
             holders: holders.collect(),
             queue: queue.collect(),
             foreign: look.foreign.as_ref().map(ForeignView::new),
+            servers: look.servers.iter().map(ServerView::new).collect(),
             whose: look.whose.clone(),
         }
     }
@@ -246,6 +250,7 @@ impl KeyView {
             let set = set(&waiter.who).map(|set| format!(", set {set}")).unwrap_or_default();
             line(name, &format!("{}. {who} waiting {}{kind}{set}", waiter.position, short_ms(waiter.waited_ms)));
         }
+        self.servers.iter().for_each(|server| line("server", &server.line));
         out.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
     }
 
@@ -254,7 +259,7 @@ impl KeyView {
         if limit == self.limit.unwrap_or(1) { String::new() } else { format!(", {}", kind(Limit::of(limit))) }
     }
 
-    /// A row of `list`: key, kind, holder, held, left, waiters.
+    /// A row of `list`: key, kind, holder, held, left; then the waiters or, on a quorum, each server's state.
     pub fn row(&self) -> Vec<String> {
         let (holder, since) = match (&self.holders[..], &self.foreign) {
             ([first, more @ ..], _) => (first.who.shown() + &and_more(more.len()), short_ms(first.held_ms)),
@@ -267,7 +272,9 @@ impl KeyView {
             (None, false) => "no end".into(),
         };
         let kind = self.limit.map(Limit::of).map_or("-".into(), kind);
-        vec![shown(&self.key, MOST_SHOWN), kind, holder, since, left, self.queue.len().to_string()]
+        let states: Vec<_> = self.servers.iter().map(|server| server.state).collect();
+        let last = if states.is_empty() { self.queue.len().to_string() } else { states.join(",") };
+        vec![shown(&self.key, MOST_SHOWN), kind, holder, since, left, last]
     }
 }
 
@@ -279,15 +286,6 @@ fn set(who: &Who) -> Option<String> {
         size if keys.is_empty() => Some(format!("{size} keys")),
         size => Some(keys.join(", ") + &and_more(size.saturating_sub(keys.len()))),
     }
-}
-
-/// Time until the key's last lease expires; `None` if it is free or never expires.
-fn left(look: &Look) -> Option<Duration> {
-    if let Some(foreign) = &look.foreign {
-        return foreign.left;
-    }
-    let last = look.holders.iter().map(|held| held.until_ms).max()?;
-    Some(Duration::from_millis(last.saturating_sub(look.now_ms)))
 }
 
 /// Aligns rows in columns two spaces apart.

@@ -9,6 +9,7 @@ use toml::de::{DeTable, DeValue};
 
 use crate::exit::{Code, Error};
 use crate::file::open_regular;
+use crate::stores;
 
 /// The device number of `/dev/null` on Linux. `--config /dev/null` disables the config file.
 const NULL_DEVICE: u64 = nix::sys::stat::makedev(1, 3);
@@ -23,7 +24,7 @@ enum Kind {
     Duration,
     Number,
     Switch,
-    /// A string or a list of one.
+    /// A string or a list of strings.
     Url,
 }
 
@@ -186,10 +187,10 @@ fn text_of(kind: Kind, value: &DeValue<'_>) -> Result<String, &'static str> {
         (Kind::Duration | Kind::Number, DeValue::Integer(number)) if number.radix() == 10 => Ok(number.as_str().into()),
         (Kind::Duration, DeValue::Float(number)) => Ok(number.as_str().into()),
         (Kind::Switch, DeValue::Boolean(on)) => Ok(on.to_string()),
-        (Kind::Url, DeValue::Array(urls)) => match urls.iter().map(toml::Spanned::get_ref).collect::<Vec<_>>()[..] {
-            [DeValue::String(url)] => Ok(url.to_string()),
-            _ => Err("one URL; a quorum is not supported yet"),
-        },
+        (Kind::Url, DeValue::Array(urls)) => {
+            let urls: Option<Vec<_>> = urls.iter().map(|url| url.get_ref().as_str()).collect();
+            urls.and_then(|urls| stores::joined(&urls)).ok_or("one URL, or a list of them for a quorum")
+        }
         (Kind::Text, _) => Err("a string in quotes"),
         (Kind::Duration, _) => Err("a duration, in quotes, or a number of seconds"),
         (Kind::Number, _) => Err("a whole number"),

@@ -283,6 +283,7 @@ impl Store for Local {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::Any,
+            ordered: true,
             condemn: true,
             detached: true,
             replicas: false,

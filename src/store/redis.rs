@@ -17,6 +17,7 @@ mod router;
 pub mod script;
 mod topology;
 mod url;
+mod vote;
 mod wait;
 mod watch;
 mod wire;
@@ -35,7 +36,7 @@ use self::topology::Redirect;
 pub(crate) use self::url::Address;
 use self::watch::Watch;
 use self::wire::Wire;
-use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store, StoreError};
+use super::{Ballot, Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store, StoreError};
 use crate::claim::{Answer, ClaimId, Op, Renewal, Said};
 use crate::clock::{self, Boot, ms};
 use crate::key::Key;
@@ -226,8 +227,9 @@ impl Redis {
         let value = self.request((Purpose::Change, Some(key)), by, |wire| match first.query(wire) {
             Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(wire),
             cached => cached,
-        });
-        let reply = script::read(op, &value?).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
+        })?;
+        vote::abstention(&self.connector.address, &value).map_or(Ok(()), Err)?;
+        let reply = script::read(op, &value).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
         self.clock = Some((reply.now_ms, Boot::now()));
         Ok(reply.said)
     }
@@ -323,6 +325,10 @@ impl Site for Address {
         Some(format!("redis {:?} {:?} {}", self.endpoint, self.user, self.tls.is_some()))
     }
 
+    fn voter(&self) -> Option<String> {
+        Some(format!("{:?}", self.endpoint).to_lowercase())
+    }
+
     fn has_password(&self) -> bool {
         self.password.is_some()
     }
@@ -350,6 +356,7 @@ impl Store for Redis {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::Any,
+            ordered: true,
             condemn: true,
             detached: true,
             replicas: true,
@@ -384,6 +391,13 @@ impl Store for Redis {
         if is_leased && !matches!(op, Op::Finish { .. }) {
             self.replicate(key, by)?;
         }
+        said
+    }
+
+    fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, by: Boot) -> Reply<Said> {
+        let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
+        let said = self.call(key, op, &call, by);
+        self.note(key, op, &call, &said);
         said
     }
 

@@ -118,8 +118,8 @@ fn several_urls_are_refused_on_both_sides_of_the_subcommand() {
     let (url, other) = (stage.url(), stage.url());
     for sub in [&["run", "-k", "job"][..], &["list"], &["inspect", "job"]] {
         let words = [&["--url", &url], sub, &["--url", &other], &["touch", "ran"][..2 * usize::from(sub.len() == 3)]];
-        let what = format!("--url is given before `{}` and after it; several will mean a quorum", sub[0]);
-        stage.rlock(words.concat()).done().says(64, &[&what, "not supported yet"]);
+        let what = format!("--url is given before `{}` and after it", sub[0]);
+        stage.rlock(words.concat()).done().says(64, &[&what, "a quorum on the same side"]);
     }
     // For other options the last one wins, on either side of the subcommand.
     let last = ["--store-timeout", "nonsense", "run", "-k", "job", "--store-timeout", "9s", "--", "true"];

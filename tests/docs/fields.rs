@@ -11,6 +11,7 @@ pub(crate) const ACQUIRED: Type = ("run/acquire.rs", "struct AcquiredView");
 pub(crate) const HOLDER: Type = ("report/view.rs", "struct HolderView");
 pub(crate) const WAITER: Type = ("report/view.rs", "struct WaiterView");
 pub(crate) const FOREIGN: Type = ("report/view.rs", "struct ForeignView");
+pub(crate) const SERVER: Type = ("report/servers.rs", "struct ServerView");
 pub(crate) const TTL: Type = ("command/ttl.rs", "struct TtlView");
 pub(crate) const RELEASE: Type = ("command/force_release.rs", "struct ReleaseView");
 pub(crate) const OUTCOMES_OF_RELEASE: Type = ("command/force_release.rs", "enum Verdict");

@@ -218,6 +218,7 @@ fn json(page: &mut String, name: &str) {
             part("Each element of holders:", fields::HOLDER);
             part("Each element of queue:", fields::WAITER);
             part("The fields of foreign:", fields::FOREIGN);
+            part("Each element of servers:", fields::SERVER);
         }
         "acquire" => part(&format!("{JSON} --format json prints one."), fields::ACQUIRED),
         "ttl" => part(&format!("{JSON} With --json there is one object per key."), fields::TTL),

@@ -20,8 +20,8 @@ const KEPT_UNUSED: &[&str] = &[
     "cli/lock: .exclusive", // names the default; clap only checks it for conflicts
     // the keeper's tests kill it
     "store/redis/script: entry_text", // the reference for the format that claim.lua writes
-    "store: Limits::Exclusive",       // part of the port; both present stores support any limit
-    "store: Limits::ExclusiveAndShared", // likewise
+    "store: .ordered",                // tells the test suites what to expect
+    "store: Limits::Exclusive",       // part of the port; every present store can do more
 ];
 
 /// The path (relative to the package) and text of every file at or below these paths.

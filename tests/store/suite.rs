@@ -41,6 +41,8 @@ suite!(local, kit::Directory);
 suite!(redis, kit::Redis);
 suite!(sentinel, kit::Sentinel);
 suite!(cluster, kit::Cluster);
+suite!(quorum_of_3, kit::Quorum<3>);
+suite!(quorum_of_5, kit::Quorum<5>);
 suite!(tls, kit::Tls);
 
 fn supports(store: &dyn Store, limit: Limit, detached: bool) -> bool {
@@ -52,10 +54,12 @@ fn a_look_shows_the_holder_and_the_queue(url: &str) {
     let free = store.see("job");
     assert!(free.is_free() && free.queue.is_empty() && free.number == 0 && free.now_ms > 1_700_000_000_000);
     let token = store.acquire("job", 1);
-    assert_eq!([2, 3, 4].map(|claim| store.enqueue("job", claim)), [1, 2, 3]);
+    let (positions, queue) =
+        if store.can().ordered { ([1, 2, 3], vec![id(2), id(3), id(4)]) } else { ([0; 3], vec![]) };
+    assert_eq!([2, 3, 4].map(|claim| store.enqueue("job", claim)), positions);
     let look = store.see("job");
     let ids = |entries: &[Entry]| entries.iter().map(|entry| entry.id).collect::<Vec<_>>();
-    assert_eq!((ids(&look.holders), ids(&look.queue)), (vec![id(1)], vec![id(2), id(3), id(4)]));
+    assert_eq!((ids(&look.holders), ids(&look.queue)), (vec![id(1)], queue));
     assert_eq!((look.number, &look.holders[0].record), (token, &ask(1, false).record));
 }
 
@@ -76,9 +80,10 @@ fn every_key_can_be_held_found_and_released(url: &str) {
 fn a_release_wakes_only_the_next_waiter(url: &str) {
     let [mut holder, mut first, mut second] = runs(url);
     let token = holder.acquire("job", 1);
-    assert_eq!((first.enqueue("job", 2), second.enqueue("job", 3)), (1, 2));
+    let is_ordered = holder.can().ordered;
+    assert_eq!((first.enqueue("job", 2), second.enqueue("job", 3)), if is_ordered { (1, 2) } else { (0, 0) });
     holder.release("job", 1);
-    assert!(first.wakes("job", 2) < WAKE_UP);
+    assert!(if is_ordered { first.wakes("job", 2) } else { first.rest(0, None) } < WAKE_UP);
     second.stays_asleep("job", 3);
     assert!(first.acquire("job", 2) > token);
 }
@@ -101,9 +106,17 @@ fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
     for (name, claim) in [("b", 2), ("c", 3)] {
         other.acquire(name, 10 + claim);
         ours.enrol(id(claim));
-        assert_eq!(ours.enqueue(name, claim), 1);
+        assert_eq!(ours.enqueue(name, claim), usize::from(ours.can().ordered));
     }
     assert_eq!(ours.wait(&all, after(50)), Ok(None));
+    if !ours.can().ordered {
+        // The waiters poll, and the holder beside them must still hear of its condemnation.
+        other.condemn(&key("a"), id(1), TTL, ample()).unwrap();
+        kit::promptly("the holder is woken", || ours.wait(&all, after(20)) == Ok(Some(id(1))));
+        other.release("c", 13);
+        ours.acquire("c", 3);
+        return assert_eq!(ours.try_renew("a", 1), Ok(Renewal::Condemned));
+    }
     thread::scope(|scope| {
         scope.spawn(|| other.release("c", 13));
         assert_eq!(ours.wait(&all, ample()), Ok(Some(id(3))));

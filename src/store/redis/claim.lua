@@ -445,20 +445,27 @@ function operations.condemn()
   return reply
 end
 
-load()
-if count == 0 then
-  log.expired(now, parse)
+local function apply(name, operation)
+  load()
+  if count == 0 then
+    log.expired(now, parse)
+  end
+  serve()
+  if name ~= 'ask' then
+    log.note(now)
+  end
+  local reply = operation()
+  save()
+  local leased = (reply[1] == 'granted' or (reply[1] == 'renewed' and name == 'renew')) and find(id)
+  if leased and leased.ttl > 0 then
+    log.holder(id, text(leased))
+  elseif reply[1] == 'busy' then
+    log.note(now)
+  end
+  return reply
 end
-serve()
-if ARGV[1] ~= 'ask' then
-  log.note(now)
+
+-- A quorum's request goes on to vote.lua.
+if operations[ARGV[1]] then
+  return apply(ARGV[1], operations[ARGV[1]])
 end
-local reply = operations[ARGV[1]]()
-save()
-local leased = (reply[1] == 'granted' or (reply[1] == 'renewed' and ARGV[1] == 'renew')) and find(id)
-if leased then
-  log.holder(id, text(leased))
-elseif reply[1] == 'busy' then
-  log.note(now)
-end
-return reply

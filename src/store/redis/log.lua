@@ -88,6 +88,11 @@ do
     redis.call('PEXPIRE', OPEN, TOTALS_AGE)
   end
 
+  -- For a holder that turns out never to have been granted.
+  function log.forget(id)
+    redis.call('HDEL', OPEN, id)
+  end
+
   -- For a key without holders: logs those that expired with it.
   function log.expired(now, parse)
     for _, text in ipairs(redis.call('HVALS', OPEN)) do

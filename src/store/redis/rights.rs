@@ -96,7 +96,8 @@ mod tests {
     fn the_rule_names_what_the_scripts_call() {
         for (source, names, beside) in [(script::SOURCE, SCRIPT, ""), (foreign::REMOVE, REMOVAL, "eval")] {
             let calls = source.split("call('").skip(1).filter_map(|rest| rest.split('\'').next());
-            let called: BTreeSet<_> = calls.map(str::to_ascii_lowercase).collect();
+            // Only a quorum needs INFO, and says so itself.
+            let called: BTreeSet<_> = calls.filter(|name| *name != "INFO").map(str::to_ascii_lowercase).collect();
             let named: BTreeSet<_> = names.split_whitespace().filter(|name| *name != beside).map(Into::into).collect();
             assert_eq!(called, named);
         }

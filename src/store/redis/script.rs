@@ -15,12 +15,13 @@ use crate::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Limit, Op
 use crate::clock::ms;
 use crate::key::Key;
 use crate::log::{LogEntry, Retention, word};
+use crate::store::Ballot;
 use crate::text::cut;
 
 /// The script.
-pub const SOURCE: &str = concat!(include_str!("log.lua"), include_str!("claim.lua"));
+pub const SOURCE: &str = concat!(include_str!("log.lua"), include_str!("claim.lua"), include_str!("vote.lua"));
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "ebc766c03fedcf41ff3205b370609677da06f80a";
+pub const SHA1: &str = "f0b7645d69bc5c5a817595dfc365138bcbacd1c0";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
@@ -86,6 +87,14 @@ impl Call {
             Op::Finish { left_ms, ttl_ms, .. } => call("finish", ttl_ms).with(left_ms),
             Op::Condemn { ttl_ms, .. } => call("condemn", ttl_ms),
         }
+    }
+
+    /// The call for one server of a quorum.
+    pub fn of_ballot(key: &Key, op: &Op, ballot: &Ballot) -> Self {
+        let mut call = Self::of(key, op);
+        call.keys.push(side_key(key, &format!("step:{}", op.id())));
+        call.args[0] = format!("{} {} {} {}", call.args[0], ballot.attempt, ms(ballot.sit_out), ms(ballot.waited));
+        call
     }
 
     /// Sets the bounds of the log, and the note to add to it.

@@ -1,0 +1,289 @@
+//! A quorum of independent servers (Redlock): a claim holds while a majority of them has it.
+//!
+//! Every request goes to all servers at once and is done when a majority agrees. An ask is a series of numbered tries:
+//!
+//! 1. *Vote.* Each server where the claim may hold reserves the key for a moment, and proposes a number.
+//! 2. *Write-back.* With a majority, the greatest number goes to all with the full lease. A server takes it if the claim
+//!    may hold there and, if exclusive, its number is the greatest so far. With a majority again, it is granted. Any two
+//!    majorities share a server, so holders exclude each other and tokens grow.
+//! 3. *Undo*, otherwise, and a random pause. The number of the try keeps a late undo from removing a later grant.
+//!
+//! A server that started less than the longest lease ago may have forgotten one, and takes no part in a try.
+//!
+//! There is no queue: servers that saw the waiters in different orders would each serve another, for good. There are no
+//! permits: with two permits on each of three servers, three claims can each have a majority.
+
+pub mod candidate;
+mod crew;
+mod logs;
+mod merge;
+mod rounds;
+mod site;
+pub mod tally;
+mod worker;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use self::candidate::Candidate;
+use self::crew::Crew;
+pub(crate) use self::site::Electorate;
+use self::worker::Errand;
+use super::{Ballot, Can, Find, Foreign, Limits, Line, Listed, Look, Options, Reply, Store, StoreError, Wanted};
+use crate::claim::{Answer, Ask, ClaimId, Limit, Op, Renew, Said};
+use crate::clock::{self, Boot};
+use crate::key::Key;
+use crate::log::{History, LogEntry};
+use crate::net::cancel::Cancel;
+use crate::text::short;
+use crate::timing;
+
+/// How often a search reports its progress.
+const PROGRESS_EVERY: Duration = Duration::from_millis(50);
+
+/// [`Store::search`] or [`Store::search_logs`].
+type Search = fn(&mut dyn Store, Option<&str>, Duration, &mut dyn FnMut(Find) -> bool) -> Reply<()>;
+
+/// A store on several servers.
+struct Quorum {
+    site: Electorate,
+    options: Options,
+    cancel: Cancel,
+    /// Started by the first request: a store is opened before the keeper is forked, when no thread may exist.
+    crew: Option<Arc<Crew>>,
+    candidates: HashMap<(Key, ClaimId), Candidate>,
+    /// The claims whose last ask was answered with `Waiting`, and the pause for the latest.
+    waiting: HashSet<ClaimId>,
+    pause: Duration,
+    /// When each holder was last sent to renew because it could not listen.
+    nudged: HashMap<ClaimId, Boot>,
+    woken: HashSet<ClaimId>,
+}
+
+impl Quorum {
+    fn new(site: Electorate, options: Options, cancel: Cancel) -> Self {
+        let (candidates, waiting, pause, nudged, woken) = Default::default();
+        Self { site, options, cancel, crew: None, candidates, waiting, pause, nudged, woken }
+    }
+
+    fn crew(&mut self) -> Reply<Arc<Crew>> {
+        if self.cancel.is_fired() {
+            return Err(StoreError::Cancelled);
+        }
+        let start = || Crew::start(&self.site.servers, &self.options, self.cancel.clone()).map(Arc::new);
+        let crew = self.crew.take().map_or_else(start, Ok).map_err(|error| {
+            StoreError::HostExhausted(format!(
+                "cannot start a thread for each server: {error} (see ulimit -n, -u and -v)"
+            ))
+        })?;
+        Ok(Arc::clone(self.crew.insert(crew)))
+    }
+
+    fn candidate(&mut self, key: &Key, id: ClaimId) -> &mut Candidate {
+        let sit_out = self.site.max_ttl.unwrap_or_default();
+        self.candidates.entry((key.clone(), id)).or_insert_with(|| Candidate::new(sit_out, Boot::now()))
+    }
+
+    /// Why a quorum could not keep its promise for such a claim.
+    fn objection(&self, limit: Limit, ttl: Duration) -> Option<String> {
+        if !limit.is_exclusive() && limit != Limit::SHARED {
+            let why = "different majorities would together admit too many holders";
+            return Some(format!(
+                "permits are not supported on a quorum, since {why}; omit --permits, or use one server"
+            ));
+        }
+        let most = short(self.site.max_ttl.filter(|most| ttl > *most)?);
+        Some(format!(
+            "leases over {most} are not supported, since a restarted server sits out only that long; give a shorter \
+             --ttl, or raise ?quorum-max-ttl= in the URL on every host"
+        ))
+    }
+
+    fn ask(&mut self, crew: &Crew, key: &Key, ask: &Ask, note: Option<&LogEntry>, by: Boot) -> Reply<Answer> {
+        self.waiting.remove(&ask.id);
+        let candidate = self.candidate(key, ask.id);
+        Ok(match crew.ask(key, ask, candidate, by)? {
+            Answer::Busy { count, holders } if ask.wait => {
+                self.pause = crew.backoff(candidate);
+                self.waiting.insert(ask.id);
+                let lapse_ms = holders.iter().map(|held| held.until_ms.saturating_sub(clock::wall_ms())).min();
+                Answer::Waiting { position: 0, lapse_ms, count, holders }
+            }
+            busy @ Answer::Busy { .. } => {
+                // No single server knows that the answer is busy, so the note follows with an undo. Best effort.
+                if let Some((undo, ballot)) = note.and_then(|_| candidate.undo(ask, Boot::now())) {
+                    let _ = crew.end(key, &(undo, Ballot { note: note.cloned(), ..ballot }), true, by);
+                }
+                busy
+            }
+            answer => answer,
+        })
+    }
+
+    /// Searches all servers, and merges what they find.
+    fn search_all(
+        &mut self,
+        one: Search,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(Find) -> bool,
+    ) -> Reply<()> {
+        let (crew, pattern, (progress, reports)) = (self.crew()?, pattern.map(str::to_owned), channel());
+        let search = move |store: &mut dyn Store, _| {
+            let mut found = BTreeMap::new();
+            one(store, pattern.as_deref(), step, &mut |find| match find {
+                Find::Searched(searched, all) => progress.send((searched, all)).is_ok(),
+                Find::Key(listed) => {
+                    found.insert(listed.key, listed.look);
+                    true
+                }
+            })?;
+            Ok(found)
+        };
+        let mut round = crew.send((Errand::Other, Boot::at(Duration::MAX)), |_| true, search);
+        let mut furthest = (0, None);
+        while !round.gather(Boot::now() + PROGRESS_EVERY, |all| tally::is_quorate(all) || tally::is_hopeless(all))? {
+            furthest = reports.try_iter().fold(furthest, Ord::max);
+            if !each(Find::Searched(furthest.0, furthest.1)) {
+                return Ok(());
+            }
+        }
+        let servers = round.into_survey()?;
+        for key in servers.iter().flat_map(|(_, found)| found).flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
+            let views = servers.iter().map(|(name, found)| {
+                (
+                    name.clone(),
+                    found.as_ref().map(|found| found.get(key).cloned().unwrap_or_default()).map_err(Clone::clone),
+                )
+            });
+            let look = merge::look(views.collect());
+            if !each(Find::Key(Box::new(Listed { key: key.clone(), look }))) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The pauses between a waiter's tries are too short to listen in, so the holders beside it renew every second.
+    fn nudge(&mut self, claims: &[(&Key, ClaimId)]) -> Option<ClaimId> {
+        let now = Boot::now();
+        let mut holders = claims.iter().map(|(_, id)| *id).filter(|id| !self.waiting.contains(id));
+        let due = holders.find(|id| now.since(*self.nudged.entry(*id).or_insert(now)) >= timing::REFRESH)?;
+        self.nudged.remove(&due);
+        Some(due)
+    }
+}
+
+impl Store for Quorum {
+    fn name(&self) -> String {
+        self.site.to_string()
+    }
+
+    fn can(&self) -> Can {
+        Can {
+            least_ttl: timing::LEAST_TTL,
+            greatest_ttl: self.site.max_ttl.unwrap_or(timing::GREATEST_TTL),
+            limits: Limits::ExclusiveAndShared,
+            ordered: false,
+            condemn: true,
+            detached: true,
+            replicas: false,
+            other_hosts: true,
+        }
+    }
+
+    fn refusal(&self, wanted: Wanted) -> Option<String> {
+        let objection = if let Wanted::Claim { limit, ttl, .. } = wanted { self.objection(limit, ttl) } else { None };
+        objection.or_else(|| self.can().refusal(wanted))
+    }
+
+    fn line(&self) -> Line {
+        let up = self.crew.iter().flat_map(|crew| &crew.workers).filter(|worker| worker.desk().line.is_up);
+        Line {
+            round_trip: self.crew.as_ref().and_then(|crew| crew.round_trip()),
+            is_up: up.count() >= tally::majority(&self.site.servers),
+            clock: None,
+            now_ms: clock::wall_ms(),
+        }
+    }
+
+    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+        self.obey_noted(key, op, None, by)
+    }
+
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+        if let Op::Ask(Ask { limit, ttl_ms, .. }) | Op::Renew(Renew { limit, ttl_ms, .. }) = op
+            && let Some(why) = self.objection(*limit, Duration::from_millis(*ttl_ms))
+        {
+            return Err(StoreError::Config(format!("{}: {why}", self.site)));
+        }
+        let (crew, id) = (self.crew()?, op.id());
+        match op {
+            Op::Ask(ask) => self.ask(&crew, key, ask, note, by).map(Said::Ask),
+            Op::Renew(renew) => {
+                let was_woken = self.woken.remove(&id);
+                crew.renew(key, renew, self.candidate(key, id), was_woken, by).map(Said::Renew)
+            }
+            _ => {
+                let is_own = self.candidates.remove(&(key.clone(), id)).is_some();
+                crew.end(key, &(op.clone(), Ballot { note: note.cloned(), ..Ballot::default() }), is_own, by)
+            }
+        }
+    }
+
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+        let crew = self.crew()?;
+        if claims.iter().any(|(_, id)| self.waiting.contains(id)) {
+            return crew.sleep(until).map(|()| self.nudge(claims));
+        }
+        let claims: Vec<_> = claims.iter().map(|(key, id)| ((*key).clone(), *id)).collect();
+        let listen = move |store: &mut dyn Store, until| {
+            store.wait(&claims.iter().map(|(key, id)| (key, *id)).collect::<Vec<_>>(), until)
+        };
+        let mut round = crew.send((Errand::Listen, until), |_| true, listen);
+        let woken = |replies: &tally::Replies<Option<ClaimId>>| tally::answers(replies).find_map(|woken| *woken);
+        round.gather(until, |replies| woken(replies).is_some() || tally::is_hopeless(replies))?;
+        self.woken.extend(woken(&round.replies));
+        match woken(&round.replies) {
+            None if tally::is_hopeless(&round.replies) => Err(tally::failure(&crew.names, &round.replies)),
+            woken => Ok(woken),
+        }
+    }
+
+    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+        self.crew()?.look(key, by)
+    }
+
+    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+        self.search_all(|store, pattern, step, each| store.search(pattern, step, each), pattern, step, &mut |find| {
+            matches!(&find, Find::Key(listed) if listed.look.is_free()) || each(find)
+        })
+    }
+
+    fn search_logs(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+        self.search_all(|store, pattern, step, each| store.search_logs(pattern, step, each), pattern, step, each)
+    }
+
+    fn history(&mut self, keys: &[Key], newest: usize, by: Boot) -> Reply<Vec<History>> {
+        let (wanted, most) = (keys.to_vec(), newest.saturating_add(logs::SPARE_ENTRIES));
+        let servers = self.crew()?.survey(by, move |store, by| store.history(&wanted, most, by))?;
+        let of_key = |at| servers.iter().filter_map(|(_, all)| all.as_ref().ok()?.get(at)).collect::<Vec<_>>();
+        Ok((0..keys.len()).map(|at| logs::history(&of_key(at), servers.len(), newest)).collect())
+    }
+
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+        let (key, shown) = (key.clone(), shown.clone());
+        let servers = self.crew()?.survey(by, move |store, by| store.remove_foreign(&key, &shown, by))?;
+        Ok(servers.iter().any(|(_, removed)| *removed == Ok(true)))
+    }
+
+    fn rest(&self, _: usize, lapse: Option<Duration>) -> Duration {
+        lapse.map_or(self.pause, |lapse| lapse.min(self.pause))
+    }
+
+    fn warning(&mut self) -> Option<String> {
+        self.crew.as_ref()?.workers.iter().find_map(|worker| worker.desk().warning.take())
+    }
+}

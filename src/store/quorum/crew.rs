@@ -1,0 +1,157 @@
+//! Sends one request to all servers of a quorum at once, and collects the replies.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+use nix::poll::PollFlags;
+
+use super::tally::{self, Replies};
+use super::worker::{Delivery, Desk, Errand, Job, Worker};
+use crate::clock::Boot;
+use crate::net::cancel::Cancel;
+use crate::net::poll::{self, Woken};
+use crate::store::{Options, Reply, Site, Store, StoreError};
+
+/// How long a server may be silent before a look does without it: connecting, logging in and reading twice are 4 round
+/// trips, here of 60 ms.
+pub(super) const STRAGGLER: Duration = Duration::from_millis(250);
+
+/// The workers, in the order of the servers.
+pub(super) struct Crew {
+    pub(super) workers: Vec<Arc<Worker>>,
+    pub(super) names: Vec<String>,
+    /// Fires with each reply.
+    bell: Cancel,
+    cancel: Cancel,
+}
+
+/// One request, and the replies so far.
+pub(super) struct Round<'a, T> {
+    crew: &'a Crew,
+    inbox: Receiver<(usize, Reply<T>)>,
+    pub(super) sent: Boot,
+    by: Boot,
+    pub(super) replies: Vec<Option<Reply<T>>>,
+}
+
+impl Crew {
+    pub(super) fn start(servers: &[Arc<dyn Site>], options: &Options, cancel: Cancel) -> io::Result<Self> {
+        let names = servers.iter().map(ToString::to_string).collect();
+        let mut crew = Self { workers: Vec::new(), names, bell: Cancel::new()?, cancel };
+        for site in servers {
+            crew.workers.push(Worker::start(site.as_ref(), options)?);
+        }
+        Ok(crew)
+    }
+
+    /// Sends `request` to the servers whose index is `chosen`. It goes on when the round is dropped.
+    pub(super) fn send<T: Send + 'static>(
+        &self,
+        (errand, by): (Errand, Boot),
+        chosen: impl Fn(usize) -> bool,
+        request: impl FnOnce(&mut dyn Store, Boot) -> Reply<T> + Clone + Send + 'static,
+    ) -> Round<'_, T> {
+        let ((outbox, inbox), sent) = (channel(), Boot::now());
+        for (at, worker) in self.workers.iter().enumerate().filter(|(at, _)| chosen(*at)) {
+            let (request, outbox, bell) = (request.clone(), outbox.clone(), self.bell.clone());
+            let work = move |store: &mut dyn Store, by| -> (bool, Delivery) {
+                let reply = request(store, by);
+                (reply.is_ok(), Box::new(move || outbox.send((at, reply)).map_or((), |()| bell.fire())))
+            };
+            worker.push(Job { errand, by, work: Box::new(work) });
+        }
+        Round { crew: self, inbox, sent, by, replies: self.workers.iter().map(|_| None).collect() }
+    }
+
+    /// The replies of all servers that are not [`STRAGGLER`]s, with their names. Fails without a majority.
+    pub(super) fn survey<T: Send + 'static>(
+        &self,
+        by: Boot,
+        request: impl FnOnce(&mut dyn Store, Boot) -> Reply<T> + Clone + Send + 'static,
+    ) -> Reply<Vec<(String, Reply<T>)>> {
+        self.send((Errand::Other, by), |_| true, request).into_survey()
+    }
+
+    /// The time in which a majority answers, if it has been measured.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        let mut all: Vec<_> = self.workers.iter().filter_map(|worker| worker.desk().line.round_trip).collect();
+        all.sort();
+        all.get(tally::majority(&self.workers) - 1).copied()
+    }
+
+    pub(super) fn sleep(&self, until: Boot) -> Reply<()> {
+        if poll::wait(&[], &self.cancel, until) == Woken::Cancelled { Err(StoreError::Cancelled) } else { Ok(()) }
+    }
+}
+
+impl Drop for Crew {
+    fn drop(&mut self) {
+        self.workers.iter().for_each(|worker| worker.close());
+    }
+}
+
+impl<T> Round<'_, T> {
+    /// Collects replies until they are `enough` or complete (true), or `until` has passed (false).
+    pub(super) fn gather(&mut self, until: Boot, enough: impl Fn(&Replies<T>) -> bool) -> Reply<bool> {
+        loop {
+            self.crew.bell.clear();
+            self.inbox.try_iter().for_each(|(at, reply)| self.replies[at] = Some(reply));
+            if enough(&self.replies) || self.replies.iter().all(Option::is_some) {
+                return Ok(true);
+            }
+            match poll::wait(&[(&self.crew.bell, PollFlags::POLLIN)], &self.crew.cancel, until) {
+                Woken::Ready => {}
+                Woken::Late => return Ok(false),
+                Woken::Cancelled => return Err(StoreError::Cancelled),
+            }
+        }
+    }
+
+    /// Waits for `count` to reach a result: until a majority has answered, and then for at most `grace`. Fails if no
+    /// majority answers.
+    pub(super) fn decide<R>(&mut self, grace: Duration, count: impl Fn(&Replies<T>) -> Option<R>) -> Reply<Option<R>> {
+        self.gather(self.by, |replies| tally::is_quorate(replies) || tally::is_hopeless(replies))?;
+        if !tally::is_quorate(&self.replies) {
+            return count(&self.replies).map(Some).ok_or_else(|| self.failure());
+        }
+        self.gather(self.by.min(Boot::now() + grace), |replies| count(replies).is_some())?;
+        Ok(count(&self.replies))
+    }
+
+    /// Waits for each remaining server until it has been silent for its `patience`.
+    pub(super) fn settle(&mut self, patience: impl Fn(&Desk) -> Duration) -> Reply<()> {
+        for (at, worker) in self.crew.workers.iter().enumerate() {
+            let desk = worker.desk();
+            let until = self.by.min(desk.silent_since.unwrap_or(self.sent) + patience(&desk));
+            drop(desk);
+            self.gather(until, |replies| replies[at].is_some())?;
+        }
+        Ok(())
+    }
+
+    /// Counts the outstanding replies as timeouts.
+    pub(super) fn close(&mut self) {
+        for (name, reply) in self.crew.names.iter().zip(&mut self.replies) {
+            reply.get_or_insert_with(|| Err(StoreError::Indeterminate(format!("{name} did not answer in time"))));
+        }
+    }
+
+    /// Why there is no result. Waits a little, so as not to blame a server that is only the last to answer.
+    pub(super) fn failure(&mut self) -> StoreError {
+        let settled = self.settle(|_| STRAGGLER);
+        let settled = settled.and_then(|()| self.gather(self.by.min(self.sent + STRAGGLER / 5), |_| false));
+        self.close();
+        settled.err().unwrap_or_else(|| tally::failure(&self.crew.names, &self.replies))
+    }
+
+    /// See [`Crew::survey`].
+    pub(super) fn into_survey(mut self) -> Reply<Vec<(String, Reply<T>)>> {
+        self.decide(Duration::ZERO, |_| None::<()>)?;
+        let took = Boot::now().since(self.sent);
+        self.settle(|_| STRAGGLER + took * 2)?;
+        self.close();
+        Ok(self.crew.names.iter().cloned().zip(self.replies.into_iter().flatten()).collect())
+    }
+}

@@ -1,0 +1,115 @@
+//! One log from the logs of several servers. No clock, no I/O.
+
+use std::collections::BTreeMap;
+
+use crate::log::{History, LogEntry, LogEvent, RunResult, Totals};
+
+/// How many more entries to read from each server, since each may have some that the merge leaves out.
+pub(super) const SPARE_ENTRIES: usize = 32;
+
+/// The `newest` entries of the `logs` that were read from a quorum of `servers`, on the clock of the first.
+pub(super) fn history(logs: &[&History], servers: usize, newest: usize) -> History {
+    let majority = servers / 2 + 1;
+    let needed = majority.saturating_sub(servers - logs.len());
+    let now_ms = logs.first().map_or(0, |log| log.now_ms);
+    let events = collate(logs, now_ms);
+    // Servers may have heard of a run's end in different ways. Most of them are right, and in a tie the run itself.
+    let mut verdicts = BTreeMap::new();
+    for (at, copies) in events.iter().enumerate() {
+        let weight = (copies.iter().filter_map(|copy| copy.result).count(), copies[0].event != LogEvent::Lost, at);
+        verdicts.entry(copies[0].id).and_modify(|best| *best = weight.max(*best)).or_insert(weight);
+    }
+    let entries = events.iter().enumerate().filter_map(|(at, copies)| {
+        let result = copies.iter().find_map(|copy| copy.result).filter(|_| verdicts[&copies[0].id].2 == at);
+        // On a minority these tell of an undone try, a missed release or a restart, but not of the lock.
+        let least = match copies[0].event {
+            LogEvent::Lost if result.is_some() => needed,
+            LogEvent::Acquired => needed,
+            LogEvent::Lost | LogEvent::Restored => majority,
+            _ => 1,
+        };
+        (copies.len() >= least).then(|| LogEntry { result, ..copies[0].clone() })
+    });
+    let mut entries: Vec<_> = entries.collect();
+    // Logs that were cut off have been cut at different places.
+    let is_cut =
+        |log: &&History| log.totals.count() > log.entries.iter().filter_map(|entry| entry.result).count() as u64;
+    let kept = logs
+        .iter()
+        .map(|log| log.entries.len())
+        .max()
+        .filter(|_| logs.iter().all(is_cut))
+        .map_or(newest, |kept| kept.min(newest));
+    entries.drain(..entries.len().saturating_sub(kept));
+    History { entries, totals: totals(logs, majority, now_ms), now_ms }
+}
+
+fn shift(then_ms: u64, log: &History, now_ms: u64) -> u64 {
+    then_ms.saturating_add(now_ms).saturating_sub(log.now_ms)
+}
+
+/// The copies of each event, at most one from each server; oldest first.
+fn collate(logs: &[&History], now_ms: u64) -> Vec<Vec<LogEntry>> {
+    let mut events = BTreeMap::<_, (_, Vec<_>)>::new();
+    for log in logs {
+        let (mut repeats, mut before) = (BTreeMap::new(), (0, 0));
+        for entry in &log.entries {
+            let name = (entry.id, &entry.event, entry.token);
+            let repeat = *repeats.entry(name).and_modify(|count| *count += 1).or_insert(0_usize);
+            let at_ms = shift(entry.at_ms, log, now_ms);
+            // Clocks are compared only to within a round trip, so an entry also stays behind the one before it.
+            let (place, copies) = events.entry((name, repeat)).or_insert(((at_ms.max(before.0), before.1 + 1), vec![]));
+            copies.push(LogEntry { at_ms, ..entry.clone() });
+            before = *place;
+        }
+    }
+    let mut events: Vec<_> = events.into_values().collect();
+    events.sort_by_key(|(place, _)| *place);
+    events.into_iter().map(|(_, copies)| copies).collect()
+}
+
+/// Counters cannot be matched run by run. A server can miss runs, so the greatest count is the best; but one that misses
+/// a release counts a loss, so losses need a majority.
+fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
+    let fullest = logs.iter().map(|log| &log.totals).max_by_key(|totals| (totals.waited.count, totals.count()));
+    let mut totals = fullest.cloned().unwrap_or_default();
+    for result in logs.iter().flat_map(|log| log.totals.runs.keys()) {
+        let mut counts: Vec<_> = logs.iter().map(|log| log.totals.runs.get(result).copied().unwrap_or(0)).collect();
+        counts.sort_unstable();
+        let rank = if *result == RunResult::Lost { majority } else { 1 };
+        totals.runs.insert(*result, counts[counts.len().saturating_sub(rank)]);
+    }
+    totals.runs.retain(|_, count| *count > 0);
+    totals.last_success_ms = logs.iter().filter_map(|log| Some(shift(log.totals.last_success_ms?, log, now_ms))).max();
+    totals
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::claim::ClaimId;
+
+    fn log(events: &[(u128, LogEvent)]) -> History {
+        let mut log = History::default();
+        for (id, event) in events {
+            let result = [(LogEvent::Finished, RunResult::Succeeded), (LogEvent::Lost, RunResult::Lost)];
+            let result = result.into_iter().find(|(known, _)| known == event).map(|(_, result)| result);
+            let entry =
+                LogEntry { id: Some(ClaimId::from_bits(*id)), event: event.clone(), result, ..LogEntry::default() };
+            log.entries.push(log.totals.add(entry.clone(), true).unwrap_or(entry));
+        }
+        log
+    }
+
+    #[test]
+    fn an_undone_try_and_a_missed_release_leave_no_trace() {
+        use LogEvent::{Acquired, Finished, Lost};
+        let whole = log(&[(1, Acquired), (1, Finished)]);
+        let (missed, undone) = (log(&[(1, Acquired), (1, Lost)]), log(&[(2, Acquired), (1, Acquired), (1, Finished)]));
+        for logs in [&[&missed, &undone, &whole][..], &[&whole, &missed]] {
+            let merged = history(logs, 3, 9);
+            assert_eq!((&merged.entries, &merged.totals.runs), (&whole.entries, &whole.totals.runs));
+        }
+        assert_eq!(history(&[&missed, &whole, &missed], 3, 9).entries.iter().filter_map(|one| one.result).count(), 1);
+    }
+}

@@ -1,0 +1,189 @@
+//! The operations of the rule on a quorum, as rounds of requests.
+
+use std::time::Duration;
+
+use super::candidate::{Candidate, Motion, try_ends};
+use super::crew::{Crew, Round, STRAGGLER};
+use super::merge;
+use super::tally::{self, Election};
+use super::worker::{Desk, Errand};
+use crate::claim::{Answer, Ask, Entry, Op, Renew, Renewal, Said};
+use crate::clock::{self, Boot};
+use crate::key::Key;
+use crate::store::{Look, Reply, StoreError};
+use crate::timing;
+
+/// The round trip to assume before one is measured, and the least that threads on a busy host keep to.
+const LEAST_ROUND_TRIP: Duration = Duration::from_micros(500);
+/// How long a busy host may keep a thread or a server from running: a few time slices.
+const SCHEDULING: Duration = Duration::from_millis(10);
+
+/// How long to wait for a server after a majority has answered, if the process may exit next.
+fn patience(desk: &Desk) -> Duration {
+    desk.line.round_trip.map_or(STRAGGLER, |one| (SCHEDULING + one * 3).min(STRAGGLER))
+}
+
+impl Crew {
+    fn propose(&self, key: &Key, (op, ballot): Motion, by: Boot, chosen: impl Fn(usize) -> bool) -> Round<'_, Said> {
+        let errand = match op {
+            Op::Ask(_) => Errand::Vote(op.id()),
+            Op::Renew(_) => Errand::Lease(op.id()),
+            Op::Condemn { .. } => Errand::Other,
+            _ if ballot.attempt > 0 => Errand::Undo(op.id()),
+            _ => Errand::LastWord(op.id()),
+        };
+        let key = key.clone();
+        self.send((errand, by), chosen, move |store, by| store.vote(&key, &op, &ballot, by))
+    }
+
+    fn pace(&self) -> Duration {
+        self.round_trip().unwrap_or_default().max(LEAST_ROUND_TRIP)
+    }
+
+    pub(super) fn backoff(&self, candidate: &Candidate) -> Duration {
+        candidate.backoff(self.pace(), Boot::now(), getrandom::u32().unwrap_or(u32::MAX))
+    }
+
+    /// Tries until the claim is granted or a holder is in the way. Never answers `Waiting`.
+    pub(super) fn ask(&self, key: &Key, ask: &Ask, candidate: &mut Candidate, by: Boot) -> Reply<Answer> {
+        let mut grace = self.pace();
+        while !by.left().is_zero() {
+            let ends = by.min(try_ends(Boot::now()));
+            let mut votes = self.propose(key, candidate.vote(ask, self.pace()), ends, |_| true);
+            let mut election = votes.decide(grace, tally::election);
+            // The outstanding votes decide. Their servers may be frozen and the holder on its way out, or they may be
+            // far away and the holder a leftover: so try again soon, but wait longer each time.
+            if election == Ok(None) && tally::answers(&votes.replies).any(tally::is_blocked) {
+                grace *= 2;
+                if by.left() < grace + self.pace() * 4 + STRAGGLER / 2 {
+                    votes.close();
+                    election = Ok(tally::election(&votes.replies));
+                }
+            }
+            let answer = election.and_then(|election| match election {
+                Some(Election::Won(number)) => self.write_back(key, ask, candidate, number, (votes.sent, ends)),
+                Some(Election::Held(at)) => Ok(self.busy(at, &votes)),
+                Some(Election::Gone) => Ok(Some(Answer::Gone)),
+                Some(Election::Split) | None => Ok(None),
+            });
+            if let Some(undo) = candidate.undo(ask, Boot::now()) {
+                // Without a write-back, a server that is yet to answer has at most a vote, which lapses by itself.
+                let is_won = matches!(tally::election(&votes.replies), Some(Election::Won(_)));
+                let is_held = matches!(answer, Ok(Some(Answer::Busy { .. })));
+                let chosen = |at: usize| match &votes.replies[at] {
+                    Some(reply) => is_won || matches!(reply, Ok(Said::Ask(Answer::Granted { .. }))),
+                    None => !is_held,
+                };
+                let mut undone = self.propose(key, undo, Boot::now() + timing::LAST_WORD, chosen);
+                if is_won {
+                    undone.settle(|desk| patience(desk).min(by.left()))?;
+                }
+            }
+            if let Some(answer) = answer? {
+                return Ok(answer);
+            }
+            self.sleep(by.min(Boot::now() + self.backoff(candidate).min(by.left() / 4)))?;
+        }
+        Err(StoreError::Indeterminate(format!("no majority of {} servers: their votes are split", self.names.len())))
+    }
+
+    /// The second half of a try that `began` and `ends` then. `None` if a rival was faster.
+    fn write_back(
+        &self,
+        key: &Key,
+        ask: &Ask,
+        candidate: &mut Candidate,
+        proposed: u64,
+        (began, ends): (Boot, Boot),
+    ) -> Reply<Option<Answer>> {
+        let (number, motion) = candidate.write_back(ask, proposed, Boot::now());
+        let mut round = self.propose(key, motion, ends, |_| true);
+        let grace = SCHEDULING + round.sent.since(began) * 2;
+        let Some(Renewal::Renewed { left_ms, .. }) = round.decide(grace, tally::renewal)? else { return Ok(None) };
+        candidate.leased(round.sent, ask.ttl_ms);
+        if !ask.process {
+            // `acquire` exits next. A server that has not answered at all may be frozen, and adds at most an eighth.
+            round.gather(Boot::now() + Boot::now().since(began) / 8, |_| false)?;
+            round.settle(|desk| if desk.line.is_up { patience(desk) } else { Duration::ZERO })?;
+        }
+        Ok(Some(Answer::Granted { number, left_ms }))
+    }
+
+    /// The refusal of the server `at`, without votes and on this host's clock.
+    fn busy(&self, at: usize, votes: &Round<'_, Said>) -> Option<Answer> {
+        let Some(Ok(Said::Ask(Answer::Busy { count, holders: all }))) = &votes.replies[at] else { return None };
+        let (there_ms, here_ms) = (self.workers[at].desk().line.now_ms, clock::wall_ms());
+        let shift = |then_ms: u64| then_ms.saturating_add(here_ms).saturating_sub(there_ms);
+        let shifted =
+            |held: &Entry| Entry { since_ms: shift(held.since_ms), until_ms: shift(held.until_ms), ..held.clone() };
+        let holders: Vec<_> = all.iter().filter(|held| !tally::is_vote(held)).map(shifted).collect();
+        Some(Answer::Busy { count: count.saturating_sub(all.len() - holders.len()), holders })
+    }
+
+    /// Renews on a majority. After a wake-up the others are heard too: so far, only one may have the condemned mark.
+    pub(super) fn renew(
+        &self,
+        key: &Key,
+        renew: &Renew,
+        candidate: &mut Candidate,
+        was_woken: bool,
+        by: Boot,
+    ) -> Reply<Renewal> {
+        let mut round = self.propose(key, candidate.renewal(renew, by), by, |_| true);
+        round.decide(by.left(), tally::renewal)?;
+        if was_woken || !renew.process {
+            round.settle(|_| STRAGGLER)?;
+        }
+        let renewal = tally::renewal(&round.replies).ok_or_else(|| round.failure())?;
+        if let Renewal::Renewed { .. } = renewal {
+            candidate.leased(round.sent, renew.ttl_ms);
+            if renew.number.is_none() && tally::answers(&round.replies).any(|said| *said == Said::Renew(Renewal::Gone))
+            {
+                // The lease is renewed whether or not this works.
+                let _ = self.spread(key, renew, candidate, by);
+            }
+        }
+        Ok(renewal)
+    }
+
+    /// Copies a claim that holds to the servers that lack it. An acquired claim has no owner who would.
+    fn spread(&self, key: &Key, renew: &Renew, candidate: &Candidate, by: Boot) -> Reply<()> {
+        let held = self.look(key, by)?.holders.into_iter().find(|held| held.id == renew.id);
+        let Some(Entry { limit, number, record, .. }) = held else { return Ok(()) };
+        let restoring = Renew { limit, number: Some(number), record, ..renew.clone() };
+        self.propose(key, candidate.renewal(&restoring, by), by, |_| true).settle(patience)
+    }
+
+    /// Drops, finishes or condemns a claim. The process may exit next, and a copy left on a minority would stand for a
+    /// ttl. So the request is at least written to each server that may have one; for an `is_own` claim those are known.
+    pub(super) fn end(&self, key: &Key, motion: &Motion, is_own: bool, by: Boot) -> Reply<Said> {
+        let (op, _) = motion;
+        let count = |replies: &tally::Replies<Said>| match op {
+            Op::Finish { .. } => tally::renewal(replies).map(Said::Renew),
+            _ => tally::removal(replies),
+        };
+        let may_hold = |desk: &Desk| desk.may_hold.contains(&op.id());
+        let mut round = self.propose(key, motion.clone(), by, |_| true);
+        let said = round.decide(by.left(), count).and_then(|said| said.ok_or_else(|| round.failure()));
+        round.settle(|desk| match () {
+            () if !is_own => STRAGGLER,
+            () if may_hold(desk) || desk.line.is_up => patience(desk),
+            () => Duration::ZERO,
+        })?;
+        let owing: Vec<_> = (0..self.workers.len()).filter(|at| may_hold(&self.workers[*at].desk())).collect();
+        if !owing.is_empty() && !matches!(op, Op::Condemn { .. }) {
+            // Overdue from the start, it is written behind the unanswered requests and awaits no reply.
+            for at in &owing {
+                self.workers[*at].interrupt();
+            }
+            let mut posted = self.propose(key, motion.clone(), Boot::now(), |at| owing.contains(&at));
+            posted.gather(Boot::now() + STRAGGLER, |replies| owing.iter().all(|at| replies[*at].is_some()))?;
+        }
+        said
+    }
+
+    pub(super) fn look(&self, key: &Key, by: Boot) -> Reply<Look> {
+        let key = key.clone();
+        self.survey(by, move |store, by| store.look(&key, by)).map(merge::look)
+    }
+}

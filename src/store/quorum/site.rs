@@ -1,0 +1,106 @@
+//! The servers of a quorum, and the one setting that all its clients must share.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Quorum;
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::net::tls::TlsFiles;
+use crate::store::{Options, Site, Store, StoreError};
+use crate::timing;
+
+/// Ten times the default ttl, and still a bearable pause between the restarts of two servers.
+const DEFAULT_MAX_TTL: Duration = Duration::from_secs(300);
+
+/// The URLs of a quorum.
+#[derive(Clone, Debug)]
+pub(crate) struct Electorate {
+    /// Sorted by name, so that the order of the URLs does not matter.
+    pub(super) servers: Vec<Arc<dyn Site>>,
+    /// The longest lease, and how long a restarted server sits out. `None` if the servers keep their data.
+    pub(super) max_ttl: Option<Duration>,
+}
+
+impl Electorate {
+    /// Parses each of `urls` with `parse`. The error completes the sentence "the URL …".
+    pub(crate) fn parse(urls: &[&str], parse: impl Fn(&str) -> Result<Arc<dyn Site>, String>) -> Result<Self, String> {
+        let (mut servers, mut limits) = (Vec::<Arc<dyn Site>>::new(), Vec::new());
+        for (url, at) in urls.iter().zip(1..) {
+            let site = take_max_ttl(url, &mut limits).and_then(|url| parse(&url));
+            let site = site.map_err(|why| format!("of server {at} {why}"))?;
+            if site.voter().is_none() {
+                return Err(format!(
+                    "of server {at} is {site}; a quorum takes single Redis servers, as in redis://db1"
+                ));
+            }
+            if servers.iter().any(|other| other.voter() == site.voter()) {
+                return Err(format!("list names the server of {site} twice; a quorum needs independent servers"));
+            }
+            servers.push(site);
+        }
+        if urls.len().is_multiple_of(2) {
+            let (count, fewer) = (urls.len(), urls.len() - 1);
+            return Err(format!(
+                "list has {count} servers, which survive no more failures than {fewer}; a quorum needs an odd number, \
+                 such as 3 or 5"
+            ));
+        }
+        limits.dedup();
+        if limits.len() > 1 {
+            return Err("list has different values of `?quorum-max-ttl=`; give it once".into());
+        }
+        servers.sort_by_key(ToString::to_string);
+        Ok(Self { servers, max_ttl: Some(limits.pop().unwrap_or(DEFAULT_MAX_TTL)).filter(|most| !most.is_zero()) })
+    }
+}
+
+/// Moves the values of `?quorum-max-ttl=` to `limits`, and returns the rest of the URL.
+fn take_max_ttl(url: &str, limits: &mut Vec<Duration>) -> Result<String, String> {
+    let Some((server, query)) = url.split_once('?') else { return Ok(url.into()) };
+    let mut others = Vec::new();
+    for pair in query.split('&') {
+        let Some(("quorum-max-ttl" | "quorum_max_ttl", value)) = pair.split_once('=') else {
+            others.push(pair);
+            continue;
+        };
+        let limit = value.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(value)).ok();
+        let limit = limit.filter(|most| most.is_zero() || (timing::LEAST_TTL..=timing::GREATEST_TTL).contains(most));
+        limits.push(limit.ok_or("has an invalid `?quorum-max-ttl=`; give 2s to 24h, or 0 for durable servers")?);
+    }
+    Ok(if others.is_empty() { server.into() } else { format!("{server}?{}", others.join("&")) })
+}
+
+impl fmt::Display for Electorate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
+    }
+}
+
+impl Site for Electorate {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Quorum::new(self.clone(), options.clone(), cancel.clone()))
+    }
+
+    fn login(&self) -> Option<String> {
+        self.servers.iter().map(|site| site.login()).collect()
+    }
+
+    fn has_password(&self) -> bool {
+        self.servers.iter().any(|site| site.has_password())
+    }
+
+    fn tls(&self) -> Vec<TlsFiles> {
+        self.servers.iter().flat_map(|site| site.tls()).collect()
+    }
+
+    fn advice(&self, error: &StoreError) -> Option<&'static str> {
+        matches!(error, StoreError::Indeterminate(_)).then_some("check that the servers are up and reachable")
+    }
+
+    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
+        let each: Option<Vec<_>> = self.servers.iter().map(|site| site.removal_command(key, options)).collect();
+        each.map(|each| each.join("; "))
+    }
+}

@@ -1,0 +1,197 @@
+//! What the replies of several servers amount to. No clock, no I/O.
+
+use crate::claim::{Answer, Condemnation, Dropped, Entry, Renewal, Said};
+use crate::store::{Reply, StoreError};
+
+/// The reply of each server; `None` while it is outstanding.
+pub type Replies<T> = [Option<Reply<T>>];
+
+/// The result of asking for votes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Election {
+    /// A majority voted for the claim; this is the greatest number that they proposed.
+    Won(u64),
+    /// Holders are in the way; the server with this index names them.
+    Held(usize),
+    /// Other tries took the votes. Perhaps none of them wins, so this must not be reported as busy.
+    Split,
+    /// Somebody removed the claim.
+    Gone,
+}
+
+/// More than half of the servers.
+pub(super) fn majority<T>(servers: &[T]) -> usize {
+    servers.len() / 2 + 1
+}
+
+pub(super) fn answers<T>(replies: &Replies<T>) -> impl Iterator<Item = &T> + Clone {
+    replies.iter().flatten().flatten()
+}
+
+fn errors<T>(replies: &Replies<T>) -> impl Iterator<Item = &StoreError> + Clone {
+    replies.iter().flatten().filter_map(|reply| reply.as_ref().err())
+}
+
+/// Whether a majority has answered.
+pub(super) fn is_quorate<T>(replies: &Replies<T>) -> bool {
+    answers(replies).count() >= majority(replies)
+}
+
+/// Whether a majority has failed.
+pub(super) fn is_hopeless<T>(replies: &Replies<T>) -> bool {
+    errors(replies).count() >= majority(replies)
+}
+
+/// Whether the entry is only the vote for a try.
+pub(super) fn is_vote(entry: &Entry) -> bool {
+    entry.ttl_ms == 0
+}
+
+/// Whether a vote was refused for a holder or a foreign value, rather than for another vote.
+pub(super) fn is_blocked(said: &Said) -> bool {
+    matches!(said, Said::Ask(Answer::Busy { holders, .. }) if holders.is_empty() || !holders.iter().all(is_vote))
+}
+
+/// Counts the votes. `None` if too few servers have answered to tell.
+pub fn election(replies: &Replies<Said>) -> Option<Election> {
+    let proposals = answers(replies).filter_map(|said| match said {
+        Said::Ask(Answer::Granted { number, .. }) => Some(*number),
+        _ => None,
+    });
+    let (needed, won) = (majority(replies), proposals.clone().count());
+    let blocked = answers(replies).filter(|said| is_blocked(said)).count();
+    let outstanding = replies.iter().filter(|reply| reply.is_none()).count();
+    match () {
+        () if answers(replies).any(|said| *said == Said::Ask(Answer::Gone)) => Some(Election::Gone),
+        () if won >= needed => proposals.max().map(Election::Won),
+        () if !is_quorate(replies) => None,
+        () if blocked + errors(replies).count() >= needed => {
+            replies.iter().position(|reply| matches!(reply, Some(Ok(said)) if is_blocked(said))).map(Election::Held)
+        }
+        () => (won + outstanding < needed).then_some(Election::Split),
+    }
+}
+
+/// Counts the replies to a write-back, a renewal or a finish. `None` unless a majority agrees; but one condemned mark is
+/// enough, since somebody meant it for all servers.
+pub fn renewal(replies: &Replies<Said>) -> Option<Renewal> {
+    let count = |wanted| answers(replies).filter(|said| **said == Said::Renew(wanted)).count();
+    let leases = answers(replies).filter_map(|said| match said {
+        Said::Renew(Renewal::Renewed { left_ms, restored }) => Some((*left_ms, *restored)),
+        _ => None,
+    });
+    let needed = majority(replies);
+    let restored = leases.clone().filter(|(_, restored)| *restored).count() >= needed;
+    match () {
+        () if count(Renewal::Condemned) > 0 => Some(Renewal::Condemned),
+        () if leases.clone().count() >= needed => {
+            leases.min().map(|(left_ms, _)| Renewal::Renewed { left_ms, restored })
+        }
+        () => (count(Renewal::Gone) >= needed).then_some(Renewal::Gone),
+    }
+}
+
+/// Counts the replies to a drop or a condemnation. Any majority includes a server that knew the claim, if it held.
+pub(super) fn removal(replies: &Replies<Said>) -> Option<Said> {
+    let weight = |said: &&Said| match said {
+        Said::Drop(Dropped::Unknown) | Said::Condemn(Condemnation::Unknown) => None,
+        Said::Condemn(Condemnation::Marked { left_ms }) => Some(left_ms.saturating_add(1)),
+        _ => Some(0),
+    };
+    answers(replies).max_by_key(weight).filter(|_| is_quorate(replies)).cloned()
+}
+
+/// Why the servers with these `names` reached no result. It is final only if a majority has failed for good.
+pub(super) fn failure<T>(names: &[String], replies: &Replies<T>) -> StoreError {
+    let lasting = errors(replies).filter(|error| !error.is_transient());
+    if let Some(error) = lasting.clone().next().filter(|_| lasting.count() >= majority(replies)) {
+        return error.clone();
+    }
+    // Servers that fail in the same way share one explanation. Its figures may differ.
+    let mut groups: Vec<(String, &StoreError, Vec<&str>)> = Vec::new();
+    for (name, reply) in names.iter().zip(replies) {
+        let Some(Err(error)) = reply else { continue };
+        let text = error.to_string().replace(name, "");
+        let gist = text.split(' ').filter(|word| !word.starts_with(char::is_numeric)).collect();
+        match groups.iter_mut().find(|(known, ..)| *known == gist) {
+            Some((.., others)) => others.push(name),
+            None => groups.push((gist, error, Vec::new())),
+        }
+    }
+    let reasons = groups.iter().map(|(_, error, others)| match others[..] {
+        [] => error.to_string(),
+        _ => format!("{error}, likewise {}", others.join(" and ")),
+    });
+    let text = format!("no majority of {} servers: {}", names.len(), reasons.collect::<Vec<_>>().join("; "));
+    let count = |is: fn(&&StoreError) -> bool| errors(replies).filter(is).count();
+    match () {
+        () if count(|error| matches!(error, StoreError::Unavailable(_))) == names.len() => {
+            StoreError::Unavailable(text)
+        }
+        () if count(|error| matches!(error, StoreError::HostExhausted(_))) >= majority(replies) => {
+            StoreError::HostExhausted(text)
+        }
+        () => StoreError::Indeterminate(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::claim::{ClaimId, Limit};
+
+    /// A letter for each server. `.` is outstanding, `x` down, `!` refuses the login.
+    fn replies(letters: &str) -> Vec<Option<Reply<Said>>> {
+        let busy = |ttl_ms| {
+            let (id, limit, record) = (ClaimId::from_bits(1), Limit::EXCLUSIVE, String::new());
+            let held = Entry { id, limit, process: true, number: 1, since_ms: 0, until_ms: 9, ttl_ms, record };
+            Said::Ask(Answer::Busy { count: 1, holders: vec![held] })
+        };
+        let one = |(at, letter): (usize, char)| match letter {
+            'x' => Err(StoreError::Indeterminate(format!("s{at} is down"))),
+            '!' => Err(StoreError::Refused(format!("s{at} refuses"))),
+            'h' => Ok(busy(9)),
+            'v' => Ok(busy(0)),
+            't' => Ok(Said::Ask(Answer::Gone)),
+            'g' => Ok(Said::Renew(Renewal::Gone)),
+            'c' => Ok(Said::Renew(Renewal::Condemned)),
+            'r' | 'R' => Ok(Said::Renew(Renewal::Renewed { left_ms: 9, restored: letter == 'R' })),
+            digit => Ok(Said::Ask(Answer::Granted { number: digit.to_digit(10).unwrap().into(), left_ms: 9 })),
+        };
+        letters.char_indices().map(|letter| (letter.1 != '.').then(|| one(letter))).collect()
+    }
+
+    #[test]
+    fn only_holders_make_a_key_busy() {
+        use Election::{Gone, Held, Split, Won};
+        for (letters, result) in [
+            ("37.", Won(7)),
+            ("h21", Won(2)),
+            (".hh", Held(1)),
+            ("1xh", Held(2)),
+            ("vv.", Split),
+            ("1vx", Split),
+            ("11t", Gone),
+        ] {
+            assert_eq!(election(&replies(letters)), Some(result), "{letters}");
+        }
+        for letters in ["1..", "1h.", "hxx", "11xxx", "11vh."] {
+            assert_eq!(election(&replies(letters)), None, "{letters}");
+        }
+    }
+
+    #[test]
+    fn only_a_majority_renews_restores_or_loses() {
+        let renewed = |restored| Some(Renewal::Renewed { left_ms: 9, restored });
+        let results = ["rR.", "RRg", "gg.", "rrc", "rgx", "rr..."].map(|letters| renewal(&replies(letters)));
+        assert_eq!(results, [renewed(false), renewed(true), Some(Renewal::Gone), Some(Renewal::Condemned), None, None]);
+    }
+
+    #[test]
+    fn a_failure_names_every_server_and_is_final_only_by_majority() {
+        let failed = |letters| failure(&["s0", "s1", "s2"].map(String::from), &replies(letters));
+        assert_eq!(failed("x!!"), StoreError::Refused("s1 refuses".into()));
+        let text = "no majority of 3 servers: s0 is down, likewise s2; s1 refuses";
+        assert_eq!(failed("x!x"), StoreError::Indeterminate(text.into()));
+    }
+}

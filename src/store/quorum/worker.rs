@@ -1,0 +1,151 @@
+//! The thread of one server of a quorum. It carries out jobs in order, so that a slow server delays only itself.
+
+use std::collections::{HashSet, VecDeque};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::{io, thread};
+
+use crate::claim::ClaimId;
+use crate::clock::Boot;
+use crate::net::cancel::Cancel;
+use crate::store::{Line, Options, Site, Store};
+
+/// What a job does, as far as the queue cares.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Errand {
+    /// Waits for wake-ups. Any later job interrupts it.
+    Listen,
+    /// Asks for a vote.
+    Vote(ClaimId),
+    /// May leave a full lease.
+    Lease(ClaimId),
+    /// Ends a try, and with it the claim's queued votes and leases.
+    Undo(ClaimId),
+    /// Ends a claim likewise. It runs even when overdue, to follow the requests that went unanswered.
+    LastWord(ClaimId),
+    Other,
+}
+
+/// Hands a reply over. It runs once the worker's status is up to date.
+pub(super) type Delivery = Box<dyn FnOnce()>;
+/// Makes a request with a deadline. Returns whether the server answered.
+type Work = Box<dyn FnOnce(&mut dyn Store, Boot) -> (bool, Delivery) + Send>;
+
+/// A request that is not worth starting after `by`.
+pub(super) struct Job {
+    pub(super) errand: Errand,
+    pub(super) by: Boot,
+    pub(super) work: Work,
+}
+
+/// What both threads know of a server.
+#[derive(Default)]
+pub(super) struct Desk {
+    queue: VecDeque<Job>,
+    current: Option<Errand>,
+    is_closed: bool,
+    /// The connection after the last job.
+    pub(super) line: Line,
+    /// When the first request since its last answer began.
+    pub(super) silent_since: Option<Boot>,
+    /// The claims that it was asked to lease, and has not confirmed the end of.
+    pub(super) may_hold: HashSet<ClaimId>,
+    pub(super) warning: Option<String>,
+}
+
+/// One server's thread.
+pub(super) struct Worker {
+    desk: Mutex<Desk>,
+    has_work: Condvar,
+    /// Fired and cleared only with the desk locked, so that it never hits a later job.
+    cancel: Cancel,
+}
+
+impl Worker {
+    pub(super) fn start(site: &dyn Site, options: &Options) -> io::Result<Arc<Self>> {
+        let worker = Arc::new(Self { desk: Mutex::default(), has_work: Condvar::new(), cancel: Cancel::new()? });
+        let (own, mut store) = (Arc::clone(&worker), site.open(options, &worker.cancel));
+        thread::Builder::new().name("quorum".into()).spawn(move || own.serve(store.as_mut()))?;
+        Ok(worker)
+    }
+
+    pub(super) fn desk(&self) -> MutexGuard<'_, Desk> {
+        self.desk.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues a job, and discards those that it makes pointless.
+    pub(super) fn push(&self, job: Job) {
+        use Errand::{LastWord, Lease, Listen, Undo, Vote};
+        let mut desk = self.desk();
+        // A server that only lags behind still gets the lease before its end, or its log would not count the run.
+        if let LastWord(id) = job.errand
+            && desk.line.is_up
+            && desk.queue.iter().any(|old| old.errand == Lease(id))
+        {
+            desk.may_hold.insert(id);
+        }
+        let is_up = desk.line.is_up;
+        desk.queue.retain(|old| match (old.errand, job.errand) {
+            (Lease(_), LastWord(_)) if is_up => true,
+            (Vote(id) | Lease(id) | Undo(id), Undo(ended) | LastWord(ended)) | (Vote(id), Vote(ended)) => id != ended,
+            (errand, _) => errand != Listen,
+        });
+        if desk.current == Some(Listen) {
+            self.cancel.fire();
+        }
+        desk.queue.push_back(job);
+        drop(desk);
+        self.has_work.notify_one();
+    }
+
+    /// Ends the current job, and makes the queued ones overdue.
+    pub(super) fn interrupt(&self) {
+        let mut desk = self.desk();
+        desk.queue.iter_mut().for_each(|job| job.by = Boot::now());
+        self.cancel.fire();
+    }
+
+    /// Makes the thread end once its queue is empty.
+    pub(super) fn close(&self) {
+        let mut desk = self.desk();
+        desk.is_closed = true;
+        if desk.current == Some(Errand::Listen) {
+            self.cancel.fire();
+        }
+        self.has_work.notify_one();
+    }
+
+    fn serve(&self, store: &mut dyn Store) {
+        while let Some(Job { errand, by, work }) = self.next() {
+            let (is_answered, deliver) = work(store, by);
+            let (line, mut desk) = (store.line(), self.desk());
+            (desk.line, desk.current) = (line, None);
+            desk.warning = store.warning().or(desk.warning.take());
+            desk.silent_since.take_if(|_| is_answered && errand != Errand::Listen);
+            if let (Errand::Undo(id) | Errand::LastWord(id), true) = (errand, is_answered) {
+                desk.may_hold.remove(&id);
+            }
+            drop(desk);
+            deliver();
+        }
+    }
+
+    fn next(&self) -> Option<Job> {
+        loop {
+            let mut desk =
+                self.has_work.wait_while(self.desk(), |desk| desk.queue.is_empty() && !desk.is_closed).ok()?;
+            let job = desk.queue.pop_front()?;
+            if job.by.left().is_zero() && !matches!(job.errand, Errand::LastWord(_)) {
+                continue;
+            }
+            if let Errand::Lease(id) = job.errand {
+                desk.may_hold.insert(id);
+            }
+            if job.errand != Errand::Listen {
+                desk.silent_since.get_or_insert_with(Boot::now);
+            }
+            desk.current = Some(job.errand);
+            self.cancel.clear();
+            return Some(job);
+        }
+    }
+}

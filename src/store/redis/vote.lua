@@ -1,0 +1,118 @@
+
+-- The end of the script: what a server does as one of a quorum. store/quorum.rs describes the protocol.
+--
+-- ARGV[1] is the operation and its ballot: the try (0: none), sit_out_ms and waited_ms. The last key is the claim's
+-- `step`: 2n after the write-back of try n, 2n + 1 after its undo. It tells a late request from a current one.
+
+local name, try, sit_out, waited = string.match(ARGV[1], '^(%a+) (%d+) (%d+) (%d+)$')
+try, sit_out = tonumber(try), tonumber(sit_out)
+local STEP = KEYS[#KEYS]
+local step = tonumber(redis.call('GET', STEP) or 0) or 0
+
+if sit_out > 0 then
+  local info = redis.pcall('INFO', 'server')
+  local uptime = type(info) == 'string' and tonumber(string.match(info, 'uptime_in_seconds:(%-?%d+)'))
+  if not uptime then
+    return { 'ageless', now }
+  end
+  -- The uptime is a difference of whole seconds, so it may be up to one too large.
+  local left = sit_out - (uptime - 1) * SECOND
+  if left > 0 then
+    return { 'young', now, left }
+  end
+end
+
+-- A vote is a holder without a ttl. It only keeps other tries away: nobody relies on it, and the log omits it.
+local function is_vote(e)
+  return e.ttl == 0
+end
+
+local log_any = log.event
+function log.event(at, event, e, ...)
+  if not is_vote(e) then
+    log_any(at, event, e, ...)
+  end
+end
+
+-- The winner also takes the servers that voted for others, or it would hold on a bare majority.
+local function evict_votes(limit)
+  for at = may_hold(limit) and 0 or count, 1, -1 do
+    local e = nth(BY_END, at)
+    if e and is_vote(e) then
+      leave(e)
+    end
+  end
+end
+
+local function has_room(limit)
+  return redis.call('ZCARD', QUEUE) == 0 and may_hold(limit)
+end
+
+local of_try = {}
+
+-- Votes, and proposes a number. The key's number stays, or a failed try would keep the holder from being restored here.
+function of_try.ask(held)
+  local e = new_entry()
+  if trace(id) then
+    return { 'gone', now }
+  elseif held then
+    return { 'granted', now, int(held.token), ttl }
+  elseif not has_room(e.limit) then
+    return with_holders({ 'busy', now })
+  end
+  e.process, e.ttl, e.ends = false, 0, now + ttl
+  put(e)
+  return { 'granted', now, int(e.limit == 1 and math.max(number + 1, now_us) or number), ttl }
+end
+
+-- The write-back. Exclusion and the order of tokens rest on this alone, whatever has become of the vote.
+function of_try.renew(held)
+  local e, given = held or new_entry(), tonumber(ARGV[7])
+  local is_overtaken = e.limit == 1 and given < (held and number or number + 1)
+  if trace(id) or step > 2 * try or is_overtaken then
+    return { 'gone', now }
+  end
+  evict_votes(e.limit)
+  if not held and not has_room(e.limit) then
+    return { 'gone', now }
+  end
+  e.token, e.ends, e.ttl = math.max(e.token, given), math.max(e.ends, now + ttl), math.max(e.ttl, ttl)
+  keep_number(math.max(number, given))
+  put(e)
+  if not held then
+    log.event(now, 'acquired', e, 'waited_ms', tonumber(waited))
+  end
+  if not held or step > 0 then
+    redis.call('SET', STEP, int(2 * try), 'PX', TOMBSTONE)
+  end
+  return { 'renewed', now, e.ends - now, 0 }
+end
+
+-- The undo. It leaves no tombstone, since the claim tries again. A holder without a step is beyond its reach.
+function of_try.drop(held)
+  if step <= 2 * try and (step > 0 or not held) and not trace(id) then
+    redis.call('SET', STEP, int(2 * try + 1), 'PX', TOMBSTONE)
+    if held then
+      leave(held)
+      log.forget(id)
+    end
+  end
+  return { 'unknown', now }
+end
+
+return apply(name, function()
+  local held = find(id)
+  if held and is_vote(held) then
+    leave(held)
+    held = nil
+  end
+  if try > 0 then
+    return of_try[name](held)
+  end
+  -- The tries are over. A renewal may count on what a failed one left here, so its undo must no longer work.
+  redis.call('DEL', STEP)
+  if name == 'renew' and not held and ARGV[7] ~= '' then
+    evict_votes(tonumber(ARGV[4]))
+  end
+  return operations[name]()
+end)

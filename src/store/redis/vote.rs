@@ -1,0 +1,31 @@
+//! One server as a member of a quorum: the replies that only `vote.lua` gives.
+
+use std::time::Duration;
+
+use redis::Value;
+
+use super::script::{items, text};
+use super::url::Address;
+use crate::store::StoreError;
+use crate::text::{quoted, short};
+
+const IF_DURABLE: &str = "if the servers are new, or have appendfsync always, add ?quorum-max-ttl=0 to a URL";
+
+/// The error for a reply in which the server declines to vote.
+pub(super) fn abstention(address: &Address, reply: &Value) -> Option<StoreError> {
+    let all = items(reply);
+    match (&*text(all.first()?)?, all.get(2)) {
+        ("young", Some(Value::Int(left_ms))) => Some(StoreError::Unavailable(format!(
+            "{address} has just started and may have forgotten locks, so it has no vote for another {} ({IF_DURABLE})",
+            short(Duration::from_millis(left_ms.unsigned_abs()))
+        ))),
+        ("ageless", _) => Some(StoreError::Refused(format!(
+            "{address} denies INFO, which tells a quorum of restarts ({IF_DURABLE}); grant it with: ACL SETUSER {} +info",
+            // Without a password, the name may really be one.
+            address.user.as_deref().map_or("default".into(), |user| {
+                if address.password.is_some() { quoted(user) } else { "USER".into() }
+            })
+        ))),
+        _ => None,
+    }
+}
