@@ -45,6 +45,7 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "list" -d 'List the keys
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "ttl" -d 'Print the time left on a key\'s lease'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "force-release" -d 'Take keys away from their holders'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "fence" -d 'Run a command unless a newer fencing token has been seen'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "doctor" -d 'Check whether the store is safe to lock with'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print a shell completion script'
 complete -c rlock -n "__rlock_in_options run" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__rlock_in_options run" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
@@ -196,6 +197,23 @@ complete -c rlock -n "__rlock_in_options fence" -l json -d 'Print one JSON objec
 complete -c rlock -n "__rlock_in_options fence" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__rlock_in_options fence" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__rlock_in_options fence" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s k -l key -d 'Check the permissions for this key, which may be held meanwhile' -r -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l ttl -d 'Check for this lease, and print its timeline' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l kill-after -d 'The --kill-after of your runs, for the timeline' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l wait-replicas -d 'The --wait-replicas of your runs' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l acl -d 'Only print the Redis command that lets a user use the keys that match this glob' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l for -d 'With --acl, grant only what these subcommands need, as in run,inspect [default: all]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l json -d 'Print one JSON object per line instead of a table'
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -227,7 +245,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --claim --config --conflict-exit-code --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas -E -c -k -w
+            case --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

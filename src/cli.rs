@@ -1,5 +1,6 @@
 //! Parses the command line into the types of `options.rs`, or explains in one line what is wrong with it.
 
+mod doctor;
 mod fence;
 mod lock;
 mod options;
@@ -12,6 +13,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
 use strsim::damerau_levenshtein;
 
+pub use self::doctor::DoctorArgs;
 pub use self::fence::FenceArgs;
 pub use self::lock::LockArgs;
 pub use self::options::{Cli, ForceRelease, Global, OnLostArg, RunArgs, Shell, TaskArgs};
@@ -243,6 +245,8 @@ mod tests {
                     ("run", "shell") | ("acquire", _) => "-k k",
                     ("run", _) => "-k k -- cmd",
                     ("completions", _) => "bash",
+                    ("doctor", "subcommands") => "--acl k",
+                    ("doctor", _) => "",
                     ("fence", "shell") => "--state s --token 1",
                     ("fence", "state") => "--token 1 cmd",
                     ("fence", "token") => "--state s cmd",

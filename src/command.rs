@@ -6,6 +6,7 @@
 mod acquired;
 mod client;
 pub mod completions;
+pub mod doctor;
 pub mod fence;
 pub mod force_release;
 pub mod inspect;

@@ -18,6 +18,7 @@
 //! | `lib.rs` | this map; from the command line to an exit |
 //! | `command.rs` | the other subcommands: `command/renew.rs` and `command/release.rs` with `command/acquired.rs`, `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
 //! | `command/fence.rs` | checks a token at the resource: `command/fence/state.rs` is its file, `command/fence/guard.rs` runs its command, `cli/fence.rs` has its options |
+//! | `command/doctor.rs` | examines a store: `cli/doctor.rs` has its options, `report/checkup.rs` its output, `store/exam.rs` its part of the port; `store/local/examine.rs` examines a directory; `store/redis/examine.rs` questions a server, `store/redis/probe.rs` tries its commands, `store/redis/findings.rs` judges, `store/redis/acl.rs` has each subcommand's permissions |
 //! | `run.rs` | the main job: `run/setup.rs` prepares it, `run/supervisor.rs` decides in terms of `run/events.rs` and `run/supervisor/stage.rs`, `run/event_loop.rs` acts, `run/account.rs` reports, `run/claims.rs` ties its claims to those around it; `run/acquire.rs` stops at the grant |
 //! | `run/parent.rs` | notices the death of rlock's parent; `run/supervisor/relatives.rs` decides on that, and on `--hold-tree` |
 //! | `report.rs` | output: `report/notice.rs` lists every line (with `report/incident.rs`, `report/eviction.rs`, `report/nesting.rs`, `report/phrases.rs`), `report/progress.rs` times those of a wait, `report/voice.rs` writes them, `report/terminal.rs` restores the terminal; `report/view.rs` shows a key, `report/servers.rs` each server's view of it, `report/who.rs` a holder; `report/outcome.rs` is `--report` |
@@ -110,6 +111,8 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
     match task {
         Task::Run(run) => run::run(&settings, &run),
         Task::Acquire(run, format) => run::acquire(&settings, &run, format),
+        Task::Doctor(doctor) => command::doctor::doctor(&settings, &doctor),
+        Task::Acl(pattern, subcommands) => command::doctor::acl(&settings, &pattern, &subcommands),
         Task::Renew(claims, ttl) => command::renew::renew(&settings, &claims, ttl),
         Task::Release(claims) => command::release::release(&settings, &claims),
         Task::Inspect(keys) => command::inspect::inspect(&settings, &keys),

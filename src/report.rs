@@ -2,6 +2,7 @@
 //!
 //! Text that did not originate in rlock is escaped and cut, and each line is escaped again as a whole when written.
 
+mod checkup;
 mod eviction;
 mod incident;
 mod nesting;
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use crate::exit::{Code, Error};
 
+pub use checkup::{CheckupView, TimelineView};
 pub use eviction::Eviction;
 pub use incident::Incident;
 pub use nesting::{Deadlock, Detached};

@@ -80,6 +80,10 @@ pub enum Task {
     Renew(Nest, Option<Duration>),
     /// Release these claims.
     Release(Nest),
+    /// Examine the store.
+    Doctor(DoctorSettings),
+    /// Print the ACL rule for the keys that match this glob, and for these subcommands (all, if empty).
+    Acl(String, Vec<String>),
     /// Show these keys.
     Inspect(Vec<Key>),
     /// List the keys that match the glob, or all keys.
@@ -139,6 +143,19 @@ pub struct RunSettings {
     pub forward: bool,
     /// The command; `None` for `acquire`.
     pub command: Option<Command>,
+}
+
+/// The settings of `doctor`.
+#[derive(Clone, Debug)]
+pub struct DoctorSettings {
+    /// The key to check the permissions for.
+    pub key: Option<Key>,
+    /// The lease that runs take.
+    pub ttl: Duration,
+    /// Their time between the first signal and KILL.
+    pub grace: Duration,
+    /// Whether the lease's timeline is printed.
+    pub shows_timeline: bool,
 }
 
 /// Where the report goes.

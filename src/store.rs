@@ -3,6 +3,7 @@
 //! An `Err` never means *no*: "held by another" and "gone" are answers. After [`StoreError::Indeterminate`] the
 //! operation may or may not have happened. Every operation may be repeated with the same claim id.
 
+pub mod exam;
 mod glob;
 pub mod local;
 pub mod quorum;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 
+use self::exam::{Checkup, Exam};
 use crate::claim::{ClaimId, Entry, Limit, Op, Said};
 use crate::clock::Boot;
 use crate::exit::{Code, Error};
@@ -340,6 +342,11 @@ pub trait Site: fmt::Debug + fmt::Display + Send + Sync {
         None
     }
 
+    /// The server's command that grants what `subcommands` (all, if empty) need on the keys that match the glob.
+    fn acl(&self, _pattern: &str, _subcommands: &[String], _options: &Options) -> Result<String, Error> {
+        Err(Code::Config.error(format!("{self} has no ACL; name a Redis server with --url")))
+    }
+
     /// A shell command that deletes a foreign key which rlock will not remove.
     fn removal_command(&self, _key: &Key, _options: &Options) -> Option<String> {
         None
@@ -405,6 +412,12 @@ pub trait Store: Send {
     /// Like [`Self::obey`], as one server of a quorum.
     fn vote(&mut self, _key: &Key, _op: &Op, _ballot: &Ballot, _by: Boot) -> Reply<Said> {
         Err(StoreError::Config(format!("{} cannot be one of a quorum; give its URL alone", self.name())))
+    }
+
+    /// Finds out what puts locks at risk here. Fails if the store as a whole cannot be reached, allowing `step` for
+    /// each request.
+    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        exam::trial(self, exam, step)
     }
 
     /// Registers a claim before the keeper is forked. A store that learns from the kernel when a claim's processes are

@@ -2,7 +2,9 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::claim::Limit;
 use crate::exit::{Code, Error};
 use crate::store::redis::Deployment;
 use crate::store::{Site, Store, Wanted, local, quorum, redis};
@@ -41,6 +43,11 @@ impl Url {
         let own = local::Location::own();
         let exists = own.no_home.is_none();
         (Self::new(own), exists)
+    }
+
+    /// Stands for a server that is not configured yet.
+    pub fn any_server() -> Result<Self, Error> {
+        Self::parse("redis://localhost").map_err(|why| Code::Software.error(why))
     }
 
     /// Parses a URL, or those of a quorum with blanks between them. The error completes the sentence "the URL …" and
@@ -93,6 +100,11 @@ pub fn joined(urls: &[&str]) -> Option<String> {
 pub fn check(store: &dyn Store, wanted: Wanted) -> Result<(), Error> {
     let refusal = store.refusal(wanted);
     refusal.map_or(Ok(()), |why| Err(Code::Config.error(format!("{}: {why}", store.name()))))
+}
+
+/// Why the store would refuse an exclusive run with this lease and `--wait-replicas`, and what to do instead.
+pub fn refusal_of_run(store: &dyn Store, ttl: Duration, replicas: u32) -> Option<String> {
+    store.refusal(Wanted::Claim { limit: Limit::EXCLUSIVE, ttl, detached: false, replicas })
 }
 
 /// The store that `--local-first` puts in front of `store`; `None` if that serves only this host anyway.

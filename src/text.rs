@@ -143,6 +143,13 @@ pub fn short_ms(ms: u64) -> String {
     short(Duration::from_millis(ms))
 }
 
+/// Formats a number of bytes, rounding down: `900 B`, `1536 KiB`, `12 MiB`.
+pub fn size(bytes: u64) -> String {
+    let (shift, unit) =
+        [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(shift, _)| bytes >> shift >= 10).unwrap_or((0, "B"));
+    format!("{} {unit}", bytes >> shift)
+}
+
 /// Formats milliseconds since 1970 as an RFC 3339 timestamp in UTC.
 pub fn instant(ms: u64) -> String {
     let at = UNIX_EPOCH + Duration::from_millis(ms.min(LAST_INSTANT_MS));

@@ -157,6 +157,8 @@ pub enum TaskArgs {
     ForceRelease(ForceRelease),
     #[expect(missing_docs, reason = "a comment here would replace the help on `FenceArgs`")]
     Fence(super::fence::FenceArgs),
+    #[expect(missing_docs, reason = "a comment here would replace the help on `DoctorArgs`")]
+    Doctor(super::doctor::DoctorArgs),
     /// Print a shell completion script.
     Completions {
         /// The shell

@@ -10,16 +10,18 @@ use clap::ValueEnum as _;
 use super::duration::YEAR;
 use super::file::File;
 use super::sources::{Setting, Sources};
-use super::{Command, ForceReleaseSettings, Output, ReportTarget, RunSettings, Settings, StoreSettings, Task};
+use super::{
+    Command, DoctorSettings, ForceReleaseSettings, Output, ReportTarget, RunSettings, Settings, StoreSettings, Task,
+};
 use crate::claim::{ClaimId, Limit};
-use crate::cli::{AcquireArgs, Cli, ForceRelease, Format, LockArgs, OnLostArg, RunArgs, TaskArgs};
+use crate::cli::{AcquireArgs, Cli, DoctorArgs, ForceRelease, Format, LockArgs, OnLostArg, RunArgs, TaskArgs};
 use crate::exit::{Code, Error};
 use crate::hold::lease::OnLost;
 use crate::key::Key;
 use crate::nest::Nest;
 use crate::store::Options;
 use crate::stores::Url;
-use crate::text::{short, shown};
+use crate::text::{escape, short, shown};
 use crate::{signal, timing};
 
 const TTL: RangeInclusive<Duration> = timing::LEAST_TTL..=timing::GREATEST_TTL;
@@ -43,6 +45,7 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
     let task = match &cli.task {
         TaskArgs::Run(args) => Task::Run(Box::new(run(args, Sources { file })?)),
         TaskArgs::Acquire(args) => acquire(args, cli.global.json, Sources { file })?,
+        TaskArgs::Doctor(args) => doctor(args, Sources { file })?,
         TaskArgs::Renew(args) => {
             let ttl = args.ttl.as_ref().map(|ttl| Setting::typed("--ttl", ttl).duration(&TTL));
             Task::Renew(claims(&args.claim, false)?, ttl.transpose()?)
@@ -89,6 +92,7 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
     }
     let replicas = match task {
         TaskArgs::Run(run) => sources.get("wait-replicas", run.wait_replicas.as_ref()),
+        TaskArgs::Doctor(doctor) => sources.get("wait-replicas", doctor.wait_replicas.as_ref()),
         TaskArgs::Acquire(_) | TaskArgs::Renew(_) => sources.in_file("wait-replicas"),
         _ => None,
     };
@@ -187,7 +191,7 @@ fn run(args: &RunArgs, sources: Sources<'_>) -> Result<RunSettings, Error> {
             Some(name) => name.parse(signal::parse, "is not a signal; give a name or a number, as in TERM or 15")?,
             None => libc::SIGTERM,
         },
-        grace: grace(args, sources, lock.ttl)?,
+        grace: grace(args.kill_after.as_ref(), sources, lock.ttl, args.ttl.is_some())?,
         max_runtime: sources.duration("max-runtime", args.max_runtime.as_ref(), &WAIT)?.filter(is_set),
         hold_at_least: sources.duration("hold-at-least", args.hold_at_least.as_ref(), &HOLD)?.filter(is_set),
         hold_tree: args.hold_tree || sources.file.is_on("hold-tree"),
@@ -222,14 +226,14 @@ fn on_lost(args: &RunArgs, sources: Sources<'_>) -> Result<OnLost, Error> {
     })
 }
 
-fn grace(args: &RunArgs, sources: Sources<'_>, ttl: Duration) -> Result<Duration, Error> {
-    let Some(given) = sources.get("kill-after", args.kill_after.as_ref()) else { return Ok(timing::grace(ttl)) };
+fn grace(typed: Option<&String>, sources: Sources<'_>, ttl: Duration, is_ttl_typed: bool) -> Result<Duration, Error> {
+    let Some(given) = sources.get("kill-after", typed) else { return Ok(timing::grace(ttl)) };
     let (grace, most) = (given.duration(&WAIT)?, timing::greatest_grace(ttl));
     if grace <= most {
         return Ok(grace);
     }
     // If --ttl invalidates the file's value, the command line is at fault.
-    let code = if args.ttl.is_some() { Code::Usage } else { given.code };
+    let code = if is_ttl_typed { Code::Usage } else { given.code };
     let [grace, ttl, most] = [grace, ttl, most].map(short);
     let why = format!("of {grace} is more than a third of the ttl of {ttl}; give {most} or less, or a longer --ttl");
     Err(Setting { code, ..given }.error(&why))
@@ -245,6 +249,24 @@ fn report(given: &Setting<'_>) -> Result<ReportTarget, Error> {
         Some((fd, _)) => &format!("fd:{fd} is not a descriptor; give fd:3 or higher"),
     };
     Err(given.error(why))
+}
+
+fn doctor(args: &DoctorArgs, sources: Sources<'_>) -> Result<Task, Error> {
+    if let Some(glob) = &args.acl {
+        // A rule cannot contain a blank, and a shell and redis-cli disagree about quotes and backslashes.
+        let is_plain =
+            |glob: &str| !glob.is_empty() && !escape(glob).contains([' ', '\'', '\\']) && !glob.starts_with('~');
+        let why = "is not a pattern of keys; give one like 'job:*', with ? in place of a blank, a quote or a backslash";
+        let glob = Setting::typed("--acl", glob).parse(|glob| is_plain(glob).then(|| glob.to_owned()), why)?;
+        return Ok(Task::Acl(glob, args.subcommands.iter().flat_map(|list| list.split(',')).map(Into::into).collect()));
+    }
+    let ttl = sources.duration("ttl", args.ttl.as_ref(), &TTL)?.unwrap_or(DEFAULT_TTL);
+    Ok(Task::Doctor(DoctorSettings {
+        key: args.key.as_deref().map(key).transpose()?,
+        ttl,
+        grace: grace(args.kill_after.as_ref(), sources, ttl, args.ttl.is_some())?,
+        shows_timeline: args.ttl.is_some() || args.kill_after.is_some(),
+    }))
 }
 
 fn force_release(args: &ForceRelease) -> Result<ForceReleaseSettings, Error> {

@@ -6,6 +6,7 @@
 //! The store's clock is `CLOCK_BOOTTIME`, aligned with the wall clock when the key's record was created. Setting the
 //! wall clock therefore affects no lease, and tokens keep growing even if a record is lost.
 
+mod examine;
 mod fifo;
 mod folder;
 mod host;
@@ -30,6 +31,7 @@ use self::host::Host;
 pub(crate) use self::location::Location;
 use self::path::FileId;
 use self::saved::Saved;
+use super::exam::{Checkup, Exam};
 use super::{Can, Find, Foreign, Limits, Line, Listed, Look, Options, Reply, Site, Store, glob};
 use crate::claim::{Answer, ClaimId, Dropped, Entry, Event, Op, Renewal, Said, State, What};
 use crate::clock::{self, Boot};
@@ -357,6 +359,10 @@ impl Store for Local {
 
     fn search_logs(&mut self, pattern: Option<&str>, _: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
         journal::search(&self.location, pattern, each)
+    }
+
+    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        self.checkup(exam, step)
     }
 
     fn remove_foreign(&mut self, _key: &Key, _shown: &Foreign, _by: Boot) -> Reply<bool> {

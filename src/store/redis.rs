@@ -3,14 +3,18 @@
 //! An operation takes one round trip, or two if the server has not cached the script. After a timeout the next request
 //! uses a new connection.
 
+mod acl;
 mod deployment;
 mod discovery;
 mod errors;
+mod examine;
+mod findings;
 mod foreign;
 mod history;
 mod list;
 mod login;
 mod look;
+mod probe;
 mod reads;
 mod rights;
 mod router;
@@ -36,9 +40,11 @@ use self::topology::Redirect;
 pub(crate) use self::url::Address;
 use self::watch::Watch;
 use self::wire::Wire;
+use super::exam::{Checkup, Exam};
 use super::{Ballot, Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store, StoreError};
 use crate::claim::{Answer, ClaimId, Op, Renewal, Said};
 use crate::clock::{self, Boot, ms};
+use crate::exit::Error;
 use crate::key::Key;
 use crate::log::{History, LogEntry, Retention};
 use crate::net::cancel::Cancel;
@@ -224,9 +230,12 @@ impl Redis {
     /// Runs the script.
     fn call(&mut self, key: &Key, op: &Op, call: &Call, by: Boot) -> Reply<Said> {
         let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
-        let value = self.request((Purpose::Change, Some(key)), by, |wire| match first.query(wire) {
-            Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(wire),
-            cached => cached,
+        let value = self.request((Purpose::Change, Some(key)), by, |wire| {
+            let reply = match first.query(wire) {
+                Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(wire),
+                cached => cached,
+            };
+            reply.map_err(|err| probe::name_missing(wire, key, err))
         })?;
         vote::abstention(&self.connector.address, &value).map_or(Ok(()), Err)?;
         let reply = script::read(op, &value).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
@@ -345,6 +354,10 @@ impl Site for Address {
         }
     }
 
+    fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
+        acl::command(self, pattern, subcommands, options)
+    }
+
     fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
         Some(format!("{} DEL {}", self.redis_cli(options), crate::text::quoted(key.as_str())))
     }
@@ -417,6 +430,10 @@ impl Store for Redis {
 
     fn search_logs(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
         history::search(self, pattern, step, each)
+    }
+
+    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        self.checkup(exam, step)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {

@@ -145,8 +145,19 @@ fn fish_completes_options_held_keys_and_the_command() {
     for (typed, wanted) in [
         (
             "rlock ",
-            &["acquire", "completions", "fence", "force-release", "inspect", "list", "release", "renew", "run", "ttl"]
-                [..],
+            &[
+                "acquire",
+                "completions",
+                "doctor",
+                "fence",
+                "force-release",
+                "inspect",
+                "list",
+                "release",
+                "renew",
+                "run",
+                "ttl",
+            ][..],
         ),
         ("rlock run --o", &["--on-lost"]),
         ("rlock run --on-lost ", &["kill", "terminate", "warn"]),

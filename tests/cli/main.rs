@@ -5,6 +5,7 @@
 #![allow(clippy::print_stdout, reason = "measurements and skipped cases")]
 #![allow(clippy::duplicate_mod, reason = "the same tests run on each store")]
 
+mod doctor;
 mod job;
 mod look;
 mod tmux;

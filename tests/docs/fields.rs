@@ -15,6 +15,11 @@ pub(crate) const SERVER: Type = ("report/servers.rs", "struct ServerView");
 pub(crate) const TTL: Type = ("command/ttl.rs", "struct TtlView");
 pub(crate) const RELEASE: Type = ("command/force_release.rs", "struct ReleaseView");
 pub(crate) const OUTCOMES_OF_RELEASE: Type = ("command/force_release.rs", "enum Verdict");
+pub(crate) const CHECKUP: Type = ("report/checkup.rs", "struct CheckupView");
+pub(crate) const NODE: Type = ("report/checkup.rs", "struct NodeView");
+pub(crate) const FINDING: Type = ("report/checkup.rs", "struct FindingView");
+pub(crate) const TIMELINE: Type = ("report/checkup.rs", "struct TimelineView");
+pub(crate) const ACL: Type = ("command/doctor.rs", "struct AclView");
 const WHO: Type = ("report/who.rs", "struct Who");
 
 /// The fields or variants of a type: how each is written in JSON, and what it is.
@@ -54,7 +59,7 @@ fn in_json(kind: &str) -> String {
         _ if inner("Option<").is_some() => in_json(inner("Option<").unwrap()) + " or null",
         _ if inner("Vec<").is_some() || kind.starts_with("&'a [") => "list".into(),
         "bool" => "true or false".into(),
-        "u8" | "u32" | "u64" | "usize" | "i32" => "number".into(),
+        "u8" | "u32" | "u64" | "usize" | "i32" | "i64" => "number".into(),
         _ if kind.ends_with("View") => "object".into(),
         _ => "text".into(),
     }

@@ -220,6 +220,13 @@ fn json(page: &mut String, name: &str) {
             part("The fields of foreign:", fields::FOREIGN);
             part("Each element of servers:", fields::SERVER);
         }
+        "doctor" => {
+            part(&format!("{JSON} --json prints one."), fields::CHECKUP);
+            part("Each element of nodes:", fields::NODE);
+            part("Each element of findings:", fields::FINDING);
+            part("The fields of timeline:", fields::TIMELINE);
+            part("With --acl, instead:", fields::ACL);
+        }
         "acquire" => part(&format!("{JSON} --format json prints one."), fields::ACQUIRED),
         "ttl" => part(&format!("{JSON} With --json there is one object per key."), fields::TTL),
         "force-release" => {

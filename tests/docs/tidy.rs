@@ -74,7 +74,7 @@ fn layer(module: &str) -> usize {
 
 /// The store that a module belongs to. No store may use another.
 fn store_of(module: &str) -> Option<&str> {
-    module.strip_prefix("store/")?.split('/').next().filter(|name| *name != "glob")
+    module.strip_prefix("store/")?.split('/').next().filter(|name| !matches!(*name, "exam" | "glob"))
 }
 
 #[track_caller]

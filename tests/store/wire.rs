@@ -3,5 +3,6 @@
 mod deadlines;
 mod foreign;
 mod listing;
+mod managed;
 mod refusals;
 mod script;

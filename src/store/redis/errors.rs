@@ -26,6 +26,7 @@ enum Meaning {
     Denied,
     InTheWay,
     TooOld,
+    NoCommand,
     NoScan,
     NoDatabase,
 }
@@ -39,8 +40,19 @@ const MEANINGS: [(Meaning, &[&str], &[&str]); 8] = [
     (Meaning::BadLogin, &["WRONGPASS"], &["without any password", "invalid password", "no password is set"]),
     (Meaning::Denied, &["DENIED"], &[]),
     (Meaning::InTheWay, &["CROSSSLOT", "WRONGTYPE"], &[]),
-    (Meaning::TooOld, &[], &["unknown command", "unknown redis command", "non deterministic", "number of arguments"]),
+    (Meaning::TooOld, &[], &["non deterministic", "number of arguments"]),
     (Meaning::NoDatabase, &[], &["db index", "select is not allowed"]),
+];
+
+/// How servers and proxies say that they lack or forbid a command.
+const NO_COMMAND: [&str; 7] = [
+    "unknown command",
+    "unknown redis command",
+    "unsupported",
+    "not supported",
+    "is not allowed",
+    "is disabled",
+    "are disabled",
 ];
 
 fn meaning(code: &str, detail: &str, is_scan: bool) -> Meaning {
@@ -50,6 +62,8 @@ fn meaning(code: &str, detail: &str, is_scan: bool) -> Meaning {
         Some((meaning, ..)) if code != "ERR" => *meaning,
         // No proxy supports SCAN, and each phrases its refusal differently.
         _ if is_scan && says(&["unknown", "unsupported", "not supported", "is not allowed"]) => Meaning::NoScan,
+        // Some proxies send no error code, and so does Redis 6 inside a script.
+        None if (code == "ERR" || code.contains(char::is_lowercase)) && says(&NO_COMMAND) => Meaning::NoCommand,
         // An unknown error most likely comes from a proxy and may be transient.
         row => row.map_or(Meaning::Retry, |(meaning, ..)| *meaning),
     }
@@ -59,6 +73,36 @@ fn meaning(code: &str, detail: &str, is_scan: bool) -> Meaning {
 pub(super) fn needs_reconnect(err: &RedisError) -> bool {
     let meaning = innermost(err).map(|(code, detail)| meaning(code, detail, false));
     matches!(meaning, None | Some(Meaning::Reconnect | Meaning::NoLogin | Meaning::BadLogin | Meaning::Denied))
+}
+
+/// Why a command cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// The server does not have it.
+    Lacking,
+    /// The user may not run it.
+    Denied,
+    /// The user may run it, but not on this key.
+    KeyDenied,
+}
+
+/// The obstacle that `err` reports, if any.
+pub(super) fn obstacle(err: &RedisError) -> Option<Obstacle> {
+    let (code, detail) = innermost(err)?;
+    match meaning(code, detail, false) {
+        Meaning::NoRight if detail.contains("to access") || detail.contains("can't access") => {
+            Some(Obstacle::KeyDenied)
+        }
+        Meaning::NoRight => Some(Obstacle::Denied),
+        Meaning::NoCommand => Some(Obstacle::Lacking),
+        _ => None,
+    }
+}
+
+/// Whether the server would give `err` whatever it is asked.
+pub(super) fn stops_every_command(err: &RedisError) -> bool {
+    matches!(err.code(), Some("NOAUTH" | "DENIED" | "LOADING" | "BUSY"))
+        || err.code() == Some("ERR") && needs_reconnect(err)
 }
 
 /// The circumstances of a failed request.
@@ -133,7 +177,13 @@ impl Context<'_> {
                 let keys = self.key.map_or(String::new(), |key| format!(" ({key}:rlock1:*)"));
                 config(&format!("has foreign data in the key's side keys{keys}; remove it"))
             }
-            Meaning::TooOld => config("is too old or has a command renamed; Redis 6.0 or Valkey 7.2 is needed"),
+            Meaning::TooOld => config("is too old; Redis 6.0 or Valkey 7.2 is needed"),
+            Meaning::NoCommand => {
+                let is_eval = ["eval", "scripting", "scripts"].iter().any(|word| said.to_lowercase().contains(word));
+                let what = if is_eval { "Lua scripts (EVAL and EVALSHA), which" } else { "a command that" };
+                let advice = format!("have it enabled under its own name or, {BYPASS_PROXY}");
+                Config(format!("{address} lacks {what} rlock needs: {said}; {advice}"))
+            }
             Meaning::NoScan => Config(format!("{address} rejects SCAN, which list needs: {said}; {BYPASS_PROXY}")),
             Meaning::NoDatabase => config("has no such database"),
         }
@@ -151,7 +201,8 @@ impl Context<'_> {
         let refused = self.address.user.as_deref().filter(|_| meaning == Meaning::BadLogin);
         // Search before truncating, which could leave part of the password.
         let text = format!("{code} {}", without_arguments(detail));
-        let is_unknown_at_login = self.purpose == Purpose::Login && meaning == Meaning::Retry;
+        let is_unknown_at_login = self.purpose == Purpose::Login
+            && (meaning == Meaning::Retry || meaning == Meaning::NoCommand && !detail.starts_with("unknown command"));
         match self.password.or(self.doubtful_user()).or(refused) {
             Some(password) if is_unknown_at_login || text.contains(password) => WITHHELD.to_owned(),
             _ if code == "ERR" => one_line(detail),
@@ -198,7 +249,7 @@ fn innermost(err: &RedisError) -> Option<(&str, &str)> {
 
 /// The server's message on one line, without echoed arguments or a script's trace.
 fn one_line(text: &str) -> String {
-    let text = without_arguments(text);
+    let text = without_arguments(text).trim_start_matches("ACL failure in script: ");
     let plain = text.split(" script: ").next().unwrap_or(text).trim().trim_end_matches('.');
     let line: String = plain.chars().map(|c| if c.is_control() { ' ' } else { c }).take(LONGEST_MESSAGE).collect();
     if plain.chars().count() > LONGEST_MESSAGE { line + "…" } else { line }

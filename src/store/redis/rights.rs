@@ -4,14 +4,14 @@ use crate::key::Key;
 use crate::text::{escape, quoted};
 
 /// The commands that `claim.lua` calls. A test compares this list with the script.
-const SCRIPT: &str = "del get hdel hget hlen hset hvals pexpire pexpireat pttl rpush set strlen time type xadd xtrim \
-                      zadd zcard zrange zrank zrem zremrangebyscore zrevrange zscore";
+pub(super) const SCRIPT: &str = "del get hdel hget hlen hset hvals pexpire pexpireat pttl rpush set strlen time type \
+                                 xadd xtrim zadd zcard zrange zrank zrem zremrangebyscore zrevrange zscore";
 const CALLS: &str = "eval evalsha blpop";
 const SENTINEL: &str = "sentinel|master sentinel|get-master-addr-by-name";
 const ROLE: &str = "role";
 const CLUSTER: &str = "cluster|slots asking";
 const REMOVAL: &str = "eval pexpire type strlen get hlen hget del";
-const LOOK: &str = "multi exec time type pttl strlen getrange get zrange hvals zscore";
+pub(super) const LOOK: &str = "multi exec time type pttl strlen getrange get zrange hvals zscore";
 
 /// What a request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +36,8 @@ pub(super) enum Purpose {
     Look,
     /// To read a key's log.
     History,
+    /// To examine the server.
+    Examine,
     /// To remove a foreign value.
     Remove,
     /// To find keys and look at them.
@@ -52,6 +54,7 @@ pub(super) fn rule(user: &str, key: Option<&Key>, purpose: Purpose) -> String {
         Purpose::FindMaster => return keyless(SENTINEL),
         Purpose::CheckRole => return keyless(ROLE),
         Purpose::FindSlots => return keyless(CLUSTER),
+        Purpose::Examine => return format!("ACL SETUSER {user} +info"),
         Purpose::Change | Purpose::Wait | Purpose::Watch => format!("{CALLS} {SCRIPT}"),
         Purpose::Replicate => format!("{CALLS} wait {SCRIPT}"),
         Purpose::Remove => REMOVAL.to_owned(),
@@ -59,10 +62,18 @@ pub(super) fn rule(user: &str, key: Option<&Key>, purpose: Purpose) -> String {
         Purpose::History => format!("xrevrange {LOOK}"),
         Purpose::List => format!("scan {LOOK}"),
     };
-    // Quoted, because a shell would expand `~job` and `*`.
-    let keys = key.map(|key| pattern(key.as_str()));
-    let keys = keys.map_or("'~*'".to_owned(), |key| format!("'~{key}' '~{key}:rlock1:*'"));
+    let keys = key.map_or(glob_rule("*"), key_rules);
     format!("ACL SETUSER {user} {keys} +{}", commands.replace(' ', " +"))
+}
+
+/// The rules that allow a key and its side keys. Quoted, because a shell would expand `~job` and `*`.
+pub(super) fn key_rules(key: &Key) -> String {
+    format!("'~{0}' '~{0}:rlock1:*'", pattern(key.as_str()))
+}
+
+/// The rules that allow the keys that match `glob`, and their side keys. `glob` must be safe in single quotes.
+pub(super) fn glob_rule(glob: &str) -> String {
+    if glob.ends_with('*') { format!("'~{glob}'") } else { format!("'~{glob}' '~{glob}:rlock1:*'") }
 }
 
 /// A glob that matches `text` and is safe in single quotes, both in a shell and in redis-cli. The two treat quotes and

@@ -1,0 +1,54 @@
+//! The options of `doctor`. Their doc comments are the help and the man page.
+
+#![allow(clippy::doc_markdown, rustdoc::broken_intra_doc_links, reason = "these comments are printed as help")]
+
+use std::ffi::OsString;
+
+use clap::{Args, ValueHint};
+
+/// Check whether the store is safe to lock with.
+///
+/// Shows each server's round trip, clock, version, role, persistence, eviction policy and memory, and tries the
+/// permissions on a scratch key. Each finding says what is wrong, why it matters for a lock, and how to fix it. A problem
+/// puts locks at risk; a note is worth knowing, and leaves the exit code alone. No setting and no job's lock is changed.
+///
+/// Run it on the hosts that take locks, with their login. It takes ttl, kill-after and wait-replicas from the config
+/// file, as `run` does.
+#[derive(Debug, Args)]
+#[command(after_long_help = AFTER_DOCTOR)]
+pub struct DoctorArgs {
+    /// Check the permissions for this key, which may be held meanwhile
+    #[arg(short, long, value_name = "KEY", value_hint = ValueHint::Other)]
+    pub key: Option<OsString>,
+    /// Check for this lease, and print its timeline
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub ttl: Option<String>,
+    /// The --kill-after of your runs, for the timeline
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub kill_after: Option<String>,
+    /// The --wait-replicas of your runs
+    #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub wait_replicas: Option<String>,
+    /// Only print the Redis command that lets a user use the keys that match this glob
+    ///
+    /// No server is contacted. The command adds to the user's permissions; for a new user, append: on '>PASSWORD'
+    #[arg(long, value_name = "PATTERN", value_hint = ValueHint::Other, conflicts_with_all = ["key", "ttl", "kill_after"])]
+    pub acl: Option<OsString>,
+    /// With --acl, grant only what these subcommands need, as in run,inspect [default: all]
+    #[arg(long = "for", value_name = "LIST", value_hint = ValueHint::Other, requires = "acl")]
+    pub subcommands: Option<String>,
+}
+
+const AFTER_DOCTOR: &str = "\
+Exit codes:
+  0    no problem was found
+  1    there are problems
+  64   usage
+  69   the store is unreachable
+  77   the login was refused, or the user may not see enough to judge
+  78   bad configuration, or the store does not reveal enough to judge
+
+Examples:
+  rlock doctor -k job:backup
+  rlock doctor --ttl 30s
+  rlock doctor --acl 'job:*' --for run,inspect";

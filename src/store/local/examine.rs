@@ -1,0 +1,62 @@
+//! What `doctor` says about a directory. Every operation checks its owner, mode and file system anyway.
+
+use std::path::Path;
+use std::time::Duration;
+
+use nix::sys::statvfs::statvfs;
+
+use super::Local;
+use crate::store::Reply;
+use crate::store::exam::{Checkup, Exam, Finding, trial};
+use crate::text::size;
+
+/// Room for a thousand keys of one 4 KiB block each.
+const LEAST_FREE: u64 = 4 << 20;
+
+impl Local {
+    pub(super) fn checkup(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        let mut checkup = trial(self, exam, step)?;
+        let disk = statvfs(&self.location.path).map_err(self.location.cannot("stat the file system"))?;
+        let free = u128::from(disk.blocks_available()) * u128::from(disk.fragment_size());
+        // A file system without a size limit reports no blocks at all.
+        let free = u64::try_from(free).ok().filter(|_| disk.blocks() > 0);
+        for node in &mut checkup.nodes {
+            node.facts.push(("reach", format!("this host, {}", self.location.whose()).into()));
+            node.facts.extend(free.map(|free| ("disk_left_bytes", free.into())));
+        }
+        checkup.findings = findings(&self.location.path, free);
+        Ok(checkup)
+    }
+}
+
+fn findings(path: &Path, free: Option<u64>) -> Vec<Finding> {
+    const MOVE: &str = "use a directory under /run or /var/lib";
+    let under = |tops: [&str; 2]| {
+        tops.iter().find(|top| path.starts_with(top)).map(|top| format!("the directory is under {top}"))
+    };
+    let full = free.filter(|free| *free < LEAST_FREE).map(|free| {
+        let why = "no lock can be taken on a full disk";
+        Finding::problem("disk", format!("the disk has {} left", size(free)), why, "free space")
+    });
+    let private = under(["/tmp", "/var/tmp"]).map(|what| {
+        let why = "a service with PrivateTmp sees another directory of that name, and does not meet these locks";
+        Finding::note("directory", what, why, MOVE)
+    });
+    let fleeting = under(["/run/user", "/dev/shm"]).map(|what| {
+        let why = "systemd may remove it when the user logs out, and a second command can then start";
+        Finding::note("directory", what, why, MOVE)
+    });
+    [full, private, fleeting].into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_and_a_temporary_directory_are_found() {
+        let found = |path, free| findings(Path::new(path), free).iter().map(|one| one.check).collect::<Vec<_>>();
+        assert!(found("/run/rlock", None).is_empty() && found("/tmpfs/x", Some(LEAST_FREE)).is_empty());
+        assert_eq!(found("/run/user/7/x", Some(LEAST_FREE - 1)), ["disk", "directory"]);
+    }
+}

@@ -1,0 +1,71 @@
+//! The smallest ACL rule for each subcommand.
+
+use std::collections::BTreeSet;
+
+use super::rights::{LOOK, SCRIPT, glob_rule};
+use super::url::Address;
+use crate::exit::{Code, Error};
+use crate::store::Options;
+use crate::text::{quoted, shown};
+
+const EVAL: &str = "eval evalsha";
+/// Reads a hash at the key, such as a Redisson lock, which can be removed only once it has been shown.
+const FOREIGN_HASH: &str = "object|encoding hgetall";
+
+/// The commands that each subcommand needs. A test compares the manual with this.
+const NEEDS: &[(&str, &[&str])] = &[
+    ("run", &[EVAL, SCRIPT, "blpop"]),
+    ("acquire", &[EVAL, SCRIPT, "blpop"]),
+    ("renew", &[EVAL, SCRIPT, LOOK]),
+    ("release", &[EVAL, SCRIPT, LOOK]),
+    ("force-release", &[EVAL, SCRIPT, LOOK, FOREIGN_HASH]),
+    ("inspect", &[LOOK]),
+    ("ttl", &[LOOK]),
+    ("list", &[LOOK, "scan"]),
+    // Not CONFIG GET, which also reveals the server's passwords.
+    ("doctor", &["info"]),
+];
+
+fn needed_by(is_wanted: impl Fn(&str) -> bool) -> BTreeSet<&'static str> {
+    let lists = NEEDS.iter().filter(|(name, _)| is_wanted(name)).flat_map(|(_, lists)| *lists);
+    lists.flat_map(|list| list.split_whitespace()).collect()
+}
+
+/// The ACL SETUSER command for `subcommands`, or for all if there are none. An unknown one is a usage error.
+pub(super) fn command(
+    address: &Address,
+    glob: &str,
+    subcommands: &[String],
+    options: &Options,
+) -> Result<String, Error> {
+    let known: Vec<_> = NEEDS.iter().map(|(name, _)| *name).collect();
+    if let Some(unknown) = subcommands.iter().find(|name| !known.contains(&name.as_str())) {
+        let (unknown, known) = (shown(unknown, 40), known.join(","));
+        return Err(
+            Code::Usage.error(format!("--for `{unknown}` is not a subcommand that uses a store; give any of {known}"))
+        );
+    }
+    let mut names = needed_by(|name| subcommands.is_empty() || subcommands.iter().any(|wanted| wanted == name));
+    names.extend((options.replicas > 0 && names.contains("eval")).then_some("wait"));
+    names.extend((address.db != 0).then_some("select"));
+    // A user without a password may really be a password: redis-cli reads redis://WORD@HOST so.
+    let user = address.user.as_deref().filter(|_| address.password.is_some() || options.password_file.is_some());
+    Ok(format!("ACL SETUSER {} {} {}", quoted(user.unwrap_or("USER")), glob_rule(glob), grants(names)))
+}
+
+/// The rules that allow these commands, quoted for a shell.
+pub(super) fn grants<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    let rule = |name: &str| if name.contains('|') { format!("'+{name}'") } else { format!("+{name}") };
+    names.into_iter().map(rule).collect::<Vec<_>>().join(" ")
+}
+
+/// The commands that subcommands other than `doctor` need, and that the script does not call.
+pub(super) fn outside_script() -> Vec<&'static str> {
+    let names = needed_by(|name| name != "doctor").into_iter();
+    names.filter(|name| !SCRIPT.split_whitespace().any(|called| called == *name)).collect()
+}
+
+/// Whether only subcommands other than `run` need the command.
+pub(super) fn only_looks(command: &str) -> bool {
+    needed_by(|_| true).contains(command) && !needed_by(|name| name == "run").contains(command)
+}

@@ -1,0 +1,127 @@
+//! Gathers what `doctor` needs to know about a server. `findings.rs` judges it.
+
+use std::time::Duration;
+
+use redis::{Cmd, ConnectionLike as _, RedisResult, Value, cmd};
+
+use super::errors::{self, Obstacle};
+use super::findings::{Survey, Usage};
+use super::rights::Purpose;
+use super::script::{items, text};
+use super::{Redis, acl, look, probe};
+use crate::clock::{self, Boot, ms};
+use crate::key::Key;
+use crate::store::exam::{Checkup, Exam, Offset};
+use crate::store::{Reply, StoreError};
+
+/// How many round trips are timed. Their median survives two slow ones.
+const SAMPLES: usize = 5;
+/// The settings that INFO does not show.
+const SETTINGS: [&str; 3] = ["appendfsync", "min-replicas-to-write", "no-appendfsync-on-rewrite"];
+
+impl Redis {
+    pub(super) fn checkup(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        let usage = Usage { exam, user: self.connector.address.user.clone(), replicas: self.replicas };
+        Ok(self.survey(&usage, step)?.checkup(&usage))
+    }
+
+    fn survey(&mut self, usage: &Usage<'_>, step: Duration) -> Reply<Survey> {
+        let key = usage.exam.key.as_ref().unwrap_or(&usage.exam.scratch);
+        let mut survey = Survey { name: self.connector.address.to_string(), ..Survey::default() };
+        // Every server and proxy answers this, so from here on a closed connection is a refusal.
+        let first = self.exchange(cmd("PTTL").arg(key.as_str()), step)?;
+        survey.obstacles.extend(first.err().and_then(|err| errors::obstacle(&err)).map(|obstacle| ("pttl", obstacle)));
+        self.read_info(&mut survey, step)?;
+        if survey.mode() == Some("sentinel") {
+            let advice = "write redis+sentinel://HOST/SERVICE";
+            return Err(StoreError::Config(format!("{} is a sentinel, which keeps no locks; {advice}", survey.name)));
+        }
+        self.measure(&mut survey, key, step)?;
+        self.try_commands(&mut survey, key, usage, step)?;
+        Ok(survey)
+    }
+
+    /// Sends one command. An error reply is an answer, unless it means that no command would be answered.
+    fn exchange(&mut self, command: &Cmd, step: Duration) -> Reply<RedisResult<Value>> {
+        self.request((Purpose::Examine, None), Boot::now() + step, |wire| {
+            match wire.req_command(command)?.extract_error() {
+                Err(err) if errors::stops_every_command(&err) => Err(err),
+                reply => Ok(reply),
+            }
+        })
+    }
+
+    /// Sends a command that the server may lack or deny. Any other error reply counts as an empty one.
+    fn attempt(&mut self, command: &Cmd, step: Duration) -> Reply<Result<Value, Obstacle>> {
+        let by = Boot::now() + step;
+        let reply = match self.exchange(command, step) {
+            // Some proxies refuse by hanging up. It was no accident if that recurs on a connection that works.
+            Err(StoreError::Indeterminate(_)) if !by.left().is_zero() => {
+                drop(self.exchange(&cmd("PING"), step)?);
+                match self.exchange(command, step) {
+                    Err(StoreError::Indeterminate(_)) if !by.left().is_zero() => return Ok(Err(Obstacle::Lacking)),
+                    again => again?,
+                }
+            }
+            reply => reply?,
+        };
+        Ok(reply.or_else(|err| errors::obstacle(&err).map_or(Ok(Value::Nil), Err)))
+    }
+
+    fn read_info(&mut self, survey: &mut Survey, step: Duration) -> Reply<()> {
+        match self.attempt(&cmd("INFO"), step)? {
+            Ok(reply) => survey.add_info(&text(&reply).unwrap_or_default()),
+            Err(obstacle) => survey.is_info_denied = obstacle == Obstacle::Denied,
+        }
+        for name in SETTINGS {
+            let Ok(reply) = self.attempt(cmd("CONFIG").arg("GET").arg(name), step)? else { break };
+            survey.info.extend(items(&reply).get(1).and_then(text).map(|value| (name.into(), value.into())));
+        }
+        Ok(())
+    }
+
+    /// Times a few requests, and compares the clocks during the fastest.
+    fn measure(&mut self, survey: &mut Survey, key: &Key, step: Duration) -> Reply<()> {
+        let has_time = self.attempt(&cmd("TIME"), step)?.is_ok();
+        let command = probe::sample(if has_time { "time" } else { "pttl" }, key);
+        let mut samples = Vec::new();
+        for _ in 0..SAMPLES {
+            let (start, wall_ms) = (Boot::now(), clock::wall_ms());
+            let there_ms = self.exchange(&command, step)?.ok().as_ref().and_then(look::now);
+            let took = Boot::now().since(start);
+            let ahead = there_ms.map(|there_ms| i128::from(there_ms) - i128::from(wall_ms + ms(took / 2)));
+            // Both clocks are rounded to a millisecond.
+            let offset = |ahead_ms| Offset { ahead_ms, error_ms: ms(took / 2) + 2 };
+            samples.push((took, ahead.and_then(|ahead| ahead.try_into().ok()).map(offset)));
+        }
+        samples.sort_by_key(|(took, _)| *took);
+        (survey.round_trip, survey.clock) = (samples[SAMPLES / 2].0, samples[0].1);
+        Ok(())
+    }
+
+    fn try_commands(&mut self, survey: &mut Survey, key: &Key, usage: &Usage<'_>, step: Duration) -> Reply<()> {
+        let mut names = acl::outside_script();
+        names.extend((usage.replicas > 0).then_some("wait"));
+        // MULTI comes last: it would swallow the others.
+        names.sort_by_key(|name| *name == "multi");
+        for name in names {
+            survey.obstacles.extend(self.attempt(&probe::sample(name, key), step)?.err().map(|found| (name, found)));
+        }
+        self.wire = None;
+        if survey.obstacles.get("eval") == Some(&Obstacle::Lacking) {
+            return Ok(());
+        }
+        let by = Boot::now() + step;
+        for (name, err) in self.request((Purpose::Examine, None), by, |wire| probe::script_commands(wire, key))? {
+            match errors::obstacle(&err) {
+                Some(obstacle) => drop(survey.obstacles.insert(name, obstacle)),
+                None if name == "set" => {
+                    let said = self.connector.context(Some(key), Purpose::Change).explain(&err, None);
+                    survey.write_error = Some(said.to_string());
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,74 @@
+//! The rules of `doctor --acl`: each suffices for its subcommand, and the manual has the same.
+
+use kit::{Server, rlock, until};
+
+use super::{as_app, at, doctor, paste};
+
+/// Runs each subcommand as a user who has only that subcommand's rule.
+pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
+    let app = as_app(url);
+    let limited = |line: &str| {
+        let rule = doctor(&app, &format!("--acl job:* --for {}", line.split(' ').next().unwrap())).code(0).stdout;
+        for server in servers {
+            paste(server, &rule.replace(" app ", " app reset on '>pw' "));
+        }
+        at(&app, line)
+    };
+    let works = |line: &str| {
+        let done = limited(line).done().code(0);
+        assert!(!done.stderr.contains("ACL"), "{done:?}");
+        done.stdout
+    };
+    let claim = works("acquire -k job:a --ttl 1m");
+    works(&format!("renew {claim}"));
+    for line in ["inspect job:a", "ttl --json job:a", "list"] {
+        assert!(works(line).contains("job:a"), "{line}");
+    }
+    limited("run -k job:a -w 0.4 true").done().code(75);
+    works(&format!("release {claim}"));
+    works("run -k job:a -k job:b -s true");
+    limited("run -k other true").done().says(77, &["ACL SETUSER app '~other' "]);
+    let holder = at(url, "run -k job:a sleep 60").start();
+    until("the key is held", || at(url, "ttl job:a").done().status.success());
+    works("force-release --yes job:a");
+    holder.done().code(79);
+
+    let rule = doctor(&app, "--acl job:*").code(0).stdout;
+    for server in servers {
+        paste(server, &rule);
+    }
+    let report = doctor(&app, "--json -k job:a").code(1).stdout;
+    assert!(!report.contains("ACL SETUSER"), "{report}");
+}
+
+#[test]
+fn each_rule_suffices_on_one_server() {
+    let servers = [Server::start()];
+    each_rule_suffices(&format!("{}/3", servers[0].url()), &servers);
+}
+
+#[test]
+fn another_programs_lock_can_be_awaited_and_removed() {
+    let server = Server::with(&["user app on >pw"]);
+    let app = as_app(&server.url());
+    paste(&server, "HSET job a b");
+    paste(&server, &doctor(&app, "--acl job --for run").stdout);
+    at(&app, "run -k job -w 0.3 true").done().code(75);
+    paste(&server, &doctor(&app, "--acl job --for force-release").stdout);
+    at(&app, "force-release --yes --now job").done().code(0);
+    at(&app, "run -k job -n true").done().is(0, "");
+}
+
+#[test]
+fn the_rule_needs_no_server_and_shows_no_password() {
+    let line = "ACL SETUSER USER '~job:*' +info\n";
+    rlock(["doctor", "--acl", "job:*", "--for", "doctor"]).done().is(0, line);
+    doctor("redis://hunter2@db1.invalid", "--acl job:* --for doctor").is(0, line);
+    let json = doctor("redis://db1.invalid", "--acl job:* --wait-replicas 1 --json").json();
+    assert!(json[0]["acl"].as_str().unwrap().contains(" +wait "));
+    doctor("local:/x", "--acl job:*").notes(78, "has no ACL");
+    doctor("redis://db1", "--acl job:* --for run,fly").notes(64, "`fly` is not a subcommand");
+    for glob in ["", "a b", "it's", "a\n", "~job:*"] {
+        rlock(["doctor", "--acl", glob]).done().notes(64, "--acl");
+    }
+}
