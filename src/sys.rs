@@ -151,6 +151,14 @@ pub fn set_file_lock(fd: RawFd, kind: i32) -> bool {
     unsafe { libc::fcntl(fd, libc::F_OFD_SETLK, &raw const lock) == 0 }
 }
 
+/// Renames an entry of `folder`; fails with `EEXIST` instead of replacing `to`. nix has this call only for glibc.
+pub fn rename_new(folder: &OwnedFd, from: &str, to: &str) -> nix::Result<()> {
+    let [Ok(from), Ok(to)] = [from, to].map(std::ffi::CString::new) else { return Err(Errno::EINVAL) };
+    let (fd, flags) = (folder.as_raw_fd(), libc::RENAME_NOREPLACE);
+    // SAFETY: the call only reads the two strings, which outlive it.
+    Errno::result(unsafe { libc::syscall(libc::SYS_renameat2, fd, from.as_ptr(), fd, to.as_ptr(), flags) }).map(drop)
+}
+
 /// Exits at once, without flushing buffers or running destructors: for a forked child.
 pub fn exit_now(code: i32) -> ! {
     // SAFETY: the call only ends the process.

@@ -116,8 +116,8 @@ pub struct Entry {
     pub until_ms: u64,
     /// The requested lease.
     pub ttl_ms: u64,
-    /// Describes the owner to people. Opaque to the rule, and preserved verbatim by every store: a later version adds
-    /// its fields here. A new field anywhere else needs a new layout number.
+    /// Describes the owner to people. Opaque to the rule, and preserved verbatim by every store. A field that older
+    /// versions must not ignore needs a new layout number.
     pub record: String,
 }
 

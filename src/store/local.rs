@@ -1,23 +1,30 @@
 //! The local store: the rule of `claim.rs`, applied to files in a directory on this host.
 //!
 //! Every operation locks the key's directory, reads the record, runs the rule, writes the record, unlocks, and wakes
-//! the claims that were served. Only each claim's FIFO stays open between operations (`local/fifo.rs`).
+//! the claims that were served. Only each claim's FIFO stays open between operations (`local/fifo.rs`). A long
+//! queue continues in a file of its own (`local/queue.rs`).
 //!
 //! The store's clock is `CLOCK_BOOTTIME`, aligned with the wall clock when the key's record was created. Setting the
 //! wall clock therefore affects no lease, and tokens keep growing even if a record is lost.
 
+mod backlog;
 mod examine;
+mod extras;
 mod fifo;
 mod folder;
 mod host;
 mod journal;
 mod location;
+mod newer;
 mod path;
+mod queue;
 mod reading;
 mod record;
 mod resume;
 mod root;
 mod saved;
+mod sharing;
+mod tracked;
 
 use std::collections::{HashMap, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -29,8 +36,11 @@ use self::fifo::{Fifos, Liveness, OwnFifo, is_ready};
 use self::folder::{Access, Folder, name_of};
 use self::host::Host;
 pub(crate) use self::location::Location;
+use self::newer::Newer;
 use self::path::FileId;
+use self::reading::Decoded;
 use self::saved::Saved;
+use self::tracked::Tracked;
 use super::exam::{Checkup, Exam};
 use super::{Can, Find, Foreign, Limits, Line, Listed, Look, Options, Reply, Site, Store, glob};
 use crate::claim::{Answer, ClaimId, Dropped, Entry, Event, Op, Renewal, Said, State, What};
@@ -38,14 +48,10 @@ use crate::clock::{self, Boot};
 use crate::key::Key;
 use crate::log::{History, LogEntry, Retention};
 use crate::net::cancel::Cancel;
-use crate::timing;
+use crate::{text, timing};
 
 /// How soon a claim notices that its directory was deleted, or a condemnation that its FIFO could not report.
 const RECHECK: Duration = Duration::from_secs(1);
-/// After the directory was deleted, how long a waiter leaves the holder to restore its claim.
-const HEAD_START: Duration = RECHECK.saturating_mul(2);
-/// How many holders the first waiter watches. It notices the death of any other at its next refresh.
-const MOST_WATCHED: usize = 32;
 /// Each position in the queue adds this to the refresh interval, so that a long queue does not hog the directory lock.
 const REFRESH_PER_PLACE: Duration = Duration::from_millis(20);
 /// Shorter than the heartbeat, with time to spare for the operation.
@@ -53,7 +59,7 @@ const LONGEST_REFRESH: Duration = Duration::from_secs(6);
 /// One drop in this many, chosen by its random claim id, also cleans up the store.
 const SWEEP_EVERY: u128 = 256;
 
-/// One user's local store.
+/// One user's or one group's local store.
 pub(crate) struct Local {
     location: Location,
     retention: Retention,
@@ -66,48 +72,6 @@ pub(crate) struct Local {
     pending: VecDeque<ClaimId>,
     /// When each directory's record was first found broken.
     broken: HashMap<FileId, Boot>,
-}
-
-/// The state of a claim between two of its operations.
-#[derive(Default)]
-struct Tracked {
-    /// Set once the claim is enrolled.
-    fifo: Option<OwnFifo>,
-    /// An adopter's end of the FIFO. It keeps the claim alive and is never read: wake-ups are for the owner.
-    joined: Option<OwnedFd>,
-    /// The last ask left the claim in the queue.
-    is_waiting: bool,
-    /// The claims ahead whose death makes room for this one.
-    watched: Vec<ClaimId>,
-    /// The key's directory as of the last operation.
-    directory: Option<FileId>,
-    /// When this waiter first found that its directory had been replaced.
-    replaced_at: Option<Boot>,
-    /// While the claim holds exclusively: enough to rebuild a broken record.
-    backup: Option<Saved>,
-}
-
-impl Tracked {
-    /// Whether an ask that finds an empty record must hold back. If the claim was queued, the directory was deleted,
-    /// and the holder needs up to [`RECHECK`] to notice and restore its own claim.
-    fn yields_to_holder(&mut self) -> bool {
-        self.is_waiting && Boot::now() < *self.replaced_at.get_or_insert_with(Boot::now) + HEAD_START
-    }
-
-    /// Chooses the claims to watch after an ask, and updates the answer: dead claims may have been expired since.
-    fn note_answer(&mut self, id: ClaimId, answer: &mut Answer, state: &State) {
-        self.watched.clear();
-        self.is_waiting = matches!(answer, Answer::Waiting { .. });
-        let Answer::Waiting { position, lapse_ms, .. } = answer else { return };
-        if let Some(at) = state.queue.iter().position(|waiter| waiter.id == id) {
-            let ahead = if at == 0 { &state.holders[..] } else { &state.queue[at - 1..at] };
-            self.watched.extend(ahead.iter().filter(|entry| entry.process).map(|entry| entry.id).take(MOST_WATCHED));
-            *position = at + 1;
-        } else {
-            // The claim has been served: make it ask again at once.
-            (*position, *lapse_ms) = (1, Some(0));
-        }
-    }
 }
 
 impl Local {
@@ -132,16 +96,31 @@ impl Local {
         let is_rebuilt = record.is_broken();
         let mut saved = match &claim.backup {
             Some(backup) if is_rebuilt && backup.key == key.as_str() => backup.clone(),
-            _ => self.decode(&folder, &record, Some(key), &fifos)?,
+            _ => match self.decode(&folder, &record, Some(key), &fifos)? {
+                Decoded::Known(saved) => saved,
+                Decoded::Foreign(newer) => {
+                    drop(record);
+                    let said = newer.answer(op);
+                    self.log(&folder, key, journal::entries(op, &said, note, &[], 0));
+                    fifos.remove((claim.fifo.is_some() && is_last(op, &said)).then_some(id));
+                    claim.forget_place();
+                    return Ok(said);
+                }
+            },
         };
         if matches!(op, Op::Ask(_)) && saved.state == State::default() && claim.yields_to_holder() {
             return Err(self.location.unavailable(format!("the directory of `{key}` was removed while in use")));
         }
         claim.replaced_at = None;
+        if queue::is_long(&saved) {
+            // A run must fit in 16 descriptors.
+            record.close_one();
+        }
 
-        let (mut said, events, mut ended) = saved.obey(op, &fifos, saved.now_us(&host));
-        let is_refused = matches!(said, Said::Ask(Answer::Busy { .. } | Answer::Gone));
-        if is_refused || matches!(op, Op::Drop { .. } | Op::Finish { .. }) {
+        let now_us = saved.now_us(&host);
+        let applied = queue::apply(&folder, &mut saved, op, &mut claim.ticket, |saved| saved.obey(op, &fifos, now_us));
+        let ((mut said, events, mut ended), standing) = applied.map_err(self.location.cannot("update the queue"))?;
+        if is_last(op, &said) {
             ended.push(id);
             // The owner's operations are sequential, so none can arrive after this one.
             if claim.fifo.is_some() {
@@ -152,14 +131,8 @@ impl Local {
         if matches!((op, &said), (Op::Ask(ask), Said::Ask(Answer::Granted { .. })) if !ask.process) {
             ended.push(id);
         }
-        let text = saved.encode()?;
-        if text != record.text {
-            record.write(&folder.fd, &text).map_err(self.location.cannot("write a record"))?;
-        }
-        // The log takes over the record's descriptors. A failure to write it undoes nothing.
-        drop(record);
-        let entries = journal::entries(op, &said, note, &events, saved.now_us(&host) / 1000);
-        let _ = journal::append(&folder.root, key, entries, self.retention);
+        self.write(&folder, record, &saved, standing.is_some())?;
+        self.log(&folder, key, journal::entries(op, &said, note, &events, saved.now_us(&host) / 1000));
 
         // Unlock first: a woken claim needs the directory at once.
         drop(folder);
@@ -171,12 +144,17 @@ impl Local {
         fifos.remove(ended);
         claim.backup = claim.fifo.as_ref().and_then(|_| saved.backup_for(id));
         match &mut said {
-            Said::Ask(answer) => claim.note_answer(id, answer, &saved.state),
+            Said::Ask(answer) => claim.note_answer(answer, standing, &saved.state.holders),
             Said::Renew(Renewal::Renewed { restored, .. }) => *restored |= is_rebuilt,
             _ => {}
         }
         to_wall_clock(entries_of(&mut said), saved.now_us(&host) / 1000, clock::wall_ms());
         Ok(said)
+    }
+
+    /// Close the record first: the log needs its descriptors. A failure to write the log undoes nothing.
+    fn log(&self, folder: &Folder, key: &Key, entries: Vec<LogEntry>) {
+        let _ = journal::append(&folder.root, key, entries, self.retention);
     }
 
     fn lock_or_create(&self, key: &Key, by: Boot, host: &Host) -> Reply<Folder> {
@@ -185,7 +163,7 @@ impl Local {
             if let Some(folder) = Folder::lock(&self.location, &name, Access::Change, by, &self.cancel)? {
                 return Ok(folder);
             }
-            Folder::create(&self.location, &name, &Saved::new(host, key.as_str(), 0).encode()?)?;
+            Folder::create(&self.location, &name, &Saved::new(host, key.as_str(), 0).encode())?;
             if by.left().is_zero() {
                 return Err(self.location.unavailable("the directory keeps being removed; find out what removes it"));
             }
@@ -238,7 +216,15 @@ impl Local {
         let host = self.host()?;
         let Some(folder) = Folder::lock(&self.location, name, Access::Look, by, &self.cancel)? else { return Ok(None) };
         let (record, fifos) = self.read(&folder, Access::Look)?;
-        let saved = self.decode(&folder, &record, key, &fifos)?;
+        let mut saved = match self.decode(&folder, &record, key, &fifos)? {
+            Decoded::Known(saved) => saved,
+            Decoded::Foreign(Newer { key, number, foreign }) => {
+                let look = Look { number, foreign: Some(foreign), now_ms: clock::wall_ms(), ..Look::default() };
+                return Ok(Some((key.or_else(|| text::decode(name)).unwrap_or_else(|| name.to_owned()), look)));
+            }
+        };
+        drop(record);
+        queue::load_all(&folder, &mut saved).map_err(self.location.cannot("read the queue"))?;
         let (store_ms, now_ms) = (saved.now_us(&host) / 1000, clock::wall_ms());
         drop(folder);
         let State { number, mut holders, mut queue, traces } = saved.state;
@@ -259,11 +245,17 @@ impl Local {
             let locked = Folder::lock(&self.location, &name, Access::Change, Boot::now(), &self.cancel);
             let Ok(Some(folder)) = locked else { continue };
             let Ok((record, fifos)) = self.read(&folder, Access::Look) else { continue };
-            let Ok(mut saved) = self.decode(&folder, &record, None, &fifos) else { continue };
+            let Ok(Decoded::Known(mut saved)) = self.decode(&folder, &record, None, &fifos) else { continue };
             let now_us = saved.now_us(&host);
-            saved.expire_dead(&fifos, None, now_us);
-            saved.state.at(now_us).serve();
-            if saved.is_idle(now_us) {
+            let is_idle = |saved: &mut Saved| {
+                saved.expire_dead(&fifos, None, now_us);
+                saved.state.at(now_us).serve();
+                saved.is_idle(now_us)
+            };
+            // The queue file of a busy key is not worth reading.
+            if is_idle(&mut saved) && queue::load_all(&folder, &mut saved).is_ok() && is_idle(&mut saved) {
+                // Frees the descriptors that the removal needs.
+                drop(record);
                 folder.remove();
             }
         }
@@ -298,6 +290,7 @@ impl Store for Local {
         let root = self.location.open(true).ok()??;
         let claim = self.claims.entry(id).or_default();
         claim.fifo = OwnFifo::create(&root, id).ok().or(claim.fifo.take());
+        claim.ticket.is_owner = claim.fifo.is_some();
         claim.fifo.as_ref().map(|fifo| fifo.0.as_fd())
     }
 
@@ -365,8 +358,17 @@ impl Store for Local {
         self.checkup(exam, step)
     }
 
-    fn remove_foreign(&mut self, _key: &Key, _shown: &Foreign, _by: Boot) -> Reply<bool> {
-        Ok(false)
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+        let host = self.host()?;
+        let locked = Folder::lock(&self.location, &name_of(key), Access::Change, by, &self.cancel)?;
+        let Some(folder) = locked else { return Ok(false) };
+        let (record, fifos) = self.read(&folder, Access::Change)?;
+        match self.decode(&folder, &record, Some(key), &fifos)? {
+            Decoded::Foreign(Newer { number, foreign, .. }) if foreign.seen == shown.seen => {
+                self.write(&folder, record, &Saved::new(&host, key.as_str(), number), false).map(|()| true)
+            }
+            _ => Ok(false),
+        }
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
@@ -387,6 +389,11 @@ impl Store for Local {
         let refresh = (timing::REFRESH + REFRESH_PER_PLACE.saturating_mul(behind)).min(LONGEST_REFRESH);
         lapse.filter(|_| behind == 0).map_or(refresh, |lapse| lapse.min(refresh))
     }
+}
+
+/// Whether an operation with this answer ends its claim.
+fn is_last(op: &Op, said: &Said) -> bool {
+    matches!(said, Said::Ask(Answer::Busy { .. } | Answer::Gone)) || matches!(op, Op::Drop { .. } | Op::Finish { .. })
 }
 
 fn entries_of(said: &mut Said) -> &mut [Entry] {

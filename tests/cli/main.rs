@@ -110,6 +110,8 @@ mod local {
     mod exit_codes;
     /// `rlock fence`, which uses no store.
     mod fence;
+    /// A directory that a group shares.
+    mod group;
     mod hosts;
     mod kills;
     mod kinds;

@@ -38,30 +38,46 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
     }
 }
 
-/// On Redis the key is busy until it expires. A local record outlives its claims, so a wait would never end: 78.
-#[test]
-fn a_higher_layout_keeps_every_kind_out_and_is_left_untouched() {
-    let stage = Stage::new();
+/// Gives `job` to a later layout for `ms`, or without end. Returns a function that reads what is stored.
+fn hold_in_a_higher_layout(stage: &Stage, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
     stage.run("job", &["true"]).done().is(0, "");
     let url = stage.url();
-    let (code, is_untouched): (_, Box<dyn Fn() -> bool>) = if let Some(root) = url.strip_prefix("local:") {
-        let copies = ["a", "b"].map(|name| Path::new(root).join("keys/job").join(name));
-        let newer = fs::read_to_string(&copies[0]).unwrap().replacen("rlock1", "rlock2", 1);
-        for copy in &copies {
-            fs::write(copy, &newer).unwrap();
+    if let Some(root) = url.strip_prefix("local:") {
+        let folder = Path::new(root).join("keys/job");
+        kit::record::write_later(&folder, ms);
+        return Box::new(move || ["a", "b"].map(|name| fs::read(folder.join(name)).unwrap()).concat());
+    }
+    let client = redis::Client::open(url).unwrap();
+    let mut set = redis::Cmd::set("job", r#"{"rlock":2,"holders":"aside"}"#);
+    set.arg(ms.map(|ms| ("PX", ms))).exec(&mut client.clone()).unwrap();
+    Box::new(move || redis::Cmd::get("job").query(&mut client.clone()).unwrap())
+}
+
+#[test]
+fn a_higher_layout_keeps_every_kind_out_until_it_is_removed_by_force() {
+    for (ms, end) in [(Some(600_000), " left"), (None, "without end")] {
+        let stage = Stage::new();
+        let stored = hold_in_a_higher_layout(&stage, ms);
+        let before = stored();
+        for option in ["-nx", "-ns", "-nka", "-qw0.1"] {
+            stage.run("job", &[option, "touch", "ran"]).done().says(75, &["newer rlock", end]);
         }
-        (78, Box::new(move || copies.iter().all(|copy| fs::read_to_string(copy).unwrap() == newer)))
-    } else {
-        let (client, newer) = (redis::Client::open(url).unwrap(), r#"{"rlock":2,"holders":"aside"}"#);
-        redis::Cmd::set_ex("job", newer, 600).exec(&mut client.clone()).unwrap();
-        (75, Box::new(move || redis::Cmd::get("job").query::<String>(&mut client.clone()).unwrap() == newer))
-    };
-    for option in ["-x", "-s", "--permits=9", "-ka"] {
-        stage.run("job", &["-n", option, "touch", "ran"]).done().says(code, &["newer rlock"]);
+        stage.run("job", &["-n", "--permits=9", "touch", "ran"]).done().says(75, &["newer rlock"]);
+        for args in [&["inspect", "job"][..], &["list"]] {
+            assert!(stage.rlock(args).done().code(0).stdout.contains("newer rlock"), "{args:?}");
+        }
+        stage.rlock(["force-release", "--yes", "job"]).done().says(1, &["newer rlock", "--now"]);
+        assert!(stored() == before && !stage.is_held("a") && !stage.path("ran").exists());
+        stage.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["newer rlock", "removed"]);
+        stage.run("job", &["-n", "true"]).done().is(0, "");
     }
-    for args in [&["inspect", "job"][..], &["force-release", "--yes", "job"]] {
-        let done = stage.rlock(args).done();
-        assert!(done.stdout.contains("newer rlock") || done.stderr.contains("newer rlock"), "{done:?}");
-    }
-    assert!(is_untouched() && !stage.is_held("a") && !stage.path("ran").exists());
+}
+
+#[test]
+fn a_higher_layout_is_waited_for() {
+    let stage = Stage::new();
+    let earliest = rlock::clock::wall_ms() + 1_000;
+    drop(hold_in_a_higher_layout(&stage, Some(1_000)));
+    let started = stage.run("job", &["-q", "date", "+%s%3N"]).done().code(0).stdout;
+    assert!(started.trim().parse::<u64>().unwrap() >= earliest);
 }

@@ -75,7 +75,7 @@ proptest! {
     }
 }
 
-/// A fresh local store whose one key has a holder and a waiter.
+/// A fresh local store whose one key has a holder, and waiters both in the record and in the queue file.
 fn local() -> (tempfile::TempDir, PathBuf, String) {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().join("locks");
@@ -83,7 +83,9 @@ fn local() -> (tempfile::TempDir, PathBuf, String) {
     let url = format!("local:{}", root.display());
     let (mut store, _) = open(&url);
     store.ask(&key("k"), &ask(1, false), ample()).unwrap();
-    store.ask(&key("k"), &ask(2, true), ample()).unwrap();
+    for claim in [2, 4, 5, 6, 7, 8] {
+        store.ask(&key("k"), &ask(claim, true), ample()).unwrap();
+    }
     store.condemn(&key("k"), id(3), TTL, ample()).unwrap();
     (dir, root.join("keys/k"), url)
 }
@@ -126,14 +128,14 @@ proptest! {
 
     #[test]
     fn any_corrupt_record_is_handled(
-        which in 0..3_usize,
+        which in 0..4_usize,
         noise in prop::option::weighted(0.2, vec(any::<u8>(), 0..200)),
         at: prop::sample::Index,
         bit in 0..8_u8,
         cut: bool,
     ) {
         let (_dir, folder, url) = local();
-        for name in [&["a"][..], &["b"], &["a", "b"]][which] {
+        for name in [&["a"][..], &["b"], &["a", "b"], &["queue"]][which] {
             let path = folder.join(name);
             let mut bytes = fs::read(&path).unwrap();
             // The text is followed by zero padding that is never read.

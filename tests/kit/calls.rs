@@ -16,6 +16,10 @@ macro_rules! answer {
     };
 }
 
+fn obey(store: &mut (impl Store + ?Sized), key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+    crate::group::in_turn(&store.name(), || store.obey(key, op, by))
+}
+
 pub trait Calls {
     fn ask(&mut self, key: &Key, ask: &Ask, by: Boot) -> Reply<Answer>;
     fn renew(&mut self, key: &Key, renew: &Renew, by: Boot) -> Reply<Renewal>;
@@ -30,23 +34,23 @@ pub trait Calls {
 
 impl<S: Store + ?Sized> Calls for S {
     fn ask(&mut self, key: &Key, ask: &Ask, by: Boot) -> Reply<Answer> {
-        answer!(self.obey(key, &Op::Ask(ask.clone()), by), Ask)
+        answer!(obey(self, key, &Op::Ask(ask.clone()), by), Ask)
     }
 
     fn renew(&mut self, key: &Key, renew: &Renew, by: Boot) -> Reply<Renewal> {
-        answer!(self.obey(key, &Op::Renew(renew.clone()), by), Renew)
+        answer!(obey(self, key, &Op::Renew(renew.clone()), by), Renew)
     }
 
     fn drop_claim(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: Boot) -> Reply<Dropped> {
-        answer!(self.obey(key, &Op::Drop { id, ttl_ms: ms(ttl) }, by), Drop)
+        answer!(obey(self, key, &Op::Drop { id, ttl_ms: ms(ttl) }, by), Drop)
     }
 
     fn finish(&mut self, key: &Key, id: ClaimId, left: Duration, ttl: Duration, by: Boot) -> Reply<Renewal> {
-        answer!(self.obey(key, &Op::Finish { id, left_ms: ms(left), ttl_ms: ms(ttl) }, by), Renew)
+        answer!(obey(self, key, &Op::Finish { id, left_ms: ms(left), ttl_ms: ms(ttl) }, by), Renew)
     }
 
     fn condemn(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: Boot) -> Reply<Condemnation> {
-        answer!(self.obey(key, &Op::Condemn { id, ttl_ms: ms(ttl) }, by), Condemn)
+        answer!(obey(self, key, &Op::Condemn { id, ttl_ms: ms(ttl) }, by), Condemn)
     }
 
     fn hears(&mut self, key: &Key, id: ClaimId, until: Boot) -> Reply<bool> {

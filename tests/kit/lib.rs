@@ -6,6 +6,7 @@
 mod calls;
 mod cluster;
 mod etcd;
+pub mod group;
 mod machine;
 mod ops;
 mod process;

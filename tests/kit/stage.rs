@@ -59,7 +59,9 @@ impl Place for Directory {
     const DETECTS_DEATH: bool = true;
 
     fn start() -> Self {
-        Self(tempfile::tempdir().unwrap())
+        let directory = Self(tempfile::tempdir().unwrap());
+        crate::group::deploy(&directory.path());
+        directory
     }
 
     fn url(&self) -> String {
@@ -153,7 +155,7 @@ impl<P: Place> Stage<P> {
     /// Creates a FIFO unless it exists.
     pub fn fifo(&self, name: &str) {
         if !self.path(name).exists() {
-            mkfifo(&self.path(name), Mode::S_IRWXU).unwrap();
+            mkfifo(&self.path(name), Mode::S_IRWXU | Mode::S_IRWXG).unwrap();
         }
     }
 
@@ -272,7 +274,7 @@ impl Starter {
     fn rlock<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Cmd {
         let mut command = rlock(args);
         command.0.env("RLOCK_URL", &self.url).current_dir(&self.dir);
-        command
+        crate::group::assign(command, &self.url)
     }
 
     pub fn run(&self, key: &str, args: &[&str]) -> Cmd {

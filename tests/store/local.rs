@@ -6,6 +6,8 @@ mod clocks;
 mod directory;
 mod history;
 mod liveness;
+mod queue;
+mod versions;
 
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -26,6 +28,13 @@ struct Place {
 
 impl Place {
     fn new() -> Self {
+        let place = Self::missing();
+        kit::group::deploy(&place.root());
+        place
+    }
+
+    /// The store's directory does not exist yet, in any deployment.
+    fn missing() -> Self {
         Self { dir: tempfile::tempdir().expect("a directory") }
     }
 

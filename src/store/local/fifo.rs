@@ -10,10 +10,12 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::stat::{FchmodatFlags, SFlag, fchmodat, fstat};
-use nix::unistd::{UnlinkatFlags, mkfifoat, read, unlinkat, write};
+use nix::sys::stat::fstat;
+use nix::unistd::{UnlinkatFlags, read, unlinkat, write};
 
-use super::path::{CLAIMS, FILE_MODE, TRAVERSE, create_dir, is_stale, names_in, open_dir, open_file};
+use super::path::{CLAIMS, is_stale, names_in};
+use super::root::Root;
+use super::sharing::Sharing;
 use crate::claim::ClaimId;
 
 /// The state of a claim's processes according to the kernel.
@@ -29,12 +31,10 @@ pub(super) enum Liveness {
 pub(super) struct OwnFifo(pub(super) OwnedFd);
 
 impl OwnFifo {
-    pub(super) fn create(root: &OwnedFd, id: ClaimId) -> nix::Result<Self> {
-        create_dir(root, CLAIMS)?;
-        let (folder, name) = (open_dir(root, CLAIMS, TRAVERSE)?, id.to_string());
-        mkfifoat(&folder, name.as_str(), FILE_MODE)?;
-        fchmodat(&folder, name.as_str(), FILE_MODE, FchmodatFlags::FollowSymlink)?;
-        open_file(&folder, &name, OFlag::O_RDWR, SFlag::S_IFIFO).map(Self)
+    pub(super) fn create(root: &Root, id: ClaimId) -> nix::Result<Self> {
+        let (folder, name) = (root.create_dir(CLAIMS)?, id.to_string());
+        root.sharing.create_fifo(&folder, &name)?;
+        root.sharing.open_fifo(&folder, &name, OFlag::O_RDWR).map(Self)
     }
 
     pub(super) fn is_unlinked(&self) -> bool {
@@ -54,15 +54,18 @@ pub(super) fn is_ready(fd: BorrowedFd<'_>) -> bool {
 
 /// The directory of all FIFOs, if it could be opened.
 #[derive(Default)]
-pub(super) struct Fifos(Option<OwnedFd>);
+pub(super) struct Fifos {
+    folder: Option<OwnedFd>,
+    sharing: Sharing,
+}
 
 impl Fifos {
-    pub(super) fn open(root: &OwnedFd) -> Self {
-        Self(open_dir(root, CLAIMS, TRAVERSE).ok())
+    pub(super) fn open(root: &Root) -> Self {
+        Self { folder: root.dir(CLAIMS).ok(), sharing: root.sharing }
     }
 
     pub(super) fn liveness(&self, id: ClaimId) -> Liveness {
-        match self.0.as_ref().map(|folder| open_file(folder, &id.to_string(), OFlag::O_WRONLY, SFlag::S_IFIFO)) {
+        match self.folder.as_ref().map(|folder| self.sharing.open_fifo(folder, &id.to_string(), OFlag::O_WRONLY)) {
             Some(Ok(fd)) => Liveness::Alive(fd),
             Some(Err(Errno::ENXIO)) => Liveness::Dead,
             _ => Liveness::Unknown,
@@ -75,8 +78,8 @@ impl Fifos {
 
     /// Becomes one of the processes that keep a claim alive, unless it is dead already.
     pub(super) fn join(&self, id: ClaimId) -> Option<OwnedFd> {
-        let folder = self.0.as_ref().filter(|_| !self.is_dead(id))?;
-        open_file(folder, &id.to_string(), OFlag::O_RDWR, SFlag::S_IFIFO).ok()
+        let folder = self.folder.as_ref().filter(|_| !self.is_dead(id))?;
+        self.sharing.open_fifo(folder, &id.to_string(), OFlag::O_RDWR).ok()
     }
 
     /// Wakes the owner of a claim.
@@ -89,7 +92,7 @@ impl Fifos {
 
     /// Removes the FIFOs of claims that have ended.
     pub(super) fn remove(&self, ids: impl IntoIterator<Item = ClaimId>) {
-        let Some(folder) = &self.0 else { return };
+        let Some(folder) = &self.folder else { return };
         for id in ids {
             // A claim without a process has no FIFO.
             let _ = unlinkat(folder, id.to_string().as_str(), UnlinkatFlags::NoRemoveDir);
@@ -98,7 +101,7 @@ impl Fifos {
 
     /// Removes the FIFOs of processes that were killed before their first ask or after their lease had expired.
     pub(super) fn sweep(&self) {
-        let Some(folder) = &self.0 else { return };
+        let Some(folder) = &self.folder else { return };
         let stale = names_in(folder, ".").unwrap_or_default().into_iter().filter(|name| is_stale(folder, name));
         self.remove(stale.filter_map(|name| ClaimId::parse(&name)).filter(|id| self.is_dead(*id)));
     }

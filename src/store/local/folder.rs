@@ -4,21 +4,24 @@
 //! a record is therefore always damaged, never merely unused.
 
 use std::fmt::Write as _;
+use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 use std::{io, thread};
 
 use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg, renameat};
+use nix::fcntl::{Flock, FlockArg, OFlag, renameat};
 use nix::poll::PollFlags;
 use nix::sys::stat::fstat;
-use nix::unistd::{UnlinkatFlags, gettid, unlinkat};
+use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use super::location::Location;
-use super::path::{FileId, KEYS, READ_DIR, TRAVERSE, create_dir, file_id, is_stale, names_in, open_dir};
-use super::record::{Record, fnv1a};
+use super::path::{FileId, KEYS, READ_DIR, file_id, is_stale, names_in};
+use super::record::{Record, SELF_CONTAINED, fnv1a};
 use super::resume;
+use super::root::Root;
+use super::sharing::temporary_name;
 use crate::clock::Boot;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
@@ -47,7 +50,7 @@ type Locked = Flock<OwnedFd>;
 
 /// A locked directory.
 pub(super) struct Folder {
-    pub(super) root: OwnedFd,
+    pub(super) root: Root,
     pub(super) name: String,
     pub(super) fd: Locked,
     pub(super) identity: FileId,
@@ -59,7 +62,7 @@ impl Folder {
         wait(&[], cancel, Boot::now())?;
         loop {
             let Some(root) = at.open(false)? else { return Ok(None) };
-            let opened = open_dir(&root, KEYS, TRAVERSE).and_then(|keys| Ok((open_dir(&keys, name, READ_DIR)?, keys)));
+            let opened = root.dir(KEYS).and_then(|keys| Ok((root.sharing.open_dir(&keys, name, READ_DIR)?, keys)));
             let (fd, parent) = match opened {
                 Err(Errno::ENOENT) => return Ok(None),
                 opened => opened.map_err(at.cannot("open a key's directory"))?,
@@ -77,13 +80,15 @@ impl Folder {
     /// Creates the directory `name` with its first record. Losing a race with a creation or a removal is not an error.
     pub(super) fn create(at: &Location, name: &str, first: &[u8]) -> Reply<()> {
         let Some(root) = at.open(true)? else { return Ok(()) };
-        let created = create_dir(&root, KEYS).and_then(|()| open_dir(&root, KEYS, TRAVERSE)).and_then(|keys| {
+        let sharing = root.sharing;
+        let created = root.create_dir(KEYS).and_then(|keys| {
             // A run must fit in 16 descriptors.
             drop(root);
-            let draft = format!(".{}.{}", gettid(), Boot::now().since_boot().as_nanos());
-            create_dir(&keys, draft.as_str())?;
-            let fd = open_dir(&keys, &draft, READ_DIR)?;
-            let named = Record::default().write(&fd, first).and_then(|()| renameat(&keys, draft.as_str(), &keys, name));
+            let draft = temporary_name();
+            sharing.create_dir(&keys, &draft)?;
+            let fd = sharing.open_dir(&keys, &draft, READ_DIR)?;
+            let written = Record::new(sharing).write(&fd, SELF_CONTAINED, first, 0);
+            let named = written.and_then(|()| renameat(&keys, draft.as_str(), &keys, name));
             named.inspect_err(|_| remove(&keys, &draft, &fd))
         });
         match created {
@@ -92,26 +97,35 @@ impl Folder {
         }
     }
 
-    /// Removes the directory and its record. Processes that are waiting for the lock notice and start over.
+    /// Opens a regular file in the directory. With `O_CREAT`, a new one gets the mode that the store's users need.
+    pub(super) fn open(&self, name: &str, access: OFlag) -> nix::Result<File> {
+        self.root.sharing.open_file(&self.fd, name, access)
+    }
+
+    /// Removes the directory and all its files. Processes that are waiting for the lock notice and start over.
     pub(super) fn remove(self) {
-        if let Ok(keys) = open_dir(&self.root, KEYS, TRAVERSE) {
-            remove(&keys, &self.name, &self.fd);
+        // Rename first, so that a kill cannot leave the key without a record.
+        let trash = temporary_name();
+        if let Ok(keys) = self.root.dir(KEYS)
+            && renameat(&keys, self.name.as_str(), &keys, trash.as_str()).is_ok()
+        {
+            remove(&keys, &trash, &self.fd);
         }
     }
 
-    /// Removes the temporary directories of processes that were killed before the rename.
-    pub(super) fn sweep(root: &OwnedFd) {
-        let Ok(keys) = open_dir(root, KEYS, TRAVERSE) else { return };
+    /// Removes the temporary directories of processes that were killed.
+    pub(super) fn sweep(root: &Root) {
+        let Ok(keys) = root.dir(KEYS) else { return };
         let names = names_in(&keys, ".").unwrap_or_default();
         for name in names.iter().filter(|name| name.starts_with('.') && is_stale(&keys, name)) {
-            let Ok(fd) = open_dir(&keys, name, READ_DIR) else { continue };
+            let Ok(fd) = root.sharing.open_dir(&keys, name, READ_DIR) else { continue };
             remove(&keys, name, &fd);
         }
     }
 
     /// The directory names of all keys.
     pub(super) fn names(at: &Location) -> Reply<Vec<String>> {
-        match at.open(false)?.map(|root| names_in(&root, KEYS)) {
+        match at.open(false)?.map(|root| names_in(&root.dir(KEYS)?, ".")) {
             None | Some(Err(Errno::ENOENT)) => Ok(Vec::new()),
             Some(Err(errno)) => Err(at.failed("list the keys", errno)),
             Some(Ok(names)) => Ok(names.into_iter().filter(|name| !name.starts_with('.')).collect()),
@@ -120,14 +134,16 @@ impl Folder {
 
     /// The identity of the key's current directory.
     pub(super) fn identity_of(at: &Location, key: &Key) -> Option<FileId> {
-        let keys = open_dir(&at.open(false).ok()??, KEYS, TRAVERSE).ok()?;
+        let keys = at.open(false).ok()??.dir(KEYS).ok()?;
         file_id(&keys, &name_of(key))
     }
 }
 
 fn remove(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
-    Record::remove(fd);
-    // A directory that contains anything else stays.
+    // Best effort: the name is a temporary one, so what stays is in nobody's way.
+    for file in names_in(fd, ".").unwrap_or_default() {
+        let _ = unlinkat(fd, file.as_str(), UnlinkatFlags::NoRemoveDir);
+    }
     let _ = unlinkat(parent, name, UnlinkatFlags::RemoveDir);
 }
 

@@ -11,13 +11,13 @@ use std::os::unix::fs::FileExt as _;
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, renameat};
-use nix::sys::stat::{SFlag, fchmod};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use serde::{Deserialize, Serialize};
 
 use super::folder::name_of;
 use super::location::Location;
-use super::path::{FILE_MODE, TRAVERSE, create_dir, lstat, names_in, open_dir, open_file};
+use super::path::{lstat, names_in};
+use super::root::Root;
 use crate::claim::{Answer, ClaimId, Event, Limit, Op, Said, What};
 use crate::clock::{self, ms, wall_ms};
 use crate::key::Key;
@@ -78,7 +78,6 @@ impl Snapshot {
 
     fn write(&self, mut file: &File) -> io::Result<()> {
         let json = serde_json::to_string(self)?;
-        fchmod(file, FILE_MODE)?;
         file.write_all(format!("{:0DIGITS$}\n{json}", 2 * json.len() + GROWTH).as_bytes())
     }
 }
@@ -114,13 +113,12 @@ fn entry(Event { what, entry }: &Event, is_kept: bool, now_ms: u64) -> LogEntry 
 }
 
 /// Appends to the log of a key whose directory is locked.
-pub(super) fn append(root: &OwnedFd, key: &Key, entries: Vec<LogEntry>, retention: Retention) -> io::Result<()> {
+pub(super) fn append(root: &Root, key: &Key, entries: Vec<LogEntry>, retention: Retention) -> io::Result<()> {
     if entries.is_empty() || retention.entries == 0 {
         return Ok(());
     }
-    let open_logs = || open_dir(root, LOGS, TRAVERSE);
-    let (logs, name) = (open_logs().or_else(|_| create_dir(root, LOGS).and_then(|()| open_logs()))?, name_of(key));
-    let open_log = || open(&logs, &name, OFlag::O_RDWR | OFlag::O_APPEND | OFlag::O_CREAT);
+    let (logs, name) = (root.dir(LOGS).or_else(|_| root.create_dir(LOGS))?, name_of(key));
+    let open_log = || open(root, &logs, &name, OFlag::O_RDWR | OFlag::O_APPEND | OFlag::O_CREAT);
     let (mut file, size) = open_log()?;
     if size == 0 {
         Snapshot { key: key.to_string(), ..Snapshot::default() }.write(&file)?;
@@ -128,7 +126,7 @@ pub(super) fn append(root: &OwnedFd, key: &Key, entries: Vec<LogEntry>, retentio
         let (log, draft) = (Snapshot { key: key.to_string(), ..Snapshot::read(file, retention)? }, format!(".{name}"));
         // A killed writer may have left one.
         let _ = unlinkat(&logs, draft.as_str(), UnlinkatFlags::NoRemoveDir);
-        log.write(&open(&logs, &draft, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?.0)?;
+        log.write(&open(root, &logs, &draft, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?.0)?;
         renameat(&logs, draft.as_str(), &logs, name.as_str())?;
         file = open_log()?.0;
     }
@@ -145,16 +143,14 @@ fn compact_at(file: &File) -> Option<u64> {
 }
 
 /// Opens a regular file, and returns its size too.
-fn open(logs: &OwnedFd, name: &str, access: OFlag) -> io::Result<(File, u64)> {
-    let file = File::from(open_file(logs, name, access, SFlag::S_IFREG)?);
-    let stat = file.metadata()?;
-    if stat.is_file() { Ok((file, stat.len())) } else { Err(Errno::EINVAL.into()) }
+fn open(root: &Root, logs: &OwnedFd, name: &str, access: OFlag) -> io::Result<(File, u64)> {
+    let file = root.sharing.open_file(logs, name, access)?;
+    file.metadata().map(|stat| (file, stat.len()))
 }
 
 fn read(at: &Location, name: &str, retention: Retention) -> Reply<Snapshot> {
     let Some(root) = at.open(false)? else { return Ok(Snapshot::default()) };
-    let opened =
-        open_dir(&root, LOGS, TRAVERSE).map_err(Into::into).and_then(|logs| open(&logs, name, OFlag::O_RDONLY));
+    let opened = root.dir(LOGS).map_err(Into::into).and_then(|logs| open(&root, &logs, name, OFlag::O_RDONLY));
     match opened.and_then(|(file, _)| Snapshot::read(file, retention)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Snapshot::default()),
         log => log.map_err(|error| at.failed(&format!("read {LOGS}/{name}"), sys::errno_of(&error))),
@@ -167,7 +163,7 @@ pub(super) fn history(at: &Location, key: &Key, retention: Retention) -> Reply<H
 }
 
 pub(super) fn search(at: &Location, pattern: Option<&str>, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
-    let names = match at.open(false)?.map(|root| names_in(&root, LOGS)) {
+    let names = match at.open(false)?.map(|root| names_in(&root.dir(LOGS)?, ".")) {
         None | Some(Err(Errno::ENOENT)) => return Ok(()),
         Some(names) => names.map_err(at.cannot("list the logs"))?,
     };
@@ -186,8 +182,8 @@ pub(super) fn search(at: &Location, pattern: Option<&str>, each: &mut dyn FnMut(
 }
 
 /// Removes the logs whose totals have expired. Best effort: a later sweep gets the rest.
-pub(super) fn sweep(root: &OwnedFd, retention: Retention) {
-    let Ok(logs) = open_dir(root, LOGS, TRAVERSE) else { return };
+pub(super) fn sweep(root: &Root, retention: Retention) {
+    let Ok(logs) = root.dir(LOGS) else { return };
     let oldest = clock::wall().saturating_sub(retention.of_totals()).as_secs().cast_signed();
     for name in names_in(&logs, ".").unwrap_or_default() {
         if lstat(&logs, &name).is_some_and(|stat| stat.st_mtime < oldest) {

@@ -1,4 +1,4 @@
-//! The location of the local store, one private directory per user, and the errors that name it.
+//! The location of the local store, by default one private directory per user, and the errors that name it.
 //!
 //! The default depends only on the uid, never on the environment, so a manual run uses the same directory as cron.
 
@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use nix::errno::Errno;
-use nix::unistd::{Uid, User, geteuid};
+use nix::unistd::{Gid, Group, Uid, User, geteuid};
 
 use crate::store::StoreError;
 use crate::text::{decode_path, quoted};
@@ -18,6 +18,14 @@ const FOR_ROOT: &str = "/run/rlock";
 const FOR_USER: &str = ".local/state/rlock";
 /// The advice for an unusable directory.
 pub(super) const USE_DEDICATED: &str = "use a dedicated directory";
+
+// The store's own errors, as numbers that none of its system calls returns.
+/// An entry has the wrong file type.
+pub(super) const NOT_A_FILE: Errno = Errno::ENOTBLK;
+/// An entry of a group's store has another group, another mode or another name.
+pub(super) const NOT_SHARED: Errno = Errno::ENOTUNIQ;
+/// The queue file cannot take a waiter.
+pub(super) const QUEUE_FULL: Errno = Errno::EXFULL;
 
 /// The directory of a local store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,11 +68,6 @@ impl Location {
         Ok(Self { path, ..Self::default() })
     }
 
-    /// The owner and the path, for display: one user's store does not show another user's keys.
-    pub(super) fn whose(&self) -> String {
-        format!("{}'s directory {}", user_name(geteuid()), self.path.display())
-    }
-
     /// The full path of an entry in the store, quoted for a shell.
     pub(super) fn quoted(&self, entry: &str) -> String {
         quoted(&self.path.join(entry).to_string_lossy())
@@ -90,6 +93,13 @@ impl Location {
         let (what, desc) = (format!("cannot {action}"), errno.desc());
         let config = |advice: &str| self.config(format!("{what}: {desc}; {advice}"));
         match errno {
+            NOT_A_FILE => self.config(format!("{what}: it is not rlock's, {USE_DEDICATED}")),
+            NOT_SHARED => self.config(format!(
+                "{what}: an entry is a hard link, or not the group's with mode 2770 or 660; remove it when nobody \
+                 holds a lock (see: ls -lR {})",
+                self.quoted("")
+            )),
+            QUEUE_FULL => self.unavailable(format!("{what}: it has no room for this claim; start fewer waiters")),
             Errno::ENOSPC | Errno::EDQUOT => self.unavailable(format!("{what}: the disk is full ({desc}); free space")),
             Errno::EROFS => config("use a directory on a writable disk, or check why its mount is read-only"),
             Errno::EACCES | Errno::EPERM if self.is_default => config(&advice_for(geteuid())),
@@ -121,6 +131,10 @@ pub(super) fn advice_for(user: Uid) -> String {
 
 pub(super) fn user_name(user: Uid) -> String {
     User::from_uid(user).ok().flatten().map_or_else(|| format!("user {user}"), |user| user.name)
+}
+
+pub(super) fn group_name(group: Gid) -> String {
+    Group::from_gid(group).ok().flatten().map_or_else(|| group.to_string(), |group| group.name)
 }
 
 /// The user's home according to the password database.

@@ -16,7 +16,7 @@ use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, open, openat, readlinkat};
 use nix::sys::stat::{FchmodatFlags, FileStat, Mode, SFlag, fchmodat, fstat, fstatat, mkdirat};
 use nix::unistd::{Gid, Group, Uid, User, geteuid};
 
-use super::location::{Location, USE_DEDICATED, advice_for, user_name};
+use super::location::{Location, USE_DEDICATED, advice_for, group_name, user_name};
 use crate::clock;
 use crate::store::Reply;
 
@@ -28,9 +28,8 @@ pub(super) const CLAIMS: &str = "claims";
 pub(super) const READ_DIR: OFlag = OFlag::O_DIRECTORY.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 /// Opens a directory only to reach its entries.
 pub(super) const TRAVERSE: OFlag = READ_DIR.union(OFlag::O_PATH);
-/// The modes of our directories and files, whatever the umask.
+/// The mode of a private directory, whatever the umask.
 pub(super) const DIR_MODE: Mode = Mode::S_IRWXU;
-pub(super) const FILE_MODE: Mode = Mode::S_IRUSR.union(Mode::S_IWUSR);
 /// How many symbolic links are followed in a home's path: the kernel's limit.
 const MOST_LINKS: usize = 40;
 /// The advice for an unsafe path.
@@ -128,7 +127,7 @@ impl Walk<'_> {
         } else if is_open_to(Mode::S_IWOTH) {
             "everybody".into()
         } else if is_open_to(Mode::S_IWGRP) && !is_private(gid) {
-            format!("the group {}", Group::from_gid(gid).ok().flatten().map_or(gid.to_string(), |group| group.name))
+            format!("the group {}", group_name(gid))
         } else {
             return Ok(());
         };
@@ -154,7 +153,7 @@ pub(super) fn kind(stat: &FileStat) -> SFlag {
     SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits())
 }
 
-fn is_ours_or_roots(user: u32) -> bool {
+pub(super) fn is_ours_or_roots(user: u32) -> bool {
     user == 0 || user == geteuid().as_raw()
 }
 
@@ -179,7 +178,7 @@ fn own_group(user: Uid) -> Option<Gid> {
     (is_own && !others).then_some(group.gid)
 }
 
-/// Creates a directory with [`DIR_MODE`], unless it exists.
+/// Creates a directory with [`DIR_MODE`], unless it exists. Not for use inside a group's store.
 pub(super) fn create_dir(parent: &OwnedFd, name: &(impl nix::NixPath + ?Sized)) -> nix::Result<()> {
     match mkdirat(parent, name, DIR_MODE) {
         // No other user can have swapped in a link: the parent was checked.
@@ -189,30 +188,9 @@ pub(super) fn create_dir(parent: &OwnedFd, name: &(impl nix::NixPath + ?Sized)) 
     }
 }
 
-/// Sets the mode of an entry inside the store. Returns false unless the entry is ours and of the `expected` type.
-fn repair(parent: &OwnedFd, name: &str, expected: SFlag, mode: Mode) -> bool {
-    lstat(parent, name).is_some_and(|stat| kind(&stat) == expected && stat.st_uid == geteuid().as_raw())
-        && fchmodat(parent, name, mode, FchmodatFlags::FollowSymlink).is_ok()
-}
-
-/// Opens a directory inside the store, repairing its mode if necessary.
-pub(super) fn open_dir(parent: &OwnedFd, name: &str, flags: OFlag) -> nix::Result<OwnedFd> {
-    let open = || openat(parent, name, flags, Mode::empty());
-    let repaired = || repair(parent, name, SFlag::S_IFDIR, DIR_MODE);
-    match open() {
-        Err(Errno::EACCES) if repaired() => open(),
-        Ok(fd) if !fstat(&fd)?.st_mode & DIR_MODE.bits() != 0 && repaired() => open(),
-        opened => opened,
-    }
-}
-
-/// Opens a file or FIFO inside the store without blocking. Repairs its mode if access to the `expected` type is denied.
-pub(super) fn open_file(parent: &OwnedFd, name: &str, access: OFlag, expected: SFlag) -> nix::Result<OwnedFd> {
-    let flags = access | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
-    match openat(parent, name, flags, FILE_MODE) {
-        Err(Errno::EACCES) if repair(parent, name, expected, FILE_MODE) => openat(parent, name, flags, FILE_MODE),
-        opened => opened,
-    }
+/// Like `fchmod`, which does not accept an `O_PATH` descriptor.
+pub(super) fn chmod(fd: &OwnedFd, mode: Mode) -> nix::Result<()> {
+    fchmodat(AT_FDCWD, format!("/proc/self/fd/{}", fd.as_raw_fd()).as_str(), mode, FchmodatFlags::FollowSymlink)
 }
 
 /// Adds the owner's missing permissions to a directory that rlock created under a strict umask: one that is ours,
@@ -221,9 +199,7 @@ pub(super) fn repair_umask(fd: &OwnedFd) -> bool {
     let Ok(stat) = fstat(fd) else { return false };
     let mode = Mode::from_bits_truncate(stat.st_mode);
     let is_strict = !mode.contains(DIR_MODE) && !mode.intersects(Mode::S_IRWXG | Mode::S_IRWXO);
-    // fchmod does not accept an O_PATH descriptor.
-    let at = format!("/proc/self/fd/{}", fd.as_raw_fd());
-    let set = |mode| fchmodat(AT_FDCWD, at.as_str(), mode, FchmodatFlags::FollowSymlink).is_ok();
+    let set = |mode| chmod(fd, mode).is_ok();
     if stat.st_uid != geteuid().as_raw() || !is_strict || !set(DIR_MODE) {
         return false;
     }

@@ -1,31 +1,50 @@
-//! Reading and validating a key's record. An unreadable record is an error, never a free key.
+//! Reading, validating and writing a key's record. An unreadable record is an error, never a free key.
 
 use super::fifo::Fifos;
 use super::folder::{Access, Folder};
-use super::location::USE_DEDICATED;
+use super::newer::Newer;
 use super::path::{CLAIMS, KEYS};
-use super::record::{NEWER, NOT_A_FILE, Record};
+use super::record::{Record, SELF_CONTAINED, WITH_QUEUE};
 use super::saved::Saved;
-use super::{Local, RECHECK};
+use super::{Local, RECHECK, queue};
 use crate::clock::Boot;
 use crate::key::Key;
 use crate::store::Reply;
 use crate::text::shown;
 
+/// What a valid record holds.
+pub(super) enum Decoded {
+    Known(Saved),
+    /// A later layout that is still in force.
+    Foreign(Newer),
+}
+
 impl Local {
     /// Reads the record of a locked directory, and opens the FIFOs that show which of its claims are alive.
     pub(super) fn read(&self, folder: &Folder, access: Access) -> Reply<(Record, Fifos)> {
-        let at = &self.location;
-        match Record::read(&folder.fd, access == Access::Change) {
-            Ok(record) => Ok((record, Fifos::open(&folder.root))),
-            Err(NEWER) => Err(at.config("a newer rlock keeps its locks here; update this one")),
-            Err(NOT_A_FILE) => Err(at.config(format!("cannot open a record: it is not rlock's, {USE_DEDICATED}"))),
-            Err(errno) => Err(at.failed("open a record", errno)),
-        }
+        let record = Record::read(&folder.fd, folder.root.sharing, access == Access::Change);
+        Ok((record.map_err(self.location.cannot("open a record"))?, Fifos::open(&folder.root)))
     }
 
-    /// Parses and validates a record. Of a record from an earlier boot, only the last token is kept.
-    pub(super) fn decode(&mut self, dir: &Folder, record: &Record, key: Option<&Key>, fifos: &Fifos) -> Reply<Saved> {
+    /// Replaces `record` by `saved`, unless they are equal. If `may_grow`, also reserves the room to grant all waiters,
+    /// so that a release needs no disk space.
+    pub(super) fn write(&self, folder: &Folder, mut record: Record, saved: &Saved, may_grow: bool) -> Reply<()> {
+        let (text, backlog) = (saved.encode(), saved.backlog.as_ref().filter(|backlog| !backlog.is_empty()));
+        if text == record.frame.text {
+            return Ok(());
+        }
+        let (layout, spare) = backlog.map_or((SELF_CONTAINED, 0), |backlog| (WITH_QUEUE, backlog.bytes()));
+        let written = record.write(&folder.fd, layout, &text, if may_grow { spare } else { 0 });
+        written.map_err(self.location.cannot("write a record"))?;
+        if (record.frame.layout, layout) == (WITH_QUEUE, SELF_CONTAINED) {
+            queue::discard(folder);
+        }
+        Ok(())
+    }
+
+    /// Parses and validates a record. Of a record from an earlier boot, and of an expired one in a later layout,
+    /// only the last token is kept.
+    pub(super) fn decode(&mut self, dir: &Folder, record: &Record, key: Option<&Key>, fifos: &Fifos) -> Reply<Decoded> {
         let (host, at) = (self.host()?, &self.location);
         let unreadable = |why: &str| {
             let (path, claims) = (at.quoted(&format!("{KEYS}/{}", dir.name)), at.quoted(CLAIMS));
@@ -39,8 +58,12 @@ impl Local {
             return Err(if Boot::now() < since + RECHECK { at.unavailable(why) } else { at.config(why) });
         }
         self.broken.remove(&dir.identity);
-        let saved: Saved = serde_json::from_slice(&record.text)
-            .map_err(|error| at.config(unreadable(&format!("cannot be read: {error}"))))?;
+        let mut saved = match record.frame.is_newer().then(|| Newer::read(&record.frame, &host)) {
+            Some(newer) if newer.has_expired() => Saved::new(&host, &newer.key.unwrap_or_default(), newer.number),
+            Some(newer) => return Ok(Decoded::Foreign(newer)),
+            None => Saved::parse(&record.frame.text)
+                .map_err(|error| at.config(unreadable(&format!("cannot be read: {error}"))))?,
+        };
         if !saved.is_sane() {
             return Err(at.config(unreadable("has numbers that are out of range")));
         }
@@ -49,9 +72,12 @@ impl Local {
             return Err(at.config(format!("the key `{stored}` collides with `{}`; rename one of them", key.as_str())));
         }
         if saved.boot == host.boot {
-            return Ok(saved);
+            return Ok(Decoded::Known(saved));
         }
-        let Some(live) = saved.live_claim(fifos) else { return Ok(Saved::new(&host, &saved.key, saved.state.number)) };
+        queue::load_all(dir, &mut saved).map_err(at.cannot("read the queue"))?;
+        let Some(live) = saved.live_claim(fifos) else {
+            return Ok(Decoded::Known(Saved::new(&host, &saved.key, saved.state.number)));
+        };
         Err(at.config(format!(
             "`{stored}` is in use under another boot id, probably by a container that shares this directory, so lease \
              times cannot be compared; give each its own directory, or use a server (who: fuser -v {})",

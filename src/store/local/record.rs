@@ -10,72 +10,141 @@ use std::os::unix::fs::FileExt;
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, posix_fallocate};
-use nix::sys::stat::{SFlag, fchmod, fstat};
-use nix::unistd::{UnlinkatFlags, unlinkat};
+use nix::sys::stat::fstat;
 
-use super::path::{FILE_MODE, kind, lstat, open_file};
+use super::path::lstat;
+use super::sharing::Sharing;
 use crate::sys;
 
 /// The file names of the two copies.
 const NAMES: [&str; 2] = ["a", "b"];
-/// The format's name and version.
-const LAYOUT: &[u8] = b"rlock1 ";
-/// The length of the header line: layout, generation, length, checksum.
-const HEAD: usize = LAYOUT.len() + 17 + 9 + 17;
-/// The longest text in bytes: enough for over ten thousand waiters with records of the maximum size.
+/// The name of the queue file.
+pub(super) const QUEUE: &str = "queue";
+/// The layout of a record that contains all its waiters. Every version can share such a key.
+pub(super) const SELF_CONTAINED: u8 = 1;
+/// The layout of a record with waiters in the queue file, and the latest that this version knows.
+pub(super) const WITH_QUEUE: u8 = 2;
+/// The length of the header line: `rlock` and the layout, generation, length, checksum.
+const HEAD: usize = 7 + 17 + 9 + 17;
+/// The longest copy in bytes: enough for over ten thousand claims with records of the maximum size.
 const LONGEST: usize = 32 << 20;
 /// Files grow in steps of this many bytes.
-const BLOCK: u64 = 4096;
-/// The error for a record that a newer rlock wrote.
-pub(super) const NEWER: Errno = Errno::ENOTSUP;
-/// The error for a copy that is not a regular file. No system call used here returns it.
-pub(super) const NOT_A_FILE: Errno = Errno::ENOTBLK;
+pub(super) const BLOCK: usize = 4096;
+
+/// A text under a header line: one copy of a record, or one slot of the queue file.
+#[derive(Debug, Default)]
+pub(super) struct Frame {
+    /// 1 to 9, or 0 if nothing usable was read.
+    pub(super) layout: u8,
+    /// How many times the record has been written; 0 if the frame is not intact.
+    pub(super) generation: u64,
+    pub(super) text: Vec<u8>,
+}
+
+impl Frame {
+    pub(super) fn encode(layout: u8, generation: u64, text: &[u8]) -> Vec<u8> {
+        let head = format!("rlock{layout} {generation:016x} {:08x} {:016x}\n", text.len(), checksum(generation, text));
+        [head.as_bytes(), text].concat()
+    }
+
+    /// Reads a frame of at most `longest` bytes. One that is not intact comes back empty, unless it has a later layout:
+    /// then its text is all that was read.
+    pub(super) fn read(file: &File, offset: u64, longest: usize) -> nix::Result<Self> {
+        let read = |length: usize| {
+            let mut bytes = vec![0; length];
+            let length = file.read_at(&mut bytes, offset).map_err(|error| sys::errno_of(&error))?;
+            bytes.truncate(length);
+            nix::Result::Ok(bytes)
+        };
+        let mut bytes = read(BLOCK)?;
+        let Some([digit @ b'1'..=b'9', rest @ ..]) = bytes.strip_prefix(b"rlock") else { return Ok(Self::default()) };
+        let hex = |field| u64::from_str_radix(str::from_utf8(rest.get(field)?).ok()?, 16).ok();
+        let (layout, fields) = (digit - b'0', [1..17, 18..26, 27..43].map(hex));
+        // The last generation would have no successor; rlock never gets that far.
+        if let [Some(generation), Some(length), Some(sum)] = fields
+            && (1..u64::MAX).contains(&generation)
+            && let Some(end) = usize::try_from(length + HEAD as u64).ok().filter(|end| *end <= longest)
+        {
+            if end > BLOCK {
+                bytes = read(end)?;
+            }
+            if let Some(text) = bytes.get(HEAD..end).filter(|text| checksum(generation, text) == sum) {
+                return Ok(Self { layout, generation, text: text.to_vec() });
+            }
+        }
+        Ok(Some(Self { layout, generation: 0, text: bytes }).filter(Self::is_newer).unwrap_or_default())
+    }
+
+    pub(super) fn is_intact(&self) -> bool {
+        self.generation > 0
+    }
+
+    pub(super) fn is_newer(&self) -> bool {
+        self.layout > WITH_QUEUE
+    }
+
+    /// Of two copies, the greater applies. One of a later layout that cannot be dated may be the more recent.
+    fn rank(&self) -> (bool, u64) {
+        (self.is_newer() && !self.is_intact(), self.generation)
+    }
+}
 
 /// A record as it was read.
 #[derive(Debug, Default)]
 pub(super) struct Record {
-    /// How many times the record has been written; 0 if no copy is intact.
-    generation: u64,
-    /// The index of the copy that `text` came from.
+    /// The copy that applies, and its index.
+    pub(super) frame: Frame,
     at: usize,
-    pub(super) text: Vec<u8>,
     /// The copies that exist.
     files: [Option<File>; 2],
+    sharing: Sharing,
 }
 
 impl Record {
+    /// A record that has no files yet.
+    pub(super) fn new(sharing: Sharing) -> Self {
+        Self { sharing, ..Self::default() }
+    }
+
     /// Reads the newest intact copy in `folder`. If there is none, the result [is broken](Self::is_broken).
-    pub(super) fn read(folder: &OwnedFd, writable: bool) -> nix::Result<Self> {
-        let mut record = Self::default();
+    pub(super) fn read(folder: &OwnedFd, sharing: Sharing, writable: bool) -> nix::Result<Self> {
+        let mut record = Self::new(sharing);
         for (at, name) in NAMES.iter().enumerate() {
-            let file = match open_copy(folder, name, if writable { OFlag::O_RDWR } else { OFlag::O_RDONLY }) {
+            let file = match sharing.open_file(folder, name, if writable { OFlag::O_RDWR } else { OFlag::O_RDONLY }) {
                 Err(Errno::ENOENT) => continue,
                 file => file?,
             };
-            if let Some((generation, text)) = read_copy(&file)?.filter(|(found, _)| *found > record.generation) {
-                record = Self { generation, at, text, ..record };
+            // A read error is damage like any other.
+            let frame = Frame::read(&file, 0, LONGEST).unwrap_or_default();
+            if frame.rank() > record.frame.rank() {
+                (record.frame, record.at) = (frame, at);
             }
             record.files[at] = Some(file);
         }
         Ok(record)
     }
 
-    /// Whether neither copy is intact. No writer can cause that: a key's directory is created with its first record.
+    /// Whether neither copy is usable. No writer can cause that: a key's directory is created with its first record.
     pub(super) fn is_broken(&self) -> bool {
-        self.generation == 0
+        self.frame.layout == 0
     }
 
-    /// Writes `text` as the next generation. On error, this one remains in force.
-    pub(super) fn write(&mut self, folder: &OwnedFd, text: &[u8]) -> nix::Result<()> {
-        if text.len() > LONGEST {
+    /// Frees a descriptor until the record is written.
+    pub(super) fn close_one(&mut self) {
+        self.files[1] = None;
+    }
+
+    /// Writes `text` as the next generation, with room for `spare` more bytes. On error, this one remains in force.
+    pub(super) fn write(&mut self, folder: &OwnedFd, layout: u8, text: &[u8], spare: usize) -> nix::Result<()> {
+        let (bytes, mut files) = (Frame::encode(layout, self.frame.generation + 1, text), Vec::new());
+        if bytes.len() > LONGEST {
             return Err(Errno::EFBIG);
         }
-        let (generation, first) = (self.generation + 1, if self.is_broken() { 0 } else { 1 - self.at });
-        let head = format!("{generation:016x} {:08x} {:016x}\n", text.len(), checksum(generation, text));
-        let (bytes, mut files) = ([LAYOUT, head.as_bytes(), text].concat(), Vec::new());
+        let first = if self.is_broken() { 0 } else { 1 - self.at };
         for (name, slot) in NAMES.iter().zip(&mut self.files) {
-            let file = slot.take().map_or_else(|| open_copy(folder, name, OFlag::O_RDWR | OFlag::O_CREAT), Ok)?;
-            preallocate(&file, bytes.len() as u64)?;
+            let create = || self.sharing.open_file(folder, name, OFlag::O_RDWR | OFlag::O_CREAT);
+            let file = slot.take().map_or_else(create, Ok)?;
+            preallocate(&file, bytes.len().saturating_add(spare).min(LONGEST))?;
             files.push(slot.insert(file));
         }
         files[first].write_all_at(&bytes, 0).map_err(|error| sys::errno_of(&error))?;
@@ -84,54 +153,14 @@ impl Record {
         Ok(())
     }
 
-    /// The modification times of both copies, to detect whether any process is writing.
-    pub(super) fn written_at(folder: &OwnedFd) -> [Option<(i64, i64)>; 2] {
-        NAMES.map(|name| lstat(folder, name).map(|stat| (stat.st_mtime, stat.st_mtime_nsec)))
-    }
-
-    pub(super) fn remove(folder: &OwnedFd) {
-        for name in NAMES {
-            // On error, the directory just stays too.
-            let _ = unlinkat(folder, name, UnlinkatFlags::NoRemoveDir);
-        }
+    /// The modification times of both copies and the queue file, to detect whether any process is writing.
+    pub(super) fn written_at(folder: &OwnedFd) -> [Option<(i64, i64)>; 3] {
+        [NAMES[0], NAMES[1], QUEUE].map(|name| lstat(folder, name).map(|stat| (stat.st_mtime, stat.st_mtime_nsec)))
     }
 }
 
-/// The generation and text of a copy, if it is intact.
-fn read_copy(file: &File) -> nix::Result<Option<(u64, Vec<u8>)>> {
-    let mut head = [0; HEAD];
-    let Ok(()) = file.read_exact_at(&mut head, 0) else { return Ok(None) };
-    let Some(rest) = head.strip_prefix(LAYOUT) else {
-        return if head.starts_with(b"rlock") && matches!(head[5], b'2'..=b'9') { Err(NEWER) } else { Ok(None) };
-    };
-    let fields = [0..16, 17..25, 26..42].map(|field| u64::from_str_radix(str::from_utf8(&rest[field]).ok()?, 16).ok());
-    let [Some(generation), Some(length), Some(sum)] = fields else { return Ok(None) };
-    let fits = length <= fstat(file)?.st_size.unsigned_abs();
-    let (Ok(length @ ..=LONGEST), true) = (usize::try_from(length), fits) else { return Ok(None) };
-    let mut text = vec![0; length];
-    let is_intact = file.read_exact_at(&mut text, HEAD as u64).is_ok() && sum == checksum(generation, &text);
-    // The last generation would have no successor; rlock never gets that far.
-    Ok((is_intact && generation < u64::MAX).then_some((generation, text)))
-}
-
-/// Opens a copy. Refuses anything but a regular file, without blocking on it or writing to it.
-fn open_copy(folder: &OwnedFd, name: &str, access: OFlag) -> nix::Result<File> {
-    let opened = open_file(folder, name, access, SFlag::S_IFREG);
-    // ENXIO: a socket, or a device node without a device.
-    let fd = opened.map_err(|errno| if errno == Errno::ENXIO { NOT_A_FILE } else { errno })?;
-    let stat = fstat(&fd)?;
-    if kind(&stat) != SFlag::S_IFREG {
-        return Err(NOT_A_FILE);
-    }
-    if stat.st_mode & 0o7777 != FILE_MODE.bits() {
-        // Fails only if the file is not ours.
-        let _ = fchmod(&fd, FILE_MODE);
-    }
-    Ok(fd.into())
-}
-
-fn preallocate(file: impl AsFd, length: u64) -> nix::Result<()> {
-    let room = length.next_multiple_of(BLOCK);
+fn preallocate(file: impl AsFd, length: usize) -> nix::Result<()> {
+    let room = length.next_multiple_of(BLOCK) as u64;
     if fstat(&file)?.st_size.unsigned_abs() >= room {
         return Ok(());
     }
@@ -166,39 +195,43 @@ mod tests {
         (dir, fd)
     }
 
+    fn read(fd: &OwnedFd) -> Record {
+        Record::read(fd, Sharing::Private, true).unwrap()
+    }
+
     #[test]
     fn the_newest_intact_copy_wins() {
         let (dir, fd) = folder();
-        assert!(Record::read(&fd, true).unwrap().is_broken());
+        assert!(read(&fd).is_broken());
         for text in ["one", "two", "three", &"long".repeat(5000), "", "before"] {
-            Record::read(&fd, true).unwrap().write(&fd, text.as_bytes()).unwrap();
-            assert_eq!(Record::read(&fd, true).unwrap().text, text.as_bytes());
+            read(&fd).write(&fd, SELF_CONTAINED, text.as_bytes(), 0).unwrap();
+            assert_eq!(read(&fd).frame.text, text.as_bytes());
         }
         // A write that is cut off at any byte leaves an intact copy.
-        let mut before = Record::read(&fd, true).unwrap();
+        let mut before = read(&fd);
         let [path, other] = [1 - before.at, before.at].map(|at| dir.path().join(NAMES[at]));
         let [old, others] = [&path, &other].map(|path| std::fs::read(path).unwrap());
-        before.write(&fd, b"last").unwrap();
+        before.write(&fd, SELF_CONTAINED, b"last", 0).unwrap();
         let whole = std::fs::read(&path).unwrap();
         assert_eq!(whole, std::fs::read(&other).unwrap());
         for torn in 0..HEAD + 4 {
             // Tear the second write, then the first.
             std::fs::write(&other, [&whole[..torn], &others[torn..]].concat()).unwrap();
-            assert_eq!(Record::read(&fd, true).unwrap().text, b"last", "{torn}");
+            assert_eq!(read(&fd).frame.text, b"last", "{torn}");
             std::fs::write(&other, &others).unwrap();
             std::fs::write(&path, [&whole[..torn], &old[torn..]].concat()).unwrap();
-            assert_eq!(Record::read(&fd, true).unwrap().text, before.text, "{torn}");
+            assert_eq!(read(&fd).frame.text, before.frame.text, "{torn}");
             std::fs::write(&path, &whole).unwrap();
         }
         std::fs::write(&path, b"").unwrap();
-        assert_eq!(Record::read(&fd, true).unwrap().text, before.text);
+        assert_eq!(read(&fd).frame.text, before.frame.text);
     }
 
     #[test]
     fn a_newer_layout_is_not_mistaken_for_a_broken_record() {
         let (dir, fd) = folder();
-        std::fs::write(dir.path().join("a"), format!("rlock2 {:4096}", "")).unwrap();
-        assert_eq!(Record::read(&fd, true).unwrap_err(), NEWER);
+        std::fs::write(dir.path().join("a"), format!("rlock3 {:4096}", "")).unwrap();
+        assert!(read(&fd).frame.is_newer() && !read(&fd).is_broken());
     }
 
     #[test]
@@ -211,11 +244,11 @@ mod tests {
         std::fs::write(dir.path().join("b"), head(2, 0xffff_ffff)).unwrap();
         File::options().write(true).open(dir.path().join("b")).unwrap().set_len(5 << 30).unwrap();
         let began = resident();
-        assert_eq!(Record::read(&fd, true).unwrap().text, text);
+        assert_eq!(read(&fd).frame.text, text);
         assert!(resident() < began + (1 << 30));
         std::fs::write(dir.path().join("b"), [head(u64::MAX, 5).as_bytes(), text].concat()).unwrap();
-        Record::read(&fd, true).unwrap().write(&fd, b"next").unwrap();
-        assert_eq!(Record::read(&fd, true).unwrap().text, b"next");
+        read(&fd).write(&fd, SELF_CONTAINED, b"next", 0).unwrap();
+        assert_eq!(read(&fd).frame.text, b"next");
     }
 
     /// The peak resident memory of this process, in bytes.
@@ -230,7 +263,7 @@ mod tests {
         fn corruption_never_yields_a_text_that_was_not_written(at in 0..HEAD + 13, byte: u8, both: bool) {
             let (dir, fd) = folder();
             for text in ["the first one", "the second one"] {
-                Record::read(&fd, true).unwrap().write(&fd, text.as_bytes()).unwrap();
+                read(&fd).write(&fd, SELF_CONTAINED, text.as_bytes(), 0).unwrap();
             }
             for name in NAMES.iter().take(1 + usize::from(both)) {
                 let path = dir.path().join(name);
@@ -238,31 +271,29 @@ mod tests {
                 bytes[at] = byte;
                 std::fs::write(&path, bytes).unwrap();
             }
-            match Record::read(&fd, true) {
-                Ok(read) => prop_assert!(matches!(&read.text[..], b"the first one" | b"the second one" | b"")),
-                Err(errno) => prop_assert_eq!(errno, NEWER),
-            }
+            let Record { frame, .. } = read(&fd);
+            prop_assert!(matches!(&frame.text[..], b"the first one" | b"the second one" | b""));
         }
     }
 
     #[test]
     fn a_corrupt_length_is_detected() {
         let (dir, fd) = folder();
-        Record::read(&fd, true).unwrap().write(&fd, b"fourteen bytes").unwrap();
+        read(&fd).write(&fd, SELF_CONTAINED, b"fourteen bytes", 0).unwrap();
         for name in NAMES {
             let path = dir.path().join(name);
             let text = String::from_utf8(std::fs::read(&path).unwrap()).unwrap();
             std::fs::write(&path, text.replace(" 0000000e ", " 0000000f ")).unwrap();
         }
-        assert!(Record::read(&fd, true).unwrap().is_broken());
+        assert!(read(&fd).is_broken());
     }
 
     #[test]
     fn both_copies_are_preallocated() {
         let (dir, fd) = folder();
-        Record::read(&fd, true).unwrap().write(&fd, &[b'x'; 5000]).unwrap();
+        read(&fd).write(&fd, SELF_CONTAINED, &[b'x'; 5000], 0).unwrap();
         for name in NAMES {
-            assert_eq!(std::fs::metadata(dir.path().join(name)).unwrap().len(), 2 * BLOCK);
+            assert_eq!(std::fs::metadata(dir.path().join(name)).unwrap().len(), 2 * BLOCK as u64);
         }
     }
 }

@@ -1,46 +1,96 @@
-//! Opening the store's directory. Every operation checks again that it is ours, private, and on a local disk.
+//! Opening the store's directory. Every operation checks again that it is ours or our group's, and on a local disk.
 
 use std::fs;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-use nix::sys::stat::fstat;
+use nix::sys::stat::{FileStat, fstat};
 use nix::sys::statfs::fstatfs;
-use nix::unistd::{Uid, geteuid};
+use nix::unistd::{Gid, Uid, getegid, geteuid, getgroups};
 
-use super::location::{Location, USE_DEDICATED, user_name};
-use super::path::{DIR_MODE, repair_umask, walk};
+use super::location::{Location, USE_DEDICATED, group_name, user_name};
+use super::path::{DIR_MODE, TRAVERSE, is_ours_or_roots, repair_umask, walk};
+use super::sharing::{GROUP_DIR_MODE, Sharing};
 use crate::store::{Reply, StoreError};
 use crate::text::quoted;
 
+/// The open directory of a store.
+pub(super) struct Root {
+    pub(super) fd: OwnedFd,
+    pub(super) sharing: Sharing,
+}
+
+impl Root {
+    /// Opens a subdirectory to reach its entries.
+    pub(super) fn dir(&self, name: &str) -> nix::Result<OwnedFd> {
+        self.sharing.open_dir(&self.fd, name, TRAVERSE)
+    }
+
+    /// Like [`Self::dir`], but creates the subdirectory if it is missing.
+    pub(super) fn create_dir(&self, name: &str) -> nix::Result<OwnedFd> {
+        self.sharing.create_dir(&self.fd, name).and_then(|()| self.dir(name))
+    }
+}
+
 impl Location {
     /// Opens and checks the directory. If it is missing, creates it or returns `None`, depending on `create`.
-    pub(super) fn open(&self, create: bool) -> Reply<Option<OwnedFd>> {
+    pub(super) fn open(&self, create: bool) -> Reply<Option<Root>> {
         if let Some(why) = &self.no_home {
             return Err(StoreError::Config(why.clone()));
         }
-        let Some(root) = walk(self, create)? else { return Ok(None) };
-        let stat = fstat(&root).map_err(self.cannot("stat the directory"))?;
+        let Some(fd) = walk(self, create)? else { return Ok(None) };
+        let stat = fstat(&fd).map_err(self.cannot("stat the directory"))?;
+        // Others may list it: its subdirectories are closed to them.
+        let is_for_group = !self.is_default && stat.st_mode & 0o2772 == GROUP_DIR_MODE.bits();
+        let sharing = if is_for_group { self.check_group(&stat) } else { self.check_private(&stat) }?;
+        if !stat.st_mode & DIR_MODE.bits() != 0 {
+            // If this fails, the first access that is denied reports the error.
+            repair_umask(&fd);
+        }
+        let magic = fstatfs(&fd).map_err(self.cannot("stat the file system"))?.filesystem_type().0;
+        let Some(kind) = shared(i128::from(magic), || mount_type(&fd)) else { return Ok(Some(Root { fd, sharing })) };
+        let why = format!("the directory is on {kind}, where file locks are unreliable or shared with other hosts");
+        Err(self.config(format!("{why}; use a directory on a local disk, or a server")))
+    }
+
+    /// The owner and the path, for display: one user's store does not show another user's keys.
+    pub(super) fn whose(&self) -> String {
+        let owner = match self.open(false) {
+            Ok(Some(Root { sharing: Sharing::Group(group), .. })) => format!("group {}", group_name(group)),
+            _ => user_name(geteuid()),
+        };
+        format!("{owner}'s directory {}", self.path.display())
+    }
+
+    fn check_private(&self, stat: &FileStat) -> Reply<Sharing> {
+        let mode = stat.st_mode & 0o7777;
+        let hint = if self.is_default || mode & 0o020 == 0 { "" } else { " (one for a group needs mode 2770)" };
         if stat.st_uid != geteuid().as_raw() {
             let (owner, us) = (user_name(Uid::from_raw(stat.st_uid)), user_name(geteuid()));
-            return Err(self.config(format!("the directory belongs to {owner}, not to {us}; {USE_DEDICATED}")));
+            return Err(self.config(format!("the directory belongs to {owner}, not to {us}; {USE_DEDICATED}{hint}")));
         }
-        let mode = stat.st_mode & 0o7777;
         if mode & 0o077 != 0 {
             let advice = match (self.is_default, mode & 0o022) {
                 (true, _) => format!("chmod 700 {}", quoted(&self.path.to_string_lossy())),
                 (false, 0) => format!("{USE_DEDICATED} in it, as in {self}/rlock"),
-                (false, _) => format!("{USE_DEDICATED} elsewhere"),
+                (false, _) => format!("{USE_DEDICATED} elsewhere{hint}"),
             };
             return Err(self.config(format!("the directory is open to others (mode {mode:o}); {advice}")));
         }
-        if !mode & DIR_MODE.bits() != 0 {
-            // If this fails, the first access that is denied reports the error.
-            repair_umask(&root);
+        Ok(Sharing::Private)
+    }
+
+    fn check_group(&self, stat: &FileStat) -> Reply<Sharing> {
+        let (user, group) = (geteuid(), Gid::from_raw(stat.st_gid));
+        if !is_ours_or_roots(stat.st_uid) {
+            let owner = user_name(Uid::from_raw(stat.st_uid));
+            let why = format!("the directory belongs to {owner}, who could open it to anybody");
+            return Err(self.config(format!("{why}; for a group, use one that belongs to root")));
         }
-        let magic = fstatfs(&root).map_err(self.cannot("stat the file system"))?.filesystem_type().0;
-        let Some(kind) = shared(i128::from(magic), || mount_type(&root)) else { return Ok(Some(root)) };
-        let why = format!("the directory is on {kind}, where file locks are unreliable or shared with other hosts");
-        Err(self.config(format!("{why}; use a directory on a local disk, or a server")))
+        if user.is_root() || getegid() == group || getgroups().is_ok_and(|groups| groups.contains(&group)) {
+            return Ok(Sharing::Group(group));
+        }
+        let why = format!("the directory is for the group {}, which this process is not in", group_name(group));
+        Err(self.config(format!("{why}; add {} to it and log in again", user_name(user))))
     }
 }
 

@@ -2,15 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::backlog::Backlog;
+use super::extras::Extras;
 use super::fifo::{Fifos, Liveness};
 use super::host::Host;
 use crate::claim::{ClaimId, Entry, Event, Op, Said, State, What};
 use crate::clock::{us, wall, wall_ms};
-use crate::store::{Reply, StoreError};
 use crate::timing;
 
 /// The greatest number in a record. Up to here, every JSON parser represents integers exactly.
-const GREATEST: u64 = (1 << 53) - 1;
+pub(super) const GREATEST: u64 = (1 << 53) - 1;
 
 /// The content of a key's record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -20,17 +21,33 @@ pub(super) struct Saved {
     pub(super) key: String,
     /// The wall-clock time of that boot in microseconds, as computed when the record was created.
     pub(super) origin_us: u64,
+    /// Its queue continues in the queue file.
     pub(super) state: State,
+    /// `None` if the key is shared with a version that has no queue file, and so drops this member. All waiters then
+    /// stay in the record until the key has been idle: that version could not renew its lease in the later layout.
+    pub(super) backlog: Option<Backlog>,
+    #[serde(skip)]
+    pub(super) extras: Extras,
 }
 
 impl Saved {
     pub(super) fn new(host: &Host, key: &str, number: u64) -> Self {
         let origin_us = us(wall()).saturating_sub(host.uptime_us());
-        Self { boot: host.boot.clone(), key: key.to_owned(), origin_us, state: State { number, ..State::default() } }
+        let (state, backlog) = (State { number, ..State::default() }, Some(Backlog::default()));
+        Self { boot: host.boot.clone(), key: key.to_owned(), origin_us, state, backlog, extras: Extras::default() }
     }
 
-    pub(super) fn encode(&self) -> Reply<Vec<u8>> {
-        serde_json::to_vec(self).map_err(|error| StoreError::Config(error.to_string()))
+    pub(super) fn parse(text: &[u8]) -> serde_json::Result<Self> {
+        let mut extras = Extras::default();
+        let mut saved: Self = extras.parse(text)?;
+        if saved.state.holders.is_empty() && saved.state.queue.is_empty() {
+            saved.backlog.get_or_insert_default();
+        }
+        Ok(Self { extras, ..saved })
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        self.extras.encode(self)
     }
 
     /// If claim `id` holds exclusively: the part of the record that no other claim can change.
@@ -38,16 +55,16 @@ impl Saved {
         let [held] = &self.state.holders[..] else { return None };
         let state = State { number: self.state.number, holders: vec![held.clone()], ..State::default() };
         let is_alone = held.id == id && held.limit.is_exclusive();
-        is_alone.then(|| Self { boot: self.boot.clone(), key: self.key.clone(), state, ..*self })
+        is_alone.then(|| Self { state, backlog: self.backlog.as_ref().map(|_| Backlog::default()), ..self.clone() })
     }
 
     /// Whether every number is in the range that rlock writes, so that adding two cannot overflow.
     pub(super) fn is_sane(&self) -> bool {
         let State { number, holders, queue, traces } = &self.state;
-        let entries = holders.iter().chain(queue);
-        let entries = entries.flat_map(|entry| [entry.number, entry.since_ms, entry.until_ms, entry.ttl_ms]);
-        let all = entries.chain(traces.iter().map(|trace| trace.until_ms)).chain([*number, self.origin_us]);
-        all.max().is_some_and(|greatest| greatest <= GREATEST)
+        let mut others = traces.iter().map(|trace| trace.until_ms).chain([*number, self.origin_us]);
+        holders.iter().chain(queue).all(is_in_range)
+            && others.all(|number| number <= GREATEST)
+            && self.backlog.as_ref().is_none_or(Backlog::is_sane)
     }
 
     pub(super) fn now_us(&self, host: &Host) -> u64 {
@@ -117,4 +134,9 @@ impl Saved {
         let is_old = number.saturating_add(us(timing::TOMBSTONE)) < now_us;
         holders.is_empty() && queue.is_empty() && traces.is_empty() && is_old
     }
+}
+
+/// Whether every number of a claim is in the range that rlock writes.
+pub(super) fn is_in_range(entry: &Entry) -> bool {
+    [entry.number, entry.since_ms, entry.until_ms, entry.ttl_ms].iter().all(|number| *number <= GREATEST)
 }

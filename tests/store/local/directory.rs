@@ -16,7 +16,7 @@ use crate::steps::{Steps as _, is_misconfigured, runs};
 
 #[test]
 fn reading_creates_no_directory() {
-    let place = Place::new();
+    let place = Place::missing();
     let mut store = place.open();
     assert!(store.see("job").is_free() && store.names(None).is_empty());
     assert!(!place.root().exists());
@@ -82,7 +82,7 @@ fn a_directory_deleted_during_the_wait_for_its_lock_is_opened_again() {
 
 #[test]
 fn a_directory_that_is_not_ours_alone_is_refused() {
-    let place = Place::new();
+    let place = Place::missing();
     fs::create_dir(place.root()).expect("a directory");
     let mode = |mode| fs::set_permissions(place.root(), fs::Permissions::from_mode(mode)).expect("chmod");
     mode(0o755);
@@ -98,7 +98,7 @@ fn a_directory_that_is_not_ours_alone_is_refused() {
         println!("left out: only root can give a directory away");
     }
 
-    let place = Place::new();
+    let place = Place::missing();
     let real = place.dir.path().join("real");
     fs::create_dir(&real).expect("a directory");
     symlink(&real, place.root()).expect("a link");
@@ -118,15 +118,11 @@ fn a_directory_that_is_not_ours_alone_is_refused() {
 }
 
 #[test]
-fn a_newer_format_and_another_keys_record_are_left_alone() {
+fn another_keys_record_is_left_alone() {
     let place = Place::new();
     place.open().acquire("job", 1);
     record::change(&place.folder("job"), |record| record["key"] = "other".into());
     place.refuses(&["the key `other` collides with `job`"]);
-    for name in ["a", "b"] {
-        fs::write(place.folder("job").join(name), format!("rlock2 {:4096}", "")).expect("a file");
-    }
-    place.refuses(&["newer rlock"]);
 }
 
 #[test]

@@ -33,8 +33,7 @@ fn on_model(op: &Op, model: &mut State, now_us: u64, own: Option<ClaimId>) -> Sa
     said
 }
 
-fn random(state: &State, limits: &[u32], rng: &mut Random) -> Op {
-    let claim = id(rng.between(1, CLAIMS).into());
+fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op {
     let limit = Limit::of(rng.pick(limits));
     let ttl_ms = rng.pick(&[2_000, 5_000, 30_000]);
     let (process, record) = (rng.percent(70), "\"host\":\"h\"".to_owned());
@@ -78,7 +77,8 @@ fn now_us(origin_us: u64) -> u64 {
 fn both(place: &Place, store: &mut dyn Store, own: Option<ClaimId>, model: &mut State, op: &Op) -> Said {
     let before = place.origin_us("job").map(now_us);
     // One store plays all claims here, and a store that has waited briefly takes an empty record for a deleted one.
-    let said = promptly("the store answers", || match store.obey(&key("job"), op, ample()) {
+    let mut obey = || kit::group::in_turn(&place.url(), || store.obey(&key("job"), op, ample()));
+    let said = promptly("the store answers", || match obey() {
         Err(StoreError::Unavailable(_)) if record::state(&place.folder("job")) == State::default() => None,
         said => Some(plain(said.unwrap())),
     });
@@ -128,7 +128,7 @@ fn the_store_and_the_rule_agree() {
         let mut model = State::default();
         for _ in 0..ONE_GAME {
             pass(&place, &model, &mut rng);
-            let op = random(&model, limits, &mut rng);
+            let op = random(&model, id(rng.between(1, CLAIMS).into()), limits, &mut rng);
             let at = rng.index(2);
             let own = (at == 0).then(|| id(1));
             let said = both(&place, stores[at].as_mut(), own, &mut model, &op);
@@ -137,6 +137,43 @@ fn the_store_and_the_rule_agree() {
     }
     println!("{counts:?}");
     assert!(counts.len() >= 13, "some answer never came: {counts:?}");
+}
+
+/// The store runs the rule on an excerpt of such a queue. `RLOCK_GAMES=500` is the long form.
+#[test]
+fn the_store_and_the_rule_agree_on_long_queues() {
+    let (mut rng, mut longest) = (seeded(), 0);
+    for game in 0..kit::env_number("RLOCK_GAMES").unwrap_or(8) {
+        let (place, limits) = (Place::new(), rng.pick(&[&[1][..], &[1, 0, 0, 0, 0, 0, 0], &[1, 2, 3, 0], &[2, 9]]));
+        let (mut owner, mut model, mut claims) = (place.open(), State::default(), 0);
+        for step in 0..2 * ONE_GAME {
+            // Odd ids only: a sweep could remove the key.
+            let any = id((2 * rng.below(claims.max(1)) + 1).into());
+            let [holder, waiter] = [&model.holders, &model.queue]
+                .map(|entries| entries.get(rng.index(entries.len().max(1))).map_or(any, |entry| entry.id));
+            let op = match if step < 60 { 0 } else { rng.below(10) } {
+                0..3 => {
+                    claims += 1;
+                    let new = Ask { limit: Limit::of(rng.pick(limits)), ..ask((2 * claims - 1).into(), true) };
+                    assert!(owner.enrol(new.id).is_some());
+                    Op::Ask(new)
+                }
+                3 => Op::Drop { id: holder, ttl_ms: 0 },
+                _ => random(&model, rng.pick(&[any, holder, waiter, waiter, waiter]), limits, &mut rng),
+            };
+            // In every other game only the owner asks, as in real use. It then never searches the queue.
+            if rng.percent(20) && (game % 2 == 1 || !matches!(op, Op::Ask(_))) {
+                both(&place, place.open().as_mut(), None, &mut model, &op);
+            } else {
+                both(&place, owner.as_mut(), Some(op.id()), &mut model, &op);
+            }
+            longest = longest.max(model.queue.len());
+            if step >= 60 && rng.percent(2) {
+                place.advance("job", rng.below(6_000));
+            }
+        }
+    }
+    assert!(longest >= 50, "{longest}");
 }
 
 /// A process that holds a claim's descriptor, as rlock and its keeper do.
@@ -168,14 +205,14 @@ fn alive(mut state: State, dead: &BTreeSet<ClaimId>) -> State {
 fn killed_processes_vanish_without_changing_the_replies_to_others() {
     let mut rng = seeded();
     let mut killed = 0;
-    for _ in 0..6 {
+    for most in [6, 6, 6, 6, 6, 6, 30] {
         let place = Place::new();
         let mut model = State::default();
         let mut processes = BTreeMap::new();
         let mut dead = BTreeSet::new();
         let mut next = 1_u128;
-        for _ in 0..80 {
-            while processes.len() < 6 {
+        for _ in 0..14 * most {
+            while processes.len() < most {
                 let mut store = place.open();
                 processes.insert(id(next), Alive::start(store.as_mut(), id(next)));
                 next += 1;

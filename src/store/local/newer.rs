@@ -1,0 +1,76 @@
+//! A record of a later layout is a foreign holder.
+//!
+//! A record outlives its claims, so it has to say when it stops being in force. Every later layout must therefore keep
+//! the directory lock, the two copies and their header, begin its text with an [`Envelope`], and read earlier layouts:
+//! once the envelope has expired, this version replaces the record. Without an envelope, a record never expires.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::host::Host;
+use super::record::Frame;
+use super::saved::GREATEST;
+use crate::claim::{Answer, Condemnation, Dropped, Op, Renewal, Said};
+use crate::clock::{ms, wall_ms};
+use crate::store::Foreign;
+
+/// The JSON object at the start of a later layout's text. It may have more members, and anything may follow it.
+#[derive(Deserialize)]
+struct Envelope {
+    key: String,
+    /// The boot id, and the store's clock at that boot.
+    boot: String,
+    origin_us: u64,
+    /// The last grant number.
+    number: u64,
+    /// When the last lease expires on the store's clock: in the past if the key is free, absent if never.
+    until_ms: Option<u64>,
+}
+
+/// What this version can tell from a record of a later layout.
+pub(super) struct Newer {
+    /// The key, if the record names it.
+    pub(super) key: Option<String>,
+    /// The last grant number, or 0 if unknown.
+    pub(super) number: u64,
+    pub(super) foreign: Foreign,
+}
+
+impl Newer {
+    pub(super) fn read(frame: &Frame, host: &Host) -> Self {
+        let envelope = Envelope::deserialize(&mut serde_json::Deserializer::from_slice(&frame.text));
+        let envelope =
+            envelope.ok().filter(|found| frame.is_intact() && found.number.max(found.until_ms.unwrap_or(0)) < GREATEST);
+        let left = envelope.as_ref().and_then(|Envelope { boot, origin_us, until_ms, .. }| {
+            // Another boot id may be a container's. The wall clock is then the only one in common.
+            let now_ms = if *boot == host.boot { origin_us.saturating_add(host.uptime_us()) / 1000 } else { wall_ms() };
+            until_ms.map(|until_ms| Duration::from_millis(until_ms.saturating_sub(now_ms)))
+        });
+        let foreign = Foreign {
+            kind: format!("layout {}", frame.layout),
+            what: "the lock of a newer rlock".into(),
+            value: frame.text.iter().copied().take_while(|byte| *byte != 0).collect(),
+            left,
+            seen: vec![Frame::encode(frame.layout, frame.generation, &frame.text)],
+        };
+        let (key, number) = envelope.map_or((None, 0), |envelope| (Some(envelope.key), envelope.number));
+        Self { key, number, foreign }
+    }
+
+    pub(super) fn has_expired(&self) -> bool {
+        self.foreign.left == Some(Duration::ZERO)
+    }
+
+    /// The answer to `op`. Nothing can be written, so there is no queue: every waiter polls as if it were the first.
+    pub(super) fn answer(&self, op: &Op) -> Said {
+        let (lapse_ms, holders) = (self.foreign.left.map(ms), Vec::new());
+        match op {
+            Op::Ask(ask) if ask.wait => Said::Ask(Answer::Waiting { position: 1, lapse_ms, count: 0, holders }),
+            Op::Ask(_) => Said::Ask(Answer::Busy { count: 0, holders }),
+            Op::Renew(_) | Op::Finish { .. } => Said::Renew(Renewal::Gone),
+            Op::Drop { .. } => Said::Drop(Dropped::Unknown),
+            Op::Condemn { .. } => Said::Condemn(Condemnation::Unknown),
+        }
+    }
+}

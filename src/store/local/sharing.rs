@@ -1,0 +1,171 @@
+//! Opening and creating the entries of a store, which belong to one user or to a group.
+//!
+//! A group's members can replace any entry at any moment, and root may be the next to use it. So no symbolic link is
+//! followed, an entry is used only if the group can write to it anyway, and only a new entry has its mode set, through
+//! a descriptor. Files and directories get their mode before their name: a kill must not lock the other members out.
+
+use std::fs::File;
+use std::os::fd::OwnedFd;
+
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, openat};
+use nix::sys::stat::{FchmodatFlags, FileStat, Mode, SFlag, fchmod, fchmodat, fstat, mkdirat};
+use nix::unistd::{Gid, UnlinkatFlags, geteuid, gettid, mkfifoat, unlinkat};
+
+use super::location::{NOT_A_FILE, NOT_SHARED};
+use super::path::{self, DIR_MODE, TRAVERSE, chmod, kind, lstat, names_in};
+use crate::clock::Boot;
+use crate::sys;
+
+const FILE_MODE: Mode = Mode::from_bits_truncate(0o600);
+const GROUP_FILE_MODE: Mode = Mode::from_bits_truncate(0o660);
+/// With the set-group-ID bit, new entries belong to the directory's group.
+pub(super) const GROUP_DIR_MODE: Mode = Mode::from_bits_truncate(0o2770);
+/// Opens a file or FIFO without following a link or blocking.
+const CAREFULLY: OFlag = OFlag::O_NOFOLLOW.union(OFlag::O_CLOEXEC).union(OFlag::O_NONBLOCK).union(OFlag::O_NOCTTY);
+
+/// Who may use a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Sharing {
+    /// Only its owner. Entries with a wrong mode are repaired.
+    #[default]
+    Private,
+    /// Root and the members of this group. Entries with a wrong mode are refused with [`NOT_SHARED`].
+    Group(Gid),
+}
+
+impl Sharing {
+    pub(super) fn open_dir(self, parent: &OwnedFd, name: &str, flags: OFlag) -> nix::Result<OwnedFd> {
+        let open = || openat(parent, name, flags, Mode::empty());
+        if let Self::Group(group) = self {
+            return open_shared(group, parent, name, SFlag::S_IFDIR, open);
+        }
+        let repaired = || repair(parent, name, SFlag::S_IFDIR, DIR_MODE);
+        match open() {
+            Err(Errno::EACCES) if repaired() => open(),
+            Ok(fd) if !fstat(&fd)?.st_mode & DIR_MODE.bits() != 0 && repaired() => open(),
+            opened => opened,
+        }
+    }
+
+    pub(super) fn open_fifo(self, parent: &OwnedFd, name: &str, access: OFlag) -> nix::Result<OwnedFd> {
+        self.open(parent, name, access, SFlag::S_IFIFO)
+    }
+
+    /// Opens a regular file; anything else is [`NOT_A_FILE`]. `O_CREAT` needs the key's exclusive lock.
+    pub(super) fn open_file(self, parent: &OwnedFd, name: &str, access: OFlag) -> nix::Result<File> {
+        debug_assert!(!access.contains(OFlag::O_TRUNC), "that would happen before the file is checked");
+        if self != Self::Private {
+            return match self.open(parent, name, access - OFlag::O_CREAT, SFlag::S_IFREG) {
+                Ok(_) if access.contains(OFlag::O_EXCL) => Err(Errno::EEXIST),
+                Err(Errno::ENOENT) if access.contains(OFlag::O_CREAT) => create_shared_file(parent, name, access),
+                opened => opened.map(File::from),
+            };
+        }
+        let opened = self.open(parent, name, access, SFlag::S_IFREG);
+        // ENXIO: a socket, or a device node without a device.
+        let fd = opened.map_err(|errno| if errno == Errno::ENXIO { NOT_A_FILE } else { errno })?;
+        let stat = fstat(&fd)?;
+        if kind(&stat) != SFlag::S_IFREG {
+            return Err(NOT_A_FILE);
+        }
+        if stat.st_mode & 0o7777 != FILE_MODE.bits() {
+            // Fails only if the file is not ours.
+            let _ = fchmod(&fd, FILE_MODE);
+        }
+        Ok(fd.into())
+    }
+
+    fn open(self, parent: &OwnedFd, name: &str, access: OFlag, expected: SFlag) -> nix::Result<OwnedFd> {
+        let open = || openat(parent, name, access | CAREFULLY, FILE_MODE);
+        if let Self::Group(group) = self {
+            return open_shared(group, parent, name, expected, open);
+        }
+        match open() {
+            Err(Errno::EACCES) if repair(parent, name, expected, FILE_MODE) => open(),
+            opened => opened,
+        }
+    }
+
+    /// Creates a directory, unless it exists.
+    pub(super) fn create_dir(self, parent: &OwnedFd, name: &str) -> nix::Result<()> {
+        let Self::Group(group) = self else { return path::create_dir(parent, name) };
+        if lstat(parent, name).is_some() {
+            return Ok(());
+        }
+        let draft = temporary_name();
+        mkdirat(parent, draft.as_str(), GROUP_DIR_MODE)?;
+        let named = share_new_dir(group, parent, &draft).and_then(|()| sys::rename_new(parent, &draft, name));
+        named.or_else(|errno| {
+            let _ = unlinkat(parent, draft.as_str(), UnlinkatFlags::RemoveDir);
+            if errno == Errno::EEXIST { Ok(()) } else { Err(errno) }
+        })
+    }
+
+    /// Creates a FIFO. It needs no temporary name, since no other process knows its claim yet.
+    pub(super) fn create_fifo(self, parent: &OwnedFd, name: &str) -> nix::Result<()> {
+        mkfifoat(parent, name, FILE_MODE)?;
+        let Self::Group(group) = self else { return fchmodat(parent, name, FILE_MODE, FchmodatFlags::FollowSymlink) };
+        let fd = openat(parent, name, TRAVERSE - OFlag::O_DIRECTORY, Mode::empty())?;
+        let stat = fstat(&fd)?;
+        let is_new = kind(&stat) == SFlag::S_IFIFO && stat.st_gid == group.as_raw() && stat.st_nlink == 1;
+        if is_new { chmod(&fd, GROUP_FILE_MODE) } else { Err(NOT_SHARED) }
+    }
+}
+
+/// A unique name that no key has.
+pub(super) fn temporary_name() -> String {
+    format!(".{}.{}", gettid(), Boot::now().since_boot().as_nanos())
+}
+
+/// Checks an entry before `open`, because merely opening a FIFO or a device has effects, and again afterwards, because
+/// it may have been replaced in between.
+fn open_shared(
+    group: Gid,
+    parent: &OwnedFd,
+    name: &str,
+    expected: SFlag,
+    open: impl Fn() -> nix::Result<OwnedFd>,
+) -> nix::Result<OwnedFd> {
+    let check = |stat: FileStat| {
+        let is_dir = expected == SFlag::S_IFDIR;
+        let mode = if is_dir { GROUP_DIR_MODE } else { GROUP_FILE_MODE };
+        // The link count alone proves nothing: a member can remove a hard link as soon as we have opened it.
+        let is_shared = stat.st_gid == group.as_raw() && stat.st_mode & 0o7772 == mode.bits();
+        match () {
+            () if kind(&stat) != expected => Err(NOT_A_FILE),
+            () if is_shared && (is_dir || stat.st_nlink <= 1) => Ok(()),
+            () => Err(NOT_SHARED),
+        }
+    };
+    lstat(parent, name).map_or(Ok(()), check)?;
+    let fd = open()?;
+    check(fstat(&fd)?).map(|()| fd)
+}
+
+fn create_shared_file(parent: &OwnedFd, name: &str, access: OFlag) -> nix::Result<File> {
+    let draft = temporary_name();
+    let fd = openat(parent, draft.as_str(), access | OFlag::O_EXCL | CAREFULLY, FILE_MODE)?;
+    let named = fchmod(&fd, GROUP_FILE_MODE).and_then(|()| sys::rename_new(parent, &draft, name));
+    named.map(|()| fd.into()).inspect_err(|_| {
+        let _ = unlinkat(parent, draft.as_str(), UnlinkatFlags::NoRemoveDir);
+    })
+}
+
+/// Opens a new directory to the group. A member may have moved another in its place, so it must be empty.
+fn share_new_dir(group: Gid, parent: &OwnedFd, name: &str) -> nix::Result<()> {
+    let fd = openat(parent, name, TRAVERSE, Mode::empty())?;
+    let stat = fstat(&fd)?;
+    if stat.st_gid != group.as_raw() {
+        return Err(NOT_SHARED);
+    }
+    // Under a strict umask even the owner could not list it.
+    chmod(&fd, Mode::from_bits_truncate(stat.st_mode) | DIR_MODE)?;
+    if names_in(&fd, ".")?.is_empty() { chmod(&fd, GROUP_DIR_MODE) } else { Err(NOT_SHARED) }
+}
+
+/// Sets the mode of an entry of a private store. Returns false unless the entry is ours and of the `expected` type.
+fn repair(parent: &OwnedFd, name: &str, expected: SFlag, mode: Mode) -> bool {
+    lstat(parent, name).is_some_and(|stat| kind(&stat) == expected && stat.st_uid == geteuid().as_raw())
+        && fchmodat(parent, name, mode, FchmodatFlags::FollowSymlink).is_ok()
+}

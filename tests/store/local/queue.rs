@@ -1,0 +1,175 @@
+//! Long queues: their cost, and kills and damage in the queue file.
+
+use std::fs::{self, File};
+use std::ops::RangeInclusive;
+use std::os::unix::fs::FileExt as _;
+
+use kit::{Calls as _, TTL, ample, ask, id, key, record};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use rlock::claim::{Ask, Dropped, Limit};
+use rlock::store::Store;
+
+use super::{HOUR_MS, Place};
+use crate::steps::{Steps as _, runs};
+
+/// Claim 1 holds `job`, and the claims up to `last` wait. Those from 6 on are in the queue file.
+pub(super) fn crowd(place: &Place, last: u128) -> Box<dyn Store> {
+    let mut store = place.open();
+    store.acquire("job", 1);
+    join(store.as_mut(), 2..=last);
+    store
+}
+
+fn join(store: &mut dyn Store, claims: RangeInclusive<u128>) {
+    for claim in claims {
+        assert!(store.enrol(id(claim)).is_some());
+        store.enqueue("job", claim);
+    }
+}
+
+pub(super) fn hand_over(store: &mut dyn Store, holder: u128) {
+    store.release("job", holder);
+    store.acquire("job", holder + 1);
+}
+
+/// The holders, then the waiters.
+fn order(store: &mut dyn Store) -> Vec<u128> {
+    let look = store.see("job");
+    look.holders.iter().chain(&look.queue).map(|entry| entry.id.bits()).collect()
+}
+
+/// The bytes that `work` reads and writes, and in how many system calls, as the kernel counts them.
+fn cost<T>(work: impl FnOnce() -> T) -> [u64; 4] {
+    let counters = || {
+        let mut text = [0; 512];
+        let length = File::open("/proc/thread-self/io").unwrap().read_at(&mut text, 0).unwrap();
+        let words = str::from_utf8(&text[..length]).unwrap().split_whitespace();
+        words.filter_map(|word| word.parse().ok()).collect::<Vec<u64>>()
+    };
+    let (before, _, after) = (counters(), work(), counters());
+    std::array::from_fn(|at| after[at] - before[at])
+}
+
+#[test]
+fn ten_waiters_and_a_thousand_cost_the_same() {
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
+    let [few, many] = [10, 1000].map(|waiters| {
+        let place = Place::new();
+        let mut store = crowd(&place, 1 + waiters);
+        let store = store.as_mut();
+        // Reach the steady state, in which all waiters are in the queue file.
+        for holder in 1..=4 {
+            hand_over(store, holder);
+            join(store, holder + waiters + 1..=holder + waiters + 1);
+        }
+        // Within the same millisecond, a refresh would change nothing.
+        let later = kit::after(1);
+        kit::promptly("the clock has moved", || later.left().is_zero());
+        let (middle, new) = (6 + waiters / 2, 6 + waiters);
+        [
+            ("refresh", cost(|| store.enqueue("job", middle))),
+            ("grant", cost(|| hand_over(store, 5))),
+            ("join", cost(|| join(store, new..=new))),
+            (
+                "leave",
+                cost(|| expect!(store.drop_claim(&key("job"), id(middle), TTL, ample()), Ok(Dropped::Waited(_)))),
+            ),
+            ("busy", cost(|| (store.enrol(id(9999)).is_some(), store.try_acquire("job", 9999).unwrap()))),
+        ]
+    });
+    println!("{few:?}\n{many:?}");
+    assert_eq!(many[0].1[3], 1, "a refresh is one write");
+    for ((what, few), (_, many)) in few.into_iter().zip(many) {
+        assert_eq!(few[2..], many[2..], "the system calls of a {what}");
+        // Larger numbers have more digits.
+        assert!(many[0] <= few[0] + 32 && many[1] <= few[1] + 32, "the bytes of a {what}: {few:?} {many:?}");
+    }
+}
+
+#[test]
+fn a_kill_before_any_change_to_a_file_costs_no_other_claim_its_place() {
+    let (wait, release) = (["run", "-kjob", "-w0.01", "true"], ["force-release", "--now", "--yes", "job"]);
+    // Creates and deletes the file; appends to it; grants from it; grants its last waiter.
+    for (args, holder, last) in [(wait, 1, 5), (wait, 1, 12), (release, 5, 12), (release, 5, 6)] {
+        let mut kills = 0;
+        for call in ["pwrite64", "fallocate", "unlinkat", "flock", "fchmod", "renameat2"] {
+            for nth in 1.. {
+                let place = Place::new();
+                let mut store = crowd(&place, last);
+                (1..holder).for_each(|holder| hand_over(store.as_mut(), holder));
+                let inject = format!("--inject={call}:signal=KILL:when={nth}");
+                let victim = kit::rlock(args).env("RLOCK_URL", place.url());
+                let done = victim.under(&["strace", "-fqqq", "-o/dev/null", &inject]).done();
+
+                join(store.as_mut(), last + 1..=last + 1);
+                let found = order(store.as_mut());
+                let first = if args == release && found[0] != holder { holder + 1 } else { holder };
+                assert_eq!(found, (first..=last + 1).collect::<Vec<_>>(), "{args:?} {inject}");
+                (first..=last).for_each(|holder| hand_over(store.as_mut(), holder));
+                if done.status.code().is_some() {
+                    done.code(if args == wait { 75 } else { 0 });
+                    break;
+                }
+                kills += 1;
+            }
+        }
+        assert!(kills >= 8, "{args:?} was killed only {kills} times");
+    }
+}
+
+#[test]
+fn damage_to_the_queue_file_costs_places_but_never_frees_the_key() {
+    let place = Place::new();
+    let (mut store, path) = (crowd(&place, 12), place.folder("job").join("queue"));
+    File::options().write(true).open(&path).unwrap().write_all_at(b"?", 3 * 4096 + 100).unwrap();
+    assert_eq!(store.enqueue("job", 9), 11);
+    assert_eq!(order(store.as_mut()), [1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 9]);
+    fs::remove_file(&path).unwrap();
+    assert_eq!([12, 6].map(|claim| store.enqueue("job", claim)), [5, 6]);
+    assert_eq!(order(store.as_mut()), [1, 2, 3, 4, 5, 12, 6]);
+    record::change(&place.folder("job"), |record| record["backlog"]["runs"][0][1] = u64::MAX.into());
+    place.refuses(&["out of range"]);
+}
+
+#[test]
+fn a_waiter_watches_the_nearest_live_one_however_many_have_died() {
+    let place = Place::new();
+    let ([mut last], mut living, mut dying) = (runs(&place.url()), place.open(), place.open());
+    place.open().acquire("job", 2);
+    join(living.as_mut(), 3..=22);
+    join(dying.as_mut(), 23..=62);
+    assert_eq!(last.enqueue("job", 1), 61);
+    for (store, claims, position) in [(dying, 23..=62, 21), (living, 3..=22, 1)] {
+        last.stays_asleep("job", 1);
+        drop(store);
+        claims.for_each(|claim| place.await_death(id(claim)));
+        last.wakes("job", 1);
+        assert_eq!(last.enqueue("job", 1), position);
+    }
+}
+
+#[test]
+fn a_release_that_grants_the_whole_queue_needs_no_disk_space() {
+    let place = Place::new();
+    let mut store = crowd(&place, 1);
+    for claim in 2..=101 {
+        store.ask(&key("job"), &Ask { limit: Limit::SHARED, ..ask(claim, true) }, ample()).unwrap();
+    }
+    let sizes = || ["a", "b"].map(|name| fs::metadata(place.folder("job").join(name)).unwrap().len());
+    let before = sizes();
+    store.release("job", 1);
+    assert_eq!((store.see("job").holders.len(), sizes()), (100, before));
+    assert!(!place.folder("job").join("queue").exists());
+}
+
+#[test]
+fn an_abandoned_queue_is_swept_with_all_its_files() {
+    let place = Place::new();
+    let mut store = crowd(&place, 12);
+    fs::write(place.folder("job").join("of a later version"), "").unwrap();
+    place.advance("job", HOUR_MS);
+    store.acquire("last", 0x100);
+    store.release("last", 0x100);
+    assert_eq!(fs::read_dir(place.root().join("keys")).unwrap().count(), 1);
+}

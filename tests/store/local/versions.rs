@@ -1,0 +1,109 @@
+//! Records of earlier and later versions.
+
+use std::fs;
+
+use kit::{Calls as _, TTL, ample, ask, id, key, record};
+use rlock::claim::{Answer, Renewal};
+
+use super::queue::{crowd, hand_over};
+use super::{HOUR_MS, Place};
+use crate::steps::Steps as _;
+
+fn text(place: &Place, name: &str) -> String {
+    fs::read_to_string(place.folder("job").join(name)).unwrap()
+}
+
+/// A version without the queue file refuses every layout but 1.
+#[test]
+fn the_layout_is_raised_only_while_the_queue_file_is_in_use() {
+    let place = Place::new();
+    let is = |layout| ["a", "b"].iter().all(|name| text(&place, name).starts_with(layout));
+    let mut store = crowd(&place, 5);
+    assert!(is("rlock1 "));
+    store.enqueue("job", 6);
+    for holder in 1..=5 {
+        assert!(is("rlock2 "));
+        hand_over(store.as_mut(), holder);
+    }
+    assert!(is("rlock1 "));
+}
+
+#[test]
+fn an_earlier_versions_record_keeps_its_layout_until_the_key_is_idle() {
+    let place = Place::new();
+    let mut store = crowd(&place, 3);
+    record::change(&place.folder("job"), |record| drop(record.as_object_mut().unwrap().remove("backlog").unwrap()));
+    assert!((2..=20).map(|claim| store.enqueue("job", claim)).eq(1..20));
+    assert!(text(&place, "a").starts_with("rlock1 "));
+    (1..20).for_each(|holder| hand_over(store.as_mut(), holder));
+    store.release("job", 20);
+    store.acquire("job", 21);
+    assert!((22..=30).map(|claim| store.enqueue("job", claim)).eq(1..10));
+    assert!(text(&place, "a").starts_with("rlock2 "));
+}
+
+#[test]
+fn unknown_members_survive_in_every_object() {
+    let place = Place::new();
+    let mut store = crowd(&place, 7);
+    store.condemn(&key("job"), id(1), TTL, ample()).unwrap();
+    // Every object gets its own number, beside values that would not survive being parsed and written again.
+    let (odd, mut count) = (r#""o\"dd":[18446744073709551617,1.50,"\u00fc"]"#, 0);
+    record::rewrite(&place.folder("job"), |text| {
+        let objects = text.split('{').skip(1).map(|rest| {
+            count += 1;
+            format!("{{\"nth\":{count},{odd},{rest}")
+        });
+        objects.collect::<Vec<_>>().concat()
+    });
+    place.open().enqueue("job", 7);
+    for (holder, nth) in (1..).zip([4, 5, 6, 7, 10, 11]) {
+        hand_over(store.as_mut(), holder);
+        let found = record::read(&place.folder("job")).unwrap();
+        let objects = ["", "/state", "/state/holders/0", "/state/traces/0", "/backlog"];
+        assert_eq!(objects.map(|path| found.pointer(path).unwrap()["nth"].clone()), [1, 2, nth, 8, 9]);
+    }
+    record::rewrite(&place.folder("job"), |text| {
+        assert_eq!(text.matches(odd).count(), 5, "{text}");
+        text.to_owned()
+    });
+}
+
+#[test]
+fn a_later_layout_holds_until_its_envelope_expires_and_tokens_still_grow() {
+    for boot in [None, Some("another")] {
+        let place = Place::new();
+        let mut store = crowd(&place, 2);
+        if let Some(boot) = boot {
+            record::change(&place.folder("job"), |record| record["boot"] = boot.into());
+        }
+        record::write_later(&place.folder("job"), Some(HOUR_MS));
+        let answer = store.ask(&key("job"), &ask(2, true), ample());
+        expect!(answer, Ok(Answer::Waiting { lapse_ms: Some(ms), count: 0, .. }) if ms.abs_diff(HOUR_MS) < 60_000);
+        assert_eq!(store.try_renew("job", 1), Ok(Renewal::Gone));
+        store.acquire("swept", 0x100);
+        store.release("swept", 0x100);
+        assert_eq!(store.names(None), ["job"]);
+        record::write_later(&place.folder("job"), Some(0));
+        kit::promptly("the key is free", || store.see("job").is_free());
+        assert_eq!(store.acquire("job", 2), record::LATER_NUMBER + 1);
+    }
+}
+
+#[test]
+fn a_later_layout_without_an_end_is_removed_only_if_unchanged() {
+    let place = Place::new();
+    let mut store = crowd(&place, 1);
+    record::write_later(&place.folder("job"), None);
+    let shown = store.see("job").foreign.unwrap();
+    for name in ["a", "b"] {
+        fs::write(place.folder("job").join(name), "rlock9 with neither header nor envelope").unwrap();
+        assert_eq!(store.remove_foreign(&key("job"), &shown, ample()), Ok(false));
+    }
+    expect!(store.try_acquire("job", 2), Ok(Answer::Busy { count: 0, .. }));
+    let changed = store.see("job").foreign.unwrap();
+    assert_eq!((shown.left, changed.left, store.names(None)), (None, None, vec!["job".into()]));
+    assert_eq!(store.remove_foreign(&key("job"), &changed, ample()), Ok(true));
+    store.acquire("job", 3);
+    assert_eq!(store.remove_foreign(&key("job"), &changed, ample()), Ok(false));
+}
