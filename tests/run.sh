@@ -29,6 +29,7 @@ need systemd-analyze systemd
 need git git
 need openssl openssl
 need nutcracker nutcracker
+need haproxy haproxy
 need etcd etcd-server
 need etcdctl etcd-client
 need psql postgresql-client

@@ -69,6 +69,7 @@ pub(crate) struct Redis {
     /// The last known state of each claim.
     standing: HashMap<ClaimId, ClaimState>,
     watch: Watch,
+    fallback: wait::Fallback,
     /// Connections that owe a reply, newest first, each with its request's key. The server may still execute those
     /// requests, so a drop is sent behind them.
     unanswered: Vec<(Option<Key>, Wire)>,
@@ -132,6 +133,7 @@ impl Redis {
             listener: None,
             standing: HashMap::new(),
             watch: Watch::Unset,
+            fallback: wait::Fallback::default(),
             unanswered: Vec::new(),
             mode: ReadMode::default(),
             membership: Membership::Alone,

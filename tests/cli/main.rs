@@ -8,6 +8,8 @@
 mod doctor;
 mod job;
 mod look;
+mod network;
+mod tls;
 mod tmux;
 
 const RLOCK: &str = env!("CARGO_BIN_EXE_rlock");

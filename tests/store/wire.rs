@@ -6,3 +6,4 @@ mod listing;
 mod managed;
 mod refusals;
 mod script;
+mod tls;

@@ -1,8 +1,8 @@
-//! Waits for a wake-up with BLPOP.
+//! Waits for a wake-up with BLPOP, or polls where a proxy does not let that through.
 
 use std::time::Duration;
 
-use redis::{RedisResult, Value, cmd};
+use redis::{RedisError, RedisResult, Value, cmd};
 
 use super::rights::Purpose;
 use super::script::{self, wake_key};
@@ -14,13 +14,49 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::stream;
 use crate::store::{Reply, StoreError};
+use crate::timing;
 
 /// A waiter's longest BLPOP. It blocks the waiter's only connection, which the final drop needs within
-/// [`crate::timing::LAST_WORD`] if a new one is refused. With the tick that is 0.91 s, leaving 0.09 s for the refusal and the
+/// [`timing::LAST_WORD`] if a new one is refused. With the tick that is 0.91 s, leaving 0.09 s for the refusal and the
 /// drop. The longest rest, 1.7 s, takes two BLPOPs.
 const LONGEST_BLOCK: Duration = Duration::from_millis(800);
 /// Shorter waits just sleep instead of listening for a wake-up.
 pub(super) const LEAST_WAIT: Duration = Duration::from_millis(50);
+/// How many BLPOPs in a row may end in a closed connection. A restart explains one or two; more mean a proxy.
+const MOST_CUT: u32 = 3;
+/// How long polling lasts before BLPOP gets another try: a wrong guess must not slow down a wait of hours.
+const POLL_FOR: Duration = Duration::from_secs(60);
+
+/// Decides when to poll instead of sending BLPOP.
+#[derive(Default)]
+pub(super) struct Fallback {
+    /// How many BLPOPs in a row ended in a closed connection.
+    cut: u32,
+    polls_until: Option<Boot>,
+    /// Counts the polls, so that several holders take turns.
+    turn: usize,
+}
+
+impl Fallback {
+    fn is_on(&self, now: Boot) -> bool {
+        self.polls_until.is_some_and(|until| now < until)
+    }
+
+    /// Takes the outcome of a BLPOP.
+    fn note(&mut self, failure: Option<&RedisError>, now: Boot) {
+        self.cut = if failure.is_some_and(RedisError::is_connection_dropped) { self.cut + 1 } else { 0 };
+        if self.cut >= MOST_CUT || failure.is_some_and(is_unsupported) {
+            self.polls_until = Some(now + POLL_FOR);
+        }
+    }
+}
+
+/// Whether the peer lacks the command. Each proxy has its own wording, and some send no error code.
+fn is_unsupported(err: &RedisError) -> bool {
+    let text = format!("{} {}", err.code().unwrap_or_default(), err.detail().unwrap_or_default()).to_ascii_lowercase();
+    let phrases = ["unknown command", "unsupported command", "not support", "not allowed"];
+    err.code() != Some("NOPERM") && phrases.iter().any(|phrase| text.contains(phrase))
+}
 
 impl Redis {
     /// Blocks until one of these claims is woken, and returns it, or until `until`.
@@ -33,21 +69,28 @@ impl Redis {
         let holds = standing(self, ClaimState::Holds);
         let lists: Vec<String> = claims.iter().map(|(key, id)| wake_key(key, *id)).collect();
         let key = claims.first().map(|(key, _)| *key);
-        loop {
+        while !self.fallback.is_on(Boot::now()) {
             let rest = until.left().saturating_sub(self.spare());
             if rest <= LEAST_WAIT {
                 return sleep(&self.cancel, until).map(|()| None);
             }
             let block = if holds { rest } else { rest / parts(rest) };
-            let mut is_old = false;
+            // During an outage, a closed connection says nothing about BLPOP.
+            let (was_up, mut failure) = (self.wire.is_some(), None);
             let pop = |wire: &mut Wire| {
                 let popped = cmd("BLPOP").arg(&lists).arg(format!("{:.3}", block.as_secs_f64())).query(wire);
-                popped.inspect_err(|err| is_old = errors::is_from_old_server(err))
+                popped.inspect_err(|err| failure = Some(err.clone()))
             };
             let woken =
                 if holds { self.listen(key, until, pop) } else { self.request((Purpose::Wait, key), until, pop) };
-            if is_old {
+            if failure.as_ref().is_some_and(errors::is_from_old_server) {
                 self.note_old(until);
+            }
+            if was_up || woken.is_ok() {
+                self.fallback.note(failure.as_ref(), Boot::now());
+            }
+            if failure.as_ref().is_some_and(is_unsupported) {
+                break;
             }
             if let Value::Array(popped) = woken? {
                 let list = popped.first().and_then(script::text);
@@ -55,6 +98,22 @@ impl Redis {
                 return Ok(Some(claims[at.unwrap_or_default()].1));
             }
         }
+        self.poll(claims, until)
+    }
+
+    /// Stands in for BLPOP. A waiter asks again at `until` anyway. Each holder is woken once per refresh, so that it
+    /// renews and learns whether it was condemned.
+    fn poll(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+        self.listener = None;
+        let holds = |id: &ClaimId| self.standing.get(id) == Some(&ClaimState::Holds);
+        let holders: Vec<_> = claims.iter().map(|(_, id)| *id).filter(holds).collect();
+        let pause = timing::REFRESH.checked_div(u32::try_from(holders.len()).unwrap_or(u32::MAX));
+        let Some(due) = pause.map(|pause| Boot::now() + pause).filter(|due| *due < until) else {
+            return sleep(&self.cancel, until).map(|()| None);
+        };
+        sleep(&self.cancel, due)?;
+        self.fallback.turn += 1;
+        Ok(Some(holders[self.fallback.turn % holders.len()]))
     }
 
     /// Runs `send` on the holder's second connection. The two then swap roles, so each proves in turn that it is alive.
@@ -95,7 +154,17 @@ fn parts(rest: Duration) -> u32 {
 mod tests {
     use super::super::TICK;
     use super::*;
-    use crate::timing;
+
+    #[test]
+    fn only_a_series_of_cuts_starts_polling_and_not_forever() {
+        let cut = RedisError::from(std::io::Error::from(std::io::ErrorKind::ConnectionReset));
+        let (mut fallback, now) = (Fallback::default(), Boot::now());
+        for is_cut in [true, true, false, true, true, true] {
+            assert!(!fallback.is_on(now));
+            fallback.note(is_cut.then_some(&cut), now);
+        }
+        assert!(fallback.is_on(now) && !fallback.is_on(now + POLL_FOR));
+    }
 
     #[test]
     fn a_waiters_connection_is_free_in_time_for_its_drop() {

@@ -15,7 +15,7 @@ use crate::steps::Steps as _;
 const TOLERANCE: Duration = Duration::from_millis(400);
 
 /// Runs `request` with a deadline in 300 ms, and checks that it fails then.
-fn ends_in_time<T: std::fmt::Debug>(
+pub(super) fn ends_in_time<T: std::fmt::Debug>(
     store: &mut dyn Store,
     request: impl FnOnce(&mut dyn Store, Boot) -> Result<T, StoreError>,
 ) -> StoreError {

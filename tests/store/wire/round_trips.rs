@@ -1,0 +1,69 @@
+//! Round trips, as the server sees them.
+
+use kit::{Calls as _, Fate, Proxy, Server, Tls, after, ask, key, open, promptly};
+use rlock::store::StoreError;
+
+use crate::steps::Steps as _;
+
+const USER: &str = "user app on >secret ~* +@all";
+
+/// Checks that acquire, renew and release each get one reply, and that the login gets none of its own.
+fn each_operation_takes_one(server: &Server, url: &str) {
+    open(&server.url()).0.acquire("warm", 1);
+    let (mut own, mut store) = (server.connect(), open(&url.replace("://", "://app:secret@")).0);
+    let mut writes = || {
+        let stats: redis::InfoDict = redis::cmd("INFO").arg("stats").query(&mut own).unwrap();
+        stats.get::<u64>("total_writes_processed").unwrap()
+    };
+    let before = writes();
+    store.acquire("k", 2);
+    let acquired = writes();
+    store.try_renew("k", 2).unwrap();
+    let renewed = writes();
+    store.release("k", 2);
+    // One write is the reply to INFO.
+    assert_eq!([acquired - before, renewed - acquired, writes() - renewed].map(|writes| writes - 1), [1; 3]);
+    assert_eq!(server.calls("auth"), 1);
+}
+
+#[test]
+fn one_per_operation_including_the_login() {
+    let server = Server::with(&[USER]);
+    each_operation_takes_one(&server, &server.url());
+}
+
+#[test]
+fn one_per_operation_including_the_login_over_tls() {
+    let tls = Tls::with(&[USER]);
+    each_operation_takes_one(&tls.servers()[0], &tls.url_at(tls.port()));
+}
+
+/// The default user of this server may do anything, so it runs what follows a refused login.
+#[test]
+fn a_refused_login_leaves_no_claim() {
+    let server = Server::with(&[USER]);
+    let mut own = open(&server.url()).0;
+    own.acquire("held", 1);
+    for (claim, login, database) in [(2, "app:wrong", 0), (3, ":wrong", 0), (4, "app:secret", 99)] {
+        let mut store = open(&format!("redis://{login}@127.0.0.1:{}/{database}", server.port())).0;
+        for name in ["free", "held"] {
+            assert!(!store.ask(&key(name), &ask(claim, true), kit::ample()).unwrap_err().is_transient());
+        }
+        // Only an ask can be undone, so nothing else may go out with the login.
+        store.drop_claim(&key("held"), kit::id(1), kit::TTL, kit::ample()).unwrap_err();
+        let held = own.see("held");
+        assert!(own.see("free").is_unknown() && held.queue.is_empty() && !held.is_free(), "{login}");
+    }
+}
+
+#[test]
+fn a_connection_whose_login_is_refused_late_is_never_used() {
+    let server = Server::with(&[USER]);
+    let proxy = Proxy::on_requests(server.port(), |connection, _| if connection == 1 { Fate::Pass } else { Fate::Close });
+    let mut store = open(&proxy.url().replace("://", "://app:wrong@")).0;
+    server.freeze();
+    store.ask(&key("k"), &ask(1, false), after(300)).unwrap_err();
+    server.thaw();
+    promptly("the login is refused", || server.calls("auth") == 1);
+    expect!(store.try_acquire("k", 1), Err(StoreError::Indeterminate(_)));
+}

@@ -1,0 +1,86 @@
+//! What holds for a plain connection holds under TLS.
+
+use std::time::Duration;
+
+use kit::{Calls as _, Place as _, Proxy, TTL, Tls, Way, after, ample, ask, cut, id, key, open, promptly};
+use rlock::store::StoreError;
+
+use super::deadlines::ends_in_time;
+use crate::steps::{Steps as _, run};
+
+#[test]
+fn a_handshake_and_a_request_end_at_their_deadline() {
+    let tls = Tls::start();
+    for way in [Way::Held, Way::Drip(Duration::from_millis(30))] {
+        let proxy = Proxy::before(tls.port());
+        let (mut store, cancel) = open(&tls.url_at(proxy.port()));
+        store.see("k");
+        proxy.set(Way::Open, way);
+        for why in ["did not answer in time", "(TLS handshake)"] {
+            let error = ends_in_time(&mut *store, |store, by| store.look(&key("k"), by));
+            expect!(&error, StoreError::Indeterminate(text) if text.ends_with(why));
+        }
+        let looking = std::thread::spawn(move || store.look(&key("k"), ample()));
+        promptly("the third handshake begins", || proxy.made() == 3);
+        cancel.fire();
+        assert_eq!(looking.join().unwrap(), Err(StoreError::Cancelled));
+    }
+}
+
+#[test]
+fn a_closed_connection_is_noticed_before_it_is_used() {
+    let tls = Tls::start();
+    let mut store = open(&tls.url()).0;
+    store.acquire("k", 1);
+    cut(&tls.servers()[0], store.as_ref());
+    store.release("k", 1);
+}
+
+/// A frozen server completes no handshake, so the drop can only follow the ask on its connection.
+#[test]
+fn a_frozen_server_gets_the_drop_behind_the_ask() {
+    let tls = Tls::start();
+    let (server, mut store) = (&tls.servers()[0], open(&tls.url()).0);
+    store.acquire("warm", 1);
+    server.freeze();
+    store.ask(&key("k"), &ask(2, true), after(100)).unwrap_err();
+    store.drop_claim(&key("k"), id(2), TTL, after(100)).unwrap_err();
+    server.thaw();
+    promptly("the key is granted and dropped", || Some(store.see("k")).filter(|k| k.number > 0 && k.is_unknown()));
+}
+
+/// The tickets arrive on a connection that owes a reply. If they passed for that reply, no drop would follow the ask.
+#[test]
+fn session_tickets_do_not_cost_a_connection() {
+    let tls = Tls::start();
+    let server = &tls.servers()[0];
+    open(&tls.url()).0.acquire("warm", 1);
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let released = std::sync::Mutex::new(released);
+    let proxy = Proxy::on_requests(tls.port(), move |connection, chunk| {
+        // Holds back everything after the hello; the server sends its tickets when the handshake is complete.
+        if connection == 1 && !chunk.starts_with(b"\x16\x03\x01") {
+            released.lock().unwrap().recv().unwrap_err();
+        }
+        kit::Fate::Pass
+    });
+    let mut store = open(&tls.url_at(proxy.port())).0;
+    run(server, &["CLIENT", "PAUSE", "60000", "WRITE"]);
+    store.ask(&key("k"), &ask(2, true), after(1000)).unwrap_err();
+    drop(release);
+    // Another timeout makes the store sort out its unanswered connections.
+    store.ask(&key("other"), &ask(3, true), after(1000)).unwrap_err();
+    let clients = || redis::cmd("CLIENT").arg("LIST").query::<String>(&mut server.connect()).unwrap();
+    store.look(&key("k"), ample()).unwrap();
+    assert_eq!(clients().matches(" flags=b ").count(), 2, "{}", clients());
+}
+
+#[test]
+fn requests_and_replies_may_span_many_records() {
+    let tls = Tls::start();
+    let mut store = open(&tls.url()).0;
+    for claim in 1..=200 {
+        store.acquire(&format!("{claim:0500}"), claim);
+    }
+    assert_eq!(store.names(None).len(), 200);
+}
