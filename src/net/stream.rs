@@ -68,15 +68,20 @@ impl Stream {
         Self { socket, tls: None, cancel, deadline, aborted: None }
     }
 
-    /// Performs the TLS handshake. The error may carry an [`Abort`] or a [`TlsFailure`].
-    pub(crate) fn secure(mut self, session: TlsSession) -> io::Result<Self> {
+    /// Encrypts everything from now on. [`Self::handshake`] comes next.
+    pub(crate) fn start_tls(&mut self, session: TlsSession) {
         self.tls = Some(Box::new(RefCell::new(session)));
+    }
+
+    /// Performs the TLS handshake, or resumes it after a timeout. The error may carry an [`Abort`] or a [`TlsFailure`].
+    pub(crate) fn handshake(&mut self, deadline: Boot) -> io::Result<()> {
+        self.set_deadline(deadline);
         self.flush()?;
         while self.tls.as_ref().is_some_and(|tls| tls.borrow().is_handshaking()) {
             self.receive_records()?;
             self.flush()?;
         }
-        Ok(self)
+        Ok(())
     }
 
     /// Why TLS has failed. In TLS 1.3 a server refuses a client only after the handshake, in place of the first reply.

@@ -200,6 +200,7 @@ impl Redis {
     ) -> Reply<T> {
         wire.is_asking = self.membership == Membership::Importing;
         let result = send(wire.until(by));
+        let (purpose, key) = if wire.is_login_refused() { (Purpose::Login, None) } else { (purpose, key) };
         self.redirect = result.as_ref().err().and_then(|err| self.redirect_in(err));
         if wire.is_open() && !matches!(purpose, Purpose::Wait | Purpose::Replicate) {
             wire.round_trip.into_iter().for_each(|one| self.round_trips.add(one));
@@ -232,13 +233,22 @@ impl Redis {
     /// Runs the script.
     fn call(&mut self, key: &Key, op: &Op, call: &Call, by: Boot) -> Reply<Said> {
         let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
+        let undo = if let Op::Ask(ask) = op { Some(Op::Drop { id: ask.id, ttl_ms: ask.ttl_ms }) } else { None };
+        let retention = self.retention;
+        self.connector.can_undo = undo.is_some() && self.membership == Membership::Alone;
         let value = self.request((Purpose::Change, Some(key)), by, |wire| {
             let reply = match first.query(wire) {
                 Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(wire),
                 cached => cached,
             };
+            if let Some(undo) = undo.as_ref().filter(|_| wire.is_login_refused()) {
+                wire.undo(&Call::of(key, undo).logging(retention, None).by_text());
+                return reply;
+            }
             reply.map_err(|err| probe::name_missing(wire, key, err))
-        })?;
+        });
+        self.connector.can_undo = false;
+        let value = value?;
         vote::abstention(&self.connector.address, &value).map_or(Ok(()), Err)?;
         let reply = script::read(op, &value).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
         self.clock = Some((reply.now_ms, Boot::now()));

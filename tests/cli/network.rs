@@ -107,6 +107,7 @@ fn holder_by_name(stage: &Stage, port: u16) -> Running {
         .under(&["unshare", "--mount", "--propagation", "private", "sh", "-c", mount, "sh"])
         .start();
     until("it listens", || stage.server().calls("blpop") > 0);
+    stage.held("job");
     run
 }
 

@@ -27,7 +27,7 @@ fn present(tls: &Tls, file: &str) {
 
 /// Issues `NAME-YEAR.pem`, a copy of `NAME.pem` that is valid in January of that year only.
 fn issue_for_year(certificates: &Certificates, name: &str, year: u32) {
-    let config = "[ca]\ndatabase=index\npolicy=any\ncopy_extensions=copy\n[any]\ncommonName=supplied\n";
+    let config = "[ca]\ndatabase=index\nserial=serial\npolicy=any\ncopy_extensions=copy\n[any]\ncommonName=supplied\n";
     fs::write(certificates.path("ca.conf"), config).unwrap();
     fs::write(certificates.path("index"), "").unwrap();
     certificates
@@ -86,6 +86,15 @@ fn the_systems_roots_are_read_only_without_a_ca() {
     let traced = with_roots("/system-roots", "--tls-ca ca.pem").under(&["strace", "-f", "-e", "trace=%file"]);
     let opened = traced.done().code(0).stderr;
     assert!(opened.contains("AT_FDCWD, \"ca.pem") && !opened.contains("/system-roots"), "{opened}");
+}
+
+#[test]
+fn a_self_signed_certificate_can_be_its_own_ca() {
+    let tls = Tls::with(&["tls-auth-clients no"]);
+    let extensions = "-addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost";
+    tls.certificates.openssl(&format!("req -x509 -key server.key -subj /CN=self -out self.pem {extensions}"));
+    present(&tls, "self.pem");
+    run(&tls, "--tls-ca self.pem").done().is(0, "ran\n");
 }
 
 #[test]
@@ -196,5 +205,6 @@ fn the_suggested_redis_cli_command_works() {
     let stage = Stage::new();
     redis::cmd("RPUSH").arg(&["job", "x"]).exec(&mut stage.place.servers()[0].connect()).unwrap();
     let said = stage.rlock(["force-release", "--yes", "--now", "job"]).done().stderr;
-    stage.through("sh", &["-c", &said[said.find("redis-cli -u").expect(&said)..]]).done().is(0, "1\n");
+    let line = said[said.find("redis-cli -u").expect(&said)..].trim_end_matches([')', '\n']);
+    stage.through("sh", &["-c", line]).done().is(0, "1\n");
 }

@@ -5,5 +5,6 @@ mod foreign;
 mod listing;
 mod managed;
 mod refusals;
+mod round_trips;
 mod script;
 mod tls;

@@ -24,6 +24,8 @@ use crate::store::{Options, Reply, StoreError};
 const TLS_HELLO: &[u8] = b"\x16\x03\x01\x00\x04\x01\x00\x00\x00";
 /// The first bytes of a TLS alert record and of a handshake record.
 const TLS_REPLIES: [[u8; 2]; 2] = [*b"\x15\x03", *b"\x16\x03"];
+/// After this long, a first handshake may be waiting for a plain port. It exceeds a round trip around the world.
+const TLS_SILENCE: Duration = Duration::from_millis(400);
 const TLS_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Opens logged-in connections to one server.
@@ -33,11 +35,11 @@ pub(super) struct Connector {
     pub(super) answered: bool,
     /// Each login checks the role, since a sentinel may name a server that has been demoted.
     pub(super) must_be_master: bool,
+    /// The current request will be undone if the login is refused, so it need not wait for the login.
+    pub(super) can_undo: bool,
     options: Options,
     dialer: Dialer,
     tls: Option<TlsClient>,
-    /// The last TLS handshake got no answer, which is how a plain Redis port behaves.
-    may_be_plain: bool,
     /// Whether the TLS probe was sent; `None` until the server accepts a connection.
     probed: Option<bool>,
     /// The password sent at the last login.
@@ -52,10 +54,10 @@ impl Connector {
             address,
             answered: false,
             must_be_master: false,
+            can_undo: false,
             options,
             dialer,
             tls,
-            may_be_plain: false,
             probed: None,
             password: None,
         }
@@ -95,23 +97,33 @@ impl Connector {
             (Some(tls), Endpoint::Tcp { host, .. }) => Some(tls.session(host).map_err(StoreError::Config)?),
             _ => None,
         };
-        if std::mem::take(&mut self.may_be_plain) && self.is_plain(by) {
-            return Err(self.no_session(&io::Error::other(TlsFailure::NotTls)));
-        }
-        let stream = self.dialer.dial(by).map_err(|err| self.unreachable(&err))?;
+        let mut stream = self.dialer.dial(by).map_err(|err| self.unreachable(&err))?;
         let Some(session) = session else { return Ok(stream) };
-        stream.secure(session).map_err(|err| {
+        stream.start_tls(session);
+        if let Err(err) = self.handshake(&mut stream, by) {
             if Abort::of(&err) != Some(Abort::Cancelled) {
                 self.next_address();
             }
-            self.may_be_plain = !self.answered && Abort::of(&err) == Some(Abort::Late);
-            self.no_session(&err)
-        })
+            return Err(self.no_session(&err));
+        }
+        Ok(stream)
     }
 
-    /// Whether the server answers a PING in plain text. Most of the time is left for the next handshake.
-    fn is_plain(&mut self, by: Boot) -> bool {
-        matches!(self.probe(b"*1\r\n$4\r\nPING\r\n", Boot::now() + by.left() / 3), Some([b'+' | b'-', _]))
+    /// A plain port never answers a TLS hello, so a server that is silent from the start also gets a plain PING.
+    fn handshake(&mut self, stream: &mut Stream, by: Boot) -> io::Result<()> {
+        let soon = Boot::now() + TLS_SILENCE;
+        if !self.answered && soon < by {
+            match stream.handshake(soon) {
+                Err(err) if Abort::of(&err) == Some(Abort::Late) => {
+                    if let Some([b'+' | b'-', _]) = self.probe(&cmd("PING").get_packed_command(), soon + by.left() / 2)
+                    {
+                        return Err(io::Error::other(TlsFailure::NotTls));
+                    }
+                }
+                result => result?,
+            }
+        }
+        stream.handshake(by)
     }
 
     /// The first bytes of the reply to `request` on a connection of its own.
@@ -130,13 +142,20 @@ impl Connector {
         self.probe(TLS_HELLO, by).is_some_and(|reply| TLS_REPLIES.contains(&reply))
     }
 
-    /// Sends AUTH, SELECT and ROLE, if needed, in one round trip, and returns the role. The first request is not
-    /// pipelined with them: after a refused login it would run as the default user.
+    /// Sends AUTH, SELECT and ROLE, if needed, in one round trip, and returns the role. A request that is pipelined with
+    /// them runs even if they are refused: as the default user, or in database 0. So only a store's first request goes out
+    /// with AUTH, and only if it can be undone.
     fn log_in(&self, wire: &mut Wire) -> RedisResult<Option<Value>> {
         let mut commands = Vec::new();
         if self.address.user.is_some() || self.password.is_some() {
             // A `nopass` user accepts any password.
             commands.push(cmd("AUTH").arg(&self.address.user).arg(self.password.as_deref().unwrap_or("")).clone());
+        }
+        if self.can_undo && !self.answered && self.address.db == 0 && !self.must_be_master {
+            if let Some(auth) = commands.first() {
+                wire.defer_login(auth);
+            }
+            return Ok(None);
         }
         if self.address.db != 0 {
             commands.push(cmd("SELECT").arg(self.address.db).clone());

@@ -106,7 +106,9 @@ impl Redis {
     fn poll(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
         self.listener = None;
         let holds = |id: &ClaimId| self.standing.get(id) == Some(&ClaimState::Holds);
-        let holders: Vec<_> = claims.iter().map(|(_, id)| *id).filter(holds).collect();
+        let mut holders: Vec<_> = claims.iter().map(|(_, id)| *id).filter(holds).collect();
+        // The caller lists them in a different order each time.
+        holders.sort_unstable();
         let pause = timing::REFRESH.checked_div(u32::try_from(holders.len()).unwrap_or(u32::MAX));
         let Some(due) = pause.map(|pause| Boot::now() + pause).filter(|due| *due < until) else {
             return sleep(&self.cancel, until).map(|()| None);

@@ -14,11 +14,20 @@ const LARGEST_REPLY: usize = 16 << 20;
 /// The most lines in one reply. A line of a few bytes parses into a 56-byte value.
 const MOST_LINES: usize = 1 << 20;
 
+/// The state of a login that travels with the first request.
+#[derive(PartialEq, Eq)]
+enum DeferredLogin {
+    Unsent(Vec<u8>),
+    Sent,
+    Refused,
+}
+
 /// A connection to a server.
 pub(super) struct Wire {
     stream: Stream,
     parser: Parser,
     is_open: bool,
+    login: Option<DeferredLogin>,
     /// Sends ASKING before each request, which lets its first command use a slot that the server is importing.
     pub(super) is_asking: bool,
     /// The number of replies due for a request that was written in full, until their first byte arrives.
@@ -29,7 +38,34 @@ pub(super) struct Wire {
 
 impl Wire {
     pub(super) fn new(stream: Stream) -> Self {
-        Self { stream, parser: Parser::new(), is_open: true, is_asking: false, owed: None, round_trip: None }
+        Self {
+            stream,
+            parser: Parser::new(),
+            is_open: true,
+            login: None,
+            is_asking: false,
+            owed: None,
+            round_trip: None,
+        }
+    }
+
+    /// Sends `auth` in the same write as the next request, which fails with its error if it is refused.
+    pub(super) fn defer_login(&mut self, auth: &Cmd) {
+        self.login = Some(DeferredLogin::Unsent(auth.get_packed_command()));
+    }
+
+    /// Whether a deferred login was refused. The connection takes no further request.
+    pub(super) fn is_login_refused(&self) -> bool {
+        self.login == Some(DeferredLogin::Refused)
+    }
+
+    /// Sends `undo` if the server has run the command behind a refused login. Best effort: the refusal is what matters.
+    pub(super) fn undo(&mut self, undo: &Cmd) {
+        let has_run = self.read_replies(1).is_ok_and(|replies| !matches!(replies[..], [Value::ServerError(_)]));
+        if (has_run || self.aborted().is_some()) && self.stream.write_all(&undo.get_packed_command()).is_ok() {
+            let _ = self.read_replies(1);
+        }
+        self.owed = None;
     }
 
     /// Sets the deadline for later requests.
@@ -78,6 +114,19 @@ impl Wire {
     }
 
     fn read(&mut self, count: usize) -> RedisResult<Vec<Value>> {
+        if self.login == Some(DeferredLogin::Sent) {
+            let mut replies = self.read_replies(1).inspect_err(|_| self.owed = self.owed.map(|_| count))?;
+            let accepted = replies.remove(0).extract_error();
+            self.login = accepted.is_err().then_some(DeferredLogin::Refused);
+            accepted?;
+        }
+        let replies = self.read_replies(count)?;
+        // The parser may have buffered these replies with the login's.
+        (self.is_open, self.owed) = (true, None);
+        Ok(replies)
+    }
+
+    fn read_replies(&mut self, count: usize) -> RedisResult<Vec<Value>> {
         let mut reader = BoundedReader { stream: &mut self.stream, bytes: 0, lines: 0 };
         let mut replies = Vec::new();
         while replies.len() < count {
@@ -88,7 +137,6 @@ impl Wire {
                 reply => replies.push(reply),
             }
         }
-        self.is_open = true;
         Ok(replies)
     }
 }
@@ -127,6 +175,13 @@ impl ConnectionLike for Wire {
         }
         let request =
             if self.is_asking { &[&redis::cmd("ASKING").get_packed_command(), request].concat() } else { request };
+        let request = match self.login.take() {
+            Some(DeferredLogin::Unsent(auth)) => {
+                self.login = Some(DeferredLogin::Sent);
+                &[&auth, request].concat()
+            }
+            _ => request,
+        };
         let (offset, started) = (offset + usize::from(self.is_asking), Boot::now());
         let replies = self.stream.write_all(request).map_err(Into::into).and_then(|()| self.read(offset + count));
         let mut replies = replies.map_err(|err| match self.stream.tls_failure() {

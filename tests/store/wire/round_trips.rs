@@ -59,7 +59,8 @@ fn a_refused_login_leaves_no_claim() {
 #[test]
 fn a_connection_whose_login_is_refused_late_is_never_used() {
     let server = Server::with(&[USER]);
-    let proxy = Proxy::on_requests(server.port(), |connection, _| if connection == 1 { Fate::Pass } else { Fate::Close });
+    let proxy =
+        Proxy::on_requests(server.port(), |connection, _| if connection == 1 { Fate::Pass } else { Fate::Close });
     let mut store = open(&proxy.url().replace("://", "://app:wrong@")).0;
     server.freeze();
     store.ask(&key("k"), &ask(1, false), after(300)).unwrap_err();
