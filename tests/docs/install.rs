@@ -42,6 +42,7 @@ fn it_installs_replaces_and_removes() {
         "share/man/man1/rlock.1",
         "share/man/man1/rlock-run.1",
         "share/man/man7/rlock-fencing.7",
+        "share/man/man7/rlock-redis.7",
         "share/man/man7/rlock-steps.7",
         "share/bash-completion/completions/rlock",
         "share/zsh/site-functions/_rlock",

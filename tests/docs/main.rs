@@ -100,7 +100,7 @@ fn the_man_pages_are_current() {
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
     let mut made: Vec<String> = pages.iter().map(|(name, _)| format!("{name}.1")).collect();
-    made.extend(["rlock-fencing.7", "rlock-steps.7"].map(String::from));
+    made.extend(["rlock-fencing.7", "rlock-redis.7", "rlock-steps.7"].map(String::from));
     there.sort();
     made.sort();
     assert_eq!(there, made, "man/ holds the pages of the subcommands, the handwritten ones and no others");
