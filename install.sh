@@ -4,11 +4,12 @@ set -eu
 
 usage() {
     cat <<'END'
-usage: [PREFIX=DIR] ./install.sh [--binary FILE] [--uninstall]
+usage: [PREFIX=DIR] ./install.sh [--static | --binary FILE] [--uninstall]
 
 Builds rlock and installs the binary, man pages and completions under PREFIX (default: /usr/local for root, otherwise
 ~/.local). Files are replaced atomically, so a running rlock is not disturbed.
 
+  --static       build a binary that needs no libraries, to copy to any Linux host with the same kind of processor
   --binary FILE  install this prebuilt binary instead of building one
   --uninstall    remove the installed files
   --help         print this help
@@ -34,12 +35,27 @@ files() {
     printf '%s %s\n' completions/rlock.fish share/fish/vendor_completions.d/rlock.fish
 }
 
+# Sets triple to the musl target for this processor, and checks for its tools.
+choose_static_target() {
+    host=$(rustc --print host-tuple)
+    triple=$(printf '%s' "$host" | sed 's/-gnu/-musl/')
+    [ -d "$(rustc --print target-libdir --target "$triple")" ] ||
+        fail "Rust's $triple target is not installed; run: rustup target add $triple"
+    [ "$host" = "$triple" ] || [ -n "${CC:-}" ] || command -v musl-gcc >/dev/null ||
+        fail "musl-gcc is not in PATH; install it (Debian: musl-tools), or name a C compiler for musl in CC"
+}
+
 build() {
     command -v cargo >/dev/null || fail "cargo is not in PATH; install Rust (https://rustup.rs), or give --binary FILE"
+    triple=''
+    if [ -n "$static" ]; then
+        choose_static_target
+    fi
     say "building (a few minutes the first time)"
     target=${CARGO_TARGET_DIR:-target}
-    cargo build --release --locked --bin rlock --target-dir "$target" || fail "the build failed; nothing was installed"
-    binary=$target/release/rlock
+    cargo build --release --locked --bin rlock --target-dir "$target" ${triple:+--target "$triple"} ||
+        fail "the build failed; nothing was installed"
+    binary=$target${triple:+/$triple}/release/rlock
 }
 
 # Installs by rename, so that readers never see a partial file.
@@ -82,7 +98,7 @@ uninstall_all() {
     done
 }
 
-binary='' uninstall=''
+binary='' static='' uninstall=''
 while [ $# -gt 0 ]; do
     case $1 in
         --binary)
@@ -90,6 +106,7 @@ while [ $# -gt 0 ]; do
             binary=$2
             shift
             ;;
+        --static) static=yes ;;
         --uninstall) uninstall=yes ;;
         -h | --help)
             usage
@@ -99,6 +116,8 @@ while [ $# -gt 0 ]; do
     esac
     shift
 done
+
+[ -z "$static" ] || [ -z "$binary" ] || fail "--static builds a binary and --binary names one; give only one of them"
 
 # Resolve relative paths before changing directory.
 case $binary in

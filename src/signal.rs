@@ -2,8 +2,8 @@
 //!
 //! They are plain numbers here because nix's type cannot represent real-time signals.
 
-use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::{io, thread};
 
 use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -63,6 +63,7 @@ impl Signals {
     /// Ignored signals stay ignored (`nohup`) and are never read; so does SIGPIPE, which only our own writes cause.
     /// SIGCHLD is never ignored, or the kernel would reap the command.
     pub fn block_all() -> Result<Self, Error> {
+        initialise_threads();
         let ignored = sys::ignored_at_entry();
         let blocked = !(ignored & !sys::bit(libc::SIGCHLD)) & !sys::bit(libc::SIGPIPE);
         let set = sys::signal_set(blocked);
@@ -91,6 +92,14 @@ impl Signals {
 impl AsFd for Signals {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
+    }
+}
+
+/// musl unblocks signal 34 at the first attempt to start a thread, and `kill -RTMIN` would then kill rlock instead of
+/// being forwarded. Get that over with: the attempt fails for want of a stack, so it is still safe to fork.
+fn initialise_threads() {
+    if cfg!(target_env = "musl") {
+        let _ = thread::Builder::new().stack_size(usize::MAX / 8).spawn(|| ()).map(thread::JoinHandle::join);
     }
 }
 

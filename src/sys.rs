@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::{fs, io, ptr};
 
-use libc::{c_int, c_uint};
+use libc::{c_int, c_uint, c_ulong};
 use nix::errno::Errno;
 use nix::sys::signal::SigSet;
 use nix::sys::wait::WaitPidFlag;
@@ -40,9 +40,17 @@ extern "C" fn note_entry() {
 #[unsafe(link_section = ".init_array")]
 static NOTE_ENTRY: extern "C" fn() = note_entry;
 
+/// musl's allocator maps and unmaps memory all the time, which is slow and can fail in the middle of a run.
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: dlmalloc::GlobalDlmalloc = dlmalloc::GlobalDlmalloc;
+
 /// Makes all threads share one malloc arena. glibc reserves 64 MiB of address space per thread to avoid contention,
-/// which the few small allocations of two threads never cause.
-pub fn share_heap() {
+/// which the few small allocations of two threads never cause. With musl, grows the heap ahead of need, as glibc does,
+/// so that a memory limit strikes before a key is taken.
+pub fn prepare_heap() {
+    #[cfg(target_env = "musl")]
+    std::hint::black_box(Vec::<u8>::with_capacity(256 << 10));
     #[cfg(target_env = "gnu")]
     // SAFETY: the call only sets an allocator parameter, and changes nothing on failure.
     unsafe {
@@ -73,14 +81,15 @@ pub fn set_disposition(signal: i32, ignore: bool) -> io::Result<()> {
     if old == libc::SIG_ERR { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// The set of these signals, one [`bit`] each. nix cannot add real-time signals to a set.
+/// The set of these signals, one [`bit`] each, without 32 and 33, which the C library reserves. nix cannot add
+/// real-time signals to a set, and musl's `sigaddset` rejects 34, the SIGRTMIN of a command that uses glibc.
 pub fn signal_set(bits: u64) -> SigSet {
-    let mut set = MaybeUninit::uninit();
-    // SAFETY: `sigemptyset` initialises the set; `sigaddset` rejects the numbers that the C library reserves.
+    let mut set = MaybeUninit::<libc::sigset_t>::zeroed();
+    let (bits, words) = (bits & !(bit(32) | bit(33)), set.as_mut_ptr().cast::<c_ulong>());
+    // SAFETY: a set is an array of longs with at least 64 bits, one per signal, and every value is valid.
     unsafe {
-        libc::sigemptyset(set.as_mut_ptr());
-        for signal in (1..=LAST_SIGNAL).filter(|signal| bits & bit(*signal) != 0) {
-            libc::sigaddset(set.as_mut_ptr(), signal);
+        for at in (0..u64::BITS).filter(|at| bits >> at & 1 == 1) {
+            *words.add((at / c_ulong::BITS) as usize) |= 1 << (at % c_ulong::BITS);
         }
         SigSet::from_sigset_t_unchecked(set.assume_init())
     }
@@ -121,13 +130,12 @@ pub fn fork() -> io::Result<Option<Pid>> {
 /// `SystemCallFilter=~@resources` does).
 pub fn raise_priority() -> io::Result<()> {
     // SAFETY: both calls are read-only queries.
-    let (policy, filter) = unsafe { (libc::sched_getscheduler(0), libc::prctl(libc::PR_GET_SECCOMP)) };
-    if filter != 0 || !matches!(policy, libc::SCHED_OTHER | libc::SCHED_BATCH | libc::SCHED_IDLE) {
+    let (policy, filter) =
+        unsafe { (libc::syscall(libc::SYS_sched_getscheduler, 0), libc::prctl(libc::PR_GET_SECCOMP)) };
+    if filter != 0 || !matches!(policy.try_into(), Ok(libc::SCHED_OTHER | libc::SCHED_BATCH | libc::SCHED_IDLE)) {
         return Ok(());
     }
-    let least = libc::sched_param { sched_priority: 1 };
-    // SAFETY: the call reads `least`, which outlives it.
-    check(unsafe { libc::sched_setscheduler(0, libc::SCHED_RR, &raw const least) })?;
+    set_scheduler(libc::SCHED_RR, 1)?;
     PRIORITY_RAISED.store(true, Ordering::Relaxed);
     Ok(())
 }
@@ -135,10 +143,16 @@ pub fn raise_priority() -> io::Result<()> {
 /// Undoes [`raise_priority`], if that changed the policy.
 pub fn restore_priority() {
     if PRIORITY_RAISED.swap(false, Ordering::Relaxed) {
-        let none = libc::sched_param { sched_priority: 0 };
-        // SAFETY: the call reads `none`, which outlives it, and changes nothing on failure.
-        unsafe { libc::sched_setscheduler(0, libc::SCHED_OTHER, &raw const none) };
+        // A failure changes nothing.
+        let _ = set_scheduler(libc::SCHED_OTHER, 0);
     }
+}
+
+/// Makes the system call itself, because musl's `sched_setscheduler` and `sched_getscheduler` always fail.
+fn set_scheduler(policy: c_int, priority: c_int) -> io::Result<()> {
+    // SAFETY: the call reads the kernel's `sched_param`, which is one int and outlives the call.
+    Errno::result(unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const priority) })?;
+    Ok(())
 }
 
 static PRIORITY_RAISED: AtomicBool = AtomicBool::new(false);

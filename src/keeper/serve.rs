@@ -151,14 +151,14 @@ impl Serve {
         let Some(environment) = self.to_spawn.take().filter(|_| !self.is_orphaned) else { return };
         if self.slot.get().is_some_and(|instants| Boot::now() >= instants.signal_at.unwrap_or(instants.kill_at)) {
             self.emit(KeeperEvent::NotStarted { errno: libc::ETIME });
-        } else if let Err(errno) = self.spawn(environment) {
+        } else if let Err(errno) = self.spawn(&environment) {
             self.emit(KeeperEvent::NotStarted { errno: errno as i32 });
         }
     }
 
     /// Forks the command without waiting for the exec: the child could be stopped first, or its file be slow to read,
     /// and the instants apply regardless.
-    fn spawn(&mut self, environment: Environment) -> Result<(), Errno> {
+    fn spawn(&mut self, environment: &Environment) -> Result<(), Errno> {
         // Arm the timer first: we could be stopped together with the command right after the fork.
         self.arm();
         let (reader, writer) = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
@@ -182,19 +182,25 @@ impl Serve {
     }
 
     /// Runs in the forked child.
-    fn become_command(&self, environment: Environment, writer: &OwnedFd, keeper: Pid) -> ! {
+    fn become_command(&self, environment: &Environment, writer: &OwnedFd, keeper: Pid) -> ! {
         // rlock detects the keeper's death when these close, so the child must not hold them open.
         for fd in [&self.socket, &self.lifeline] {
             let _ = close(fd.as_raw_fd());
         }
-        let argv = self.spec.program.argv();
-        let mut command = Command::new(self.spec.program.path());
-        command.arg0(&argv[0]).args(&argv[1..]).envs(environment.set);
-        for name in environment.unset {
-            command.env_remove(name);
-        }
-        sys::before_exec(&mut command, self.spec.at_entry.mask, self.spec.at_entry.ignored, keeper);
-        let errno = command.exec().raw_os_error().unwrap_or(libc::EINVAL);
+        let (path, argv) = (self.spec.program.path(), self.spec.program.argv());
+        let exec = |command: &mut Command| {
+            command.args(&argv[1..]).envs(environment.set.iter().cloned());
+            for name in &environment.unset {
+                command.env_remove(name);
+            }
+            sys::before_exec(command, self.spec.at_entry.mask, self.spec.at_entry.ignored, keeper);
+            command.exec().raw_os_error().unwrap_or(libc::EINVAL)
+        };
+        let errno = match exec(Command::new(path).arg0(&argv[0])) {
+            // A script without `#!`. POSIX wants execvp to do this, but musl's does not.
+            libc::ENOEXEC => exec(Command::new("/bin/sh").arg(path)),
+            errno => errno,
+        };
         // Fails only if the keeper is dead.
         let _ = write(writer, &errno.to_ne_bytes());
         sys::exit_now(Code::CannotRun.number().into())

@@ -38,7 +38,7 @@ pub(super) fn start(account: &mut Account<'_>, open: impl FnOnce(&Cancel) -> Box
         Command::Shell(line) => Program::shell(line)?,
         Command::Argv(words) => Program::find(words)?,
     };
-    sys::share_heap();
+    sys::prepare_heap();
     let signals = Signals::block_all()?;
     let parent = account.run.die_with_parent.then(Parent::watch).transpose()?;
     let (levels, keep) = enrol(account, open)?;

@@ -274,7 +274,7 @@ fn too_few_descriptors_are_one_line_and_sixteen_are_enough() {
         if code == 0 {
             done.is(0, "in\n");
         } else {
-            done.says(code, &["Too many open files", "ulimit"]);
+            done.says(code, &["(os error 24)", "ulimit"]);
         }
         assert!(!stage.is_held("job"));
     }

@@ -1,5 +1,4 @@
 use std::fs;
-use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
@@ -75,30 +74,13 @@ fn a_condemned_holder_notices_within_a_second() {
     holder.done().tells(79, &["force-release"]);
 }
 
-/// Stops the process just after its `STOP_AT`-th lock of a key's directory. Only the timing is artificial: the lock and
-/// the stop are real.
-const STOPPER: &str = r#"
-    #include <signal.h>
-    #include <stdlib.h>
-    #include <sys/file.h>
-    #include <sys/syscall.h>
-    #include <unistd.h>
-    static int taken;
-    int flock(int fd, int how) {
-        int failed = syscall(SYS_flock, fd, how);
-        const char *at = getenv("STOP_AT");
-        if (!failed && !(how & LOCK_UN) && at && ++taken == atoi(at)) raise(SIGSTOP);
-        return failed;
-    }
-"#;
-
 /// A run that stops when it has locked the directory for the `at`-th time.
 fn stopped_at(stage: &Stage, at: u32, args: &[&str]) -> Running {
-    let (source, library) = (stage.path("stopper.c"), stage.path("stopper.so"));
-    fs::write(&source, STOPPER).unwrap();
-    let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
-    assert!(built.unwrap().success(), "cc, which rustc links with");
-    let run = stage.rlock(args).env("LD_PRELOAD", library).env("STOP_AT", at.to_string()).start();
+    if !stage.path("stopper").exists() {
+        stage.write("stopper.c", include_str!("stopper.c"));
+        stage.through("cc", &["-o", "stopper", "stopper.c"]).done().is(0, "");
+    }
+    let run = stage.rlock(args).under(&["./stopper", &at.to_string()]).start();
     let pid = run.pid().to_string();
     until("it is stopped", || state(&pid) == Some('T'));
     // /proc/locks can skip a line if it changes during the read.

@@ -1,5 +1,6 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt as _;
 
 use kit::{copied, dies, is_alive, until};
 use nix::sys::signal::Signal;
@@ -120,4 +121,33 @@ fn a_command_that_kills_its_parents_dies_with_them() {
     let child = stage.written("child");
     run.done().died(Signal::SIGKILL);
     dies(&child);
+}
+
+#[test]
+fn a_script_without_an_interpreter_line_gets_its_arguments_and_the_lock() {
+    let stage = Stage::new();
+    stage.write("text", "echo \"$0|$1|$2|$RLOCK_KEY\"; exit 3\n");
+    stage.through("install", &["-D", "text", "bin/script"]).done().is(0, "");
+    stage.run("job", &["script", "a b", "-c"]).env("PATH", "bin").done().is(3, "bin/script|a b|-c|job\n");
+}
+
+#[test]
+fn the_first_and_last_real_time_signals_are_forwarded_and_passed_back() {
+    for number in [34, 35, 64] {
+        let stage = Stage::new();
+        let run = stage.run("job", &["--report=report", "-c", "echo $$ > pid; exec sleep 100"]).start();
+        stage.written("pid");
+        rlock::sys::kill(run.pid(), number).unwrap();
+        assert_eq!(run.done().status.signal(), Some(number));
+        assert_eq!(stage.report()["signal"], number);
+    }
+}
+
+#[test]
+fn the_keeper_runs_at_real_time_priority_where_that_is_permitted() {
+    let stage = Stage::new();
+    let may = stage.through("chrt", &["-r", "1", "grep", "^Seccomp:.0", "/proc/self/status"]).done().status.success();
+    let run = stage.holder_until_go(&[]);
+    let policy = if may { "SCHED_RR" } else { "SCHED_OTHER" };
+    until(policy, || stage.through("chrt", &["-p", &run.keeper()]).done().stdout.contains(policy));
 }

@@ -12,7 +12,11 @@ mod network;
 mod tls;
 mod tmux;
 
-const RLOCK: &str = env!("CARGO_BIN_EXE_rlock");
+/// [`kit::binary`] as a constant. Cargo rebuilds this suite when the variable changes.
+const RLOCK: &str = match option_env!("RLOCK_TEST_BINARY") {
+    Some(path) => path,
+    None => env!("CARGO_BIN_EXE_rlock"),
+};
 
 /// On a Redis server.
 #[path = "."]

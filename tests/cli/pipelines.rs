@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use kit::Done;
+use nix::sys::signal::Signal;
 
 use super::Stage;
 use super::nested::ELSEWHERE;
@@ -88,5 +89,36 @@ fn shell_scripts() {
         for shell in ["dash", "bash"] {
             always_releases(|stage| step(stage, wrapper, shell, &example(heading)).status.success());
         }
+    }
+}
+
+#[test]
+fn the_example_jobs_take_turns_and_release_when_their_shell_is_cancelled() {
+    let github = include_str!("../../examples/github-actions.yml").split_once("- run: |\n").unwrap().1;
+    let gitlab =
+        include_str!("../../examples/gitlab-ci.yml").split_once("script:").unwrap().1.replace("\n    - ", "\n");
+    let path = format!("{}:{}", Path::new(RLOCK).parent().unwrap().display(), std::env::var("PATH").unwrap());
+    for (script, id) in [(github, "GITHUB_RUN_ID"), (&gitlab, "CI_JOB_ID")] {
+        let stage = Stage::new();
+        stage.write("script", script);
+        stage.write("work", "#!/bin/sh\necho $$ >> pids\nexec $WORK\n");
+        stage.through("install", &["work", "deploy.sh"]).done().is(0, "");
+        let job = |work: &str, position| {
+            let shell = stage.through("bash", &["-eo", "pipefail", "script"]);
+            let job = shell.env("PATH", &path).env(id, "4711").env("WORK", work).start();
+            stage.waiting("deploy", position);
+            job
+        };
+        let running = job("sleep 100", 0);
+        let pid = stage.written("pids");
+        assert!(stage.held("deploy").record.contains(" 4711"));
+        let (waiting, failing, passing) = (job("true", 1), job("false", 2), job("true", 3));
+        waiting.signal(Signal::SIGTERM);
+        stage.waiting("deploy", 2);
+        running.signal(Signal::SIGTERM);
+        assert_eq!(failing.done().code(1).stdout, "");
+        assert_eq!(passing.done().code(0).stdout, "deployed\n");
+        assert_eq!(stage.lines("pids").len(), 3);
+        assert!(!kit::is_alive(&pid) && !stage.is_held("deploy"));
     }
 }

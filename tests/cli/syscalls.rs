@@ -13,7 +13,7 @@ const FEW: usize = 60;
 /// Cases that run in parallel: a run mostly waits.
 const LANES: usize = 6;
 
-/// Each call with its one-off errors and its persistent errors.
+/// Each call with its one-off errors and its persistent errors. A second name is the call that musl makes instead.
 const ERRORS: &[(&str, &[&str], &[&str])] = &[
     ("poll", &["EINTR", "ENOMEM"], &["ENOMEM"]),
     ("ppoll", &["EINTR", "ENOMEM"], &["ENOMEM"]),
@@ -21,9 +21,9 @@ const ERRORS: &[(&str, &[&str], &[&str])] = &[
     ("recvfrom", &["EINTR", "ECONNRESET", "ENOMEM"], &[]),
     ("sendto", &["EINTR", "EPIPE", "ENOBUFS"], &[]),
     ("read", &["EINTR", "EIO"], &[]),
-    ("openat", &["EMFILE", "EACCES", "EIO"], &["ENFILE", "EACCES"]),
+    ("openat,open", &["EMFILE", "EACCES", "EIO"], &["ENFILE", "EACCES"]),
     ("statx", &["EACCES", "ENOMEM"], &["EACCES"]),
-    ("newfstatat", &["EACCES", "EIO"], &["EIO"]),
+    ("newfstatat,stat", &["EACCES", "EIO"], &["EIO"]),
     ("fcntl", &["EINVAL"], &[]),
     ("socket", &["EMFILE", "ENOBUFS"], &["EMFILE"]),
     ("socketpair", &["EMFILE"], &[]),
@@ -35,7 +35,7 @@ const ERRORS: &[(&str, &[&str], &[&str])] = &[
     ("prctl", &["EPERM", "EINVAL"], &["EINVAL"]),
     ("getrandom", &["ENOSYS"], &["ENOSYS"]),
     ("getdents64", &["EIO"], &["EIO"]),
-    ("clone", &["EAGAIN", "ENOMEM"], &["EAGAIN"]),
+    ("clone,fork", &["EAGAIN", "ENOMEM"], &["EAGAIN"]),
     ("clone3", &["EAGAIN", "ENOMEM"], &["EAGAIN"]),
     ("kill", &["EPERM", "ESRCH"], &[]),
     ("pipe2", &["EMFILE"], &[]),

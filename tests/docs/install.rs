@@ -96,6 +96,7 @@ fn it_fails_in_one_line() {
     let dir = tempfile::tempdir().unwrap();
     for (words, part) in [
         (&["--frob"][..], "unknown argument --frob"),
+        (&["--static", "--binary", BINARY], "give only one of them"),
         (&["--binary"], "--binary needs a FILE"),
         (&["--binary", "/proc/nonexistent/rlock"], "there is no program /proc/nonexistent/rlock"),
     ] {
@@ -107,6 +108,16 @@ fn it_fails_in_one_line() {
     fs::write(&file, "").unwrap();
     let output = install(&file, &["--binary", BINARY]);
     assert!(!output.status.success() && said(&output).contains("choose another PREFIX"), "{output:?}");
+}
+
+#[test]
+fn the_example_config_is_valid_with_every_setting_uncommented() {
+    let stage = kit::Stage::<kit::Directory>::new();
+    let example = include_str!("../../examples/config.toml");
+    for text in [example.to_owned(), example.replace("\n# ", "\n## ").replace("\n#", "\n")] {
+        stage.write("config", text);
+        stage.run("job", &["--config=config", "--report=report", "true"]).done().is(0, "");
+    }
 }
 
 #[test]

@@ -100,7 +100,7 @@ fn the_man_pages_are_current() {
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
     let mut made: Vec<String> = pages.iter().map(|(name, _)| format!("{name}.1")).collect();
-    made.extend(["rlock-fencing.7", "rlock-redis.7", "rlock-steps.7"].map(String::from));
+    made.extend(["rlock-fencing.7", "rlock-hosts.7", "rlock-redis.7", "rlock-steps.7"].map(String::from));
     there.sort();
     made.sort();
     assert_eq!(there, made, "man/ holds the pages of the subcommands, the handwritten ones and no others");
@@ -144,7 +144,7 @@ fn page(command: &clap::Command) -> String {
     let others = if command.get_name() == "rlock" {
         ".BR rlock\\-run (1),\n.BR rlock\\-inspect (1),\n.BR rlock\\-list (1),\n.BR rlock\\-ttl (1),\n\
          .BR rlock\\-force\\-release (1),\n.BR rlock\\-fence (1),\n.BR rlock\\-fencing (7),\n.BR rlock\\-steps (7),\n\
-         .BR flock (1)"
+         .BR rlock\\-hosts (7),\n.BR flock (1)"
     } else if matches!(command.get_name(), "acquire" | "renew" | "release") {
         ".BR rlock (1),\n.BR rlock\\-steps (7)"
     } else if matches!(command.get_name(), "run" | "fence") {

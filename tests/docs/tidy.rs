@@ -17,8 +17,7 @@ const MAX_LINES: usize = 500;
 
 /// Public items that src does not use, each with the reason to keep it.
 const KEPT_UNUSED: &[&str] = &[
-    "cli/lock: .exclusive", // names the default; clap only checks it for conflicts
-    // the keeper's tests kill it
+    "cli/lock: .exclusive",           // names the default; clap only checks it for conflicts
     "store/redis/script: entry_text", // the reference for the format that claim.lua writes
     "store: .ordered",                // tells the test suites what to expect
     "store: Limits::Exclusive",       // part of the port; every present store can do more

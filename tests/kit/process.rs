@@ -30,9 +30,13 @@ pub fn stubborn_tree() -> String {
 }
 
 /// The path of the rlock under test. Cargo gives it only to test targets, which it builds in `deps/` beside rlock.
+/// `RLOCK_TEST_BINARY` names another build instead.
 pub fn binary() -> PathBuf {
     let beside_us = || std::env::current_exe().unwrap().parent().unwrap().with_file_name("rlock");
-    std::env::var_os("CARGO_BIN_EXE_rlock").map_or_else(beside_us, PathBuf::from)
+    ["RLOCK_TEST_BINARY", "CARGO_BIN_EXE_rlock"]
+        .into_iter()
+        .find_map(std::env::var_os)
+        .map_or_else(beside_us, PathBuf::from)
 }
 
 /// A process that is killed on drop.

@@ -1,0 +1,59 @@
+#!/bin/sh
+# usage: tests/deb.sh BINARY | --tools
+#
+# Packages BINARY, checks the package with lintian, then installs, runs and removes it in a root that holds nothing but
+# its dependencies. --tools only installs what that takes. Needs root, on Debian or a derivative.
+set -eu
+[ "${1:?give a release build of rlock}" = --tools ] || binary=$(realpath -e "$1")
+cd "$(dirname "$0")/.."
+
+PATH=$PATH:$PWD/target/tools/bin
+command -v lintian >/dev/null || DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends lintian
+command -v cargo-deb >/dev/null ||
+    cargo install -q --locked --debug --no-default-features --config profile.dev.debug=0 --root target/tools cargo-deb@3.8.0
+[ "$1" != --tools ] || exit 0
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+root=$work/root deb=$work/rlock.deb
+
+install -D "$binary" "$work/release/rlock"
+CARGO_TARGET_DIR=$work cargo deb --locked --no-build --output "$deb"
+lintian --allow-root --fail-on error "$deb"
+
+# The dependencies are only unpacked: configuring them would take a whole base system. apt checks their versions.
+apt-get install --simulate -qq "$deb"
+mkdir -p "$root/var/lib/dpkg" "$root/proc" "$root/run" "$root/usr/lib" "$root/usr/lib64"
+for package in $(dpkg-deb --field "$deb" Depends | sed 's/([^)]*)//g; s/,//g'); do
+    (cd "$work" && apt-get download -qq -o APT::Sandbox::User=root "$package" && dpkg-deb --extract "$package"_*.deb "$root")
+done
+for directory in lib lib64; do
+    [ -e "$root/$directory" ] || ln -s "usr/$directory" "$root/$directory"
+done
+
+files() {
+    find "$root" -path "$root/var/lib/dpkg" -prune -o -path "$root/run" -prune -o ! -type d -print | sort
+}
+dpkg_in_root() {
+    # Container images tell dpkg to skip documentation.
+    dpkg --root "$root" --log /dev/null --path-include '*' --force-depends "$@"
+}
+
+files >"$work/before"
+dpkg_in_root --install "$deb"
+share=$root/usr/share
+for page in man/*; do
+    zcat "$share/man/man${page##*.}/${page##*/}.gz" | cmp "$page"
+done
+cmp completions/rlock.bash "$share/bash-completion/completions/rlock"
+cmp completions/_rlock "$share/zsh/vendor-completions/_rlock"
+cmp completions/rlock.fish "$share/fish/vendor_completions.d/rlock.fish"
+cmp examples/config.toml "$share/doc/rlock/examples/config.toml"
+zcat "$share/doc/rlock/changelog.gz" | cmp CHANGELOG.md
+zgrep -F "rlock ($(dpkg-deb --field "$deb" Version))" "$share/doc/rlock/changelog.Debian.gz"
+# `ttl` fails unless the key is held.
+unshare --mount-proc="$root/proc" chroot "$root" /usr/bin/rlock run --url local: -k job -- /usr/bin/rlock ttl --url local: job
+
+dpkg_in_root --remove rlock
+files | diff "$work/before" -
+echo "tests/deb.sh: ok"
