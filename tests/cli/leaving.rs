@@ -116,9 +116,9 @@ fn a_waiter_leaves_a_frozen_store_in_time() {
     let _holder = holder(&stage);
     is_once_below(MOST, || {
         let waiter = waiter(&stage);
-        stage.server().freeze();
+        stage.freeze();
         let took = leaves(waiter);
-        stage.server().thaw();
+        stage.thaw();
         until("it has left", || !is_queued(&stage));
         took
     });
@@ -127,7 +127,7 @@ fn a_waiter_leaves_a_frozen_store_in_time() {
 /// The store goes silent behind a proxy after replying to the waiter's BLPOP, so the connection looks healthy.
 #[test]
 fn a_wait_behind_a_silent_proxy_times_out_on_time() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let _holder = holder(&stage);
     let wait = Duration::from_millis(500);
     is_once_below(wait + MOST, || {

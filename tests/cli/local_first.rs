@@ -50,7 +50,7 @@ fn the_command_and_the_report_see_only_the_servers_claims() {
     stage.go();
     run.done().is(0, "");
     let report = stage.report();
-    assert!(report["store"] == stage.url() && report["token"] == a.number, "{report}");
+    assert!(report["store"] == stage.name() && report["token"] == a.number, "{report}");
     assert_eq!(report["claims"].as_array().unwrap().len(), 2, "{report}");
 }
 
@@ -86,9 +86,9 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
 #[test]
 fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
     let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
-    stage.server().freeze();
+    stage.freeze();
     let done = start(&stage, &host, &["--store-timeout=1s", "touch", "ran"]).done();
-    done.says(69, &[&stage.url()]);
+    done.says(69, &[&stage.name()]);
     assert!(host.keys().is_empty() && !stage.path("ran").exists());
 }
 

@@ -62,14 +62,14 @@ fn frozen(args: &[&str], line: &str) -> Stage {
     let pid = stage.written("pid");
     // Holds the latest expiry on the server's clock, in milliseconds since 1970.
     let value = stage.value("job");
-    stage.server().freeze();
+    stage.freeze();
     let until_ms = serde_json::from_str::<Value>(&value).unwrap()["until_ms"].as_u64().unwrap();
     dies(&pid);
     let now = rlock::clock::wall_ms();
     // A renewal between the read and the freeze would move the expiry later, which only makes this check stricter.
     assert!(now < until_ms + 1_000, "dead {} ms after the lease's end", now.saturating_sub(until_ms));
     run.done().code(79);
-    stage.server().thaw();
+    stage.thaw();
     let after: u64 = stage
         .redis::<Option<String>>(&["GET", "job"])
         .map_or(u64::MAX, |value| serde_json::from_str::<Value>(&value).unwrap()["until_ms"].as_u64().unwrap());
@@ -95,10 +95,10 @@ fn a_command_that_ignores_the_signal_is_killed_although_renewing_works_again() {
     let args = ["--ttl", "3s", "--kill-after", "1s", "--", "sh", "-c", IGNORES];
     let run = stage.run("job", &args).start();
     let pid = stage.written("pid");
-    stage.server().freeze();
+    stage.freeze();
     stage.written("got");
     let signalled = Boot::now();
-    stage.server().thaw();
+    stage.thaw();
     dies(&pid);
     let took = Boot::now().since(signalled);
     assert!(took < Duration::from_millis(1_500), "killed {took:?} after the signal");
@@ -112,9 +112,9 @@ fn an_outage_below_the_tolerance_is_not_noticed() {
     let stage = Stage::new();
     let run = stage.run("job", &["--ttl", "12s", "--", "sh", "-c", "echo $$ > pid; exec sleep 11"]).start();
     stage.written("pid");
-    stage.server().freeze();
+    stage.freeze();
     sleep(Duration::from_millis(4_500));
-    stage.server().thaw();
+    stage.thaw();
     run.done().is(0, "");
 }
 
@@ -123,7 +123,7 @@ fn a_server_that_died_ends_the_command_in_time() {
     let mut stage = Stage::new();
     let run = stage.run("job", &["--ttl", "2s", "--", "sh", "-c", BEATS]).start();
     let pid = stage.written("pid");
-    stage.server_mut().stop();
+    stage.stop();
     let stopped = Boot::now();
     dies(&pid);
     assert!(Boot::now().since(stopped) < Duration::from_secs(2), "the lease was over");
@@ -137,25 +137,25 @@ fn a_blocked_stderr_does_not_delay_the_stop() {
     let mut command = stage.run("job", &["-v", "--ttl", "2s", "--", "sh", "-c", BEATS]);
     let mut child = command.0.stdout(std::process::Stdio::null()).stderr(writer).spawn().unwrap();
     let pid = stage.written("pid");
-    stage.server().freeze();
+    stage.freeze();
     let frozen = Boot::now();
     dies(&pid);
     assert!(Boot::now().since(frozen) < Duration::from_secs(2), "the lease was over");
     let status = within(Duration::from_secs(10), || child.try_wait().unwrap());
     assert_eq!(status.and_then(|status| status.code()), Some(79));
-    stage.server().thaw();
+    stage.thaw();
 }
 
 #[test]
 fn a_frozen_acquire_leaves_no_ghost() {
     let stage = Stage::new();
-    stage.server().freeze();
+    stage.freeze();
     stage.run("job", &["-n", "--store-timeout", "700ms", "--", "touch", "ran"]).done().code(69);
     let waiter = stage.run("job", &["--", "touch", "ran"]).start();
     sleep(Duration::from_millis(900)); // A frozen server cannot confirm that the ask arrived.
     waiter.signal(Signal::SIGTERM);
     waiter.done().died(Signal::SIGTERM);
-    stage.server().thaw();
+    stage.thaw();
     // The server processes all earlier requests before this one.
     stage.run("job", &["-n", "--", "true"]).done().is(0, "");
     assert!(!stage.path("ran").exists());
@@ -190,9 +190,9 @@ fn a_privileged_process_is_named_and_rlock_exits_anyway() {
         let mut run = stage.through("setpriv", &own).start();
         let risen = risen(&stage);
         let keeper = run.keeper();
-        stage.server().freeze();
+        stage.freeze();
         until("rlock ends", || run.is_over());
-        stage.server().thaw();
+        stage.thaw();
         let done = run.done().code(79);
         let lines: Vec<_> = done.stderr.lines().collect();
         assert!(lines.iter().all(|line| line.starts_with("rlock: ")), "{lines:?}");

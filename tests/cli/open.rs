@@ -119,7 +119,7 @@ fn a_terminated_waiter_with_only_one_connection_leaves_no_ghost() {
 /// Runs in a mount namespace in which `store` resolves to this host until `hosts` is emptied.
 #[test]
 fn the_last_good_address_is_used_while_lookups_fail() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     stage.write("hosts", "127.0.0.1 store\n");
     stage.write("nsswitch", "hosts: files\npasswd: files\n");
     let script = "mount --bind hosts /etc/hosts && mount --bind nsswitch /etc/nsswitch.conf && \
@@ -141,7 +141,7 @@ fn the_last_good_address_is_used_while_lookups_fail() {
 
 #[test]
 fn a_release_needs_no_new_thread() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     copied(RLOCK, &stage.path("rlock"));
     stage.fifo("go");
     for path in [stage.dir.path(), &stage.path("go"), &stage.path("rlock")] {
@@ -162,7 +162,7 @@ fn a_release_needs_no_new_thread() {
 
 #[test]
 fn a_condemned_grant_whose_reply_was_lost_is_released() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let swallows = Arc::new(AtomicBool::new(true));
     let switch = Arc::clone(&swallows);
     let filter = move |_: &[u8]| if switch.load(Ordering::SeqCst) { Fate::Drop } else { Fate::Pass };

@@ -35,7 +35,7 @@ fn suggested_rlock_commands_quote_the_key() {
 
 #[test]
 fn a_line_for_redis_cli_names_the_user_and_the_key() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     for (user, encoded) in [("app", "app"), ("we;ird'&-", "we%3bird%27%26-")] {
         stage.redis::<()>(&["ACL", "SETUSER", user, "on", ">pw", "~*", "+@all"]);
         let file = stage.path("pw");
@@ -64,7 +64,7 @@ fn a_line_for_redis_cli_names_the_user_and_the_key() {
 
 #[test]
 fn a_rule_for_a_user_names_that_user() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     for (user, encoded) in [("we;ird'&#~", "we%3bird%27%26%23~"), ("$HOME", "$HOME"), ("*", "*")] {
         stage.redis::<()>(&["ACL", "SETUSER", user, "on", "nopass"]);
         let url = format!("redis://{encoded}@127.0.0.1:{}", stage.server().port());

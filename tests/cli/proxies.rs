@@ -83,7 +83,7 @@ fn all_but_list_works(stage: &Stage, url: &str) {
 
 #[test]
 fn all_but_list_works_through_a_twemproxy() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let proxy = Twemproxy::before(&stage);
     all_but_list_works(&stage, &proxy.url);
     let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", &proxy.url);
@@ -102,7 +102,7 @@ fn all_but_list_works_through_a_twemproxy() {
 /// twemproxy routes a direct request for a side key by that key's own name.
 #[test]
 fn a_side_key_is_read_where_its_lock_is_kept() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let proxy = Twemproxy::before(&stage);
     let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", &proxy.url);
     // Chosen to hash to different servers.
@@ -132,7 +132,7 @@ fn has(request: &[u8], word: &str) -> bool {
 /// A read-only user may be unable to run scripts, so a closed connection must not trigger the script fallback.
 #[test]
 fn a_closed_connection_is_not_mistaken_for_a_proxy() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let _holder = stage.holder("job", &["--", "sleep", "100"]);
     let rights = ["+@read", "+multi", "+exec", "+time", "+scan", "+ping", "-@scripting"];
     let user = ["ACL", "SETUSER", "looker", "on", ">pw", "~*"];
@@ -156,7 +156,7 @@ fn a_closed_connection_is_not_mistaken_for_a_proxy() {
 fn a_server_older_than_redis_6_works_with_one_warning() {
     let (no_info, info) = ("-NOPERM no\r\n", "$37\r\n# Server\r\nredis_version:5.0.14\r\nx:y\r\n\r\n");
     for (about, name) in [(info, "is Redis 5.0.14, older than Redis 6.0: "), (no_info, "is older than Redis 6.0: ")] {
-        let stage = Stage::new();
+        let stage = Stage::single();
         // How often each claim has listened.
         let pops: Arc<Mutex<BTreeMap<String, usize>>> = Arc::default();
         let counts = Arc::clone(&pops);
@@ -191,7 +191,7 @@ fn a_server_older_than_redis_6_works_with_one_warning() {
 /// One round of renewals takes 20 x 40 ms, but is due every 667 ms.
 #[test]
 fn a_set_that_cannot_be_renewed_in_time_is_given_up() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let proxy = Proxy::on_replies(stage.server().port(), |_| {
         std::thread::sleep(std::time::Duration::from_millis(40));
         Fate::Pass

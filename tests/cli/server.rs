@@ -18,33 +18,33 @@ fn a_dead_store_is_69_within_the_store_timeout_and_never_75() {
         let args = [wait, &["--", "true"]].concat();
         dead(&args).env("RLOCK_URL", "redis://127.0.0.1:1").done().says(69, &["redis://127.0.0.1:1", "refused"]);
     }
-    stage.server().freeze();
+    stage.freeze();
     let args = ["run", "-k", "job", "--store-timeout", "1s"];
     for wait in [&["-n"][..], &["-w", "300ms"], &[]] {
         let done = stage.rlock(args.iter().chain(wait).chain(&["--", "touch", "ran"])).done();
         done.says(69, &["did not answer in time"]);
     }
-    stage.server().thaw();
+    stage.thaw();
     assert!(!stage.path("ran").exists());
 }
 
 #[test]
 fn a_wait_that_expires_without_any_reply_is_69_and_on_time() {
     let stage = Stage::new();
-    stage.server().freeze();
+    stage.freeze();
     let began = Boot::now();
     let run = stage.run("job", &["-w", "1s", "--", "touch", "ran"]).start();
     // rlock has stopped asking and awaits the reply to its drop; it never held the key.
     until("the wait has run out", || Boot::now().since(began) > Duration::from_millis(1_400));
-    stage.server().thaw();
+    stage.thaw();
     run.done().says(69, &["did not answer in time"]);
     assert!(!stage.path("ran").exists());
-    stage.server().freeze();
+    stage.freeze();
     let began = Boot::now();
     stage.run("job", &["-w", "3s", "--", "true"]).done().code(69);
     let took = Boot::now().since(began);
     assert!(took < Duration::from_secs(6), "a wait of 3 s took {took:?}");
-    stage.server().thaw();
+    stage.thaw();
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
 
 #[test]
 fn looking_needs_no_write_permission() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let _holder = stage.holder("job:a", &["--", "sleep", "100"]);
     stage.redis::<()>(&["ACL", "SETUSER", "looker", "on", ">pw", "~*", "+@read", "+multi", "+exec", "+time"]);
     stage.secret("pw", "pw");
@@ -161,7 +161,7 @@ fn looking_needs_no_write_permission() {
 
 #[test]
 fn a_lost_wake_up_costs_at_most_a_refresh() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     stage.fifo("go");
     // The holder may not RPUSH: the wake-up fails, but the release must succeed.
     stage.redis::<()>(&["ACL", "SETUSER", "mute", "on", ">pw", "~*", "+@all", "-rpush"]);
@@ -222,7 +222,7 @@ fn a_world_readable_password_file_causes_one_warning() {
 
 #[test]
 fn a_failed_login_mentions_a_password_file_bound_to_another_url() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
     stage.secret("password", "geheim\n");
     let (file, port) = (stage.path("config.toml"), stage.server().port());
@@ -272,7 +272,7 @@ fn replica(stage: &Stage) -> Server {
 /// WAIT covers only its own connection's writes, so it succeeds trivially on a new one.
 #[test]
 fn wait_is_sent_only_on_the_connection_that_got_the_grant() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let replica = replica(&stage);
     replica.freeze();
     let is_grant = |answer: &[u8]| answer.windows(7).any(|word| word == b"granted");
@@ -286,7 +286,7 @@ fn wait_is_sent_only_on_the_connection_that_got_the_grant() {
 
 #[test]
 fn a_grant_that_too_few_replicas_have_is_dropped_and_nothing_runs() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let args = ["--wait-replicas", "1", "--report", "report", "--", "touch", "ran"];
     stage.run("job", &args).done().says(69, &["0 of the 1 replicas", "--wait-replicas", "not run"]);
     assert!(!stage.is_held("job") && !stage.path("ran").exists());
@@ -299,7 +299,7 @@ fn a_grant_that_too_few_replicas_have_is_dropped_and_nothing_runs() {
 
 #[test]
 fn a_renewal_that_too_few_replicas_have_does_not_count() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let replica = replica(&stage);
     let args = ["--ttl", "3s", "--wait-replicas", "1", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"];
     let run = stage.run("job", &args).start();
@@ -336,7 +336,7 @@ fn a_step_of_the_servers_clock_causes_a_warning() {
 fn a_failed_renewal_is_reported_once_per_reason() {
     let mut stage = Stage::new();
     let run = stage.holder("job", &["-v", "--ttl", "9s", "--", "sleep", "100"]);
-    stage.server_mut().stop();
+    stage.stop();
     let said = run.done().code(79).stderr;
     let failed: Vec<_> = said.lines().filter(|line| line.contains("a renewal failed")).collect();
     assert!(failed.iter().any(|line| line.contains("refused")), "{said}");
@@ -350,13 +350,13 @@ fn the_status_line_updates_while_the_server_is_silent() {
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job -- true");
     terminal.shows("rlock: held by ");
-    stage.server().freeze();
+    stage.freeze();
     // After two updates of the line, no reply is still in flight.
     for _ in 0..3 {
         let line = terminal.shows("did not answer in time; tried for ");
         until("the line changes", || terminal.shows("; tried for ") != line);
     }
-    stage.server().thaw();
+    stage.thaw();
     terminal.shows("rlock: held by ");
 }
 
@@ -392,7 +392,7 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
 #[test]
 fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
     let stage = Stage::new();
-    stage.server().freeze();
+    stage.freeze();
     let began = Boot::now();
     let done = stage.run("job", &["--store-timeout", "4s", "--", "touch", "ran"]).done().code(69);
     assert!(Boot::now().since(began) >= Duration::from_secs(4));
@@ -408,7 +408,7 @@ fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
     until("the line changes", || terminal.shows("; tried for ") != first);
     terminal.shows("; tried for 5s, not run");
     assert_eq!(terminal.screen().matches("; tried for ").count(), 1, "{}", terminal.screen());
-    stage.server().thaw();
+    stage.thaw();
     assert!(!stage.path("ran").exists());
 }
 
@@ -421,16 +421,16 @@ fn a_flapping_store_is_reported_once_a_minute() {
     stage.waiting("job", 1);
     let silences = || stage.lines("said").iter().filter(|line| line.contains("; tried for ")).count();
     let asks = || stage.server().calls("evalsha");
-    stage.server().freeze();
+    stage.freeze();
     until("the outage is reported", || silences() == 1);
     for _ in 0..2 {
-        stage.server().thaw();
+        stage.thaw();
         let before = asks();
         until("the store has answered", || asks() > before + 2);
-        stage.server().freeze();
+        stage.freeze();
         sleep(Duration::from_secs(5));
     }
-    stage.server().thaw();
+    stage.thaw();
     holder.signal(Signal::SIGTERM);
     holder.done().died(Signal::SIGTERM);
     waiter.done().is(0, "");

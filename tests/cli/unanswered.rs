@@ -7,7 +7,7 @@ use crate::job::Job;
 
 #[test]
 fn a_claim_whose_drop_is_still_on_its_way_is_not_adopted() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let proxy = Proxy::before(stage.server().port());
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
     let owner = outer.run("job", &["--url", &proxy.url()]).start();
@@ -29,7 +29,7 @@ fn a_claim_whose_drop_is_still_on_its_way_is_not_adopted() {
 
 #[test]
 fn an_adopter_does_not_start_without_the_stores_word_and_can_be_interrupted() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let claim = acquire(&stage, &[]);
     let proxy = Proxy::before(stage.server().port());
     proxy.set(Way::Open, Way::Held);
@@ -92,7 +92,7 @@ fn an_adopter_waits_for_its_owner_to_restore_the_claim() {
 
 #[test]
 fn an_acquire_that_cannot_release_its_first_key_says_how() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let _holder = stage.holder_until_go(&[]);
     let proxy = kit::Proxy::before(stage.server().port());
     let waiting = stage.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h", "--url", &proxy.url()]).start();

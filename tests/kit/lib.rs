@@ -5,6 +5,7 @@
 
 mod calls;
 mod cluster;
+mod deployment;
 mod etcd;
 pub mod group;
 mod machine;
@@ -22,6 +23,7 @@ mod wait;
 
 pub use calls::*;
 pub use cluster::*;
+pub use deployment::*;
 pub use etcd::*;
 pub use machine::*;
 pub use ops::*;

@@ -9,13 +9,24 @@ use std::time::Duration;
 
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
-use rlock::claim::Entry;
+use rlock::claim::{Entry, Limit};
 use rlock::clock::Boot;
 use rlock::key::Key;
-use rlock::store::{Find, Look, Store};
+use rlock::store::{Can, Find, Look, Store, Wanted};
 use serde_json::Value;
 
-use crate::{Cmd, PATIENCE, Running, Server, binary, json_lines, open, rlock, until};
+use crate::{Cmd, PATIENCE, Running, binary, json_lines, open, rlock, until};
+
+/// Ends a test that is about something which the store says it cannot do. `tests/deployments.sh` lists these.
+#[macro_export]
+macro_rules! needs {
+    ($capability:expr) => {
+        if !$capability {
+            let test = std::thread::current();
+            return println!("does not apply: {} needs {}", test.name().unwrap_or_default(), stringify!($capability));
+        }
+    };
+}
 
 /// Where locks are kept in a test.
 pub trait Place {
@@ -24,25 +35,10 @@ pub trait Place {
 
     fn start() -> Self;
     fn url(&self) -> String;
-}
 
-/// A Redis server, and a connection to it.
-pub struct Redis {
-    server: Server,
-    connection: RefCell<redis::Connection>,
-}
-
-impl Place for Redis {
-    const DETECTS_DEATH: bool = false;
-
-    fn start() -> Self {
-        let server = Server::start();
-        let connection = RefCell::new(server.connect());
-        Self { server, connection }
-    }
-
-    fn url(&self) -> String {
-        self.server.url()
+    /// Waits until exactly `count` claims wait for `key`, in a store that has no queue to show them in.
+    fn await_contenders(&self, key: &str, count: usize) {
+        panic!("{} cannot tell whether {count} wait for {key}", self.url());
     }
 }
 
@@ -88,6 +84,25 @@ impl<P: Place> Stage<P> {
 
     pub fn url(&self) -> String {
         self.place.url()
+    }
+
+    /// The store's name in messages.
+    pub fn name(&self) -> String {
+        self.store.borrow().name()
+    }
+
+    pub fn can(&self) -> Can {
+        self.store.borrow().can()
+    }
+
+    /// Whether the store grants claims with this limit.
+    pub fn grants(&self, limit: Limit) -> bool {
+        let can = self.can();
+        can.refusal(Wanted::Claim { limit, ttl: can.least_ttl, detached: false, replicas: 0 }).is_none()
+    }
+
+    pub fn has_permits(&self) -> bool {
+        self.grants(Limit::of(2))
     }
 
     pub fn detects_death() -> bool {
@@ -226,41 +241,10 @@ impl<P: Place> Stage<P> {
 
     /// Waits until `key` has exactly `count` waiters.
     pub fn waiting(&self, key: &str, count: usize) {
+        if !self.can().ordered {
+            return self.place.await_contenders(key, count);
+        }
         until(&format!("{count} wait for {key}"), || self.look(key).queue.len() == count);
-    }
-}
-
-impl Stage<Redis> {
-    /// A stage on a server with its own configuration.
-    pub fn on(server: Server) -> Self {
-        let connection = RefCell::new(server.connect());
-        Self::at(Redis { server, connection })
-    }
-
-    /// Kills the server and restarts it with its persisted data.
-    pub fn restart(&mut self) {
-        self.place.server.restart();
-        self.place.connection = RefCell::new(self.place.server.connect());
-    }
-
-    pub fn server(&self) -> &Server {
-        &self.place.server
-    }
-
-    pub fn server_mut(&mut self) -> &mut Server {
-        &mut self.place.server
-    }
-
-    /// Runs one command on the server; an error reply fails the test.
-    pub fn redis<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
-        let mut command = redis::cmd(words[0]);
-        command.arg(&words[1..]);
-        command.query(&mut *self.place.connection.borrow_mut()).unwrap()
-    }
-
-    /// Waits until `key` has a value, and returns it.
-    pub fn value(&self, key: &str) -> String {
-        until(&format!("{key} is held"), || self.redis::<Option<String>>(&["GET", key]))
     }
 }
 

@@ -1,0 +1,172 @@
+//! The Redis under the command-line suite: one server, or the deployment that `RLOCK_DEPLOYMENT` names.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use rlock::clock::Boot;
+
+use crate::{Cluster, PATIENCE, Place, Quorum, Sentinel, Server, Stage, Tls, until};
+
+/// A waiter on a quorum pauses for at most a second between two tries; the rest is for a busy machine.
+const LONGEST_PAUSE: Duration = Duration::from_millis(1500);
+
+enum Deployment {
+    Tcp([Server; 1]),
+    Unix([Server; 1]),
+    Tls(Tls),
+    Sentinel(Sentinel),
+    Cluster(Cluster),
+    Three(Box<Quorum<3>>),
+    Five(Box<Quorum<5>>),
+}
+
+impl Deployment {
+    fn start() -> Self {
+        match std::env::var("RLOCK_DEPLOYMENT").unwrap_or_default().as_str() {
+            // `group` concerns the local store.
+            "" | "tcp" | "group" => Self::Tcp([Server::start()]),
+            "unix" => Self::Unix([Server::start()]),
+            "tls" => Self::Tls(Tls::start()),
+            "sentinel" => Self::Sentinel(Sentinel::start()),
+            "cluster" => Self::Cluster(Cluster::start()),
+            "quorum3" => Self::Three(Box::new(Quorum::start())),
+            "quorum5" => Self::Five(Box::new(Quorum::start())),
+            other => panic!("RLOCK_DEPLOYMENT={other} is none of those in tests/deployments.sh"),
+        }
+    }
+
+    fn masters(&self) -> &[Server] {
+        match self {
+            Self::Tcp(one) | Self::Unix(one) => one,
+            Self::Tls(place) => place.servers(),
+            Self::Sentinel(place) => &place.servers()[..1],
+            Self::Cluster(place) => &place.servers()[..3],
+            Self::Three(place) => place.servers(),
+            Self::Five(place) => place.servers(),
+        }
+    }
+
+    fn servers_mut(&mut self) -> &mut [Server] {
+        match self {
+            Self::Tcp(one) | Self::Unix(one) => one,
+            Self::Tls(place) => place.servers_mut(),
+            Self::Sentinel(place) => place.servers_mut(),
+            Self::Cluster(place) => place.servers_mut(),
+            Self::Three(place) => place.servers_mut(),
+            Self::Five(place) => place.servers_mut(),
+        }
+    }
+}
+
+/// A Redis deployment, and a connection to each of its masters.
+pub struct Redis {
+    deployment: Deployment,
+    connections: RefCell<Vec<redis::Connection>>,
+}
+
+impl Redis {
+    fn new(deployment: Deployment) -> Self {
+        let connections = RefCell::new(deployment.masters().iter().map(Server::connect).collect());
+        Self { deployment, connections }
+    }
+}
+
+impl Place for Redis {
+    const DETECTS_DEATH: bool = false;
+
+    fn start() -> Self {
+        Self::new(Deployment::start())
+    }
+
+    fn url(&self) -> String {
+        match &self.deployment {
+            Deployment::Tcp([server]) => server.url(),
+            Deployment::Unix([server]) => server.unix_url(),
+            Deployment::Tls(place) => place.url(),
+            Deployment::Sentinel(place) => place.url(),
+            Deployment::Cluster(place) => place.url(),
+            Deployment::Three(place) => place.url(),
+            Deployment::Five(place) => place.url(),
+        }
+    }
+
+    /// A quorum stores nothing of a waiter, so watch a server for claims that ask repeatedly.
+    fn await_contenders(&self, key: &str, count: usize) {
+        let mut monitor = UnixStream::connect(self.deployment.masters()[0].socket()).unwrap();
+        monitor.write_all(b"MONITOR\r\n").unwrap();
+        monitor.set_read_timeout(Some(LONGEST_PAUSE)).unwrap();
+        let (began, wake_list) = (Boot::now(), format!(" \"{key}:rlock1:wake:"));
+        let mut asks = HashMap::<String, (u32, Boot)>::new();
+        for line in BufReader::new(monitor).lines() {
+            let (line, now) = (line.unwrap_or_default(), Boot::now());
+            if let Some((_, rest)) = line.split_once(&wake_list).filter(|_| line.contains(" \"ask ")) {
+                let seen = asks.entry(rest[..32].to_owned()).or_insert((0, now));
+                *seen = (seen.0 + 1, now);
+            }
+            asks.retain(|_, (_, last)| now.since(*last) < LONGEST_PAUSE);
+            let repeating = asks.values().filter(|(times, _)| *times > 2).count();
+            if repeating == count && asks.len() == count && (count > 0 || now.since(began) > LONGEST_PAUSE) {
+                return;
+            }
+            assert!(now.since(began) < PATIENCE, "{repeating} wait for {key}, not {count}");
+        }
+    }
+}
+
+impl Stage<Redis> {
+    /// A stage on one plain server whatever the deployment, for a test that puts a proxy before it or rewires it.
+    pub fn single() -> Self {
+        Self::on(Server::start())
+    }
+
+    /// A stage on a server with its own configuration.
+    pub fn on(server: Server) -> Self {
+        Self::at(Redis::new(Deployment::Tcp([server])))
+    }
+
+    /// The first master. In a cluster it has the key `job`.
+    pub fn server(&self) -> &Server {
+        &self.place.deployment.masters()[0]
+    }
+
+    pub fn server_mut(&mut self) -> &mut Server {
+        &mut self.place.deployment.servers_mut()[0]
+    }
+
+    /// Freezes every master.
+    pub fn freeze(&self) {
+        self.place.deployment.masters().iter().for_each(Server::freeze);
+    }
+
+    pub fn thaw(&self) {
+        self.place.deployment.masters().iter().for_each(Server::thaw);
+    }
+
+    /// Kills every data server.
+    pub fn stop(&mut self) {
+        self.place.deployment.servers_mut().iter_mut().for_each(Server::stop);
+    }
+
+    /// Kills every data server and restarts it with its persisted data.
+    pub fn restart(&mut self) {
+        self.place.deployment.servers_mut().iter_mut().for_each(Server::restart);
+        self.place.connections.replace(self.place.deployment.masters().iter().map(Server::connect).collect());
+    }
+
+    /// Runs a command on every master that serves its key, and returns the first reply. An error fails the test.
+    #[track_caller]
+    pub fn redis<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
+        let mut connections = self.place.connections.borrow_mut();
+        let replies = connections.iter_mut().map(|connection| redis::Cmd::new().arg(words).query(connection));
+        let served = replies.filter(|reply| !reply.as_ref().is_err_and(|error| error.code() == Some("MOVED")));
+        served.collect::<Result<Vec<T>, _>>().unwrap().remove(0)
+    }
+
+    /// Waits until `key` has a value, and returns it.
+    pub fn value(&self, key: &str) -> String {
+        until(&format!("{key} is held"), || self.redis::<Option<String>>(&["GET", key]))
+    }
+}
