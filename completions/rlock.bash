@@ -1270,7 +1270,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__run)
-            opts="-k -n -w -x -s -E -c -q -v -h --key --nb --nonblock --timeout --wait --wait-log --exclusive --shared --permits --conflict-exit-code --no-reenter --label --ttl --skip --on-lost --signal --kill-after --max-runtime --hold-at-least --hold-tree --die-with-parent --jitter --wait-replicas --local-first --report --no-forward --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --json --quiet --verbose --help"
+            opts="-k -n -w -x -s -E -c -q -v -h --key --nb --nonblock --timeout --wait --wait-log --exclusive --shared --permits --conflict-exit-code --no-reenter --label --ttl --skip --on-lost --pause-at-most --signal --kill-after --max-runtime --hold-at-least --hold-tree --die-with-parent --jitter --wait-replicas --local-first --report --no-forward --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1354,7 +1354,14 @@ _rlock() {
                     return 0
                     ;;
                 --on-lost)
-                    COMPREPLY=($(compgen -W "terminate kill warn" -- "${cur}"))
+                    COMPREPLY=($(compgen -W "terminate pause kill warn" -- "${cur}"))
+                    return 0
+                    ;;
+                --pause-at-most)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
                     return 0
                     ;;
                 --signal)
@@ -1675,7 +1682,7 @@ _rlock_offer_command() {
 }
 
 _rlock_words() {
-    local valued=' --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
+    local valued=' --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --pause-at-most --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
     COMPREPLY=()
     # Bash also splits words at : and =; join them again.
     for ((i = 0; i <= COMP_CWORD; i++)); do

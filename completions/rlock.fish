@@ -55,8 +55,10 @@ complete -c rlock -n "__rlock_in_options run" -s E -l conflict-exit-code -d 'The
 complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__rlock_in_options run" -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l on-lost -d 'What to do when the lease is about to be lost [default: terminate]' -r -f -a "terminate\t'Send --signal, then KILL: the command is dead before anyone else gets the lock'
+pause\t'Stop the command with SIGSTOP, and continue it if the lease can be renewed after all'
 kill\t'Send KILL immediately'
 warn\t'Print a warning and let the command continue without the lock'"
+complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a command that has been paused for this long, 1s to 24h [default: 1h]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
 complete -c rlock -n "__rlock_in_options run" -l kill-after -d 'The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
@@ -245,7 +247,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas -E -c -k -w
+            case --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --pause-at-most --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::{Code, Error};
 
+pub use tree::halt::{Halt, Hindrance, Holdout, Sighting};
 pub(crate) use tree::signal;
 pub use tree::{Survivor, Tree, Why};
 

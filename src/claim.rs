@@ -214,7 +214,8 @@ impl Step<'_> {
         Renewal::Renewed { left_ms: end - self.now_ms(), restored: false }
     }
 
-    /// Marks a claim so that it can no longer renew. `ttl_ms` is its lease as the caller saw it.
+    /// Marks a claim so that it can no longer renew. `ttl_ms` is its lease as the caller saw it, plus the time that
+    /// it may pause, which the mark must outlast.
     pub fn condemn(&mut self, id: ClaimId, ttl_ms: u64) -> Condemnation {
         self.serve();
         let now = self.now_ms();
@@ -222,7 +223,7 @@ impl Step<'_> {
             Some(at) if self.state.holders[at].process => {
                 let held = self.state.holders[at].clone();
                 let left_ms = held.until_ms - now;
-                self.mark(id, held.until_ms + TOMBSTONE_MS, true);
+                self.mark(id, held.until_ms + ttl_ms.saturating_sub(held.ttl_ms) + TOMBSTONE_MS, true);
                 self.emit(What::Condemned, held);
                 Condemnation::Marked { left_ms }
             }

@@ -11,6 +11,7 @@ pub mod fence;
 pub mod force_release;
 pub mod inspect;
 pub mod list;
+mod paused;
 pub mod release;
 pub mod renew;
 pub mod ttl;

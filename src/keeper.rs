@@ -7,6 +7,7 @@
 //!
 //! This file is rlock's side; `keeper/serve.rs` is the keeper's.
 
+mod pause;
 mod serve;
 
 use std::ffi::CStr;
@@ -27,6 +28,7 @@ use nix::unistd::{Pid, getpid, pipe2};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use self::pause::{PAUSED_MODE, PauseEvent, PauseRule, PauseSpec, PauseStep};
 use crate::child::{Ending, Program, Survivor, Tree};
 use crate::clock::{self, Boot};
 use crate::exit::{Code, Error};
@@ -59,6 +61,8 @@ pub struct Spec {
     pub signal: i32,
     /// Descriptors that the keeper holds open until it exits, after the tree. Their close-on-exec flags still apply.
     pub keep: Vec<RawFd>,
+    /// If set, the first signal is SIGSTOP, and KILL is due only if the tree has not stopped.
+    pub pause: Option<PauseSpec>,
 }
 
 /// How the command's environment differs from rlock's.
@@ -102,6 +106,8 @@ pub enum KeeperEvent {
         /// Up to 16 survivors. The event is repeated when they change.
         left: Vec<Survivor>,
     },
+    /// News of `--on-lost pause`.
+    Pause(PauseEvent),
     /// The keeper has died. This is the last event; rlock must now kill [`Keeper::tree`] itself.
     Gone,
 }
@@ -236,6 +242,11 @@ impl Keeper {
         self.pid
     }
 
+    /// Whether the keeper has paused the whole tree. Unlike an event, the answer cannot be stale.
+    pub fn has_paused(&self) -> bool {
+        self.slot.0[3].load(Ordering::SeqCst) != 0
+    }
+
     /// Whether the keeper is known to be dead.
     pub fn is_gone(&self) -> bool {
         self.is_gone
@@ -308,9 +319,10 @@ fn check_proc() -> Result<(), Error> {
     ))
 }
 
-/// The memory shared with the keeper: the packed instants, whether a reload is pending, and the end of the lease.
+/// The memory shared with the keeper: the packed instants, whether a reload is pending, the end of the lease, and whether
+/// the tree is paused.
 #[derive(Clone, Copy, Debug)]
-struct Slot(&'static [AtomicU64; 3]);
+struct Slot(&'static [AtomicU64; 4]);
 
 impl Slot {
     fn new() -> io::Result<Self> {
@@ -330,6 +342,10 @@ impl Slot {
     /// Whether the lease has expired, going by the last end that rlock published.
     fn has_ended(self) -> bool {
         whole_ms(Boot::now()) >= self.0[2].load(Ordering::SeqCst)
+    }
+
+    fn set_paused(self, is_paused: bool) {
+        self.0[3].store(is_paused.into(), Ordering::SeqCst);
     }
 
     fn clear_pending(self) {

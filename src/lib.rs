@@ -2,7 +2,8 @@
 //!
 //! # What is promised
 //!
-//! 1. The command is dead before its lease can pass to another (with `--on-lost terminate` or `kill`).
+//! 1. The command is dead before its lease can pass to another (with `--on-lost terminate` or `kill`), or stopped
+//!    (with `pause`).
 //! 2. Nobody releases, renews or steals a lock that is not theirs, except `force-release --now`, which says whose it
 //!    was.
 //! 3. The outcome is never ambiguous: the command's status passes through, rlock's failures have their own codes,
@@ -28,6 +29,7 @@
 //! | `hold.rs` | a claim, from its first ask to its release: `hold/claimant.rs` decides what is due (`hold/claimant/adopting.rs`, `hold/claimant/asking.rs` until the grant, `hold/claimant/holding.rs` from then on), `hold/party.rs` makes several look like one, `hold/pace.rs` schedules renewals, `hold/lease.rs` decides when the command must stop, `hold/store_clock.rs` detects a step of the store's clock; `hold/carrier.rs` is the thread of a store, `hold/gate.rs` the adopters' lock file, `hold/handle.rs` the main thread's side, `hold/words.rs` the messages |
 //! | `nest.rs` | a run inside a run |
 //! | `keeper.rs` | the process between rlock and the command, which kills the tree when rlock cannot; `keeper/serve.rs` is its side |
+//! | `keeper/pause.rs` | `--on-lost pause`: decides when the tree is stopped; `keeper/serve/pausing.rs` acts through `child/tree/halt.rs`; `run/supervisor/pause.rs` handles signals meanwhile, `run/account/pause.rs` and `report/pause.rs` report; `command/paused.rs` finds paused runs, `command/force_release/pause.rs` keeps them from resuming |
 //! | `child.rs` | the command's lookup and exit status; `child/tree.rs` is its process tree |
 //! | `signal.rs` | signals: naming them, reading them, dying of one |
 //! | `store/redis.rs` | one Redis server: `store/redis/url.rs` and `store/redis/login.rs` reach it, `store/redis/wire.rs` is the protocol, `store/redis/script.rs` and `store/redis/claim.lua` are the rule there, `store/redis/reads.rs` reads keys, `store/redis/look.rs`, `store/redis/list.rs` and `store/redis/foreign.rs` look, `store/redis/wait.rs` waits for wake-ups, `store/redis/watch.rs` watches what other programs hold, `store/redis/errors.rs` classifies errors, `store/redis/rights.rs` names missing permissions |

@@ -13,7 +13,8 @@ pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 pub(crate) struct Stat {
     /// The kernel's name for the process.
     pub(crate) comm: String,
-    state: u8,
+    pub(crate) state: u8,
+    flags: u32,
     parent: Pid,
     pub(crate) threads: u32,
 }
@@ -23,7 +24,7 @@ impl Stat {
         Self::parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
     }
 
-    /// Parses `pid (comm) state parent …`. The thread count is field 20; `comm` may contain any byte.
+    /// Parses `pid (comm) state parent …`. The flags are field 9, the thread count 20; `comm` may contain any byte.
     fn parse(text: &[u8]) -> Option<Self> {
         let open = text.iter().position(|byte| *byte == b'(')?;
         let close = text.iter().rposition(|byte| *byte == b')')?;
@@ -32,8 +33,9 @@ impl Stat {
         let mut fields = rest.split_ascii_whitespace();
         let state = fields.next()?.bytes().next()?;
         let parent = Pid::from_raw(fields.next()?.parse().ok()?);
-        let threads = fields.nth(15)?.parse().ok()?;
-        Some(Self { comm, state, parent, threads })
+        let flags = fields.nth(4)?.parse().ok()?;
+        let threads = fields.nth(10)?.parse().ok()?;
+        Some(Self { comm, state, flags, parent, threads })
     }
 
     /// A process whose main thread has exited shows as a zombie although its other threads still run.
@@ -50,6 +52,22 @@ pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
 /// Whether `pid` is stopped.
 pub(crate) fn is_stopped(pid: Pid) -> bool {
     Stat::of(pid).is_some_and(|stat| stat.state == b'T')
+}
+
+/// The threads of `pid` with their state letters. A process that is gone has none.
+pub(crate) fn threads_of(pid: Pid) -> io::Result<Vec<(Pid, u8)>> {
+    let mut threads = Vec::new();
+    for thread in unless_gone(fs::read_dir(format!("/proc/{pid}/task")))?.into_iter().flatten() {
+        let Some(thread) = unless_gone(thread)? else { break };
+        let stat = unless_gone(fs::read(thread.path().join("stat")))?.and_then(|text| Stat::parse(&text));
+        threads.extend(thread.file_name().to_str().and_then(parse_pid).zip(stat.map(|stat| stat.state)));
+    }
+    Ok(threads)
+}
+
+/// Whether `pid` has a child that has not called exec, as during vfork.
+pub(crate) fn has_forked(pid: Pid) -> bool {
+    children_of(pid).into_iter().filter_map(Stat::of).any(|child| child.flags & libc::PF_FORKNOEXEC.unsigned_abs() != 0)
 }
 
 /// Whether the kernel lists each thread's children, which is much cheaper than scanning every process.

@@ -31,6 +31,9 @@ use crate::timing;
 /// The maximum length of a claim's record, in bytes.
 pub const LONGEST_RECORD: usize = 1024;
 
+/// The member of a record that says how long its owner may pause. A store must keep the key's number for that long.
+pub const PAUSE_MEMBER: &str = "pause_at_most_ms";
+
 /// What a store can do.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent capabilities")]

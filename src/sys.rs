@@ -105,6 +105,32 @@ pub fn kill(pid: Pid, signal: i32) -> io::Result<()> {
     check(unsafe { libc::kill(pid.as_raw(), signal) })
 }
 
+/// Sends SIGSTOP to one thread of `process`, which stops them all. Sent to the process, the signal may wait for a thread
+/// in uninterruptible sleep while the others run.
+pub fn stop_thread(process: Pid, thread: Pid) {
+    // SAFETY: the call touches no memory. The caller looks at the thread's state to see whether it worked.
+    unsafe { libc::syscall(libc::SYS_tgkill, process.as_raw(), thread.as_raw(), libc::SIGSTOP) };
+}
+
+/// Attaches to `thread` as a debugger would: it does not run before [`unpin`], not even after SIGCONT, and is killed if we
+/// exit. Returns false if that is not permitted, or under a seccomp filter, which may kill the caller.
+pub fn pin(thread: Pid) -> bool {
+    let (thread, none) = (thread.as_raw(), ptr::null_mut::<libc::c_void>());
+    // SAFETY: none of these requests reads or writes memory.
+    unsafe {
+        libc::prctl(libc::PR_GET_SECCOMP) == 0
+            && libc::ptrace(libc::PTRACE_SEIZE, thread, none, libc::c_long::from(libc::PTRACE_O_EXITKILL)) == 0
+            && libc::ptrace(libc::PTRACE_INTERRUPT, thread, none, none) == 0
+    }
+}
+
+/// Undoes [`pin`]. Returns false if the thread is dying, or is still inside a system call.
+pub fn unpin(thread: Pid) -> bool {
+    let none = ptr::null_mut::<libc::c_void>();
+    // SAFETY: the request reads and writes no memory.
+    unsafe { libc::ptrace(libc::PTRACE_DETACH, thread.as_raw(), none, none) == 0 }
+}
+
 /// Sends `signal` to the calling thread.
 pub fn raise(signal: i32) -> io::Result<()> {
     // SAFETY: we install no signal handlers.
@@ -301,9 +327,9 @@ fn close_range(first: c_uint, last: c_uint) {
     }
 }
 
-/// Three zeroed words of memory, shared with all children forked from now on and never unmapped.
-pub fn shared_words() -> io::Result<&'static [AtomicU64; 3]> {
-    let size = size_of::<[AtomicU64; 3]>();
+/// Four zeroed words of memory, shared with all children forked from now on and never unmapped.
+pub fn shared_words() -> io::Result<&'static [AtomicU64; 4]> {
+    let size = size_of::<[AtomicU64; 4]>();
     let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_ANONYMOUS);
     // SAFETY: a new anonymous mapping touches no memory that is in use.
     let page = unsafe { libc::mmap(ptr::null_mut(), size, protection, flags, -1, 0) };
@@ -311,7 +337,7 @@ pub fn shared_words() -> io::Result<&'static [AtomicU64; 3]> {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: the page is zeroed, aligned, large enough and never unmapped, and is only used through atomics.
-    Ok(unsafe { &*page.cast::<[AtomicU64; 3]>() })
+    Ok(unsafe { &*page.cast::<[AtomicU64; 4]>() })
 }
 
 /// `fcntl`'s `F_SETSIG`, which the libc crate does not have.

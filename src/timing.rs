@@ -121,6 +121,10 @@ pub fn greatest_grace(ttl: Duration) -> Duration {
     ttl / 3
 }
 
+/// The maximum `--pause-at-most`. Stores remember a key's last number for longer, so a paused claim still finds out
+/// that it was overtaken.
+pub const LONGEST_PAUSE: Duration = GREATEST_TTL;
+
 /// The renewal interval: ttl/3, as in other lock libraries (ttl/2 needlessly loses ten times as many leases). An outage
 /// shorter than 2/3 ttl − grace − slack − margin − one try goes unnoticed (12.4 s at 30 s).
 pub fn renew_every(ttl: Duration) -> Duration {

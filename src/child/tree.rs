@@ -3,6 +3,8 @@
 //! A process cannot escape by leaving its parent, group or session, because the root is a subreaper and inherits all
 //! orphans. The tree is therefore exactly the root's descendants in /proc.
 
+pub(super) mod halt;
+
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 use std::{io, thread};

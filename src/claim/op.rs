@@ -136,7 +136,7 @@ pub enum Op {
     Condemn {
         /// The claim.
         id: ClaimId,
-        /// Its lease as the caller saw it.
+        /// Its lease as the caller saw it, plus the time that it may pause.
         ttl_ms: u64,
     },
 }

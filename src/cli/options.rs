@@ -54,7 +54,7 @@ pub struct Global {
     ///
     /// A TOML file (for example `url = "redis://db1"`) with defaults for these long options: conflict-exit-code,
     /// die-with-parent, hold-at-least, hold-tree, jitter, json, kill-after, label, local-first, max-runtime, no-forward, no-reenter,
-    /// nonblock, on-lost, password-file, quiet,
+    /// nonblock, on-lost, password-file, pause-at-most, quiet,
     /// report, signal, store-timeout, tls-ca, tls-cert, tls-key,
     /// ttl, url, verbose, wait, wait-log, wait-replicas. Options of `run` apply only to `run`, but
     /// `acquire` takes label, no-reenter, nonblock, ttl, wait, wait-log and wait-replicas too. The
@@ -187,6 +187,12 @@ pub struct RunArgs {
     /// What to do when the lease is about to be lost [default: terminate]
     #[arg(long, value_name = "WHAT")]
     pub on_lost: Option<OnLostArg>,
+    /// Kill a command that has been paused for this long, 1s to 24h [default: 1h]
+    ///
+    /// With --on-lost pause, the command resumes when the store answers again, unless another has taken the lock. Its
+    /// connections and transactions stay open meanwhile; see rlock-hosts(7).
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub pause_at_most: Option<String>,
     /// The signal that --on-lost terminate sends first [default: TERM]
     #[arg(long, value_name = "SIGNAL", value_hint = ValueHint::Other)]
     pub signal: Option<String>,
@@ -255,6 +261,8 @@ pub struct RunArgs {
 pub enum OnLostArg {
     /// Send --signal, then KILL: the command is dead before anyone else gets the lock
     Terminate,
+    /// Stop the command with SIGSTOP, and continue it if the lease can be renewed after all
+    Pause,
     /// Send KILL immediately
     Kill,
     /// Print a warning and let the command continue without the lock

@@ -3,6 +3,7 @@
 //! The user sees and confirms specific claims, by id; any claim that acquires the key later is left alone. The holder
 //! is told to stop its command, and the key is released only once the command is dead or the lease has expired.
 
+mod pause;
 mod stop;
 
 use std::fs::OpenOptions;
@@ -135,7 +136,9 @@ struct Case<'a> {
 impl<'a> Case<'a> {
     /// Looks at the key and asks for confirmation.
     fn open(client: &mut Client<'_>, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
-        let look = client.look(key)?;
+        let mut look = client.look(key)?;
+        let paused = client.paused(key, &look);
+        pause::add_paused(&mut look, &paused);
         let (view, name) = (client.view(key, &look), shown(key.as_str(), 120));
         client.note_servers(&view);
         let named = view.holders.iter().find(|held| Some(held.claim) == force.claim);
@@ -186,7 +189,7 @@ impl<'a> Case<'a> {
                 (Verdict::WaiterRemoved, Eviction::WaiterRemoved(id))
             }
             Target::Holders(targets) if self.force.now => {
-                for &Entry { id, ttl_ms, .. } in targets {
+                for (id, ttl_ms) in targets.iter().map(pause::reach) {
                     // Condemning wakes the holder immediately; it would notice a drop only at its next renewal.
                     if stores::check(client.store.as_ref(), Wanted::Condemn).is_ok() {
                         client.obey(self.key, &Op::Condemn { id, ttl_ms })?;

@@ -9,7 +9,7 @@ use crate::settings::Settings;
 /// Prints the state of each key. Exits 1 if any of them is free.
 pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let views = client.views(keys)?;
+    let views = keys.iter().map(|key| client.view_with_paused(key)).collect::<anyhow::Result<Vec<_>>>()?;
     client.print(&views, || views.iter().map(KeyView::block).collect::<Vec<_>>().join("\n"))?;
     Ok(client.explain_free(&views))
 }

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::claim::{ClaimId, Limit};
 use crate::clock::Boot;
-use crate::{proc, sys, timing};
+use crate::{clock, keeper, proc, sys, timing};
 
 /// Where gates live. The first is in memory, so it never blocks, and it needs no home directory. Both are open to all
 /// users, but a gate is created before its random name is published, and only the user's own files count.
@@ -48,6 +48,8 @@ pub struct Charter {
     pub number: u64,
     /// `rlock acquire` made the claim, so no process owns it.
     pub acquired: bool,
+    /// Describes the owner, if it may pause.
+    pub record: Option<String>,
 }
 
 /// A gate's file.
@@ -83,6 +85,19 @@ impl Gate {
         let file = options.read(true).write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&path).ok()?;
         let stat = file.metadata().ok()?;
         (stat.is_file() && stat.uid() == geteuid().as_raw()).then_some(Self { file, path })
+    }
+
+    /// This user's claims whose commands are paused, with the times since the grant and since the keeper marked the gate.
+    pub fn paused() -> impl Iterator<Item = (ClaimId, Charter, [Duration; 2])> {
+        // Listing /tmp could take long, and it is used only on hosts without /dev/shm.
+        fs::read_dir(FOLDERS[0]).into_iter().flatten().flatten().filter_map(|entry| {
+            let id = ClaimId::parse(entry.file_name().to_str()?.strip_prefix(PREFIX)?.rsplit('-').next()?)?;
+            let stat = entry.metadata().ok().filter(|stat| stat.mode() & 0o777 == keeper::PAUSED_MODE)?;
+            let marked = Duration::new(stat.ctime().try_into().ok()?, stat.ctime_nsec().try_into().ok()?);
+            let (gate, held) = (Self::find(id)?, stat.modified().ok()?.elapsed().unwrap_or_default());
+            let charter = gate.charter()?;
+            (!gate.is_vacant()).then(|| (id, charter, [held, clock::wall().saturating_sub(marked)]))
+        })
     }
 
     /// Admits adopters. A gate that cannot be written is removed, so that nested runs are refused instead of waiting.
@@ -203,6 +218,7 @@ mod tests {
             ttl_ms: 1,
             number: 7,
             acquired: false,
+            record: None,
         });
         gate
     }

@@ -17,10 +17,20 @@ use crate::timing;
 pub enum OnLost {
     /// The signal first, then, after the grace, KILL.
     Terminate,
+    /// The keeper stops the tree until the lease is renewed, for at most this long. A certain loss kills a paused tree,
+    /// and terminates a running one.
+    Pause(Duration),
     /// KILL at once.
     Kill,
     /// Say so and let the command run.
     Warn,
+}
+
+impl OnLost {
+    /// The longest pause; `None` if the command is never paused.
+    pub fn pause_at_most(self) -> Option<Duration> {
+        if let Self::Pause(at_most) = self { Some(at_most) } else { None }
+    }
 }
 
 /// The timing of a lease.
@@ -57,6 +67,8 @@ pub enum Act {
     },
     /// The whole tree gets the signal.
     Signal(Loss),
+    /// The tree must be killed unless the keeper has paused it by now.
+    CheckPause,
     /// The whole tree gets KILL.
     Kill(Loss),
     /// The command runs on; say that the lease is lost.
@@ -66,6 +78,11 @@ pub enum Act {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaseState {
     Held,
+    /// The tree must not run. A renewal before `kill_at` leads back to `Held`.
+    Paused {
+        check_at: Option<Boot>,
+        kill_at: Boot,
+    },
     /// The first signal was sent, so the loss is final.
     Signalled {
         loss: Loss,
@@ -118,6 +135,23 @@ impl Lease {
         }
     }
 
+    /// Whether the keeper may have paused the tree, so that nothing must continue it.
+    pub fn is_paused(&self, now: Boot) -> bool {
+        match self.state {
+            LeaseState::Held => self.plan.on_lost.pause_at_most().is_some() && now >= self.first_due(),
+            state => matches!(state, LeaseState::Paused { .. }),
+        }
+    }
+
+    /// Ends a pause if the renewals so far leave time to run. Returns whether it did.
+    pub fn resume(&mut self, now: Boot) -> bool {
+        let resumes = matches!(self.state, LeaseState::Paused { .. }) && now < self.first_due();
+        if resumes {
+            self.state = LeaseState::Held;
+        }
+        resumes
+    }
+
     /// Records the number of processes and threads in the tree. A larger tree must be killed earlier.
     pub fn counted(&mut self, tasks: usize) {
         self.tasks = tasks;
@@ -125,13 +159,16 @@ impl Lease {
 
     /// The store confirmed that the lease is lost.
     pub fn lost(&mut self, loss: Loss, now: Boot) -> Option<Act> {
+        if self.is_paused(now) {
+            return Some(self.over(Act::Kill(loss)));
+        }
         if self.state != LeaseState::Held {
             return None;
         }
         match self.plan.on_lost {
             OnLost::Warn => Some(self.over(Act::Warn(loss))),
             OnLost::Kill => Some(self.over(Act::Kill(loss))),
-            OnLost::Terminate => Some(self.signal(loss, now)),
+            OnLost::Terminate | OnLost::Pause(_) => Some(self.signal(loss, now)),
         }
     }
 
@@ -143,7 +180,15 @@ impl Lease {
                 OnLost::Warn => Some(self.over(Act::Warn(Loss::Late))),
                 OnLost::Terminate if now < self.kill_by_deadline() => Some(self.signal(Loss::Late, now)),
                 OnLost::Terminate | OnLost::Kill => Some(self.over(Act::Kill(Loss::Late))),
+                OnLost::Pause(at_most) => {
+                    // After a suspend the keeper has only just woken up too.
+                    let check_at = self.kill_by_deadline().max(now + timing::slack(timing::LEAST_TTL, self.tasks));
+                    self.state = LeaseState::Paused { check_at: Some(check_at), kill_at: self.first_due() + at_most };
+                    self.due(now)
+                }
             },
+            LeaseState::Paused { kill_at, .. } if now >= kill_at => Some(self.over(Act::Kill(Loss::Late))),
+            LeaseState::Paused { ref mut check_at, .. } => check_at.take_if(|at| now >= *at).map(|_| Act::CheckPause),
             LeaseState::Signalled { loss, kill_at } if now >= kill_at => Some(self.over(Act::Kill(loss))),
             LeaseState::Signalled { .. } | LeaseState::Over => None,
         }
@@ -154,7 +199,8 @@ impl Lease {
         match self.state {
             LeaseState::Held if self.has_warned => Some(self.first_due()),
             LeaseState::Held => Some(self.risk_at()),
-            LeaseState::Signalled { kill_at, .. } => Some(kill_at),
+            LeaseState::Paused { check_at: Some(check_at), kill_at } => Some(check_at.min(kill_at)),
+            LeaseState::Paused { kill_at, .. } | LeaseState::Signalled { kill_at, .. } => Some(kill_at),
             LeaseState::Over => None,
         }
     }
@@ -164,8 +210,8 @@ impl Lease {
         match (self.state, self.plan.on_lost) {
             (LeaseState::Signalled { kill_at, .. }, _) => Some(Instants { signal_at: None, kill_at }),
             (LeaseState::Over, _) | (_, OnLost::Warn) => None,
-            (LeaseState::Held, OnLost::Kill) => Some(Instants { signal_at: None, kill_at: self.kill_by_deadline() }),
-            (LeaseState::Held, OnLost::Terminate) => {
+            (_, OnLost::Kill) => Some(Instants { signal_at: None, kill_at: self.kill_by_deadline() }),
+            (_, OnLost::Terminate | OnLost::Pause(_)) => {
                 Some(Instants { signal_at: Some(self.first_due()), kill_at: self.kill_by_deadline() })
             }
         }
@@ -174,6 +220,10 @@ impl Lease {
     fn first_due(&self) -> Boot {
         match self.plan.on_lost {
             OnLost::Terminate => self.kill_by_deadline().before(self.plan.grace),
+            // A process stops only when its write to a disk returns, and one that never does must still die in time.
+            OnLost::Pause(_) => {
+                self.kill_by_deadline().before(self.plan.grace.max(timing::slack(self.plan.ttl, self.tasks)))
+            }
             OnLost::Kill => self.kill_by_deadline(),
             OnLost::Warn => self.deadline,
         }

@@ -1,5 +1,7 @@
 //! The keeper process: a single-threaded event loop that runs from the fork until it exits.
 
+mod pausing;
+
 use std::collections::VecDeque;
 use std::fs::OpenOptions;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -20,8 +22,8 @@ use nix::sys::wait::WaitPidFlag;
 use nix::time::ClockId;
 use nix::unistd::{Pid, close, dup2_stderr, dup2_stdin, dup2_stdout, getpid, pipe2, read, setsid, write};
 
-use super::{Environment, Incoming, Instruction, KeeperEvent, Slot, Spec, receive, transmit};
-use crate::child::{Ending, Survivor, Tree, Why};
+use super::{Environment, Incoming, Instruction, KeeperEvent, PauseRule, Slot, Spec, receive, transmit};
+use crate::child::{Ending, Halt, Survivor, Tree, Why};
 use crate::clock::{Boot, poll_timeout};
 use crate::exit::Code;
 use crate::sys::{self, Change};
@@ -83,6 +85,10 @@ struct Serve {
     is_orphaned: bool,
     has_signalled: bool,
     kill: Kill,
+    /// Set with `--on-lost pause`.
+    rule: Option<PauseRule>,
+    halt: Halt,
+    is_paused: bool,
     /// The survivors last reported to rlock.
     reported: Vec<Survivor>,
     unsent: VecDeque<KeeperEvent>,
@@ -104,6 +110,9 @@ impl Serve {
         transmit(&socket, &ready).ok()?;
         let (signals, timer) = prepared.ok()?;
         Some(Self {
+            rule: spec.pause.as_ref().map(|pause| PauseRule::new(pause.at_most)),
+            halt: Halt::default(),
+            is_paused: false,
             spec,
             socket,
             lifeline,
@@ -127,6 +136,7 @@ impl Serve {
             // Read messages first: rlock may be done, or may have moved the instants.
             self.listen();
             // The first process comes before the orphans: rlock is waiting for its status.
+            self.halt.reap(&self.tree);
             self.check_exec();
             self.check_first();
             self.reap_orphans();
@@ -142,7 +152,13 @@ impl Serve {
             match receive(&self.socket) {
                 Incoming::Message(Instruction::Spawn(environment)) => self.to_spawn = Some(environment),
                 Incoming::Message(Instruction::Reload) => {}
-                Incoming::Message(Instruction::Done) => sys::exit_now(Code::Ok.number().into()),
+                Incoming::Message(Instruction::Done) => {
+                    // What a finished command leaves behind needs no lease.
+                    if matches!(self.first, Some(First { life: Life::Ended, .. })) {
+                        self.resume_tree();
+                    }
+                    sys::exit_now(Code::Ok.number().into())
+                }
                 Incoming::Nothing => break,
                 Incoming::End => self.is_orphaned = true,
             }
@@ -279,7 +295,13 @@ impl Serve {
             }
             return;
         }
-        let now = Boot::now();
+        if let Some((rule, instants)) =
+            self.rule.zip(instants).filter(|_| self.kill == Kill::NotDue && !self.is_orphaned)
+            && self.steer(rule, instants)
+        {
+            self.kill = Kill::InProgress(None);
+        }
+        let (now, instants) = (Boot::now(), instants.filter(|_| self.rule.is_none()));
         let is_due = |at: Boot| now >= at + timing::KEEPER_LATER;
         let is_due_to_kill = self.kill == Kill::NotDue && instants.is_some_and(|instants| is_due(instants.kill_at));
         // Once rlock is dead, do another round even if the tree was already killed, then exit.
@@ -337,6 +359,9 @@ impl Serve {
 
     fn next_instant(&self) -> Option<Boot> {
         let instants = self.slot.get()?;
+        if let Some(rule) = self.rule {
+            return Some(rule.next_at(instants));
+        }
         let signal_at = instants.signal_at.filter(|_| !self.has_signalled);
         Some(signal_at.unwrap_or(instants.kill_at) + timing::KEEPER_LATER)
     }

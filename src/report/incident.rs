@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::PauseNotice;
 use super::phrases::{MOST_NAMED, held_by};
 use crate::hold::lease::{Loss, OnLost};
 use crate::settings::RunSettings;
@@ -10,7 +11,7 @@ use crate::store::Look;
 use crate::text::{instant, short};
 
 /// Why a lease was not renewed if no renewal failed.
-const STARVED: &str = "this process was stopped or starved of CPU";
+pub(super) const STARVED: &str = "this process was stopped or starved of CPU";
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 
 /// Something that happened to a run. `error` is the store's last error, `keep` whether `--hold-at-least` was given, and
@@ -27,6 +28,7 @@ pub enum Incident<'a> {
     AtRisk { silent: Duration, left: Duration, error: Option<&'a str>, on_lost: OnLost },
     Lost { loss: Loss, error: Option<&'a str>, look: &'a Look, on_lost: Option<OnLost> },
     Suspended(Duration),
+    Pause(PauseNotice<'a>),
     Overran(&'a RunSettings),
     KeeperGone { is_spawned: bool },
     ThreadGone { is_held: bool },
@@ -62,6 +64,7 @@ impl Incident<'_> {
                 format!("the lease is lost: {}; {then} ({hint})", cause(loss, error, look))
             }
             Self::Suspended(left) => format!("stopped; the lease ends in {}, and the command before it", short(left)),
+            Self::Pause(notice) => notice.text(hint),
             Self::Overran(run) => {
                 let [most, grace] = [run.max_runtime.unwrap_or_default(), run.grace].map(short);
                 let signal = signal::name(run.signal);
@@ -115,6 +118,7 @@ fn cause(loss: Loss, error: Option<&str>, look: &Look) -> String {
 fn consequence(on_lost: OnLost) -> &'static str {
     match on_lost {
         OnLost::Terminate => "the command is stopped",
+        OnLost::Pause(_) => "the command is paused",
         OnLost::Kill => "the command is killed",
         OnLost::Warn => "the command runs on without it (--on-lost warn)",
     }

@@ -53,6 +53,10 @@ pub struct Report {
     pub kept_until_at: Option<String>,
     /// How often the lease was renewed.
     pub renewals: u64,
+    /// How often the command was paused (--on-lost pause).
+    pub pauses: u64,
+    /// How long it was paused in all.
+    pub paused_ms: u64,
     /// How many processes of the command were left running.
     pub left_running: usize,
     /// The processes that rlock could not end.
@@ -101,6 +105,8 @@ impl Report {
             held_ms: None,
             kept_until_at: None,
             renewals: 0,
+            pauses: 0,
+            paused_ms: 0,
             left_running: 0,
             unkilled: Vec::new(),
             why: None,

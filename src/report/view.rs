@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::Who;
 use super::phrases::{self, MOST_SHOWN, and_more, kind, kind_name};
 use super::servers::ServerView;
+use super::{PausedView, Who};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
 use crate::store::{Foreign, Look};
@@ -37,6 +37,8 @@ pub struct KeyView {
     pub holders: Vec<HolderView>,
     /// The waiters, next first.
     pub queue: Vec<WaiterView>,
+    /// From `inspect`: the paused runs, each with its claim, its owner and `paused_ms` (null if it may be dead instead).
+    pub paused: Vec<PausedView>,
     /// Another program's lock on the key.
     pub foreign: Option<ForeignView>,
     /// What each server of a quorum says; empty for any other store.
@@ -202,6 +204,7 @@ impl KeyView {
             left_ms: look.left().map(ms),
             holders: holders.collect(),
             queue: queue.collect(),
+            paused: Vec::new(),
             foreign: look.foreign.as_ref().map(ForeignView::new),
             servers: look.servers.iter().map(ServerView::new).collect(),
             whose: look.whose.clone(),
@@ -233,10 +236,16 @@ impl KeyView {
             let told = if holder.condemned { "; told to stop" } else { "" };
             let late = holder.late("; ");
             line("lease", &format!("{} left of {}{told}{late}", short_ms(holder.left_ms), short_ms(holder.ttl_ms)));
+            if let Some(at_most) = holder.who.pause_at_most_ms {
+                line("on lost", &format!("pause, for at most {}", short_ms(at_most)));
+            }
             if let Some(token) = holder.token {
                 line("token", &token.to_string());
             }
             line("claim", &holder.claim.to_string());
+        }
+        for run in &self.paused {
+            line("paused", &run.line());
         }
         if let Some(foreign) = &self.foreign {
             line("held by", &foreign.line);

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::within;
 use crate::settings::{Command, RunSettings};
-use crate::store::LONGEST_RECORD;
+use crate::store::{LONGEST_RECORD, PAUSE_MEMBER};
 use crate::text::{cut, shown};
 
 /// The local user list nearly always has the name; only other users cost a thread.
@@ -42,6 +42,8 @@ pub struct Who {
     pub set: Vec<String>,
     /// How many keys are taken together; 0 for a single key.
     pub set_size: usize,
+    /// The longest pause with --on-lost pause; otherwise null.
+    pub pause_at_most_ms: Option<u64>,
 }
 
 impl Who {
@@ -55,6 +57,7 @@ impl Who {
             cmd: Some(run.command.as_ref().map_or("rlock acquire".into(), program)),
             label: run.label.clone(),
             acquired: run.command.is_none(),
+            pause_at_most_ms: run.on_lost.pause_at_most().map(crate::clock::ms),
             set_size: set.len(),
             set,
         }
@@ -86,6 +89,7 @@ impl Who {
             cmd: text("cmd"),
             label: text("label"),
             acquired: members.get("acquired") == Some(&Value::Bool(true)),
+            pause_at_most_ms: members.get(PAUSE_MEMBER).and_then(Value::as_u64),
             set: members.get("set").and_then(|set| Vec::deserialize(set).ok()).unwrap_or_default(),
             set_size: members.get("set_size").and_then(|size| usize::deserialize(size).ok()).unwrap_or_default(),
         }
@@ -120,6 +124,7 @@ impl Who {
             ("cmd", text(&self.cmd).map(Value::from)),
             ("label", text(&self.label).map(Value::from)),
             ("acquired", self.acquired.then_some(Value::Bool(true))),
+            (PAUSE_MEMBER, self.pause_at_most_ms.map(Value::from)),
             ("set", is_set.then(|| self.set.iter().scan(most, fits).collect())),
             ("set_size", is_set.then(|| self.set_size.into())),
         ];
@@ -225,7 +230,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_record_fits_and_is_json_whatever_it_holds(host: String, user: String, cmd: String, label in "\\PC{0,2000}", control in "[\\x00-\\x1f\"]{0,1500}") {
-            let who = Who { acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control) };
+            let who = Who { pause_at_most_ms: Some(86_400_000), acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control) };
             let members = who.to_members();
             prop_assert!(members.len() <= LONGEST_RECORD);
             let back = Who::from_members(&members);

@@ -1,5 +1,7 @@
 //! What a run says on stderr and records in its report.
 
+mod pause;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use crate::hold::gate::Charter;
 use crate::hold::handle::Handle;
 use crate::hold::lease::{Lease, Loss, OnLost};
 use crate::hold::words::{End, News, Order, Release};
-use crate::report::{Deadlock, HolderView, Incident, Notice, Report, Terminal, Voice, WaitProgress, Who};
+use crate::report::{Deadlock, HolderView, Incident, Notice, PauseNotice, Report, Terminal, Voice, WaitProgress, Who};
 use crate::settings::{RunSettings, Settings};
 use crate::store::Look;
 use crate::text::instant;
@@ -39,6 +41,8 @@ pub(super) struct Account<'a> {
     /// The keeper confirmed the start.
     pub(super) is_started: bool,
     is_closed: bool,
+    /// When the current pause began.
+    paused: Option<Boot>,
     /// The members whose last renewal failed, and why.
     renewal_errors: BTreeMap<usize, String>,
     /// The state of the key when the store reported the lease lost.
@@ -68,6 +72,7 @@ impl<'a> Account<'a> {
             is_spawned: false,
             is_started: false,
             is_closed: false,
+            paused: None,
             renewal_errors: BTreeMap::new(),
             look_at_loss: None,
             terminal: None,
@@ -183,7 +188,16 @@ impl<'a> Account<'a> {
 
     fn obtained(&mut self, numbers: Vec<u64>) {
         let (limit, ttl_ms, acquired) = (self.run.limit, ms(self.run.ttl), self.report.who.acquired);
-        let charter = |key, number| Charter { store: self.report.store.clone(), key, limit, ttl_ms, number, acquired };
+        let record = self.report.who.pause_at_most_ms.map(|_| self.report.who.to_members());
+        let charter = |key, number| Charter {
+            store: self.report.store.clone(),
+            key,
+            limit,
+            ttl_ms,
+            number,
+            acquired,
+            record: record.clone(),
+        };
         self.claims.granted(numbers, charter);
         self.report_claims();
         self.granted = Some(Boot::now());
@@ -274,13 +288,14 @@ impl<'a> Account<'a> {
     }
 
     pub(super) fn lost(&mut self, loss: Loss) -> Exit {
-        let on_lost = self.is_spawned.then_some(self.run.on_lost);
+        let on_lost = self.is_spawned.then(|| self.action_at(loss));
         if on_lost.is_some_and(|on_lost| on_lost != OnLost::Warn) {
             self.before_kill();
         }
         let error = if loss == Loss::Late { self.blame_renewal() } else { None };
         let look = self.look_at_loss.clone().unwrap_or_default();
         let incident = Incident::Lost { loss, error: error.as_deref(), look: &look, on_lost };
+        let incident = self.lost_in_pause(loss, error.as_deref()).map_or(incident, Incident::Pause);
         self.conclude(Code::Lost, &Notice::Run(self.key(), incident));
         let other = look.holders.iter().find(|holder| holder.id != self.claims.all[self.subject].in_force());
         self.report.holder = other.map(|other| HolderView::new(other, false, look.now_ms));
@@ -294,7 +309,8 @@ impl<'a> Account<'a> {
 
     pub(super) fn overran(&mut self) {
         self.before_kill();
-        self.conclude(Code::MaxRuntime, &Notice::Run(self.key(), Incident::Overran(self.run)));
+        let incident = self.paused.map_or(Incident::Overran(self.run), |_| Incident::Pause(PauseNotice::Overran));
+        self.conclude(Code::MaxRuntime, &Notice::Run(self.key(), incident));
     }
 
     pub(super) fn keeper_gone(&mut self) -> Input {
@@ -364,6 +380,7 @@ impl<'a> Account<'a> {
     /// The command, if there was one, is over.
     pub(super) fn close(&mut self) {
         self.is_closed = true;
+        self.end_pause(Boot::now());
         if let Some(terminal) = self.to_restore.take() {
             self.voice.resume(Some(terminal));
         }

@@ -86,6 +86,11 @@ impl Claims {
         self.own_gates().chain(self.outer_gates()).map(Gate::as_raw_fd).collect()
     }
 
+    /// The gates of the run's own claims in the configured store, on which a pause shows.
+    pub(super) fn shown_gates(&self) -> Vec<RawFd> {
+        self.visible().filter_map(|claim| claim.gate.as_ref()).map(Gate::as_raw_fd).collect()
+    }
+
     /// Records each member's grant, and admits adopters to the run's own claims.
     pub(super) fn granted(&mut self, numbers: Vec<u64>, charter: impl Fn(String, u64) -> Charter) {
         for (claim, number) in self.all.iter_mut().zip(numbers) {

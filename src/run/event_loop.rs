@@ -25,7 +25,7 @@ use crate::hold::handle::Handle;
 use crate::hold::lease::{Lease, Plan};
 use crate::hold::words::Order;
 use crate::keeper::{self, Keeper, KeeperEvent};
-use crate::report::{Incident, Notice};
+use crate::report::{Incident, Notice, PauseNotice};
 use crate::settings::RunSettings;
 use crate::signal::{self, Signals};
 use crate::timing;
@@ -160,6 +160,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 KeeperEvent::NotStarted { errno } => self.not_started(errno),
                 KeeperEvent::Stopped { signal } => Input::Stopped(signal),
                 KeeperEvent::Continued => continue,
+                KeeperEvent::Pause(event) => {
+                    self.account.pause_event(&event);
+                    continue;
+                }
                 KeeperEvent::Ended(ending) => {
                     // A signal to the whole group may have ended the command while rlock's copy is still unread.
                     self.hear_signals();
@@ -213,6 +217,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 keeper?.set_instants(instants, self.supervisor.lease().map(Lease::ends_at));
                 keeper?.resume();
             }
+            Do::CheckPause => return (!keeper?.has_paused()).then_some(Input::NotPaused),
+            Do::SaySignalInPause(number) => self.account.say(Incident::Pause(PauseNotice::Signal(number))),
             Do::Forward(number) => {
                 // The process may have ended, but it is not reaped yet, so its pid cannot have been reused.
                 let first = child::signal(self.first?, number)?;
@@ -272,6 +278,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn stop(&mut self, number: i32) -> Input {
         match self.deadline() {
+            Some(deadline) if self.account.run.on_lost.pause_at_most().is_some() => {
+                self.account.say(Incident::Pause(PauseNotice::Suspended(deadline.left())));
+            }
             Some(deadline) => self.account.say(Incident::Suspended(deadline.left())),
             None => self.account.voice.say(&Notice::WaitSuspended(self.account.key())),
         }
@@ -291,7 +300,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn is_first_stopped(&self) -> bool {
-        self.first.is_some_and(crate::proc::is_stopped)
+        // A pause hides whether the process was stopped before it.
+        self.first.is_some_and(|first| crate::proc::is_stopped(first) || self.supervisor.is_paused(Boot::now()))
     }
 
     fn kill(&self, by: Boot) -> Vec<Survivor> {

@@ -70,6 +70,8 @@ pub enum Input {
     Ended(Ending),
     /// The keeper signalled or killed the tree because rlock was late.
     KeeperActed,
+    /// The keeper has not paused the tree in time.
+    NotPaused,
     /// The keeper is gone.
     KeeperGone,
     /// This many processes of the tree remain.
@@ -87,6 +89,10 @@ pub enum Do {
     Spawn,
     /// Tell the keeper when to act.
     ArmKeeper(Option<Instants>),
+    /// Find out whether the keeper has paused the tree; if not, [`Input::NotPaused`] follows.
+    CheckPause,
+    /// Say that a paused command cannot act on this signal.
+    SaySignalInPause(i32),
     /// Send the signal to the first process.
     Forward(i32),
     /// Send the signal, then CONT, to the whole tree.

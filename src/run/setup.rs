@@ -18,7 +18,7 @@ use crate::hold::claimant::{Adoption, Claimant, Terms};
 use crate::hold::gate::Gate;
 use crate::hold::handle::Handle;
 use crate::hold::party::Party;
-use crate::keeper::{Keeper, Spec};
+use crate::keeper::{Keeper, PauseSpec, Spec};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::settings::Command;
@@ -42,7 +42,9 @@ pub(super) fn start(account: &mut Account<'_>, open: impl FnOnce(&Cancel) -> Box
     let signals = Signals::block_all()?;
     let parent = account.run.die_with_parent.then(Parent::watch).transpose()?;
     let (levels, keep) = enrol(account, open)?;
-    let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: account.run.signal, keep };
+    let pause =
+        account.run.on_lost.pause_at_most().map(|at_most| PauseSpec { at_most, gates: account.claims.shown_gates() });
+    let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: account.run.signal, keep, pause };
     let (keeper, timer) = (Keeper::fork(spec)?, timer()?);
     let mut carrier = ask(account, levels)?;
     // The keeper gets ready while the first request is in flight.

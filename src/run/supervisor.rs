@@ -2,6 +2,7 @@
 //!
 //! An [`Input`] and the current instant go in, [`Do`]s come out. Nothing here reads a clock, a socket or a process.
 
+mod pause;
 mod relatives;
 mod stage;
 
@@ -30,7 +31,7 @@ pub struct Supervisor {
     /// When the keeper was told to start the command.
     spawned_at: Option<Boot>,
     is_started: bool,
-    /// Signals to forward once the command has started.
+    /// Signals to forward once the command has started, or resumed.
     early_signals: Vec<i32>,
     /// There is no thread to release with.
     skip_release: bool,
@@ -153,6 +154,7 @@ impl Supervisor {
                 self.mark_lost(Loss::Late).signalled = true;
                 self.lost(Loss::Late, now);
             }
+            Input::NotPaused => self.lost(Loss::Late, now),
             Input::KeeperGone => self.keeper_gone(now),
             Input::Survivors(count) => self.counted(count, now),
             Input::Killed { all } if self.stage == Stage::Killing => self.killed(all, now),
@@ -201,6 +203,9 @@ impl Supervisor {
         let Some(lease) = &mut self.lease else { return };
         lease.renewed(sent, left);
         self.todo.push(Do::ArmKeeper(lease.instants()));
+        if lease.resume(now) && self.stage == Stage::Running {
+            self.todo.extend(self.early_signals.drain(..).map(Do::Forward));
+        }
         if matches!(self.stage, Stage::Late { .. }) && lease.is_held(now) {
             self.spawn(now);
         }
@@ -250,6 +255,7 @@ impl Supervisor {
                 }
             }
             _ if !self.stage.has_command() => {}
+            Act::CheckPause => self.todo.push(Do::CheckPause),
             Act::AtRisk { since, ends } => self.todo.push(Do::SayAtRisk { since, ends }),
             // A command that is still starting could miss the signal, and survivors have had KILL already.
             Act::Signal(loss) if !matches!(self.stage, Stage::Starting | Stage::Outlived { .. }) => {
@@ -277,7 +283,8 @@ impl Supervisor {
     /// Signals the whole tree now; KILL follows after the grace.
     fn signal_tree(&mut self, why: StopCause, number: i32, now: Boot) {
         self.stopping = Some(Stopping { why, signalled: true, kill_at: Some(now + self.policy.plan.grace) });
-        self.todo.push(Do::SignalTree(number));
+        // A paused tree could only handle the signal without its lease.
+        if self.is_paused(now) { self.kill(now) } else { self.todo.push(Do::SignalTree(number)) }
     }
 
     /// Notes that the rest of the tree gets `number` once the first process has ended. The first cause stands.
@@ -286,6 +293,9 @@ impl Supervisor {
     }
 
     fn signalled(&mut self, number: i32, from_terminal: bool, from_command: bool, now: Boot) {
+        if self.is_paused(now) && self.signalled_in_pause(number, now) {
+            return;
+        }
         match self.stage {
             Stage::Asking | Stage::Lingering { .. } if number == libc::SIGTSTP => self.todo.push(Do::StopSelf(number)),
             Stage::Asking if signal::is_deadly(number) => self.give_up(Exit::Signal(number)),
@@ -342,10 +352,10 @@ impl Supervisor {
             (Stage::Counting, None) if self.policy.hold_tree => self.hold_tree(count, now),
             (Stage::Counting, None) => self.release(),
             (Stage::Counting, Some(why)) => {
+                self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
                 if let StopCause::Signal(number) = why {
                     self.signal_tree(why, number, now);
                 }
-                self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
             }
             _ => {}
         }

@@ -46,6 +46,7 @@ const KEYS: &[(&str, Kind, &str)] = &[
     ("nonblock", Kind::Switch, "true"),
     ("on-lost", Kind::Text, "\"kill\""),
     ("password-file", Kind::Text, "\"/etc/rlock/password\""),
+    ("pause-at-most", Kind::Duration, "\"1h\""),
     ("quiet", Kind::Switch, "true"),
     ("report", Kind::Text, "\"/var/log/rlock\""),
     ("signal", Kind::Text, "\"TERM\""),

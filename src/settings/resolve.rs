@@ -29,6 +29,8 @@ const WAIT: RangeInclusive<Duration> = Duration::ZERO..=YEAR;
 const WAIT_LOG: RangeInclusive<Duration> = Duration::from_secs(1)..=YEAR;
 const HOLD: RangeInclusive<Duration> = Duration::ZERO..=timing::GREATEST_TTL;
 const STORE_TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(100)..=timing::GREATEST_TTL;
+const PAUSE: RangeInclusive<Duration> = Duration::from_secs(1)..=timing::LONGEST_PAUSE;
+const DEFAULT_PAUSE: Duration = Duration::from_secs(60 * 60);
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
 const DEFAULT_STORE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Keeps `RLOCK_CLAIM` within the kernel's 128 KiB for one variable: 64 × (34 + 3 × 512) bytes are 98 KiB.
@@ -218,8 +220,14 @@ fn wait(args: &LockArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error
 
 fn on_lost(args: &RunArgs, sources: Sources<'_>) -> Result<OnLost, Error> {
     let parse = |text: &str| OnLostArg::from_str(text, false).ok();
-    let in_file = sources.in_file("on-lost").map(|name| name.parse(parse, "is unknown; give terminate, kill or warn"));
+    let in_file =
+        sources.in_file("on-lost").map(|name| name.parse(parse, "is unknown; give terminate, pause, kill or warn"));
+    let at_most = sources.duration("pause-at-most", args.pause_at_most.as_ref(), &PAUSE)?;
     Ok(match args.on_lost.map(Ok).or(in_file).transpose()? {
+        Some(OnLostArg::Pause) => OnLost::Pause(at_most.unwrap_or(DEFAULT_PAUSE)),
+        _ if args.pause_at_most.is_some() => {
+            return Err(Code::Usage.error("--pause-at-most would have no effect; add --on-lost pause"));
+        }
         Some(OnLostArg::Terminate) | None => OnLost::Terminate,
         Some(OnLostArg::Kill) => OnLost::Kill,
         Some(OnLostArg::Warn) => OnLost::Warn,

@@ -112,7 +112,12 @@ fn errors_name_the_source_and_the_accepted_values() {
     rejected("-E -1", "", Usage, "--conflict-exit-code `-1` is not an exit code");
     rejected("", "conflict-exit-code = 256", Config, "/f.toml:1: `conflict-exit-code` `256` is not an exit code");
     rejected("--signal FOO", "", Usage, "--signal `FOO` is not a signal; give a name or a number");
-    rejected("", "on-lost = 'cry'", Config, "/f.toml:1: `on-lost` `cry` is unknown; give terminate, kill or warn");
+    rejected(
+        "",
+        "on-lost = 'cry'",
+        Config,
+        "/f.toml:1: `on-lost` `cry` is unknown; give terminate, pause, kill or warn",
+    );
     rejected("--report ''", "", Usage, "--report is empty");
     rejected("--report fd:x", "", Usage, "--report fd:x is not a descriptor");
     rejected("--report fd:-1", "", Usage, "--report fd:-1 is not a descriptor");

@@ -160,7 +160,7 @@ fn fish_completes_options_held_keys_and_the_command() {
             ][..],
         ),
         ("rlock run --o", &["--on-lost"]),
-        ("rlock run --on-lost ", &["kill", "terminate", "warn"]),
+        ("rlock run --on-lost ", &["kill", "pause", "terminate", "warn"]),
         ("rlock run --signal WIN", &["WINCH"]),
         ("rlock completions ", &["bash", "fish", "zsh"]),
         ("rlock list ", &[]),

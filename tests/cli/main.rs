@@ -9,6 +9,7 @@ mod doctor;
 mod job;
 mod look;
 mod network;
+mod paused;
 mod tls;
 mod tmux;
 
@@ -63,6 +64,10 @@ mod redis {
     mod passing;
     /// Lines that are meant to be pasted into a shell.
     mod pasting;
+    /// `--on-lost pause` while the server is out of reach.
+    mod pause_outages;
+    /// `--on-lost pause` while rlock is stopped.
+    mod pausing;
     /// The patterns of rlock-steps(7).
     mod pipelines;
     /// Proxies, and servers without MULTI and SCAN.
@@ -131,6 +136,7 @@ mod local {
     mod passing;
     /// The directory's path: who could tamper with it, and the modes of new files.
     mod path;
+    mod pausing;
     mod pipelines;
     mod queue;
     mod races;

@@ -41,7 +41,13 @@ pub(crate) fn main(words: &[OsString]) -> ExitCode {
 
 fn start(signals: &Signals, argv: Vec<OsString>) -> Result<Keeper, Error> {
     let program = Program::find(argv)?;
-    let keeper = Keeper::fork(Spec { program, at_entry: signals.at_entry(), signal: libc::SIGTERM, keep: Vec::new() })?;
+    let keeper = Keeper::fork(Spec {
+        program,
+        at_entry: signals.at_entry(),
+        signal: libc::SIGTERM,
+        keep: Vec::new(),
+        pause: None,
+    })?;
     keeper.wait_ready()?;
     Ok(keeper)
 }

@@ -29,10 +29,13 @@ pub(crate) enum Bug {
     NoWakeUp,
     /// A drop leaves no tombstone.
     NoTombstone,
+    /// A paused command is continued without a renewal.
+    ResumeUnrenewed,
 }
 
 /// Part of the message of the law that must catch each bug.
-const CAUGHT_BY: [(Bug, &str); 11] = [
+const CAUGHT_BY: [(Bug, &str); 12] = [
+    (Bug::ResumeUnrenewed, "resumed after its lease"),
     (Bug::DeadlineFromReply, "deadline later than its lease"),
     (Bug::DeadlineFromUnanswered, "deadline later than its lease"),
     (Bug::IdUsedAgain, "uses its id after its drop"),

@@ -21,6 +21,7 @@ pub(crate) struct Claim {
     limit: u32,
     /// When the command started, as long as it runs.
     running_since: Option<Time>,
+    paused: bool,
     /// Removed by `force-release --now`, or lost with the store's data: the promises do not cover it.
     exempt: bool,
     /// Condemned or removed by an operator.
@@ -67,6 +68,8 @@ pub(crate) struct Counts {
     pub(crate) owners: u64,
     pub(crate) grants: u64,
     pub(crate) commands: u64,
+    pub(crate) pauses: u64,
+    pub(crate) resumes: u64,
     /// Lost leases, by cause.
     pub(crate) late: u64,
     pub(crate) gone: u64,
@@ -91,6 +94,8 @@ impl Counts {
         self.owners += other.owners;
         self.grants += other.grants;
         self.commands += other.commands;
+        self.pauses += other.pauses;
+        self.resumes += other.resumes;
         self.late += other.late;
         self.gone += other.gone;
         self.condemned += other.condemned;
@@ -305,16 +310,42 @@ impl Checker {
     }
 
     pub(crate) fn on_command_end(&mut self, at: usize, server: &Server) {
+        if !std::mem::take(&mut self.claims[at].paused) {
+            self.counts.held_ns += self.now - self.claims[at].running_since.take().expect("a running command");
+            self.require_lease(at, server, "died");
+        }
+    }
+
+    pub(crate) fn on_pause(&mut self, at: usize, server: &Server) {
+        self.counts.pauses += 1;
+        self.require_lease(at, server, "stopped");
+        self.on_command_end(at, server);
+        self.claims[at].paused = true;
+    }
+
+    pub(crate) fn on_resume(&mut self, at: usize, token: u64, server: &Server) {
         let Claim { key, exempt, .. } = self.claims[at];
-        self.counts.held_ns += self.now - self.claims[at].running_since.take().expect("a running command");
+        self.counts.resumes += 1;
+        (self.claims[at].paused, self.claims[at].running_since) = (false, Some(self.now));
+        self.require_lease(at, server, "resumed");
+        let last = self.keys[key].stored_token;
+        self.require(token >= last || exempt, format_args!("{at} resumed with token {token} after {last}"));
+    }
+
+    /// The command has just `done` something for which it needs its lease.
+    pub(crate) fn require_lease(&mut self, at: usize, server: &Server, done: &str) {
+        let Claim { key, exempt, .. } = self.claims[at];
         // Leases expire on a frozen server too.
         let holds = find(&server.keys[key].holders, at).is_some_and(|held| held.until_ms > server.now_ms(self.now));
-        self.require(holds || exempt, format_args!("the command of {at} died after its lease"));
+        self.require(holds || exempt, format_args!("the command of {at} {done} after its lease"));
     }
 
     pub(crate) fn on_exit(&mut self, at: usize) {
         self.claims[at].exited = true;
-        self.require(self.claims[at].running_since.is_none(), format_args!("{at} exited before its command"));
+        self.require(
+            self.claims[at].running_since.is_none() && !self.claims[at].paused,
+            format_args!("{at} exited before its command"),
+        );
     }
 }
 

@@ -2,7 +2,7 @@
 
 use rlock::child::Ending;
 use rlock::clock::Boot;
-use rlock::keeper::Instants;
+use rlock::keeper::{Instants, PauseRule};
 use rlock::run::events::Input;
 use rlock::timing;
 
@@ -12,7 +12,7 @@ use crate::plan::LATE;
 use crate::world::{Happening, World};
 
 pub(crate) const TERM: i32 = 15;
-const KILL: i32 = 9;
+pub(crate) const KILL: i32 = 9;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Command {
@@ -25,11 +25,20 @@ pub(crate) enum Command {
 
 /// The state behind the keeper's decisions.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Keeper {
     pub(crate) is_gone: bool,
     pub(crate) instants: Option<Instants>,
     pub(crate) has_signalled: bool,
     pub(crate) has_killed: bool,
+    pub(crate) rule: Option<PauseRule>,
+    /// When the SIGSTOP that was sent takes effect.
+    pub(crate) halts_at: Option<Time>,
+    pub(crate) is_paused: bool,
+    /// The instant that the timer is set to during a pause.
+    pub(crate) armed: Option<Boot>,
+    /// What the command would have done had it not been paused.
+    pub(crate) postponed: Vec<Happening>,
 }
 
 impl World {
@@ -38,6 +47,7 @@ impl World {
         let Some(instants) = keeper.instants else { return };
         let signal_at = instants.signal_at.filter(|_| !keeper.has_signalled);
         let next = signal_at.unwrap_or(instants.kill_at) + timing::KEEPER_LATER;
+        let next = keeper.rule.map_or(next, |rule| rule.next_at(instants));
         let late = self.random.below(LATE);
         self.at(self.when(owner, next) + late, Happening::Keeper(owner));
     }
@@ -49,6 +59,9 @@ impl World {
             return;
         }
         let Some(instants) = one.keeper.instants else { return };
+        if let Some(rule) = one.keeper.rule {
+            return self.steer(owner, rule, instants);
+        }
         let is_due = |at: Boot| now >= at + timing::KEEPER_LATER;
         if is_due(instants.kill_at) && !one.keeper.has_killed {
             one.keeper.has_killed = true;
@@ -86,6 +99,9 @@ impl World {
     }
 
     pub(crate) fn signal(&mut self, owner: usize, number: i32) {
+        if self.owners[owner].keeper.is_paused {
+            self.checker.require_lease(owner, &self.server, "was signalled in a pause");
+        }
         if let Some(exits_in) = self.plan.owners[owner].exits_in {
             self.after(exits_in, Happening::Dead(owner, Ending::Signal(number)));
         }

@@ -29,6 +29,8 @@
 //!
 //! - A running command's claim is a holder, and the command is dead when the lease ends. No deadline is later than its
 //!   lease. After a loss the command dies within the grace. Running commands never exceed any of their limits.
+//! - A paused command is no actor. It has stopped when its lease ends, gets no signal but KILL, and resumes only as a
+//!   holder that no exclusive grant has overtaken.
 //! - Tokens grow, at the store and from command to command. No claim is restored over a later token or past waiters.
 //! - A claim leaves only by expiry, its own request or force. No waiter is overtaken (enforced if no message is lost).
 //! - A free key with a live waiter is granted within 14 s + 1 % + a few round trips (4 s more if messages are lost),
@@ -86,6 +88,7 @@ mod measure;
 mod network;
 mod owner;
 mod party;
+mod pause;
 mod plan;
 mod rule;
 mod seeds;

@@ -9,6 +9,7 @@ use rlock::exit::Code;
 use rlock::hold::claimant::{Claimant, Due, Request, Terms};
 use rlock::hold::lease::{Lease, Loss};
 use rlock::hold::words::{End, News, Order};
+use rlock::keeper::PauseRule;
 use rlock::run::events::{Do, Input, Policy};
 use rlock::run::supervisor::Supervisor;
 use rlock::store::StoreError;
@@ -77,7 +78,7 @@ impl Owner {
             rlock_lives: true,
             stopped_until: 0,
             machine_stopped_until: 0,
-            keeper: Keeper::default(),
+            keeper: Keeper { rule: spec.lease.on_lost.pause_at_most().map(PauseRule::new), ..Keeper::default() },
             command: Command::NotYet,
             number: 0,
             is_over: false,
@@ -299,8 +300,12 @@ impl World {
             Do::ArmKeeper(instants) => {
                 self.owners[owner].keeper.instants = instants;
                 self.arm(owner);
+                if self.owners[owner].keeper.rule.is_some() {
+                    self.after(soon, Happening::Keeper(owner));
+                }
             }
             Do::Forward(number) | Do::SignalTree(number) => self.signal(owner, number),
+            Do::CheckPause => return (!self.owners[owner].keeper.is_paused).then_some(Input::NotPaused),
             Do::KillTree { .. } => {
                 let dies_in = self.plan.owners[owner].dies_in;
                 self.kill(owner);
@@ -316,6 +321,7 @@ impl World {
             }
             Do::StopSelf(_)
             | Do::SayOverrun
+            | Do::SaySignalInPause(_)
             | Do::SayAtRisk { .. }
             | Do::SayOutlived
             | Do::SayAdoptersStopped(_)

@@ -191,7 +191,12 @@ impl Plan {
             1 => Duration::from_millis(random.below(500)),
             _ => timing::grace(ttl),
         };
-        let on_lost = if random.one_in(4) { OnLost::Kill } else { OnLost::Terminate };
+        let on_lost = match random.below(12) {
+            0 => OnLost::Pause(Duration::from_secs(3)),
+            1..4 => OnLost::Pause(Duration::from_secs(100)),
+            4..6 => OnLost::Kill,
+            _ => OnLost::Terminate,
+        };
         let wait = match random.below(8) {
             0 => Some(Duration::ZERO),
             1 => Some(Duration::from_millis(random.between(100, 20_000))),

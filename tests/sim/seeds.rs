@@ -80,6 +80,7 @@ fn the_laws_hold_in_every_world() {
     assert!(broken.is_empty(), "{} of {seeds} seeds broke a law; trace one with RLOCK_SEED=n", broken.len());
     // A world where nothing happens would break no law.
     assert!(counts.commands > 4 * seeds && counts.hand_overs > seeds && counts.late > seeds / 100, "{counts:?}");
+    assert!(counts.resumes > seeds / 200 && counts.pauses > counts.resumes, "{counts:?}");
 }
 
 /// Random plans rarely come near the 14 s bound. This one does: a heartbeat of 20 s breaks it in every seed.

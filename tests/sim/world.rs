@@ -122,6 +122,7 @@ impl World {
             self.at(until, what);
             return;
         }
+        let Some(what) = self.unless_paused(what) else { return };
         if self.trace {
             println!("{:.6} {what:?}", seconds(self.now));
         }

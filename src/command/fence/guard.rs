@@ -41,8 +41,13 @@ impl<'a> Guard<'a> {
     pub(super) fn new(program: Program, lock: RawFd, voice: &'a Voice) -> Result<Self, Error> {
         let signals = Signals::block_all()?;
         let at_entry = signals.at_entry();
-        let keeper =
-            Keeper::fork(Spec { program: program.clone(), at_entry, signal: libc::SIGTERM, keep: vec![lock] })?;
+        let keeper = Keeper::fork(Spec {
+            program: program.clone(),
+            at_entry,
+            signal: libc::SIGTERM,
+            keep: vec![lock],
+            pause: None,
+        })?;
         keeper.wait_ready()?;
         // With a lease that never ends, an orphaned keeper outlasts even processes that it may not kill.
         keeper.set_instants(None, Some(Boot::at(Duration::MAX)));

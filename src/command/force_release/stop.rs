@@ -44,7 +44,7 @@ fn wait(client: &mut Client<'_>, case: &Case<'_>, targets: &[Entry], told: &mut 
     let mut end = start + case.force.wait.unwrap_or(PAST_EXPIRY);
     let (mut unmarked, mut pause, mut is_reported) = (targets.to_vec(), FIRST_PAUSE, false);
     loop {
-        for Entry { id, ttl_ms, .. } in unmarked {
+        for (id, ttl_ms) in unmarked.iter().map(super::pause::reach) {
             let sent = Boot::now();
             let said = client.obey(case.key, &Op::Condemn { id, ttl_ms })?;
             *told = true;

@@ -46,6 +46,7 @@ impl Supervisor {
             return;
         }
         match self.stage {
+            _ if self.is_paused(now) => return self.signalled(libc::SIGTERM, false, false, now),
             Stage::Asking | Stage::Late { .. } => self.signalled(libc::SIGTERM, false, false, now),
             Stage::Starting => {
                 self.stop_later(number, Some(now + self.policy.plan.grace));

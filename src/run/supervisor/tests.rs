@@ -4,11 +4,11 @@ use super::*;
 use crate::hold::lease::{OnLost, Plan};
 use crate::keeper::Instants;
 
-const TTL: Duration = Duration::from_secs(30);
+pub(super) const TTL: Duration = Duration::from_secs(30);
 const TERM: i32 = libc::SIGTERM;
 const RELEASE: Do = Do::Release { keep_until: None };
 
-fn at(ms: u64) -> Boot {
+pub(super) fn at(ms: u64) -> Boot {
     Boot::at(Duration::from_millis(1_000_000 + ms))
 }
 
@@ -24,11 +24,11 @@ fn run(on_lost: OnLost) -> Supervisor {
     })
 }
 
-fn signal(number: i32) -> Input {
+pub(super) fn signal(number: i32) -> Input {
     Input::Signal { number, from_terminal: false, from_command: false }
 }
 
-fn running(on_lost: OnLost) -> Supervisor {
+pub(super) fn running(on_lost: OnLost) -> Supervisor {
     let mut run = run(on_lost);
     let todo = run.next(Input::Granted { sent: at(0), left: TTL }, at(1));
     assert!(matches!(todo[..], [Do::ArmKeeper(_), Do::Spawn]), "{todo:?}");

@@ -6,8 +6,9 @@ use super::backlog::Backlog;
 use super::extras::Extras;
 use super::fifo::{Fifos, Liveness};
 use super::host::Host;
-use crate::claim::{ClaimId, Entry, Event, Op, Said, State, What};
+use crate::claim::{Ask, ClaimId, Entry, Event, Op, Renew, Said, State, What};
 use crate::clock::{us, wall, wall_ms};
+use crate::store::PAUSE_MEMBER;
 use crate::timing;
 
 /// The greatest number in a record. Up to here, every JSON parser represents integers exactly.
@@ -28,13 +29,24 @@ pub(super) struct Saved {
     pub(super) backlog: Option<Backlog>,
     #[serde(skip)]
     pub(super) extras: Extras,
+    /// Until then a paused claim may come back, and only the number tells it whether it was overtaken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    keep_until_us: Option<u64>,
 }
 
 impl Saved {
     pub(super) fn new(host: &Host, key: &str, number: u64) -> Self {
         let origin_us = us(wall()).saturating_sub(host.uptime_us());
         let (state, backlog) = (State { number, ..State::default() }, Some(Backlog::default()));
-        Self { boot: host.boot.clone(), key: key.to_owned(), origin_us, state, backlog, extras: Extras::default() }
+        Self {
+            boot: host.boot.clone(),
+            key: key.to_owned(),
+            origin_us,
+            keep_until_us: None,
+            state,
+            backlog,
+            extras: Extras::default(),
+        }
     }
 
     pub(super) fn parse(text: &[u8]) -> serde_json::Result<Self> {
@@ -85,6 +97,11 @@ impl Saved {
 
     /// Runs the rule on the live claims. Returns its answer, its events, and the claims that were found dead.
     pub(super) fn obey(&mut self, op: &Op, fifos: &Fifos, now_us: u64) -> (Said, Vec<Event>, Vec<ClaimId>) {
+        if let Op::Ask(Ask { record, .. }) | Op::Renew(Renew { record, .. }) = op
+            && record.contains(PAUSE_MEMBER)
+        {
+            self.keep_until_us = Some(now_us + us(timing::GREATEST_TTL + timing::LONGEST_PAUSE));
+        }
         let mut expired = self.expire_dead(fifos, matches!(op, Op::Ask(_)).then(|| op.id()), now_us);
         let mut step = self.state.at(now_us);
         let (said, mut events) = (step.obey(op), step.events);
@@ -132,7 +149,7 @@ impl Saved {
     pub(super) fn is_idle(&self, now_us: u64) -> bool {
         let State { number, holders, queue, traces } = &self.state;
         let is_old = number.saturating_add(us(timing::TOMBSTONE)) < now_us;
-        holders.is_empty() && queue.is_empty() && traces.is_empty() && is_old
+        holders.is_empty() && queue.is_empty() && traces.is_empty() && is_old && self.keep_until_us < Some(now_us)
     }
 }
 

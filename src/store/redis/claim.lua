@@ -431,7 +431,7 @@ function operations.condemn()
   local held, reply = find(id), nil
   if held and held.process then
     reply = { 'marked', now, held.ends - now }
-    mark(id, held.ends + TOMBSTONE, true)
+    mark(id, held.ends + math.max(ttl - held.ttl, 0) + TOMBSTONE, true)
     log.event(now, 'condemned', held, 'held_ms', now - held.since)
     wake(id, 'condemned')
   elseif held or redis.call('ZSCORE', QUEUE, id) then

@@ -61,6 +61,28 @@ pub(crate) fn read(text: &str) -> Vec<Life> {
     lives
 }
 
+/// Cuts the lives of runs that `may_pause` into the stretches in which they logged: a paused command is alive, but no
+/// actor. A single line makes a stretch.
+pub(crate) fn stretches(text: &str, may_pause: impl Fn(usize) -> bool) -> Vec<Life> {
+    // A pause begins at least grace + slack = 433 ms before the key can pass.
+    const SILENCE: Duration = Duration::from_millis(100);
+    let mut stamps: BTreeMap<usize, Vec<Boot>> = BTreeMap::new();
+    for words in text.lines().map(|line| line.split(' ').collect::<Vec<_>>()).filter(|words| words[1] != "seen") {
+        let at = Boot::at(Duration::from_nanos(words[0].parse().unwrap()));
+        stamps.entry(words[2].parse().unwrap()).or_default().push(at);
+    }
+    for stamps in stamps.values_mut() {
+        stamps.sort();
+    }
+    let (pausing, mut all): (Vec<_>, Vec<_>) = read(text).into_iter().partition(|life| may_pause(life.run));
+    for life in pausing {
+        let parts = stamps[&life.run].chunk_by(|before, at| at.since(*before) < SILENCE);
+        all.extend(parts.map(|part| Life { from: part[0], to: part[part.len() - 1], ..life.clone() }));
+    }
+    all.sort_by_key(|life| life.from);
+    all
+}
+
 /// Parses `key:limit:claim:token`.
 fn started(word: &str, run: usize, at: Boot) -> Life {
     let parts: Vec<&str> = word.split(':').collect();
@@ -99,7 +121,7 @@ pub(crate) fn regressions(lives: &[Life]) -> Vec<(&Life, &Life)> {
     let mut last = BTreeMap::new();
     let owners = lives.iter().filter(|life| life.limit == 1 && !life.is_adopted);
     let pairs = owners.filter_map(|life| Some((last.insert(life.key, life)?, life)));
-    pairs.filter(|(before, life)| before.token >= life.token).collect()
+    pairs.filter(|(before, life)| before.run != life.run && before.token >= life.token).collect()
 }
 
 /// The checks detect planted violations.
@@ -126,6 +148,12 @@ pub(crate) fn self_test() {
         let lives = together(&["0:1:a:5", "0:S:a:5"], &format!("11 start:9 2 first 0:S:b:\n{late}"));
         assert_eq!(overlaps(&lives).len(), excesses, "{late}");
         assert!(regressions(&lives).is_empty() && lives[0].has_ended);
+    }
+    // A paused command is seen alive, or beats once while another runs, or resumes after it.
+    for (late, found) in [("2S seen 0 witness", (0, 0)), ("2S beat 0 child", (1, 1)), ("4S beat 0 first", (0, 1))] {
+        let text = format!("0 start:9 0 first 0:1:a:5\n1S start:9 1 first 0:1:b:6\n3S end 1 first\n{late}\n");
+        let lives = stretches(&text.replace('S', "000000000"), |run| run == 0);
+        assert_eq!((overlaps(&lives).len(), regressions(&lives).len()), found, "{late}");
     }
     assert_eq!(regressions(&together(&["0:1:a:5 1:1:b:5", "1:S:c:", "0:1:d:6 1:1:e:5"], "")).len(), 1);
 }

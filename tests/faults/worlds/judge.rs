@@ -23,6 +23,8 @@ const FLUSH: What = What::Server(ServerFault::FlushAll);
 struct Judge<'a> {
     past: &'a Recording,
     lives: &'a [Life],
+    /// The lives without their pauses.
+    stretches: &'a [Life],
     runs: HashMap<usize, &'a EndedRun>,
     figures: Figures,
 }
@@ -34,7 +36,9 @@ pub(crate) fn judge(past: &Recording) -> Figures {
     for fault in &past.faults {
         *figures.faults.entry(fault.what.kind()).or_default() += 1;
     }
-    let mut judge = Judge { past, lives, runs: past.runs.iter().map(|run| (run.number, run)).collect(), figures };
+    let stretches = &history::stretches(&past.history, |run| past.plan.run(run % NESTED).may_pause());
+    let mut judge =
+        Judge { past, lives, stretches, runs: past.runs.iter().map(|run| (run.number, run)).collect(), figures };
     judge.limits_are_kept();
     judge.tokens_grow();
     judge.tokens_are_the_stores();
@@ -44,6 +48,7 @@ pub(crate) fn judge(past: &Recording) -> Figures {
     for run in &past.runs {
         judge.count(&run.plan);
         judge.exit_is_truthful(run);
+        judge.outage_alone_kills_no_pausing_run(run);
         run.claims().for_each(|claim| judge.claim_ends_with_the_run(run, claim));
         if let Some(nested) = &run.plan.nested {
             judge.count(nested);
@@ -98,7 +103,7 @@ impl<'a> Judge<'a> {
     }
 
     fn limits_are_kept(&mut self) {
-        for Overlap { runs, key, from, to } in history::overlaps(self.lives) {
+        for Overlap { runs, key, from, to } in history::overlaps(self.stretches) {
             if runs.iter().any(|run| self.follows_flush(*run, from, to)) {
                 self.figures.not_promised += 1;
             } else {
@@ -107,10 +112,13 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Except that a run granted before a FLUSHALL may start later than one granted after it.
+    /// Except that a run granted before a FLUSHALL may start later than one granted after it, and that a FLUSHALL hides
+    /// from a paused run that it was overtaken.
     fn tokens_grow(&mut self) {
-        for (before, life) in history::regressions(self.lives) {
-            if self.follows_flush(life.run, life.from, life.from) {
+        for (before, life) in history::regressions(self.stretches) {
+            let started = self.life(life.run).unwrap().from;
+            let forgot = |fault: &Applied| fault.what == FLUSH && started < fault.to && fault.from < life.from;
+            if self.follows_flush(life.run, life.from, life.from) || self.past.faults.iter().any(forgot) {
                 self.figures.not_promised += 1;
             } else {
                 self.figures.regressions.push(format!("{before:?}, then {life:?}"));
@@ -134,7 +142,7 @@ impl<'a> Judge<'a> {
 
     /// The tree is dead before its claim leaves the store, even if no other run wants the key.
     fn running_commands_hold_their_key(&mut self) {
-        for life in self.lives {
+        for life in self.stretches {
             let is_during = |sample: &&Sample| sample.key == life.key && life.from < sample.from && sample.to < life.to;
             let mut unheld =
                 self.past.samples.iter().filter(is_during).filter(|it| !it.holders.contains_key(&life.claim));
@@ -257,6 +265,20 @@ impl<'a> Judge<'a> {
         }
     }
 
+    /// With `--on-lost pause` only the store's word loses a lease, unless the command cannot be paused (it nests a run,
+    /// or the machine stalls) or gets TERM.
+    fn outage_alone_kills_no_pausing_run(&mut self, run: &EndedRun) {
+        let said = &run.done.stderr;
+        for (line, kind) in [(": paused: ", "paused"), (": resumed after ", "resumed")] {
+            *self.figures.kinds.entry(kind.into()).or_default() += said.matches(line).count();
+        }
+        let is_late = run.plan.may_pause() && said.contains("lost: not renewed") && self.life(run.number).is_some();
+        let is_excused = run.plan.nested.is_some() && said.contains("a nested rlock")
+            || said.contains("SIGTERM ends the run")
+            || self.faults(run, run.to.before(LEAVING), run.to).iter().any(|fault| fault.what == What::Busy);
+        self.figures.wrong.extend((is_late && !is_excused).then(|| format!("killed instead of paused: {run:?}")));
+    }
+
     /// A lease is lost only to a FLUSHALL, or to an outage longer than `timing.rs` tolerates.
     fn loss_has_a_cause(&mut self, run: &EndedRun) {
         self.figures.lost += 1;
@@ -267,6 +289,10 @@ impl<'a> Judge<'a> {
         // A stopped command logs nothing, and rlock may keep trying to release after a loss: look back from the log.
         let last = [number, number + NESTED].into_iter().filter_map(|run| Some(self.life(run)?.to)).max();
         let from = last.unwrap_or(run.to.before(LEAVING)).before(ttl + timing::grace(ttl));
+        // A paused command may be seen alive long after the outage that paused it.
+        let last_beat = self.stretches.iter().filter(|life| life.run == number).map(|life| life.to).max();
+        let paused = last_beat.filter(|_| run.report["pauses"] != 0);
+        let from = paused.map_or(from, |at| at.before(ttl + timing::grace(ttl)));
         let faults = self.faults(run, from, run.to);
         let outage = |counts: fn(&What) -> bool| {
             let counted = faults.iter().filter(|fault| counts(&fault.what));

@@ -7,6 +7,7 @@
 //!
 //! Worlds take turns at being exclusive, mixed, all permits, and readers with writers. In each, some runs name several
 //! keys in any order, some use `--local-first` with their host's own `/run`, and some start a nested run on their keys.
+//! A third use `--on-lost pause`; their commands count while they log, and the others as long as they are alive.
 //!
 //! `plan.rs` is the schedule, `place.rs` the store, `world.rs` runs the schedule, `command.rs` is the command,
 //! `history.rs` checks its log, `judge.rs` decides whether the faults explain the rest, and `table.rs` compares other

@@ -389,6 +389,9 @@ impl RunPlan {
         self.job.keys = (0..KEYS.len()).filter(|key| self.typed_keys.contains(key)).collect();
         self.job.limit = dice.pick(limits);
         self.is_local_first = dice.one_in(3);
+        if dice.one_in(3) {
+            self.on_lost = "pause";
+        }
         if dice.one_in(5) {
             self.nested = Some(Box::new(self.inner(dice)));
             self.job.family = dice.pick(&[Family::Nested, Family::NestedLeft, Family::NestedLeft]);
@@ -420,9 +423,14 @@ impl RunPlan {
             (is_set && self.typed_keys.is_sorted(), "set in order"),
             (is_set && !self.typed_keys.is_sorted(), "set out of order"),
             (self.is_local_first, "local first"),
+            (self.may_pause(), "on-lost pause"),
             (self.job.run >= NESTED, "nested"),
         ];
         kinds.into_iter().filter_map(|(applies, name)| applies.then_some(name))
+    }
+
+    pub(crate) fn may_pause(&self) -> bool {
+        self.on_lost == "pause"
     }
 
     /// The report's file name.

@@ -109,3 +109,20 @@ fn unused_keys_are_swept_and_their_tokens_still_grow() {
     assert!(!place.folder("old").exists() && place.folder("held").exists() && place.folder("last").exists());
     assert!(store.acquire("old", 3) > number);
 }
+
+#[test]
+fn the_number_outlasts_the_pause_of_an_overtaken_claim() {
+    let place = Place::new();
+    let (mut store, record) = (place.open(), format!("\"{}\":86400000", rlock::store::PAUSE_MEMBER));
+    let ask = rlock::claim::Op::Ask(rlock::claim::Ask { record, ..kit::ask(1, false) });
+    store.obey(&kit::key("job"), &ask, kit::ample()).unwrap();
+    place.advance("job", HOUR_MS);
+    store.acquire("job", 2);
+    store.release("job", 2);
+    for (hours, sweeper, is_kept) in [(23, 0x100, true), (25, 0x200, false)] {
+        place.advance("job", hours * HOUR_MS);
+        store.acquire("last", sweeper);
+        store.release("last", sweeper);
+        assert_eq!(place.folder("job").exists(), is_kept);
+    }
+}

@@ -1,0 +1,161 @@
+//! Stops a whole tree, keeps it stopped, and continues it.
+//!
+//! Anybody can undo SIGSTOP: `fg`, `timeout`, systemd, and the kernel when a process group is orphaned. So each stopped
+//! thread is also pinned with ptrace. Where that is not permitted, the tree has to be watched.
+
+use std::collections::HashSet;
+use std::ffi::CStr;
+
+use nix::sys::wait::WaitPidFlag;
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+
+use super::{ScanHistory, Survivor, Tree, Why};
+use crate::clock::Boot;
+use crate::proc::{self, Stat};
+use crate::sys::{self, Change};
+
+/// A process that keeps a tree from being paused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holdout {
+    /// Its pid.
+    pub pid: i32,
+    /// The kernel's name for it, or `?`.
+    pub comm: String,
+    /// Why it is in the way.
+    pub why: Hindrance,
+}
+
+/// Why a process keeps a tree from being paused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Hindrance {
+    /// We may not signal it.
+    NotPermitted,
+    /// It is a keeper. Its lease would expire, and its command would resume along with it.
+    Guards,
+    /// It was stopped already and cannot be pinned, so whoever stopped it may continue it at any time.
+    StoppedByOther,
+    /// It has not stopped yet, or was continued.
+    Runs,
+}
+
+/// What one look at a tree found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Sighting {
+    /// Nothing runs.
+    Halted,
+    /// Something may still run; this process, if one was caught at it.
+    Moving(Option<Holdout>),
+    /// Trying again will not help.
+    Unfit(Holdout),
+}
+
+/// What has been done to a tree in order to pause it.
+#[derive(Default)]
+pub struct Halt {
+    /// The processes that we stopped. The others were stopped before, and stay so afterwards.
+    stopped: HashSet<Pid>,
+    /// The stopped threads at the last look, each after its process; parents come first.
+    threads: Vec<(Pid, Pid)>,
+    pinned: HashSet<Pid>,
+    /// Nothing runs, and every thread is pinned.
+    is_sealed: bool,
+}
+
+impl Halt {
+    /// Sends SIGSTOP to whatever runs, without waiting. A tree with a process called `guard` is left alone. Gives up at
+    /// `until`, so that looking at a huge tree does not delay its kill.
+    pub fn stop(&mut self, tree: &Tree, guard: &CStr, until: Option<Boot>) -> Sighting {
+        if self.is_sealed {
+            return Sighting::Halted;
+        }
+        let is_late = || until.is_some_and(|until| Boot::now() >= until);
+        let mut history = ScanHistory::default();
+        // A process may fork between being listed and being seen stopped, so a second scan must find nothing new.
+        for _ in 0..2 {
+            let members = tree.send_all(0, &mut history);
+            if let Some(holdout) =
+                members.iter().take_while(|_| !is_late()).find_map(|(pid, why)| unfit(*pid, *why, guard))
+            {
+                return Sighting::Unfit(holdout);
+            }
+            self.threads.clear();
+            let running: Vec<_> = members.into_iter().filter(|(pid, _)| is_late() || self.stop_process(*pid)).collect();
+            if let Some((pid, _)) = running.first() {
+                return Sighting::Moving(Some(Holdout::of(*pid, Hindrance::Runs)));
+            }
+        }
+        if !(history.is_complete && history.is_settled) {
+            return Sighting::Moving(None);
+        }
+        self.is_sealed = self.threads.iter().all(|(_, thread)| self.pinned.contains(thread));
+        Sighting::Halted
+    }
+
+    /// Returns whether the process may still run.
+    fn stop_process(&mut self, pid: Pid) -> bool {
+        // A process that cannot be seen, as under hidepid, cannot be shown to have stopped.
+        let threads = proc::threads_of(pid).unwrap_or_default();
+        let mut runs = threads.is_empty();
+        for (thread, state) in threads.into_iter().filter(|(_, state)| !matches!(state, b'Z' | b'X')) {
+            self.threads.push((pid, thread));
+            // Another tracer's `t` may last for only one system call.
+            if state != b'T' && !(state == b't' && self.pinned.contains(&thread)) {
+                sys::stop_thread(pid, thread);
+                // A parent in vfork sleeps until its stopped child goes on, and then meets the signal first.
+                runs |= self.stopped.insert(pid) || state != b'D' || !proc::has_forked(pid);
+            }
+        }
+        runs
+    }
+
+    /// Pins the threads of a tree that has halted, as far as permitted. Returns what makes the pause unsafe.
+    pub fn pin(&mut self) -> Option<Holdout> {
+        for (pid, thread) in &self.threads {
+            if self.pinned.contains(thread) || sys::pin(*thread) {
+                self.pinned.insert(*thread);
+            } else if !self.stopped.contains(pid) {
+                return Some(Holdout::of(*pid, Hindrance::StoppedByOther));
+            }
+        }
+        None
+    }
+
+    /// Continues what we stopped, children first: a shell must not find its jobs stopped.
+    pub fn resume(&mut self, tree: &Tree) {
+        self.is_sealed = false;
+        let members = if self.stopped.is_empty() { Vec::new() } else { tree.members() };
+        let listed: Vec<_> = members.into_iter().rev().filter(|pid| self.stopped.remove(pid)).collect();
+        for pid in listed.into_iter().chain(self.stopped.drain()) {
+            // The process may have been killed meanwhile.
+            let _ = sys::kill(pid, libc::SIGCONT);
+        }
+        // A parent in vfork can be unpinned only after its child has run. SIGCHLD says when to call this again.
+        self.pinned.retain(|thread| !sys::unpin(*thread) && Stat::of(*thread).is_some());
+    }
+
+    /// Collects pinned threads that were killed; until then their processes look alive.
+    pub fn reap(&mut self, tree: &Tree) {
+        let is_dead = |thread: Pid| {
+            let change = sys::wait_child(Some(thread), WaitPidFlag::WEXITED);
+            matches!(change, Ok(Some((_, Change::Exited(_) | Change::Killed(_)))))
+        };
+        if !self.pinned.is_empty() && tree.has_dead() {
+            self.pinned.retain(|thread| tree.kept.contains(thread) || !is_dead(*thread));
+        }
+    }
+}
+
+fn unfit(pid: Pid, why: Why, guard: &CStr) -> Option<Holdout> {
+    match why {
+        Why::NotPermitted => Some(Holdout::of(pid, Hindrance::NotPermitted)),
+        Why::NotDead => Some(Holdout::of(pid, Hindrance::Guards)).filter(|it| it.comm.as_bytes() == guard.to_bytes()),
+    }
+}
+
+impl Holdout {
+    fn of(pid: Pid, why: Hindrance) -> Self {
+        let Survivor { pid, comm, .. } = Survivor::of(pid, Why::NotDead);
+        Self { pid, comm, why }
+    }
+}

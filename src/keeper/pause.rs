@@ -1,0 +1,127 @@
+//! When the keeper pauses, resumes or kills a tree under `--on-lost pause`, as a pure state machine.
+//!
+//! The keeper alone stops and continues, so a stop cannot race with a continue. It takes no orders, which could be stale:
+//! **the tree may run exactly while the first instant in shared memory lies ahead**.
+
+use std::os::fd::RawFd;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Instants;
+use crate::child::{Holdout, Sighting};
+use crate::clock::Boot;
+use crate::timing;
+
+/// The mode of a gate while its run is paused; otherwise it is 0600.
+pub const PAUSED_MODE: u32 = 0o700;
+/// The time between looks at a tree that is stopping.
+const STOPPING: Duration = Duration::from_millis(2);
+/// The time between looks at a tree that has stopped. SIGCHLD reports a continued first process at once.
+const WATCHING: Duration = Duration::from_millis(50);
+
+/// The keeper's configuration for pausing.
+#[derive(Clone, Debug)]
+pub struct PauseSpec {
+    /// `--pause-at-most`.
+    pub at_most: Duration,
+    /// The files that get [`PAUSED_MODE`], for `inspect`: rlock itself may be stopped.
+    pub gates: Vec<RawFd>,
+}
+
+/// News of a pause. Instants are times since boot, because rlock may read them much later.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PauseEvent {
+    /// The whole tree has stopped, as was due at this instant.
+    Paused(Duration),
+    /// The tree was continued at this instant.
+    Resumed(Duration),
+    /// The tree will be killed unless the lease is renewed first.
+    Failed(Holdout),
+}
+
+/// What the keeper must do to the tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PauseStep {
+    /// Let it run, continuing it if necessary.
+    Run,
+    /// Stop whatever runs and call [`PauseRule::saw`]. The pause was due at this instant.
+    Stop(Boot),
+    /// Leave it as it is.
+    Wait,
+    /// Kill it.
+    Kill,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum PauseState {
+    Running,
+    /// Whatever still runs at `by` gets the tree killed.
+    Pausing {
+        since: Boot,
+        by: Boot,
+        look_at: Boot,
+    },
+    /// The tree is treated as with `--on-lost kill`.
+    Failed,
+}
+
+/// The state of the keeper's decisions.
+#[derive(Clone, Copy, Debug)]
+pub struct PauseRule {
+    at_most: Duration,
+    state: PauseState,
+}
+
+impl PauseRule {
+    /// The rule for a tree that runs, and may be paused for `at_most` at a time.
+    pub fn new(at_most: Duration) -> Self {
+        Self { at_most, state: PauseState::Running }
+    }
+
+    /// What is due at `now`.
+    pub fn next(&mut self, Instants { signal_at, kill_at }: Instants, now: Boot) -> PauseStep {
+        let is_due = |at: Boot| now >= at + timing::KEEPER_LATER;
+        match (signal_at, self.state) {
+            (Some(stop_at), _) if now < stop_at => {
+                self.state = PauseState::Running;
+                PauseStep::Run
+            }
+            // Without a first instant the lease is lost for good.
+            (None, _) | (_, PauseState::Failed) if is_due(kill_at) => PauseStep::Kill,
+            (None, _) | (_, PauseState::Failed) => PauseStep::Wait,
+            (Some(since), PauseState::Running) => {
+                // Give up just before rlock checks, so that it can say why. After a suspend both instants have passed,
+                // and SIGSTOP is as quick as KILL.
+                let by = kill_at.before(timing::KEEPER_LATER).max(now + timing::slack(timing::LEAST_TTL, 0));
+                self.state = PauseState::Pausing { since, by, look_at: now };
+                PauseStep::Stop(since)
+            }
+            (_, PauseState::Pausing { since, .. }) if is_due(since + self.at_most) => PauseStep::Kill,
+            (_, PauseState::Pausing { since, .. }) => PauseStep::Stop(since),
+        }
+    }
+
+    /// Takes the result of a look that `began` then and ended `now`. Returns false if the pause has failed.
+    pub fn saw(&mut self, sighting: &Sighting, began: Boot, now: Boot) -> bool {
+        let PauseState::Pausing { since, by, look_at } = &mut self.state else { return false };
+        // Looking takes at most half of a CPU from a large tree that is stopping, and a tenth afterwards.
+        match sighting {
+            Sighting::Halted => {
+                *look_at = (now + WATCHING.max(now.since(began) * 9)).min(*since + self.at_most + timing::KEEPER_LATER);
+            }
+            Sighting::Moving(_) if now < *by => *look_at = (now + STOPPING.max(now.since(began))).min(*by),
+            Sighting::Moving(_) | Sighting::Unfit(_) => self.state = PauseState::Failed,
+        }
+        !matches!(self.state, PauseState::Failed)
+    }
+
+    /// When to call [`PauseRule::next`] again, unless the instants change first.
+    pub fn next_at(&self, instants: Instants) -> Boot {
+        match (instants.signal_at, self.state) {
+            (None, _) | (_, PauseState::Failed) => instants.kill_at + timing::KEEPER_LATER,
+            (Some(stop_at), PauseState::Running) => stop_at,
+            (_, PauseState::Pausing { look_at, .. }) => look_at,
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! `--on-lost pause`: the keeper's real decisions, on a command that takes time to stop or never does.
+
+use std::time::Duration;
+
+use rlock::child::{Ending, Sighting};
+use rlock::hold::lease::OnLost;
+use rlock::keeper::{Instants, PauseRule, PauseStep};
+use rlock::run::events::Input;
+
+use crate::bug::Bug;
+use crate::clock::{Time, nanos};
+use crate::command::KILL;
+use crate::plan::{Kind, Plan};
+use crate::seeds::play;
+use crate::world::{Happening, World};
+
+impl World {
+    pub(crate) fn steer(&mut self, owner: usize, mut rule: PauseRule, instants: Instants) {
+        let now = self.boot(owner);
+        let one = &mut self.owners[owner];
+        if one.keeper.has_killed || !one.rlock_lives {
+            return;
+        }
+        let mut step = rule.next(instants, now);
+        if let PauseStep::Stop(_) = step {
+            let takes = if self.random.one_in(10) { Time::MAX / 2 } else { self.plan.owners[owner].dies_in };
+            let has_halted = self.now >= *one.keeper.halts_at.get_or_insert(self.now + takes);
+            if has_halted && !std::mem::replace(&mut one.keeper.is_paused, true) {
+                self.checker.on_pause(owner, &self.server);
+            }
+            rule.saw(if has_halted { &Sighting::Halted } else { &Sighting::Moving(None) }, now, now);
+            if self.bug == Some(Bug::ResumeUnrenewed) && now > instants.kill_at + self.plan.owners[owner].lease.ttl {
+                step = PauseStep::Run;
+            }
+        }
+        one.keeper.rule = Some(rule);
+        if step == PauseStep::Kill {
+            one.keeper.has_killed = true;
+            self.kill(owner);
+            return self.after(0, Happening::Hears(owner, Input::KeeperActed));
+        }
+        // There is one timer, however many renewals woke the keeper.
+        if one.keeper.armed.is_none_or(|at| at <= now || rule.next_at(instants) < at) {
+            one.keeper.armed = Some(rule.next_at(instants));
+            self.arm(owner);
+        }
+        if step == PauseStep::Run {
+            self.resume_command(owner);
+        }
+    }
+
+    fn resume_command(&mut self, owner: usize) {
+        let one = &mut self.owners[owner];
+        one.keeper.halts_at = None;
+        if std::mem::take(&mut one.keeper.is_paused) {
+            self.checker.on_resume(owner, one.number, &self.server);
+            for what in std::mem::take(&mut one.keeper.postponed) {
+                let work_left = self.random.below(self.plan.owners[owner].work + 1);
+                self.after(work_left, what);
+            }
+        }
+    }
+
+    /// Postpones whatever a paused command would do, except dying of KILL.
+    pub(crate) fn unless_paused(&mut self, what: Happening) -> Option<Happening> {
+        match what {
+            Happening::Dead(_, Ending::Signal(KILL)) => Some(what),
+            Happening::Dead(owner, _) | Happening::OrphansDead(owner) if self.owners[owner].keeper.is_paused => {
+                self.owners[owner].keeper.postponed.push(what);
+                None
+            }
+            _ => Some(what),
+        }
+    }
+}
+
+/// Few random worlds reach a pause. Here every command may pause and outlasts its ttl, and half have a key to themselves.
+#[test]
+fn the_laws_hold_where_everybody_pauses() {
+    let seeds = kit::env_number("RLOCK_SEEDS").unwrap_or(4000).div_ceil(10);
+    let (counts, broken) = play(kit::env_number("RLOCK_FIRST").unwrap_or(0), seeds, None, |seed| {
+        let mut plan = Plan::of_kind(seed, Kind::All, None);
+        plan.keys += plan.owners.len();
+        for (at, spec) in plan.owners.iter_mut().enumerate() {
+            (spec.lease.on_lost, spec.work) = (OnLost::Pause(Duration::from_secs(20)), 2 * nanos(spec.lease.ttl));
+            spec.key = if at % 2 == 0 { at } else { at / 8 };
+        }
+        plan
+    });
+    println!("{seeds} seeds: {} pauses, {} resumed", counts.pauses, counts.resumes);
+    assert!(broken.is_empty(), "{} broke a law: {:#?}", broken.len(), &broken[..broken.len().min(10)]);
+    assert!(counts.resumes > seeds / 2, "{counts:?}");
+}
