@@ -71,6 +71,7 @@ fn rlock_gets_its_share_without_change_notifications() {
 #[test]
 fn the_first_waiter_asks_whenever_the_key_has_changed() {
     let stage = Stage::new();
+    kit::needs!(stage.can().ordered);
     let is_tracking = || stage.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t");
     stage.redis::<()>(&["SET", "job", "0"]);
     let waiter = stage.waiter("job", 1, &["--", "true"]);
@@ -94,6 +95,7 @@ fn the_first_waiter_asks_whenever_the_key_has_changed() {
 #[test]
 fn a_key_that_stays_held_costs_little_and_only_its_first_waiter_watches() {
     let stage = Stage::new();
+    kit::needs!(stage.can().ordered);
     stage.redis::<()>(&["SET", "job", "x"]);
     let waiters: Vec<_> = (0..4).map(|_| stage.run("job", &["--", "true"]).start()).collect();
     stage.waiting("job", 4);
@@ -145,6 +147,7 @@ fn the_first_waiter_takes_a_key_that_expires() {
 #[test]
 fn a_watch_reconnects() {
     let stage = Stage::new();
+    kit::needs!(stage.can().ordered);
     stage.redis::<()>(&["SET", "job", "x"]);
     let waiter = stage.run("job", &["--", "true"]).start();
     for times in 1..=3 {

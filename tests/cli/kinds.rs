@@ -61,6 +61,7 @@ fn most_at_once(stage: &Stage) -> usize {
 #[test]
 fn a_stream_of_readers_does_not_starve_a_writer() {
     let stage = Stage::new();
+    kit::needs!(stage.can().ordered);
     // A reader leaves only after another has entered, or once a writer waits: the key is never free by chance.
     let relay = "echo $$ > last; while [ \"$(cat last)\" = $$ ] && [ ! -e queued ]; do sleep 0.01; done";
     let reader = logged(0, relay);
@@ -90,6 +91,7 @@ fn a_stream_of_readers_does_not_starve_a_writer() {
 #[test]
 fn two_hundred_contenders_use_all_permits_and_no_more() {
     let stage = Stage::new();
+    kit::needs!(stage.has_permits());
     stage.write("closed", "");
     let line = logged(7, "while [ -e closed ]; do sleep 0.1; done; sleep 0.02");
     let runs: Vec<_> = (0..200).map(|_| stage.run("job", &["-q", "--permits", "7", "-c", &line]).start()).collect();
@@ -106,7 +108,7 @@ fn two_hundred_contenders_use_all_permits_and_no_more() {
 fn racing_kinds_keep_every_limit() {
     let stage = Stage::new();
     thread::scope(|scope| {
-        for limit in [0, 0, 0, 0, 1, 2, 2, 3, 3, 5, 5, 5] {
+        for limit in [0, 0, 0, 0, 1, 2, 2, 3, 3, 5, 5, 5].into_iter().filter(|limit| stage.grants(Limit::of(*limit))) {
             let (starter, line) = (stage.starter(), logged(limit, "sleep 0.01"));
             let run = move |_| starter.run("job", &["-q", &option(limit), "-c", &line]).done().is(0, "");
             scope.spawn(move || (0..8).for_each(run));
@@ -118,6 +120,7 @@ fn racing_kinds_keep_every_limit() {
 #[test]
 fn the_smallest_limit_governs_while_its_claim_holds() {
     let stage = Stage::new();
+    kit::needs!(stage.has_permits());
     let _five = enter(&stage, "five", &["--permits", "5"]);
     let two = enter(&stage, "two", &["--permits", "2"]);
     let codes = || [0, 1, 2, 3, 9].map(|n| stage.run("job", &["-n", &option(n), "true"]).done().status.code().unwrap());
@@ -133,6 +136,7 @@ fn the_smallest_limit_governs_while_its_claim_holds() {
 #[test]
 fn real_runs_follow_the_model() {
     let (stage, seed) = (Stage::new(), kit::seed());
+    kit::needs!(stage.can().ordered);
     println!("RLOCK_SEED={seed}");
     let (mut rng, mut model, mut runs) = (Random::new(seed), State::default(), BTreeMap::new());
     let labels = |entries: &[Entry]| -> Vec<_> {
@@ -169,6 +173,7 @@ fn real_runs_follow_the_model() {
 #[test]
 fn a_killed_holder_frees_its_permit_and_no_other() {
     let stage = Stage::new();
+    kit::needs!(stage.has_permits());
     let [lives, dies] = ["lives", "dies"].map(|name| enter(&stage, name, &["--permits=2", "--ttl=2s"]));
     let _next = start(&stage, "next", &["--permits=2"]);
     stage.waiting("job", 1);
@@ -183,6 +188,10 @@ fn a_killed_holder_frees_its_permit_and_no_other() {
 fn only_an_exclusive_run_gets_a_token() {
     let stage = Stage::new();
     for (option, limit) in [("-x", 1), ("--permits=1", 1), ("-s", 0), ("--permits=3", 3)] {
+        if !stage.takes(option) {
+            stage.run("job", &[option, "true"]).done().says(78, &["not supported"]);
+            continue;
+        }
         let run = stage.run("job", &[option, "--report", "report", "-c", "echo $RLOCK_KEY ${RLOCK_TOKEN-null}"]);
         let done = run.env("RLOCK_TOKEN", "7").done();
         let report = stage.reports("report").pop().unwrap();
@@ -194,6 +203,7 @@ fn only_an_exclusive_run_gets_a_token() {
 #[test]
 fn inspect_and_list_show_every_claim_and_the_limit_in_force() {
     let stage = Stage::new();
+    kit::needs!(stage.can().ordered);
     let view = |command| stage.rlock([command, "--json", "job"]).done().json().remove(0);
     let kind = |view: &Value| json!([view["kind"], view["limit"]]);
     assert_eq!(kind(&view("inspect")), json!([null, null]));
@@ -237,6 +247,7 @@ fn force_release_stops_one_named_holder_or_all_before_the_next_starts() {
 #[test]
 fn force_release_now_spares_the_waiters_that_take_the_freed_permits() {
     let stage = Stage::new();
+    kit::needs!(stage.has_permits());
     let old = ["a", "b", "c"].map(|name| enter(&stage, name, &["--permits=3"]));
     let new = ["d", "e", "f"].map(|name| (name, start(&stage, name, &["--permits=3"])));
     stage.waiting("job", 3);

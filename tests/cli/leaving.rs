@@ -71,6 +71,7 @@ fn holder(stage: &Stage) -> Running {
 fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
     for (deny, allow) in DENIALS {
         let stage = Stage::new();
+        kit::needs!(stage.can().ordered);
         let _holder = holder(&stage);
         is_once_below(MOST, || {
             queue_up(&stage);
@@ -89,6 +90,7 @@ fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
 #[test]
 fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
     let stage = Stage::new();
+    kit::needs!(stage.can().ordered);
     let _holder = holder(&stage);
     queue_up(&stage);
     let port = stage.server().port().to_string();
@@ -113,6 +115,7 @@ fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
 #[test]
 fn a_waiter_leaves_a_frozen_store_in_time() {
     let stage = Stage::new();
+    kit::needs!(stage.can().ordered);
     let _holder = holder(&stage);
     is_once_below(MOST, || {
         let waiter = waiter(&stage);

@@ -50,23 +50,32 @@ fn works_or_says(stage: &Stage, done: Done, limit: u64) -> bool {
     worked
 }
 
+/// Zero for a store that is not a quorum.
+fn quorum_size(stage: &Stage) -> u64 {
+    stage.look("job").servers.len() as u64
+}
+
 #[test]
 fn out_of_descriptors() {
     let stage = Stage::new();
     let works = |limit: &u64| works_or_says(&stage, under(&stage, "nofile", *limit), *limit);
-    let worked: Vec<u64> = (3..=20).filter(works).collect();
+    // Each server of a quorum has two connections and an eventfd.
+    let most = 20 + 3 * quorum_size(&stage);
+    let worked: Vec<u64> = (3..=most).filter(works).collect();
     // Every sufficient limit is above every insufficient one.
-    assert!(worked.windows(2).all(|pair| pair[0] + 1 == pair[1]) && worked.ends_with(&[20]), "{worked:?}");
+    assert!(worked.windows(2).all(|pair| pair[0] + 1 == pair[1]) && worked.ends_with(&[most]), "{worked:?}");
     assert!(worked[0] > 8, "the limit had no effect: {worked:?}");
 }
 
 #[test]
 fn out_of_processes() {
     assert!(geteuid().is_root(), "this test must run as root: it limits another user");
-    let worked: Vec<u64> = (1..=8)
+    // Each server of a quorum has a thread.
+    let most = 8 + quorum_size(&Stage::new());
+    let worked: Vec<u64> = (1..=most)
         .filter(|limit| {
             // A fresh user for each run: the kernel counts dead processes a little longer.
-            let user = 64_400 + u32::try_from(*limit).unwrap() + if Stage::detects_death() { 10 } else { 0 };
+            let user = 64_400 + u32::try_from(*limit).unwrap() + if Stage::detects_death() { 20 } else { 0 };
             let stage = Stage::new();
             fs::set_permissions(stage.dir.path(), Permissions::from_mode(0o777)).unwrap();
             copied(RLOCK, &stage.path("rlock"));
@@ -79,7 +88,7 @@ fn out_of_processes() {
         })
         .collect();
     // rlock, its one thread, the keeper, the command; and for a moment a thread that looks up the user's name.
-    assert!(worked.iter().all(|limit| *limit > 3) && worked.ends_with(&[8]), "{worked:?}");
+    assert!(worked.iter().all(|limit| *limit > 3) && worked.ends_with(&[most]), "{worked:?}");
 }
 
 /// Gives a local store's directory to this user.

@@ -30,9 +30,10 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
     let pid = holder.pid().to_string();
     terminal.line("$R run -k job -- echo it runs; echo rc=$?");
     let line = terminal.shows("rlock: held by ");
-    for word in ["`job`", ", position 1", "lease ", " left, ", "waited ", &pid, "(sh)"] {
+    for word in ["`job`", "lease ", " left, ", "waited ", &pid, "(sh)"] {
         assert!(line.contains(word), "{word:?} in {line}");
     }
+    assert_eq!(line.contains(", position 1"), stage.can().ordered, "{line}");
     // The line is updated in place.
     until("the line changes", || terminal.shows("rlock: held by ") != line);
     assert_eq!(terminal.screen().matches("rlock:").count(), 1, "{}", terminal.screen());

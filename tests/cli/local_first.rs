@@ -57,6 +57,7 @@ fn the_command_and_the_report_see_only_the_servers_claims() {
 #[test]
 fn permits_count_across_hosts() {
     let (stage, [Some(one), Some(two)]) = (Stage::new(), [Host::boot(), Host::boot()]) else { return };
+    kit::needs!(stage.has_permits());
     let four = |host| [(); 4].map(|()| start(&stage, host, &["--permits=3", "sleep", "600"]));
     let _runs = [&one, &two].map(four);
     one.waiting("job", 1);
@@ -95,6 +96,7 @@ fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
 #[test]
 fn the_next_on_the_host_steps_in_for_a_killed_waiter() {
     let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    kit::needs!(stage.can().ordered);
     let _holder = stage.holder_until_go(&[]);
     let first = start(&stage, &host, &["--ttl=1h", "true"]);
     stage.waiting("job", 1);

@@ -12,8 +12,8 @@ use crate::tmux::{Terminal, raw};
 fn many() -> Stage {
     let stage = Stage::new();
     for part in 0..4 {
-        let fill = "for n = 1, 250000 do redis.call('SET', ARGV[1] .. ':' .. n, '') end";
-        stage.redis::<()>(&["EVAL", fill, "0", &part.to_string()]);
+        let fill = "for n = 1, 250000 do redis.call('SET', KEYS[1] .. ':' .. n, '') end";
+        stage.redis::<()>(&["EVAL", fill, "1", &format!("{{job}}{part}")]);
     }
     stage
 }

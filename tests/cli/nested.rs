@@ -77,9 +77,9 @@ fn an_adopter_neither_drops_the_claim_nor_changes_its_ttl_or_owner() {
 #[test]
 fn the_same_or_less_is_adopted_and_an_upgrade_is_refused() {
     let stage = Stage::new();
-    let strongest_first = ["-x", "--permits=2", "--permits=3", "-s"];
-    for (held, outer) in strongest_first.into_iter().enumerate() {
-        for (wanted, inner) in strongest_first.into_iter().enumerate() {
+    let strongest_first = ["-x", "--permits=2", "--permits=3", "-s"].into_iter().filter(|kind| stage.takes(kind));
+    for (held, outer) in strongest_first.clone().enumerate() {
+        for (wanted, inner) in strongest_first.clone().enumerate() {
             let line = format!("$R run -k job {inner} -c \"test $RLOCK_CLAIM = \\$RLOCK_CLAIM\"");
             let done = around(&stage, &[outer], &line).done();
             if wanted < held {
@@ -99,6 +99,7 @@ fn the_same_or_less_is_adopted_and_an_upgrade_is_refused() {
 fn the_owner_lingers_for_its_last_adopter_and_then_gives_its_commands_code() {
     let case = |kind| {
         let stage = Stage::new();
+        kit::needs!(stage.takes(kind));
         let [outer, inner, outside, stranger] = ["outer", "inner", "outside", "stranger"].map(|n| Job::new(&stage, n));
         let line = format!("$R run -k job {kind} -- sh inner & exec sh outer");
         let mut owner = around(&stage, &[kind, "--ttl", "3s"], &line).start();
@@ -135,7 +136,8 @@ fn the_targets_of_a_parallel_make_run_side_by_side_before_any_stranger() {
     let next = queue_stranger(&stage);
     outer.exit(0);
     assert!(targets.iter().all(|target| target.inside().claim == claim));
-    assert!(targets.iter().all(Job::is_running) && !stranger.has_started() && stage.look("job").queue.len() == 1);
+    assert!(targets.iter().all(Job::is_running) && !stranger.has_started());
+    stage.waiting("job", 1);
     for job in targets.iter().chain([&stranger]) {
         job.exit(0);
     }
@@ -278,16 +280,16 @@ fn a_waiting_or_finished_claim_is_not_adopted() {
     let stage = Stage::new();
     let finished = around(&stage, &["--hold-at-least", "1h"], "printf $RLOCK_CLAIM").done().code(0).stdout;
     let _waiter = stage.waiter("job", 1, &["true"]);
-    for word in [finished, format!("{}@job", stage.look("job").queue[0].id)] {
+    for word in stage.look("job").queue.iter().map(|waiter| format!("{}@job", waiter.id)).chain([finished]) {
         around(&stage, &["-n"], "echo wrong").env("RLOCK_CLAIM", word).done().notes(75, "`job`");
     }
-    assert_eq!(stage.look("job").queue.len(), 1);
+    stage.waiting("job", 1);
 }
 
 #[test]
 fn a_claim_in_another_store_is_not_adopted_and_not_forgotten() {
     let (stage, other) = (Stage::new(), Stage::new());
-    let line = format!("$R --url {} run -n -k job -- $R run -n -k job -- echo ran", other.url());
+    let line = format!("$R --url '{}' run -n -k job -- $R run -n -k job -- echo ran", other.url());
     around(&stage, &[], &line).done().is(0, "ran\n");
     let _holder = other.holder("job", &["sleep", "100"]);
     around(&stage, &[], &line).done().notes(75, "is held by");
@@ -296,7 +298,7 @@ fn a_claim_in_another_store_is_not_adopted_and_not_forgotten() {
 #[test]
 fn waiting_for_an_ancestor_is_refused_at_once() {
     let stage = Stage::new();
-    let bare = "env -i RLOCK_URL=$RLOCK_URL RLOCK_CONFIG=/dev/null $R";
+    let bare = "env -i RLOCK_URL=\"$RLOCK_URL\" RLOCK_CONFIG=/dev/null $R";
     for (outer, inner) in [
         ("-x", "run -k job /bin/echo"),
         ("-x", "run -s -k job /bin/echo"),
@@ -306,6 +308,9 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
         ("-x", "run -k other $R run -k job /bin/echo"),
         ("-x", "acquire -k job"),
     ] {
+        if !stage.takes(outer) {
+            continue;
+        }
         let began = Boot::now();
         around(&stage, &[outer], &format!("{bare} {inner}")).done().notes(64, "RLOCK_CLAIM");
         assert!(Boot::now().since(began) < Duration::from_secs(5) && stage.keys().is_empty(), "{inner}");

@@ -58,7 +58,8 @@ fn a_release_needs_no_new_login_and_no_new_connection() {
     for (deny, allow) in DENIALS {
         let stage = Stage::new();
         let run = holder(&stage, &[]);
-        assert_eq!(clients(&stage).len(), 4, "two of rlock's, two of ours");
+        let is_peer = |client: &&String| client.contains(" flags=S ") || client.contains(" name=sentinel-");
+        assert_eq!(clients(&stage).iter().filter(|client| !is_peer(client)).count(), 4, "two of rlock's, two of ours");
         deny(&stage);
         stage.go();
         run.done().is(0, "");
@@ -104,7 +105,7 @@ fn a_terminated_waiter_with_only_one_connection_leaves_no_ghost() {
         let stage = Stage::new();
         let run = holder(&stage, &[]);
         let waiter = stage.waiter("job", 1, &["-q", "--", "touch", "ran"]);
-        listening(&stage, 2);
+        listening(&stage, 1 + usize::from(stage.can().ordered));
         deny(&stage);
         waiter.signal(Signal::SIGTERM);
         waiter.done().died(Signal::SIGTERM);

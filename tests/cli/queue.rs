@@ -8,6 +8,7 @@ use super::Stage;
 #[test]
 fn a_hundred_waiters_run_in_order_and_no_two_at_once() {
     let stage = Stage::new();
+    kit::needs!(stage.can().ordered);
     let holder = stage.holder_until_go(&[]);
     let waiters: Vec<_> = (1..=100)
         .map(|at| {
@@ -70,6 +71,7 @@ fn the_end_of_a_reported_wait_is_reported_too() {
 #[test]
 fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
     let stage = Stage::new();
+    kit::needs!(stage.can().ordered);
     let began = Boot::now();
     let before: Vec<_> = (0..8)
         .map(|at| {

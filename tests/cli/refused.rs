@@ -107,7 +107,7 @@ fn the_last_of_a_repeated_option_wins() {
     let look = format!("{RLOCK} inspect other");
     let seen = stage.run("other", &[&last[..], &[&look]].concat()).done().code(0).stdout;
     assert!(seen.contains("last") && !seen.contains("first"), "{seen}");
-    stage.rlock(["--url", "local:/a", "--url", "local:/b", "list"]).done().says(64, &["several --url"]);
+    stage.rlock(["--url", "local:/a", "--url", "local:/b", "list"]).done().says(64, &["quorum"]);
     drop(holder);
     assert!(!stage.path("ran").exists());
 }

@@ -360,6 +360,11 @@ fn the_status_line_updates_while_the_server_is_silent() {
     terminal.shows("rlock: held by ");
 }
 
+/// How the first waiter's line ends.
+fn position(stage: &Stage) -> &'static str {
+    if stage.can().ordered { ", position 1" } else { "" }
+}
+
 #[test]
 fn run_and_inspect_describe_a_foreign_key_alike() {
     let stage = Stage::new();
@@ -383,7 +388,7 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
         let waited = stage.run(key, &["-w", "1500ms", "--", "touch", "ran"]).done().code(75).stderr;
         let [waiting, busy] = waited.lines().collect::<Vec<_>>()[..] else { panic!("{waited}") };
         assert!(waiting.starts_with(&format!("rlock: `{key}` is held by {what}")), "{waited}");
-        assert!(waiting.contains(&(ends.clone() + "; waiting")) && waiting.ends_with(", position 1"), "{waited}");
+        assert!(waiting.contains(&(ends.clone() + "; waiting")) && waiting.ends_with(position(&stage)), "{waited}");
         assert!(busy.contains("gave up after 1.5s") && busy.contains(what), "{waited}");
     }
     assert!(!stage.path("ran").exists());
@@ -448,7 +453,7 @@ fn a_wait_that_never_ends_by_itself_says_so_at_once() {
     stage.redis::<()>(&["SET", "job", "x"]);
     let early = stage.run("job", &["-w", "500ms", "--", "true"]).done().code(75).stderr;
     let [waiting, _] = early.lines().collect::<Vec<_>>()[..] else { panic!("{early}") };
-    assert!(waiting.ends_with("; waiting, position 1") && waiting.contains(words), "{early}");
+    assert!(waiting.ends_with(&format!("; waiting{}", position(&stage))) && waiting.contains(words), "{early}");
     stage.run("job", &["-q", "-w", "500ms", "--", "true"]).done().says(75, &["is held by"]);
     // On a terminal the warning stays above the status line.
     let terminal = Terminal::open(&stage);

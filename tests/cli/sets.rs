@@ -64,6 +64,7 @@ fn the_environment_and_the_report_list_the_keys_sorted_and_once() {
 fn inspect_shows_the_set_of_a_holder_and_of_a_waiter() {
     let (stage, _blocker, _set) = halfway(&[]);
     for (key, list) in [("a", "holders"), ("b", "queue")] {
+        kit::needs!(list == "holders" || stage.can().ordered);
         let claim = &stage.rlock(["inspect", "--json", key]).done().json()[0][list][0];
         assert_eq!(json!([claim["set"], claim["set_size"]]), json!([["a", "b", "c"], 3]));
         let text = stage.rlock(["inspect", key]).done().stdout;
@@ -94,6 +95,7 @@ fn the_largest_set_of_the_longest_keys_is_held_and_shown() {
 fn keys_are_released_in_reverse_after_a_run_and_after_a_failed_wait() {
     for is_blocked in [false, true] {
         let stage = Stage::new();
+        kit::needs!(stage.can().ordered);
         let _blocker = is_blocked.then(|| stage.holder("z", &STAYS));
         let set = stage.holder("d", &["-kb", "-kz", "-ka", "-kc", "-c", "echo > ran; exec sleep 600"]);
         until("it runs or waits", || stage.path("ran").exists() || !stage.look("z").queue.is_empty());
@@ -184,6 +186,7 @@ fn a_condemnation_halfway_is_heard_before_the_next_renewal() {
 #[test]
 fn removal_from_the_queue_halfway_leaves_nothing() {
     let (stage, _blocker, set) = halfway(&[]);
+    kit::needs!(stage.can().ordered);
     let claim = stage.look("b").queue[0].id.to_string();
     stage.rlock(["force-release", "--yes", "--claim", &claim, "b"]).done().code(0);
     set.done().says(75, &["`b`"]);

@@ -301,6 +301,7 @@ fn acquire_never_prints_a_set_whose_first_key_was_taken_away_during_the_wait() {
 #[test]
 fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
     let stage = Stage::new();
+    kit::needs!(stage.has_permits());
     let [one, two] = [(); 2].map(|()| acquire(&stage, &["--permits=2", "--ttl=2s"]));
     stage.freed("job");
     for (claim, code) in [(one, 0), (two, 79)] {

@@ -1,7 +1,7 @@
 use std::fs;
 use std::path::Path;
 
-use kit::{Calls as _, ample, id, key};
+use kit::{Calls as _, Place as _, ample, id, key};
 use rlock::claim::{Answer, Ask, Limit};
 
 use super::Stage;
@@ -13,6 +13,7 @@ const LATER: &str = r#""zone":{"id":"x","limit":9,"until_ms":1},"host":"db9","pi
 fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
     for limit in [Limit::EXCLUSIVE, Limit::SHARED, Limit::of(2)] {
         let stage = Stage::new();
+        kit::needs!(stage.can().ordered);
         let (mut later, _) = kit::open(&stage.url());
         let claim = Ask { limit, record: LATER.into(), ..kit::ask(1, true) };
         let assert_shown = || {
@@ -47,10 +48,13 @@ fn hold_in_a_higher_layout(stage: &Stage, ms: Option<u64>) -> Box<dyn Fn() -> Ve
         kit::record::write_later(&folder, ms);
         return Box::new(move || ["a", "b"].map(|name| fs::read(folder.join(name)).unwrap()).concat());
     }
-    let client = redis::Client::open(url).unwrap();
+    let clients = stage.place.redis_clients();
     let mut set = redis::Cmd::set("job", r#"{"rlock":2,"holders":"aside"}"#);
-    set.arg(ms.map(|ms| ("PX", ms))).exec(&mut client.clone()).unwrap();
-    Box::new(move || redis::Cmd::get("job").query(&mut client.clone()).unwrap())
+    set.arg(ms.map(|ms| ("PX", ms)));
+    for client in &clients {
+        set.exec(&mut client.clone()).unwrap();
+    }
+    Box::new(move || redis::Cmd::get("job").query(&mut clients[0].clone()).unwrap())
 }
 
 #[test]
@@ -62,7 +66,9 @@ fn a_higher_layout_keeps_every_kind_out_until_it_is_removed_by_force() {
         for option in ["-nx", "-ns", "-nka", "-qw0.1"] {
             stage.run("job", &[option, "touch", "ran"]).done().says(75, &["newer rlock", end]);
         }
-        stage.run("job", &["-n", "--permits=9", "touch", "ran"]).done().says(75, &["newer rlock"]);
+        if stage.has_permits() {
+            stage.run("job", &["-n", "--permits=9", "touch", "ran"]).done().says(75, &["newer rlock"]);
+        }
         for args in [&["inspect", "job"][..], &["list"]] {
             assert!(stage.rlock(args).done().code(0).stdout.contains("newer rlock"), "{args:?}");
         }

@@ -28,7 +28,10 @@ impl Deployment {
         match std::env::var("RLOCK_DEPLOYMENT").unwrap_or_default().as_str() {
             // `group` concerns the local store.
             "" | "tcp" | "group" => Self::Tcp([Server::start()]),
-            "unix" => Self::Unix([Server::start()]),
+            "unix" => {
+                // Some tests run rlock as another user.
+                Self::Unix([Server::with(&["unixsocketperm 777"])])
+            }
             "tls" => Self::Tls(Tls::start()),
             "sentinel" => Self::Sentinel(Sentinel::start()),
             "cluster" => Self::Cluster(Cluster::start()),
@@ -91,6 +94,11 @@ impl Place for Redis {
             Deployment::Three(place) => place.url(),
             Deployment::Five(place) => place.url(),
         }
+    }
+
+    fn redis_clients(&self) -> Vec<redis::Client> {
+        let clients = self.deployment.masters().iter().map(|server| redis::Client::open(server.unix_url()).unwrap());
+        clients.filter(|client| redis::Cmd::exists("job").exec(&mut client.clone()).is_ok()).collect()
     }
 
     /// A quorum stores nothing of a waiter, so watch a server for claims that ask repeatedly.

@@ -36,6 +36,11 @@ pub trait Place {
     fn start() -> Self;
     fn url(&self) -> String;
 
+    /// A client for each Redis server that keeps the key `job`.
+    fn redis_clients(&self) -> Vec<redis::Client> {
+        Vec::new()
+    }
+
     /// Waits until exactly `count` claims wait for `key`, in a store that has no queue to show them in.
     fn await_contenders(&self, key: &str, count: usize) {
         panic!("{} cannot tell whether {count} wait for {key}", self.url());
@@ -99,6 +104,12 @@ impl<P: Place> Stage<P> {
     pub fn grants(&self, limit: Limit) -> bool {
         let can = self.can();
         can.refusal(Wanted::Claim { limit, ttl: can.least_ttl, detached: false, replicas: 0 }).is_none()
+    }
+
+    /// Whether the store grants what `-x`, `-s` or `--permits=N` asks for.
+    pub fn takes(&self, option: &str) -> bool {
+        let permits = option.strip_prefix("--permits=").map(|count| count.parse().unwrap());
+        self.grants(Limit::of(permits.unwrap_or(u32::from(option != "-s"))))
     }
 
     pub fn has_permits(&self) -> bool {

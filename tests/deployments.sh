@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Runs the command-line suite on other deployments than one plain Redis and one private directory.
+#
+#   tests/deployments.sh                  all of them, a few minutes each
+#   tests/deployments.sh tls cluster      those named
+#
+# It lists the tests that do not apply, by the store's own word. The logs are kept in target/deployments.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+logs=${CARGO_TARGET_DIR:-target}/deployments
+mkdir -p "$logs"
+unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
+# The tests mostly wait.
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
+
+(($# > 0)) || set -- unix tls sentinel cluster quorum3 quorum5 group
+status=0
+for name; do
+    case $name in
+    tcp | unix | tls | sentinel | cluster | quorum[35]) module=redis:: ;;
+    group) module=local:: ;;
+    *)
+        echo "tests/deployments.sh: no deployment is called '$name'" >&2
+        exit 64
+        ;;
+    esac
+    RLOCK_DEPLOYMENT=$name env --default-signal=HUP,INT,QUIT \
+        cargo test --locked --test cli -- --show-output "$module" >"$logs/$name" 2>&1 || status=1
+    sed -En "s/^(does not apply|test result|test .*FAILED|error)/$name: &/p" "$logs/$name"
+done
+exit $status
