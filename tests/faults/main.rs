@@ -9,6 +9,8 @@ type Stage = kit::Stage<kit::Redis>;
 mod costs;
 /// Cut off from the server: both ways or one, for longer and for less than the tolerance.
 mod cut;
+/// Sentinel and Cluster: masters that are replaced, and slots that move, under running commands.
+mod failover;
 /// Requests that arrive after their sender has given up.
 mod late;
 /// A server that is flushed, restarted, frozen, full or demoted, or whose ACLs change.

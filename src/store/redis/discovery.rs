@@ -29,6 +29,8 @@ pub(super) struct Discovery {
     options: Options,
     /// In the order in which they are asked.
     peers: Vec<Redis>,
+    /// The epoch of the last result.
+    epoch: u64,
     /// Ends the requests that are no longer needed.
     stop: Cancel,
 }
@@ -38,24 +40,30 @@ impl Discovery {
         let stop = Cancel::new().map_err(|err| exhausted(deployment, &err, "-n"))?;
         let options = deployment.seed_options(options);
         let peers = deployment.seeds.iter().map(|seed| Redis::new(seed.clone(), &options, stop.clone())).collect();
-        Ok(Self { deployment: deployment.clone(), options, peers, stop })
+        Ok(Self { deployment: deployment.clone(), options, peers, epoch: 0, stop })
     }
 
     /// Returns the newest view among a majority of the sentinels, since one that is cut off still names the old master;
     /// or among those that answer in time. In a cluster any view will do: nodes redirect.
     pub(super) fn topology(&mut self, cancel: &Cancel, by: Boot) -> Reply<Topology> {
         let is_cluster = self.deployment.service.is_none();
-        let (views, errors) = self.survey(if is_cluster { 1 } else { self.peers.len() / 2 + 1 }, cancel, by);
+        let needed = if is_cluster { 1 } else { self.peers.len() / 2 + 1 };
+        let (mut views, errors) = self.survey(needed, cancel, by);
+        // A minority must not lead back to a replaced master.
+        if views.len() < needed {
+            views.retain(|view| view.epoch >= self.epoch);
+        }
         let newest = views.into_iter().max_by_key(|view| view.epoch);
         // Sentinels that answered are asked again soon. A cluster is asked again only after a failure, so the node
         // that answered may be the one that is cut off: it goes last, and its connection is not worth keeping.
         self.peers.sort_by_key(|peer| peer.wire.is_some() == is_cluster);
-        let kept = if is_cluster { 0 } else { self.peers.len() / 2 + 1 };
+        let kept = if is_cluster { 0 } else { needed };
         self.peers.iter_mut().skip(kept).for_each(|peer| peer.wire = None);
         if cancel.is_fired() {
             return Err(StoreError::Cancelled);
         }
         let newest = newest.ok_or_else(|| self.failure(errors))?;
+        self.epoch = newest.epoch;
         for node in &newest.nodes {
             if self.peers.iter().all(|peer| peer.connector.address.endpoint != *node) {
                 self.peers.insert(0, Redis::new(self.deployment.node(node), &self.options, self.stop.clone()));

@@ -306,7 +306,11 @@ impl Site for Deployment {
         };
         // The master may change before the command is typed, so the command asks for it. The last -h and -p win.
         let sentinel = self.seeds[0].redis_cli(&self.seed_options(options));
+        // A password prompt would be swallowed with the output.
+        if sentinel.ends_with("--askpass") {
+            return None;
+        }
         let find = format!("{sentinel} SENTINEL GET-MASTER-ADDR-BY-NAME {}", quoted(service));
-        Some(format!("{} $(printf ' -h %s -p %s' $({find} | tail -2)) DEL {key}", self.data.redis_cli(options)))
+        Some(format!("{} $(printf ' -h %s -p %s' $({find})) DEL {key}", self.data.redis_cli(options)))
     }
 }

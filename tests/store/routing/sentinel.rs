@@ -73,6 +73,12 @@ fn a_sentinel_that_missed_a_failover_is_overruled() {
         open(&format!("redis+sentinel://{hosts}/{SERVICE}")).0.acquire(&claim.to_string(), claim);
     }
     assert_eq!(open(&new.url()).0.names(None), ["1", "2"]);
+    // Nor does it count later, when it is the only one that answers.
+    let mut store = open(&format!("redis+sentinel://{stale},{current}/{SERVICE}")).0;
+    still_holds(&mut *store, "1", 1);
+    new.sentinels()[0].freeze();
+    kit::cut(&new.servers()[0], &*store);
+    still_holds(&mut *store, "1", 1);
 }
 
 #[test]

@@ -1,0 +1,283 @@
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use kit::{Cluster, OBEYS, Place, Running, Sentinel, Server, Stage, is_alive, until};
+use nix::sys::signal::Signal;
+
+/// What happens to the master of `job`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    Planned,
+    Killed,
+    /// Silent for everybody.
+    Frozen,
+    /// Cut off from its peers, while it still serves its clients.
+    Partitioned,
+}
+
+/// A deployment whose server 0 is the master of `job`.
+trait Replicated: Place + Sized {
+    const REPLICAS: [usize; 2];
+
+    fn stage() -> Stage<Self>;
+    fn nodes(&mut self) -> &mut [Server];
+    fn hand_over(&self);
+    fn isolate(&self);
+
+    /// Injects the fault, and returns the new master.
+    fn suffer(&mut self, fault: Fault) -> &Server {
+        match fault {
+            Fault::Planned => self.hand_over(),
+            Fault::Killed => self.nodes()[0].stop(),
+            Fault::Frozen => self.nodes()[0].freeze(),
+            Fault::Partitioned => self.isolate(),
+        }
+        let nodes = &*self.nodes();
+        until("a replica is promoted", || Self::REPLICAS.iter().map(|at| &nodes[*at]).find(|node| node.is_master()))
+    }
+}
+
+impl Replicated for Sentinel {
+    const REPLICAS: [usize; 2] = [1, 2];
+
+    fn stage() -> Stage<Self> {
+        Stage::at(Self::with_failover())
+    }
+
+    fn nodes(&mut self) -> &mut [Server] {
+        self.servers_mut()
+    }
+
+    fn hand_over(&self) {
+        self.fail_over();
+    }
+
+    fn isolate(&self) {
+        self.partition();
+    }
+}
+
+impl Replicated for Cluster {
+    const REPLICAS: [usize; 2] = [3, 6];
+
+    fn stage() -> Stage<Self> {
+        Stage::at(Self::with_failover())
+    }
+
+    fn nodes(&mut self) -> &mut [Server] {
+        self.servers_mut()
+    }
+
+    fn hand_over(&self) {
+        self.servers()[3].query::<()>(&["CLUSTER", "FAILOVER"]);
+    }
+
+    fn isolate(&self) {
+        self.partition();
+    }
+}
+
+const WAITERS: usize = 20;
+/// Records an overlap, which the kernel detects, and then its first argument and its token; then runs its second.
+const JUDGED: &str = r#"exec 9>>judge; flock -n 9 || echo $1 >> overlaps; echo $1 $RLOCK_TOKEN >> served; eval "$2""#;
+
+/// Starts a holder that runs until [`Stage::go`], and the waiters behind it.
+fn crowd<P: Place>(stage: &Stage<P>, options: &[&str]) -> Vec<Running> {
+    stage.fifo("go");
+    let start = |at: usize| {
+        let command = ["-q", "--", "sh", "-c", JUDGED, "sh", &at.to_string(), if at == 0 { "read x < go" } else { "" }];
+        let run = stage.waiter("job", at, &[options, &command].concat());
+        stage.written("served");
+        run
+    };
+    (0..=WAITERS).map(start).collect()
+}
+
+/// Ends the holder's command; all must succeed, one at a time, in order and with growing tokens.
+fn is_served_in_order<P: Place>(stage: &Stage<P>, mut runs: Vec<Running>) {
+    assert!(!runs[0].is_over(), "{:?}", runs.remove(0).done());
+    assert_eq!(stage.lines("served").len(), 1);
+    stage.go();
+    for run in runs {
+        run.done().code(0);
+    }
+    let pair = |line: &String| {
+        line.split_once(' ').map(|(at, token)| (at.parse::<usize>().unwrap(), token.parse::<u64>().unwrap()))
+    };
+    let (order, tokens): (Vec<_>, Vec<_>) = stage.lines("served").iter().filter_map(pair).unzip();
+    assert_eq!((order, stage.lines("overlaps")), ((0..=WAITERS).collect(), vec![]));
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+}
+
+/// Waits until the holder of `job` has renewed its lease on this server.
+fn renews_on(master: &Server) {
+    let value = || redis::cmd("GET").arg("job").query::<String>(&mut master.connect()).ok();
+    let inherited = until("the new master has the lease", value);
+    until("the lease is renewed there", || value().is_some_and(|now| now != inherited));
+}
+
+fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str) {
+    let mut stage = P::stage();
+    let runs = crowd(&stage, &["--ttl", "18s", "--kill-after", "1s", "--wait-replicas", replicas]);
+    stage.place.nodes()[0].await_replicas(2);
+    renews_on(stage.place.suffer(fault));
+    is_served_in_order(&stage, runs);
+}
+
+/// The price of asynchronous replication, as rlock-redis(7) describes it.
+fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
+    let mut stage = P::stage();
+    stage.place.nodes()[0].cut_replicas();
+    stage.run("job", &["-q", "--wait-replicas", "1", "--", "touch", "ran"]).done().says(69, &["0 of the 1 replicas"]);
+    let first = stage.holder("job", &["--ttl", "10m", "--", "sh", "-c", JUDGED, "sh", "first", OBEYS]);
+    let (pid, token) = (stage.written("pid"), stage.held("job").number);
+    // Or it might reach the new master first, and restore its claim.
+    first.signal(Signal::SIGSTOP);
+    stage.place.suffer(Fault::Killed);
+    stage.run("job", &["--", "sh", "-c", JUDGED, "sh", "second", "echo $RLOCK_TOKEN > token"]).done().code(0);
+    assert!(is_alive(&pid) && stage.lines("overlaps") == ["second"] && !stage.path("ran").exists());
+    assert!(stage.written("token").parse::<u64>().unwrap() > token);
+    first.signal(Signal::SIGCONT);
+    first.done().code(79);
+}
+
+/// Four clients take turns every 50 ms through a failover. Returns how many commands overlapped another.
+#[expect(clippy::print_stdout, reason = "the long form reports its figures")]
+fn overlaps_in_heavy_traffic<P: Replicated>(fault: Fault, replicas: &str) -> usize {
+    let (mut stage, is_over) = (P::stage(), AtomicBool::new(false));
+    let args = ["-q", "--ttl", "6s", "--wait-replicas", replicas, "--", "sh", "-c", JUDGED, "sh", "x", "sleep 0.05"];
+    let (starter, end) = (stage.starter(), rlock::clock::Boot::now() + kit::PATIENCE);
+    let client = || {
+        let runs = (0..).take_while(|_| !is_over.load(Ordering::Relaxed) && !end.left().is_zero());
+        runs.filter_map(|_| starter.run("job", &args).done().status.code())
+            .filter(|code| *code != 0)
+            .collect::<Vec<_>>()
+    };
+    let failed: Vec<_> = thread::scope(|scope| {
+        let clients = [(); 4].map(|()| scope.spawn(client));
+        until("the key has passed a few times", || stage.lines("served").len() > 10);
+        stage.place.suffer(fault);
+        let before = stage.lines("served").len();
+        until("it passes again", || stage.lines("served").len() > before + 100);
+        is_over.store(true, Ordering::Relaxed);
+        clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
+    });
+    let (name, runs, overlaps) =
+        (std::any::type_name::<P>(), stage.lines("served").len(), stage.lines("overlaps").len());
+    println!("{name}, {fault:?}, --wait-replicas {replicas}: {runs} runs, {overlaps} overlaps, failures {failed:?}");
+    overlaps
+}
+
+/// Runs both at once: each spends most of its time waiting.
+fn both(sentinel: impl FnOnce() + Send, cluster: impl FnOnce()) {
+    thread::scope(|scope| {
+        scope.spawn(sentinel);
+        cluster();
+    });
+}
+
+fn survives(fault: Fault, replicas: &str) {
+    both(
+        || a_replicated_lock_survives::<Sentinel>(fault, replicas),
+        || a_replicated_lock_survives::<Cluster>(fault, replicas),
+    );
+}
+
+#[test]
+fn a_planned_failover_keeps_the_holder_and_the_queue() {
+    survives(Fault::Planned, "1");
+}
+
+#[test]
+fn a_killed_master_leaves_the_holder_and_the_queue() {
+    survives(Fault::Killed, "1");
+}
+
+#[test]
+fn a_partitioned_master_is_abandoned_with_the_queue_intact() {
+    survives(Fault::Partitioned, "1");
+}
+
+#[test]
+fn without_wait_replicas_a_failover_can_grant_a_lock_twice() {
+    both(an_unreplicated_lock_is_granted_twice::<Sentinel>, an_unreplicated_lock_is_granted_twice::<Cluster>);
+}
+
+#[test]
+#[ignore = "long form: cargo test --test faults failover -- --ignored --nocapture"]
+fn a_replicated_lock_survives_every_other_failover() {
+    survives(Fault::Frozen, "1");
+    for fault in [Fault::Planned, Fault::Killed, Fault::Frozen, Fault::Partitioned] {
+        survives(fault, "0");
+    }
+}
+
+#[test]
+#[ignore = "long form: cargo test --test faults failover -- --ignored --nocapture"]
+fn a_key_that_passes_during_a_failover_overlaps_only_where_the_manual_says_so() {
+    for fault in [Fault::Planned, Fault::Killed, Fault::Partitioned] {
+        for replicas in ["0", "1"] {
+            let (mut sentinel, mut cluster) = (0, 0);
+            both(
+                || sentinel = overlaps_in_heavy_traffic::<Sentinel>(fault, replicas),
+                || cluster = overlaps_in_heavy_traffic::<Cluster>(fault, replicas),
+            );
+            assert!(sentinel == 0 || replicas == "0" || fault == Fault::Planned);
+            assert!(cluster == 0 || replicas == "0" && fault != Fault::Planned);
+        }
+    }
+}
+
+#[test]
+fn resharding_keeps_the_holder_and_the_queue() {
+    let stage = Stage::<Cluster>::new();
+    let runs = crowd(&stage, &["--ttl", "5s"]);
+    for (from, to) in [(0, 1), (1, 2)] {
+        stage.place.migrate("job", from, to).finish();
+        renews_on(&stage.place.servers()[to]);
+    }
+    // The last migration stays open, so the key passes by ASK.
+    let migration = stage.place.migrate("job", 2, 0);
+    migration.remaining().iter().for_each(|name| migration.carry(name));
+    is_served_in_order(&stage, runs);
+}
+
+#[test]
+fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
+    let stage = Stage::<Cluster>::new();
+    let blocker = stage.holder("b", &["--", "sleep", "60"]);
+    let run = stage.waiter("b", 1, &["-k", "c", "-k", "a", "-q", "--ttl", "10m", "--", "sh", "-c", OBEYS]);
+    assert!(stage.is_held("a") && stage.look("c").is_unknown());
+    blocker.signal(Signal::SIGTERM);
+    stage.written("pid");
+    assert_eq!(stage.rlock(["list", "--json"]).done().json().len(), 3);
+    stage.rlock(["force-release", "b", "--yes", "-w", "10s"]).done().code(0);
+    run.done().tells(79, &["`b`"]);
+    assert_eq!(stage.keys(), [""; 0]);
+    stage.run("a{}b", &["--", "true"]).done().says(64, &["hash tag", "`{tag}`"]);
+}
+
+/// With renewals, a wake-up connection, and the connections to the sentinels.
+fn fits_in_16_descriptors<P: Place>() {
+    let stage = Stage::<P>::new();
+    stage.through("sh", &["-c", r#"ulimit -n 16; exec "$R" run -k job --ttl 3s -- sleep 3"#]).done().is(0, "");
+}
+
+#[test]
+fn a_run_fits_in_16_descriptors() {
+    both(fits_in_16_descriptors::<Sentinel>, fits_in_16_descriptors::<Cluster>);
+}
+
+fn the_advised_command_removes<P: Place>(stage: &Stage<P>, master: &Server) {
+    master.query::<()>(&["RPUSH", "a", "x"]);
+    let advice = stage.rlock(["force-release", "a", "--yes", "--now"]).done().stderr;
+    let command = &advice[advice.find("redis-cli -u").expect(&advice)..advice.rfind(')').expect(&advice)];
+    stage.through("sh", &["-c", command]).done().is(0, "1\n");
+}
+
+#[test]
+fn the_advised_command_finds_the_master_of_a_foreign_key() {
+    let (sentinel, cluster) = (Stage::<Sentinel>::new(), Stage::<Cluster>::new());
+    the_advised_command_removes(&sentinel, &sentinel.place.servers()[0]);
+    the_advised_command_removes(&cluster, &cluster.place.servers()[2]);
+}
