@@ -258,9 +258,10 @@ fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
 }
 
 /// With renewals, a wake-up connection, and the connections to the sentinels.
-fn fits_in_16_descriptors<P: Place>() {
-    let stage = Stage::<P>::new();
+fn fits_in_16_descriptors<P: Replicated>() {
+    let mut stage = Stage::<P>::new();
     stage.through("sh", &["-c", r#"ulimit -n 16; exec "$R" run -k job --ttl 3s -- sleep 3"#]).done().is(0, "");
+    assert!(stage.place.nodes()[0].calls("blpop") > 0);
 }
 
 #[test]

@@ -72,6 +72,11 @@ impl Discovery {
         Ok(newest)
     }
 
+    /// Closes one of the kept connections. Returns false if there is none.
+    pub(super) fn close_one(&mut self) -> bool {
+        self.peers.iter_mut().rev().any(|peer| peer.wire.take().is_some())
+    }
+
     /// Asks until `needed` servers have answered, each on its own thread.
     fn survey(&mut self, needed: usize, cancel: &Cancel, by: Boot) -> (Vec<Topology>, Vec<StoreError>) {
         let (mut views, mut errors, deployment) = (Vec::new(), Vec::new(), &self.deployment);

@@ -97,9 +97,15 @@ impl Router {
             if old.iter().any(|master| !new.contains(master)) {
                 self.switched = Some(Boot::now());
             }
-            // The most recent node stays: its successor inherits its round trip.
+            // The most recent node stays, without its connections: its successor inherits its round trip.
             let mut is_first = true;
-            self.nodes.retain(|node| mem::take(&mut is_first) || new.contains(&node.connector.address.endpoint));
+            self.nodes.retain_mut(|node| {
+                let is_master = new.contains(&node.connector.address.endpoint);
+                if !is_master {
+                    (node.wire, node.listener, node.unanswered) = (None, None, Vec::new());
+                }
+                mem::take(&mut is_first) || is_master
+            });
             self.topology = found;
         }
         Ok(())
@@ -164,11 +170,17 @@ impl Router {
                     self.trust = if was_slow { Trust::Blind } else { Trust::Suspect };
                     return Err(error);
                 }
+                (StoreError::HostExhausted(_), _) if self.free_descriptor() => {}
                 (error, _) => return Err(error),
             }
         }
         let what = format!("hash slot {slot} is still moving between masters (see redis-cli --cluster check)");
         Err(StoreError::Unavailable(format!("{} is temporarily unavailable: {what}", self.deployment)))
+    }
+
+    /// Closes a connection to a sentinel, which matters less than one to the master. Returns false if there is none.
+    fn free_descriptor(&mut self) -> bool {
+        self.discovery.as_mut().is_some_and(Discovery::close_one)
     }
 
     /// Calls `visit` for one master after another while it returns true. Returns whether it always did.
@@ -212,11 +224,14 @@ impl Store for Router {
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
-        self.listen(claims, until).inspect_err(|error| {
-            if error.is_transient() {
+        match self.listen(claims, until) {
+            Err(StoreError::HostExhausted(_)) if self.free_descriptor() => self.wait(claims, until),
+            Err(error) if error.is_transient() => {
                 self.trust = Trust::Suspect;
+                Err(error)
             }
-        })
+            woken => woken,
+        }
     }
 
     fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
