@@ -3,6 +3,7 @@
 mod doctor;
 mod fence;
 mod lock;
+mod monitoring;
 mod options;
 mod steps;
 
@@ -16,6 +17,7 @@ use strsim::damerau_levenshtein;
 pub use self::doctor::DoctorArgs;
 pub use self::fence::FenceArgs;
 pub use self::lock::LockArgs;
+pub use self::monitoring::MonitorArgs;
 pub use self::options::{Cli, ForceRelease, Global, OnLostArg, RunArgs, Shell, TaskArgs};
 pub use self::steps::{AcquireArgs, Format};
 use crate::stores;
@@ -197,7 +199,9 @@ fn stop(error: &clap::Error, help: &str) -> Stop {
         _ => {}
     }
     // clap's tip to put the word after `--` is right for a key, but in `run` it would pass an option to the command.
-    let takes_key = ["inspect", "list", "ttl", "force-release"].iter().any(|sub| help == format!("rlock {sub} --help"));
+    let takes_key = ["history", "stats", "check", "metrics", "inspect", "list", "ttl", "force-release"]
+        .iter()
+        .any(|sub| help == format!("rlock {sub} --help"));
     let marks = ["\nUsage:", "\nFor more information", "\n  tip: to pass"];
     let end = marks[..if takes_key { 2 } else { 3 }].iter().filter_map(|mark| text.find(mark)).min();
     let said = text[..end.unwrap_or(text.len())].trim_start_matches("error: ").replace("\n  tip: ", "; ");

@@ -1,17 +1,23 @@
 //! The subcommands other than `run` and `acquire`.
 //!
-//! Except for `fence`, they have nothing to clean up, so signals keep their default action, even at a pager or a prompt.
-//! SIGINT is caught only by `force-release`, to report the state it leaves behind, and by `list`, to erase its progress.
+//! Except for `fence` and `--watch`, they have nothing to clean up, so signals keep their default action, even at a pager.
+//! SIGINT is caught only by `force-release`, to report the state it leaves behind, and by a search, to erase its progress.
 
 mod acquired;
+pub mod check;
 mod client;
 pub mod completions;
 pub mod doctor;
 pub mod fence;
 pub mod force_release;
+pub mod history;
 pub mod inspect;
 pub mod list;
+pub mod metrics;
 mod paused;
 pub mod release;
 pub mod renew;
+mod search;
+pub mod stats;
 pub mod ttl;
+pub mod watch;

@@ -29,12 +29,16 @@ pub enum Code {
 /// Every code in order, with its `outcome` in a report and its meaning. The README and the man pages are made from it.
 pub const TABLE: &[(Code, &str, &str)] = &[
     (Code::Ok, "ran", "done; for `run`, the command ended with 0"),
-    (Code::No, "ran", "`inspect`, `ttl`: one of the keys is free; `force-release`: left alone; `doctor`: problems"),
+    (
+        Code::No,
+        "ran",
+        "`inspect`, `ttl`: one of the keys is free; `check`: not in order; `force-release`: left alone; `doctor`: problems",
+    ),
     (Code::Usage, "config", "a usage error, a wait that could never end, or no terminal to confirm on"),
     (Code::Unavailable, "unavailable", "the store is unreachable or failing"),
     (Code::Software, "failed", "an internal error in rlock"),
     (Code::Os, "failed", "the operating system refused something that rlock needs"),
-    (Code::CannotCreate, "failed", "the report cannot be opened"),
+    (Code::CannotCreate, "failed", "the report cannot be opened; `metrics`: --output cannot be written"),
     (
         Code::Busy,
         "busy",

@@ -20,6 +20,7 @@
 //! | `command.rs` | the other subcommands: `command/renew.rs` and `command/release.rs` with `command/acquired.rs`, `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
 //! | `command/fence.rs` | checks a token at the resource: `command/fence/state.rs` is its file, `command/fence/guard.rs` runs its command, `cli/fence.rs` has its options |
 //! | `command/doctor.rs` | examines a store: `cli/doctor.rs` has its options, `report/checkup.rs` its output, `store/exam.rs` its part of the port; `store/local/examine.rs` examines a directory; `store/redis/examine.rs` questions a server, `store/redis/probe.rs` tries its commands, `store/redis/findings.rs` judges, `store/redis/acl.rs` has each subcommand's permissions |
+//! | `command/history.rs` | reads the log, as do `command/stats.rs`, `command/check.rs`, `command/metrics.rs` (with `report/metrics.rs`) and `command/release/lapse.rs`; `cli/monitoring.rs` and `settings/monitoring.rs` have their options, `command/search.rs` finds their keys; `command/watch.rs` is `--watch`, on `report/screen.rs` |
 //! | `run.rs` | the main job: `run/setup.rs` prepares it, `run/supervisor.rs` decides in terms of `run/events.rs` and `run/supervisor/stage.rs`, `run/event_loop.rs` acts, `run/account.rs` reports, `run/claims.rs` ties its claims to those around it; `run/acquire.rs` stops at the grant |
 //! | `run/parent.rs` | notices the death of rlock's parent; `run/supervisor/relatives.rs` decides on that, and on `--hold-tree` |
 //! | `report.rs` | output: `report/notice.rs` lists every line (with `report/incident.rs`, `report/eviction.rs`, `report/nesting.rs`, `report/phrases.rs`), `report/progress.rs` times those of a wait, `report/voice.rs` writes them, `report/terminal.rs` restores the terminal; `report/view.rs` shows a key, `report/servers.rs` each server's view of it, `report/who.rs` a holder; `report/outcome.rs` is `--report` |
@@ -38,7 +39,7 @@
 //! | `store/quorum.rs` | a majority of several servers: `store/quorum/site.rs` names them, `store/quorum/candidate.rs` decides what to send, `store/quorum/tally.rs` what the replies amount to, `store/quorum/merge.rs` and `store/quorum/logs.rs` merge what is read; `store/quorum/rounds.rs` carries that out through `store/quorum/crew.rs`, with a `store/quorum/worker.rs` for each server; `store/redis/vote.rs` and `store/redis/vote.lua` are a server's side |
 //! | `store.rs` | the port: what is asked of a store; `store/glob.rs` matches the patterns of `list` |
 //! | `net.rs` | waiting with a deadline and a cancel; knows no store: `net/dial.rs` connects, `net/stream.rs` reads and writes, `net/tls.rs` loads certificates, `net/tls/session.rs` encrypts, `net/tls/failure.rs` explains a failed handshake, `net/poll.rs` waits, `net/cancel.rs` ends the wait of another thread |
-//! | `log.rs` | a key's log and totals; `store/redis/log.lua` writes them there and `store/redis/history.rs` reads them, `store/local/journal.rs` does both |
+//! | `log.rs` | a key's log and totals; `hold/claimant/noting.rs` makes a run's entry, `store/redis/log.lua` writes them on Redis and `store/redis/history.rs` reads them, `store/local/journal.rs` does both |
 //! | `claim.rs` | THE RULE: who holds a key, and who is next; `claim/entry.rs` is a claim as it is kept, `claim/op.rs` the operations and their answers |
 //! | `key.rs` | a validated key |
 //! | `exit.rs` | exit codes, errors and outcomes |
@@ -80,7 +81,7 @@ use std::time::Duration;
 use cli::{Cli, Stop};
 use exit::{Code, Exit};
 use report::{Notice, Voice};
-use settings::{Output, Settings, Task};
+use settings::{Monitor, Output, Settings, Task};
 
 /// How long a blocked stderr may delay the exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -119,6 +120,13 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::Release(claims) => command::release::release(&settings, &claims),
         Task::Inspect(keys) => command::inspect::inspect(&settings, &keys),
         Task::List(pattern) => command::list::list(&settings, pattern.as_deref()),
+        Task::Watch(watched) => command::watch::watch(&settings, &watched),
+        Task::Monitor(Monitor::History(keys, selection)) => command::history::history(&settings, &keys, selection),
+        Task::Monitor(Monitor::Stats(pattern, since)) => command::stats::stats(&settings, pattern.as_deref(), since),
+        Task::Monitor(Monitor::Check(keys, most)) => command::check::check(&settings, &keys, most),
+        Task::Monitor(Monitor::Metrics(pattern, output)) => {
+            command::metrics::metrics(&settings, pattern.as_deref(), output.as_deref())
+        }
         Task::Ttl { keys, ms } => command::ttl::ttl(&settings, &keys, ms),
         Task::ForceRelease(force) => command::force_release::force_release(&settings, &force),
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::claim::{ClaimId, Entry, Limit};
+use crate::exit::Code;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The upper bounds of a [`Histogram`]'s buckets: 0.1 s, 1 s, 10 s, 1, 5 and 15 minutes, 1, 4 and 24 hours.
@@ -126,6 +127,17 @@ impl LogEntry {
         Self { event, id, limit, token, record: claim.record.clone(), ..Self::default() }
     }
 
+    /// The note of a run that ends with this outcome and exit code.
+    pub fn finished(outcome: Code, code: u8) -> Self {
+        let result = match outcome {
+            Code::Ok if code == 0 => RunResult::Succeeded,
+            Code::Busy => RunResult::Busy,
+            Code::Lost => RunResult::Lost,
+            _ => RunResult::Failed,
+        };
+        Self { result: Some(result), outcome: Some(word(outcome)), code: Some(code), ..Self::default() }
+    }
+
     /// Compact JSON, without the fields that are not set.
     pub fn to_json(&self) -> String {
         let mut json = serde_json::json!(self);
@@ -169,6 +181,8 @@ impl Histogram {
 pub struct Totals {
     /// When the last successful run ended, in milliseconds since 1970.
     pub last_success_ms: Option<u64>,
+    /// For how many milliseconds after the last run the totals are kept.
+    pub kept_ms: Option<u64>,
     /// The number of runs by result.
     pub runs: BTreeMap<RunResult, u64>,
     /// How long they held the key.
@@ -214,6 +228,16 @@ impl Totals {
     pub fn count(&self) -> u64 {
         self.runs.values().copied().fold(0, u64::saturating_add)
     }
+
+    /// Whether the claim is one of the last 32 that finished.
+    pub fn has_finished(&self, id: ClaimId) -> bool {
+        self.finished.contains(&tag(id))
+    }
+
+    /// Whether the claim is one of the last 32 that expired or were revoked, and has not finished since.
+    pub fn has_lost(&self, id: ClaimId) -> bool {
+        self.lost.contains(&tag(id))
+    }
 }
 
 /// The last 48 bits of an id, which tell it from 32 others.
@@ -230,4 +254,17 @@ pub struct History {
     pub totals: Totals,
     /// The store's clock, in milliseconds since 1970.
     pub now_ms: u64,
+}
+
+impl History {
+    /// How many runs are in the totals but no longer among the entries.
+    pub fn cut_off(&self) -> u64 {
+        let kept = self.entries.iter().filter(|entry| entry.result.is_some()).count();
+        self.totals.count().saturating_sub(kept as u64)
+    }
+
+    /// The milliseconds since the last success.
+    pub fn last_success_age_ms(&self) -> Option<u64> {
+        self.totals.last_success_ms.map(|then_ms| self.now_ms.saturating_sub(then_ms))
+    }
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use crate::exit::{Error, Exit};
 use crate::net::cancel::Cancel;
-use crate::report::{Notice, ReportFile, Who};
+use crate::report::{Notice, ReportFile, Who, metrics, within};
 use crate::settings::{RunSettings, Settings};
 use crate::store::Store;
 
@@ -29,6 +29,8 @@ use event_loop::EventLoop;
 
 /// How long a blocked stderr may delay the exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a hung file system may.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the command under the lock. An error means that rlock could not ask for the lock or supervise the command.
 pub fn run(settings: &Settings, run: &RunSettings) -> anyhow::Result<Exit> {
@@ -46,14 +48,19 @@ pub fn run_on(
     let mut account = Account::new(settings, run);
     let exit = setup::start(&mut account, open).and_then(|parts| EventLoop::new(&mut account, parts).run());
     account.claims.clean_up();
-    if let Some(file) = file {
-        let report = &mut account.report;
-        if let Some(error) = exit.as_ref().err().and_then(anyhow::Error::downcast_ref::<Error>) {
-            (report.outcome, report.code, report.why) = (error.code, error.code.number(), Some(error.to_string()));
-            report.who = Who::here(run);
-        }
-        if let Err(error) = file.write(report) {
-            account.voice.say(&Notice::ReportNotWritten(&error));
+    let report = &mut account.report;
+    if let Some(error) = exit.as_ref().err().and_then(anyhow::Error::downcast_ref::<Error>) {
+        (report.outcome, report.code, report.why) = (error.code, error.code.number(), Some(error.to_string()));
+        report.who = Who::here(run);
+    }
+    if let Some(Err(error)) = file.map(|file| file.write(report)) {
+        account.voice.say(&Notice::ReportNotWritten(&error));
+    }
+    if let Some(path) = &run.metrics {
+        let result = account.summarise(Exit::Code(account.report.code)).result;
+        let (target, text) = (path.clone(), metrics::of_run(&run.keys, &account.report, result));
+        if let Err(error) = within(METRICS_TIMEOUT, move || metrics::replace(&target, &text)) {
+            account.voice.say(&Notice::MetricsNotWritten(path, &error));
         }
     }
     account.voice.finish(FLUSH_TIMEOUT);

@@ -4,6 +4,7 @@
 
 mod duration;
 mod file;
+mod monitoring;
 mod password;
 mod resolve;
 mod sources;
@@ -24,6 +25,7 @@ use crate::store::{Options, Store};
 use crate::stores::Url;
 use file::File;
 pub use file::{DEFAULT_PATH, file_keys};
+pub use monitoring::{Monitor, Selection, Thresholds};
 use resolve::resolve;
 use sources::Setting;
 
@@ -95,8 +97,21 @@ pub enum Task {
         /// Print plain milliseconds.
         ms: bool,
     },
+    /// Show keys until interrupted.
+    Watch(Watched),
+    /// Read the log.
+    Monitor(Monitor),
     /// Take keys away.
     ForceRelease(ForceReleaseSettings),
+}
+
+/// What `--watch` shows.
+#[derive(Clone, Debug)]
+pub enum Watched {
+    /// These keys, as `inspect` does.
+    Keys(Vec<Key>),
+    /// The keys that match the glob, as `list` does.
+    Matching(Option<String>),
 }
 
 /// The settings of `run` and `acquire`.
@@ -139,6 +154,12 @@ pub struct RunSettings {
     pub label: Option<String>,
     /// Where the report goes.
     pub report: Option<ReportTarget>,
+    /// Where the run's metrics go.
+    pub metrics: Option<PathBuf>,
+    /// The age of a holder above which a busy lock is always reported.
+    pub warn_held: Option<Duration>,
+    /// The most waiters to queue behind.
+    pub max_queue: Option<usize>,
     /// Whether signals are forwarded to the command.
     pub forward: bool,
     /// The command; `None` for `acquire`.
@@ -183,6 +204,10 @@ pub struct ForceReleaseSettings {
     pub keys: Vec<Key>,
     /// Act only on this claim.
     pub claim: Option<ClaimId>,
+    /// Why, for the holder and the log.
+    pub reason: Option<String>,
+    /// A note shown next to the user.
+    pub label: Option<String>,
     /// Skip the confirmation.
     pub yes: bool,
     /// Release without waiting for the holder to stop.

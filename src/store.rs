@@ -83,11 +83,16 @@ pub enum Wanted {
     },
     /// To make a holder stop.
     Condemn,
+    /// To count the waiters.
+    Queue,
 }
 
 impl Can {
     /// Why the store cannot provide `wanted`, and what to do instead; `None` if it can.
     pub fn refusal(&self, wanted: Wanted) -> Option<String> {
+        if matches!(wanted, Wanted::Queue) {
+            return (!self.ordered).then(|| "this store has no queue to count; omit --max-queue".into());
+        }
         let Wanted::Claim { limit, ttl, detached, replicas } = wanted else {
             return (!self.condemn)
                 .then(|| "this store cannot stop a holder; wait for the lease to end, or give --now".into());
@@ -199,6 +204,8 @@ pub struct Look {
     pub queue: Vec<Entry>,
     /// The condemned claims among both.
     pub condemned: Vec<ClaimId>,
+    /// The log's entry on who condemned the claim of the one who looks. No store sets it.
+    pub revocation: Option<Box<LogEntry>>,
     /// The last grant number, or 0 if unknown.
     pub number: u64,
     /// Another program's lock on the key.
@@ -232,6 +239,12 @@ impl Look {
     /// Whether nobody holds the key.
     pub fn is_free(&self) -> bool {
         self.holders.is_empty() && self.foreign.is_none()
+    }
+
+    /// Whether a holder is older than `most`. Another program's lock has no known age, so it counts only if it never expires.
+    pub fn is_held_longer_than(&self, most: Duration) -> bool {
+        self.holders.iter().any(|held| Duration::from_millis(self.now_ms.saturating_sub(held.since_ms)) > most)
+            || self.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none())
     }
 
     /// Whether the key has neither a holder nor a waiter.

@@ -363,3 +363,12 @@ pub fn errno_of(error: &io::Error) -> Errno {
 fn check(result: c_int) -> io::Result<()> {
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
+
+/// By how many seconds local time is ahead of UTC at `seconds` since 1970; 0 if that is unknown.
+pub fn utc_offset(seconds: u64) -> i32 {
+    let (Ok(time), mut local) = (seconds.try_into(), MaybeUninit::<libc::tm>::uninit()) else { return 0 };
+    // SAFETY: both pointers are valid, and the result is null or points to `local`, filled in. The call reads TZ, and
+    // rlock never changes its own environment.
+    let local = unsafe { libc::localtime_r(&raw const time, local.as_mut_ptr()).as_ref() };
+    local.and_then(|local| local.tm_gmtoff.try_into().ok()).unwrap_or(0)
+}

@@ -156,6 +156,12 @@ pub fn instant(ms: u64) -> String {
     humantime::format_rfc3339_millis(at).to_string()
 }
 
+/// Formats milliseconds since 1970 in the local time zone: `2026-03-01 14:05:09`.
+pub fn local_time(ms: u64) -> String {
+    let local_ms = ms.saturating_add_signed(i64::from(crate::sys::utc_offset(ms / 1000)) * 1000);
+    instant(local_ms)[.."2026-03-01T14:05:09".len()].replace('T', " ")
+}
+
 /// Decodes the path of a URL. The error completes the sentence "the URL …".
 pub fn decode_path(text: &str) -> Result<std::path::PathBuf, String> {
     let path = decode(text).ok_or("has a path with a bad percent-encoding")?;

@@ -28,6 +28,7 @@ need sqlite3 sqlite3
 need systemd-analyze systemd
 need git git
 need openssl openssl
+need promtool prometheus
 need nutcracker nutcracker
 need haproxy haproxy
 need etcd etcd-server

@@ -56,10 +56,11 @@ pub struct Global {
     /// The config file [default: /etc/rlock/config.toml]
     ///
     /// A TOML file (for example `url = "redis://db1"`) with defaults for these long options: conflict-exit-code,
-    /// die-with-parent, hold-at-least, hold-tree, jitter, json, kill-after, label, local-first, max-runtime, no-forward, no-reenter,
+    /// die-with-parent, hold-at-least, hold-tree, jitter, json, kill-after, label, local-first,
+    /// log-entries, log-max-age, max-queue, max-runtime, metrics, no-forward, no-reenter,
     /// nonblock, on-lost, password-file, pause-at-most, quiet,
     /// report, signal, store-timeout, tls-ca, tls-cert, tls-key,
-    /// ttl, url, verbose, wait, wait-log, wait-replicas. Options of `run` apply only to `run`, but
+    /// ttl, url, verbose, wait, wait-log, wait-replicas, warn-held. Options of `run` apply only to `run`, but
     /// `acquire` takes label, no-reenter, nonblock, ttl, wait, wait-log and wait-replicas too. The
     /// command line overrides the environment, which overrides the file. There is no per-user file, so a manual run uses
     /// the same store as cron.
@@ -83,6 +84,16 @@ pub struct Global {
     /// The client certificate's private key [default: in the file of --tls-cert]
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub tls_key: Option<PathBuf>,
+    /// Keep this many entries in a key's log, at most 10000; 0 turns the log off [default: 64]
+    ///
+    /// A run writes three. Every writer applies its own bounds, so set them in the config file of every host.
+    #[arg(long, global = true, hide_short_help = true, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub log_entries: Option<String>,
+    /// Remove log entries older than this [default: 7d]
+    ///
+    /// A key's totals and its last success are kept this long after its last run, but at least 45 days.
+    #[arg(long, global = true, hide_short_help = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub log_max_age: Option<String>,
     /// Print one JSON object per line instead of a table
     #[arg(long, global = true)]
     pub json: bool,
@@ -130,6 +141,9 @@ pub enum TaskArgs {
         /// The keys
         #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
         keys: Vec<OsString>,
+        /// Redraw every second; if not on a terminal or with --json, print a line per change
+        #[arg(long)]
+        watch: bool,
     },
     /// List the keys that rlock holds or is waiting for.
     ///
@@ -139,6 +153,9 @@ pub enum TaskArgs {
         /// List only keys that match this glob: * ? [a-z]
         #[arg(value_hint = ValueHint::Other)]
         pattern: Option<OsString>,
+        /// Redraw every second; if not on a terminal or with --json, print a line per change
+        #[arg(long)]
+        watch: bool,
     },
     /// Print the time left on a key's lease.
     ///
@@ -158,6 +175,9 @@ pub enum TaskArgs {
     /// released once the command is dead or, if the holder does not respond, when its lease expires. With several keys,
     /// all prompts come first, the keys are then released in order, and the highest exit code wins.
     ForceRelease(ForceRelease),
+    /// The subcommands that read the log.
+    #[command(flatten)]
+    Monitor(super::monitoring::MonitorArgs),
     #[expect(missing_docs, reason = "a comment here would replace the help on `FenceArgs`")]
     Fence(super::fence::FenceArgs),
     #[expect(missing_docs, reason = "a comment here would replace the help on `DoctorArgs`")]
@@ -246,6 +266,17 @@ pub struct RunArgs {
     /// Append the outcome as one line of JSON to a file, or write it to an open descriptor
     #[arg(long, value_name = "FILE|fd:N", value_hint = ValueHint::FilePath)]
     pub report: Option<OsString>,
+    /// Replace this file with the run's Prometheus metrics at the end, whatever the outcome
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub metrics: Option<OsString>,
+    /// If the lock is busy and has been held for longer than this, say so even with --skip or -qq
+    ///
+    /// The exit code stays the same. cron mails the line, so a stuck job does not go unnoticed.
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub warn_held: Option<String>,
+    /// Exit 75 at once if more than N are already waiting
+    #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub max_queue: Option<String>,
     /// Do not forward signals to the command
     ///
     /// Use this if the sender signals the whole process group, so that the command gets each signal only once.
@@ -282,6 +313,12 @@ pub struct ForceRelease {
     /// Act only on this holding or waiting claim, as shown by `inspect`
     #[arg(long, value_name = "CLAIM", value_hint = ValueHint::Other)]
     pub claim: Option<String>,
+    /// Why; shown to the holder and kept in the log
+    #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
+    pub reason: Option<OsString>,
+    /// A note shown next to your user and host
+    #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
+    pub label: Option<OsString>,
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,

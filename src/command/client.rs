@@ -8,6 +8,7 @@ use crate::claim::{Op, Said};
 use crate::clock::Boot;
 use crate::exit::{Code, Error, Exit};
 use crate::key::Key;
+use crate::log::{History, LogEntry};
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::report::{self, KeyView, Notice, Voice};
@@ -92,6 +93,14 @@ impl<'a> Client<'a> {
 
     pub(super) fn obey(&mut self, key: &Key, op: &Op) -> anyhow::Result<Said> {
         self.request(|store, by| store.obey(key, op, by))
+    }
+
+    pub(super) fn obey_noted(&mut self, key: &Key, op: &Op, note: &LogEntry) -> anyhow::Result<Said> {
+        self.request(|store, by| store.obey_noted(key, op, Some(note), by))
+    }
+
+    pub(super) fn history(&mut self, key: &Key, newest: usize) -> anyhow::Result<History> {
+        Ok(self.request(|store, by| store.history(std::slice::from_ref(key), newest, by))?.pop().unwrap_or_default())
     }
 
     pub(super) fn look(&mut self, key: &Key) -> anyhow::Result<Look> {

@@ -13,13 +13,18 @@ use serde::Serialize;
 
 use super::client::{Client, catch_sigint};
 use crate::claim::{ClaimId, Entry, Op};
+use crate::clock::{Boot, ms};
 use crate::exit::{Code, Error, Exit};
 use crate::key::Key;
-use crate::report::{Eviction, ForeignView, HolderView, KeyView, Notice, ServerView, and_more};
+use crate::log::{LogEntry, LogEvent, RunResult};
+use crate::report::{Eviction, ForeignView, HolderView, KeyView, Notice, ServerView, Who, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
 use crate::store::{Foreign, Look, StoreError, Wanted};
 use crate::stores;
-use crate::text::{escape, shown};
+use crate::text::{cut, escape, shown};
+
+/// How many bytes of `--reason` are kept.
+const LONGEST_REASON: usize = 256;
 
 /// What to remove from a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,6 +130,7 @@ struct Case<'a> {
     force: &'a ForceReleaseSettings,
     target: Target,
     view: KeyView,
+    seen: Boot,
     /// The key as it appears in messages.
     name: String,
     /// The holder as described while it holds the key, and afterwards.
@@ -137,7 +143,7 @@ impl<'a> Case<'a> {
     /// Looks at the key and asks for confirmation.
     fn open(client: &mut Client<'_>, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
         let mut look = client.look(key)?;
-        let paused = client.paused(key, &look);
+        let paused = super::paused::paused(client.store.as_mut(), key, &look);
         pause::add_paused(&mut look, &paused);
         let (view, name) = (client.view(key, &look), shown(key.as_str(), 120));
         client.note_servers(&view);
@@ -150,7 +156,17 @@ impl<'a> Case<'a> {
             ([], Some(foreign)) => (foreign.line.clone(), foreign.what.clone()),
             ([], None) => (String::new(), String::new()),
         };
-        let case = Self { key, force, target: target(&look, force.claim), view, name, is, was, is_declined: false };
+        let case = Self {
+            key,
+            force,
+            target: target(&look, force.claim),
+            view,
+            seen: Boot::now(),
+            name,
+            is,
+            was,
+            is_declined: false,
+        };
         Ok(Self { is_declined: !force.yes && !case.confirm()?, ..case })
     }
 
@@ -177,6 +193,18 @@ impl<'a> Case<'a> {
         Notice::ForceRelease(self.key.as_str(), eviction)
     }
 
+    /// The log entry that says who removed `claim`, and why.
+    fn note(&self, claim: &Entry) -> LogEntry {
+        let holder = self.view.holders.iter().find(|holder| holder.claim == claim.id);
+        LogEntry {
+            result: Some(RunResult::ForceReleased),
+            held_ms: holder.map(|holder| holder.held_ms + ms(Boot::now().since(self.seen))),
+            by: Some(Who::this_process(self.force.label.clone()).to_members()),
+            reason: self.force.reason.as_deref().map(|reason| cut(reason, LONGEST_REASON).into()),
+            ..LogEntry::about(LogEvent::Condemned, claim)
+        }
+    }
+
     fn carry_out(&self, client: &mut Client<'_>) -> anyhow::Result<Explained<'_>> {
         let Self { is, was, .. } = self;
         Ok(match &self.target {
@@ -184,15 +212,16 @@ impl<'a> Case<'a> {
             Target::Nothing => (Verdict::NotHeld, Eviction::NotHeld),
             Target::Another => (Verdict::LeftAlone, Eviction::OtherClaim { is }),
             Target::Foreign(found) => self.remove_foreign(client, found)?,
-            &Target::Waiter(Entry { id, ttl_ms, .. }) => {
-                client.obey(self.key, &Op::Drop { id, ttl_ms })?;
+            &Target::Waiter(ref waiter @ Entry { id, ttl_ms, .. }) => {
+                client.obey_noted(self.key, &Op::Drop { id, ttl_ms }, &self.note(waiter))?;
                 (Verdict::WaiterRemoved, Eviction::WaiterRemoved(id))
             }
             Target::Holders(targets) if self.force.now => {
-                for (id, ttl_ms) in targets.iter().map(pause::reach) {
+                for held in targets {
+                    let (id, ttl_ms) = pause::reach(held);
                     // Condemning wakes the holder immediately; it would notice a drop only at its next renewal.
                     if stores::check(client.store.as_ref(), Wanted::Condemn).is_ok() {
-                        client.obey(self.key, &Op::Condemn { id, ttl_ms })?;
+                        client.obey_noted(self.key, &Op::Condemn { id, ttl_ms }, &self.note(held))?;
                     }
                     client.obey(self.key, &Op::Drop { id, ttl_ms })?;
                 }

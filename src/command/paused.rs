@@ -7,26 +7,22 @@ use crate::clock::Boot;
 use crate::key::Key;
 use crate::log::Retention;
 use crate::report::{Incident, KeyView, Notice, PauseNotice, PausedView};
-use crate::store::Look;
+use crate::store::{Look, Store};
 use crate::timing;
 
-impl Client<'_> {
-    /// The paused runs of this host and, as far as the log of a free key can be read, of others.
-    pub(super) fn paused(&mut self, key: &Key, look: &Look) -> Vec<PausedView> {
-        let mut runs = PausedView::here(key.as_str(), &self.store.name());
-        if look.is_free() {
-            let logs = self.store.history(
-                slice::from_ref(key),
-                Retention::default().entries,
-                Boot::now() + timing::LONGEST_TRY,
-            );
-            let logged = logs.iter().flatten().flat_map(|log| PausedView::in_log(&log.entries, look));
-            let others: Vec<_> = logged.filter(|other| runs.iter().all(|run| run.claim != other.claim)).collect();
-            runs.extend(others);
-        }
-        runs
+/// The paused runs of this host and, as far as the log of a free key can be read, of others.
+pub(super) fn paused(store: &mut dyn Store, key: &Key, look: &Look) -> Vec<PausedView> {
+    let mut runs = PausedView::here(key.as_str(), &store.name());
+    if look.is_free() {
+        let logs = store.history(slice::from_ref(key), Retention::default().entries, Boot::now() + timing::LONGEST_TRY);
+        let logged = logs.iter().flatten().flat_map(|log| PausedView::in_log(&log.entries, look));
+        let others: Vec<_> = logged.filter(|other| runs.iter().all(|run| run.claim != other.claim)).collect();
+        runs.extend(others);
     }
+    runs
+}
 
+impl Client<'_> {
     /// The state of `key` with its paused runs. Those of this host are named even if the store does not answer, since
     /// that is why they are paused.
     pub(super) fn view_with_paused(&mut self, key: &Key) -> anyhow::Result<KeyView> {
@@ -37,7 +33,7 @@ impl Client<'_> {
             self.flush();
         })?;
         let mut view = self.view(key, &look);
-        view.paused = self.paused(key, &look);
+        view.paused = paused(self.store.as_mut(), key, &look);
         Ok(view)
     }
 }

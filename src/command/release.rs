@@ -1,13 +1,17 @@
 //! `rlock release`: drops claims that `acquire` printed, once no run has them adopted.
 
+mod lapse;
+
 use std::time::Duration;
 
+use self::lapse::{Lapse, lapse};
 use super::acquired::Acquired;
 use super::client::Client;
 use crate::claim::{Answer, Ask, Condemnation, Entry, Limit, Op, Said};
 use crate::clock::{Boot, ms};
 use crate::exit::{Code, Exit};
 use crate::hold::gate::Gate;
+use crate::log::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
 use crate::nest::{self, Nest};
 use crate::report::{Detached, Who};
 use crate::settings::Settings;
@@ -56,7 +60,10 @@ impl Acquired<'_> {
             // Without the gate an adopter could start at any moment. A condemnation drops the claim only if none has.
             None => (!held.process).then_some(Op::Condemn { id, ttl_ms }),
         };
-        Ok(match op.map(|op| client.obey(self.key, &op)).transpose()? {
+        let (result, held_ms) = (Some(RunResult::Released), Some(look.now_ms.saturating_sub(held.since_ms)));
+        let note =
+            LogEntry { result, held_ms, outcome: Some("released".into()), ..LogEntry::about(LogEvent::Finished, held) };
+        Ok(match op.map(|op| client.obey_noted(self.key, &op, &note)).transpose()? {
             None | Some(Said::Condemn(Condemnation::Marked { .. })) => {
                 let (who, left_ms) = (&Who::from_members(&held.record), held.until_ms.saturating_sub(look.now_ms));
                 self.say(client, Detached::AdoptedElsewhere { who, left_ms }, Code::Busy)
@@ -67,15 +74,33 @@ impl Acquired<'_> {
 
     /// Tells a claim that was released before from one that expired, and finds out whether anyone got the key since.
     fn not_held(&self, client: &mut Client<'_>, look: &Look) -> anyhow::Result<Code> {
-        let was_overtaken = match (&self.gate, &self.charter) {
-            (_, Some(charter)) => look.number > charter.number || !has_room(look, charter.limit),
-            (None, None) if !look.is_free() && !self.has_tombstone(client)? => true,
-            (_, None) => return Ok(Code::Ok),
+        if self.gate.is_some() && self.charter.is_none() {
+            return Ok(Code::Ok);
+        }
+        let log = match client.history(self.key, MOST_ENTRIES) {
+            Err(error) if matches!(Code::of(&error), Code::Refused | Code::Config) => History::default(),
+            log => log?,
         };
-        Ok(match was_overtaken.then_some(look) {
-            Some(look) => self.say(client, Detached::Overtaken(look), Code::Lost),
-            None => self.say(client, Detached::Expired, Code::Ok),
-        })
+        let has_newer_token = self.charter.as_ref().is_some_and(|charter| look.number > charter.number);
+        let was_overtaken = match lapse(&log, self.id, self.charter.as_ref().map(|charter| charter.limit)) {
+            Lapse::Expired { limit, was_overtaken } => was_overtaken || has_newer_token || !has_room(look, limit),
+            Lapse::Unknown if !look.is_free() && !self.has_tombstone(client)? => true,
+            Lapse::Unknown | Lapse::Released => return Ok(Code::Ok),
+        };
+        let (what, code) =
+            if was_overtaken { (Detached::Overtaken(look), Code::Lost) } else { (Detached::Expired, Code::Ok) };
+        self.log_late_release(client, &log, code);
+        Ok(self.say(client, what, code))
+    }
+
+    /// Lets the next release know of this one, wherever it runs. Best effort.
+    fn log_late_release(&self, client: &mut Client<'_>, log: &History, code: Code) {
+        let last = log.entries.iter().rfind(|entry| entry.id == Some(self.id));
+        let LogEntry { limit, token, held_ms, record, .. } = last.cloned().unwrap_or_default();
+        let (id, held_ms) = (Some(self.id), held_ms.or(Some(0)));
+        let note = LogEntry { id, limit, token, held_ms, record, ..LogEntry::finished(Code::Lost, code.number()) };
+        let op = Op::Drop { id: self.id, ttl_ms: ms(timing::LEAST_TTL) };
+        let _ = client.store.obey_noted(self.key, &op, Some(&note), Boot::now() + timing::LONGEST_TRY);
     }
 
     /// Only an ask reveals a tombstone. This one does not queue, and leaves a tombstone of its own.

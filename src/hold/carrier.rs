@@ -3,6 +3,7 @@
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -11,9 +12,13 @@ use super::words::{News, Order};
 use crate::claim::{ClaimId, Op};
 use crate::clock::Boot;
 use crate::key::Key;
+use crate::log::LogEntry;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::store::{Store, StoreError};
+use crate::store::{Look, Store, StoreError};
+
+/// How many of the latest log entries are searched for who condemned a claim.
+const RECENT: usize = 64;
 
 /// A claim and its key.
 pub(crate) type Member = (Key, Claimant);
@@ -35,6 +40,8 @@ pub(super) struct Outbox {
     pub(super) first: usize,
     pub(super) news: Sender<Option<(usize, News)>>,
     pub(super) notifier: Cancel,
+    /// How the run ended. The main thread sets it before its last order.
+    pub(super) summary: Arc<OnceLock<LogEntry>>,
 }
 
 impl Outbox {
@@ -107,10 +114,16 @@ impl Carrier {
     /// Sends one member's request. A silent store is silent for all, so the others' due requests fail with it.
     fn send(&mut self, at: usize, request: &Request, by: Boot) {
         self.last = at;
-        let (key, _) = &self.members[at];
+        let (key, claimant) = &self.members[at];
         let sent = Boot::now();
         let reply = match request {
-            Request::Op(op) => self.store.obey(key, op, by).map(Heard::Said),
+            Request::Op(op) => {
+                let note = claimant.note(self.outbox.summary.get(), sent);
+                self.store.obey_noted(key, op, note.as_ref(), by).map(Heard::Said)
+            }
+            Request::Look if claimant.is_lost() => self.store.look(key, by).map(|look| {
+                Heard::Look(Look { revocation: revocation(self.store.as_mut(), key, claimant.id(), by), ..look })
+            }),
             Request::Look => self.store.look(key, by).map(Heard::Look),
         };
         let (times, line) = ((sent, Boot::now()), self.store.line());
@@ -182,14 +195,19 @@ impl Carrier {
     }
 }
 
+/// The entry that says who condemned claim `id`, if the log can be read in the time that the look has left.
+fn revocation(store: &mut dyn Store, key: &Key, id: ClaimId, by: Boot) -> Option<Box<LogEntry>> {
+    let log = store.history(std::slice::from_ref(key), RECENT, by).ok()?.pop()?;
+    log.entries.into_iter().find(|entry| entry.id == Some(id) && entry.by.is_some()).map(Box::new)
+}
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex, PoisonError};
+    use std::sync::{Mutex, PoisonError};
 
     use super::*;
     use crate::claim::{Ask, Limit, Said};
     use crate::hold::claimant::Terms;
-    use crate::store::{Can, Find, Foreign, Line, Look, Reply};
+    use crate::store::{Can, Find, Foreign, Line, Reply};
 
     /// A store that fails every request with one error, and records which claims asked.
     struct Deaf(StoreError, Arc<Mutex<Vec<ClaimId>>>);
@@ -240,7 +258,7 @@ mod tests {
         };
         let (_orders, orders) = channel();
         let (news, heard) = channel();
-        let outbox = Outbox { first: 0, news, notifier: Cancel::new().unwrap() };
+        let outbox = Outbox { first: 0, news, notifier: Cancel::new().unwrap(), summary: Arc::default() };
         let (store, members) = (Box::new(Deaf(error, Arc::clone(&sent))), (0..3).map(member).collect());
         let mut carrier = Carrier { store, members, last: 1, cancel: Cancel::new().unwrap(), orders, outbox };
         assert!((0..turns).all(|_| carrier.turn()));

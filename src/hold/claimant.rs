@@ -6,6 +6,7 @@
 mod adopting;
 mod asking;
 mod holding;
+mod noting;
 
 use std::mem;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use super::store_clock::StoreClock;
 use super::words::{End, News, Order, Release};
 use crate::claim::{Ask, ClaimId, Op, Said};
 use crate::clock::{Boot, ms};
+use crate::exit::Code;
 use crate::store::{Line, Look, Reply, StoreError};
 use crate::timing;
 
@@ -44,6 +46,7 @@ pub enum Request {
 
 /// The answer to a [`Request`].
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "passed on once, never stored")]
 pub enum Heard {
     /// To an operation.
     Said(Said),
@@ -112,6 +115,11 @@ pub struct Claimant {
     /// The enclosing claim, if the store did not know it.
     missed: Option<ClaimId>,
     phase: Phase,
+    /// The most waiters to queue behind, until the claim has queued.
+    max_queue: Option<usize>,
+    /// For the log: the exit code if the key is busy, and the number of the grant.
+    busy_code: u8,
+    token: Option<u64>,
     /// See [`Order::ListHolders`].
     lists_holders: bool,
     /// Nothing is due before this instant.
@@ -153,6 +161,9 @@ impl Claimant {
             pace: Pace::new(Duration::from_millis(terms.ask.ttl_ms), began),
             adoption: None,
             missed: None,
+            max_queue: None,
+            busy_code: Code::Busy.number(),
+            token: None,
             lists_holders: false,
             terms,
             phase: Phase::Asking,

@@ -4,11 +4,13 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
 
 use super::carrier::{self, Member, Outbox};
 use super::party::{Party, Wants};
 use super::words::{News, Order};
 use crate::clock::Boot;
+use crate::log::LogEntry;
 use crate::net::cancel::Cancel;
 use crate::store::Store;
 
@@ -24,6 +26,7 @@ pub(crate) struct Handle {
     carriers: Vec<Route>,
     inbox: Receiver<Option<(usize, News)>>,
     notifier: Cancel,
+    summary: Arc<OnceLock<LogEntry>>,
     /// The party's unread news.
     told: VecDeque<(usize, News)>,
     is_over: bool,
@@ -36,15 +39,21 @@ pub(crate) struct ThreadGone;
 impl Handle {
     /// Starts one carrier for each load. Their members, in order, are those of `party`.
     pub(crate) fn start(party: Party, loads: Vec<Load>) -> io::Result<Self> {
-        let ((news, inbox), notifier) = (channel(), Cancel::new()?);
+        let ((news, inbox), notifier, summary) = (channel(), Cancel::new()?, Arc::default());
         let (mut carriers, mut first) = (Vec::new(), loads.iter().map(|(.., members)| members.len()).sum());
         // The first level starts last, so that a failure here comes before its ask.
         for (store, cancel, members) in loads.into_iter().rev() {
             first -= members.len();
-            let outbox = Outbox { first, news: news.clone(), notifier: notifier.clone() };
+            let outbox =
+                Outbox { first, news: news.clone(), notifier: notifier.clone(), summary: Arc::clone(&summary) };
             carriers.push((first, carrier::start(store, members, cancel.clone(), outbox)?, cancel));
         }
-        Ok(Self { party, carriers, inbox, notifier, told: VecDeque::new(), is_over: false })
+        Ok(Self { party, carriers, inbox, notifier, summary, told: VecDeque::new(), is_over: false })
+    }
+
+    /// Sets the log entry that the members' last words carry. The first one stands.
+    pub(crate) fn summarise(&self, summary: LogEntry) {
+        self.summary.get_or_init(|| summary);
     }
 
     /// Gives an order to every member.

@@ -74,6 +74,8 @@ pub enum News {
 pub enum End {
     /// The store said that the key is `held`; `waited` is the `--wait` that ran out, `None` with `-n`.
     Busy { held: Box<Look>, waited: Option<Duration> },
+    /// More were `waiting` than `--max-queue` allows.
+    QueueFull { held: Box<Look>, waiting: usize },
     /// Somebody removed this claim from the queue.
     Removed,
     /// One key of a party was lost during the wait for another.

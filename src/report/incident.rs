@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::PauseNotice;
-use super::phrases::{MOST_NAMED, held_by};
+use super::phrases::{MOST_NAMED, held_by, revoked_by};
 use crate::hold::lease::{Loss, OnLost};
 use crate::settings::RunSettings;
 use crate::signal;
@@ -107,6 +107,9 @@ impl Incident<'_> {
 }
 
 fn cause(loss: Loss, error: Option<&str>, look: &Look) -> String {
+    if let Some(by) = look.revocation.as_deref().and_then(revoked_by) {
+        return format!("force-release revoked it, run {by}");
+    }
     match loss {
         Loss::Late => format!("not renewed in time ({})", error.unwrap_or(STARVED)),
         Loss::Condemned => "force-release revoked it".into(),

@@ -89,9 +89,9 @@ impl Detached<'_> {
                 who.shown(),
                 short_ms(left_ms)
             ),
-            Self::Expired => format!(
-                "the claim had expired or was force-released, but no exclusive lock was granted since; {LONGER}"
-            ),
+            Self::Expired => {
+                format!("the claim had expired or was force-released, but no conflicting grant is on record; {LONGER}")
+            }
             Self::Overtaken(look) => {
                 let now = if look.is_free() {
                     "has been held by another since".into()

@@ -1,5 +1,6 @@
 //! Every line that rlock says on stderr, with its level. The text follows the prefix `rlock: `.
 
+use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -10,7 +11,7 @@ use super::phrases::{MOST_NAMED, and_more, held_by, inspect_hint, is_held, opera
 use crate::child::{Survivor, Why};
 use crate::settings::DEFAULT_PATH;
 use crate::store::{Look, StoreError};
-use crate::text::{short, shown};
+use crate::text::{local_time, short, shown};
 use crate::{signal, timing};
 
 /// When a notice is printed.
@@ -86,6 +87,24 @@ pub enum Notice<'a> {
     CannotStop(&'a [Survivor]),
     NotForwarded(i32, &'a Survivor),
     ReportNotWritten(&'a io::Error),
+    MetricsNotWritten(&'a Path, &'a io::Error),
+    QueueFull {
+        key: &'a str,
+        held: &'a Look,
+        waiting: usize,
+    },
+    HeldTooLong {
+        key: &'a str,
+        held: &'a Look,
+        most: Duration,
+    },
+    EmptyLog(&'a str, Option<u64>),
+    ReadingLogs {
+        read: usize,
+        all: usize,
+    },
+    WatchStale(&'a StoreError),
+    WatchResumed,
     FenceLocked(&'a str),
 }
 
@@ -102,13 +121,14 @@ impl Notice<'_> {
             | Self::Run(_, Obtained(_))
             | Self::Claim(_, Detached::Waiting)
             | Self::ForceRelease(_, Eviction::Waiting { .. }) => Level::Waiting,
-            Self::Busy { .. } => Level::Busy,
+            Self::Busy { .. } | Self::QueueFull { .. } => Level::Busy,
             _ => Level::Always,
         }
     }
 }
 
 impl fmt::Display for Notice<'_> {
+    #[expect(clippy::too_many_lines, reason = "a table with one arm per notice")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&match *self {
             Self::Error(error) => format!("{error:#}"),
@@ -166,6 +186,31 @@ impl fmt::Display for Notice<'_> {
                 format!("{} cannot be passed on to {}; signal it by hand{NEXT_TIME}", signal::name(number), process(to))
             }
             Self::FenceLocked(file) => format!("waiting for {file}: another command has it (see: fuser -v {file})"),
+            Self::MetricsNotWritten(path, error) => {
+                format!("cannot write the metrics to {}: {error}; give a file in a writable directory", path.display())
+            }
+            Self::QueueFull { key, held, waiting } => {
+                format!(
+                    "{}; {waiting} waiting is more than --max-queue, not run ({})",
+                    is_held(key, held),
+                    inspect_hint(key)
+                )
+            }
+            Self::HeldTooLong { key, held, most } => {
+                format!(
+                    "{}; that is longer than --warn-held {}, not run ({})",
+                    is_held(key, held),
+                    short(most),
+                    inspect_hint(key)
+                )
+            }
+            Self::EmptyLog(key, None) => format!("{} has no log entries (see: rlock stats)", ticked(key)),
+            Self::EmptyLog(key, Some(success_ms)) => {
+                format!("{} has no entries within log-max-age; last success {}", ticked(key), local_time(success_ms))
+            }
+            Self::ReadingLogs { read, all } => format!("read {read} of {all} logs"),
+            Self::WatchStale(error) => format!("out of date, retrying: {error}"),
+            Self::WatchResumed => "the store answers again".into(),
             Self::ReportNotWritten(error) => format!("the report was not written: {error}"),
         })
     }

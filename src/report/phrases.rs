@@ -2,6 +2,7 @@
 
 use super::who::Who;
 use crate::claim::Limit;
+use crate::log::LogEntry;
 use crate::store::{Foreign, Look};
 use crate::text::{instant, quoted, short, short_ms, shown};
 
@@ -80,4 +81,10 @@ pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
     let (what, kind) = (shown(what, MOST_SHOWN), shown(kind, MOST_SHOWN));
     let kind = if what.split_whitespace().any(|word| word == kind) { String::new() } else { format!(" ({kind})") };
     format!("{what}{kind}, {}", left.map_or("without end".into(), |left| format!("{} left", short(left))))
+}
+
+/// `by root@db2 pid 77 (on call): disk full`, if the entry names who condemned a claim.
+pub fn revoked_by(entry: &LogEntry) -> Option<String> {
+    let reason = entry.reason.as_ref().map(|reason| format!(": {}", shown(reason, 256))).unwrap_or_default();
+    Some(format!("by {}{reason}", Who::from_members(entry.by.as_ref()?).shown()))
 }

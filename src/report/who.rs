@@ -51,16 +51,19 @@ impl Who {
     pub fn here(run: &RunSettings) -> Self {
         let set: Vec<String> = run.keys.iter().filter(|_| run.keys.len() > 1).map(ToString::to_string).collect();
         Self {
-            host: gethostname().ok().map(|host| lossy(&host)),
-            pid: Some(std::process::id()),
-            user: Some(user()),
             cmd: Some(run.command.as_ref().map_or("rlock acquire".into(), program)),
-            label: run.label.clone(),
             acquired: run.command.is_none(),
             pause_at_most_ms: run.on_lost.pause_at_most().map(crate::clock::ms),
             set_size: set.len(),
             set,
+            ..Self::this_process(run.label.clone())
         }
+    }
+
+    /// Like [`Self::here`], for a process without a claim.
+    pub fn this_process(label: Option<String>) -> Self {
+        let host = gethostname().ok().map(|host| lossy(&host));
+        Self { host, pid: Some(std::process::id()), user: Some(user()), label, ..Self::default() }
     }
 
     /// The members of the record, as JSON without the braces, of at most [`LONGEST_RECORD`] bytes.

@@ -14,6 +14,7 @@ use crate::hold::gate::Charter;
 use crate::hold::handle::Handle;
 use crate::hold::lease::{Lease, Loss, OnLost};
 use crate::hold::words::{End, News, Order, Release};
+use crate::log::{LogEntry, RunResult};
 use crate::report::{Deadlock, HolderView, Incident, Notice, PauseNotice, Report, Terminal, Voice, WaitProgress, Who};
 use crate::settings::{RunSettings, Settings};
 use crate::store::Look;
@@ -228,7 +229,9 @@ impl<'a> Account<'a> {
         let (code, notice) = match end {
             // The supervisor gave the order and knows the exit; the reason has been said.
             End::GivenUp => return Code::Software.exit(),
-            End::Busy { held, .. } if self.is_deadlocked(held) => return Code::Usage.exit(),
+            End::Busy { held, .. } | End::QueueFull { held, .. } if self.is_deadlocked(held) => {
+                return Code::Usage.exit();
+            }
             End::HeldAround => {
                 let outer = self.claims.all[self.subject].outer.as_ref().filter(|_| self.run.command.is_some());
                 let upgrade =
@@ -240,9 +243,11 @@ impl<'a> Account<'a> {
                 return self.lost(*loss);
             }
             End::Busy { held, waited } => {
-                self.report.holder = held.holders.first().map(|holder| HolderView::new(holder, false, held.now_ms));
                 let is_first_level = self.subject < self.claims.first_level;
-                (Code::Busy, Notice::Busy { key: self.key(), held, waited: *waited, is_first_level })
+                self.busy(held, Notice::Busy { key: self.key(), held, waited: *waited, is_first_level })
+            }
+            End::QueueFull { held, waiting } => {
+                self.busy(held, Notice::QueueFull { key: self.key(), held, waiting: *waiting })
             }
             End::Removed => (Code::Busy, Notice::Run(self.key(), Incident::Removed)),
             End::Silent { after, last } => {
@@ -254,6 +259,16 @@ impl<'a> Account<'a> {
         };
         self.conclude(code, &notice);
         if code == Code::Busy { Exit::Code(self.run.busy_code) } else { code.exit() }
+    }
+
+    /// Records the oldest holder. If it exceeds `--warn-held`, a line that cannot be silenced replaces `notice`.
+    fn busy<'b>(&mut self, held: &'b Look, notice: Notice<'b>) -> (Code, Notice<'b>)
+    where
+        'a: 'b,
+    {
+        self.report.holder = held.holders.first().map(|holder| HolderView::new(holder, false, held.now_ms));
+        let exceeded = self.run.warn_held.filter(|most| held.is_held_longer_than(*most));
+        (Code::Busy, exceeded.map_or(notice, |most| Notice::HeldTooLong { key: self.key(), held, most }))
     }
 
     /// A failed release is only a warning: the command's status stands. After a loss there is nothing to add.
@@ -384,7 +399,26 @@ impl<'a> Account<'a> {
         if let Some(terminal) = self.to_restore.take() {
             self.voice.resume(Some(terminal));
         }
-        self.report.held_ms = self.granted.map(|granted| ms(Boot::now().since(granted)));
+        self.report.held_ms = self.held_ms();
+    }
+
+    fn held_ms(&self) -> Option<u64> {
+        self.report.held_ms.or(self.granted.map(|granted| ms(Boot::now().since(granted))))
+    }
+
+    /// Ends the wait or the hold, and returns the log entry of a run that ends in `exit`.
+    pub(super) fn summarise(&mut self, exit: Exit) -> LogEntry {
+        self.progress.end();
+        self.report.held_ms = self.held_ms();
+        let Report { outcome, held_ms, waited_ms, renewals, .. } = self.report;
+        let outcome = if matches!(exit, Exit::Signal(_)) && !self.is_spawned { Code::Interrupted } else { outcome };
+        let waited_ms = Some(if held_ms.is_some() { waited_ms } else { ms(Boot::now().since(self.began)) });
+        let mut entry =
+            LogEntry { held_ms, waited_ms, renewals: Some(renewals), ..LogEntry::finished(outcome, exit.shown()) };
+        if outcome == Code::Lost && self.look_at_loss.as_ref().is_some_and(|look| look.revocation.is_some()) {
+            entry.result = Some(RunResult::ForceReleased);
+        }
+        entry
     }
 
     /// Records the exit. A signal before the command's start is the outcome, even if the grant arrived after it.

@@ -208,10 +208,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn carry_out(&mut self, todo: Do) -> Option<Input> {
         let (keeper, now) = (self.parts.keeper.as_ref(), Boot::now());
         match todo {
-            Do::GiveUp => {
-                self.account.progress.end();
-                self.parts.carrier.order(Order::give_up(now));
-            }
+            Do::GiveUp => self.end_claims(Order::give_up(now)),
             Do::Spawn => return self.spawn(),
             Do::ArmKeeper(instants) => {
                 keeper?.set_instants(instants, self.supervisor.lease().map(Lease::ends_at));
@@ -292,11 +289,17 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// Gives the carrier its last order first, because others wait for the key; the keeper has nothing left to guard.
     fn dismiss(&mut self, order: Order) {
-        self.parts.carrier.order(order);
+        self.end_claims(order);
         if let Some(keeper) = self.parts.keeper.take() {
             self.exiting_keeper = Some(keeper.done());
         }
         self.account.close();
+    }
+
+    /// The log entry goes first, so that it can travel with the last word.
+    fn end_claims(&mut self, order: Order) {
+        self.parts.carrier.summarise(self.account.summarise(self.supervisor.exit()));
+        self.parts.carrier.order(order);
     }
 
     fn is_first_stopped(&self) -> bool {

@@ -67,6 +67,9 @@ pub(super) fn enrol(
     let (mut store, cancel) = with_cancel(open)?;
     let detached = run.hold_at_least.is_some() || run.command.is_none();
     stores::check(store.as_ref(), Wanted::Claim { limit: run.limit, ttl: run.ttl, detached, replicas })?;
+    if run.max_queue.is_some() {
+        stores::check(store.as_ref(), Wanted::Queue)?;
+    }
     let (mut levels, mut keep) = (Vec::new(), Vec::new());
     for key in &run.keys {
         let claim = new_claim(key, store.as_mut(), &mut keep)?;
@@ -85,7 +88,8 @@ pub(super) fn enrol(
     if !queued.is_empty()
         && let Some(url) = stores::first_level(store.as_ref())
     {
-        let (mut local, cancel) = with_cancel(|cancel| url.open(&Options::default(), cancel))?;
+        let options = Options { log: account.settings.store.options.log, ..Options::default() };
+        let (mut local, cancel) = with_cancel(|cancel| url.open(&options, cancel))?;
         for key in &queued {
             claims.all.insert(claims.first_level, new_claim(key, local.as_mut(), &mut keep)?);
             claims.first_level += 1;
@@ -137,7 +141,7 @@ fn member(account: &Account<'_>, at: usize, is_first: bool, store: String) -> (K
     });
     let terms = Terms { ask, wait: run.wait, store_timeout: account.settings.store.timeout, store };
     let claimant = if is_first { Claimant::new } else { Claimant::ahead };
-    (claim.key.clone(), claimant(terms, account.began).adopting(adoption))
+    (claim.key.clone(), claimant(terms, account.began).adopting(adoption).when_busy(run.max_queue, run.busy_code))
 }
 
 fn random<const N: usize>() -> Result<[u8; N], Error> {

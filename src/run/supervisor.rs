@@ -65,6 +65,11 @@ impl Supervisor {
         self.lease.as_ref()
     }
 
+    /// The exit that the run is heading for.
+    pub fn exit(&self) -> Exit {
+        self.exit
+    }
+
     /// When the next [`Input::Tick`] is due.
     pub fn wake_at(&self) -> Option<Boot> {
         let lease = self.lease.as_ref().filter(|_| self.stage.has_command()).and_then(Lease::next_at);

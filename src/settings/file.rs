@@ -40,7 +40,11 @@ const KEYS: &[(&str, Kind, &str)] = &[
     ("kill-after", Kind::Duration, "\"5s\""),
     ("label", Kind::Text, "\"nightly\""),
     ("local-first", Kind::Switch, "true"),
+    ("log-entries", Kind::Number, "1000"),
+    ("log-max-age", Kind::Duration, "\"90d\""),
+    ("max-queue", Kind::Number, "10"),
     ("max-runtime", Kind::Duration, "\"1h\""),
+    ("metrics", Kind::Text, "\"/var/lib/prometheus/node-exporter/job.prom\""),
     ("no-forward", Kind::Switch, "true"),
     ("no-reenter", Kind::Switch, "true"),
     ("nonblock", Kind::Switch, "true"),
@@ -60,6 +64,7 @@ const KEYS: &[(&str, Kind, &str)] = &[
     ("wait", Kind::Duration, "\"10m\""),
     ("wait-log", Kind::Duration, "\"30s\""),
     ("wait-replicas", Kind::Number, "1"),
+    ("warn-held", Kind::Duration, "\"2h\""),
 ];
 
 /// The options that the file accepts, each with an example value in TOML.

@@ -12,6 +12,7 @@ use super::file::File;
 use super::sources::{Setting, Sources};
 use super::{
     Command, DoctorSettings, ForceReleaseSettings, Output, ReportTarget, RunSettings, Settings, StoreSettings, Task,
+    Watched, monitoring,
 };
 use crate::claim::{ClaimId, Limit};
 use crate::cli::{AcquireArgs, Cli, DoctorArgs, ForceRelease, Format, LockArgs, OnLostArg, RunArgs, TaskArgs};
@@ -53,9 +54,11 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
             Task::Renew(claims(&args.claim, false)?, ttl.transpose()?)
         }
         TaskArgs::Release(args) => Task::Release(claims(&args.claim, true)?),
-        TaskArgs::Inspect { keys: words } => Task::Inspect(keys(words)?),
-        TaskArgs::List { pattern: None } => Task::List(None),
-        TaskArgs::List { pattern: Some(text) } => Task::List(Some(Setting::typed("the pattern", text).utf8()?.into())),
+        TaskArgs::Inspect { keys: words, watch: false } => Task::Inspect(keys(words)?),
+        TaskArgs::Inspect { keys: words, watch: true } => Task::Watch(Watched::Keys(keys(words)?)),
+        TaskArgs::List { pattern, watch: false } => Task::List(monitoring::glob(pattern.as_ref())?),
+        TaskArgs::List { pattern, watch: true } => Task::Watch(Watched::Matching(monitoring::glob(pattern.as_ref())?)),
+        TaskArgs::Monitor(args) => Task::Monitor(monitoring::task(args, keys)?),
         TaskArgs::Ttl { keys: words, ms } => Task::Ttl { keys: keys(words)?, ms: *ms },
         TaskArgs::ForceRelease(args) => Task::ForceRelease(force_release(args)?),
         TaskArgs::Completions { .. } | TaskArgs::Fence(_) => {
@@ -92,6 +95,7 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
         }
         _ => {}
     }
+    options.log = monitoring::retention(global, sources)?;
     let replicas = match task {
         TaskArgs::Run(run) => sources.get("wait-replicas", run.wait_replicas.as_ref()),
         TaskArgs::Doctor(doctor) => sources.get("wait-replicas", doctor.wait_replicas.as_ref()),
@@ -152,6 +156,9 @@ fn lock(args: &LockArgs, ttl: Option<&String>, skip: bool, sources: Sources<'_>)
         die_with_parent: false,
         jitter: Duration::ZERO,
         report: None,
+        metrics: None,
+        warn_held: None,
+        max_queue: None,
         forward: false,
         command: None,
     })
@@ -200,6 +207,9 @@ fn run(args: &RunArgs, sources: Sources<'_>) -> Result<RunSettings, Error> {
         die_with_parent: args.die_with_parent || sources.file.is_on("die-with-parent"),
         jitter: sources.duration("jitter", args.jitter.as_ref(), &HOLD)?.unwrap_or_default(),
         report: sources.get("report", args.report.as_ref()).as_ref().map(report).transpose()?,
+        metrics: monitoring::path(sources.get("metrics", args.metrics.as_ref()))?,
+        warn_held: sources.duration("warn-held", args.warn_held.as_ref(), &WAIT)?.filter(is_set),
+        max_queue: monitoring::count(sources.get("max-queue", args.max_queue.as_ref()))?,
         forward: !(args.no_forward || sources.file.is_on("no-forward")),
         command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
         ..lock
@@ -282,7 +292,8 @@ fn force_release(args: &ForceRelease) -> Result<ForceReleaseSettings, Error> {
     let why = "is not a claim; give its 32 hexadecimal digits, as `rlock inspect` shows them";
     let claim = args.claim.as_ref().map(|id| Setting::typed("--claim", id).parse(ClaimId::parse, why)).transpose()?;
     let wait = args.wait.as_ref().map(|wait| Setting::typed("--wait", wait).duration(&WAIT)).transpose()?;
-    Ok(ForceReleaseSettings { keys, claim, yes: args.yes, now: args.now, wait })
+    let [reason, label] = [&args.reason, &args.label].map(|text| Some(text.as_ref()?.to_string_lossy().into_owned()));
+    Ok(ForceReleaseSettings { keys, claim, reason, label, yes: args.yes, now: args.now, wait })
 }
 
 fn keys(words: &[OsString]) -> Result<Vec<Key>, Error> {

@@ -261,7 +261,7 @@ impl Local {
         }
         Fifos::open(&root).sweep();
         Folder::sweep(&root);
-        journal::sweep(&root, self.retention);
+        journal::sweep(&root);
     }
 }
 
@@ -346,8 +346,7 @@ impl Store for Local {
     }
 
     fn history(&mut self, keys: &[Key], newest: usize, _: Boot) -> Reply<Vec<History>> {
-        let retention = Retention { entries: newest.min(self.retention.entries), ..self.retention };
-        keys.iter().map(|key| journal::history(&self.location, key, retention)).collect()
+        keys.iter().map(|key| journal::history(&self.location, key, newest)).collect()
     }
 
     fn search_logs(&mut self, pattern: Option<&str>, _: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {

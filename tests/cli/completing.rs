@@ -58,7 +58,7 @@ const IN_EACH: [(&str, &str); 25] = [
     ("rlock acquire -k a -k job:b", "> rlock acquire -k a -k job:backup"),
     ("rlock acquire --key=i", r"> rlock acquire --key=it\'s"),
     ("rlock acquire --format e", "> rlock acquire --format env"),
-    ("rlock renew c --t", "> rlock renew c --ttl"),
+    ("rlock renew c --tt", "> rlock renew c --ttl"),
     ("rlock run -k a --permits 2 whoam", "> rlock run -k a --permits 2 whoami"),
     ("rlock force", "> rlock force-release"),
     ("rlock run --on-lost w", "> rlock run --on-lost warn"),
@@ -142,30 +142,17 @@ fn fish_completes_options_held_keys_and_the_command() {
         assert_eq!(done.stderr, "", "{line}");
         done.stdout.lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect::<Vec<_>>()
     };
+    let all =
+        "acquire check completions doctor fence force-release history inspect list metrics release renew run stats ttl";
     for (typed, wanted) in [
-        (
-            "rlock ",
-            &[
-                "acquire",
-                "completions",
-                "doctor",
-                "fence",
-                "force-release",
-                "inspect",
-                "list",
-                "release",
-                "renew",
-                "run",
-                "ttl",
-            ][..],
-        ),
+        ("rlock ", &all.split(' ').collect::<Vec<_>>()[..]),
         ("rlock run --o", &["--on-lost"]),
         ("rlock run --on-lost ", &["kill", "pause", "terminate", "warn"]),
         ("rlock run --signal WIN", &["WINCH"]),
         ("rlock completions ", &["bash", "fish", "zsh"]),
         ("rlock list ", &[]),
         ("rlock release ", &[]),
-        ("rlock renew --t", &["--ttl"]),
+        ("rlock renew --tt", &["--ttl"]),
         ("rlock acquire -k a -k job:b", &["job:backup"]),
         ("rlock acquire --format ", &["env", "json", "sh", "word"]),
         ("rlock fence --tok", &["--token"]),

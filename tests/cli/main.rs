@@ -7,6 +7,7 @@
 
 mod doctor;
 mod job;
+mod logs;
 mod look;
 mod network;
 mod paused;
@@ -56,6 +57,8 @@ mod redis {
     mod lost;
     /// A search of a large server.
     mod many;
+    /// The log, and what reads it.
+    mod monitoring;
     /// A run inside a run: who adopts a claim, and how long the key stays held.
     mod nested;
     /// Renewal and release without new connections, logins or threads.
@@ -130,6 +133,7 @@ mod local {
     mod limits;
     mod live;
     mod looking;
+    mod monitoring;
     /// Containers that share a directory, but not the boot id or the clock.
     mod namespaces;
     mod nested;

@@ -20,6 +20,9 @@ pub(crate) const NODE: Type = ("report/checkup.rs", "struct NodeView");
 pub(crate) const FINDING: Type = ("report/checkup.rs", "struct FindingView");
 pub(crate) const TIMELINE: Type = ("report/checkup.rs", "struct TimelineView");
 pub(crate) const ACL: Type = ("command/doctor.rs", "struct AclView");
+pub(crate) const ENTRY: Type = ("command/history.rs", "struct EntryView");
+pub(crate) const STATS: Type = ("command/stats.rs", "struct StatsView");
+pub(crate) const CHECK: Type = ("command/check.rs", "struct CheckView");
 const WHO: Type = ("report/who.rs", "struct Who");
 
 /// The fields or variants of a type: how each is written in JSON, and what it is.
@@ -59,8 +62,8 @@ fn in_json(kind: &str) -> String {
         _ if inner("Option<").is_some() => in_json(inner("Option<").unwrap()) + " or null",
         _ if inner("Vec<").is_some() || kind.starts_with("&'a [") => "list".into(),
         "bool" => "true or false".into(),
-        "u8" | "u32" | "u64" | "usize" | "i32" | "i64" => "number".into(),
-        _ if kind.ends_with("View") => "object".into(),
+        "u8" | "u32" | "u64" | "usize" | "i32" | "f64" | "i64" => "number".into(),
+        _ if kind.ends_with("View") || kind == "Who" || kind.contains("Map<") => "object".into(),
         _ => "text".into(),
     }
 }

@@ -100,7 +100,9 @@ fn the_man_pages_are_current() {
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
     let mut made: Vec<String> = pages.iter().map(|(name, _)| format!("{name}.1")).collect();
-    made.extend(["rlock-fencing.7", "rlock-hosts.7", "rlock-redis.7", "rlock-steps.7"].map(String::from));
+    made.extend(
+        ["rlock-fencing.7", "rlock-hosts.7", "rlock-monitoring.7", "rlock-redis.7", "rlock-steps.7"].map(String::from),
+    );
     there.sort();
     made.sort();
     assert_eq!(there, made, "man/ holds the pages of the subcommands, the handwritten ones and no others");
@@ -144,7 +146,9 @@ fn page(command: &clap::Command) -> String {
     let others = if command.get_name() == "rlock" {
         ".BR rlock\\-run (1),\n.BR rlock\\-inspect (1),\n.BR rlock\\-list (1),\n.BR rlock\\-ttl (1),\n\
          .BR rlock\\-force\\-release (1),\n.BR rlock\\-fence (1),\n.BR rlock\\-fencing (7),\n.BR rlock\\-steps (7),\n\
-         .BR rlock\\-hosts (7),\n.BR flock (1)"
+         .BR rlock\\-hosts (7),\n.BR rlock\\-monitoring (7),\n.BR flock (1)"
+    } else if matches!(command.get_name(), "history" | "stats" | "check" | "metrics") {
+        ".BR rlock (1),\n.BR rlock\\-monitoring (7)"
     } else if matches!(command.get_name(), "acquire" | "renew" | "release") {
         ".BR rlock (1),\n.BR rlock\\-steps (7)"
     } else if matches!(command.get_name(), "run" | "fence") {
@@ -228,6 +232,9 @@ fn json(page: &mut String, name: &str) {
             part("With --acl, instead:", fields::ACL);
         }
         "acquire" => part(&format!("{JSON} --format json prints one."), fields::ACQUIRED),
+        "history" => part(&format!("{JSON} With --json there is one object per entry."), fields::ENTRY),
+        "stats" => part(&format!("{JSON} With --json there is one object per key."), fields::STATS),
+        "check" => part(&format!("{JSON} With --json there is one object per key."), fields::CHECK),
         "ttl" => part(&format!("{JSON} With --json there is one object per key."), fields::TTL),
         "force-release" => {
             part(&format!("{JSON} With --json there is one object per key."), fields::RELEASE);
@@ -262,7 +269,7 @@ fn codes(name: &str) -> Vec<(String, &'static str)> {
     let is_its = |code: u8| match name {
         "rlock" => true,
         "inspect" | "ttl" => matches!(code, 0 | 1 | 64 | 69..=71 | 77 | 78),
-        "list" => matches!(code, 0 | 64 | 69..=71 | 77 | 78),
+        "list" | "history" | "stats" => matches!(code, 0 | 64 | 69..=71 | 77 | 78),
         _ => matches!(code, 0 | 64 | 71),
     };
     exit_codes().filter(|(code, _)| is_its(*code)).map(|(code, text)| (code.to_string(), text)).collect()

@@ -189,7 +189,7 @@ impl From<Output> for Done {
     }
 }
 
-pub(crate) fn json_lines(text: &str) -> Vec<Value> {
+pub fn json_lines(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
 }
 

@@ -1,10 +1,14 @@
-//! The cases of the suite that concern a key's log.
+//! A key's log. The suite runs the cases that take a URL.
 
-use kit::{ample, ask, id, key, open, until};
-use rlock::claim::{Ask, Op};
+use std::fs::File;
+use std::time::{Duration, SystemTime};
+
+use kit::{Directory, Place as _, ample, ask, id, key, open, until};
+use rlock::claim::{Ask, Op, Renew};
 use rlock::log::RunResult::{Busy, Failed, ForceReleased, Lost, Succeeded};
-use rlock::log::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
-use rlock::store::{Find, Store};
+use rlock::log::{History, LogEntry, LogEvent, MOST_ENTRIES, Retention, RunResult};
+use rlock::store::{Find, Options, Store};
+use rlock::stores::Url;
 
 use crate::steps::Steps as _;
 
@@ -57,6 +61,40 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
     assert_eq!(acquired.record, ask(5, false).record);
     assert_eq!(*finished, LogEntry { at_ms: finished.at_ms, ..note(5, Failed) });
     assert!(now_ms.abs_diff(finished.at_ms) < 60_000);
+}
+
+#[test]
+fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
+    let (directory, server) = (Directory::start(), kit::Server::start());
+    for url in [directory.url(), server.url()] {
+        let store = &mut *open(&url).0;
+        store.obey(&key("job"), &Op::Ask(Ask { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
+        until("the lease has expired", || store.see("job").is_free());
+        let number = Some(store.see("job").number);
+        store.obey(&key("job"), &Op::Renew(Renew { number, ..kit::renew(1) }), ample()).unwrap();
+        finish(store, 1, Succeeded);
+        assert_eq!(history(store).totals.runs, [(Succeeded, 1)].into(), "{url}");
+    }
+}
+
+#[test]
+fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
+    let (place, days) = (Directory::start(), |days: u64| Duration::from_secs(days * 86_400));
+    let log = |name| place.path().join("logs").join(name);
+    let options = Options { log: Retention { age: days(100), ..Retention::default() }, ..Options::default() };
+    let (mut store, cancel) = open(&place.url());
+    Url::parse(&place.url()).unwrap().open(&options, &cancel).acquire("quarterly", 1);
+    store.acquire("job", 1);
+    (2..1000).for_each(|claim| send(&mut *store, &Op::Ask(ask(claim, false)), Busy));
+    assert!(log("job").metadata().unwrap().len() < 100_000);
+    assert_eq!(history(&mut *store).totals.count(), 998);
+    for name in ["job", "quarterly"] {
+        File::open(log(name)).unwrap().set_modified(SystemTime::now() - days(50)).unwrap();
+    }
+    // The drop of this id sweeps.
+    store.acquire("other", 256);
+    store.release("other", 256);
+    assert_eq!(["job", "quarterly", "other"].map(|name| log(name).exists()), [false, true, true]);
 }
 
 pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {

@@ -107,7 +107,7 @@ _rlock_words() {
         _rlock_offer_keys "${cur#*=}" "${store[@]}"
     elif [[ $takes == --signal ]]; then
         mapfile -t COMPREPLY < <(compgen -W "$(compgen -A signal SIG | sed p\;s/SIG//)" -- "$cur")
-    elif [[ ! $takes && $cur != -* && $sub =~ ^(inspect|ttl|force-release)$ ]]; then
+    elif [[ ! $takes && $cur != -* && $sub =~ ^(inspect|ttl|history|check|force-release)$ ]]; then
         _rlock_offer_keys "$cur" "${store[@]}"
     elif [[ $cur == --*=* ]]; then
         _rlock "$1" "${cur#*=}" "${cur%%=*}"

@@ -60,7 +60,7 @@ function __rlock_keys
     timeout --foreground 2 rlock --store-timeout 1s $store list --json 2>/dev/null | sed -En '@KEYS@'
 end
 
-complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl force-release" -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand list acquire renew release" -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check force-release" -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand list stats metrics acquire renew release" -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -f -a "bash zsh fish"
 complete -c rlock -n __rlock_in_command -f -a "(__rlock_complete_command)"

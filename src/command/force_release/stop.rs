@@ -44,9 +44,10 @@ fn wait(client: &mut Client<'_>, case: &Case<'_>, targets: &[Entry], told: &mut 
     let mut end = start + case.force.wait.unwrap_or(PAST_EXPIRY);
     let (mut unmarked, mut pause, mut is_reported) = (targets.to_vec(), FIRST_PAUSE, false);
     loop {
-        for (id, ttl_ms) in unmarked.iter().map(super::pause::reach) {
+        for held in &unmarked {
+            let (id, ttl_ms) = super::pause::reach(held);
             let sent = Boot::now();
-            let said = client.obey(case.key, &Op::Condemn { id, ttl_ms })?;
+            let said = client.obey_noted(case.key, &Op::Condemn { id, ttl_ms }, &case.note(held))?;
             *told = true;
             if let (Said::Condemn(Condemnation::Marked { left_ms }), None) = (said, case.force.wait) {
                 end = end.max(sent + Duration::from_millis(left_ms) + PAST_EXPIRY);

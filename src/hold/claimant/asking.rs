@@ -101,7 +101,7 @@ impl Claimant {
             return;
         }
         self.news.push(News::Granted { number, sent, left: Duration::from_millis(left_ms), ttl: self.ttl() });
-        self.phase = Phase::Holding { number };
+        (self.phase, self.token) = (Phase::Holding { number }, Some(number));
         self.pace = Pace::new(self.ttl(), sent);
         self.round_trips = vec![line.round_trip];
         self.check_clock(line);
@@ -136,7 +136,11 @@ impl Claimant {
 
     pub(super) fn proceed(&mut self, now: Boot, line: &Line, then: Then) {
         match then {
+            Then::Wait { position, .. } if self.max_queue.is_some_and(|most| position.saturating_sub(1) > most) => {
+                self.leave(End::QueueFull { held: Box::new(self.held.at(line.now_ms)), waiting: position - 1 }, now);
+            }
             Then::Wait { position, until } => {
+                self.max_queue = None;
                 self.news.push(News::Waiting { position, held: Box::new(self.held.at(line.now_ms)) });
                 self.listen = Some(until);
             }

@@ -1,13 +1,15 @@
 //! A key's log: one file in `logs`, so that it outlives the key's directory.
 //!
-//! The first line is the size at which the file is next compacted, the second a [`Snapshot`], and each further line an
-//! entry. A writer, which has the key's directory locked, only appends; readers do the counting, and take no lock.
+//! The first line has the size at which the file is next compacted, and the bounds of its last writer. The second is a
+//! [`Snapshot`], and each further line an entry. A writer, which has the key's directory locked, only appends; readers do
+//! the counting, and take no lock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, renameat};
@@ -27,8 +29,8 @@ use crate::{sys, timing};
 
 /// The subdirectory with one log per key.
 const LOGS: &str = "logs";
-/// The length of the first line.
-const DIGITS: usize = 10;
+/// The most bytes in the first line: three numbers.
+const HEAD: usize = 64;
 /// A file is compacted when it has doubled and grown by this many bytes, which is about 50 runs.
 const GROWTH: usize = 32 << 10;
 /// How many bytes of a file are read: more than twice the largest snapshot.
@@ -38,6 +40,8 @@ const LONGEST: u64 = 64 << 20;
 #[derive(Default, Serialize, Deserialize)]
 struct Snapshot {
     key: String,
+    #[serde(skip)]
+    retention: Retention,
     totals: Totals,
     /// The grant of each holder whose run is not counted yet.
     open: BTreeMap<ClaimId, LogEntry>,
@@ -46,7 +50,8 @@ struct Snapshot {
 
 impl Snapshot {
     /// Skips whatever is damaged.
-    fn read(file: File, retention: Retention) -> io::Result<Self> {
+    fn read(file: File) -> io::Result<Self> {
+        let (_, retention) = head(&file).unwrap_or_default();
         let mut bytes = Vec::new();
         file.take(LONGEST).read_to_end(&mut bytes)?;
         let mut lines = bytes.split(|byte| *byte == b'\n');
@@ -55,6 +60,7 @@ impl Snapshot {
         let oldest_ms = wall_ms().saturating_sub(ms(retention.age));
         log.entries.retain(|entry| entry.at_ms >= oldest_ms);
         log.entries.drain(..log.entries.len().saturating_sub(retention.entries));
+        (log.retention, log.totals.kept_ms) = (retention, Some(ms(retention.of_totals())));
         Ok(log)
     }
 
@@ -78,7 +84,8 @@ impl Snapshot {
 
     fn write(&self, mut file: &File) -> io::Result<()> {
         let json = serde_json::to_string(self)?;
-        file.write_all(format!("{:0DIGITS$}\n{json}", 2 * json.len() + GROWTH).as_bytes())
+        let Retention { entries, age } = self.retention;
+        file.write_all(format!("{} {entries} {}\n{json}", 2 * json.len() + GROWTH, ms(age)).as_bytes())
     }
 }
 
@@ -90,7 +97,12 @@ pub(super) fn entries(op: &Op, said: &Said, note: Option<&LogEntry>, events: &[E
     // The note of a condemnation says the same, and by whom.
     let after = after.iter().filter(|event| event.what != What::Condemned || note.is_none());
     let is_kept = matches!(op, Op::Finish { .. });
-    let entry = |event| entry(event, is_kept, now_ms);
+    // A run whose expired claim is restored at once is not over.
+    let restored = events.iter().find(|event| event.what == What::Restored).map(|event| event.entry.id);
+    let entry = |event| {
+        let entry = entry(event, is_kept, now_ms);
+        LogEntry { result: entry.result.filter(|_| entry.id != restored), ..entry }
+    };
     before.iter().map(entry).chain(note.cloned()).chain(after.map(entry)).collect()
 }
 
@@ -121,9 +133,9 @@ pub(super) fn append(root: &Root, key: &Key, entries: Vec<LogEntry>, retention: 
     let open_log = || open(root, &logs, &name, OFlag::O_RDWR | OFlag::O_APPEND | OFlag::O_CREAT);
     let (mut file, size) = open_log()?;
     if size == 0 {
-        Snapshot { key: key.to_string(), ..Snapshot::default() }.write(&file)?;
-    } else if compact_at(&file).is_none_or(|most| size >= most) {
-        let (log, draft) = (Snapshot { key: key.to_string(), ..Snapshot::read(file, retention)? }, format!(".{name}"));
+        Snapshot { key: key.to_string(), retention, ..Snapshot::default() }.write(&file)?;
+    } else if head(&file).is_none_or(|(most, bounds)| size >= most || bounds != retention) {
+        let (log, draft) = (Snapshot { key: key.to_string(), retention, ..Snapshot::read(file)? }, format!(".{name}"));
         // A killed writer may have left one.
         let _ = unlinkat(&logs, draft.as_str(), UnlinkatFlags::NoRemoveDir);
         log.write(&open(root, &logs, &draft, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?.0)?;
@@ -136,10 +148,13 @@ pub(super) fn append(root: &Root, key: &Key, entries: Vec<LogEntry>, retention: 
     file.write_all(lines.collect::<String>().as_bytes())
 }
 
-fn compact_at(file: &File) -> Option<u64> {
-    let mut digits = [0; DIGITS];
-    file.read_exact_at(&mut digits, 0).ok()?;
-    str::from_utf8(&digits).ok()?.parse().ok()
+/// The first line.
+fn head(file: &File) -> Option<(u64, Retention)> {
+    let mut bytes = [0; HEAD];
+    file.read_exact_at(&mut bytes, 0).ok()?;
+    let mut words = str::from_utf8(bytes.split(|byte| *byte == b'\n').next()?).ok()?.split(' ');
+    let mut number = || words.next()?.parse::<u64>().ok();
+    Some((number()?, Retention { entries: number()?.try_into().ok()?, age: Duration::from_millis(number()?) }))
 }
 
 /// Opens a regular file, and returns its size too.
@@ -148,17 +163,18 @@ fn open(root: &Root, logs: &OwnedFd, name: &str, access: OFlag) -> io::Result<(F
     file.metadata().map(|stat| (file, stat.len()))
 }
 
-fn read(at: &Location, name: &str, retention: Retention) -> Reply<Snapshot> {
+fn read(at: &Location, name: &str) -> Reply<Snapshot> {
     let Some(root) = at.open(false)? else { return Ok(Snapshot::default()) };
     let opened = root.dir(LOGS).map_err(Into::into).and_then(|logs| open(&root, &logs, name, OFlag::O_RDONLY));
-    match opened.and_then(|(file, _)| Snapshot::read(file, retention)) {
+    match opened.and_then(|(file, _)| Snapshot::read(file)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Snapshot::default()),
         log => log.map_err(|error| at.failed(&format!("read {LOGS}/{name}"), sys::errno_of(&error))),
     }
 }
 
-pub(super) fn history(at: &Location, key: &Key, retention: Retention) -> Reply<History> {
-    let Snapshot { entries, totals, .. } = read(at, &name_of(key), retention)?;
+pub(super) fn history(at: &Location, key: &Key, newest: usize) -> Reply<History> {
+    let Snapshot { mut entries, totals, .. } = read(at, &name_of(key))?;
+    entries.drain(..entries.len().saturating_sub(newest));
     Ok(History { entries: entries.into(), totals, now_ms: wall_ms() })
 }
 
@@ -170,7 +186,7 @@ pub(super) fn search(at: &Location, pattern: Option<&str>, each: &mut dyn FnMut(
     for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
         // Only a name that was cut, and so has a tilde, does not spell its key.
         let spelled = percent_encoding::percent_decode_str(name).decode_utf8_lossy();
-        let key = if name.contains('~') { read(at, name, Retention::default())?.key.into() } else { spelled };
+        let key = if name.contains('~') { read(at, name)?.key.into() } else { spelled };
         let is_wanted = pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
         let key = Key::parse(&key).ok().filter(|_| is_wanted);
         let find = key.map(|key| Find::Key(Box::new(Listed { key, look: Look::default() })));
@@ -182,11 +198,14 @@ pub(super) fn search(at: &Location, pattern: Option<&str>, each: &mut dyn FnMut(
 }
 
 /// Removes the logs whose totals have expired. Best effort: a later sweep gets the rest.
-pub(super) fn sweep(root: &Root, retention: Retention) {
+pub(super) fn sweep(root: &Root) {
     let Ok(logs) = root.dir(LOGS) else { return };
-    let oldest = clock::wall().saturating_sub(retention.of_totals()).as_secs().cast_signed();
+    let oldest = |retention: Retention| clock::wall().saturating_sub(retention.of_totals()).as_secs().cast_signed();
     for name in names_in(&logs, ".").unwrap_or_default() {
-        if lstat(&logs, &name).is_some_and(|stat| stat.st_mtime < oldest) {
+        let is_beyond = |retention| lstat(&logs, &name).is_some_and(|stat| stat.st_mtime < oldest(retention));
+        let own = || open(root, &logs, &name, OFlag::O_RDONLY).map(|(file, _)| head(&file).unwrap_or_default().1);
+        // No totals expire sooner than the default, so most files need not be opened.
+        if is_beyond(Retention::default()) && own().is_ok_and(is_beyond) {
             let _ = unlinkat(&logs, name.as_str(), UnlinkatFlags::NoRemoveDir);
         }
     }

@@ -9,7 +9,9 @@
 local log = {}
 do
   local LOG, OPEN, TOTALS = KEYS[7], KEYS[10], KEYS[11]
-  local MOST, AGE, TOTALS_AGE, NOTE = unpack(ARGV, 1, 4)
+  local MOST, AGE, TOTALS_AGE, NOTE, OPERATION, CLAIM = unpack(ARGV, 1, 6)
+  -- A renewal may restore its expired claim, so that run is not over yet.
+  local RENEWING = OPERATION == 'renew' and CLAIM
   local BUCKETS = { 100, 1000, 10000, 60000, 300000, 900000, 3600000, 14400000, 86400000 }
   local REMEMBERED = 32 * 13
 
@@ -56,6 +58,7 @@ do
     else
       json = string.gsub(json, '^{"result":"[%a_]+",', '{')
     end
+    totals.kept_ms = tonumber(TOTALS_AGE)
     redis.call('SET', TOTALS, cjson.encode(totals), 'PX', TOTALS_AGE)
     append(json)
     -- Redis 6.0 has no MINID; there, old entries stay until the stream is full or expires.
@@ -66,7 +69,7 @@ do
   function log.event(now, event, e, field, ms)
     local members = string.format('"event":"%s","id":"%s","limit":%.0f,"token":%.0f,"%s":%.0f,"record":',
       event, e.id, e.limit, e.token, field, math.max(ms, 0)) .. cjson.encode(string.sub(e.tail, 2)) .. '}'
-    if event == 'lost' then
+    if event == 'lost' and e.id ~= RENEWING then
       return conclude('{"result":"lost",' .. members, now)
     elseif event == 'released' and NOTE == '' then
       redis.call('HDEL', OPEN, e.id)
@@ -97,7 +100,7 @@ do
   function log.expired(now, parse)
     for _, text in ipairs(redis.call('HVALS', OPEN)) do
       local e = parse(text)
-      if e and e.ends <= now then
+      if e and e.ends <= now and e.id ~= RENEWING then
         log.event(now, 'lost', e, 'held_ms', e.ends - e.since)
       end
     end

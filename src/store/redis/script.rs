@@ -21,7 +21,7 @@ use crate::text::cut;
 /// The script.
 pub const SOURCE: &str = concat!(include_str!("log.lua"), include_str!("claim.lua"), include_str!("vote.lua"));
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "fba648a4c8e8c0f4f13cf67ee9c07d78be515fbf";
+pub const SHA1: &str = "d6cb54fe7d9fbe39f91963310c61e85c95e18cc2";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.

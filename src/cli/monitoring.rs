@@ -1,0 +1,108 @@
+//! The options of the subcommands that read the log. Their doc comments are the help and the man pages.
+
+#![allow(clippy::doc_markdown, rustdoc::broken_intra_doc_links, reason = "these comments are printed as help")]
+
+use std::ffi::OsString;
+
+use clap::{Args, Subcommand, ValueHint};
+
+/// The subcommands that read the log.
+#[derive(Debug, Subcommand)]
+pub enum MonitorArgs {
+    /// Show what happened to a key.
+    ///
+    /// Prints the key's log, oldest first and in local time: grants, how each run ended, losses, and who force-released
+    /// whom. The logs of several keys are merged.
+    #[command(
+        after_long_help = "Examples:\n  rlock history job:backup\n  rlock history --failed --since 24h job:backup"
+    )]
+    History {
+        /// The keys
+        #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+        keys: Vec<OsString>,
+        /// Show only entries newer than this
+        #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+        since: Option<String>,
+        /// Show only the last N entries
+        #[arg(short = 'n', long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+        lines: Option<String>,
+        /// Show only runs that failed, were lost or were force-released
+        #[arg(long)]
+        failed: bool,
+    },
+    /// Summarise the runs of each key.
+    ///
+    /// Counts the runs in each key's log by result, and shows how long they held and waited. OVER is how far back the
+    /// data goes, and SHARE the part of that time for which these runs held the key. CUT is the number of earlier runs
+    /// that --log-entries or --log-max-age has removed.
+    #[command(after_long_help = "Examples:\n  rlock stats\n  rlock stats --since 24h 'job:*'")]
+    Stats {
+        /// Include only keys that match this glob: * ? [a-z]
+        #[arg(value_hint = ValueHint::Other)]
+        pattern: Option<OsString>,
+        /// Count only runs that ended within this time
+        #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+        since: Option<String>,
+    },
+    /// Check that a job still succeeds and is not stuck.
+    ///
+    /// Prints one line per key, problems first, in the form of a monitoring plugin. With -q, prints only the problems,
+    /// so that cron sends mail only for those.
+    Check(CheckArgs),
+    /// Print metrics in the Prometheus text format.
+    ///
+    /// Covers every key that is held or awaited, or has a log. rlock-monitoring(7) lists the metrics.
+    #[command(after_long_help = AFTER_METRICS)]
+    Metrics {
+        /// Include only keys that match this glob: * ? [a-z]
+        #[arg(value_hint = ValueHint::Other)]
+        pattern: Option<OsString>,
+        /// Replace this file atomically instead, for node_exporter's textfile collector
+        #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+        output: Option<OsString>,
+    },
+}
+
+/// The arguments of `check`.
+#[derive(Debug, Args)]
+#[command(after_long_help = AFTER_CHECK)]
+pub struct CheckArgs {
+    /// The keys
+    #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+    pub keys: Vec<OsString>,
+    /// Fail unless a run has succeeded within this time
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub max_age: Option<String>,
+    /// Fail if a holder has had the key for longer than this
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub max_held: Option<String>,
+    /// Fail if more than N are waiting
+    #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub max_queue: Option<String>,
+}
+
+const AFTER_METRICS: &str = "\
+Exit codes:
+  0    done
+  64   a usage error
+  69   the store is unreachable or failing
+  73   the file of --output cannot be written
+  77   refused by the store: login or permission
+  78   bad configuration
+
+Examples:
+  rlock metrics 'job:*'
+  rlock metrics --output rlock.prom";
+
+const AFTER_CHECK: &str = "\
+Exit codes:
+  0    every key is in order
+  1    at least one is not
+  64   a usage error
+  69   unknown: the store is unreachable or failing
+  77   unknown: refused by the store
+  78   unknown: bad configuration, or --max-age is longer than a success is remembered
+
+Examples:
+  rlock check job:backup --max-age 25h --max-held 2h
+  rlock check -q deploy --max-queue 5";

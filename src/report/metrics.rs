@@ -1,0 +1,119 @@
+//! The Prometheus text format, and the file that a textfile collector reads.
+
+use std::fmt::{Display, Write as _};
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use super::{KeyView, Report};
+use crate::clock::{self, wall_ms};
+use crate::key::Key;
+use crate::log::{BUCKETS_MS, Histogram, RunResult, Totals, word};
+
+/// The text so far, and the name of the metric that is being written.
+#[derive(Default)]
+struct Exposition {
+    text: String,
+    name: &'static str,
+}
+
+impl Exposition {
+    fn begin(&mut self, name: &'static str, kind: &str, help: &str) {
+        self.name = name;
+        let _ = writeln!(self.text, "# HELP rlock_{name} {help}\n# TYPE rlock_{name} {kind}");
+    }
+
+    /// `labels` is empty or starts with a comma. A key has no newline to escape.
+    fn sample(&mut self, suffix: &str, key: &str, labels: &str, value: impl Display) {
+        let key = key.replace('\\', r"\\").replace('"', "\\\"");
+        let _ = writeln!(self.text, "rlock_{}{suffix}{{key=\"{key}\"{labels}}} {value}", self.name);
+    }
+
+    fn gauge<'a>(&mut self, name: &'static str, help: &str, values: impl Iterator<Item = (&'a str, Option<String>)>) {
+        self.begin(name, "gauge", help);
+        for (key, value) in values.filter_map(|(key, value)| Some((key, value?))) {
+            self.sample("", key, "", value);
+        }
+    }
+
+    /// Writes zeros too: a series that starts at 1 shows no increase.
+    fn by_result(&mut self, key: &str, count: impl Fn(RunResult) -> u64) {
+        use RunResult::{Busy, Failed, ForceReleased, Lost, Released, Succeeded};
+        for result in [Succeeded, Failed, Busy, Lost, ForceReleased, Released] {
+            self.sample("", key, &format!(",result=\"{}\"", word(result)), count(result));
+        }
+    }
+
+    fn histogram<'a>(&mut self, name: &'static str, help: &str, all: impl Iterator<Item = (&'a str, &'a Histogram)>) {
+        self.begin(name, "histogram", help);
+        for (key, &Histogram { buckets, count, sum_ms }) in all {
+            for (bound, count) in BUCKETS_MS.map(seconds).into_iter().zip(buckets).chain([("+Inf".into(), count)]) {
+                self.sample("_bucket", key, &format!(",le=\"{bound}\""), count);
+            }
+            self.sample("_sum", key, "", seconds(sum_ms));
+            self.sample("_count", key, "", count);
+        }
+    }
+}
+
+/// Milliseconds as exact seconds: `0.1`, `60.0`, `1.234`.
+fn seconds(ms: u64) -> String {
+    format!("{}.{:0<1}", ms / 1000, format!("{:03}", ms % 1000).trim_end_matches('0'))
+}
+
+/// The metrics of keys.
+pub fn of_keys(keys: &[(KeyView, Totals)]) -> String {
+    let mut out = Exposition::default();
+    let totals = || keys.iter().map(|(view, totals)| (view.key.as_str(), totals));
+    let mut gauge = |name, help, value: fn(&KeyView) -> Option<String>| {
+        out.gauge(name, help, keys.iter().map(|(view, _)| (view.key.as_str(), value(view))));
+    };
+    gauge("holders", "Number of holders.", |view| Some(view.holders.len().max((!view.free).into()).to_string()));
+    gauge("waiters", "Number of waiters.", |view| Some(view.queue.len().to_string()));
+    gauge("lease_left_seconds", "Time until the last lease expires.", |view| view.left_ms.map(seconds));
+    gauge("holder_age_seconds", "Time since the grant of the oldest holder.", |view| {
+        view.holders.iter().map(|holder| holder.held_ms).max().map(seconds)
+    });
+    let successes = totals().map(|(key, totals)| (key, Some(seconds(totals.last_success_ms.unwrap_or(0)))));
+    out.gauge("last_success_timestamp_seconds", "When a run last succeeded; 0 if none is known.", successes);
+    out.begin("runs_total", "counter", "Number of runs that have ended.");
+    for (key, totals) in totals() {
+        out.by_result(key, |result| totals.runs.get(&result).copied().unwrap_or(0));
+    }
+    out.histogram("held_seconds", "How long runs held the key.", totals().map(|(key, all)| (key, &all.held)));
+    out.histogram("waited_seconds", "How long runs waited for the key.", totals().map(|(key, all)| (key, &all.waited)));
+    out.text
+}
+
+/// The metrics of a run that has just ended. No name is also in [`of_keys`]: a collector rejects duplicates.
+pub fn of_run(keys: &[Key], report: &Report, result: Option<RunResult>) -> String {
+    let mut out = Exposition::default();
+    for (name, help, value) in [
+        ("run_end_timestamp_seconds", "When the run ended.", seconds(wall_ms())),
+        ("run_exit_code", "The exit code of the run.", report.code.to_string()),
+        ("run_held_seconds", "How long the run held the key.", seconds(report.held_ms.unwrap_or(0))),
+        ("run_waited_seconds", "How long the run waited for the key.", seconds(report.waited_ms)),
+        ("run_renewals", "How often the run renewed its lease.", report.renewals.to_string()),
+    ] {
+        out.gauge(name, help, keys.iter().map(|key| (key.as_str(), Some(value.clone()))));
+    }
+    out.begin("run_result", "gauge", "1 for the result of the run, 0 for the others.");
+    for key in keys {
+        out.by_result(key.as_str(), |one| (Some(one) == result).into());
+    }
+    out.text
+}
+
+/// Replaces `path` in one step, with a file that everybody can read: the collector runs as another user. Fails if
+/// `path` is a link or a device, such as `/dev/stdout`, which the rename would destroy.
+pub fn replace(path: &Path, text: &str) -> io::Result<()> {
+    if path.symlink_metadata().is_ok_and(|stat| !stat.is_file()) {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    // The collector reads only *.prom.
+    let draft = path.with_file_name(format!(".rlock.{}.{}", std::process::id(), clock::wall().as_nanos()));
+    let mut file = File::create_new(&draft)?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.set_permissions(Permissions::from_mode(0o644)));
+    written.and_then(|()| fs::rename(&draft, path)).inspect_err(|_| drop(fs::remove_file(&draft)))
+}

@@ -1,0 +1,103 @@
+//! Resolves the bounds of the log, and the options of the subcommands that read it.
+
+use std::ffi::OsString;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::duration::YEAR;
+use super::sources::{Setting, Sources};
+use crate::cli::{Global, MonitorArgs};
+use crate::exit::{Code, Error};
+use crate::key::Key;
+use crate::log::{MOST_ENTRIES, Retention};
+
+/// Long enough to check a yearly job.
+const AGE: RangeInclusive<Duration> = Duration::from_millis(1)..=YEAR.saturating_mul(2);
+
+/// A subcommand that reads the log.
+#[derive(Clone, Debug)]
+pub enum Monitor {
+    /// Show these entries of these keys.
+    History(Vec<Key>, Selection),
+    /// Summarise the keys that match the glob, going back this far.
+    Stats(Option<String>, Option<Duration>),
+    /// Check these keys.
+    Check(Vec<Key>, Thresholds),
+    /// Export the keys that match the glob, to this file or to stdout.
+    Metrics(Option<String>, Option<PathBuf>),
+}
+
+/// Which entries `history` shows.
+#[derive(Clone, Copy, Debug)]
+pub struct Selection {
+    /// The greatest age.
+    pub since: Option<Duration>,
+    /// The greatest number.
+    pub lines: Option<usize>,
+    /// Only the runs that went wrong.
+    pub failed: bool,
+}
+
+/// What `check` tolerates; at least one is set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Thresholds {
+    /// The age of the last success.
+    pub age: Option<Duration>,
+    /// The time since a holder's grant.
+    pub held: Option<Duration>,
+    /// The number of waiters.
+    pub queue: Option<usize>,
+}
+
+pub(super) fn task(
+    args: &MonitorArgs,
+    parse_keys: fn(&[OsString]) -> Result<Vec<Key>, Error>,
+) -> Result<Monitor, Error> {
+    let age = |name, text: &Option<String>| text.as_ref().map(|it| Setting::typed(name, it).duration(&AGE)).transpose();
+    let number = |name, text: &Option<String>| count(text.as_ref().map(|text| Setting::typed(name, text)));
+    Ok(match args {
+        MonitorArgs::History { keys, since, lines, failed } => {
+            let selection = Selection { since: age("--since", since)?, lines: number("-n", lines)?, failed: *failed };
+            Monitor::History(parse_keys(keys)?, selection)
+        }
+        MonitorArgs::Stats { pattern, since } => Monitor::Stats(glob(pattern.as_ref())?, age("--since", since)?),
+        MonitorArgs::Check(args) => {
+            let most = Thresholds {
+                age: age("--max-age", &args.max_age)?,
+                held: age("--max-held", &args.max_held)?,
+                queue: number("--max-queue", &args.max_queue)?,
+            };
+            if most == Thresholds::default() {
+                return Err(Code::Usage.error("nothing to check; give --max-age, --max-held or --max-queue"));
+            }
+            Monitor::Check(parse_keys(&args.keys)?, most)
+        }
+        MonitorArgs::Metrics { pattern, output } => {
+            Monitor::Metrics(glob(pattern.as_ref())?, path(output.as_ref().map(|it| Setting::typed("--output", it)))?)
+        }
+    })
+}
+
+pub(super) fn retention(global: &Global, sources: Sources<'_>) -> Result<Retention, Error> {
+    let parse = |text: &str| text.parse().ok().filter(|entries| *entries <= MOST_ENTRIES);
+    let entries = sources.get("log-entries", global.log_entries.as_ref());
+    let entries = entries.map(|it| it.parse(parse, &format!("is not a number of entries; give 0 to {MOST_ENTRIES}")));
+    Ok(Retention {
+        entries: entries.transpose()?.unwrap_or(Retention::default().entries),
+        age: sources.duration("log-max-age", global.log_max_age.as_ref(), &AGE)?.unwrap_or(Retention::default().age),
+    })
+}
+
+pub(super) fn glob(pattern: Option<&OsString>) -> Result<Option<String>, Error> {
+    pattern.map(|text| Setting::typed("the pattern", text).utf8().map(Into::into)).transpose()
+}
+
+pub(super) fn count(given: Option<Setting<'_>>) -> Result<Option<usize>, Error> {
+    given.map(|given| given.parse(|text| text.parse().ok(), "is not a count; give 0, 1, 2, …")).transpose()
+}
+
+pub(super) fn path(given: Option<Setting<'_>>) -> Result<Option<PathBuf>, Error> {
+    let Some(given) = given else { return Ok(None) };
+    if given.text.is_empty() { Err(given.error("is empty; give a file")) } else { Ok(Some(given.checked()?.into())) }
+}
