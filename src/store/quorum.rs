@@ -158,7 +158,11 @@ impl Quorum {
                     found.as_ref().map(|found| found.get(key).cloned().unwrap_or_default()).map_err(Clone::clone),
                 )
             });
-            let look = merge::look(views.collect());
+            let mut look = merge::look(views.collect());
+            // The key may have changed between the searches, and a search misses a value that is only foreign.
+            if !look.is_free() && look.servers.iter().flat_map(|(_, view)| view).any(Look::is_free) {
+                look = crew.look(key, Boot::now() + step)?;
+            }
             if !each(Find::Key(Box::new(Listed { key: key.clone(), look }))) {
                 break;
             }

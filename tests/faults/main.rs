@@ -13,5 +13,7 @@ mod cut;
 mod failover;
 /// Requests that arrive after their sender has given up.
 mod late;
+/// A quorum with servers that are dead, frozen, cut off, restarted or in disagreement.
+mod quorum;
 /// A server that is flushed, restarted, frozen, full or demoted, or whose ACLs change.
 mod upheaval;

@@ -7,6 +7,7 @@ mod steps;
 
 mod local;
 mod log;
+mod quorum;
 mod routing;
 mod same;
 mod script;

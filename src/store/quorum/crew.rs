@@ -56,9 +56,9 @@ impl Crew {
         let ((outbox, inbox), sent) = (channel(), Boot::now());
         for (at, worker) in self.workers.iter().enumerate().filter(|(at, _)| chosen(*at)) {
             let (request, outbox, bell) = (request.clone(), outbox.clone(), self.bell.clone());
-            let work = move |store: &mut dyn Store, by| -> (bool, Delivery) {
+            let work = move |store: &mut dyn Store, by| -> (Option<StoreError>, Delivery) {
                 let reply = request(store, by);
-                (reply.is_ok(), Box::new(move || outbox.send((at, reply)).map_or((), |()| bell.fire())))
+                (reply.as_ref().err().cloned(), Box::new(move || outbox.send((at, reply)).map_or((), |()| bell.fire())))
             };
             worker.push(Job { errand, by, work: Box::new(work) });
         }

@@ -46,20 +46,11 @@ impl Crew {
 
     /// Tries until the claim is granted or a holder is in the way. Never answers `Waiting`.
     pub(super) fn ask(&self, key: &Key, ask: &Ask, candidate: &mut Candidate, by: Boot) -> Reply<Answer> {
-        let mut grace = self.pace();
         while !by.left().is_zero() {
             let ends = by.min(try_ends(Boot::now()));
-            let mut votes = self.propose(key, candidate.vote(ask, self.pace()), ends, |_| true);
-            let mut election = votes.decide(grace, tally::election);
-            // The outstanding votes decide. Their servers may be frozen and the holder on its way out, or they may be
-            // far away and the holder a leftover: so try again soon, but wait longer each time.
-            if election == Ok(None) && tally::answers(&votes.replies).any(tally::is_blocked) {
-                grace *= 2;
-                if by.left() < grace + self.pace() * 4 + STRAGGLER / 2 {
-                    votes.close();
-                    election = Ok(tally::election(&votes.replies));
-                }
-            }
+            let vote = candidate.vote(ask, self.pace());
+            let mut votes = self.propose(key, vote.clone(), ends, |_| true);
+            let election = self.elect(key, &vote, &mut votes, ends);
             let answer = election.and_then(|election| match election {
                 Some(Election::Won(number)) => self.write_back(key, ask, candidate, number, (votes.sent, ends)),
                 Some(Election::Held(at)) => Ok(self.busy(at, &votes)),
@@ -85,6 +76,32 @@ impl Crew {
             self.sleep(by.min(Boot::now() + self.backoff(candidate).min(by.left() / 4)))?;
         }
         Err(StoreError::Indeterminate(format!("no majority of {} servers: their votes are split", self.names.len())))
+    }
+
+    /// Waits for the result of `votes`; `None` to try again. If holders block only a minority, the outstanding votes
+    /// decide. Their servers may be far away and the holder a leftover, or frozen and the holder on its way out: so wait
+    /// for them, and meanwhile ask the blocked servers again.
+    fn elect(&self, key: &Key, vote: &Motion, votes: &mut Round<'_, Said>, ends: Boot) -> Reply<Option<Election>> {
+        let mut grace = self.pace();
+        loop {
+            let election = votes.decide(grace, tally::election)?;
+            if election.is_some() || !tally::answers(&votes.replies).any(tally::is_blocked) {
+                return Ok(election);
+            }
+            if ends.left().is_zero() {
+                votes.close();
+                return Ok(tally::election(&votes.replies));
+            }
+            let is_blocked = |at: &usize| matches!(&votes.replies[*at], Some(Ok(said)) if tally::is_blocked(said));
+            let blocked: Vec<_> = (0..self.workers.len()).filter(is_blocked).collect();
+            grace *= 2;
+            let mut again = self.propose(key, vote.clone(), ends, |at| blocked.contains(&at));
+            again.gather(ends.min(Boot::now() + grace), |replies| blocked.iter().all(|at| replies[*at].is_some()))?;
+            for (old, new) in votes.replies.iter_mut().zip(again.replies).filter(|(_, new)| matches!(new, Some(Ok(_))))
+            {
+                *old = new;
+            }
+        }
     }
 
     /// The second half of a try that `began` and `ends` then. `None` if a rival was faster.

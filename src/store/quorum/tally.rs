@@ -68,6 +68,7 @@ pub fn election(replies: &Replies<Said>) -> Option<Election> {
         () if blocked + errors(replies).count() >= needed => {
             replies.iter().position(|reply| matches!(reply, Some(Ok(said)) if is_blocked(said))).map(Election::Held)
         }
+        () if blocked > 0 && outstanding > 0 => None,
         () => (won + outstanding < needed).then_some(Election::Split),
     }
 }
@@ -175,7 +176,7 @@ mod tests {
         ] {
             assert_eq!(election(&replies(letters)), Some(result), "{letters}");
         }
-        for letters in ["1..", "1h.", "hxx", "11xxx", "11vh."] {
+        for letters in ["1..", "1h.", "hv.", "hxx", "11xxx", "11vh."] {
             assert_eq!(election(&replies(letters)), None, "{letters}");
         }
     }

@@ -2,12 +2,12 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::{io, thread};
+use std::{io, mem, thread};
 
 use crate::claim::ClaimId;
 use crate::clock::Boot;
 use crate::net::cancel::Cancel;
-use crate::store::{Line, Options, Site, Store};
+use crate::store::{Line, Options, Site, Store, StoreError};
 
 /// What a job does, as far as the queue cares.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,8 +27,8 @@ pub(super) enum Errand {
 
 /// Hands a reply over. It runs once the worker's status is up to date.
 pub(super) type Delivery = Box<dyn FnOnce()>;
-/// Makes a request with a deadline. Returns whether the server answered.
-type Work = Box<dyn FnOnce(&mut dyn Store, Boot) -> (bool, Delivery) + Send>;
+/// Makes a request with a deadline. Returns its error, if any.
+type Work = Box<dyn FnOnce(&mut dyn Store, Boot) -> (Option<StoreError>, Delivery) + Send>;
 
 /// A request that is not worth starting after `by`.
 pub(super) struct Job {
@@ -115,11 +115,19 @@ impl Worker {
     }
 
     fn serve(&self, store: &mut dyn Store) {
+        let mut has_warned = false;
         while let Some(Job { errand, by, work }) = self.next() {
-            let (is_answered, deliver) = work(store, by);
+            let (error, deliver) = work(store, by);
+            let is_answered = error.is_none();
             let (line, mut desk) = (store.line(), self.desk());
             (desk.line, desk.current) = (line, None);
             desk.warning = store.warning().or(desk.warning.take());
+            // The majority would hide a misconfigured server until another one fails.
+            if let (Errand::Lease(_), Some(StoreError::Refused(why) | StoreError::Config(why))) = (errand, error)
+                && !mem::replace(&mut has_warned, true)
+            {
+                desk.warning = Some(format!("the quorum is one server short: {why}"));
+            }
             desk.silent_since.take_if(|_| is_answered && errand != Errand::Listen);
             if let (Errand::Undo(id) | Errand::LastWord(id), true) = (errand, is_answered) {
                 desk.may_hold.remove(&id);

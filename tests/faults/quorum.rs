@@ -1,0 +1,262 @@
+use std::thread;
+use std::time::Duration;
+
+use kit::{OBEYS, Proxy, Quorum, Server, Stage, Way, ample, is_alive, key, open, promptly, stubborn_tree, until};
+use rlock::store::Look;
+
+/// Logs an overlap or its token.
+const GUARDED: &str = "mkdir inside || echo overlap >> tokens; echo $RLOCK_TOKEN >> tokens; rmdir inside";
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Killed,
+    Frozen,
+    CutOff,
+}
+
+fn on(server: &Server) -> Look {
+    open(&server.url()).0.look(&key("job"), ample()).unwrap()
+}
+
+/// When the lease of `job` ends on this server. A vote is no lease.
+fn lease(server: &Server) -> Option<u64> {
+    on(server).holders.iter().find(|held| held.ttl_ms > 0).map(|held| held.until_ms)
+}
+
+fn everywhere(servers: &[Server]) {
+    promptly("all servers have the claim", || servers.iter().all(|server| lease(server).is_some()));
+}
+
+fn redis(server: &Server, words: &[&str]) {
+    redis::Cmd::new().arg(words).exec(&mut server.connect()).unwrap();
+}
+
+/// A proxy for each server, and the URL through them.
+fn proxied(servers: &[Server]) -> (Vec<Proxy>, String) {
+    let proxies: Vec<_> = servers.iter().map(|server| Proxy::before(server.port())).collect();
+    let url = proxies.iter().map(Proxy::url).collect::<Vec<_>>().join(" ") + "?quorum-max-ttl=0";
+    (proxies, url)
+}
+
+fn five_servers_lose(count: usize, fault: Fault) {
+    let mut stage = Stage::<Quorum<5>>::new();
+    let (proxies, url) = proxied(stage.place.servers());
+    let script = if count == 2 { "read x < go".into() } else { stubborn_tree() };
+    stage.fifo("go");
+    let holder = stage.run("job", &["--ttl", "3s", "-c", &script]).env("RLOCK_URL", url).start();
+    everywhere(stage.place.servers());
+    let pids: Vec<_> =
+        ["first", "child", "session"].iter().filter(|_| count > 2).map(|name| stage.written(name)).collect();
+    // Strike just after a renewal, so that this lease is the last that a majority has.
+    let first = lease(&stage.place.servers()[4]);
+    let end_ms = until("it is renewed", || lease(&stage.place.servers()[4]).filter(|end| Some(*end) > first));
+    for (server, proxy) in stage.place.servers_mut().iter_mut().zip(&proxies).take(count) {
+        match fault {
+            Fault::Killed => server.stop(),
+            Fault::Frozen => server.freeze(),
+            Fault::CutOff => proxy.set(Way::Lost, Way::Lost),
+        }
+    }
+    if count == 2 {
+        until("that lease is over", || lease(&stage.place.servers()[4]) > Some(end_ms + 3000));
+        stage.run("job", &["-n", "true"]).done().says(75, &["is held by"]);
+        stage.go();
+        holder.done().is(0, "");
+        stage.run("job", &["-n", "true"]).done().is(0, "");
+    } else {
+        until("the lease is over", || rlock::clock::wall_ms() >= end_ms);
+        assert!(!pids.iter().any(|pid| is_alive(pid)));
+        assert!(holder.done().code(79).stderr.contains("no majority of 5 servers"));
+    }
+}
+
+fn under_each_fault(count: usize) {
+    thread::scope(|scope| {
+        for fault in [Fault::Killed, Fault::Frozen, Fault::CutOff] {
+            scope.spawn(move || five_servers_lose(count, fault));
+        }
+    });
+}
+
+#[test]
+fn losing_two_of_five_disturbs_nothing() {
+    under_each_fault(2);
+}
+
+#[test]
+fn losing_three_of_five_ends_the_command_before_its_lease() {
+    under_each_fault(3);
+}
+
+#[test]
+fn ten_contenders_all_get_their_turn() {
+    for frozen in [0, 2] {
+        let stage = Stage::<Quorum<5>>::new();
+        let (servers, starter, turns) =
+            (stage.place.servers(), stage.starter(), kit::env_number("RLOCK_TURNS").unwrap_or(3));
+        servers[..frozen].iter().for_each(Server::freeze);
+        // With a limit, each vote and each write-back reads the uptime, which the server counts.
+        let url = stage.place.bare_url() + "?quorum-max-ttl=2s";
+        let run = || starter.run("job", &["-q", "--ttl", "2s", "-c", GUARDED]).env("RLOCK_URL", &url).done().is(0, "");
+        run();
+        let before = servers[4].calls("info");
+        thread::scope(|scope| (0..10).for_each(|_| drop(scope.spawn(|| (0..turns).for_each(|_| run())))));
+        let tries = (servers[4].calls("info") - before).saturating_sub(10 * turns);
+        println!("{frozen} frozen: {tries} tries for {} grants", 10 * turns);
+        let tokens: Vec<u64> = stage.lines("tokens").iter().map(|line| line.parse().expect(line)).collect();
+        assert!(tokens.len() as u64 == 10 * turns + 1 && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+    }
+}
+
+#[test]
+fn of_several_that_do_not_wait_exactly_one_wins() {
+    let stage = Stage::<Quorum<3>>::new();
+    stage.place.servers()[0].freeze();
+    for name in ["a", "b", "c", "d"] {
+        let runs = [(); 6].map(|()| stage.rlock(["acquire", "-n", "-k", name]).start());
+        let mut codes = runs.map(|run| run.done().status.code().unwrap());
+        codes.sort_unstable();
+        assert_eq!(codes, [0, 75, 75, 75, 75, 75]);
+    }
+}
+
+#[test]
+fn a_frozen_server_finds_the_release_when_it_thaws() {
+    let stage = Stage::<Quorum<3>>::new();
+    let (holder, servers) = (stage.holder_until_go(&[]), stage.place.servers());
+    everywhere(servers);
+    servers[0].freeze();
+    stage.go();
+    holder.done().is(0, "");
+    stage.run("job", &["-n", "true"]).done().is(0, "");
+    servers[0].thaw();
+    promptly("no server has the claim", || servers.iter().all(|server| on(server).is_free()));
+}
+
+#[test]
+fn a_distant_server_outvotes_a_leftover() {
+    let stage = Stage::<Quorum<3>>::new();
+    let ((proxies, url), slow) = (proxied(stage.place.servers()), Way::Slow(Duration::from_millis(40)));
+    redis(&stage.place.servers()[0], &["SET", "job", "leftover"]);
+    proxies[2].set(slow, slow);
+    stage.run("job", &["-qn", "true"]).env("RLOCK_URL", url).done().is(0, "");
+}
+
+#[test]
+fn new_servers_sit_out_and_say_so() {
+    let stage = Stage::<Quorum<3>>::new();
+    let run =
+        || stage.run("job", &["-q", "--store-timeout", "1s", "true"]).env("RLOCK_URL", stage.place.bare_url()).done();
+    run().says(69, &["has just started", "add ?quorum-max-ttl=0"]);
+    stage.place.servers().iter().for_each(|server| redis(server, &["ACL", "SETUSER", "default", "-info"]));
+    run().says(77, &["ACL SETUSER default +info"]);
+    stage.run("job", &["true"]).done().is(0, "");
+}
+
+#[test]
+fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
+    let mut stage = Stage::<Quorum<3>>::new();
+    let (url, starter) = (stage.place.bare_url() + "?quorum-max-ttl=3s", stage.starter());
+    let run = |args: &[&str]| starter.run("job", &[&["-q", "--ttl", "3s"], args].concat()).env("RLOCK_URL", &url);
+    stage.fifo("go");
+    let holder = run(&["-c", "echo > began; read x < go"]).start();
+    stage.written("began");
+    stage.place.servers_mut()[..2].iter_mut().for_each(Server::restart);
+    run(&["-n", "true"]).done().says(75, &["is held by"]);
+    everywhere(stage.place.servers());
+    stage.go();
+    holder.done().is(0, "");
+}
+
+#[test]
+fn renew_copies_an_acquired_claim_to_a_server_that_lacks_it() {
+    let mut stage = Stage::<Quorum<3>>::new();
+    stage.place.servers_mut()[0].stop();
+    let claim = stage.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
+    stage.place.servers_mut()[0].restart();
+    stage.rlock(["renew", claim.trim()]).done().is(0, "");
+    everywhere(stage.place.servers());
+    stage.run("job", &["-n", "true"]).env("RLOCK_CLAIM", claim.trim()).done().is(0, "");
+    stage.rlock(["release", claim.trim()]).done().is(0, "");
+    promptly("no server has the claim", || stage.place.servers().iter().all(|server| on(server).is_free()));
+}
+
+#[test]
+fn every_kind_of_run_works_without_one_server() {
+    let stage = Stage::<Quorum<3>>::new();
+    stage.place.servers()[1].freeze();
+    let reader = stage.holder_until_go(&["-s"]);
+    stage.run("job", &["-ns", "true"]).done().is(0, "");
+    stage.run("job", &["-qw", "0.3", "-k", "a", "true"]).done().says(75, &["`job`", "gave up"]);
+    let rlock = kit::binary().display().to_string();
+    let set = stage.run("job", &["-q", "-k", "a", "--", &rlock, "run", "-nk", "a", "true"]).start();
+    stage.held("a");
+    stage.go();
+    reader.done().is(0, "");
+    set.done().is(0, "");
+    stage.run("quorum:kept", &["-q", "--local-first", "true"]).done().is(0, "");
+    stage.run("quorum:kept", &["--hold-at-least", "1m", "true"]).done().is(0, "");
+    assert_eq!(stage.keys(), ["quorum:kept"]);
+}
+
+#[test]
+fn the_commands_that_look_show_every_server() {
+    let mut stage = Stage::<Quorum<5>>::new();
+    stage.place.servers_mut()[0].stop();
+    let servers = stage.place.servers();
+    redis(&servers[1], &["SET", "job", "other"]);
+    let holder = stage.holder("job", &["-c", OBEYS]);
+    stage.written("pid");
+    assert!(stage.rlock(["list"]).done().stdout.ends_with("unknown,foreign,held,held,held\n"));
+    for command in ["inspect", "ttl"] {
+        let json = stage.rlock([command, "--json", "job"]).done().code(0).json().remove(0);
+        assert_eq!([0, 1, 4].map(|at| &json["servers"][at]["state"]), ["unknown", "foreign", "held"]);
+    }
+    for words in [&["inspect", "job"][..], &["ttl", "job"], &["force-release", "--yes", "-w", "5", "job"]] {
+        let done = stage.rlock(words).done().code(0);
+        let text = done.stdout + &done.stderr;
+        assert!(servers.iter().all(|server| text.contains(&(server.url() + ": "))), "{text}");
+    }
+    holder.done().code(79);
+}
+
+#[test]
+fn a_foreign_lock_on_a_majority_is_respected_and_can_be_removed() {
+    let stage = Stage::<Quorum<3>>::new();
+    stage.place.servers()[1..].iter().for_each(|server| redis(server, &["SET", "job", "other"]));
+    stage.run("job", &["-n", "true"]).done().says(75, &["another program"]);
+    let waiter = stage.run("job", &["-q", "true"]).start();
+    stage.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
+    waiter.done().is(0, "");
+}
+
+#[test]
+fn a_minority_that_refuses_the_login_is_warned_of() {
+    let stage = Stage::<Quorum<3>>::new();
+    redis(&stage.place.servers()[0], &["CONFIG", "SET", "requirepass", "x"]);
+    let holder =
+        stage.through("sh", &["-c", r#""$R" run -k job --ttl 3s -c 'until [ -s err ]; do sleep 0.05; done' 2> err"#]);
+    holder.done().is(0, "");
+    assert!(matches!(&stage.lines("err")[..], [line] if line.contains("wants a login")));
+    redis(&stage.place.servers()[1], &["CONFIG", "SET", "requirepass", "x"]);
+    stage.run("job", &["true"]).done().says(77, &["wants a login"]);
+}
+
+#[test]
+fn what_a_quorum_cannot_be_or_do_is_refused_with_the_reason() {
+    for (rest, option, why) in [
+        ("", "-n", "an odd number"),
+        (" redis://A:6379/2", "-n", "twice"),
+        (" local:/x", "-n", "single Redis servers"),
+        (" redis+cluster://c", "-n", "single Redis servers"),
+        (" c", "-n", "server 3 has no known scheme"),
+        (" redis://c?quorum-max-ttl=1", "-n", "give 2s to 24h"),
+        ("?quorum-max-ttl=0 redis://c?quorum_max_ttl=1m", "-n", "different values"),
+        (" redis://c", "--permits=2", "too many holders"),
+        (" redis://c", "--ttl=6m", "raise ?quorum-max-ttl="),
+        (" redis://c", "--wait-replicas=1", "omit --wait-replicas"),
+    ] {
+        let url = format!("redis://a redis://b{rest}");
+        kit::rlock(["run", "-k", "job", option, "true"]).env("RLOCK_URL", url).done().says(78, &[why]);
+    }
+}

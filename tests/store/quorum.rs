@@ -1,0 +1,279 @@
+//! Explores the quorum's protocol: the real decisions and the real script, on the test's clock, under a scheduler that
+//! loses, repeats and delays messages and restarts servers without their data. Each server is one key of a real server.
+//!
+//! The laws: holders exclude each other; and while no data is lost, a majority has each holder until its deadline, tokens
+//! grow, and no claim is renewed after a later one. `RLOCK_SEED` is the first seed, `RLOCK_SEEDS` their number.
+
+use std::time::Duration;
+
+use kit::{Random, Server, ask, key};
+use rlock::claim::{Ask, Limit, Op, Renew, Renewal, Said};
+use rlock::clock::{Boot, ms, us};
+use rlock::key::Key;
+use rlock::log::Retention;
+use rlock::store::quorum::candidate::{Candidate, Motion, try_ends};
+use rlock::store::quorum::tally::{self, Election};
+use rlock::store::redis::script::{self, Call};
+use rlock::store::{Ballot, Reply};
+
+const TTL_MS: u64 = 2000;
+const STEPS: u32 = 3000;
+/// The year 2100, so that nothing expires by the real server's clock.
+const BEGINNING: Boot = Boot::at(Duration::from_secs(4_102_444_800));
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Idle,
+    Voting,
+    WritingBack,
+    Holding,
+    Renewing,
+}
+
+struct Client {
+    ask: Ask,
+    candidate: Candidate,
+    phase: Phase,
+    token: u64,
+    round: u64,
+    sent: Boot,
+    by: Boot,
+    replies: Vec<Option<Reply<Said>>>,
+}
+
+/// A request or, once it has its answer, the reply.
+#[derive(Clone)]
+struct Message {
+    client: usize,
+    server: usize,
+    round: u64,
+    motion: Motion,
+    said: Option<Said>,
+}
+
+struct Voter {
+    key: Key,
+    started: Boot,
+    ahead: Duration,
+}
+
+struct World<'a> {
+    redis: &'a mut redis::Connection,
+    sha: &'a str,
+    seed: u64,
+    rng: Random,
+    now: Boot,
+    loses_data: bool,
+    servers: Vec<Voter>,
+    clients: Vec<Client>,
+    network: Vec<Message>,
+    /// Messages that others overtake for a long time.
+    stuck: Vec<Message>,
+    last_token: u64,
+    grants: u64,
+}
+
+#[test]
+fn no_schedule_breaks_the_laws() {
+    let server = Server::start();
+    let redis = &mut server.connect();
+    let source = std::env::var("LUA")
+        .map_or(script::SOURCE.into(), |p| std::fs::read_to_string(p).unwrap())
+        .replace("redis.call('TIME')", "{ 0, ARGV[#ARGV] }")
+        .replace("redis.pcall('INFO', 'server')", "'uptime_in_seconds:' .. ARGV[#ARGV - 1]");
+    let sha: &String = &redis::cmd("SCRIPT").arg("LOAD").arg(source).query(redis).unwrap();
+    let (first, count, mut all) = (kit::seed(), kit::env_number("RLOCK_SEEDS").unwrap_or(50), 0);
+    for seed in first..first + count {
+        redis::cmd("FLUSHALL").exec(redis).unwrap();
+        let (servers, clients, network, stuck, last_token, grants) = Default::default();
+        let (rng, now, loses_data) = (Random::new(seed), BEGINNING, seed % 3 == 0);
+        all += World { redis, sha, seed, rng, now, loses_data, servers, clients, network, stuck, last_token, grants }
+            .run();
+    }
+    println!("{all} grants in {count} seeds from {first}");
+    assert!(all > 3 * count, "too few grants to prove anything");
+}
+
+/// Too rare for the exploration: the server misses the winning try, and a renewal counts on what an earlier one left.
+#[test]
+fn a_late_undo_spares_a_claim_that_was_renewed() {
+    let server = Server::start();
+    let (mut store, ask) = (kit::open(&server.url()).0, ask(1, false));
+    let mut candidate = Candidate::new(Duration::ZERO, BEGINNING);
+    let (vote, (_, write_back)) = (candidate.vote(&ask, Duration::ZERO), candidate.write_back(&ask, 7, BEGINNING));
+    let (undo, renewal) = (candidate.undo(&ask, BEGINNING).unwrap(), candidate.renewal(&kit::renew(1), BEGINNING));
+    for (name, motions, holds) in [
+        ("renewed", [&write_back, &renewal, &write_back, &undo], true),
+        ("undone", [&vote, &write_back, &undo, &write_back], false),
+    ] {
+        for (op, ballot) in motions {
+            store.vote(&key(name), op, ballot, kit::ample()).unwrap();
+        }
+        assert_eq!(store.look(&key(name), kit::ample()).unwrap().is_free(), !holds, "{name}");
+    }
+}
+
+impl World<'_> {
+    fn run(mut self) -> u64 {
+        self.servers = (0..self.rng.pick(&[3, 3, 5])).map(|_| self.voter(Boot::at(Duration::ZERO))).collect();
+        self.clients = (0..self.rng.between(2, 3)).map(|_| self.client()).collect();
+        let faults = self.rng.pick(&[5, 15, 30]);
+        for _ in 0..STEPS {
+            let client = self.rng.index(self.clients.len());
+            match self.rng.below(400) {
+                0..4 => self.now = self.now + self.rng.ms(100, 1500),
+                4..30 => self.now = self.now + self.rng.ms(0, 80),
+                30..90 => self.act(client),
+                90..130 if !self.stuck.is_empty() => {
+                    self.network.push(self.stuck.remove(self.rng.index(self.stuck.len())))
+                }
+                _ if self.network.is_empty() => {}
+                _ => {
+                    let message = self.network.remove(self.rng.index(self.network.len()));
+                    match (self.rng.percent(faults), self.rng.below(4)) {
+                        (false, _) => self.deliver(message),
+                        (_, 0) => {}
+                        (_, 1) => self.stuck.extend([message.clone(), message]),
+                        _ => self.stuck.push(message),
+                    }
+                }
+            }
+        }
+        self.grants
+    }
+
+    fn restart(&mut self, server: usize) {
+        self.servers[server] = self.voter(self.now);
+        // Connections do not outlive their server.
+        for messages in [&mut self.network, &mut self.stuck] {
+            messages.retain(|one| one.server != server || one.said.is_some());
+        }
+    }
+
+    fn voter(&mut self, started: Boot) -> Voter {
+        let ahead = Duration::from_millis(self.rng.pick(&[0, 30, 3_600_000]));
+        Voter { key: key(&self.rng.bits().to_string()), started, ahead }
+    }
+
+    fn client(&mut self) -> Client {
+        let limit = if self.rng.one_in(5) { Limit::SHARED } else { Limit::EXCLUSIVE };
+        let ask = Ask { limit, ttl_ms: TTL_MS, ..ask(self.rng.bits().into(), false) };
+        let candidate = Candidate::new(Duration::from_millis(TTL_MS), self.now);
+        Client { ask, candidate, phase: Phase::Idle, token: 0, round: 0, sent: self.now, by: self.now, replies: vec![] }
+    }
+
+    fn send(&mut self, client: usize, phase: Phase, motion: &Motion) {
+        let (one, round, count) = (&mut self.clients[client], self.rng.bits(), self.servers.len());
+        (one.phase, one.round, one.sent, one.replies) = (phase, round, self.now, vec![None; count]);
+        self.network.extend((0..count).map(|server| Message {
+            client,
+            server,
+            round,
+            motion: motion.clone(),
+            said: None,
+        }));
+    }
+
+    /// The client begins something, or loses patience.
+    fn act(&mut self, at: usize) {
+        let one = &mut self.clients[at];
+        let Ask { id, limit, ttl_ms, process, record, .. } = one.ask.clone();
+        match one.phase {
+            Phase::Idle => {
+                one.by = try_ends(self.now);
+                let vote = one.candidate.vote(&one.ask, Duration::ZERO);
+                self.send(at, Phase::Voting, &vote);
+            }
+            Phase::Holding if self.rng.one_in(2) => {
+                self.send(at, Phase::Idle, &(Op::Drop { id, ttl_ms }, Ballot::default()));
+                self.clients[at] = self.client();
+            }
+            Phase::Holding => {
+                one.by = self.now + Duration::from_millis(600);
+                // An adopter renews without the number.
+                let number = self.rng.percent(70).then_some(one.token);
+                let renewal = one.candidate.renewal(&Renew { id, limit, ttl_ms, process, number, record }, one.by);
+                self.send(at, Phase::Renewing, &renewal);
+            }
+            _ if self.rng.percent(70) => {}
+            Phase::Renewing => one.phase = Phase::Holding,
+            Phase::Voting | Phase::WritingBack => self.undo(at),
+        }
+    }
+
+    fn undo(&mut self, at: usize) {
+        let undo = self.clients[at].candidate.undo(&self.clients[at].ask, self.now).unwrap();
+        self.send(at, Phase::Idle, &undo);
+    }
+
+    fn deliver(&mut self, message: Message) {
+        if message.said.is_some() {
+            return self.hear(message);
+        }
+        let (Voter { key, started, ahead }, (op, ballot)) = (&self.servers[message.server], &message.motion);
+        let uptime = self.now.since_boot().as_secs() - started.since_boot().as_secs();
+        let call = Call::of_ballot(key, op, ballot).logging(Retention { entries: 0, ..Retention::default() }, None);
+        let call = call.with(&uptime).with(&us(self.now.since_boot() + *ahead));
+        // The reply of a server that sits out is no answer.
+        let reply = script::read(op, &call.command("EVALSHA", self.sha).query(self.redis).unwrap());
+        if matches!(op, Op::Drop { .. }) {
+            self.check_majority(message.client);
+        }
+        self.network.extend(reply.map(|reply| Message { said: Some(reply.said), ..message }));
+    }
+
+    fn hear(&mut self, Message { client: at, server, round, said, .. }: Message) {
+        let one = &mut self.clients[at];
+        if round != one.round || self.now >= one.by {
+            return;
+        }
+        one.replies[server] = said.map(Ok);
+        match (one.phase, tally::election(&one.replies), tally::renewal(&one.replies)) {
+            (Phase::Voting, Some(Election::Won(proposed)), _) => {
+                let motion;
+                (one.token, motion) = one.candidate.write_back(&one.ask, proposed, self.now);
+                self.send(at, Phase::WritingBack, &motion);
+            }
+            (Phase::WritingBack | Phase::Renewing, _, Some(Renewal::Renewed { .. })) => self.leased(at),
+            (Phase::Voting, Some(_), _) | (Phase::WritingBack, _, Some(_)) => self.undo(at),
+            _ => {}
+        }
+    }
+
+    fn leased(&mut self, at: usize) {
+        let (one, seed) = (&mut self.clients[at], self.seed);
+        one.candidate.leased(one.sent, TTL_MS);
+        let is_new = u64::from(std::mem::replace(&mut one.phase, Phase::Holding) == Phase::WritingBack);
+        self.grants += is_new;
+        if one.ask.limit.is_exclusive() && !self.loses_data {
+            assert!(one.token >= self.last_token + is_new, "RLOCK_SEED={seed}: an old token");
+            self.last_token = one.token;
+        }
+        let holders: Vec<_> = self.clients.iter().filter(|one| one.candidate.holds(self.now)).collect();
+        assert!(holders.iter().all(|one| one.ask.limit.allows(holders.len())), "RLOCK_SEED={seed}: an overlap");
+        self.check_majority(at);
+        // The worst moment to lose data.
+        for server in 0..self.servers.len() {
+            if self.loses_data && self.rng.one_in(2) {
+                self.restart(server);
+            }
+        }
+    }
+
+    fn check_majority(&mut self, at: usize) {
+        let Client { ask, candidate, .. } = &self.clients[at];
+        if self.loses_data || !candidate.holds(self.now) {
+            return;
+        }
+        let copies = self.servers.iter().filter(|Voter { key, ahead, .. }| {
+            let mut reads = redis::pipe();
+            reads.get(key.as_str()).hget(script::side_key(key, "holders"), ask.id.to_string());
+            let texts: Vec<Option<String>> = reads.query(self.redis).unwrap();
+            let mut entries = texts.iter().flatten().filter_map(|text| script::parse_entry(text));
+            entries.any(|held| {
+                held.id == ask.id && !candidate.holds(Boot::at(Duration::from_millis(held.until_ms - ms(*ahead))))
+            })
+        });
+        assert!(copies.count() > self.servers.len() / 2, "RLOCK_SEED={}: a holder on a minority", self.seed);
+    }
+}
