@@ -77,8 +77,7 @@ struct World<'a> {
 fn no_schedule_breaks_the_laws() {
     let server = Server::start();
     let redis = &mut server.connect();
-    let source = std::env::var("LUA")
-        .map_or(script::SOURCE.into(), |p| std::fs::read_to_string(p).unwrap())
+    let source = script::SOURCE
         .replace("redis.call('TIME')", "{ 0, ARGV[#ARGV] }")
         .replace("redis.pcall('INFO', 'server')", "'uptime_in_seconds:' .. ARGV[#ARGV - 1]");
     let sha: &String = &redis::cmd("SCRIPT").arg("LOAD").arg(source).query(redis).unwrap();
@@ -125,7 +124,7 @@ impl World<'_> {
                 4..30 => self.now = self.now + self.rng.ms(0, 80),
                 30..90 => self.act(client),
                 90..130 if !self.stuck.is_empty() => {
-                    self.network.push(self.stuck.remove(self.rng.index(self.stuck.len())))
+                    self.network.push(self.stuck.remove(self.rng.index(self.stuck.len())));
                 }
                 _ if self.network.is_empty() => {}
                 _ => {

@@ -9,14 +9,14 @@ use super::url::Address;
 use crate::store::StoreError;
 use crate::text::{quoted, short};
 
-const IF_DURABLE: &str = "if the servers are new, or have appendfsync always, add ?quorum-max-ttl=0 to a URL";
+const IF_DURABLE: &str = "for a trial, or with appendfsync always, add ?quorum-max-ttl=0 to a URL";
 
 /// The error for a reply in which the server declines to vote.
 pub(super) fn abstention(address: &Address, reply: &Value) -> Option<StoreError> {
     let all = items(reply);
     match (&*text(all.first()?)?, all.get(2)) {
         ("young", Some(Value::Int(left_ms))) => Some(StoreError::Unavailable(format!(
-            "{address} has just started and may have forgotten locks, so it has no vote for another {} ({IF_DURABLE})",
+            "{address} has just started and may have forgotten locks, so it has no vote for another {} (wait; or, {IF_DURABLE})",
             short(Duration::from_millis(left_ms.unsigned_abs()))
         ))),
         ("ageless", _) => Some(StoreError::Refused(format!(
