@@ -13,7 +13,7 @@
 //! There is no queue: servers that saw the waiters in different orders would each serve another, for good. There are no
 //! permits: with two permits on each of three servers, three claims can each have a majority.
 
-pub mod candidate;
+pub mod contender;
 mod crew;
 mod logs;
 mod merge;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use self::candidate::Candidate;
+use self::contender::Contender;
 use self::crew::Crew;
 pub(crate) use self::site::Electorate;
 use self::worker::Errand;
@@ -53,7 +53,7 @@ struct Quorum {
     cancel: Cancel,
     /// Started by the first request: a store is opened before the keeper is forked, when no thread may exist.
     crew: Option<Arc<Crew>>,
-    candidates: HashMap<(Key, ClaimId), Candidate>,
+    contenders: HashMap<(Key, ClaimId), Contender>,
     /// The claims whose last ask was answered with `Waiting`, and the pause for the latest.
     waiting: HashSet<ClaimId>,
     pause: Duration,
@@ -64,8 +64,8 @@ struct Quorum {
 
 impl Quorum {
     fn new(site: Electorate, options: Options, cancel: Cancel) -> Self {
-        let (candidates, waiting, pause, nudged, woken) = Default::default();
-        Self { site, options, cancel, crew: None, candidates, waiting, pause, nudged, woken }
+        let (contenders, waiting, pause, nudged, woken) = Default::default();
+        Self { site, options, cancel, crew: None, contenders, waiting, pause, nudged, woken }
     }
 
     fn crew(&mut self) -> Reply<Arc<Crew>> {
@@ -81,9 +81,9 @@ impl Quorum {
         Ok(Arc::clone(self.crew.insert(crew)))
     }
 
-    fn candidate(&mut self, key: &Key, id: ClaimId) -> &mut Candidate {
+    fn contender(&mut self, key: &Key, id: ClaimId) -> &mut Contender {
         let sit_out = self.site.max_ttl.unwrap_or_default();
-        self.candidates.entry((key.clone(), id)).or_insert_with(|| Candidate::new(sit_out, Boot::now()))
+        self.contenders.entry((key.clone(), id)).or_insert_with(|| Contender::new(sit_out, Boot::now()))
     }
 
     /// Why a quorum could not keep its promise for such a claim.
@@ -103,17 +103,17 @@ impl Quorum {
 
     fn ask(&mut self, crew: &Crew, key: &Key, ask: &Ask, note: Option<&LogEntry>, by: Boot) -> Reply<Answer> {
         self.waiting.remove(&ask.id);
-        let candidate = self.candidate(key, ask.id);
-        Ok(match crew.ask(key, ask, candidate, by)? {
+        let contender = self.contender(key, ask.id);
+        Ok(match crew.ask(key, ask, contender, by)? {
             Answer::Busy { count, holders } if ask.wait => {
-                self.pause = crew.backoff(candidate);
+                self.pause = crew.backoff(contender);
                 self.waiting.insert(ask.id);
                 let lapse_ms = holders.iter().map(|held| held.until_ms.saturating_sub(clock::wall_ms())).min();
                 Answer::Waiting { position: 0, lapse_ms, count, holders }
             }
             busy @ Answer::Busy { .. } => {
                 // No single server knows that the answer is busy, so the note follows with an undo. Best effort.
-                if let Some((undo, ballot)) = note.and_then(|_| candidate.undo(ask, Boot::now())) {
+                if let Some((undo, ballot)) = note.and_then(|_| contender.undo(ask, Boot::now())) {
                     let _ = crew.end(key, &(undo, Ballot { note: note.cloned(), ..ballot }), true, by);
                 }
                 busy
@@ -228,10 +228,10 @@ impl Store for Quorum {
             Op::Ask(ask) => self.ask(&crew, key, ask, note, by).map(Said::Ask),
             Op::Renew(renew) => {
                 let was_woken = self.woken.remove(&id);
-                crew.renew(key, renew, self.candidate(key, id), was_woken, by).map(Said::Renew)
+                crew.renew(key, renew, self.contender(key, id), was_woken, by).map(Said::Renew)
             }
             _ => {
-                let is_own = self.candidates.remove(&(key.clone(), id)).is_some();
+                let is_own = self.contenders.remove(&(key.clone(), id)).is_some();
                 crew.end(key, &(op.clone(), Ballot { note: note.cloned(), ..Ballot::default() }), is_own, by)
             }
         }

@@ -11,7 +11,7 @@ use rlock::claim::{Ask, Limit, Op, Renew, Renewal, Said};
 use rlock::clock::{Boot, ms, us};
 use rlock::key::Key;
 use rlock::log::Retention;
-use rlock::store::quorum::candidate::{Candidate, Motion, try_ends};
+use rlock::store::quorum::contender::{Contender, Motion, try_ends};
 use rlock::store::quorum::tally::{self, Election};
 use rlock::store::redis::script::{self, Call};
 use rlock::store::{Ballot, Reply};
@@ -32,7 +32,7 @@ enum Phase {
 
 struct Client {
     ask: Ask,
-    candidate: Candidate,
+    contender: Contender,
     phase: Phase,
     token: u64,
     round: u64,
@@ -98,9 +98,9 @@ fn no_schedule_breaks_the_laws() {
 fn a_late_undo_spares_a_claim_that_was_renewed() {
     let server = Server::start();
     let (mut store, ask) = (kit::open(&server.url()).0, ask(1, false));
-    let mut candidate = Candidate::new(Duration::ZERO, BEGINNING);
-    let (vote, (_, write_back)) = (candidate.vote(&ask, Duration::ZERO), candidate.write_back(&ask, 7, BEGINNING));
-    let (undo, renewal) = (candidate.undo(&ask, BEGINNING).unwrap(), candidate.renewal(&kit::renew(1), BEGINNING));
+    let mut contender = Contender::new(Duration::ZERO, BEGINNING);
+    let (vote, (_, write_back)) = (contender.vote(&ask, Duration::ZERO), contender.write_back(&ask, 7, BEGINNING));
+    let (undo, renewal) = (contender.undo(&ask, BEGINNING).unwrap(), contender.renewal(&kit::renew(1), BEGINNING));
     for (name, motions, holds) in [
         ("renewed", [&write_back, &renewal, &write_back, &undo], true),
         ("undone", [&vote, &write_back, &undo, &write_back], false),
@@ -157,8 +157,8 @@ impl World<'_> {
     fn client(&mut self) -> Client {
         let limit = if self.rng.one_in(5) { Limit::SHARED } else { Limit::EXCLUSIVE };
         let ask = Ask { limit, ttl_ms: TTL_MS, ..ask(self.rng.bits().into(), false) };
-        let candidate = Candidate::new(Duration::from_millis(TTL_MS), self.now);
-        Client { ask, candidate, phase: Phase::Idle, token: 0, round: 0, sent: self.now, by: self.now, replies: vec![] }
+        let contender = Contender::new(Duration::from_millis(TTL_MS), self.now);
+        Client { ask, contender, phase: Phase::Idle, token: 0, round: 0, sent: self.now, by: self.now, replies: vec![] }
     }
 
     fn send(&mut self, client: usize, phase: Phase, motion: &Motion) {
@@ -180,7 +180,7 @@ impl World<'_> {
         match one.phase {
             Phase::Idle => {
                 one.by = try_ends(self.now);
-                let vote = one.candidate.vote(&one.ask, Duration::ZERO);
+                let vote = one.contender.vote(&one.ask, Duration::ZERO);
                 self.send(at, Phase::Voting, &vote);
             }
             Phase::Holding if self.rng.one_in(2) => {
@@ -191,7 +191,7 @@ impl World<'_> {
                 one.by = self.now + Duration::from_millis(600);
                 // An adopter renews without the number.
                 let number = self.rng.percent(70).then_some(one.token);
-                let renewal = one.candidate.renewal(&Renew { id, limit, ttl_ms, process, number, record }, one.by);
+                let renewal = one.contender.renewal(&Renew { id, limit, ttl_ms, process, number, record }, one.by);
                 self.send(at, Phase::Renewing, &renewal);
             }
             _ if self.rng.percent(70) => {}
@@ -201,7 +201,7 @@ impl World<'_> {
     }
 
     fn undo(&mut self, at: usize) {
-        let undo = self.clients[at].candidate.undo(&self.clients[at].ask, self.now).unwrap();
+        let undo = self.clients[at].contender.undo(&self.clients[at].ask, self.now).unwrap();
         self.send(at, Phase::Idle, &undo);
     }
 
@@ -230,7 +230,7 @@ impl World<'_> {
         match (one.phase, tally::election(&one.replies), tally::renewal(&one.replies)) {
             (Phase::Voting, Some(Election::Won(proposed)), _) => {
                 let motion;
-                (one.token, motion) = one.candidate.write_back(&one.ask, proposed, self.now);
+                (one.token, motion) = one.contender.write_back(&one.ask, proposed, self.now);
                 self.send(at, Phase::WritingBack, &motion);
             }
             (Phase::WritingBack | Phase::Renewing, _, Some(Renewal::Renewed { .. })) => self.leased(at),
@@ -241,14 +241,14 @@ impl World<'_> {
 
     fn leased(&mut self, at: usize) {
         let (one, seed) = (&mut self.clients[at], self.seed);
-        one.candidate.leased(one.sent, TTL_MS);
+        one.contender.leased(one.sent, TTL_MS);
         let is_new = u64::from(std::mem::replace(&mut one.phase, Phase::Holding) == Phase::WritingBack);
         self.grants += is_new;
         if one.ask.limit.is_exclusive() && !self.loses_data {
             assert!(one.token >= self.last_token + is_new, "RLOCK_SEED={seed}: an old token");
             self.last_token = one.token;
         }
-        let holders: Vec<_> = self.clients.iter().filter(|one| one.candidate.holds(self.now)).collect();
+        let holders: Vec<_> = self.clients.iter().filter(|one| one.contender.holds(self.now)).collect();
         assert!(holders.iter().all(|one| one.ask.limit.allows(holders.len())), "RLOCK_SEED={seed}: an overlap");
         self.check_majority(at);
         // The worst moment to lose data.
@@ -260,8 +260,8 @@ impl World<'_> {
     }
 
     fn check_majority(&mut self, at: usize) {
-        let Client { ask, candidate, .. } = &self.clients[at];
-        if self.loses_data || !candidate.holds(self.now) {
+        let Client { ask, contender, .. } = &self.clients[at];
+        if self.loses_data || !contender.holds(self.now) {
             return;
         }
         let copies = self.servers.iter().filter(|Voter { key, ahead, .. }| {
@@ -270,7 +270,7 @@ impl World<'_> {
             let texts: Vec<Option<String>> = reads.query(self.redis).unwrap();
             let mut entries = texts.iter().flatten().filter_map(|text| script::parse_entry(text));
             entries.any(|held| {
-                held.id == ask.id && !candidate.holds(Boot::at(Duration::from_millis(held.until_ms - ms(*ahead))))
+                held.id == ask.id && !contender.holds(Boot::at(Duration::from_millis(held.until_ms - ms(*ahead))))
             })
         });
         assert!(copies.count() > self.servers.len() / 2, "RLOCK_SEED={}: a holder on a minority", self.seed);

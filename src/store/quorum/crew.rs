@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::poll::PollFlags;
 
 use super::tally::{self, Replies};
-use super::worker::{Delivery, Desk, Errand, Job, Worker};
+use super::worker::{Delivery, Desk, Errand, Worker, WorkerJob};
 use crate::clock::Boot;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
@@ -60,7 +60,7 @@ impl Crew {
                 let reply = request(store, by);
                 (reply.as_ref().err().cloned(), Box::new(move || outbox.send((at, reply)).map_or((), |()| bell.fire())))
             };
-            worker.push(Job { errand, by, work: Box::new(work) });
+            worker.push(WorkerJob { errand, by, work: Box::new(work) });
         }
         Round { crew: self, inbox, sent, by, replies: self.workers.iter().map(|_| None).collect() }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::candidate::{Candidate, Motion, try_ends};
+use super::contender::{Contender, Motion, try_ends};
 use super::crew::{Crew, Round, STRAGGLER};
 use super::merge;
 use super::tally::{self, Election};
@@ -40,24 +40,24 @@ impl Crew {
         self.round_trip().unwrap_or_default().max(LEAST_ROUND_TRIP)
     }
 
-    pub(super) fn backoff(&self, candidate: &Candidate) -> Duration {
-        candidate.backoff(self.pace(), Boot::now(), getrandom::u32().unwrap_or(u32::MAX))
+    pub(super) fn backoff(&self, contender: &Contender) -> Duration {
+        contender.backoff(self.pace(), Boot::now(), getrandom::u32().unwrap_or(u32::MAX))
     }
 
     /// Tries until the claim is granted or a holder is in the way. Never answers `Waiting`.
-    pub(super) fn ask(&self, key: &Key, ask: &Ask, candidate: &mut Candidate, by: Boot) -> Reply<Answer> {
+    pub(super) fn ask(&self, key: &Key, ask: &Ask, contender: &mut Contender, by: Boot) -> Reply<Answer> {
         while !by.left().is_zero() {
             let ends = by.min(try_ends(Boot::now()));
-            let vote = candidate.vote(ask, self.pace());
+            let vote = contender.vote(ask, self.pace());
             let mut votes = self.propose(key, vote.clone(), ends, |_| true);
             let election = self.elect(key, &vote, &mut votes, ends);
             let answer = election.and_then(|election| match election {
-                Some(Election::Won(number)) => self.write_back(key, ask, candidate, number, (votes.sent, ends)),
+                Some(Election::Won(number)) => self.write_back(key, ask, contender, number, (votes.sent, ends)),
                 Some(Election::Held(at)) => Ok(self.busy(at, &votes)),
                 Some(Election::Gone) => Ok(Some(Answer::Gone)),
                 Some(Election::Split) | None => Ok(None),
             });
-            if let Some(undo) = candidate.undo(ask, Boot::now()) {
+            if let Some(undo) = contender.undo(ask, Boot::now()) {
                 // Without a write-back, a server that is yet to answer has at most a vote, which lapses by itself.
                 let is_won = matches!(tally::election(&votes.replies), Some(Election::Won(_)));
                 let is_held = matches!(answer, Ok(Some(Answer::Busy { .. })));
@@ -73,7 +73,7 @@ impl Crew {
             if let Some(answer) = answer? {
                 return Ok(answer);
             }
-            self.sleep(by.min(Boot::now() + self.backoff(candidate).min(by.left() / 4)))?;
+            self.sleep(by.min(Boot::now() + self.backoff(contender).min(by.left() / 4)))?;
         }
         Err(StoreError::Indeterminate(format!("no majority of {} servers: their votes are split", self.names.len())))
     }
@@ -109,15 +109,15 @@ impl Crew {
         &self,
         key: &Key,
         ask: &Ask,
-        candidate: &mut Candidate,
+        contender: &mut Contender,
         proposed: u64,
         (began, ends): (Boot, Boot),
     ) -> Reply<Option<Answer>> {
-        let (number, motion) = candidate.write_back(ask, proposed, Boot::now());
+        let (number, motion) = contender.write_back(ask, proposed, Boot::now());
         let mut round = self.propose(key, motion, ends, |_| true);
         let grace = SCHEDULING + round.sent.since(began) * 2;
         let Some(Renewal::Renewed { left_ms, .. }) = round.decide(grace, tally::renewal)? else { return Ok(None) };
-        candidate.leased(round.sent, ask.ttl_ms);
+        contender.leased(round.sent, ask.ttl_ms);
         if !ask.process {
             // `acquire` exits next. A server that has not answered at all may be frozen, and adds at most an eighth.
             round.gather(Boot::now() + Boot::now().since(began) / 8, |_| false)?;
@@ -142,33 +142,33 @@ impl Crew {
         &self,
         key: &Key,
         renew: &Renew,
-        candidate: &mut Candidate,
+        contender: &mut Contender,
         was_woken: bool,
         by: Boot,
     ) -> Reply<Renewal> {
-        let mut round = self.propose(key, candidate.renewal(renew, by), by, |_| true);
+        let mut round = self.propose(key, contender.renewal(renew, by), by, |_| true);
         round.decide(by.left(), tally::renewal)?;
         if was_woken || !renew.process {
             round.settle(|_| STRAGGLER)?;
         }
         let renewal = tally::renewal(&round.replies).ok_or_else(|| round.failure())?;
         if let Renewal::Renewed { .. } = renewal {
-            candidate.leased(round.sent, renew.ttl_ms);
+            contender.leased(round.sent, renew.ttl_ms);
             if renew.number.is_none() && tally::answers(&round.replies).any(|said| *said == Said::Renew(Renewal::Gone))
             {
                 // The lease is renewed whether or not this works.
-                let _ = self.spread(key, renew, candidate, by);
+                let _ = self.spread(key, renew, contender, by);
             }
         }
         Ok(renewal)
     }
 
     /// Copies a claim that holds to the servers that lack it. An acquired claim has no owner who would.
-    fn spread(&self, key: &Key, renew: &Renew, candidate: &Candidate, by: Boot) -> Reply<()> {
+    fn spread(&self, key: &Key, renew: &Renew, contender: &Contender, by: Boot) -> Reply<()> {
         let held = self.look(key, by)?.holders.into_iter().find(|held| held.id == renew.id);
         let Some(Entry { limit, number, record, .. }) = held else { return Ok(()) };
         let restoring = Renew { limit, number: Some(number), record, ..renew.clone() };
-        self.propose(key, candidate.renewal(&restoring, by), by, |_| true).settle(patience)
+        self.propose(key, contender.renewal(&restoring, by), by, |_| true).settle(patience)
     }
 
     /// Drops, finishes or condemns a claim. The process may exit next, and a copy left on a minority would stand for a

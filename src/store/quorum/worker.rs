@@ -31,7 +31,7 @@ pub(super) type Delivery = Box<dyn FnOnce()>;
 type Work = Box<dyn FnOnce(&mut dyn Store, Boot) -> (Option<StoreError>, Delivery) + Send>;
 
 /// A request that is not worth starting after `by`.
-pub(super) struct Job {
+pub(super) struct WorkerJob {
     pub(super) errand: Errand,
     pub(super) by: Boot,
     pub(super) work: Work,
@@ -40,7 +40,7 @@ pub(super) struct Job {
 /// What both threads know of a server.
 #[derive(Default)]
 pub(super) struct Desk {
-    queue: VecDeque<Job>,
+    queue: VecDeque<WorkerJob>,
     current: Option<Errand>,
     is_closed: bool,
     /// The connection after the last job.
@@ -73,7 +73,7 @@ impl Worker {
     }
 
     /// Queues a job, and discards those that it makes pointless.
-    pub(super) fn push(&self, job: Job) {
+    pub(super) fn push(&self, job: WorkerJob) {
         use Errand::{LastWord, Lease, Listen, Undo, Vote};
         let mut desk = self.desk();
         // A server that only lags behind still gets the lease before its end, or its log would not count the run.
@@ -116,7 +116,7 @@ impl Worker {
 
     fn serve(&self, store: &mut dyn Store) {
         let mut has_warned = false;
-        while let Some(Job { errand, by, work }) = self.next() {
+        while let Some(WorkerJob { errand, by, work }) = self.next() {
             let (error, deliver) = work(store, by);
             let is_answered = error.is_none();
             let (line, mut desk) = (store.line(), self.desk());
@@ -137,7 +137,7 @@ impl Worker {
         }
     }
 
-    fn next(&self) -> Option<Job> {
+    fn next(&self) -> Option<WorkerJob> {
         loop {
             let mut desk =
                 self.has_work.wait_while(self.desk(), |desk| desk.queue.is_empty() && !desk.is_closed).ok()?;

@@ -12,7 +12,7 @@ pub type Motion = (Op, Ballot);
 
 /// The state of one claim.
 #[derive(Clone, Copy, Debug)]
-pub struct Candidate {
+pub struct Contender {
     sit_out: Duration,
     began: Boot,
     tries: u32,
@@ -22,7 +22,7 @@ pub struct Candidate {
     deadline: Boot,
 }
 
-impl Candidate {
+impl Contender {
     /// A claim that is first asked for at `began`, among servers that have no vote for `sit_out` after their start.
     pub fn new(sit_out: Duration, began: Boot) -> Self {
         Self { sit_out, began, tries: 0, number: 0, deadline: began }
@@ -99,8 +99,8 @@ mod tests {
         for (tries, round_trip, waited, bound) in
             [(1, 1, 0, 2), (3, 1, 0, 8), (99, 1, 0, 50), (99, 80, 0, 1000), (99, 1, 900, 90), (99, 1, 60_000, 200)]
         {
-            let candidate = Candidate { tries, ..Candidate::new(Duration::ZERO, began) };
-            let pause = |dice| ms(candidate.backoff(millis(round_trip), began + millis(waited), dice));
+            let contender = Contender { tries, ..Contender::new(Duration::ZERO, began) };
+            let pause = |dice| ms(contender.backoff(millis(round_trip), began + millis(waited), dice));
             assert_eq!((pause(0), pause(u32::MAX)), (0, bound));
         }
     }
