@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_rlock_global_optspecs
-    string join \n url= config= store-timeout= password-file= tls-ca= tls-cert= tls-key= json q/quiet v/verbose h/help V/version
+    string join \n url= config= store-timeout= password-file= tls-ca= tls-cert= tls-key= log-entries= log-max-age= json q/quiet v/verbose h/help V/version
 end
 
 function __fish_rlock_needs_command
@@ -31,6 +31,8 @@ complete -c rlock -n "__fish_rlock_needs_command" -l password-file -d 'Read the 
 complete -c rlock -n "__fish_rlock_needs_command" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_needs_command" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_needs_command" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_needs_command" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_needs_command" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
@@ -44,6 +46,10 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "inspect" -d 'Show who h
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "list" -d 'List the keys that rlock holds or is waiting for'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "ttl" -d 'Print the time left on a key\'s lease'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "force-release" -d 'Take keys away from their holders'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "history" -d 'Show what happened to a key'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "stats" -d 'Summarise the runs of each key'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "check" -d 'Check that a job still succeeds and is not stuck'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "metrics" -d 'Print metrics in the Prometheus text format'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "fence" -d 'Run a command unless a newer fencing token has been seen'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "doctor" -d 'Check whether the store is safe to lock with'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print a shell completion script'
@@ -66,6 +72,9 @@ complete -c rlock -n "__rlock_in_options run" -l hold-at-least -d 'Keep the lock
 complete -c rlock -n "__rlock_in_options run" -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69 [default: 0]' -r
 complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, or write it to an open descriptor' -r -F
+complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, whatever the outcome' -r -F
+complete -c rlock -n "__rlock_in_options run" -l warn-held -d 'If the lock is busy and has been held for longer than this, say so even with --skip or -qq' -r -f
+complete -c rlock -n "__rlock_in_options run" -l max-queue -d 'Exit 75 at once if more than N are already waiting' -r -f
 complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -74,6 +83,8 @@ complete -c rlock -n "__rlock_in_options run" -l password-file -d 'Read the stor
 complete -c rlock -n "__rlock_in_options run" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__rlock_in_options run" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__rlock_in_options run" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__rlock_in_options run" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
@@ -105,6 +116,8 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l password-file -d
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
@@ -121,6 +134,8 @@ complete -c rlock -n "__fish_rlock_using_subcommand renew" -l password-file -d '
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
@@ -132,6 +147,8 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -l password-file -d
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
@@ -143,6 +160,9 @@ complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l password-file -d
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l watch -d 'Redraw every second; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
@@ -154,6 +174,9 @@ complete -c rlock -n "__fish_rlock_using_subcommand list" -l password-file -d 'R
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l watch -d 'Redraw every second; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
@@ -165,12 +188,16 @@ complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l password-file -d 'Re
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l ms -d 'Print milliseconds: -1 for a lock that never expires, -2 for a free key'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l claim -d 'Act only on this holding or waiting claim, as shown by `inspect`' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l reason -d 'Why; shown to the holder and kept in the log' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l label -d 'A note shown next to your user and host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s w -l wait -d 'How long to wait for the release [default: until 2s after the lease expires]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -179,12 +206,74 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l password-f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s y -l yes -d 'Do not ask for confirmation'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l now -d 'Release the key without waiting for the holder\'s command to stop: two commands may overlap'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -s n -l lines -d 'Show only the last N entries' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l failed -d 'Show only runs that failed, were lost or were force-released'
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l json -d 'Print one JSON object per line instead of a table'
+complete -c rlock -n "__fish_rlock_using_subcommand history" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__fish_rlock_using_subcommand history" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended within this time' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l json -d 'Print one JSON object per line instead of a table'
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-age -d 'Fail unless a run has succeeded within this time' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-held -d 'Fail if a holder has had the key for longer than this' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-queue -d 'Fail if more than N are waiting' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l json -d 'Print one JSON object per line instead of a table'
+complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__fish_rlock_using_subcommand check" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l output -d 'Replace this file atomically instead, for node_exporter\'s textfile collector' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l json -d 'Print one JSON object per line instead of a table'
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__rlock_in_options fence" -l state -d 'The file that records the highest token seen, one per key; created if missing' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l token -d 'The lock holder\'s RLOCK_TOKEN' -r -f
 complete -c rlock -n "__rlock_in_options fence" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
@@ -195,6 +284,8 @@ complete -c rlock -n "__rlock_in_options fence" -l password-file -d 'Read the st
 complete -c rlock -n "__rlock_in_options fence" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__rlock_in_options fence" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__rlock_in_options fence" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__rlock_in_options fence" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__rlock_in_options fence" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__rlock_in_options fence" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
@@ -212,6 +303,8 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l password-file -d 
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
@@ -223,6 +316,8 @@ complete -c rlock -n "__fish_rlock_using_subcommand completions" -l password-fil
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand completions" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand completions" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
@@ -247,7 +342,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --max-runtime --on-lost --password-file --pause-at-most --permits --report --signal --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas -E -c -k -w
+            case --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --output --password-file --pause-at-most --permits --reason --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -n -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]
@@ -289,7 +384,7 @@ function __rlock_keys
     timeout --foreground 2 rlock --store-timeout 1s $store list --json 2>/dev/null | sed -En 's/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :key; s/[\](["\])/\1/g; p'
 end
 
-complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl force-release" -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand list acquire renew release" -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check force-release" -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand list stats metrics acquire renew release" -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -f -a "bash zsh fish"
 complete -c rlock -n __rlock_in_command -f -a "(__rlock_complete_command)"
