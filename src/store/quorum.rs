@@ -44,7 +44,7 @@ use crate::timing;
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 
 /// [`Store::search`] or [`Store::search_logs`].
-type Search = fn(&mut dyn Store, Option<&str>, Duration, &mut dyn FnMut(Find) -> bool) -> Reply<()>;
+type MemberSearch = fn(&mut dyn Store, Option<&str>, Duration, &mut dyn FnMut(Find) -> bool) -> Reply<()>;
 
 /// A store on several servers.
 struct Quorum {
@@ -125,7 +125,7 @@ impl Quorum {
     /// Searches all servers, and merges what they find.
     fn search_all(
         &mut self,
-        one: Search,
+        one: MemberSearch,
         pattern: Option<&str>,
         step: Duration,
         each: &mut dyn FnMut(Find) -> bool,
