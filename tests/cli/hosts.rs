@@ -13,8 +13,9 @@ use crate::RLOCK;
 fn sixteen_descriptors_are_enough() {
     let stage = Stage::new();
     // Close the descriptors inherited from the test runner.
-    let line = "for fd in 3 4 5 6 7 8 9; do eval \"exec $fd>&-\"; done; ulimit -n 16; exec \"$R\" run -k job -- sh -c 'exit 3'";
-    stage.through("sh", &["-c", line]).done().is(3, "");
+    let line = "for fd in 3 4 5 6 7 8 9; do eval \"exec $fd>&-\"; done; ulimit -n $0; exec \"$R\" run -k job -- sh -c 'exit 3'";
+    // Each server of a quorum adds a connection and an eventfd.
+    stage.through("sh", &["-c", line, &(16 + 2 * stage.quorum_size()).to_string()]).done().is(3, "");
 }
 
 #[test]

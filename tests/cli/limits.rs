@@ -50,17 +50,12 @@ fn works_or_says(stage: &Stage, done: Done, limit: u64) -> bool {
     worked
 }
 
-/// Zero for a store that is not a quorum.
-fn quorum_size(stage: &Stage) -> u64 {
-    stage.look("job").servers.len() as u64
-}
-
 #[test]
 fn out_of_descriptors() {
     let stage = Stage::new();
     let works = |limit: &u64| works_or_says(&stage, under(&stage, "nofile", *limit), *limit);
     // Each server of a quorum has two connections and an eventfd.
-    let most = 20 + 3 * quorum_size(&stage);
+    let most = 20 + 3 * stage.quorum_size();
     let worked: Vec<u64> = (3..=most).filter(works).collect();
     // Every sufficient limit is above every insufficient one.
     assert!(worked.windows(2).all(|pair| pair[0] + 1 == pair[1]) && worked.ends_with(&[most]), "{worked:?}");
@@ -71,7 +66,7 @@ fn out_of_descriptors() {
 fn out_of_processes() {
     assert!(geteuid().is_root(), "this test must run as root: it limits another user");
     // Each server of a quorum has a thread.
-    let most = 8 + quorum_size(&Stage::new());
+    let most = 8 + Stage::new().quorum_size();
     let worked: Vec<u64> = (1..=most)
         .filter(|limit| {
             // A fresh user for each run: the kernel counts dead processes a little longer.

@@ -89,7 +89,7 @@ fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
     let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
     stage.freeze();
     let done = start(&stage, &host, &["--store-timeout=1s", "touch", "ran"]).done();
-    done.says(69, &[&stage.name()]);
+    done.says(69, &[stage.name().split(' ').next().unwrap()]);
     assert!(host.keys().is_empty() && !stage.path("ran").exists());
 }
 

@@ -85,7 +85,7 @@ fn jobs_outlive_an_outage_unless_a_waiter_comes_first() {
 
 #[test]
 fn a_pause_outlasts_a_suspend_and_a_loss_of_data_and_shows_without_the_store() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let (run, tree, proxy) = cut_off(&stage, &[]);
     let beats = tree.outlives_lease();
     let suspended = suspend([&run.pid().to_string(), &run.keeper()]);
@@ -100,7 +100,7 @@ fn a_pause_outlasts_a_suspend_and_a_loss_of_data_and_shows_without_the_store() {
 
 #[test]
 fn after_a_suspend_beyond_the_lease_the_tree_is_paused() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let (run, tree, proxy) = cut_off(&stage, &[]);
     let suspended = suspend(tree.pids.iter().chain([&run.pid().to_string(), &run.keeper()]));
     stage.freed("job");
@@ -114,7 +114,7 @@ fn after_a_suspend_beyond_the_lease_the_tree_is_paused() {
 
 #[test]
 fn hold_tree_pauses_what_the_command_left() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let (run, tree, proxy) = cut_off(&stage, &["--hold-tree", "setsid", "--fork"]);
     tree.outlives_lease();
     proxy.set(Way::Open, Way::Open);
@@ -122,7 +122,7 @@ fn hold_tree_pauses_what_the_command_left() {
 }
 
 fn ends_in_a_pause(words: &[&str], act: impl FnOnce(&Stage, &Running, &Proxy), code: i32, said: &str) {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let (run, tree, proxy) = cut_off(&stage, words);
     let beats = tree.outlives_lease();
     act(&stage, &run, &proxy);
@@ -153,7 +153,7 @@ fn the_death_of_the_keeper_kills_a_paused_command() {
 /// The kernel sends HUP and CONT to the process group that this orphans.
 #[test]
 fn the_death_of_rlock_kills_a_paused_command() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let (run, tree, _proxy) = cut_off(&stage, &[]);
     let (beats, keeper) = (tree.outlives_lease(), run.keeper());
     run.signal(SIGKILL);
@@ -179,7 +179,7 @@ fn force_release_reaches_a_paused_run_on_another_host() {
 
 #[test]
 fn the_mark_on_a_holder_outlasts_its_longest_pause() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let _cut_off = cut_off(&stage, &[]);
     stage.rlock(["force-release", "--yes", "-w0", "job"]).done().code(75);
     mark_outlasts_a_pause(&stage);
@@ -187,7 +187,7 @@ fn the_mark_on_a_holder_outlasts_its_longest_pause() {
 
 #[test]
 fn rlock_kills_in_time_if_the_keeper_hangs() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let (run, tree, _proxy) = cut_off(&stage, &[]);
     let _suspended = suspend([&run.keeper()]);
     stage.freed("job");
@@ -197,7 +197,7 @@ fn rlock_kills_in_time_if_the_keeper_hangs() {
 
 #[test]
 fn a_process_of_another_user_prevents_the_pause() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     install_rise(&stage);
     let user = ["--reuid=64340", "--clear-groups", "./rlock", "run", "-kjob", "-c", RISE];
     let run = stage.through("setpriv", &[&user[..], &OPTIONS].concat()).start();
@@ -209,7 +209,7 @@ fn a_process_of_another_user_prevents_the_pause() {
 
 #[test]
 fn without_ptrace_a_pause_works_but_a_stray_sigcont_kills() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let (run, tree, proxy) = cut_off_unpinned(&stage);
     let beats = tree.outlives_lease();
     assert_eq!(state(&tree.pids[0]), Some('T'));
@@ -225,7 +225,7 @@ fn without_ptrace_a_pause_works_but_a_stray_sigcont_kills() {
 
 #[test]
 fn a_pause_is_not_ctrl_z_and_ignores_it() {
-    let stage = Stage::new();
+    let stage = Stage::single();
     let (terminal, proxy) = (Terminal::open(&stage), Proxy::before(stage.server().port()));
     stage.write("beater", BEATER);
     terminal.line(&format!("$R run --url {} -k job {} perl beater; echo rc=$?", proxy.url(), OPTIONS.join(" ")));

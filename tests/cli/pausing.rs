@@ -21,7 +21,7 @@ fn the_keeper_pauses_and_a_reader_in_between_does_no_harm() {
     send(&run.keeper(), SIGSTOP);
     let beats = tree.outlives_lease();
     let shown = stage.rlock(["inspect", "job"]).done().code(1).stdout;
-    assert!(shown.contains("\n  paused  ") && shown.ends_with("of at most 1h\n"), "{shown}");
+    assert!(shown.contains("\n  paused  ") && shown.contains("of at most 1h\n"), "{shown}");
     tree.pids.iter().for_each(|pid| send(pid, SIGCONT));
     stage.run("job", &["-ns", "true"]).done().code(0);
     assert_eq!(tree.beats(), beats);

@@ -112,6 +112,11 @@ impl<P: Place> Stage<P> {
         self.grants(Limit::of(permits.unwrap_or(u32::from(option != "-s"))))
     }
 
+    /// Zero for a store that is not a quorum.
+    pub fn quorum_size(&self) -> u64 {
+        self.look("job").servers.len() as u64
+    }
+
     pub fn has_permits(&self) -> bool {
         self.grants(Limit::of(2))
     }

@@ -115,13 +115,17 @@ pub(super) fn failure<T>(names: &[String], replies: &Replies<T>) -> StoreError {
         let text = error.to_string().replace(name, "");
         let gist = text.split(' ').filter(|word| !word.starts_with(char::is_numeric)).collect();
         match groups.iter_mut().find(|(known, ..)| *known == gist) {
-            Some((.., others)) => others.push(name),
-            None => groups.push((gist, error, Vec::new())),
+            Some((.., alike)) => alike.push(name),
+            None => groups.push((gist, error, vec![name])),
         }
     }
-    let reasons = groups.iter().map(|(_, error, others)| match others[..] {
-        [] => error.to_string(),
-        _ => format!("{error}, likewise {}", others.join(" and ")),
+    let reasons = groups.iter().map(|(_, error, alike)| {
+        let others = match alike.len() {
+            1 => return error.to_string(),
+            all if all == names.len() => "all others".into(),
+            _ => alike[1..].join(" and "),
+        };
+        error.to_string().replacen(alike[0], &format!("{} (like {others})", alike[0]), 1)
     });
     let text = format!("no majority of {} servers: {}", names.len(), reasons.collect::<Vec<_>>().join("; "));
     let count = |is: fn(&&StoreError) -> bool| errors(replies).filter(is).count();
@@ -192,7 +196,7 @@ mod tests {
     fn a_failure_names_every_server_and_is_final_only_by_majority() {
         let failed = |letters| failure(&["s0", "s1", "s2"].map(String::from), &replies(letters));
         assert_eq!(failed("x!!"), StoreError::Refused("s1 refuses".into()));
-        let text = "no majority of 3 servers: s0 is down, likewise s2; s1 refuses";
+        let text = "no majority of 3 servers: s0 (like s2) is down; s1 refuses";
         assert_eq!(failed("x!x"), StoreError::Indeterminate(text.into()));
     }
 }
