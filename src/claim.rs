@@ -10,6 +10,7 @@
 
 mod entry;
 mod op;
+pub mod order;
 
 use serde::{Deserialize, Serialize};
 

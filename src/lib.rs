@@ -40,7 +40,7 @@
 //! | `store.rs` | the port: what is asked of a store; `store/glob.rs` matches the patterns of `list` |
 //! | `net.rs` | waiting with a deadline and a cancel; knows no store: `net/dial.rs` connects, `net/stream.rs` reads and writes, `net/tls.rs` loads certificates, `net/tls/session.rs` encrypts, `net/tls/failure.rs` explains a failed handshake, `net/poll.rs` waits, `net/cancel.rs` ends the wait of another thread |
 //! | `log.rs` | a key's log and totals; `hold/claimant/noting.rs` makes a run's entry, `store/redis/log.lua` writes them on Redis and `store/redis/history.rs` reads them, `store/local/journal.rs` does both |
-//! | `claim.rs` | THE RULE: who holds a key, and who is next; `claim/entry.rs` is a claim as it is kept, `claim/op.rs` the operations and their answers |
+//! | `claim.rs` | THE RULE: who holds a key, and who is next; `claim/entry.rs` is a claim as it is kept, `claim/op.rs` the operations and their answers, `claim/order.rs` the same rule over an ordered list |
 //! | `key.rs` | a validated key |
 //! | `exit.rs` | exit codes, errors and outcomes |
 //! | `clock.rs` | a clock that counts suspend |
