@@ -18,15 +18,15 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
 status=0
 for name; do
     case $name in
-    tcp | unix | tls | sentinel | cluster | quorum[35]) module=redis:: ;;
-    group) module=local:: ;;
+    tcp | unix | tls | sentinel | cluster | quorum[35]) module=redis:: suites=(--test cli) ;;
+    group) module=local:: suites=(--test cli --test store) ;;
     *)
         echo "tests/deployments.sh: no deployment is called '$name'" >&2
         exit 64
         ;;
     esac
     RLOCK_DEPLOYMENT=$name env --default-signal=HUP,INT,QUIT \
-        cargo test --locked --test cli -- --show-output "$module" >"$logs/$name" 2>&1 || status=1
+        cargo test --locked --no-fail-fast "${suites[@]}" -- --show-output "$module" >"$logs/$name" 2>&1 || status=1
     sed -En "s/^(does not apply|test result|test .*FAILED|error)/$name: &/p" "$logs/$name"
 done
 exit $status

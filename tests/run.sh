@@ -19,6 +19,7 @@ need tmux tmux
 need ps procps
 need perl perl
 need strace strace
+need setfacl acl
 need cc gcc
 need make make
 need dash dash

@@ -39,7 +39,8 @@ pub struct Global {
     /// The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]
     ///
     /// local: is a per-user directory on this host: /run/rlock for root, ~/.local/state/rlock for everyone else. If no
-    /// store is configured, rlock uses it and prints a notice; RLOCK_URL=local: silences the notice. Put a password in
+    /// store is configured, rlock uses it and prints a notice; RLOCK_URL=local: silences the notice. A local:/PATH
+    /// that belongs to root and has mode 2770 is shared by its group: see rlock-hosts(7). Put a password in
     /// RLOCK_URL or the config file (redis://USER:PASSWORD@HOST), or use --password-file. This option rejects passwords,
     /// because every user of the host can read a command line.
     ///

@@ -224,7 +224,7 @@ fn a_kill_while_a_key_is_created_leaves_no_corrupt_record() {
 fn a_directory_that_rlock_may_not_use_is_78_and_one_line() {
     let stage = Stage::new();
     let root = stage.place.path();
-    fs::create_dir(&root).unwrap();
+    fs::create_dir_all(&root).unwrap();
     fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).unwrap();
     let name = stage.url();
     stage.run("job", &["--", "touch", "ran"]).done().says(78, &[&name, "directory in it, as in local:"]);

@@ -76,7 +76,8 @@ fn out_of_processes() {
             copied(RLOCK, &stage.path("rlock"));
             give_store(&stage, user);
             let (id, limits) = (format!("--reuid={user}"), format!("--nproc={limit}"));
-            let words = ["setpriv", &id, "--clear-groups", "prlimit", &limits];
+            let groups = format!("--groups={}", kit::group::GROUP);
+            let words = ["setpriv", &id, &groups, "prlimit", &limits];
             let done = run(&stage, &words, "./rlock").done();
             give_store(&stage, 0);
             works_or_says(&stage, done, *limit)

@@ -1,6 +1,6 @@
 use std::fmt::Write as _;
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
@@ -148,7 +148,7 @@ fn a_record_must_be_a_regular_file() {
     let null = std::path::Path::new("/dev/null");
     for name in ["a", "b"] {
         let path = folder.join(name);
-        let whole = fs::read(&path).unwrap();
+        let (whole, mode) = (fs::read(&path).unwrap(), fs::metadata(&path).unwrap().permissions());
         for kind in ["FIFO", "directory", "link", "device"] {
             fs::remove_file(&path).unwrap();
             match kind {
@@ -170,7 +170,7 @@ fn a_record_must_be_a_regular_file() {
             }
             if kind == "directory" { fs::remove_dir(&path) } else { fs::remove_file(&path) }.unwrap();
             fs::write(&path, &whole).unwrap();
-            fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+            fs::set_permissions(&path, mode.clone()).unwrap();
         }
     }
     stage.run("job", &["-n", "--", "true"]).done().is(0, "");

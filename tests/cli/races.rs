@@ -123,6 +123,8 @@ fn on_cue(command: Cmd) -> (Running, std::io::PipeWriter) {
 }
 
 fn at_every_step(paused: Paused, kills: bool) {
+    // The traced run is root's, and a claim is adopted only by its own user.
+    kit::group::only_root();
     let stage = super::Stage::new();
     let mut races = Vec::new();
     for step in 1.. {

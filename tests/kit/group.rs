@@ -6,19 +6,61 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 
 use crate::Cmd;
 
 /// The group `users`, and the users `daemon` and `bin`.
 pub const GROUP: u32 = 100;
-pub const MEMBERS: [u32; 2] = [1, 2];
+const MEMBERS: [u32; 2] = [1, 2];
+
+/// Parts of the names of the tests in which one member has every turn.
+const ONE_MEMBER: &[&str] = &[
+    // A claim's gate is open only to its own user.
+    "::nested::",
+    "::steps::",
+    "the_keeper_pauses_and_a_reader",
+];
+/// Likewise for root.
+const ONLY_ROOT: &[&str] = &[
+    // These use no store, or a private one.
+    "::fence::",
+    "a_command_that_cannot_run",
+    "a_directory_that_rlock_may_not_use",
+    "a_full_disk",
+    "a_network_file_system",
+    "a_read_only_remount",
+    "the_suggested_fuser_commands",
+    // A member cannot create the group's directory again.
+    "a_directory_that_is_removed",
+    // These adopt the claim of a command behind a wrapper, or resume one.
+    "every_format_carries",
+    "stopped_in_the_middle",
+    "stopped_during_a_renewal",
+];
 
 thread_local! {
     /// Whose turn it is, and who is next.
-    static TURNS: Cell<[u32; 2]> = const { Cell::new(MEMBERS) };
+    static TURNS: Cell<[u32; 2]> = Cell::new(first_turns());
+}
+
+fn first_turns() -> [u32; 2] {
+    static WORKERS: AtomicUsize = AtomicUsize::new(0);
+    match std::thread::current().name() {
+        Some(test) if ONLY_ROOT.iter().any(|part| test.contains(part)) => [0; 2],
+        Some(test) if ONE_MEMBER.iter().any(|part| test.contains(part)) => [MEMBERS[0]; 2],
+        Some(_) => MEMBERS,
+        // Each thread that a test starts plays one member.
+        None => [MEMBERS[WORKERS.fetch_add(1, Ordering::Relaxed) % 2]; 2],
+    }
+}
+
+/// Gives root every turn in a thread that a test has started.
+pub fn only_root() {
+    TURNS.set([0; 2]);
 }
 
 fn is_deployed() -> bool {
@@ -34,20 +76,18 @@ pub fn create(path: &Path) {
 /// Calls [`create`] in the group deployment.
 pub fn deploy(path: &Path) {
     if is_deployed() {
-        // The members' commands append to each other's files.
-        umask(Mode::S_IWOTH);
         create(path);
     }
 }
 
-/// Ends the turns for this test: a claim is adopted, and a process signalled, only by its own user.
-pub fn one_member() {
-    TURNS.set([MEMBERS[0]; 2]);
-}
-
-/// Ends the turns for this test, which needs root's privileges.
-pub fn only_root() {
-    TURNS.set([0; 2]);
+/// A working directory. In the group deployment, all members can write to the files in it.
+pub(crate) fn working_directory() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    if is_deployed() {
+        give(dir.path(), 0o3775);
+        assert!(Command::new("setfacl").args(["-dm", "g::rwx"]).arg(dir.path()).status().unwrap().success());
+    }
+    dir
 }
 
 fn give(path: &Path, mode: u32) {
@@ -60,13 +100,12 @@ fn next_member(url: &str) -> Option<u32> {
     fs::metadata(path).ok().filter(|stat| stat.gid() == GROUP)?;
     let [now, next] = TURNS.get();
     TURNS.set([next, now]);
-    Some(now)
+    Some(now).filter(|user| *user != 0)
 }
 
-/// Gives a command on the store `url` to the next member, and opens its working directory to the group.
+/// Gives a command on the store `url` to the next member.
 pub(crate) fn assign(mut command: Cmd, url: &str) -> Cmd {
     if let Some(member) = next_member(url) {
-        give(command.0.get_current_dir().unwrap(), 0o3775);
         command.0.uid(member).gid(GROUP);
     }
     command

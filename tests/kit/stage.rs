@@ -84,7 +84,7 @@ impl<P: Place> Stage<P> {
 
     pub fn at(place: P) -> Self {
         let store = RefCell::new(open(&place.url()).0);
-        Self { place, dir: tempfile::tempdir().unwrap(), store }
+        Self { place, dir: crate::group::working_directory(), store }
     }
 
     pub fn url(&self) -> String {
