@@ -119,7 +119,7 @@ impl Local {
 
         let now_us = saved.now_us(&host);
         let applied = queue::apply(&folder, &mut saved, op, &mut claim.ticket, |saved| saved.obey(op, &fifos, now_us));
-        let ((mut said, events, mut ended), standing) = applied.map_err(self.location.cannot("update the queue"))?;
+        let ((mut said, events, mut ended), place) = applied.map_err(self.location.cannot("update the queue"))?;
         if is_last(op, &said) {
             ended.push(id);
             // The owner's operations are sequential, so none can arrive after this one.
@@ -131,7 +131,7 @@ impl Local {
         if matches!((op, &said), (Op::Ask(ask), Said::Ask(Answer::Granted { .. })) if !ask.process) {
             ended.push(id);
         }
-        self.write(&folder, record, &saved, standing.is_some())?;
+        self.write(&folder, record, &saved, place.is_some())?;
         self.log(&folder, key, journal::entries(op, &said, note, &events, saved.now_us(&host) / 1000));
 
         // Unlock first: a woken claim needs the directory at once.
@@ -144,7 +144,7 @@ impl Local {
         fifos.remove(ended);
         claim.backup = claim.fifo.as_ref().and_then(|_| saved.backup_for(id));
         match &mut said {
-            Said::Ask(answer) => claim.note_answer(answer, standing, &saved.state.holders),
+            Said::Ask(answer) => claim.note_answer(answer, place, &saved.state.holders),
             Said::Renew(Renewal::Renewed { restored, .. }) => *restored |= is_rebuilt,
             _ => {}
         }

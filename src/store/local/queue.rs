@@ -38,7 +38,7 @@ pub(super) struct Ticket {
 }
 
 /// A claim's place in the queue after an operation.
-pub(super) struct Standing {
+pub(super) struct QueuePlace {
     /// 1 for the head of the queue.
     pub(super) position: usize,
     /// The waiter directly ahead.
@@ -46,7 +46,7 @@ pub(super) struct Standing {
 }
 
 /// A slot as it was read.
-struct Slot {
+struct QueueSlot {
     number: usize,
     /// `None` if the slot is damaged.
     waiter: Option<Entry>,
@@ -66,7 +66,7 @@ pub(super) fn apply<T>(
     op: &Op,
     ticket: &mut Ticket,
     rule: impl Fn(&mut Saved) -> T,
-) -> nix::Result<(T, Option<Standing>)> {
+) -> nix::Result<(T, Option<QueuePlace>)> {
     let (id, backlog) = (op.id(), saved.backlog.clone().unwrap_or_default());
     let front: Vec<_> = saved.state.queue.iter().map(|waiter| waiter.id).collect();
     let is_in_record = front.contains(&id) || saved.state.holders.iter().any(|held| held.id == id);
@@ -92,7 +92,7 @@ pub(super) fn apply<T>(
     let in_record = saved.state.queue.len();
     let in_file = || Some(in_record + saved.backlog.as_ref()?.index_of(ticket.slot?)?);
     let index = at.and_then(|at| if at < in_record { Some(at) } else { in_file() });
-    Ok((result, index.map(|index| Standing { position: index + 1, ahead })))
+    Ok((result, index.map(|index| QueuePlace { position: index + 1, ahead })))
 }
 
 /// Moves every waiter into `saved`'s own queue, for reading.
@@ -107,7 +107,12 @@ pub(super) fn discard(folder: &Folder) {
 }
 
 /// Appends the waiters at `indices` to `saved`'s queue. The file does not stay open: descriptors may be scarce.
-fn load(folder: &Folder, saved: &mut Saved, backlog: &Backlog, indices: &BTreeSet<usize>) -> nix::Result<Vec<Slot>> {
+fn load(
+    folder: &Folder,
+    saved: &mut Saved,
+    backlog: &Backlog,
+    indices: &BTreeSet<usize>,
+) -> nix::Result<Vec<QueueSlot>> {
     if indices.is_empty() {
         return Ok(Vec::new());
     }
@@ -122,7 +127,7 @@ fn load(folder: &Folder, saved: &mut Saved, backlog: &Backlog, indices: &BTreeSe
         let waiter = waiter.filter(is_in_range);
         let is_edge = [index.saturating_sub(1), last.min(index + 1)].iter().any(|next| !indices.contains(next));
         saved.state.queue.extend(waiter.clone());
-        slots.push(Slot { number, waiter, is_edge });
+        slots.push(QueueSlot { number, waiter, is_edge });
     }
     Ok(slots)
 }
@@ -132,7 +137,7 @@ fn load(folder: &Folder, saved: &mut Saved, backlog: &Backlog, indices: &BTreeSe
 fn store(
     folder: &Folder,
     saved: &mut Saved,
-    (front, slots): (&[ClaimId], &[Slot]),
+    (front, slots): (&[ClaimId], &[QueueSlot]),
     id: ClaimId,
     ticket: &mut Ticket,
 ) -> nix::Result<()> {
@@ -147,7 +152,7 @@ fn store(
     let free = backlog.free_slot();
     let mut waiters = std::mem::take(&mut state.queue).into_iter().peekable();
     state.queue = front.iter().filter_map(|id| waiters.next_if(|waiter| waiter.id == *id)).collect();
-    for Slot { number, waiter: before, .. } in slots {
+    for QueueSlot { number, waiter: before, .. } in slots {
         let Some(waiter) = before.as_ref().and_then(|before| waiters.next_if(|waiter| waiter.id == before.id)) else {
             backlog.remove(*number);
             continue;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::RECHECK;
 use super::fifo::OwnFifo;
 use super::path::FileId;
-use super::queue::{Standing, Ticket};
+use super::queue::{QueuePlace, Ticket};
 use super::saved::Saved;
 use crate::claim::{Answer, ClaimId, Entry};
 use crate::clock::Boot;
@@ -49,14 +49,14 @@ impl Tracked {
     }
 
     /// Chooses the claims to watch after an ask, and updates the answer: dead claims may have been expired since.
-    pub(super) fn note_answer(&mut self, answer: &mut Answer, standing: Option<Standing>, holders: &[Entry]) {
+    pub(super) fn note_answer(&mut self, answer: &mut Answer, place: Option<QueuePlace>, holders: &[Entry]) {
         self.watched.clear();
         self.is_waiting = matches!(answer, Answer::Waiting { .. });
         let Answer::Waiting { position, lapse_ms, .. } = answer else { return };
-        if let Some(standing) = standing {
-            let ahead = standing.ahead.as_ref().map_or(holders, std::slice::from_ref);
+        if let Some(place) = place {
+            let ahead = place.ahead.as_ref().map_or(holders, std::slice::from_ref);
             self.watched.extend(ahead.iter().filter(|entry| entry.process).map(|entry| entry.id).take(MOST_WATCHED));
-            *position = standing.position;
+            *position = place.position;
         } else {
             // The claim has been served: make it ask again at once.
             (*position, *lapse_ms) = (1, Some(0));
