@@ -2,6 +2,8 @@
 
 pub mod cancel;
 pub(crate) mod dial;
+pub mod http;
 pub mod poll;
 pub(crate) mod stream;
 pub mod tls;
+pub(crate) mod url;

@@ -6,6 +6,8 @@
 pub mod exam;
 mod glob;
 pub mod local;
+mod look;
+pub mod members;
 pub mod quorum;
 pub mod redis;
 
@@ -18,7 +20,8 @@ use std::time::Duration;
 use nix::errno::Errno;
 
 use self::exam::{Checkup, Exam};
-use crate::claim::{ClaimId, Entry, Limit, Op, Said};
+pub use self::look::{Foreign, Look};
+use crate::claim::{ClaimId, Limit, Op, Said};
 use crate::clock::Boot;
 use crate::exit::{Code, Error};
 use crate::key::Key;
@@ -193,81 +196,6 @@ impl fmt::Display for StoreError {
 /// The answer of a store, or why there is none.
 pub type Reply<T> = Result<T, StoreError>;
 
-/// What a look finds.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Look {
-    /// The holders whose leases have not expired.
-    pub holders: Vec<Entry>,
-    /// How many further holders there are.
-    pub more: usize,
-    /// The waiters whose heartbeats have not expired, oldest first.
-    pub queue: Vec<Entry>,
-    /// The condemned claims among both.
-    pub condemned: Vec<ClaimId>,
-    /// The log's entry on who condemned the claim of the one who looks. No store sets it.
-    pub revocation: Option<Box<LogEntry>>,
-    /// The last grant number, or 0 if unknown.
-    pub number: u64,
-    /// Another program's lock on the key.
-    pub foreign: Option<Foreign>,
-    /// The store's clock, in milliseconds since 1970.
-    pub now_ms: u64,
-    /// Whose keys these are, if the store keeps them per user: "root's directory /run/rlock".
-    pub whose: Option<String>,
-    /// The name and the view of each server, if the store is a quorum.
-    pub servers: Vec<(String, Reply<Look>)>,
-}
-
-impl Look {
-    /// The same holders at a later `now_ms` of the store's clock.
-    #[must_use]
-    pub fn at(&self, now_ms: u64) -> Self {
-        let mut later = Self { now_ms, ..self.clone() };
-        if let Some(Foreign { left: Some(left), .. }) = &mut later.foreign {
-            *left = left.saturating_sub(Duration::from_millis(now_ms.saturating_sub(self.now_ms)));
-        }
-        later
-    }
-
-    /// Time until the key's last lease expires; `None` if it is free or never expires.
-    pub fn left(&self) -> Option<Duration> {
-        let last =
-            self.holders.iter().map(|held| Duration::from_millis(held.until_ms.saturating_sub(self.now_ms))).max();
-        self.foreign.as_ref().map_or(last, |foreign| foreign.left)
-    }
-
-    /// Whether nobody holds the key.
-    pub fn is_free(&self) -> bool {
-        self.holders.is_empty() && self.foreign.is_none()
-    }
-
-    /// Whether a holder is older than `most`. Another program's lock has no known age, so it counts only if it never expires.
-    pub fn is_held_longer_than(&self, most: Duration) -> bool {
-        self.holders.iter().any(|held| Duration::from_millis(self.now_ms.saturating_sub(held.since_ms)) > most)
-            || self.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none())
-    }
-
-    /// Whether the key has neither a holder nor a waiter.
-    pub fn is_unknown(&self) -> bool {
-        self.is_free() && self.queue.is_empty()
-    }
-}
-
-/// A value that another program, or a newer rlock, has stored at the key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Foreign {
-    /// Its type in the store: `string`, `hash`, `list`, …
-    pub kind: String,
-    /// A description: "another program's string", "a newer rlock's lock".
-    pub what: String,
-    /// The part of the value to display, unescaped; empty if it was not read.
-    pub value: Vec<u8>,
-    /// Time until it expires; `None` if it never does.
-    pub left: Option<Duration>,
-    /// A snapshot that the store compares before removing the value; empty if the value cannot be removed.
-    pub seen: Vec<Vec<u8>>,
-}
-
 /// One key of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
@@ -326,6 +254,8 @@ pub struct Line {
     pub clock: Option<(u64, Boot)>,
     /// An estimate of the store's clock now, in milliseconds since 1970, for display.
     pub now_ms: u64,
+    /// The length of the lease in the last answer to an ask, if the server has a say in it.
+    pub ttl: Option<Duration>,
 }
 
 /// A parsed URL of one kind of store. `Display` names the store for messages; neither it nor `Debug` shows a secret.

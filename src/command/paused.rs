@@ -34,6 +34,9 @@ impl Client<'_> {
         })?;
         let mut view = self.view(key, &look);
         view.paused = paused(self.store.as_mut(), key, &look);
+        if self.voice.output().verbose {
+            view.facts = look.facts;
+        }
         Ok(view)
     }
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::io::ErrorKind::{Interrupted, WouldBlock};
 use std::io::{self, IoSlice, Read, Write};
 use std::mem::MaybeUninit;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 
 use nix::poll::PollFlags;
 use socket2::Socket;
@@ -115,6 +115,12 @@ impl Stream {
             Ok(true) => Ok(()),
             other => Err(*self.aborted.insert(other.err().unwrap_or(Abort::Late))),
         }
+    }
+}
+
+impl AsFd for Stream {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The state of a key, as text and as JSON.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -41,6 +42,10 @@ pub struct KeyView {
     pub paused: Vec<PausedView>,
     /// Another program's lock on the key.
     pub foreign: Option<ForeignView>,
+    /// Other programs' waiters, each with its `position` and `what` it is.
+    pub foreign_queue: Vec<ForeignWaiterView>,
+    /// From `inspect -v`: what only this kind of store has, as pairs of a name and a text.
+    pub facts: Vec<(String, String)>,
     /// What each server of a quorum says; empty for any other store.
     pub servers: Vec<ServerView>,
     /// Whose keys these are, if the store keeps them per user.
@@ -116,6 +121,15 @@ pub struct ForeignView {
     pub line: String,
 }
 
+/// Another program's waiter.
+#[derive(Clone, Debug, Serialize)]
+pub struct ForeignWaiterView {
+    /// The position in the queue, from 1.
+    pub position: usize,
+    /// A description.
+    pub what: String,
+}
+
 impl HolderView {
     /// A holder at `now_ms` of the store's clock.
     pub fn new(entry: &Entry, condemned: bool, now_ms: u64) -> Self {
@@ -183,8 +197,13 @@ impl KeyView {
     pub fn new(key: &str, store: &str, look: &Look) -> Self {
         let holders =
             look.holders.iter().map(|entry| HolderView::new(entry, look.condemned.contains(&entry.id), look.now_ms));
-        let queue = look.queue.iter().enumerate().map(|(at, entry)| WaiterView {
-            position: at + 1,
+        let foreign_queue = look
+            .foreign_queue
+            .iter()
+            .map(|(position, what)| ForeignWaiterView { position: *position, what: shown(what, MOST_SHOWN) });
+        let positions = (1..).filter(|at| look.foreign_queue.iter().all(|(taken, _)| taken != at));
+        let queue = look.queue.iter().zip(positions).map(|(entry, position)| WaiterView {
+            position,
             limit: entry.limit.into(),
             kind: kind_name(entry.limit),
             claim: entry.id,
@@ -206,6 +225,8 @@ impl KeyView {
             queue: queue.collect(),
             paused: Vec::new(),
             foreign: look.foreign.as_ref().map(ForeignView::new),
+            foreign_queue: foreign_queue.collect(),
+            facts: Vec::new(),
             servers: look.servers.iter().map(ServerView::new).collect(),
             whose: look.whose.clone(),
         }
@@ -253,14 +274,22 @@ impl KeyView {
                 line("value", &foreign.value);
             }
         }
-        for waiter in &self.queue {
-            let name = if waiter.position == 1 { "queue" } else { "" };
-            let (who, kind) = (waiter.who.shown(), self.other_kind(waiter.limit));
-            let set = set(&waiter.who).map(|set| format!(", set {set}")).unwrap_or_default();
-            line(name, &format!("{}. {who} waiting {}{kind}{set}", waiter.position, short_ms(waiter.waited_ms)));
+        for (position, text) in self.waiters() {
+            line(if position == 1 { "queue" } else { "" }, &format!("{position}. {text}"));
         }
+        self.facts.iter().for_each(|(name, text)| line(name, &escape(text)));
         self.servers.iter().for_each(|server| line("server", &server.line));
         out.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
+    }
+
+    /// The waiters of all programs, by position.
+    fn waiters(&self) -> BTreeMap<usize, String> {
+        let own = self.queue.iter().map(|waiter| {
+            let (who, kind) = (waiter.who.shown(), self.other_kind(waiter.limit));
+            let set = set(&waiter.who).map(|set| format!(", set {set}")).unwrap_or_default();
+            (waiter.position, format!("{who} waiting {}{kind}{set}", short_ms(waiter.waited_ms)))
+        });
+        own.chain(self.foreign_queue.iter().map(|waiter| (waiter.position, waiter.what.clone()))).collect()
     }
 
     /// `, shared`, unless that is the kind in force.
@@ -282,7 +311,11 @@ impl KeyView {
         };
         let kind = self.limit.map(Limit::of).map_or("-".into(), kind);
         let states: Vec<_> = self.servers.iter().map(|server| server.state).collect();
-        let last = if states.is_empty() { self.queue.len().to_string() } else { states.join(",") };
+        let last = if states.is_empty() {
+            (self.queue.len() + self.foreign_queue.len()).to_string()
+        } else {
+            states.join(",")
+        };
         vec![shown(&self.key, MOST_SHOWN), kind, holder, since, left, last]
     }
 }

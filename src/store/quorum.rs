@@ -206,6 +206,7 @@ impl Store for Quorum {
     fn line(&self) -> Line {
         let up = self.crew.iter().flat_map(|crew| &crew.workers).filter(|worker| worker.desk().line.is_up);
         Line {
+            ttl: None,
             round_trip: self.crew.as_ref().and_then(|crew| crew.round_trip()),
             is_up: up.count() >= tally::majority(&self.site.servers),
             clock: None,

@@ -396,6 +396,7 @@ impl Store for Redis {
     fn line(&self) -> Line {
         let advanced = |(then_ms, heard): (u64, Boot)| then_ms.saturating_add(ms(Boot::now().since(heard)));
         Line {
+            ttl: None,
             round_trip: self.round_trips.shorter(),
             is_up: self.wire.as_ref().is_some_and(|wire| !wire.is_stale()),
             clock: self.clock,

@@ -72,7 +72,11 @@ fn layer(module: &str) -> usize {
 
 /// The store that a module belongs to. No store may use another.
 fn store_of(module: &str) -> Option<&str> {
-    module.strip_prefix("store/")?.split('/').next().filter(|name| !matches!(*name, "exam" | "glob"))
+    module
+        .strip_prefix("store/")?
+        .split('/')
+        .next()
+        .filter(|name| !matches!(*name, "exam" | "glob" | "look" | "members"))
 }
 
 #[track_caller]

@@ -6,6 +6,7 @@
 mod calls;
 mod cluster;
 mod deployment;
+mod ensemble;
 mod etcd;
 pub mod group;
 mod machine;
@@ -24,6 +25,7 @@ mod wait;
 pub use calls::*;
 pub use cluster::*;
 pub use deployment::*;
+pub use ensemble::*;
 pub use etcd::*;
 pub use machine::*;
 pub use ops::*;

@@ -62,7 +62,7 @@ pub(crate) struct Line {
 impl Line {
     pub(crate) fn shown(&self) -> store::Line {
         let round_trip = self.round_trips.into_iter().flatten().min();
-        store::Line { round_trip, is_up: self.is_up, clock: None, now_ms: 0 }
+        store::Line { round_trip, is_up: self.is_up, ..store::Line::default() }
     }
 
     /// The BLPOP timeout that fits into `left`, unless it would be too short.

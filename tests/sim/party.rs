@@ -261,8 +261,12 @@ impl World {
         let now = at(self.now_ms);
         self.release_if_due(one)?;
         for member in 0..self.sets[one].members.len() {
-            let line =
-                Line { round_trip: Some(Duration::from_millis(1)), is_up: true, clock: None, now_ms: self.now_ms };
+            let line = Line {
+                round_trip: Some(Duration::from_millis(1)),
+                is_up: true,
+                now_ms: self.now_ms,
+                ..Line::default()
+            };
             let is_called = self.random.one_in(4);
             let (_, claimant) = &mut self.sets[one].members[member];
             match claimant.next(now, &line) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Claimant, Heard, Phase, Then};
 use crate::claim::{Answer, Entry};
-use crate::clock::Boot;
+use crate::clock::{Boot, ms};
 use crate::hold::lease::Loss;
 use crate::hold::pace::Pace;
 use crate::hold::words::{End, News};
@@ -63,6 +63,7 @@ impl Claimant {
         rest: impl Fn(usize, Option<Duration>) -> Duration,
         answer: Answer,
     ) {
+        self.accept_ttl(line);
         match answer {
             Answer::Granted { number, left_ms } => self.granted((sent, now), line, number, left_ms),
             Answer::Waiting { position, lapse_ms, count, holders } => {
@@ -85,6 +86,16 @@ impl Claimant {
                 self.leave(End::Removed, now);
             }
         }
+    }
+
+    /// Works with the lease that the server grants, where that differs from `--ttl`.
+    fn accept_ttl(&mut self, line: &Line) {
+        let Some(granted) = line.ttl.filter(|granted| ms(*granted) != self.terms.ask.ttl_ms) else { return };
+        let [asked, shown] = [self.ttl(), granted].map(|ttl| ttl.as_secs_f64());
+        let store = &self.terms.store;
+        let warning = format!("{store} grants a lease of {shown}s, not {asked}s; give --ttl {shown}s to silence this");
+        self.news.push(News::Warning(warning));
+        self.terms.ask.ttl_ms = ms(granted);
     }
 
     pub(super) fn granted(&mut self, (sent, now): (Boot, Boot), line: &Line, number: u64, left_ms: u64) {

@@ -4,8 +4,9 @@ use std::fmt;
 
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
+use crate::net::url::{UrlParts, credential, digits, pairs, parse_host, unknown};
 use crate::store::Options;
-use crate::text::{decode, decode_path, quoted};
+use crate::text::{decode_path, quoted};
 
 /// A server, a database and a login.
 #[derive(Clone, PartialEq, Eq)]
@@ -22,7 +23,6 @@ pub(crate) struct Address {
 const PORT: u16 = 6379;
 /// The kernel's 108 bytes, less the terminating NUL.
 const LONGEST_SOCKET: usize = 107;
-const ENCODE: &str = "special characters in a user or a password must be percent-encoded, `@` as %40, `/` as %2F";
 
 impl Address {
     /// Parses the part after `redis://`. The error completes the sentence "the URL …".
@@ -37,19 +37,11 @@ impl Address {
 
     /// Parses the part after the scheme; `tls` is set if that is encrypted.
     pub(super) fn parse(rest: &str, mut tls: Option<TlsFiles>) -> Result<Self, String> {
-        let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-        let (authority, tail) = rest.split_at(end);
-        if tail.contains('@') {
-            return Err(format!("has an `@` after the host; {ENCODE}"));
+        let UrlParts { user, password, hosts, path, query } = UrlParts::split(rest)?;
+        if hosts.contains(',') {
+            return Err("names several hosts; write redis+cluster://HOSTS or redis+sentinel://HOSTS/SERVICE".into());
         }
-        if tail.contains('#') {
-            return Err("has a `#`, which means nothing here".into());
-        }
-        let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
-        let (login, endpoint) = authority.rsplit_once('@').unwrap_or(("", authority));
-        let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let (user, password) = (credential(user)?, credential(password)?);
-        let (host, port) = parse_host(endpoint)?;
+        let (host, port) = parse_host(hosts, "redis", PORT)?;
         for (name, value) in pairs(query) {
             if name == "db" {
                 return Err("has `?db=`; after a host the database is written `/3`".into());
@@ -131,58 +123,8 @@ impl fmt::Debug for Address {
     }
 }
 
-/// Decodes a user name or password; an empty one counts as absent.
-fn credential(text: &str) -> Result<Option<String>, String> {
-    let text = decode(text).ok_or_else(|| format!("has a malformed login; {ENCODE}"))?;
-    Ok((!text.is_empty()).then_some(text))
-}
-
-fn parse_host(text: &str) -> Result<(String, u16), String> {
-    if text.contains(',') {
-        return Err("names several hosts; write redis+cluster://HOSTS or redis+sentinel://HOSTS/SERVICE".into());
-    }
-    let (host, port) = match text.strip_prefix('[') {
-        Some(rest) => {
-            let (host, after) = rest.split_once(']').ok_or("has a `[` without its `]`")?;
-            (host, if after.is_empty() { None } else { Some(after.strip_prefix(':').unwrap_or("")) })
-        }
-        None => match text.split_once(':') {
-            Some((_, port)) if port.contains(':') => {
-                return Err("has several `:` in its host; an IPv6 address is written in brackets, [::1]".into());
-            }
-            Some((host, port)) => (host, Some(port)),
-            None => (text, None),
-        },
-    };
-    let plain = |c: char| c.is_ascii_alphanumeric() || ".-_:%".contains(c);
-    let host = decode(host).filter(|host| host.chars().all(plain)).ok_or("has an invalid host")?;
-    if host.is_empty() {
-        return Err("has no host; write redis://host:6379".into());
-    }
-    let number = port.map_or(Some(PORT), |port| digits(port).and_then(|port| port.try_into().ok()));
-    let port = number.filter(|port| *port != 0);
-    // Do not quote the port: in `user:password` without `@host` it is the password.
-    let port = port.ok_or("has a port that is not a number from 1 to 65535 (after a password comes `@host`)")?;
-    Ok((host, port))
-}
-
 fn parse_db(text: &str) -> Result<u32, String> {
     if text.is_empty() { Ok(0) } else { digits(text).ok_or_else(|| "has a database that is not a number".into()) }
-}
-
-fn digits(text: &str) -> Option<u32> {
-    text.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse().ok()).flatten()
-}
-
-fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
-    query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-}
-
-/// Quotes a query key only if it looks like one.
-fn unknown(name: &str) -> String {
-    let plain =
-        !name.is_empty() && name.len() <= 20 && name.bytes().all(|b| b.is_ascii_lowercase() || b"_-".contains(&b));
-    if plain { format!("has the unknown parameter `?{name}=`") } else { format!("has an unknown `?` query; {ENCODE}") }
 }
 
 #[cfg(test)]

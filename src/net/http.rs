@@ -1,0 +1,220 @@
+//! An HTTP/1.1 client for a cluster whose members all take every request.
+//!
+//! It is built on a parser (`httparse`) rather than a whole client (`ureq`) because one thread waits on several
+//! responses at once, and resumes them after a timeout or a cancel. A blocking client's reader can do neither.
+
+mod decoder;
+
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use nix::poll::PollFlags;
+
+use self::decoder::Decoder;
+pub use self::decoder::HttpResponse;
+use super::cancel::Cancel;
+use super::dial::{Dialer, Endpoint};
+use super::stream::{Abort, Stream, ready};
+use super::tls::{TlsClient, TlsFiles};
+use crate::clock::Boot;
+
+/// One request.
+#[derive(Clone, Copy)]
+pub struct HttpRequest<'a> {
+    /// `GET`, `PUT`, …
+    pub method: &'a str,
+    /// The path and the query, percent-encoded.
+    pub path: &'a str,
+    /// Names and values, other than the host and the length.
+    pub headers: &'a [(&'a str, &'a str)],
+    /// The body, which may be empty.
+    pub body: &'a [u8],
+}
+
+/// Why there is no response.
+#[derive(Debug)]
+pub struct HttpError {
+    /// The host and port of the member that was tried last.
+    pub member: String,
+    /// Whether the request may have reached it.
+    pub is_sent: bool,
+    /// `InvalidInput` for unusable TLS files or headers, `InvalidData` if the member does not speak HTTP. It may carry
+    /// a timeout, a cancel or a TLS failure.
+    pub cause: io::Error,
+}
+
+/// `host:port`, with an IPv6 address in brackets.
+pub fn authority(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+struct Origin {
+    host: String,
+    authority: String,
+    dialer: Dialer,
+}
+
+/// Sends requests to one member until that fails, and then to the next. It never repeats a request that was sent.
+pub struct HttpClient {
+    /// The member in use comes first.
+    members: Vec<Origin>,
+    tls: Option<TlsClient>,
+    idle: Option<Stream>,
+    round_trip: Option<Duration>,
+}
+
+impl HttpClient {
+    /// A client for at least one host and port. It connects at its first request.
+    pub fn new(members: &[(String, u16)], tls: Option<TlsFiles>, cancel: &Cancel) -> Self {
+        let origin = |(host, port): &(String, u16)| Origin {
+            host: host.clone(),
+            authority: authority(host, *port),
+            dialer: Dialer::new(Endpoint::Tcp { host: host.clone(), port: *port }, cancel.clone()),
+        };
+        Self {
+            members: members.iter().map(origin).collect(),
+            tls: tls.map(TlsClient::new),
+            idle: None,
+            round_trip: None,
+        }
+    }
+
+    /// How long the last answered [`Self::call`] took, without connecting.
+    pub fn round_trip(&self) -> Option<Duration> {
+        self.round_trip
+    }
+
+    /// Whether the next call goes over a connection that has answered before.
+    pub fn is_up(&self) -> bool {
+        self.idle.is_some()
+    }
+
+    /// Gives up the member in use, for instance because it answers that it has no leader.
+    pub fn next_member(&mut self) {
+        self.idle = None;
+        self.members[0].dialer.next_address();
+        self.members.rotate_left(1);
+    }
+
+    /// Sends a request and reads the whole response before `by`. The connection is kept for the next call.
+    pub fn call(&mut self, request: &HttpRequest<'_>, by: Boot) -> Result<HttpResponse, HttpError> {
+        let stream = self.idle.take().filter(|idle| !idle.is_stale()).map_or_else(|| self.connect(by), Ok)?;
+        let sent = Boot::now();
+        let mut exchange = self.send(stream, request, by)?;
+        let response = exchange.response(by).and_then(|whole| whole.ok_or_else(|| exchange.error(Abort::Late.into())));
+        let response = response.map_err(|error| self.failed(error.cause, true))?;
+        self.round_trip = Some(Boot::now().since(sent));
+        self.idle = exchange.decoder.is_reusable().then_some(exchange.stream);
+        Ok(response)
+    }
+
+    /// Sends a request whose response takes long, on a connection of its own.
+    pub fn begin(&mut self, request: &HttpRequest<'_>, by: Boot) -> Result<Exchange, HttpError> {
+        let stream = self.connect(by)?;
+        self.send(stream, request, by)
+    }
+
+    fn send(&mut self, mut stream: Stream, request: &HttpRequest<'_>, by: Boot) -> Result<Exchange, HttpError> {
+        let member = self.members[0].authority.clone();
+        stream.set_deadline(by);
+        encode(request, &member).and_then(|bytes| stream.write_all(&bytes)).map_err(|err| self.failed(err, true))?;
+        Ok(Exchange { stream, member, decoder: Decoder::default() })
+    }
+
+    /// Tries each member once. One that is silent uses up the time, and is the last to be tried next time.
+    fn connect(&mut self, by: Boot) -> Result<Stream, HttpError> {
+        let mut untried = self.members.len();
+        loop {
+            untried -= 1;
+            match self.dial(by).map_err(|err| self.failed(err, false)) {
+                Err(error) if untried > 0 && Abort::of(&error.cause).is_none() && !by.left().is_zero() => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn dial(&mut self, by: Boot) -> io::Result<Stream> {
+        let Origin { host, dialer, .. } = &mut self.members[0];
+        let session = self.tls.as_mut().map(|tls| tls.session(host)).transpose();
+        let session = session.map_err(|why| io::Error::new(io::ErrorKind::InvalidInput, why))?;
+        let mut stream = dialer.dial(by)?;
+        if let Some(session) = session {
+            stream.start_tls(session);
+            stream.handshake(by)?;
+        }
+        Ok(stream)
+    }
+
+    /// Moves on to the next member, unless the cause lies with this process: then the open connection is all it has.
+    fn failed(&mut self, cause: io::Error, is_sent: bool) -> HttpError {
+        let member = self.members[0].authority.clone();
+        let is_exhausted = matches!(cause.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::EAGAIN));
+        if !is_exhausted && Abort::of(&cause) != Some(Abort::Cancelled) {
+            self.next_member();
+        }
+        HttpError { member, is_sent, cause }
+    }
+}
+
+fn encode(&HttpRequest { method, path, headers, body }: &HttpRequest<'_>, host: &str) -> io::Result<Vec<u8>> {
+    let mut bytes = format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: rlock\r\n").into_bytes();
+    for (name, value) in headers {
+        if value.contains(char::is_control) {
+            let why = format!("the value for {name} has a line break or another control character; remove it");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+        }
+        write!(bytes, "{name}: {value}\r\n")?;
+    }
+    write!(bytes, "Content-Length: {}\r\n\r\n", body.len())?;
+    bytes.extend(body);
+    Ok(bytes)
+}
+
+/// A request whose response is still arriving. Reading may resume after a timeout or a cancel.
+pub struct Exchange {
+    stream: Stream,
+    member: String,
+    decoder: Decoder,
+}
+
+impl Exchange {
+    /// The whole response; `None` if it is not complete at `by`.
+    pub fn response(&mut self, by: Boot) -> Result<Option<HttpResponse>, HttpError> {
+        self.read(by, |decoder| Ok(decoder.take_response()))
+    }
+
+    /// The next line of the body, whatever the status; `None` if there is none at `by`. The body's end is an error.
+    pub fn line(&mut self, by: Boot) -> Result<Option<Vec<u8>>, HttpError> {
+        self.read(by, Decoder::take_line)
+    }
+
+    fn read<T>(&mut self, by: Boot, take: fn(&mut Decoder) -> io::Result<Option<T>>) -> Result<Option<T>, HttpError> {
+        let mut buffer = [0; 8192];
+        self.stream.set_deadline(by);
+        loop {
+            if let Some(taken) = take(&mut self.decoder).map_err(|err| self.error(err))? {
+                return Ok(Some(taken));
+            }
+            match self.stream.read(&mut buffer).and_then(|count| self.decoder.push(&buffer[..count])) {
+                Err(err) if Abort::of(&err) == Some(Abort::Late) => return Ok(None),
+                result => result.map_err(|err| self.error(err))?,
+            }
+        }
+    }
+
+    fn error(&self, cause: io::Error) -> HttpError {
+        HttpError { member: self.member.clone(), is_sent: true, cause }
+    }
+}
+
+/// The index of an exchange that has something to read or has ended; `None` at `until`. Fails only on a cancel.
+pub fn first_ready(exchanges: &[&Exchange], cancel: &Cancel, until: Boot) -> io::Result<Option<usize>> {
+    let polled: Vec<_> = exchanges.iter().map(|one| (&one.stream as &dyn AsFd, PollFlags::POLLIN)).collect();
+    loop {
+        let first = exchanges.iter().position(|one| one.decoder.has_line() || one.stream.is_stale());
+        if first.is_some() || !ready(&polled, cancel, until)? {
+            return Ok(first);
+        }
+    }
+}
