@@ -1,7 +1,7 @@
 //! `rlock list`: the keys that have a holder or a waiter.
 
 use super::client::Client;
-use super::search::{Search, search};
+use super::search::{KeySearch, search};
 use crate::exit::{Code, Exit};
 use crate::report::{KeyView, aligned};
 use crate::settings::Settings;
@@ -9,7 +9,7 @@ use crate::settings::Settings;
 /// Prints a line for each key that matches `pattern`, sorted by key.
 pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let held = search(&mut client, pattern, Search::held)?;
+    let held = search(&mut client, pattern, KeySearch::held)?;
     let views: Vec<_> = held.iter().map(|(key, look)| client.view(key, look)).collect();
     if views.is_empty() {
         client.note_default_store();

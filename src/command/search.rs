@@ -43,7 +43,7 @@ impl Meter {
 }
 
 /// A search for the keys that match a glob.
-pub(super) struct Search<'a, 'b> {
+pub(super) struct KeySearch<'a, 'b> {
     client: &'a mut Client<'b>,
     pattern: Option<&'a str>,
     meter: Meter,
@@ -53,11 +53,11 @@ pub(super) struct Search<'a, 'b> {
 pub(super) fn search<'a, 'b, T>(
     client: &'a mut Client<'b>,
     pattern: Option<&'a str>,
-    work: impl FnOnce(&mut Search<'a, 'b>) -> anyhow::Result<T>,
+    work: impl FnOnce(&mut KeySearch<'a, 'b>) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let (voice, cancel) = (client.voice.clone(), client.cancel.clone());
     let meter = Meter { voice, cancel, redraw_at: Boot::now() + PROGRESS_AFTER, is_drawn: false };
-    let mut search = Search { client, pattern, meter };
+    let mut search = KeySearch { client, pattern, meter };
     let done = work(&mut search);
     if search.meter.is_drawn {
         search.meter.voice.finish(PROGRESS_AFTER);
@@ -68,7 +68,7 @@ pub(super) fn search<'a, 'b, T>(
     done
 }
 
-impl Search<'_, '_> {
+impl KeySearch<'_, '_> {
     /// The keys that have a holder or a waiter.
     pub(super) fn held(&mut self) -> anyhow::Result<BTreeMap<Key, Look>> {
         let pattern = self.pattern;

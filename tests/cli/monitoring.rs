@@ -150,6 +150,7 @@ fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
 #[test]
 fn a_long_queue_and_an_old_holder_are_reported() {
     let stage = Stage::new();
+    kit::needs!(stage.can().ordered);
     let _holder = stage.holder_until_go(&[]);
     let _first = stage.waiter("job", 1, &["--max-queue=0", "true"]);
     let _second = stage.waiter("job", 2, &["--max-queue=1", "true"]);
