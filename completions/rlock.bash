@@ -2437,7 +2437,7 @@ _rlock_offer_command() {
 }
 
 _rlock_words() {
-    local valued=' --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --output --password-file --pause-at-most --permits --reason --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -n -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
+    local valued=' --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --output --password-file --pause-at-most --permits --reason --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
     COMPREPLY=()
     # Bash also splits words at : and =; join them again.
     for ((i = 0; i <= COMP_CWORD; i++)); do

@@ -215,7 +215,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s q -l quiet
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand history" -s n -l lines -d 'Show only the last N entries' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -342,7 +342,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --output --password-file --pause-at-most --permits --reason --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -n -w
+            case --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --output --password-file --pause-at-most --permits --reason --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

@@ -41,6 +41,8 @@ pub fn script(shell: Shell) -> String {
             let of_run = |line: &str| {
                 let line = line
                     .replace("__fish_rlock_using_subcommand run", "__rlock_in_options run")
+                    // fish splits `run -nk` by every subcommand's short options, whatever their conditions.
+                    .replace(" -s n -l lines ", " -l lines ")
                     .replace("__fish_rlock_using_subcommand fence", "__rlock_in_options fence");
                 let values = match line {
                     _ if line.contains(" -l key ") => " -a \"(__rlock_keys)\"\n",
@@ -62,6 +64,8 @@ fn valued(command: &clap::Command) -> Vec<String> {
         names.extend(option.get_short_and_visible_aliases().iter().flatten().map(|short| format!("-{short}")));
         names.extend(option.get_long_and_visible_aliases().iter().flatten().map(|long| format!("--{long}")));
     }
+    // It takes a value only in `history`. In `run`, the command may follow it.
+    names.retain(|name| name != "-n");
     names.sort();
     names.dedup();
     names

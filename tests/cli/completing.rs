@@ -48,7 +48,7 @@ fn complete(terminal: &Terminal<Directory>, lines: &[(&str, &str)]) {
 }
 
 /// Completions that bash and zsh share.
-const IN_EACH: [(&str, &str); 25] = [
+const IN_EACH: [(&str, &str); 26] = [
     ("rlock ru", "> rlock run"),
     ("rlock fence --state some", r"> rlock fence --state some\ file"),
     ("rlock fence --state s --token 1 whoam", "> rlock fence --state s --token 1 whoami"),
@@ -72,6 +72,7 @@ const IN_EACH: [(&str, &str); 25] = [
     ("rlock inspect 鍵 q", r#"> rlock inspect 鍵 q\"uo\\te"#),
     ("rlock ttl job:backup job:m", r"> rlock ttl job:backup job:my\ key"),
     ("rlock run -k a -w 3 -- whoam", "> rlock run -k a -w 3 -- whoami"),
+    ("rlock run -k a -n whoam", "> rlock run -k a -n whoami"),
     ("rlock run -k a --skip whoam", "> rlock run -k a --skip whoami"),
     ("rlock run -k a -- cat some", r"> rlock run -k a -- cat some\ file"),
 ];
