@@ -131,6 +131,12 @@ pub fn renew_every(ttl: Duration) -> Duration {
     ttl / 3
 }
 
+/// The longest outage that never stops a command of few processes. At worst it begins as a renewal is sent, and ends
+/// just after a try was lost.
+pub fn survived_outage(ttl: Duration, grace: Duration, round_trip: Option<Duration>) -> Duration {
+    ttl.saturating_sub(renew_every(ttl) + try_limit(ttl, round_trip, false) + grace + slack(ttl, 0) + margin(ttl))
+}
+
 /// The timeout of one try to renew: max(ttl/15, 100 ms), at most 2 s. At ttl 30 s and 2 % message loss that needlessly
 /// lost no lease in 1,000 h, and ttl/5 lost 49. A slow network gets at least three measured round trips, or eight on a
 /// new connection for the handshakes (without that, 53,664 losses at ttl 5 s and 80 ms). Capped at the renewal

@@ -30,7 +30,8 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
     let mut client = Client::open(&settings)?;
     let random = getrandom::u64().map_err(|error| Code::Os.error(format!("cannot get random numbers: {error}")))?;
     let scratch = Key::parse(SCRATCH_KEY).map_err(|why| Code::Software.error(why))?;
-    let exam = Exam { key: doctor.key.clone(), scratch, id: ClaimId::from_bits(random.into()), ttl: doctor.ttl };
+    let id = ClaimId::from_bits(random.into());
+    let exam = Exam { key: doctor.key.clone(), scratch, id, ttl: doctor.ttl, grace: doctor.grace, sit_out: None };
     let mut checkup = client.request(|store, by| store.examine(&exam, by.left()))?;
     if let Some(refusal) = stores::refusal_of_run(client.store.as_ref(), doctor.ttl, settings.store.options.replicas) {
         let what = "the store cannot provide these settings";

@@ -6,6 +6,7 @@ use std::fmt;
 use std::io::ErrorKind::{Interrupted, WouldBlock};
 use std::io::{self, IoSlice, Read, Write};
 use std::mem::MaybeUninit;
+use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use nix::poll::PollFlags;
@@ -87,6 +88,11 @@ impl Stream {
     /// Why TLS has failed. In TLS 1.3 a server refuses a client only after the handshake, in place of the first reply.
     pub(crate) fn tls_failure(&self) -> Option<TlsFailure> {
         self.tls.as_ref()?.borrow().failure.clone()
+    }
+
+    /// The peer's address; `None` on a unix socket.
+    pub(crate) fn peer(&self) -> Option<IpAddr> {
+        Some(self.socket.peer_addr().ok()?.as_socket()?.ip().to_canonical())
     }
 
     /// Sets the deadline for later reads and writes. Past it, a write still sends as much as fits without waiting.

@@ -91,8 +91,7 @@ impl TimelineView {
     pub fn new(ttl: Duration, grace: Duration, round_trip: Option<Duration>) -> Self {
         let kill = ttl.saturating_sub(timing::margin(ttl) + timing::slack(ttl, 0));
         let (renew, signal) = (timing::renew_every(ttl), kill.saturating_sub(grace));
-        // At worst the outage begins as a renewal is sent, and ends just after a try was lost.
-        let outage = signal.saturating_sub(renew + timing::try_limit(ttl, round_trip, false));
+        let outage = timing::survived_outage(ttl, grace, round_trip);
         Self { renew_ms: ms(renew), signal_ms: ms(signal), kill_ms: ms(kill), free_ms: ms(ttl), outage_ms: ms(outage) }
     }
 

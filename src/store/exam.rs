@@ -1,6 +1,7 @@
 //! What `doctor` asks of a store and learns from it, and the checks that all stores share.
 
 use std::collections::BTreeMap;
+use std::thread::{Builder, scope};
 use std::time::Duration;
 
 use super::{Reply, Store, StoreError};
@@ -13,6 +14,9 @@ use crate::timing;
 /// A clock this far off is not synchronised: NTP steps a clock that is 128 ms off, and this is eight times as much.
 const UNSYNCHRONISED_MS: u64 = 1000;
 
+/// How many servers are examined at once; each takes a thread and a descriptor.
+const AT_ONCE: usize = 16;
+
 /// The use that a store is examined for.
 #[derive(Clone, Debug)]
 pub struct Exam {
@@ -24,6 +28,10 @@ pub struct Exam {
     pub id: ClaimId,
     /// The lease that jobs take.
     pub ttl: Duration,
+    /// Their time between the first signal and KILL.
+    pub grace: Duration,
+    /// For one server of a quorum: how long it has no vote after a restart.
+    pub sit_out: Option<Duration>,
 }
 
 /// The result of an examination.
@@ -48,8 +56,30 @@ pub struct Examined {
     pub clock: Option<Offset>,
     /// Named facts, in the order of display. The name of a size ends in `_bytes`. Texts are not escaped.
     pub facts: Vec<(&'static str, serde_json::Value)>,
-    /// What it depends on, by kind ("process", "machine"). Nodes with an equal entry fail together.
-    pub fate: BTreeMap<&'static str, String>,
+    /// What it depends on. Nodes with an equal entry fail together.
+    pub ties: BTreeMap<Tie, String>,
+}
+
+/// What two nodes may have in common, the closest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tie {
+    /// They are one server under two names.
+    Process,
+    /// One replicates the other.
+    Data,
+    /// They are on one machine, or behind one proxy.
+    Machine,
+}
+
+impl Tie {
+    /// Completes "they share …".
+    pub fn phrase(self) -> &'static str {
+        match self {
+            Self::Process => "one process",
+            Self::Data => "their data by replication",
+            Self::Machine => "one address",
+        }
+    }
 }
 
 /// How far a clock is ahead of this host's.
@@ -105,19 +135,21 @@ impl Finding {
 }
 
 impl Checkup {
-    /// Adds the result for another part of the store.
-    pub fn add(&mut self, other: Self) {
-        self.nodes.extend(other.nodes);
-        self.findings.extend(other.findings);
-        self.blind = self.blind.take().or(other.blind);
-    }
-
-    /// The result for a node that gave `error` while the rest of the store works.
-    pub fn unreachable(name: String, error: &StoreError) -> Self {
-        let why = "the store has less to fall back on: the next failure may stop every job";
-        let fix = "make it answer this host and this login, or remove it from the deployment";
-        let findings = vec![Finding::problem("reachability", error.to_string(), why, fix).on(&name)];
-        Self { nodes: vec![Examined { name, ..Examined::default() }], findings, blind: None }
+    /// Adds the result for the node `name`. Its failure is a finding, since the rest of the store works.
+    pub fn add(&mut self, name: String, result: Result<Self, &StoreError>) {
+        match result {
+            Ok(other) => {
+                self.nodes.extend(other.nodes);
+                self.findings.extend(other.findings);
+                self.blind = self.blind.take().or(other.blind);
+            }
+            Err(error) => {
+                let why = "keys that only it serves cannot be locked, and the next failure may stop every job";
+                let fix = "make it answer this host and this login, or remove it from the deployment";
+                self.findings.push(Finding::problem("reachability", error.to_string(), why, fix).on(&name));
+                self.nodes.push(Examined { name, ..Examined::default() });
+            }
+        }
     }
 
     /// Adds the findings that all stores share, merges those that differ only in their node, and puts problems first.
@@ -152,6 +184,21 @@ fn clock(node: &Examined) -> Option<Finding> {
     Some(Finding::problem("clock", what, why, fix).on(&node.name))
 }
 
+/// Examines several nodes side by side, so that silent ones do not add up. Without threads it takes them in turn.
+pub(super) fn in_parallel<N: Sync, T: Send>(nodes: &[N], examine: impl Fn(&N) -> T + Sync) -> Vec<T> {
+    let mut results = Vec::new();
+    for nodes in nodes.chunks(AT_ONCE) {
+        scope(|scope| {
+            let threads: Vec<_> =
+                nodes.iter().map(|node| Builder::new().spawn_scoped(scope, || examine(node))).collect();
+            for (node, thread) in nodes.iter().zip(threads) {
+                results.push(thread.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(|| examine(node)));
+            }
+        });
+    }
+    results
+}
+
 /// Examines any store by taking the scratch key and releasing it.
 pub(super) fn trial(store: &mut (impl Store + ?Sized), exam: &Exam, step: Duration) -> Reply<Checkup> {
     let (id, ttl_ms) = (exam.id, ms(exam.ttl));
@@ -167,6 +214,13 @@ pub(super) fn trial(store: &mut (impl Store + ?Sized), exam: &Exam, step: Durati
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Exam {
+        pub(crate) fn example() -> Self {
+            let (scratch, ttl) = (Key::parse("k").unwrap(), Duration::from_secs(30));
+            Self { key: None, scratch, id: ClaimId::from_bits(1), ttl, grace: timing::grace(ttl), sit_out: None }
+        }
+    }
 
     fn found(round_trip_ms: u64, ahead_ms: i64, error_ms: u64) -> Vec<(&'static str, usize)> {
         let (round_trip, clock) = (Some(Duration::from_millis(round_trip_ms)), Some(Offset { ahead_ms, error_ms }));

@@ -15,6 +15,7 @@
 
 pub mod contender;
 mod crew;
+mod examine;
 mod logs;
 mod merge;
 mod rounds;
@@ -31,6 +32,7 @@ use self::contender::Contender;
 use self::crew::Crew;
 pub(crate) use self::site::Electorate;
 use self::worker::Errand;
+use super::exam::{Checkup, Exam};
 use super::{Ballot, Can, Find, Foreign, Limits, Line, Listed, Look, Options, Reply, Store, StoreError, Wanted};
 use crate::claim::{Answer, Ask, ClaimId, Limit, Op, Renew, Said};
 use crate::clock::{self, Boot};
@@ -276,6 +278,10 @@ impl Store for Quorum {
         let servers = self.crew()?.survey(by, move |store, by| store.history(&wanted, most, by))?;
         let of_key = |at| servers.iter().filter_map(|(_, all)| all.as_ref().ok()?.get(at)).collect::<Vec<_>>();
         Ok((0..keys.len()).map(|at| logs::history(&of_key(at), servers.len(), newest)).collect())
+    }
+
+    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        self.checkup(exam, step)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {

@@ -8,6 +8,7 @@ mod deployment;
 mod discovery;
 mod errors;
 mod examine;
+mod failover;
 mod findings;
 mod foreign;
 mod history;
@@ -19,6 +20,7 @@ mod reads;
 mod rights;
 mod router;
 pub mod script;
+mod survey;
 mod topology;
 mod url;
 mod vote;
@@ -367,7 +369,7 @@ impl Site for Address {
     }
 
     fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
-        acl::command(self, pattern, subcommands, options)
+        acl::command(self, "", pattern, subcommands, options)
     }
 
     fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {

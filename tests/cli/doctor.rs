@@ -1,6 +1,7 @@
 //! `rlock doctor` on real servers that are set up well and badly.
 
 mod acl;
+mod deployments;
 
 use std::time::Duration;
 

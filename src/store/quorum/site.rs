@@ -1,10 +1,12 @@
 //! The servers of a quorum, and the one setting that all its clients must share.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Quorum;
+use crate::exit::Error;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
@@ -97,6 +99,18 @@ impl Site for Electorate {
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
         matches!(error, StoreError::Indeterminate(_)).then_some("check that the servers are up and reachable")
+    }
+
+    fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
+        // A server tells how long it has run by INFO, which is all that `doctor` needs too.
+        let mut wanted = subcommands.to_vec();
+        if self.max_ttl.is_some() && wanted.iter().any(|name| matches!(&**name, "run" | "acquire" | "renew")) {
+            wanted.push("doctor".into());
+        }
+        // The servers' users and databases may differ.
+        let lines: Result<BTreeSet<_>, _> =
+            self.servers.iter().map(|site| site.acl(pattern, &wanted, options)).collect();
+        Ok(Vec::from_iter(lines?).join("\n"))
     }
 
     fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {

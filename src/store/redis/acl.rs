@@ -9,6 +9,7 @@ use crate::store::Options;
 use crate::text::{quoted, shown};
 
 const EVAL: &str = "eval evalsha";
+const HISTORY: &str = "time get xrevrange";
 /// Reads a hash at the key, such as a Redisson lock, which can be removed only once it has been shown.
 const FOREIGN_HASH: &str = "object|encoding hgetall";
 
@@ -22,6 +23,10 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("inspect", &[LOOK]),
     ("ttl", &[LOOK]),
     ("list", &[LOOK, "scan"]),
+    ("history", &[HISTORY]),
+    ("stats", &[HISTORY, "scan"]),
+    ("check", &[LOOK, HISTORY]),
+    ("metrics", &[LOOK, HISTORY, "scan"]),
     // Not CONFIG GET, which also reveals the server's passwords.
     ("doctor", &["info"]),
 ];
@@ -31,9 +36,11 @@ fn needed_by(is_wanted: impl Fn(&str) -> bool) -> BTreeSet<&'static str> {
     lists.flat_map(|list| list.split_whitespace()).collect()
 }
 
-/// The ACL SETUSER command for `subcommands`, or for all if there are none. An unknown one is a usage error.
+/// The ACL SETUSER command for `subcommands`, or for all if there are none, and for the commands in `routing`. An
+/// unknown subcommand is a usage error.
 pub(super) fn command(
     address: &Address,
+    routing: &'static str,
     glob: &str,
     subcommands: &[String],
     options: &Options,
@@ -47,6 +54,7 @@ pub(super) fn command(
     }
     let mut names = needed_by(|name| subcommands.is_empty() || subcommands.iter().any(|wanted| wanted == name));
     names.extend((options.replicas > 0 && names.contains("eval")).then_some("wait"));
+    names.extend(routing.split_whitespace());
     names.extend((address.db != 0).then_some("select"));
     // A user without a password may really be a password: redis-cli reads redis://WORD@HOST so.
     let user = address.user.as_deref().filter(|_| address.password.is_some() || options.password_file.is_some());

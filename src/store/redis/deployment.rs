@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use super::rights::{CLUSTER, ROLE};
 use super::url::Address;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
@@ -133,6 +134,11 @@ impl Deployment {
     /// The address of the data server at `endpoint`.
     pub(super) fn node(&self, endpoint: &Endpoint) -> Address {
         Address { endpoint: endpoint.clone(), ..self.data.clone() }
+    }
+
+    /// The commands that data servers must allow beyond those of a single server.
+    pub(super) fn commands(&self) -> &'static str {
+        if self.service.is_some() { ROLE } else { CLUSTER }
     }
 
     /// The options for the seeds. Sentinels have their own login, and never get the data servers' password.

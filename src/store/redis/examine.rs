@@ -5,9 +5,11 @@ use std::time::Duration;
 use redis::{Cmd, ConnectionLike as _, RedisResult, Value, cmd};
 
 use super::errors::{self, Obstacle};
-use super::findings::{Survey, Usage};
+use super::findings::Usage;
 use super::rights::Purpose;
 use super::script::{items, text};
+use super::survey::{Survey, THIS_HOST};
+use super::wire::Wire;
 use super::{Redis, acl, look, probe};
 use crate::clock::{self, Boot, ms};
 use crate::key::Key;
@@ -17,19 +19,27 @@ use crate::store::{Reply, StoreError};
 /// How many round trips are timed. Their median survives two slow ones.
 const SAMPLES: usize = 5;
 /// The settings that INFO does not show.
-const SETTINGS: [&str; 3] = ["appendfsync", "min-replicas-to-write", "no-appendfsync-on-rewrite"];
+const SETTINGS: [&str; 4] =
+    ["appendfsync", "cluster-node-timeout", "min-replicas-to-write", "no-appendfsync-on-rewrite"];
 
 impl Redis {
     pub(super) fn checkup(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
-        let usage = Usage { exam, user: self.connector.address.user.clone(), replicas: self.replicas };
+        let usage = Usage { exam, user: self.connector.address.user.clone(), replicas: self.replicas, routing: None };
         Ok(self.survey(&usage, step)?.checkup(&usage))
     }
 
-    fn survey(&mut self, usage: &Usage<'_>, step: Duration) -> Reply<Survey> {
+    /// A survey with what the open connection itself reveals.
+    pub(super) fn blank_survey(&self) -> Survey {
+        let (address, peer) = (&self.connector.address, self.wire.as_ref().and_then(Wire::peer));
+        let machine = peer.filter(|peer| !peer.is_loopback()).map_or(THIS_HOST.into(), |peer| peer.to_string());
+        Survey { name: address.to_string(), machine, is_tls: address.tls.is_some(), ..Survey::default() }
+    }
+
+    pub(super) fn survey(&mut self, usage: &Usage<'_>, step: Duration) -> Reply<Survey> {
         let key = usage.exam.key.as_ref().unwrap_or(&usage.exam.scratch);
-        let mut survey = Survey { name: self.connector.address.to_string(), ..Survey::default() };
         // Every server and proxy answers this, so from here on a closed connection is a refusal.
         let first = self.exchange(cmd("PTTL").arg(key.as_str()), step)?;
+        let mut survey = self.blank_survey();
         survey.obstacles.extend(first.err().and_then(|err| errors::obstacle(&err)).map(|obstacle| ("pttl", obstacle)));
         self.read_info(&mut survey, step)?;
         if survey.mode() == Some("sentinel") {
@@ -68,7 +78,7 @@ impl Redis {
         Ok(reply.or_else(|err| errors::obstacle(&err).map_or(Ok(Value::Nil), Err)))
     }
 
-    fn read_info(&mut self, survey: &mut Survey, step: Duration) -> Reply<()> {
+    pub(super) fn read_info(&mut self, survey: &mut Survey, step: Duration) -> Reply<()> {
         match self.attempt(&cmd("INFO"), step)? {
             Ok(reply) => survey.add_info(&text(&reply).unwrap_or_default()),
             Err(obstacle) => survey.is_info_denied = obstacle == Obstacle::Denied,
@@ -102,6 +112,7 @@ impl Redis {
     fn try_commands(&mut self, survey: &mut Survey, key: &Key, usage: &Usage<'_>, step: Duration) -> Reply<()> {
         let mut names = acl::outside_script();
         names.extend((usage.replicas > 0).then_some("wait"));
+        names.extend(usage.routing.unwrap_or_default().split_whitespace());
         // MULTI comes last: it would swallow the others.
         names.sort_by_key(|name| *name == "multi");
         for name in names {
@@ -115,7 +126,7 @@ impl Redis {
         for (name, err) in self.request((Purpose::Examine, None), by, |wire| probe::script_commands(wire, key))? {
             match errors::obstacle(&err) {
                 Some(obstacle) => drop(survey.obstacles.insert(name, obstacle)),
-                None if name == "set" => {
+                None if name == "set" && !matches!(err.code(), Some("MOVED" | "ASK")) => {
                     let said = self.connector.context(Some(key), Purpose::Change).explain(&err, None);
                     survey.write_error = Some(said.to_string());
                 }

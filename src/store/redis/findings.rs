@@ -1,15 +1,13 @@
 //! Judges what `examine.rs` has gathered about a server. No I/O.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::Value;
-
 use super::errors::{BYPASS_PROXY, Obstacle};
+use super::survey::{Survey, THIS_HOST};
 use super::{acl, rights};
 use crate::store::StoreError;
-use crate::store::exam::{Checkup, Exam, Examined, Finding, Offset};
-use crate::text::{quoted, size};
+use crate::store::exam::{Checkup, Exam, Finding};
+use crate::text::{quoted, short, size};
 
 /// Memory or client slots are nearly used up when less than one part in this many is left.
 const RESERVE: u64 = 10;
@@ -20,6 +18,8 @@ pub(super) struct Usage<'a> {
     pub(super) user: Option<String>,
     /// `--wait-replicas`.
     pub(super) replicas: u32,
+    /// The commands with which rlock finds the master; `None` if the URL names this very server.
+    pub(super) routing: Option<&'static str>,
 }
 
 impl Usage<'_> {
@@ -28,59 +28,7 @@ impl Usage<'_> {
     }
 }
 
-/// What a server has revealed.
-#[derive(Debug, Default)]
-pub(super) struct Survey {
-    pub(super) name: String,
-    pub(super) round_trip: Duration,
-    pub(super) clock: Option<Offset>,
-    /// The fields of INFO, and settings from CONFIG GET.
-    pub(super) info: BTreeMap<String, String>,
-    pub(super) is_info_denied: bool,
-    /// The commands that cannot be used.
-    pub(super) obstacles: BTreeMap<&'static str, Obstacle>,
-    /// Why a permitted write failed.
-    pub(super) write_error: Option<String>,
-}
-
 impl Survey {
-    pub(super) fn add_info(&mut self, reply: &str) {
-        let fields = reply.lines().map(|line| line.split_once(':').unwrap_or((line, "")));
-        self.info.extend(fields.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    }
-
-    pub(super) fn get(&self, field: &str) -> Option<&str> {
-        self.info.get(field).map(String::as_str)
-    }
-
-    fn number(&self, field: &str) -> Option<u64> {
-        self.get(field)?.parse().ok()
-    }
-
-    pub(super) fn mode(&self) -> Option<&str> {
-        self.get("server_mode").or(self.get("redis_mode"))
-    }
-
-    fn is_replica(&self) -> bool {
-        matches!(self.get("role"), Some("slave" | "replica"))
-    }
-
-    /// The product and its version. All the others also give the version of Redis that they imitate.
-    fn flavour(&self) -> Option<(&'static str, &str)> {
-        let plain = if self.get("# KeyDB").is_some() { "KeyDB" } else { "Redis" };
-        let fields = [("Valkey", "valkey_version"), ("Dragonfly", "dragonfly_version"), (plain, "redis_version")];
-        fields.into_iter().find_map(|(name, field)| Some((name, self.get(field)?.trim_start_matches("df-v"))))
-    }
-
-    /// Bytes until `maxmemory`, if there is one.
-    fn memory_left(&self) -> Option<u64> {
-        Some(self.number("maxmemory").filter(|most| *most > 0)?.saturating_sub(self.number("used_memory")?))
-    }
-
-    fn commands(&self, wanted: Obstacle) -> Vec<&'static str> {
-        self.obstacles.iter().filter(|(_, found)| **found == wanted).map(|(name, _)| *name).collect()
-    }
-
     /// How to change a setting. Managed servers have no CONFIG.
     fn set(&self, setting: &str) -> String {
         match self.get("appendfsync") {
@@ -90,47 +38,25 @@ impl Survey {
     }
 
     pub(super) fn checkup(&self, usage: &Usage<'_>) -> Checkup {
+        let sit_out = usage.exam.sit_out.filter(|time| !time.is_zero());
         let findings = [
             self.version(),
-            self.role().or_else(|| self.writes()),
+            self.role(usage).or_else(|| self.writes()),
             self.lacking(),
             self.denied(usage),
             self.key_denied(usage),
-            self.persistence(),
-            self.fsync(),
+            // A server that sits out the longest lease may forget it.
+            sit_out.map_or_else(|| self.persistence(), |time| self.restart(time)),
+            self.fsync().filter(|_| sit_out.is_none()),
             self.eviction(),
             self.replication(usage),
-            self.split_brain(usage),
+            self.split_brain(usage).filter(|_| usage.exam.sit_out.is_none()),
             self.memory(),
             self.clients(),
+            self.encryption(),
         ];
         let findings = findings.into_iter().flatten().map(|finding| finding.on(&self.name)).collect();
         Checkup { nodes: vec![self.node()], findings, blind: self.blindness(usage) }
-    }
-
-    pub(super) fn node(&self) -> Examined {
-        let text = |field| self.get(field).map(Value::from);
-        let number = |field| self.number(field).map(Value::from);
-        let facts = [
-            ("flavour", self.flavour().map(|(name, _)| name.into())),
-            ("version", self.flavour().map(|(_, version)| version.into())),
-            ("role", if self.is_replica() { Some("replica".into()) } else { text("role") }),
-            ("replicas", self.replicas().map(Value::from)),
-            ("min_replicas_to_write", number("min-replicas-to-write")),
-            ("appendonly", self.number("aof_enabled").map(|flag| (flag == 1).into())),
-            ("appendfsync", text("appendfsync").filter(|_| self.number("aof_enabled") != Some(0))),
-            ("maxmemory_policy", text("maxmemory_policy")),
-            ("memory_used_bytes", number("used_memory")),
-            ("memory_left_bytes", self.memory_left().map(Value::from)),
-        ];
-        let fate = [("process", self.get("run_id")), ("data set", self.get("master_replid"))];
-        Examined {
-            name: self.name.clone(),
-            round_trip: Some(self.round_trip),
-            clock: self.clock,
-            facts: facts.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
-            fate: fate.into_iter().filter_map(|(kind, value)| Some((kind, value?.to_owned()))).collect(),
-        }
     }
 
     fn blindness(&self, usage: &Usage<'_>) -> Option<StoreError> {
@@ -161,8 +87,14 @@ impl Survey {
         Some(Finding::problem("version", what, why, "use Redis 6.0 or Valkey 7.2, or newer"))
     }
 
-    fn role(&self) -> Option<Finding> {
+    fn role(&self, usage: &Usage<'_>) -> Option<Finding> {
         let (what, why, fix) = match () {
+            () if usage.routing.is_some() && self.get("master_link_status") == Some("down") => (
+                "the replica is not in sync with its master",
+                "a failover to it forgets the latest grants",
+                "unless it has just started, see its log",
+            ),
+            () if usage.routing.is_some() => return None,
             () if self.mode() == Some("cluster") => (
                 "the server is a node of a cluster",
                 "keys in the other nodes' slots cannot be locked",
@@ -184,13 +116,21 @@ impl Survey {
     }
 
     fn writes(&self) -> Option<Finding> {
-        let what = format!("a trial write failed: {}", self.write_error.as_ref()?);
+        let what = format!("a trial write failed: {}", self.write_error.as_ref().filter(|_| !self.is_replica())?);
         Some(Finding::problem("writes", what, "taking a lock is a write", "remove the cause; see the server's log"))
     }
 
     fn lacking(&self) -> Option<Finding> {
         let names = self.commands(Obstacle::Lacking);
         let fix = format!("remove the `rename-command` or, {BYPASS_PROXY}");
+        if names == ["blpop"] {
+            return Some(Finding::note(
+                "commands",
+                "the server lacks BLPOP",
+                "waiters must poll, so keys pass later",
+                fix,
+            ));
+        }
         unusable("commands", "the server lacks", &names, fix)
     }
 
@@ -214,6 +154,22 @@ impl Survey {
         let why = "a restart forgets who holds a key, so a second command can start beside the first";
         let finding = Finding::problem("persistence", "appendonly is off", why, self.set("appendonly yes"));
         (self.number("aof_enabled")? == 0).then_some(finding)
+    }
+
+    fn restart(&self, sit_out: Duration) -> Option<Finding> {
+        // As in `vote.lua`, the uptime may be a second too large.
+        let uptime = Duration::from_secs(self.number("uptime_in_seconds")?.saturating_sub(1));
+        let what = format!("the server started less than {} ago", short(sit_out));
+        let why = "it has no vote until the leases that it may have forgotten are over";
+        (uptime < sit_out)
+            .then(|| Finding::problem("restart", what, why, "wait, and restart no other server meanwhile"))
+    }
+
+    fn encryption(&self) -> Option<Finding> {
+        let why = "whoever can read the traffic learns the login, and can take locks away";
+        let finding =
+            Finding::note("tls", "the connection is not encrypted", why, "use TLS (rediss://), or a trusted network");
+        (!self.is_tls && self.machine != THIS_HOST).then_some(finding)
     }
 
     fn fsync(&self) -> Option<Finding> {
@@ -240,16 +196,16 @@ impl Survey {
         })
     }
 
-    /// How many replicas a master has.
-    fn replicas(&self) -> Option<u64> {
-        self.number("connected_slaves").filter(|_| !self.is_replica())
-    }
-
     fn replication(&self, usage: &Usage<'_>) -> Option<Finding> {
         let (have, awaited) = (self.replicas()?, u64::from(usage.replicas));
-        let what = format!("--wait-replicas is {awaited}, and the master has {have}");
+        let what = format!("--wait-replicas is {awaited}, but the number of replicas is {have}");
         let why = "a failover to a replica that has not seen a grant lets a second command start";
         Some(match () {
+            () if usage.exam.sit_out.is_some() && have == 0 => return None,
+            () if usage.exam.sit_out.is_some() => {
+                let fix = "remove them: a promoted replica votes at once, without sitting out";
+                Finding::problem("replication", "a server of the quorum has replicas", why, fix)
+            }
             () if awaited == have => return None,
             () if awaited > have => {
                 let fix = "bring the replicas back, or lower --wait-replicas";
@@ -304,14 +260,12 @@ fn unusable(check: &'static str, start: &str, names: &[&str], fix: String) -> Op
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::claim::ClaimId;
-    use crate::key::Key;
 
     const SAFE: &str = "redis_version:7.2.4\nrole:master\nconnected_slaves:0\naof_enabled:1\nappendfsync:always\n\
                         maxmemory:1000\nused_memory:899\nmaxmemory_policy:noeviction\nmaxclients:100";
 
     fn survey(changes: &str) -> Survey {
-        let mut survey = Survey::default();
+        let mut survey = Survey { is_tls: true, ..Survey::default() };
         survey.add_info(SAFE);
         survey.add_info(&changes.replace(',', "\r\n"));
         survey
@@ -319,8 +273,7 @@ mod tests {
 
     #[test]
     fn each_fact_leads_to_its_finding() {
-        let (scratch, id) = (Key::parse("k").unwrap(), ClaimId::from_bits(1));
-        let exam = &Exam { key: None, scratch, id, ttl: Duration::from_secs(30) };
+        let exam = &Exam::example();
         // Notes are in parentheses.
         for (changes, replicas, expected) in [
             ("", 0, ""),
@@ -340,7 +293,7 @@ mod tests {
             ("connected_slaves:2", 2, ""),
             ("connected_slaves:2", 3, "replication"),
         ] {
-            let found = survey(changes).checkup(&Usage { exam, user: None, replicas }).findings;
+            let found = survey(changes).checkup(&Usage { exam, user: None, replicas, routing: None }).findings;
             let name = |one: &Finding| if one.is_problem { one.check.into() } else { format!("({})", one.check) };
             assert_eq!(found.iter().map(name).collect::<Vec<_>>().join(" "), expected, "{changes}");
         }

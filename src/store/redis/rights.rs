@@ -8,8 +8,8 @@ pub(super) const SCRIPT: &str = "del get hdel hget hlen hset hvals pexpire pexpi
                                  xadd xtrim zadd zcard zrange zrank zrem zremrangebyscore zrevrange zscore";
 const CALLS: &str = "eval evalsha blpop";
 const SENTINEL: &str = "sentinel|master sentinel|get-master-addr-by-name";
-const ROLE: &str = "role";
-const CLUSTER: &str = "cluster|slots asking";
+pub(super) const ROLE: &str = "role";
+pub(super) const CLUSTER: &str = "cluster|slots asking";
 const REMOVAL: &str = "eval pexpire type strlen get hlen hget del";
 pub(super) const LOOK: &str = "multi exec time type pttl strlen getrange get zrange hvals zscore";
 

@@ -1,5 +1,6 @@
 //! The store for Sentinel and Cluster: sends each request to the master that has its key, and follows when that changes.
 
+mod examine;
 mod listening;
 mod migration;
 
@@ -11,14 +12,16 @@ use super::discovery::Discovery;
 use super::list::Tally;
 use super::topology::{Redirect, Topology, slot};
 use super::wait::sleep;
-use super::{Membership, Redis, list};
+use super::{Membership, Redis, acl, list};
 use crate::claim::{ClaimId, Op, Said};
 use crate::clock::{self, Boot};
+use crate::exit::Error;
 use crate::key::Key;
 use crate::log::{History, LogEntry};
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
+use crate::store::exam::{Checkup, Exam};
 use crate::store::{Can, Find, Foreign, Line, Listed, Look, Options, Reply, Site, Store, StoreError};
 use crate::text::quoted;
 
@@ -274,6 +277,10 @@ impl Store for Router {
         self.on_all_masters(step, search).map(drop)
     }
 
+    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        self.checkup(exam, step)
+    }
+
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
         self.route(key, by, |node| node.remove_foreign(key, shown, by))
     }
@@ -312,6 +319,10 @@ impl Site for Deployment {
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
         self.data.advice(error)
+    }
+
+    fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
+        acl::command(&self.data, self.commands(), pattern, subcommands, options)
     }
 
     fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {

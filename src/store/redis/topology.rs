@@ -98,7 +98,7 @@ impl Redirect {
 }
 
 /// Validates an announced address, which ends up in messages. An empty host means the sender's.
-fn endpoint(host: &str, port: u16, sender: Option<&Endpoint>) -> Option<Endpoint> {
+pub(super) fn endpoint(host: &str, port: u16, sender: Option<&Endpoint>) -> Option<Endpoint> {
     let host = match sender {
         Some(Endpoint::Tcp { host: own, .. }) if host.is_empty() => own,
         _ => host.trim_matches(['[', ']']),

@@ -1,6 +1,7 @@
 //! The Redis protocol over a [`Stream`]. The `redis` crate's own connection has neither a deadline nor a cancel.
 
 use std::io::{self, Read, Write as _};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use redis::{Cmd, ConnectionLike, ErrorKind, Parser, RedisResult, Value};
@@ -77,6 +78,11 @@ impl Wire {
     /// Whether the last request timed out or was cancelled.
     pub(super) fn aborted(&self) -> Option<Abort> {
         self.stream.aborted
+    }
+
+    /// The server's address; `None` on a unix socket.
+    pub(super) fn peer(&self) -> Option<IpAddr> {
+        self.stream.peer()
     }
 
     /// Whether a complete request got no reply at all, so that the server may still execute it.

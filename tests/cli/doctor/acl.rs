@@ -27,6 +27,9 @@ pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
     limited("run -k job:a -w 0.4 true").done().code(75);
     works(&format!("release {claim}"));
     works("run -k job:a -k job:b -s true");
+    for line in ["history --json job:a", "stats job:*", "check job:a --max-age 1h", "metrics job:*"] {
+        assert!(works(line).contains("job:a"), "{line}");
+    }
     limited("run -k other true").done().says(77, &["ACL SETUSER app '~other' "]);
     let holder = at(url, "run -k job:a sleep 60").start();
     until("the key is held", || at(url, "ttl job:a").done().status.success());

@@ -15,7 +15,8 @@ fn without(commands: &str) -> Server {
 
 /// What the examination's `check` finds; empty for nothing.
 fn found(url: &str, check: &str) -> String {
-    let exam = Exam { key: Some(key("k")), scratch: key("scratch"), id: id(9), ttl: TTL };
+    let exam =
+        Exam { key: Some(key("k")), scratch: key("scratch"), id: id(9), ttl: TTL, grace: TTL / 6, sit_out: None };
     let findings = open(url).0.examine(&exam, PATIENCE).unwrap().findings;
     findings.into_iter().filter(|finding| finding.check == check).map(|finding| finding.what).collect()
 }

@@ -1,0 +1,68 @@
+//! What `doctor` says about a quorum: each server's own findings, and whether the servers are independent.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Quorum, tally};
+use crate::store::Reply;
+use crate::store::exam::{Checkup, Exam, Examined, Finding, in_parallel};
+
+impl Quorum {
+    /// Fails unless a majority answers. Unlike a lock, it waits for the slowest server.
+    pub(super) fn checkup(&self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        let exam = Exam { sit_out: Some(self.site.max_ttl.unwrap_or_default()), ..exam.clone() };
+        let (servers, options, cancel) = (&self.site.servers, &self.options, &self.cancel);
+        let replies = in_parallel(servers, |site| site.open(options, cancel).examine(&exam, step));
+        let replies: Vec<_> = replies.into_iter().map(Some).collect();
+        let names: Vec<_> = servers.iter().map(ToString::to_string).collect();
+        if !tally::is_quorate(&replies) {
+            return Err(tally::failure(&names, &replies));
+        }
+        let mut checkup = Checkup::default();
+        for (name, reply) in names.into_iter().zip(replies.iter().flatten()) {
+            checkup.add(name, reply.as_ref().cloned());
+        }
+        checkup.findings.extend(dependences(&checkup.nodes));
+        Ok(checkup)
+    }
+}
+
+/// One finding for each group of servers that have something in common, naming the closest tie.
+fn dependences(nodes: &[Examined]) -> Vec<Finding> {
+    let mut groups = BTreeMap::<_, Vec<String>>::new();
+    for node in nodes {
+        for tie in &node.ties {
+            groups.entry(tie).or_default().push(node.name.clone());
+        }
+    }
+    let mut findings: Vec<Finding> = Vec::new();
+    for ((tie, identity), nodes) in groups {
+        if nodes.len() > 1 && findings.iter().all(|known| known.nodes != nodes) {
+            let what = format!("{} servers of the quorum share {} ({identity})", nodes.len(), tie.phrase());
+            let why = "they vote as several but fail as one, so the quorum survives less than it seems to";
+            let fix = "use unrelated masters on separate machines, each reached directly";
+            findings.push(Finding { nodes, ..Finding::problem("independence", what, why, fix) });
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::exam::Tie;
+
+    #[test]
+    fn only_the_closest_tie_of_a_group_is_named() {
+        let found = |nodes: [&str; 3]| {
+            let ties = |name: &str| {
+                [Tie::Process, Tie::Data, Tie::Machine].into_iter().zip(name.chars().map(Into::into)).collect()
+            };
+            let nodes = nodes.map(|name| Examined { name: name.into(), ties: ties(name), ..Examined::default() });
+            dependences(&nodes).into_iter().map(|finding| finding.what).collect::<String>()
+        };
+        assert_eq!(found(["abc", "bca", "cab"]), "");
+        assert_eq!(found(["aaa1", "aaa2", "ccc"]), "2 servers of the quorum share one process (a)");
+        assert_eq!(found(["aam", "bbm", "ccm"]), "3 servers of the quorum share one address (m)");
+    }
+}

@@ -1,0 +1,67 @@
+//! Gathers what `doctor` needs to know about every server and sentinel. `failover.rs` judges them as a whole.
+
+use std::time::Duration;
+
+use redis::cmd;
+
+use super::Router;
+use crate::clock::Boot;
+use crate::store::Reply;
+use crate::store::exam::{Checkup, Exam, in_parallel};
+use crate::store::redis::Redis;
+use crate::store::redis::failover::{sentinel_findings, shard_findings};
+use crate::store::redis::findings::Usage;
+use crate::store::redis::rights::Purpose;
+use crate::store::redis::survey::Survey;
+use crate::store::redis::url::Address;
+
+impl Router {
+    /// Fails only if no master answers.
+    pub(super) fn checkup(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        self.refresh(0, Boot::now() + step)?;
+        let (deployment, options, cancel) = (&self.deployment, &self.options, &self.cancel);
+        let routing = Some(deployment.commands());
+        let usage = Usage { exam, user: deployment.data.user.clone(), replicas: options.replicas, routing };
+        let survey = |node: &_| Redis::new(deployment.node(node), options, cancel.clone()).survey(&usage, step);
+        let masters = self.topology.masters();
+        let mut replies = in_parallel(&masters, survey);
+        if let Some(Err(error)) = replies.first().filter(|_| replies.iter().all(Result::is_err)) {
+            return Err(error.clone());
+        }
+        // Sentinels, too, learn of the replicas from the master.
+        let replicas: Vec<_> = match deployment.service {
+            Some(_) => replies.iter().flatten().flat_map(Survey::replica_endpoints).collect(),
+            None => self.topology.nodes.iter().filter(|node| !masters.contains(node)).cloned().collect(),
+        };
+        replies.extend(in_parallel(&replicas, survey));
+
+        let mut checkup = Checkup::default();
+        for (node, reply) in masters.iter().chain(&replicas).zip(&replies) {
+            checkup.add(deployment.node(node).to_string(), reply.as_ref().map(|survey| survey.checkup(&usage)));
+        }
+        checkup.findings.extend(shard_findings(&replies.into_iter().flatten().collect::<Vec<_>>(), exam));
+        if let Some(service) = &deployment.service {
+            let options = deployment.seed_options(options);
+            let ask = |seed: &Address| sentinel(Redis::new(seed.clone(), &options, cancel.clone()), service, step);
+            let replies = in_parallel(&deployment.seeds, ask);
+            for (seed, reply) in deployment.seeds.iter().zip(&replies) {
+                let alone = |survey: &Survey| Checkup { nodes: vec![survey.node()], ..Checkup::default() };
+                checkup.add(seed.to_string(), reply.as_ref().map(alone));
+            }
+            let sentinels: Vec<_> = replies.into_iter().flatten().collect();
+            checkup.findings.extend(sentinel_findings(&sentinels, deployment.seeds.len(), exam));
+        }
+        Ok(checkup)
+    }
+}
+
+/// What a sentinel knows about `service`. It takes no permission beyond those of a run.
+fn sentinel(mut peer: Redis, service: &str, step: Duration) -> Reply<Survey> {
+    let by = Boot::now() + step;
+    let info =
+        peer.request((Purpose::FindMaster, None), by, |wire| cmd("SENTINEL").arg("MASTER").arg(service).query(wire))?;
+    let mut survey = Survey { info, round_trip: peer.round_trips.shorter().unwrap_or_default(), ..peer.blank_survey() };
+    peer.read_info(&mut survey, step)?;
+    survey.add_info("role:sentinel");
+    Ok(survey)
+}

@@ -1,0 +1,121 @@
+//! The facts that `doctor` has about one server, and how to read them. No I/O.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::errors::Obstacle;
+use super::topology;
+use crate::net::dial::Endpoint;
+use crate::store::exam::{Examined, Offset, Tie};
+
+/// The machine of a server on a unix socket or a loopback address.
+pub(super) const THIS_HOST: &str = "this host";
+
+/// What a server has revealed.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    pub(super) name: String,
+    /// Its IP address, or [`THIS_HOST`].
+    pub(super) machine: String,
+    pub(super) is_tls: bool,
+    pub(super) round_trip: Duration,
+    pub(super) clock: Option<Offset>,
+    /// The fields of INFO, settings from CONFIG GET, and a sentinel's reply to SENTINEL MASTER.
+    pub(super) info: BTreeMap<String, String>,
+    pub(super) is_info_denied: bool,
+    /// The commands that cannot be used.
+    pub(super) obstacles: BTreeMap<&'static str, Obstacle>,
+    /// Why a permitted write failed.
+    pub(super) write_error: Option<String>,
+}
+
+impl Survey {
+    pub(super) fn add_info(&mut self, reply: &str) {
+        let fields = reply.lines().map(|line| line.split_once(':').unwrap_or((line, "")));
+        self.info.extend(fields.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
+
+    pub(super) fn get(&self, field: &str) -> Option<&str> {
+        self.info.get(field).map(String::as_str)
+    }
+
+    pub(super) fn number(&self, field: &str) -> Option<u64> {
+        self.get(field)?.parse().ok()
+    }
+
+    pub(super) fn mode(&self) -> Option<&str> {
+        self.get("server_mode").or(self.get("redis_mode"))
+    }
+
+    pub(super) fn is_replica(&self) -> bool {
+        matches!(self.get("role"), Some("slave" | "replica"))
+    }
+
+    /// A master's replicas, from fields such as `slave0:ip=10.0.0.2,port=6379,state=online`.
+    pub(super) fn replica_endpoints(&self) -> Vec<Endpoint> {
+        let endpoint = |fields: &str| {
+            let field = |start| fields.split(',').find_map(|field| field.strip_prefix(start));
+            topology::endpoint(field("ip=")?, field("port=")?.parse().ok()?, None)
+        };
+        (0..self.info.len()).map_while(|at| self.get(&format!("slave{at}"))).filter_map(endpoint).collect()
+    }
+
+    /// The master that a sentinel names.
+    pub(super) fn monitored(&self) -> Option<String> {
+        Some(format!("{}:{}", self.get("ip")?, self.get("port")?))
+    }
+
+    /// The product and its version. All the others also give the version of Redis that they imitate.
+    pub(super) fn flavour(&self) -> Option<(&'static str, &str)> {
+        let plain = if self.get("# KeyDB").is_some() { "KeyDB" } else { "Redis" };
+        let fields = [("Valkey", "valkey_version"), ("Dragonfly", "dragonfly_version"), (plain, "redis_version")];
+        fields.into_iter().find_map(|(name, field)| Some((name, self.get(field)?.trim_start_matches("df-v"))))
+    }
+
+    /// Bytes until `maxmemory`, if there is one.
+    pub(super) fn memory_left(&self) -> Option<u64> {
+        Some(self.number("maxmemory").filter(|most| *most > 0)?.saturating_sub(self.number("used_memory")?))
+    }
+
+    pub(super) fn commands(&self, wanted: Obstacle) -> Vec<&'static str> {
+        self.obstacles.iter().filter(|(_, found)| **found == wanted).map(|(name, _)| *name).collect()
+    }
+
+    /// How many replicas a master has.
+    pub(super) fn replicas(&self) -> Option<u64> {
+        self.number("connected_slaves").filter(|_| !self.is_replica())
+    }
+
+    pub(super) fn node(&self) -> Examined {
+        let text = |field| self.get(field).map(Value::from);
+        let number = |field| self.number(field).map(Value::from);
+        let facts = [
+            ("tls", Some(self.is_tls.into())),
+            ("flavour", self.flavour().map(|(name, _)| name.into())),
+            ("version", self.flavour().map(|(_, version)| version.into())),
+            ("role", if self.is_replica() { Some("replica".into()) } else { text("role") }),
+            ("master", self.monitored().map(Value::from)),
+            ("replicas", self.replicas().map(Value::from)),
+            ("min_replicas_to_write", number("min-replicas-to-write")),
+            ("appendonly", self.number("aof_enabled").map(|flag| (flag == 1).into())),
+            ("appendfsync", text("appendfsync").filter(|_| self.number("aof_enabled") != Some(0))),
+            ("maxmemory_policy", text("maxmemory_policy")),
+            ("memory_used_bytes", number("used_memory")),
+            ("memory_left_bytes", self.memory_left().map(Value::from)),
+        ];
+        let ties = [
+            (Tie::Process, self.get("run_id")),
+            (Tie::Data, self.get("master_replid")),
+            (Tie::Machine, Some(&*self.machine)),
+        ];
+        Examined {
+            name: self.name.clone(),
+            round_trip: Some(self.round_trip),
+            clock: self.clock,
+            facts: facts.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
+            ties: ties.into_iter().filter_map(|(kind, value)| Some((kind, value?.to_owned()))).collect(),
+        }
+    }
+}
