@@ -3,6 +3,7 @@
 #
 #   tests/servers.sh                          all of them
 #   tests/servers.sh redis-6.2 valkey-9.1     those named
+#   tests/servers.sh --short redis-6.2        fewer random operations and hand-overs, and one world: what CI does
 #   tests/servers.sh --path redis-6.2         prints a directory to put first in PATH, for any other test
 #
 # RLOCK_SECONDS is how long the worlds last on each server (default 60; 0 for none). Needs micromamba, and pip for the
@@ -73,13 +74,27 @@ if [[ ${1-} == --path ]]; then
     exit
 fi
 
+if [[ ${1-} == --short ]]; then
+    shift
+    # No further world starts after the first second.
+    seconds=$((seconds > 0))
+    export RLOCK_OPS=2000 RLOCK_HAND_OVERS=200
+fi
+
 (($# > 0)) || set -- "${known[@]}"
 for name; do fetch "$name"; done
 cargo test -q --locked --no-run --test store
 
 failed=()
 for name; do
-    check "$name" store --skip local:: || failed+=("$name")
+    # The local store's tests start no server.
+    skip=(--skip local:: --skip directory)
+    if ! grep -q SSL_CTX_new "$cache/$name/bin/redis-server"; then
+        echo "$name: this build has no TLS, so those tests are left out"
+        skip+=(--skip tls)
+    fi
+    # Most of these tests wait, too.
+    check "$name" store --test-threads 6 "${skip[@]}" || failed+=("$name")
 done
 
 # Worlds mostly wait, so the servers share the lanes.

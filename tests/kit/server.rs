@@ -66,6 +66,19 @@ impl Server {
         is_up.then_some(server)
     }
 
+    /// Whether the `redis-server` in PATH is a Redis 6, which rejects newer settings.
+    pub fn is_redis_6() -> bool {
+        let output = Command::new("redis-server").arg("--version").output().expect("redis-server is installed");
+        String::from_utf8_lossy(&output.stdout).contains(" v=6.")
+    }
+
+    /// A client that does not introduce itself, which would show in [`Server::calls`].
+    fn client(&self) -> redis::Client {
+        let info: redis::ConnectionInfo = self.unix_url().parse().expect("a URL");
+        let quiet = redis::RedisConnectionInfo::default().set_skip_set_lib_name();
+        redis::Client::open(info.set_redis_settings(quiet)).expect("a client")
+    }
+
     /// Its unix socket.
     pub fn socket(&self) -> PathBuf {
         self.dir.path().join("socket")
@@ -88,8 +101,10 @@ impl Server {
 
     /// A direct connection for the test itself. Panics if the server does not reply.
     pub fn connect(&self) -> redis::Connection {
-        let client = redis::Client::open(self.unix_url()).expect("a URL");
-        client.get_connection_with_timeout(Duration::from_secs(10)).expect("a connection")
+        let mut connection = self.client().get_connection_with_timeout(Duration::from_secs(10)).expect("a connection");
+        // Any reply proves that the server has accepted the connection.
+        redis::ConnectionLike::req_command(&mut connection, redis::cmd("ECHO").arg("")).expect("a reply");
+        connection
     }
 
     /// How often the server has run `command`, including from scripts.
@@ -187,7 +202,7 @@ impl Server {
     /// Waits for PONG, or for the process to exit.
     fn answers(&mut self) -> bool {
         let until = Boot::now() + Duration::from_secs(10);
-        let client = redis::Client::open(self.unix_url()).expect("a URL");
+        let client = self.client();
         while Boot::now() < until {
             let pong = client
                 .get_connection_with_timeout(Duration::from_secs(1))

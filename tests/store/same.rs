@@ -18,6 +18,7 @@ use rlock::claim::{Answer, ClaimId, Op, Renewal, Said};
 use rlock::log::Retention;
 use rlock::store::redis::script::{self, Call};
 
+use crate::steps::with_expiry;
 use history::{Place, Step};
 
 /// `RLOCK_OPS` overrides it.
@@ -83,8 +84,8 @@ impl Player {
         let clock = "local clock = redis.call('TIME')";
         assert_eq!(script::SOURCE.matches(clock).count(), 1, "the script reads its clock in one line");
         let source = script::SOURCE.replace(clock, "local clock = { ARGV[#ARGV - 1], ARGV[#ARGV] }");
-        let load = |text: &str| redis::cmd("SCRIPT").arg("LOAD").arg(text).query(&mut connection).unwrap();
-        let scripts = [source.as_str(), look::LOOK, look::EXPIRE].map(load);
+        let load = |text: String| redis::cmd("SCRIPT").arg("LOAD").arg(text).query(&mut connection).unwrap();
+        let scripts = [source, with_expiry(look::LOOK), with_expiry(look::EXPIRE)].map(load);
         let (rng, counts) = (Random::new(seed), BTreeMap::new());
         Self { seed, rng, connection, scripts, now_us: BEGINNING_US, calm: false, places: vec![], done: vec![], counts }
     }

@@ -92,7 +92,7 @@ fn a_refused_log_or_wake_up_undoes_nothing() {
 fn it_runs_in_a_cluster() {
     let server = Server::with(&["cluster-enabled yes"]);
     let mut connection = server.connect();
-    set(&mut connection, &["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+    redis::cmd("CLUSTER").arg("ADDSLOTS").arg((0..16_384).collect::<Vec<_>>()).exec(&mut connection).unwrap();
     let mut info = || redis::cmd("CLUSTER").arg("INFO").query::<String>(&mut connection).unwrap();
     kit::promptly("the cluster is up", || info().contains("cluster_state:ok"));
     for key in ["job:backup", "a{b}c", "{tag}", "it's \"ü\""] {
@@ -128,7 +128,8 @@ fn a_replica_says_so_on_every_path() {
         Op::Condemn { id: FIRST, ttl_ms: 30_000 },
     ] {
         let refused = run(&mut connection, &job(), &op).expect_err("a replica takes no writes");
-        assert_eq!(refused.code(), Some("READONLY"), "{refused}");
+        // Redis 6 wraps whatever stops a script.
+        assert!(refused.code() == Some("READONLY") || refused.to_string().contains(": -READONLY "), "{refused}");
     }
 }
 
@@ -140,7 +141,8 @@ fn expiry_follows_the_servers_clock() {
     let reply = run(&mut connection, &job(), &ask(FIRST, Limit::EXCLUSIVE)).expect("granted");
     let told = script::read(&ask(FIRST, Limit::EXCLUSIVE), &reply).expect("a valid reply");
     assert!((seconds * 1000..seconds * 1000 + 60_000).contains(&told.now_ms));
-    let ends: u64 = redis::cmd("PEXPIRETIME").arg("job:backup").query(&mut connection).expect("PEXPIRETIME");
+    let expiry = crate::steps::with_expiry("return expiry(KEYS[1])");
+    let ends: u64 = redis::cmd("EVAL").arg(expiry).arg(1).arg("job:backup").query(&mut connection).expect("the expiry");
     assert_eq!(ends, told.now_ms + 30_000);
     set(&mut connection, &["SET", "job:other", "somebody", "PX", "20000"]);
     let other = Key::parse("job:other").expect("a key");

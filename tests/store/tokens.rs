@@ -5,7 +5,7 @@ use kit::{Directory, Place as _, Server, open, until};
 use crate::steps::{Steps as _, run};
 
 /// Each claim queues behind the holder and gets the key by its release.
-fn hand_over_10_000_times(url: &str) {
+fn hand_over_many_times(url: &str) {
     let enrolled = |claim| {
         let mut store = open(url).0;
         store.enrol(kit::id(claim));
@@ -13,7 +13,7 @@ fn hand_over_10_000_times(url: &str) {
     };
     let mut holder = enrolled(1);
     let mut last = holder.acquire("job", 1);
-    for claim in 2..=10_001 {
+    for claim in 2..=u128::from(kit::env_number("RLOCK_HAND_OVERS").unwrap_or(10_000)) + 1 {
         let mut next = enrolled(claim);
         assert_eq!(next.enqueue("job", claim), 1);
         holder.release("job", claim - 1);
@@ -25,12 +25,12 @@ fn hand_over_10_000_times(url: &str) {
 
 #[test]
 fn they_grow_over_hand_overs_on_redis() {
-    hand_over_10_000_times(&Server::start().unix_url());
+    hand_over_many_times(&Server::start().unix_url());
 }
 
 #[test]
 fn they_grow_over_hand_overs_in_a_directory() {
-    hand_over_10_000_times(&Directory::start().url());
+    hand_over_many_times(&Directory::start().url());
 }
 
 /// Calls `disturb` between grants; `remembers` is whether the store should still know the last token afterwards.

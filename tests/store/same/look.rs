@@ -11,7 +11,7 @@ use rlock::store::redis::script::{self, Stored};
 /// next look sees only the next operation's entries.
 pub(crate) const LOOK: &str = r"
 local day, ends, wakes = 86400000, {}, {}
-for i = 1, 8 do ends[i] = redis.call('PEXPIRETIME', KEYS[i]) end
+for i = 1, 8 do ends[i] = expiry(KEYS[i]) end
 for i = 9, #KEYS do
   wakes[i - 8] = { redis.call('LLEN', KEYS[i]), redis.call('PTTL', KEYS[i]) }
   if ARGV[i - 8] == '1' then redis.call('DEL', KEYS[i]) else redis.call('PEXPIRE', KEYS[i], day) end
@@ -28,7 +28,7 @@ return {
 /// Deletes the keys that have expired by the simulated clock in ARGV[1], as the server does by its own.
 pub(crate) const EXPIRE: &str = r"
 for _, key in ipairs(KEYS) do
-  local ends = redis.call('PEXPIRETIME', key)
+  local ends = expiry(key)
   if ends > 0 and ends <= tonumber(ARGV[1]) then redis.call('DEL', key) end
 end";
 

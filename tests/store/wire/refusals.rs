@@ -72,7 +72,8 @@ fn a_password_is_never_echoed() {
             let mut store = url.open(&with_file(&file), &Cancel::new().unwrap());
             let text = store.try_acquire("k", 1).unwrap_err().to_string();
             assert!(!text.contains("hunter2") && !text.contains("args beginning"), "{text}");
-            assert!(text.contains(part) || user.is_empty(), "{text}");
+            // Redis 6 quotes with backticks.
+            assert!(text.replace('`', "'").contains(part) || user.is_empty(), "{text}");
         }
     }
 }
@@ -273,11 +274,12 @@ fn a_server_out_of_memory_still_renews_and_releases() {
 #[test]
 fn a_server_that_is_loading_and_one_that_is_busy() {
     let server = Server::with(&[
-        "enable-debug-command yes",
+        if Server::is_redis_6() { "" } else { "enable-debug-command yes" },
         "key-load-delay 10000",
-        "loading-process-events-interval-bytes 1024",
+        "rdbcompression no",
     ]);
-    run(&server, "DEBUG POPULATE 200");
+    // A loading server answers after every 2 MiB.
+    run(&server, "DEBUG POPULATE 200 key 100000");
     let mut store = open(&server.url()).0;
     let mut redis = server.connect();
     let reload = thread::spawn(move || redis::cmd("DEBUG").arg("RELOAD").exec(&mut redis));
@@ -287,7 +289,7 @@ fn a_server_that_is_loading_and_one_that_is_busy() {
     reload.join().unwrap().unwrap();
     store.try_acquire("k", 1).unwrap();
 
-    run(&server, "CONFIG SET busy-reply-threshold 50");
+    run(&server, "CONFIG SET lua-time-limit 50");
     let mut redis = server.connect();
     let busy = thread::spawn(move || redis::cmd("EVAL").arg("while true do end").arg(0).exec(&mut redis));
     let is_busy = |reply| matches!(reply, Err(StoreError::Unavailable(text)) if text.contains("BUSY"));
@@ -303,8 +305,8 @@ fn a_server_with_no_room_for_another_client() {
     let mut store = open(&server.url()).0;
     store.see("k");
     cut(&server, store.as_ref());
-    run(&server, "CONFIG SET maxclients 1");
-    let _held = server.connect();
+    let mut held = server.connect();
+    redis::cmd("CONFIG").arg(&["SET", "maxclients", "1"]).exec(&mut held).unwrap();
     match store.try_acquire("k", 1) {
         // The reply may be lost in the reset that follows it.
         Err(StoreError::Unavailable(text)) => assert!(text.contains("max number of clients"), "{text}"),
