@@ -334,6 +334,8 @@ mod tests {
                         "fence" if best == "--token" => "--state s x",
                         "fence" => "--state s --token 1 x",
                         "acquire" => "-kk",
+                        "doctor" if best == "--for" => "--acl k",
+                        "doctor" => "",
                         _ => "-- x",
                     };
                     let advised = format!("rlock {name} {best}=-v {rest}");

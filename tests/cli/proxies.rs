@@ -151,6 +151,15 @@ fn a_closed_connection_is_not_mistaken_for_a_proxy() {
     }
 }
 
+#[test]
+fn doctor_says_what_twemproxy_lacks_and_hides() {
+    let stage = Stage::new();
+    let proxy = Twemproxy::before(&stage);
+    let done = stage.rlock(["doctor", "--url", &proxy.url]).done();
+    done.says(78, &["INFO is missing", "name the server behind it"]);
+    assert!(done.stdout.contains("note: the server lacks BLPOP, EXEC, MULTI"), "{done:?}");
+}
+
 /// The replies are those of Redis 5.0.14.
 #[test]
 fn a_server_older_than_redis_6_works_with_one_warning() {

@@ -149,6 +149,8 @@ fn page(command: &clap::Command) -> String {
          .BR rlock\\-hosts (7),\n.BR rlock\\-monitoring (7),\n.BR flock (1)"
     } else if matches!(command.get_name(), "history" | "stats" | "check" | "metrics") {
         ".BR rlock (1),\n.BR rlock\\-monitoring (7)"
+    } else if command.get_name() == "doctor" {
+        ".BR rlock (1),\n.BR rlock\\-redis (7)"
     } else if matches!(command.get_name(), "acquire" | "renew" | "release") {
         ".BR rlock (1),\n.BR rlock\\-steps (7)"
     } else if matches!(command.get_name(), "run" | "fence") {

@@ -123,11 +123,12 @@ impl Survey {
     fn lacking(&self) -> Option<Finding> {
         let names = self.commands(Obstacle::Lacking);
         let fix = format!("remove the `rename-command` or, {BYPASS_PROXY}");
-        if names == ["blpop"] {
+        if names.contains(&"blpop") && names.iter().all(|name| *name == "blpop" || acl::only_looks(name)) {
+            let why = "`run` works, but waiters must poll, so keys pass later; `list` needs SCAN";
             return Some(Finding::note(
                 "commands",
-                "the server lacks BLPOP",
-                "waiters must poll, so keys pass later",
+                format!("the server lacks {}", names.join(", ").to_uppercase()),
+                why,
                 fix,
             ));
         }

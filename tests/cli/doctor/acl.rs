@@ -1,5 +1,8 @@
 //! The rules of `doctor --acl`: each suffices for its subcommand, and the manual has the same.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::CommandFactory as _;
 use kit::{Server, rlock, until};
 
 use super::{as_app, at, doctor, paste};
@@ -19,6 +22,8 @@ pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
         assert!(!done.stderr.contains("ACL"), "{done:?}");
         done.stdout
     };
+    // Searches must pass over the keys of other users.
+    at(url, "acquire -k other --ttl 1m").done().code(0);
     let claim = works("acquire -k job:a --ttl 1m");
     works(&format!("renew {claim}"));
     for line in ["inspect job:a", "ttl --json job:a", "list"] {
@@ -27,7 +32,7 @@ pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
     limited("run -k job:a -w 0.4 true").done().code(75);
     works(&format!("release {claim}"));
     works("run -k job:a -k job:b -s true");
-    for line in ["history --json job:a", "stats job:*", "check job:a --max-age 1h", "metrics job:*"] {
+    for line in ["history --json job:a", "stats", "check job:a --max-age 1h", "metrics"] {
         assert!(works(line).contains("job:a"), "{line}");
     }
     limited("run -k other true").done().says(77, &["ACL SETUSER app '~other' "]);
@@ -40,8 +45,8 @@ pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
     for server in servers {
         paste(server, &rule);
     }
-    let report = doctor(&app, "--json -k job:a").code(1).stdout;
-    assert!(!report.contains("ACL SETUSER"), "{report}");
+    let report = doctor(&app, "--json -k job:a").json().remove(0);
+    assert!(report["complete"] == true && !report.to_string().contains("ACL SETUSER"), "{report}");
 }
 
 #[test]
@@ -73,5 +78,24 @@ fn the_rule_needs_no_server_and_shows_no_password() {
     doctor("redis://db1", "--acl job:* --for run,fly").notes(64, "`fly` is not a subcommand");
     for glob in ["", "a b", "it's", "a\n", "~job:*"] {
         rlock(["doctor", "--acl", glob]).done().notes(64, "--acl");
+    }
+}
+
+#[test]
+fn the_manual_has_the_rule_of_every_subcommand() {
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/man/rlock-redis.7")).unwrap();
+    let page = page.replace("\\-", "-").replace("\n ", " ");
+    let mut rules = BTreeMap::<_, BTreeSet<_>>::new();
+    for (names, words) in page.lines().filter_map(|line| line.split_once(" = ")) {
+        let expand = |word| rules.get(word).cloned().unwrap_or(BTreeSet::from([word]));
+        let all: BTreeSet<_> = words.split_whitespace().flat_map(expand).collect();
+        rules.extend(names.trim().split(", ").map(|name| (name, all.clone())));
+    }
+    let cli = rlock::cli::Cli::command();
+    for name in
+        cli.get_subcommands().map(clap::Command::get_name).filter(|name| !matches!(*name, "fence" | "completions"))
+    {
+        let line = doctor("redis://db1", &format!("--acl * --for {name}")).code(0).stdout.replace('\'', "");
+        assert_eq!(rules.get(name), Some(&line.split_whitespace().skip(4).collect()), "{name}");
     }
 }

@@ -43,6 +43,7 @@ fn under_sentinel() {
     doctor(&place.sentinels()[0].url(), "").notes(78, "write redis+sentinel://");
     each_rule_suffices(&url, place.servers());
 
+    place.servers().iter().for_each(|server| paste(server, "ACL SETUSER app +wait"));
     // Users are not replicated, which would show only after a failover.
     paste(&place.servers()[2], "ACL SETUSER app -role -zadd");
     place.sentinels_mut()[1].stop();
@@ -59,8 +60,7 @@ fn under_sentinel() {
 
 #[test]
 fn in_a_cluster() {
-    // A cluster announces only replicas that have received something.
-    let mut place = Cluster::with(&[DURABLE[0], DURABLE[1], "repl-ping-replica-period 1"]);
+    let mut place = Cluster::with(&DURABLE);
     let url = place.url();
     place.servers()[3..].iter().for_each(synced);
     let options = "--wait-replicas 1 --ttl 24h";

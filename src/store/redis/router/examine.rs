@@ -28,11 +28,10 @@ impl Router {
         if let Some(Err(error)) = replies.first().filter(|_| replies.iter().all(Result::is_err)) {
             return Err(error.clone());
         }
-        // Sentinels, too, learn of the replicas from the master.
-        let replicas: Vec<_> = match deployment.service {
-            Some(_) => replies.iter().flatten().flat_map(Survey::replica_endpoints).collect(),
-            None => self.topology.nodes.iter().filter(|node| !masters.contains(node)).cloned().collect(),
-        };
+        // A cluster's addresses are meant for clients, but it omits new replicas. Sentinels, too, ask the master.
+        let announced: Vec<_> = self.topology.nodes.iter().filter(|node| !masters.contains(node)).cloned().collect();
+        let connected: Vec<_> = replies.iter().flatten().flat_map(Survey::replica_endpoints).collect();
+        let replicas = if announced.len() < connected.len() { connected } else { announced };
         replies.extend(in_parallel(&replicas, survey));
 
         let mut checkup = Checkup::default();
