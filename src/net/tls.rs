@@ -65,7 +65,10 @@ impl TlsFiles {
 
     fn load(&self) -> Result<ClientConfig, String> {
         #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is small and quick to build")]
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut provider = ring::default_provider();
+        // The hello has a key for the first group only. OpenSSL 3.5 would ask again for this one: a round trip more.
+        provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .map_err(|err| format!("cannot set up TLS: {err}"))?
             .with_root_certificates(self.ca.as_deref().map_or_else(system_roots, own_roots)?);
