@@ -78,7 +78,7 @@ if [[ ${1-} == --short ]]; then
     shift
     # No further world starts after the first second.
     seconds=$((seconds > 0))
-    export RLOCK_OPS=2000 RLOCK_HAND_OVERS=200
+    export RLOCK_OPS=2000 RLOCK_SEEDS=10 RLOCK_HAND_OVERS=200
 fi
 
 (($# > 0)) || set -- "${known[@]}"
@@ -87,8 +87,8 @@ cargo test -q --locked --no-run --test store
 
 failed=()
 for name; do
-    # The local store's tests start no server.
-    skip=(--skip local:: --skip directory)
+    # The other stores' tests start no Redis.
+    skip=(--skip local:: --skip directory --skip etcd --skip zk --skip consul)
     if ! grep -q SSL_CTX_new "$cache/$name/bin/redis-server"; then
         echo "$name: this build has no TLS, so those tests are left out"
         skip+=(--skip tls)

@@ -105,7 +105,13 @@ fn replicas_are_weighed_against_wait_replicas() {
     finds(&master.url(), "--wait-replicas 1", 0, "");
     finds(&replica.url(), "", 1, "role");
     paste(&master, "CONFIG SET min-replicas-to-write 2");
-    finds(&master.url(), "--wait-replicas 2", 1, "writes replication");
+    // Redis 6 exempts scripts from that setting.
+    finds(
+        &master.url(),
+        "--wait-replicas 2",
+        1,
+        if Server::is_redis_6() { "replication" } else { "writes replication" },
+    );
 }
 
 #[test]

@@ -15,8 +15,7 @@ const ELECTION_MS: u64 = 2000;
 pub(super) fn shard_findings(servers: &[Survey], exam: &Exam) -> Vec<Finding> {
     let mut findings = Vec::new();
     for master in servers.iter().filter(|server| server.get("role") == Some("master")) {
-        let follows = |other: &&Survey| other.is_replica() && other.get("master_replid") == master.get("master_replid");
-        let replicas: Vec<_> = servers.iter().filter(follows).collect();
+        let replicas: Vec<_> = servers.iter().filter(|other| other.follows(master)).collect();
         findings.extend(replicas.iter().filter_map(|replica| clock_gap(master, replica, exam)));
         if master.replicas() == Some(0)
             || !replicas.is_empty() && replicas.iter().all(|one| one.machine == master.machine)

@@ -225,7 +225,7 @@ impl Survey {
     /// With `--wait-replicas`, a master without its replicas confirms nothing anyway.
     fn split_brain(&self, usage: &Usage<'_>) -> Option<Finding> {
         let why = "a master that is cut off goes on granting and renewing after a replica has replaced it";
-        let fix = self.set("min-replicas-to-write 1");
+        let fix = self.set("min-replicas-to-write 1") + " (Redis 6 exempts scripts, and needs --wait-replicas)";
         // INFO has this field only while the setting is in force.
         let is_open = self.replicas()? > 0 && usage.replicas == 0 && self.get("min_slaves_good_slaves").is_none();
         is_open.then(|| Finding::problem("min_replicas", "min-replicas-to-write is off", why, fix))

@@ -53,6 +53,10 @@ impl Survey {
         matches!(self.get("role"), Some("slave" | "replica"))
     }
 
+    pub(super) fn follows(&self, master: &Self) -> bool {
+        self.is_replica() && self.get("master_replid") == master.get("master_replid")
+    }
+
     /// A master's replicas, from fields such as `slave0:ip=10.0.0.2,port=6379,state=online`.
     pub(super) fn replica_endpoints(&self) -> Vec<Endpoint> {
         let endpoint = |fields: &str| {

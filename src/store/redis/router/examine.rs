@@ -28,11 +28,15 @@ impl Router {
         if let Some(Err(error)) = replies.first().filter(|_| replies.iter().all(Result::is_err)) {
             return Err(error.clone());
         }
-        // A cluster's addresses are meant for clients, but it omits new replicas. Sentinels, too, ask the master.
-        let announced: Vec<_> = self.topology.nodes.iter().filter(|node| !masters.contains(node)).cloned().collect();
-        let connected: Vec<_> = replies.iter().flatten().flat_map(Survey::replica_endpoints).collect();
-        let replicas = if announced.len() < connected.len() { connected } else { announced };
+        let mut replicas: Vec<_> = self.topology.nodes.iter().filter(|node| !masters.contains(node)).cloned().collect();
         replies.extend(in_parallel(&replicas, survey));
+        // Sentinels announce no replicas here, and a cluster omits new ones. A master's addresses are only the second
+        // choice, because they may be internal.
+        let seen = |master: &Survey| replies.iter().flatten().filter(|other| other.follows(master)).count() as u64;
+        let short = replies.iter().flatten().filter(|server| server.replicas() > Some(seen(server)));
+        let more: Vec<_> = short.flat_map(Survey::replica_endpoints).filter(|node| !replicas.contains(node)).collect();
+        replies.extend(in_parallel(&more, survey));
+        replicas.extend(more);
 
         let mut checkup = Checkup::default();
         for (node, reply) in masters.iter().chain(&replicas).zip(&replies) {
