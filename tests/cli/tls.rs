@@ -85,7 +85,7 @@ fn the_systems_roots_are_read_only_without_a_ca() {
     with_roots("ca.pem", "--tls-ca client.pem").done().says(78, &["unknown issuer, not in client.pem"]);
     let traced = with_roots("/system-roots", "--tls-ca ca.pem").under(&["strace", "-f", "-e", "trace=%file"]);
     let opened = traced.done().code(0).stderr;
-    assert!(opened.contains("AT_FDCWD, \"ca.pem") && !opened.contains("/system-roots"), "{opened}");
+    assert!(opened.contains("\"ca.pem\", O_RDONLY") && !opened.contains("/system-roots"), "{opened}");
 }
 
 #[test]
