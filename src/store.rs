@@ -53,6 +53,8 @@ pub struct Can {
     pub condemn: bool,
     /// Whether a claim outlives the process that asked for it.
     pub detached: bool,
+    /// Whether a key's last number outlasts its claims, so that a renewal can restore a claim that has expired.
+    pub remembers: bool,
     /// Whether `--wait-replicas` works.
     pub replicas: bool,
     /// Whether its locks exclude other hosts.
@@ -66,6 +68,8 @@ pub enum Limits {
     Exclusive,
     /// One holder, or any number.
     ExclusiveAndShared,
+    /// One holder, or a number on which all holders agree.
+    ExclusiveAndPermits,
     /// Every limit.
     Any,
 }
@@ -103,6 +107,7 @@ impl Can {
         let keeps_limit = match self.limits {
             Limits::Any => true,
             Limits::ExclusiveAndShared => limit.is_exclusive() || limit == Limit::SHARED,
+            Limits::ExclusiveAndPermits => limit != Limit::SHARED,
             Limits::Exclusive => limit.is_exclusive(),
         };
         Some(match () {
@@ -402,6 +407,7 @@ mod tests {
             ordered: true,
             condemn: false,
             detached: false,
+            remembers: false,
             replicas: false,
             other_hosts: true,
         };

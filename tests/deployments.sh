@@ -14,19 +14,25 @@ unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
 # The tests mostly wait.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
 
-(($# > 0)) || set -- unix tls sentinel cluster quorum3 quorum5 group
+(($# > 0)) || set -- unix tls sentinel cluster quorum3 quorum5 group etcd zk consul
 status=0
 for name; do
+    suites=(--test cli)
     case $name in
-    tcp | unix | tls | sentinel | cluster | quorum[35]) module=redis:: suites=(--test cli) ;;
-    group) module=local:: suites=(--test cli --test store) ;;
+    tcp | unix | tls | sentinel | cluster | quorum[35]) filters=(redis::) ;;
+    group) filters=(local::) suites+=(--test store) ;;
+    etcd | zk | consul)
+        # The modules that Redis and the local store share, less the tests that write those two layouts by hand.
+        mapfile -t filters < <(sed -n 's/^    mod \(.*\);/redis::\1::/p' tests/cli/main.rs | sort | uniq -d)
+        filters+=(--skip a_higher_layout)
+        ;;
     *)
         echo "tests/deployments.sh: no deployment is called '$name'" >&2
         exit 64
         ;;
     esac
     RLOCK_DEPLOYMENT=$name env --default-signal=HUP,INT,QUIT \
-        cargo test --locked --no-fail-fast "${suites[@]}" -- --show-output "$module" >"$logs/$name" 2>&1 || status=1
+        cargo test --locked --no-fail-fast "${suites[@]}" -- --show-output "${filters[@]}" >"$logs/$name" 2>&1 || status=1
     sed -En "s/^(does not apply|test result|test .*FAILED|error)/$name: &/p" "$logs/$name"
 done
 exit $status

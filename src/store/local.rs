@@ -280,6 +280,7 @@ impl Store for Local {
             ordered: true,
             condemn: true,
             detached: true,
+            remembers: true,
             replicas: false,
             other_hosts: false,
         }

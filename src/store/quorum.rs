@@ -195,6 +195,7 @@ impl Store for Quorum {
             ordered: false,
             condemn: true,
             detached: true,
+            remembers: true,
             replicas: false,
             other_hosts: true,
         }

@@ -386,6 +386,7 @@ impl Store for Redis {
             ordered: true,
             condemn: true,
             detached: true,
+            remembers: true,
             replicas: true,
             other_hosts: true,
         }

@@ -44,6 +44,7 @@ fn an_overrun_is_124_even_after_a_clean_exit_and_a_timely_command_keeps_its_code
 #[test]
 fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let began = Boot::now();
     let args = ["--hold-at-least", "3s", "--ttl", "20s", "--", "sh", "-c", "exit 4"];
     stage.run("job", &args).done().is(4, "");
@@ -63,6 +64,7 @@ fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
 #[test]
 fn a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     stage.run("long", &["--ttl", "2s", "--hold-at-least", "1h", "--", "true"]).done().is(0, "");
     assert!(stage.left("long") > Duration::from_secs(3_590));
     // There is no process to notify, so the key is freed at once.
@@ -77,6 +79,7 @@ fn a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run() {
 #[test]
 fn the_report_of_a_kept_lock_says_until_when_it_is_kept() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let args = ["-v", "--hold-at-least", "1h", "--report", "report", "--", "true"];
     let said = stage.run("job", &args).done().code(0).stderr;
     let kept = stage.report()["kept_until_at"].as_str().unwrap().to_owned();

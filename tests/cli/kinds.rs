@@ -5,6 +5,7 @@ use kit::{Random, Running, promptly, until};
 use nix::sys::signal::Signal;
 use rlock::claim::{Answer, Ask, Entry, Limit, State};
 use rlock::report::Who;
+use rlock::store::Limits;
 use serde_json::{Value, json};
 
 use super::Stage;
@@ -107,8 +108,12 @@ fn two_hundred_contenders_use_all_permits_and_no_more() {
 #[test]
 fn racing_kinds_keep_every_limit() {
     let stage = Stage::new();
+    let limits = match stage.can().limits {
+        Limits::ExclusiveAndPermits => vec![1, 1, 3, 3, 3, 3, 3, 3],
+        _ => vec![0, 0, 0, 0, 1, 2, 2, 3, 3, 5, 5, 5],
+    };
     thread::scope(|scope| {
-        for limit in [0, 0, 0, 0, 1, 2, 2, 3, 3, 5, 5, 5].into_iter().filter(|limit| stage.grants(Limit::of(*limit))) {
+        for limit in limits.into_iter().filter(|limit| stage.grants(Limit::of(*limit))) {
             let (starter, line) = (stage.starter(), logged(limit, "sleep 0.01"));
             let run = move |_| starter.run("job", &["-q", &option(limit), "-c", &line]).done().is(0, "");
             scope.spawn(move || (0..8).for_each(run));
@@ -120,7 +125,7 @@ fn racing_kinds_keep_every_limit() {
 #[test]
 fn the_smallest_limit_governs_while_its_claim_holds() {
     let stage = Stage::new();
-    kit::needs!(stage.has_permits());
+    kit::needs!(stage.can().limits == Limits::Any);
     let _five = enter(&stage, "five", &["--permits", "5"]);
     let two = enter(&stage, "two", &["--permits", "2"]);
     let codes = || [0, 1, 2, 3, 9].map(|n| stage.run("job", &["-n", &option(n), "true"]).done().status.code().unwrap());
@@ -229,6 +234,7 @@ fn inspect_and_list_show_every_claim_and_the_limit_in_force() {
 #[test]
 fn force_release_stops_one_named_holder_or_all_before_the_next_starts() {
     let stage = Stage::new();
+    kit::needs!(stage.takes("-s"));
     let mut readers: Vec<_> = (0..40).map(|at| enter(&stage, &format!("reader{at}"), &["-s"])).collect();
     let alive = "for pid in $(cat reader*); do [ ! -e /proc/$pid/exe ] || echo $pid lives; done";
     let writer = stage.waiter("job", 1, &["-q", "-c", alive]);

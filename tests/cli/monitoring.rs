@@ -67,6 +67,7 @@ fn round(stage: &Stage) {
 #[test]
 fn stats_history_metrics_and_reports_agree_with_what_was_done() {
     let (stage, rounds) = (Stage::new(), kit::env_number("RLOCK_RUNS").unwrap_or(1).div_ceil(10 * LANES));
+    kit::needs!(stage.keeps_log());
     stage.write("config", "log-entries = 10000\nreport = 'report'\nquiet = true");
     stage.write("hold", "touch $RLOCK_KEY; exec sleep 600");
     (0..rounds).for_each(|_| round(&stage));
@@ -102,6 +103,7 @@ fn stats_history_metrics_and_reports_agree_with_what_was_done() {
 #[test]
 fn history_selects_entries_and_shows_local_times() {
     let stage = Stage::new();
+    kit::needs!(stage.keeps_log());
     rlock(&stage, "history job").notes(0, "`job` has no log entries");
     stage.run("job", &["-c", "exit 3"]).done().is(3, "");
     stage.run("job", &["-k", "other", "true"]).done().is(0, "");
@@ -126,6 +128,7 @@ fn history_selects_entries_and_shows_local_times() {
 #[test]
 fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
     let stage = Stage::new();
+    kit::needs!(stage.keeps_log());
     let check = |options: &str, code, part: &str| {
         let done = rlock(&stage, &format!("check job {options}")).code(code);
         assert!(done.stdout.lines().next().unwrap().contains(part) && done.stderr.is_empty(), "{done:?}");
@@ -159,11 +162,13 @@ fn a_long_queue_and_an_old_holder_are_reported() {
     assert!(rlock(&stage, "check job --max-queue=1").code(1).stdout.contains("2 waiting, more than 1"));
     rlock(&stage, "run -k job --skip --warn-held=1h echo").is(0, "");
     rlock(&stage, "run -k job --skip --warn-held=1ms echo").notes(0, "longer than --warn-held 1ms");
+    kit::needs!(stage.keeps_log());
     assert_eq!(rlock(&stage, "stats --json").json()[0]["busy"], 3);
 }
 
 #[test]
 fn the_holder_and_the_log_learn_who_forced_the_release() {
+    kit::needs!(Stage::new().keeps_log());
     for option in ["-q", "--now"] {
         let stage = Stage::new();
         let holder = stage.holder("job", &["--metrics=run.prom", "-c", "echo > up; exec sleep 600"]);
@@ -212,12 +217,14 @@ fn bad_options_are_named() {
         rlock(&stage, line).notes(64, part);
     }
     rlock(&stage, "run -k job --log-entries=0 true").is(0, "");
+    kit::needs!(stage.keeps_log());
     rlock(&stage, "stats").is(0, "");
 }
 
 #[test]
 fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
     let stage = Stage::new();
+    kit::needs!(stage.keeps_log());
     // The kind of the claim, that of the run that comes and goes, and the code.
     let cases = [
         ("-x", None, 0),
@@ -245,6 +252,7 @@ fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
 
 #[test]
 fn a_second_release_from_another_host_is_0_when_only_the_log_remembers_the_first() {
+    kit::needs!(Stage::new().keeps_log());
     for others in [0, 40] {
         let stage = Stage::new();
         let claim = acquire(&stage, &[]);

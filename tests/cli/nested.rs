@@ -61,7 +61,7 @@ fn an_adopter_neither_drops_the_claim_nor_changes_its_ttl_or_owner() {
     for options in [["--ttl", "2s"], ["--ttl", "1h"], ["--hold-at-least", "1s"], ["--label", "mine"], ["-k", "more"]] {
         let done = around(&stage, &options, "exit 3").env("RLOCK_CLAIM", &claim).done();
         if options.concat().contains("--hold-at-least") {
-            done.says(3, &["not kept"]);
+            if stage.can().detached { done.says(3, &["not kept"]) } else { done.says(78, &["--hold-at-least"]) }
         } else {
             done.is(3, "");
         }
@@ -90,6 +90,7 @@ fn the_same_or_less_is_adopted_and_an_upgrade_is_refused() {
             assert!(!stage.is_held("job"));
         }
     }
+    kit::needs!(stage.takes("-s"));
     // The claim counts, not what the adopter in between asked for.
     around(&stage, &[], "$R run -k job -s -- $R run -k job -c \"test $RLOCK_TOKEN = \\$RLOCK_TOKEN\"").done().is(0, "");
     around(&stage, &["-s"], "$R run -k job -s -c 'echo ${RLOCK_TOKEN-unset}'").done().is(0, "unset\n");
@@ -278,6 +279,7 @@ fn a_stale_or_made_up_claim_gains_nothing() {
 #[test]
 fn a_waiting_or_finished_claim_is_not_adopted() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let finished = around(&stage, &["--hold-at-least", "1h"], "printf $RLOCK_CLAIM").done().code(0).stdout;
     let _waiter = stage.waiter("job", 1, &["true"]);
     for word in stage.look("job").queue.iter().map(|waiter| format!("{}@job", waiter.id)).chain([finished]) {
@@ -308,13 +310,16 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
         ("-x", "run -k other $R run -k job /bin/echo"),
         ("-x", "acquire -k job"),
     ] {
-        if !stage.takes(outer) {
+        let is_refused =
+            inner.contains(" -s ") && !stage.takes("-s") || inner.starts_with("acquire") && !stage.can().detached;
+        if !stage.takes(outer) || is_refused {
             continue;
         }
         let began = Boot::now();
         around(&stage, &[outer], &format!("{bare} {inner}")).done().notes(64, "RLOCK_CLAIM");
         assert!(Boot::now().since(began) < Duration::from_secs(5) && stage.keys().is_empty(), "{inner}");
     }
+    kit::needs!(stage.takes("-s"));
     // A reader does not wait for a reader.
     around(&stage, &["-s"], &format!("{bare} run -s -k job /bin/echo ran")).done().is(0, "ran\n");
 }
@@ -322,6 +327,7 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
 #[test]
 fn waiting_for_an_ancestor_that_is_an_adopter_is_refused_too() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let adopter = around(&stage, &[], "env -u RLOCK_CLAIM $R run -qw 5 -k job echo");
     adopter.env("RLOCK_CLAIM", super::steps::acquire(&stage, &[])).done().notes(64, "RLOCK_CLAIM");
 }
@@ -378,6 +384,7 @@ fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
 #[test]
 fn nothing_inside_a_run_can_prolong_its_lease() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     around(&stage, &[], "$R renew --ttl 24h $RLOCK_CLAIM").done().says(64, &["belongs to an `rlock run`"]);
     around(&stage, &[], "$R run -k job --hold-at-least 1h true").done().says(0, &["not kept", "outer run"]);
     assert!(!stage.is_held("job"));

@@ -36,6 +36,7 @@ fn force_release_without_yes_and_without_a_terminal_asks_nobody() {
 #[test]
 fn force_release_of_a_kept_key_does_not_warn_of_overlap() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     for now in [&["--now"][..], &[]] {
         stage.run("job", &["--hold-at-least", "1h", "--", "true"]).done().is(0, "");
         assert!(stage.is_held("job"));

@@ -17,6 +17,7 @@ fn stopped<'a, P: kit::Place>(stage: &'a kit::Stage<P>, words: &[&str]) -> (Runn
 #[test]
 fn the_keeper_pauses_and_a_reader_in_between_does_no_harm() {
     let stage = Stage::new();
+    kit::needs!(stage.can().remembers);
     let (run, tree) = stopped(&stage, &["-k", "other"]);
     send(&run.keeper(), SIGSTOP);
     let beats = tree.outlives_lease();
@@ -75,6 +76,7 @@ fn a_paused_tree_dies_even_if_rlock_and_its_keeper_are_killed_together() {
 #[test]
 fn a_process_that_was_stopped_before_stays_stopped() {
     let stage = Stage::new();
+    kit::needs!(stage.can().remembers);
     let (run, tree) = stopped(&stage, &[]);
     send(&tree.pids[1], SIGSTOP);
     let beats = tree.outlives_lease();
@@ -98,6 +100,7 @@ fn a_command_with_a_nested_run_is_killed_in_time() {
 #[test]
 fn ctrl_z_may_outlast_the_lease_and_fg_waits_for_the_store() {
     let stage = Stage::new();
+    kit::needs!(stage.can().remembers);
     let terminal = Terminal::open(&stage);
     stage.write("beater", BEATER);
     terminal.line(&format!("$R run -k job {} perl beater", OPTIONS.join(" ")));
@@ -132,6 +135,7 @@ fn threads_and_a_parent_in_vfork_are_paused_resumed_and_killed() {
             pause();
         }"#;
     let stage = Stage::new();
+    kit::needs!(stage.can().remembers);
     stage.write("forker.c", SOURCE);
     stage.through("cc", &["-pthread", "-o", "forker", "forker.c"]).done().code(0);
     let run = stage.run("job", &[&OPTIONS[..], &["./forker"]].concat()).start();

@@ -38,6 +38,7 @@ fn pipeline(lines: &[&str], run: impl Fn(&str) -> Done) -> bool {
 
 /// Plays a pattern that succeeds, fails, is cancelled, and cannot acquire. `play` returns whether it succeeded.
 fn always_releases(play: impl Fn(&Stage) -> bool) {
+    kit::needs!(Stage::new().can().detached);
     for (then, works) in [("true", 2), ("false", 1), ("kill -TERM 0", 1), ("", 0)] {
         let stage = Stage::new();
         stage.write("work", WORK);

@@ -163,5 +163,6 @@ fn an_adopter_starts_at_every_step_of_the_owners_end() {
 
 #[test]
 fn an_adopter_starts_at_every_step_of_a_release() {
+    kit::needs!(super::Stage::new().can().detached);
     resumed_and_killed(Paused::Release);
 }

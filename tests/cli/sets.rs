@@ -49,6 +49,7 @@ fn the_environment_and_the_report_list_the_keys_sorted_and_once() {
     let stage = Stage::new();
     let line = r#"echo "$RLOCK_KEY|${RLOCK_TOKEN-unset}|$RLOCK_CLAIM""#;
     for kind in ["-x", "-s"] {
+        kit::needs!(stage.takes(kind));
         let done = stage.run("b, @", &[kind, "-ka", "-kb, @", "-ka", "--report=report", "-c", line]).done();
         let report = stage.reports("report").pop().unwrap();
         let [a, b] = &report["claims"].as_array().unwrap()[..] else { panic!("{report}") };
@@ -212,6 +213,7 @@ fn losing_one_key_stops_the_command_before_any_key_passes() {
 
 #[test]
 fn hold_at_least_keeps_every_key_but_only_after_a_run() {
+    kit::needs!(Stage::new().can().detached);
     let (stage, blocker, set) = halfway(&["--hold-at-least=1h"]);
     stop(set);
     assert_undone(&stage);

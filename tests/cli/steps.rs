@@ -23,6 +23,7 @@ fn release(stage: &Stage, claim: &str) -> Done {
 #[test]
 fn a_key_is_held_from_acquire_to_release() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &[]);
     assert_eq!(claim, format!("{}@job", stage.held("job").id));
     stage.run("job", &["-n", "echo"]).done().notes(75, "`job`");
@@ -46,6 +47,7 @@ fn a_key_is_held_from_acquire_to_release() {
 #[test]
 fn renew_uses_the_claims_ttl_and_never_shortens_the_lease() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &["--ttl=20s"]);
     let before = stage.held("job");
     stage.rlock(["renew", &claim]).done().is(0, "");
@@ -60,6 +62,7 @@ fn renew_uses_the_claims_ttl_and_never_shortens_the_lease() {
 
 #[test]
 fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key() {
+    kit::needs!(Stage::new().can().detached);
     let stages = [(); 3].map(|()| Stage::new());
     let claims = stages.each_ref().map(|stage| acquire(stage, &["--ttl=2s"]));
     for (stage, claim) in stages.iter().zip(&claims) {
@@ -72,6 +75,7 @@ fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key()
     let next = acquire(taken, &[]);
     release(taken, &claims[1]).notes(79, "`job`");
     taken.rlock(["renew", &next]).done().is(0, "");
+    kit::needs!(taken_and_freed.can().remembers);
     taken_and_freed.run("job", &["true"]).done().is(0, "");
     release(taken_and_freed, &claims[2]).notes(79, "`job`");
 }
@@ -79,6 +83,7 @@ fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key()
 #[test]
 fn every_format_carries_the_claim_the_key_and_the_token() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     for key in ["job", "-it's a,b@c %41 $(touch wrong) `x` \"\\ 鍵"] {
         let script = |line: &str| {
             let line = format!("{line}; $R run -n --key=\"$0\" printenv RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN");
@@ -104,6 +109,8 @@ fn every_format_carries_the_claim_the_key_and_the_token() {
 #[test]
 fn claims_add_up_in_the_environment_and_one_word_releases_them_all() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
+    kit::needs!(stage.takes("-s"));
     let line = "eval \"$($R acquire -k b -k a --format sh)\"; echo \"$RLOCK_KEY\"; \
                 eval \"$($R acquire -s -k c --format sh)\"; echo ${RLOCK_TOKEN-unset}; \
                 $R run -n -s -k a -k b -k c -k d true; $R renew $RLOCK_CLAIM; $R release $RLOCK_CLAIM; \
@@ -118,6 +125,7 @@ fn claims_add_up_in_the_environment_and_one_word_releases_them_all() {
 #[test]
 fn losing_one_key_of_a_set_fails_renew_but_release_frees_the_others() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let claims = acquire(&stage, &["-k", "a", "-k", "z"]);
     stage.rlock(["force-release", "--yes", "-w", "5s", "job"]).done().code(0);
     stage.rlock(["renew", &claims]).done().notes(79, "`job`");
@@ -128,6 +136,7 @@ fn losing_one_key_of_a_set_fails_renew_but_release_frees_the_others() {
 #[test]
 fn odd_words_are_refused_and_touch_nothing() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &[]);
     let id = stage.held("job").id.to_string();
     release(&stage, "").is(0, "");
@@ -156,6 +165,7 @@ fn odd_words_are_refused_and_touch_nothing() {
 #[test]
 fn a_signal_ends_a_waiting_acquire_and_leaves_nothing() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &[]);
     let waiter = || stage.rlock(["acquire", "-k", "a", "-k", "job", "--ttl=1h"]);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGUSR1] {
@@ -177,6 +187,7 @@ fn a_signal_ends_a_waiting_acquire_and_leaves_nothing() {
 #[test]
 fn an_acquire_killed_in_the_queue_does_not_cost_its_ttl() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &[]);
     let killed = stage.rlock(["acquire", "-k", "job", "--ttl=1h"]).start();
     stage.waiting("job", 1);
@@ -188,6 +199,7 @@ fn an_acquire_killed_in_the_queue_does_not_cost_its_ttl() {
 #[test]
 fn a_claim_that_cannot_be_printed_is_dropped() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     stage.fifo("pipe");
     for line in ["$R acquire -k job > /dev/full", "exec 3<> pipe 4> pipe 3<&-; $R acquire -k job >&4"] {
         let done = stage.through("sh", &["-c", line]).done();
@@ -198,6 +210,7 @@ fn a_claim_that_cannot_be_printed_is_dropped() {
 #[test]
 fn the_claim_outlives_a_step_that_adopted_it_however_that_ends() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &["--ttl=1h"]);
     for line in ["true", "kill -KILL $PPID", "read -r _ _ _ up _ < /proc/$PPID/stat; kill -KILL $up", "false"] {
         let done = stage.run("job", &["-nc", &format!("echo $RLOCK_CLAIM; {line}")]).env("RLOCK_CLAIM", &claim).done();
@@ -211,6 +224,7 @@ fn the_claim_outlives_a_step_that_adopted_it_however_that_ends() {
 #[test]
 fn release_waits_for_adopters() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let inner = Job::new(&stage, "inner");
     let claim = acquire(&stage, &["--ttl=3s"]);
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claim).start();
@@ -230,6 +244,7 @@ fn release_waits_for_adopters() {
 #[test]
 fn a_release_under_a_running_command_is_refused() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let line = "$R release $RLOCK_CLAIM; code=$?; $R ttl job > /dev/null && exit $code";
     let run = || stage.run("job", &["-c", line]).env("R", RLOCK);
     run().done().notes(64, "`job`");
@@ -242,6 +257,7 @@ fn a_release_under_a_running_command_is_refused() {
 #[test]
 fn another_host_can_renew_and_release_but_not_under_an_adopter() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &[]);
     for verb in ["renew", "release", "release"] {
         stage.rlock([verb, &claim]).under(&ELSEWHERE).done().is(0, "");
@@ -256,6 +272,7 @@ fn another_host_can_renew_and_release_but_not_under_an_adopter() {
 #[test]
 fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let [inner, stranger] = ["inner", "stranger"].map(|name| Job::new(&stage, name));
     let claim = acquire(&stage, &["--ttl=3s"]);
     let adopter = stage.run("job", &["-c", "trap '' TERM; sh inner"]).env("RLOCK_CLAIM", &claim).start();
@@ -273,6 +290,7 @@ fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
 #[test]
 fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &["--ttl=1h"]);
     stage.run("job", &["true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
     stage.rlock(["force-release", "--yes", "-w10", "job"]).done().code(0);
@@ -281,6 +299,7 @@ fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
 
 #[test]
 fn a_released_claim_is_not_carried_into_the_next_acquire() {
+    kit::needs!(Stage::new().can().detached);
     let take = r#"eval "$($R acquire -k job --format sh)""#;
     let line = format!("{take}; $R release $RLOCK_CLAIM; {take}; $R renew $RLOCK_CLAIM && $R release $RLOCK_CLAIM");
     Stage::new().through("sh", &["-c", &line]).done().is(0, "");
@@ -289,6 +308,7 @@ fn a_released_claim_is_not_carried_into_the_next_acquire() {
 #[test]
 fn acquire_never_prints_a_set_whose_first_key_was_taken_away_during_the_wait() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     let first = acquire(&stage, &[]);
     let waiting = stage.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h"]).start();
     stage.waiting("job", 1);
@@ -301,6 +321,7 @@ fn acquire_never_prints_a_set_whose_first_key_was_taken_away_during_the_wait() {
 #[test]
 fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
     let stage = Stage::new();
+    kit::needs!(stage.can().detached);
     kit::needs!(stage.has_permits());
     let [one, two] = [(); 2].map(|()| acquire(&stage, &["--permits=2", "--ttl=2s"]));
     stage.freed("job");

@@ -1,4 +1,5 @@
-//! The Redis under the command-line suite: one server, or the deployment that `RLOCK_DEPLOYMENT` names.
+//! The Redis under the command-line suite: one server, or the deployment that `RLOCK_DEPLOYMENT` names. That may
+//! also be another kind of store, for the modules that know nothing of Redis, which so need not be compiled again.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -13,6 +14,22 @@ use crate::{Cluster, PATIENCE, Place, Quorum, Sentinel, Server, Stage, Tls, unti
 /// A waiter on a quorum pauses for at most a second between two tries; the rest is for a busy machine.
 const LONGEST_PAUSE: Duration = Duration::from_millis(1500);
 
+/// A [`Place`] of any type.
+trait AnyPlace {
+    fn any_url(&self) -> String;
+    fn await_any(&self, key: &str, count: usize);
+}
+
+impl<P: Place> AnyPlace for P {
+    fn any_url(&self) -> String {
+        self.url()
+    }
+
+    fn await_any(&self, key: &str, count: usize) {
+        self.await_contenders(key, count);
+    }
+}
+
 enum Deployment {
     Tcp([Server; 1]),
     Unix([Server; 1]),
@@ -21,6 +38,7 @@ enum Deployment {
     Cluster(Cluster),
     Three(Box<Quorum<3>>),
     Five(Box<Quorum<5>>),
+    Other(Box<dyn AnyPlace + Send>),
 }
 
 impl Deployment {
@@ -37,6 +55,7 @@ impl Deployment {
             "cluster" => Self::Cluster(Cluster::start()),
             "quorum3" => Self::Three(Box::new(Quorum::start())),
             "quorum5" => Self::Five(Box::new(Quorum::start())),
+            "consul" => Self::Other(Box::new(crate::ConsulPrefix::start())),
             other => panic!("RLOCK_DEPLOYMENT={other} is none of those in tests/deployments.sh"),
         }
     }
@@ -49,6 +68,7 @@ impl Deployment {
             Self::Cluster(place) => &place.servers()[..3],
             Self::Three(place) => place.servers(),
             Self::Five(place) => place.servers(),
+            Self::Other(_) => &[],
         }
     }
 
@@ -60,6 +80,7 @@ impl Deployment {
             Self::Cluster(place) => place.servers_mut(),
             Self::Three(place) => place.servers_mut(),
             Self::Five(place) => place.servers_mut(),
+            Self::Other(_) => &mut [],
         }
     }
 }
@@ -93,6 +114,7 @@ impl Place for Redis {
             Deployment::Cluster(place) => place.url(),
             Deployment::Three(place) => place.url(),
             Deployment::Five(place) => place.url(),
+            Deployment::Other(place) => place.any_url(),
         }
     }
 
@@ -103,6 +125,9 @@ impl Place for Redis {
 
     /// A quorum stores nothing of a waiter, so watch a server for claims that ask repeatedly.
     fn await_contenders(&self, key: &str, count: usize) {
+        if let Deployment::Other(place) = &self.deployment {
+            return place.await_any(key, count);
+        }
         let mut monitor = UnixStream::connect(self.deployment.masters()[0].socket()).unwrap();
         monitor.write_all(b"MONITOR\r\n").unwrap();
         monitor.set_read_timeout(Some(LONGEST_PAUSE)).unwrap();

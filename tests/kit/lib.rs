@@ -5,6 +5,7 @@
 
 mod calls;
 mod cluster;
+mod consul;
 mod deployment;
 mod ensemble;
 mod etcd;
@@ -24,6 +25,7 @@ mod wait;
 
 pub use calls::*;
 pub use cluster::*;
+pub use consul::*;
 pub use deployment::*;
 pub use ensemble::*;
 pub use etcd::*;

@@ -6,7 +6,7 @@ use rlock::claim::{Ask, ClaimId, Limit, Renew};
 use rlock::clock::Boot;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
-use rlock::store::{Options, Store};
+use rlock::store::{Options, Store, StoreError};
 use rlock::stores::Url;
 
 use crate::{Server, promptly};
@@ -17,6 +17,11 @@ pub const TTL: Duration = Duration::from_secs(30);
 pub fn open(url: &str) -> (Box<dyn Store>, Cancel) {
     let cancel = Cancel::new().unwrap();
     (Url::parse(url).unwrap().open(&Options::default(), &cancel), cancel)
+}
+
+/// Whether the store answers a request for a log, rather than refusing it.
+pub fn keeps_log(store: &mut dyn Store) -> bool {
+    !matches!(store.history(&[key("job")], 1, ample()), Err(StoreError::Config(_)))
 }
 
 pub fn key(text: &str) -> Key {

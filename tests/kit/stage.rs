@@ -117,6 +117,10 @@ impl<P: Place> Stage<P> {
         self.look("job").servers.len() as u64
     }
 
+    pub fn keeps_log(&self) -> bool {
+        crate::keeps_log(self.store.borrow_mut().as_mut())
+    }
+
     pub fn has_permits(&self) -> bool {
         self.grants(Limit::of(2))
     }

@@ -37,6 +37,7 @@ fn history(store: &mut dyn Store) -> History {
 
 pub(crate) fn the_log_counts_each_run_once(url: &str) {
     let store = &mut *open(url).0;
+    kit::needs!(kit::keeps_log(store));
     // The note of an ask that is granted is not logged.
     send(store, &Op::Ask(ask(1, false)), Busy);
     send(store, &Op::Ask(ask(2, false)), Busy);
@@ -99,6 +100,7 @@ fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
 
 pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
     let store = &mut *open(url).0;
+    kit::needs!(kit::keeps_log(store));
     store.acquire("job", 1);
     finish(store, 1, Succeeded);
     store.acquire("job", 2);

@@ -1,0 +1,169 @@
+//! Real Consul servers.
+
+use std::fs::{self, File};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, Weak};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::{Cmd, Killed, Place, free_port, is_alive, until};
+
+/// The token with every permission, if a server has ACLs.
+pub const CONSUL_ROOT: &str = "root-token";
+
+/// The `consul` program of the version that `RLOCK_CONSUL` names. It is installed at its first use.
+static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../consul.sh");
+    let done = Command::new(script).arg("--path").stderr(Stdio::inherit()).output().unwrap();
+    assert!(done.status.success(), "tests/consul.sh cannot install Consul");
+    Path::new(String::from_utf8(done.stdout).unwrap().trim_end()).join("consul")
+});
+
+/// One server, killed on drop.
+pub struct ConsulAgent {
+    pub(crate) process: Option<Killed>,
+    dir: tempfile::TempDir,
+    pub port: u16,
+}
+
+impl ConsulAgent {
+    /// A server that keeps its state in memory, with this further configuration.
+    pub fn with(config: &Value) -> Self {
+        // Another process may take a port first.
+        for _ in 0..5 {
+            let mut agent = Self::configured(&std::env::temp_dir(), config);
+            agent.spawn(&["-dev"]);
+            if until("Consul serves or ends", || {
+                if agent.has_ended() { Some(false) } else { agent.serves().then_some(true) }
+            }) {
+                return agent;
+            }
+        }
+        panic!("Consul keeps exiting at startup with {config}");
+    }
+
+    pub(crate) fn configured(parent: &Path, config: &Value) -> Self {
+        let (dir, port) = (tempfile::tempdir_in(parent).unwrap(), free_port());
+        let mut base = json!({
+            "node_name": format!("node{port}"), "bind_addr": "127.0.0.1", "log_level": "warn",
+            "disable_update_check": true, "connect": {"enabled": false},
+            "session_ttl_min": "2s", "limits": {"http_max_conns_per_client": 5000},
+            "ports": {"http": port, "server": free_port(), "serf_lan": free_port(), "serf_wan": -1, "dns": -1, "grpc": -1},
+        });
+        // Version 1.7 refuses this name, and later ones listen on a fixed port without it.
+        if !PROGRAM.to_string_lossy().contains("consul-1.7/") {
+            base["ports"]["grpc_tls"] = json!(-1);
+        }
+        fs::write(dir.path().join("1.json"), base.to_string()).unwrap();
+        fs::write(dir.path().join("2.json"), config.to_string()).unwrap();
+        Self { process: None, dir, port }
+    }
+
+    pub(crate) fn spawn(&mut self, options: &[&str]) {
+        let log = File::options().create(true).append(true).open(self.dir.path().join("log")).unwrap();
+        let mut command = Command::new(&*PROGRAM);
+        command.args(["agent", "-config-dir=."]).args(options).current_dir(self.dir.path());
+        self.process = Some(Killed(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap()));
+    }
+
+    fn has_ended(&mut self) -> bool {
+        self.process.as_mut().is_none_or(|process| process.0.try_wait().unwrap().is_some())
+    }
+
+    /// A session needs a leader, and its node in the catalog.
+    pub(crate) fn serves(&self) -> bool {
+        let checks =
+            self.try_call("GET", &format!("health/node/node{}?consistent", self.port), "", Duration::from_secs(2));
+        checks.is_some_and(|checks| checks[0]["Status"] == "passing")
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.process.as_ref().unwrap().0.id()
+    }
+
+    pub fn url(&self) -> String {
+        consul_url(&[self.port], "")
+    }
+
+    /// Consul's own client, with these arguments.
+    pub fn client(&self, words: &[&str]) -> Cmd {
+        let mut command = Command::new(&*PROGRAM);
+        command.args(words).env("CONSUL_HTTP_ADDR", format!("127.0.0.1:{}", self.port)).stdin(Stdio::null());
+        Cmd(command)
+    }
+
+    /// The response to a request under `/v1/`; null if it is empty.
+    #[track_caller]
+    pub fn call(&self, method: &str, path: &str, body: &str) -> Value {
+        self.try_call(method, path, body, crate::PATIENCE).expect(path)
+    }
+
+    pub fn try_call(&self, method: &str, path: &str, body: &str, timeout: Duration) -> Option<Value> {
+        let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", self.port)).ok()?, String::new());
+        stream.set_read_timeout(Some(timeout)).unwrap();
+        let headers = format!("X-Consul-Token: {CONSUL_ROOT}\r\nContent-Length: {}", body.len());
+        stream.write_all(format!("{method} /v1/{path} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes()).ok()?;
+        stream.read_to_string(&mut response).ok()?;
+        let body = response.split_once("\r\n\r\n")?.1;
+        if body.is_empty() { Some(Value::Null) } else { serde_json::from_str(body).ok() }
+    }
+}
+
+/// The URL of servers at these ports, with short leases and no lock delay, which would only hide an overlap.
+pub fn consul_url(ports: &[u16], prefix: &str) -> String {
+    let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    format!("consul://{}/{prefix}?session-ttl-min=2s&lock-delay=0s", hosts.join(","))
+}
+
+/// A key prefix of its own on a server that concurrent tests share.
+pub struct ConsulPrefix {
+    pub agent: Arc<ConsulAgent>,
+    pub prefix: String,
+}
+
+impl ConsulPrefix {
+    /// rlock's sessions for `key`, each with the pid of its process.
+    pub fn sessions(&self, key: &str) -> Vec<(String, String)> {
+        let (all, name) =
+            (self.agent.call("GET", "session/list", ""), format!("rlock at '{}/{key}', pid ", self.prefix));
+        let own = |session: &Value| {
+            Some((session["ID"].as_str()?.into(), session["Name"].as_str()?.strip_prefix(&name)?.into()))
+        };
+        all.as_array().unwrap().iter().filter_map(own).collect()
+    }
+
+    /// Everything that is stored under the prefix; null if nothing is.
+    pub fn stored(&self) -> Value {
+        self.agent.call("GET", &format!("kv/{}/?recurse", self.prefix), "")
+    }
+}
+
+impl Place for ConsulPrefix {
+    const DETECTS_DEATH: bool = false;
+
+    fn start() -> Self {
+        static SHARED: Mutex<Weak<ConsulAgent>> = Mutex::new(Weak::new());
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let mut shared = SHARED.lock().unwrap();
+        let agent = shared.upgrade().unwrap_or_else(|| Arc::new(ConsulAgent::with(&json!({}))));
+        *shared = Arc::downgrade(&agent);
+        Self { agent, prefix: format!("test{}", COUNT.fetch_add(1, Ordering::Relaxed)) }
+    }
+
+    fn url(&self) -> String {
+        consul_url(&[self.agent.port], &self.prefix)
+    }
+
+    /// A waiter is a live process with a session that holds nothing.
+    fn await_contenders(&self, key: &str, count: usize) {
+        until(&format!("{count} wait for {key}"), || {
+            let (sessions, stored) = (self.sessions(key), self.stored().to_string());
+            sessions.iter().filter(|(session, pid)| is_alive(pid) && !stored.contains(session)).count() == count
+        });
+    }
+}
