@@ -171,6 +171,8 @@ impl Checker {
             }
         }
         self.claims[by].drop_arrived |= is_drop;
+        // A restore may have come between the sending of `force-release --now` and its arrival.
+        self.claims[by].exempt |= is_drop && self.claims[by].forced && !self.claims[by].drop_sent;
         if matches!(op, Op::Ask(_)) && find(&state.queue, by).is_some() {
             self.last_rank += 1;
             self.claims[by].queued.get_or_insert((self.last_rank, self.now));

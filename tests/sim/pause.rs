@@ -76,9 +76,9 @@ impl World {
 
 /// Few random worlds reach a pause. Here every command may pause and outlasts its ttl, and half have a key to themselves.
 #[test]
-fn the_laws_hold_where_everybody_pauses() {
+fn no_law_breaks_where_everybody_pauses() {
     let seeds = kit::env_number("RLOCK_SEEDS").unwrap_or(4000).div_ceil(10);
-    let (counts, broken) = play(kit::env_number("RLOCK_FIRST").unwrap_or(0), seeds, None, |seed| {
+    let plan = |seed| {
         let mut plan = Plan::of_kind(seed, Kind::All, None);
         plan.keys += plan.owners.len();
         for (at, spec) in plan.owners.iter_mut().enumerate() {
@@ -86,7 +86,11 @@ fn the_laws_hold_where_everybody_pauses() {
             spec.key = if at % 2 == 0 { at } else { at / 8 };
         }
         plan
-    });
+    };
+    if let Some(seed) = kit::env_number("RLOCK_SEED") {
+        return assert_eq!(crate::world::play(plan(seed), seed, None, true).1, None);
+    }
+    let (counts, broken) = play(kit::env_number("RLOCK_FIRST").unwrap_or(0), seeds, None, plan);
     println!("{seeds} seeds: {} pauses, {} resumed", counts.pauses, counts.resumes);
     assert!(broken.is_empty(), "{} broke a law: {:#?}", broken.len(), &broken[..broken.len().min(10)]);
     assert!(counts.resumes > seeds / 2, "{counts:?}");

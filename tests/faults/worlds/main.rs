@@ -93,10 +93,11 @@ fn main() -> ExitCode {
     if let Some(code) = command::main(&words) {
         return code;
     }
-    let trials: [(&str, fn()); 6] = [
+    let trials: [(&str, fn()); 7] = [
         ("the_checks_detect_planted_violations", history::self_test),
         ("a_step_of_the_servers_clock_is_detected", clock_step),
         ("commands_that_outlive_their_lease_are_detected", warn_only),
+        ("paused_commands_resume_or_die_without_overlap", pauses),
         ("late_replies_move_no_deadline", late_answers),
         ("side_by_side_with_other_wrappers", table::side_by_side),
         ("whatever_fails_no_limit_is_exceeded", worlds),
@@ -208,4 +209,15 @@ fn late_answers() {
     let plan = |world| Plan { jobs: Jobs::Stubborn, ..Plan::only(world, Backend::Server, &faults) };
     let sum = few(plan);
     assert!(sum.is_clean() && sum.lost > 0, "{sum}");
+}
+
+/// Random worlds seldom let a paused command resume: an exclusive waiter nearly always takes its key.
+fn pauses() {
+    let faults = elsewhere(&[(Line::LostLost, 1_500, 4_500)]);
+    let sum = few(|world| {
+        let limits: &[usize] = if world % 2 == 0 { &[history::SHARED] } else { &[1, 2, 3] };
+        Plan { jobs: Jobs::Stubborn, is_varied: true, limits, ..Plan::only(world, Backend::Server, &faults) }
+    });
+    println!("{sum}");
+    assert!(sum.is_clean() && sum.kinds["resumed"] > 0);
 }

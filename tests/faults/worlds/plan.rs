@@ -390,7 +390,8 @@ impl RunPlan {
         self.job.limit = dice.pick(limits);
         self.is_local_first = dice.one_in(3);
         if dice.one_in(3) {
-            self.on_lost = "pause";
+            // Only a command that outlasts its lease is ever paused.
+            (self.on_lost, self.job.lasts) = ("pause", self.job.lasts.max(self.ttl * dice.pick(&[0, 1, 2])));
         }
         if dice.one_in(5) {
             self.nested = Some(Box::new(self.inner(dice)));
