@@ -2,7 +2,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use kit::{Proxy, Running, Server, Way, dies, env_number, is_alive, send, state, until};
-use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGTERM};
+use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 use rlock::clock::wall_ms;
 
 use super::Stage;
@@ -51,7 +51,14 @@ fn outage(has_waiters: bool) {
     let (values,): (Vec<String>,) = look.query(&mut stage.server().connect()).unwrap();
     stage.server_mut().stop();
     sleep(Duration::from_secs(seconds));
+    // Every other waiter is made to win; the rest race with their holders.
+    let losers = runs.iter().enumerate().take(waiters.len()).step_by(2);
+    losers.clone().for_each(|(_, run)| run.signal(SIGSTOP));
     stage.restart();
+    for (key, run) in losers {
+        stage.written(&format!("beatsw{key}"));
+        run.signal(SIGCONT);
+    }
     let beats = |name: String| stage.lines(&name).into_iter().map(|at| at.parse::<u64>().unwrap());
     let (back_ms, mut lost) = (wall_ms(), Vec::new());
     for (key, run) in runs.iter_mut().enumerate() {
