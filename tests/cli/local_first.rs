@@ -89,7 +89,9 @@ fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
     let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
     stage.freeze();
     let done = start(&stage, &host, &["--store-timeout=1s", "touch", "ran"]).done();
-    done.says(69, &[stage.name().split(' ').next().unwrap()]);
+    // Of several servers, the silent one is named.
+    let silent = if stage.name().contains([' ', ',']) { stage.server().url() } else { stage.name() };
+    done.says(69, &[&silent]);
     assert!(host.keys().is_empty() && !stage.path("ran").exists());
 }
 

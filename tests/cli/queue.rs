@@ -75,7 +75,8 @@ fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
     let began = Boot::now();
     let before: Vec<_> = (0..8)
         .map(|at| {
-            let run = stage.run("job", &["-q", "--", "sh", "-c", &format!("echo in > {at}; sleep 0.4")]).start();
+            let line = format!("echo in > {at}; until [ -e queued ]; do sleep 0.05; done; sleep 0.4");
+            let run = stage.run("job", &["-q", "-c", &line]).start();
             if at == 0 {
                 drop(stage.held("job"));
             } else {
@@ -84,6 +85,7 @@ fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
             run
         })
         .collect();
+    stage.write("queued", "");
     let said = stage.run("job", &["--", "true"]).done().code(0).stderr;
     let minutes = usize::try_from(Boot::now().since(began).as_secs() / 60).unwrap();
     let waiting = said.lines().filter(|line| line.contains("; waiting for ")).count();
