@@ -10,6 +10,7 @@ mod look;
 pub mod members;
 pub mod quorum;
 pub mod redis;
+pub mod zk;
 
 use std::fmt;
 use std::io;

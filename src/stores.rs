@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::claim::Limit;
 use crate::exit::{Code, Error};
 use crate::store::redis::Deployment;
-use crate::store::{Site, Store, Wanted, local, quorum, redis};
+use crate::store::{Site, Store, Wanted, local, quorum, redis, zk};
 
 /// Parses the rest of a URL after its prefix.
 type Parse = fn(&str) -> Result<Url, String>;
@@ -16,6 +16,8 @@ type Parse = fn(&str) -> Result<Url, String>;
 const STORES: &[(&[&str], Parse)] = &[
     (&["local://"], |_| Err("names a host, but the local store has none; write local: or local:/path".into())),
     (&["local:"], |rest| local::Location::parse(rest).map(Url::new)),
+    (&["zk://"], |rest| zk::ZkSite::parse(rest, false).map(Url::new)),
+    (&["zks://"], |rest| zk::ZkSite::parse(rest, true).map(Url::new)),
     (&["redis://", "valkey://"], |rest| redis::Address::parse_tcp(rest).map(Url::new)),
     (&["rediss://", "valkeys://"], |rest| redis::Address::parse_tls(rest).map(Url::new)),
     (&["redis+sentinel://", "valkey+sentinel://"], |rest| Deployment::parse_sentinel(rest, false).map(Url::new)),
@@ -26,7 +28,7 @@ const STORES: &[(&[&str], Parse)] = &[
 ];
 
 /// Schemes that are planned but not supported yet.
-const LATER: [&str; 3] = ["etcd", "zk", "consul"];
+const LATER: [&str; 2] = ["etcd", "consul"];
 const FORMS: &str = "write local:, redis://host:6379 or unix:///path";
 
 /// The URL of any store.
@@ -102,6 +104,13 @@ pub fn check(store: &dyn Store, wanted: Wanted) -> Result<(), Error> {
     refusal.map_or(Ok(()), |why| Err(Code::Config.error(format!("{}: {why}", store.name()))))
 }
 
+/// Refuses `renew` and `release` on a store in which `acquire` cannot have made a claim.
+pub fn check_detached(store: &dyn Store) -> Result<(), Error> {
+    let can = store.can();
+    let claim = Wanted::Claim { limit: Limit::EXCLUSIVE, ttl: can.least_ttl, detached: true, replicas: 0 };
+    if can.detached { Ok(()) } else { check(store, claim) }
+}
+
 /// Why the store would refuse an exclusive run with this lease and `--wait-replicas`, and what to do instead.
 pub fn refusal_of_run(store: &dyn Store, ttl: Duration, replicas: u32) -> Option<String> {
     store.refusal(Wanted::Claim { limit: Limit::EXCLUSIVE, ttl, detached: false, replicas })
@@ -144,7 +153,7 @@ mod tests {
             assert_eq!(url.has_password(), good.contains("hunter2"));
             assert!(!format!("{url:?}").contains("hunter2"));
         }
-        for later in ["etcd://a", "zk://a", "consul://a"] {
+        for later in ["etcd://a", "consul://a"] {
             let told = Url::parse(later).unwrap_err();
             assert!(told.contains("not supported yet") && told.contains(later.split(':').next().unwrap()), "{told}");
         }

@@ -34,6 +34,10 @@ need nutcracker nutcracker
 need haproxy haproxy
 need etcd etcd-server
 need etcdctl etcd-client
+need javac default-jdk-headless
+[ -e /usr/share/java/zookeeper.jar ] || missing="$missing libzookeeper-java"
+[ -e /usr/share/java/curator-recipes.jar ] || missing="$missing libcurator-recipes-java"
+[ -e /usr/lib/python3/dist-packages/kazoo ] || missing="$missing python3-kazoo"
 need psql postgresql-client
 # Debian keeps the server's programs out of PATH.
 ls /usr/lib/postgresql/*/bin/pg_ctl >/dev/null 2>&1 || need pg_ctl postgresql

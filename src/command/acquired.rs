@@ -8,6 +8,7 @@ use crate::key::Key;
 use crate::nest::Nest;
 use crate::report::{Detached, Notice, Who};
 use crate::store::Look;
+use crate::stores;
 
 /// A claim that `acquire` made, and what this host knows of it.
 pub(super) struct Acquired<'a> {
@@ -28,6 +29,7 @@ impl<'a> Acquired<'a> {
         };
         let mut acquired = Vec::new();
         for &(id, ref key) in &claims.0 {
+            stores::check_detached(client.store.as_ref())?;
             let (gate, look) = (Gate::find(id), client.look(key)?);
             let claim = Self { id, key, charter: gate.as_ref().and_then(Gate::charter), gate };
             match (claim.entry(&look), &claim.charter) {

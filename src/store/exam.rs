@@ -12,7 +12,7 @@ use crate::text::{short, short_ms};
 use crate::timing;
 
 /// A clock this far off is not synchronised: NTP steps a clock that is 128 ms off, and this is eight times as much.
-const UNSYNCHRONISED_MS: u64 = 1000;
+pub(super) const UNSYNCHRONISED_MS: u64 = 1000;
 
 /// How many servers are examined at once; each takes a thread and a descriptor.
 const AT_ONCE: usize = 16;

@@ -22,6 +22,7 @@ mod server;
 mod stage;
 mod tls;
 mod wait;
+mod zookeeper;
 
 pub use calls::*;
 pub use cluster::*;
@@ -40,3 +41,4 @@ pub use server::*;
 pub use stage::*;
 pub use tls::*;
 pub use wait::*;
+pub use zookeeper::*;

@@ -14,3 +14,4 @@ mod script;
 mod suite;
 mod tokens;
 mod wire;
+mod zk;

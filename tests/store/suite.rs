@@ -38,6 +38,7 @@ macro_rules! suite {
 }
 
 suite!(local, kit::Directory);
+suite!(zk, kit::ZooKeeper);
 suite!(redis, kit::Redis);
 suite!(sentinel, kit::Sentinel);
 suite!(cluster, kit::Cluster);

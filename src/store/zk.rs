@@ -1,0 +1,208 @@
+//! ZooKeeper. A claim is an ephemeral sequential node below its key's path, and the session is its lease.
+//!
+//! [`crate::claim::order`] says who holds. The token is the node's `czxid`, which keeps growing when an empty parent is
+//! removed and its sequence starts over. All claims of a store share one session, which their asks and renewals keep
+//! alive; the last drop ends it, so that a late request finds nothing to revive.
+
+mod asking;
+mod channel;
+mod examine;
+mod holding;
+mod jute;
+mod reading;
+mod recipe;
+mod session;
+mod site;
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use self::jute::Packet;
+use self::reading::NodeData;
+use self::recipe::Recipe;
+use self::session::{LONGEST_MS, ZkSession};
+pub use self::site::ZkSite;
+use super::exam::{Checkup, Exam};
+use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Store, StoreError, Wanted};
+use crate::claim::{Ask, ClaimId, Op, Renew, Said};
+use crate::clock::{Boot, wall_ms};
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::timing;
+
+const NOT_DETACHED: &str =
+    "a claim cannot outlive its process, which keeps its ZooKeeper session alive; use `run` without --hold-at-least";
+
+/// What a store remembers of a node that it has created, or has tried to.
+#[derive(Default)]
+struct OwnNode {
+    /// The session in which the node may exist, or 0.
+    session: u64,
+    /// Its path, once it was seen.
+    path: Option<String>,
+    data: NodeData,
+    version: i32,
+    /// The claim is woken when the watch on one of these paths has fired or was lost.
+    watching: Vec<String>,
+    /// A holder is also woken then, if its lease counts from before its last request.
+    renew_at: Option<Boot>,
+    /// When the lease of a condemned claim is over.
+    expires: Option<Boot>,
+}
+
+/// An ensemble as a store.
+struct Zk {
+    session: ZkSession,
+    claims: BTreeMap<(Key, ClaimId), OwnNode>,
+    /// The layout of a client that was seen on a key and does not wait for rlock.
+    blind: Option<Recipe>,
+    has_warned: bool,
+}
+
+impl Zk {
+    fn new(site: &ZkSite, options: &Options, cancel: &Cancel) -> Self {
+        Self { session: ZkSession::new(site, options, cancel), claims: BTreeMap::new(), blind: None, has_warned: false }
+    }
+
+    /// The first claim chooses the session's timeout.
+    fn choose_timeout(&mut self, ttl_ms: u64) {
+        let asked_ms = i32::try_from(ttl_ms).unwrap_or(LONGEST_MS);
+        if self.claims.is_empty() && mem::replace(&mut self.session.asked_ms, asked_ms) != asked_ms {
+            self.session.close();
+        }
+    }
+}
+
+impl Store for Zk {
+    fn name(&self) -> String {
+        self.session.site.to_string()
+    }
+
+    fn can(&self) -> Can {
+        Can {
+            least_ttl: timing::LEAST_TTL,
+            greatest_ttl: timing::GREATEST_TTL,
+            limits: Limits::Any,
+            ordered: true,
+            condemn: true,
+            detached: false,
+            remembers: false,
+            replicas: false,
+            other_hosts: true,
+        }
+    }
+
+    fn refusal(&self, wanted: Wanted) -> Option<String> {
+        match wanted {
+            Wanted::Claim { detached: true, .. } => Some(NOT_DETACHED.into()),
+            Wanted::Claim { replicas: 1.., .. } => {
+                Some("a majority has every grant anyway; omit --wait-replicas".into())
+            }
+            _ => self.can().refusal(wanted),
+        }
+    }
+
+    fn line(&self) -> Line {
+        Line {
+            round_trip: self.session.round_trip,
+            is_up: self.session.channel.is_some(),
+            // Sessions are timed by a monotonic clock, so a step of the server's wall clock is harmless.
+            clock: None,
+            now_ms: wall_ms(),
+            ttl: Some(self.session.timeout()).filter(|timeout| !timeout.is_zero()),
+        }
+    }
+
+    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+        if let Op::Ask(Ask { ttl_ms, .. }) | Op::Renew(Renew { ttl_ms, .. }) = op {
+            self.choose_timeout(*ttl_ms);
+            self.expire(by)?;
+        }
+        let claim = (key.clone(), op.id());
+        let mut own = self.claims.remove(&claim).unwrap_or_default();
+        let said = match op {
+            Op::Ask(ask) => self.ask(key, ask, &mut own, by).map(Said::Ask),
+            Op::Renew(renew) => self.renew(key, renew, &mut own, by).map(Said::Renew),
+            Op::Drop { id, .. } => self.drop_claim(key, *id, &own, by).map(Said::Drop),
+            Op::Condemn { id, .. } => self.condemn(key, *id, by).map(Said::Condemn),
+            Op::Finish { .. } => Err(StoreError::Config(format!("{}: {NOT_DETACHED}", self.name()))),
+        };
+        let is_over = match (op, &said) {
+            (Op::Drop { .. }, said) => said != &Err(StoreError::Cancelled),
+            (Op::Ask(_), Err(StoreError::Config(_) | StoreError::Refused(_))) => true,
+            (Op::Ask(_), said) => said.is_ok() && own.session == 0,
+            _ => false,
+        };
+        if is_over && self.claims.is_empty() {
+            self.session.close();
+        } else if !is_over && own.session != 0 {
+            self.claims.insert(claim, own);
+        }
+        said
+    }
+
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+        let mut next = Boot::now();
+        loop {
+            self.session.on_channel(|channel| channel.listen(next))?;
+            let now = Boot::now();
+            next = until;
+            for &(key, id) in claims {
+                let Some(own) = self.claims.get_mut(&(key.clone(), id)) else { continue };
+                if own.renew_at.is_some_and(|at| at <= now)
+                    || !own.watching.iter().all(|path| self.session.watches(path))
+                {
+                    (own.watching, own.renew_at) = (Vec::new(), None);
+                    return Ok(Some(id));
+                }
+                next = next.min(own.renew_at.unwrap_or(until));
+            }
+            if now >= until {
+                return Ok(None);
+            }
+        }
+    }
+
+    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+        self.see(key, by)
+    }
+
+    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+        self.walk(pattern.unwrap_or("*"), step, each)
+    }
+
+    fn remove_foreign(&mut self, _: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+        let [path, czxid] = &shown.seen[..] else { return Ok(false) };
+        let path = &*String::from_utf8_lossy(path);
+        self.session.connect(by)?;
+        let [_, response] = self.session.call([Packet::Sync, Packet::GetData { path, watch: false }], by)?;
+        let node = self.session.found(response, path)?.filter(|node| *czxid == node.stat.czxid.to_be_bytes());
+        let Some(node) = node else { return Ok(false) };
+        let [response] = self.session.call([Packet::Delete { path, version: node.stat.version }], by)?;
+        Ok(self.session.found(response, path)?.is_some())
+    }
+
+    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        self.examine_members(exam, step)
+    }
+
+    /// A watch reports the end of a lease. A waiter's asks keep its session alive.
+    fn rest(&self, position: usize, _: Option<Duration>) -> Duration {
+        timing::rest(position, None).min(timing::renew_every(self.session.timeout()))
+    }
+
+    fn warning(&mut self) -> Option<String> {
+        let layout = self.blind.filter(|_| !mem::replace(&mut self.has_warned, true))?.name();
+        Some(format!("another program uses this key and does not wait for rlock; add ?layout={layout} to the URL"))
+    }
+}
+
+impl Drop for Zk {
+    /// A claim that was not dropped keeps its lease: its command may still be running.
+    fn drop(&mut self) {
+        if self.claims.is_empty() && !std::thread::panicking() {
+            self.session.close();
+        }
+    }
+}

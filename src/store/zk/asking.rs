@@ -1,0 +1,105 @@
+//! A claim's way from its first ask to its grant.
+
+use super::jute::{self, CreateMode, Packet};
+use super::reading::{NodeData, entry};
+use super::recipe::{Lineup, LockNode};
+use super::{OwnNode, Zk};
+use crate::claim::{Answer, Ask, Entry, Renewal};
+use crate::clock::{Boot, ms, wall_ms};
+use crate::key::Key;
+use crate::store::{Reply, StoreError};
+
+/// How many holders an answer describes.
+const MOST_DESCRIBED: usize = 8;
+
+impl Zk {
+    pub(super) fn ask(&mut self, key: &Key, ask: &Ask, own: &mut OwnNode, by: Boot) -> Reply<Answer> {
+        let began = Boot::now();
+        // A grant then leaves three quarters of the lease, so its first renewal, at a third, is still ahead.
+        let extended = self.session.extend(self.session.timeout() / 4, by)?;
+        if own.session != self.session.id() {
+            // Any earlier node has ended with its session: start over at the back.
+            let data =
+                NodeData { ttl_ms: ms(self.session.timeout()), record: ask.record.clone(), ..NodeData::default() };
+            *own = OwnNode { data, ..OwnNode::default() };
+        }
+        // A create whose response was lost is found by its name. And an ask that will not wait should not queue.
+        let listed = if own.session != 0 || !ask.wait { Some(self.lineup(key, &[], by)?.0) } else { None };
+        let (lineup, is_new) = match listed {
+            Some(lineup) if own.path.is_some() || lineup.place(ask.id).is_some() => (lineup, false),
+            Some(lineup) if !ask.wait && !lineup.admits(ask.limit) => return self.busy(&lineup, by),
+            _ => (self.enqueue(key, ask, own, by)?, true),
+        };
+        let Some(at) = lineup.place(ask.id) else { return Ok(Answer::Gone) };
+        (own.session, own.path) = (self.session.id(), Some(lineup.nodes[at].path.clone()));
+        if at < lineup.holding {
+            return Ok(match self.confirm(own, is_new, (began, extended), by)? {
+                Renewal::Renewed { left_ms, .. } => Answer::Granted { number: own.data.token.unwrap_or(0), left_ms },
+                Renewal::Condemned | Renewal::Gone => Answer::Gone,
+            });
+        }
+        if !ask.wait {
+            own.path = None;
+            self.delete(lineup.of(ask.id), by)?;
+            own.session = 0;
+            return self.busy(&lineup, by);
+        }
+        own.watching = self.watch(lineup.to_watch(at), by)?;
+        let holders = self.holders(&lineup, by)?;
+        let lapse_ms = holders.iter().map(|held| held.until_ms.saturating_sub(wall_ms())).min();
+        Ok(Answer::Waiting { position: at + 1 - lineup.holding, lapse_ms, count: lineup.holding, holders })
+    }
+
+    /// Creates the claim's node, and its parents if they are missing.
+    fn enqueue(&mut self, key: &Key, ask: &Ask, own: &mut OwnNode, by: Boot) -> Reply<Lineup> {
+        let site = &self.session.site;
+        let parent = site.recipe.queue(&site.path(key));
+        let (path, data) = (format!("{parent}/{}", site.recipe.prefix(ask.id, ask.limit)), own.data.encode());
+        let create = Packet::Create { path: &path, data: &data, mode: CreateMode::EphemeralSequential };
+        let mut packets = vec![create];
+        own.session = self.session.id();
+        let mut is_refused = false;
+        // The server may remove an empty container at any moment, so this can take several turns.
+        loop {
+            let (lineup, mut responses) = self.lineup(key, &packets, by)?;
+            if let Some(node) = self.session.found(responses.remove(packets.len() - 1), &parent)? {
+                if LockNode::parse("", &node.path).is_some_and(|name| name.is_in_order()) {
+                    return Ok(lineup);
+                }
+                let site = &self.session.site;
+                let text = format!("{site}: {parent} has run out of sequence numbers; delete it while it is free");
+                return Err(StoreError::Config(text));
+            }
+            let refusal = responses.into_iter().filter_map(Result::err).rfind(|code| *code != jute::NO_NODE);
+            if let Some(code) = refusal.filter(|_| std::mem::replace(&mut is_refused, true)) {
+                return Err(self.session.error(code, &parent));
+            }
+            let ancestors = path.match_indices('/').skip(1).map(|(end, _)| &path[..end]);
+            let containers = ancestors.map(|path| Packet::Create { path, data: b"", mode: CreateMode::Container });
+            packets = containers.chain([create]).collect();
+        }
+    }
+
+    /// Watches for the deletion of these nodes, and returns those that can be watched. A watch on their data would fire
+    /// at every renewal. A node that has already gone stays unwatched, which counts as a wake-up.
+    fn watch(&mut self, mut paths: Vec<String>, by: Boot) -> Reply<Vec<String>> {
+        let new: Vec<_> = paths.iter().filter(|path| !self.session.watches(path)).cloned().collect();
+        let packets: Vec<_> = new.iter().map(|path| Packet::GetChildren { path, watch: true }).collect();
+        for (path, response) in new.iter().zip(self.session.call_all(&packets, by)?) {
+            match response {
+                Err(jute::NO_AUTH) => paths.retain(|other| other != path),
+                response => drop(self.session.found(response, path)?),
+            }
+        }
+        Ok(paths)
+    }
+
+    fn busy(&mut self, lineup: &Lineup, by: Boot) -> Reply<Answer> {
+        Ok(Answer::Busy { count: lineup.holding, holders: self.holders(lineup, by)? })
+    }
+
+    fn holders(&mut self, lineup: &Lineup, by: Boot) -> Reply<Vec<Entry>> {
+        let names = &lineup.nodes[..lineup.holding.min(MOST_DESCRIBED)];
+        Ok(names.iter().zip(self.read(names, by)?).filter_map(|(name, node)| entry(name, &node?, true)).collect())
+    }
+}

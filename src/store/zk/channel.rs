@@ -1,0 +1,114 @@
+//! One connection: frames, pipelined requests, and the watches that end with it.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind::{InvalidData, UnexpectedEof};
+use std::io::{self, Read as _, Write as _};
+
+use super::jute::{AUTH_FAILED, EVENT_XID, JuteReader, NEEDS_SASL, Packet, Returned, SessionTicket};
+use crate::clock::Boot;
+use crate::net::stream::{Abort, Stream};
+
+/// The longest frame, in bytes: 200,000 children of 80 bytes. Any text that is read as a length is far above it.
+const LONGEST_FRAME: usize = 16 << 20;
+
+/// A connection to one member. A read can be resumed after a timeout or a cancel.
+pub(super) struct ZkChannel {
+    stream: Stream,
+    unread: Vec<u8>,
+    last_xid: i32,
+    with_login: bool,
+    /// The paths with a watch that has not fired.
+    pub(super) watched: BTreeSet<String>,
+}
+
+impl ZkChannel {
+    pub(super) fn new(stream: Stream, with_login: bool) -> Self {
+        Self { stream, unread: Vec::new(), last_xid: 0, with_login, watched: BTreeSet::new() }
+    }
+
+    /// Resumes or creates a session, within the stream's deadline.
+    pub(super) fn greet(&mut self, ticket: &SessionTicket, timeout_ms: i32) -> io::Result<SessionTicket> {
+        self.stream.write_all(&ticket.encode(timeout_ms))?;
+        Ok(SessionTicket::decode(&self.frame()?).ok_or(InvalidData)?)
+    }
+
+    /// Sends the packets in one write, and returns their ids.
+    pub(super) fn send(&mut self, packets: &[Packet<'_>], by: Boot) -> io::Result<Vec<i32>> {
+        let (mut xids, mut bytes) = (Vec::new(), Vec::new());
+        for packet in packets {
+            self.last_xid = self.last_xid % i32::MAX + 1;
+            let xid = packet.xid(self.last_xid);
+            bytes.extend(packet.encode(xid, self.with_login));
+            xids.push(xid);
+        }
+        self.stream.set_deadline(by);
+        self.stream.write_all(&bytes).map(|()| xids)
+    }
+
+    /// Reads the response to `packet`, skipping those that nobody waits for. A refused login answers for every request.
+    pub(super) fn receive(&mut self, packet: &Packet<'_>, xid: i32) -> io::Result<Returned> {
+        loop {
+            let frame = self.frame()?;
+            let mut from = JuteReader(&frame);
+            match self.header(&mut from)? {
+                (_, code @ (AUTH_FAILED | NEEDS_SASL)) => return Ok(Err(code)),
+                (other, _) if other != xid => {}
+                (_, 0) => {
+                    if let Packet::GetData { path, watch: true } | Packet::GetChildren { path, watch: true } = packet {
+                        self.watched.insert((*path).into());
+                    }
+                    return Ok(packet.decode(from).ok_or(InvalidData)?);
+                }
+                (_, code) => return Ok(Err(code)),
+            }
+        }
+    }
+
+    /// Waits until `until` for a frame, which is usually a watch event, and takes those that came with it too.
+    pub(super) fn listen(&mut self, until: Boot) -> io::Result<()> {
+        self.stream.set_deadline(until);
+        loop {
+            match self.frame() {
+                Err(err) if Abort::of(&err) == Some(Abort::Late) => return Ok(()),
+                frame => self.header(&mut JuteReader(&frame?))?,
+            };
+            self.stream.set_deadline(Boot::now());
+        }
+    }
+
+    /// Takes the frames that have arrived. Fails if the member has closed the connection.
+    pub(super) fn drain(&mut self, by: Boot) -> io::Result<()> {
+        while self.stream.is_stale() && Boot::now() < by {
+            self.listen(by)?;
+        }
+        Ok(())
+    }
+
+    fn header(&mut self, from: &mut JuteReader<'_>) -> io::Result<(i32, i32)> {
+        let (xid, code) = from.header().ok_or(InvalidData)?;
+        if xid == EVENT_XID {
+            self.watched.remove(&from.event().ok_or(InvalidData)?);
+        }
+        Ok((xid, code))
+    }
+
+    fn frame(&mut self) -> io::Result<Vec<u8>> {
+        let mut chunk = [0; 8192];
+        loop {
+            if let Some((length, rest)) = self.unread.split_first_chunk() {
+                let length = u32::from_be_bytes(*length) as usize;
+                if length > LONGEST_FRAME {
+                    return Err(InvalidData.into());
+                }
+                if let Some(frame) = rest.get(..length).map(<[u8]>::to_vec) {
+                    self.unread.drain(..size_of::<u32>() + length);
+                    return Ok(frame);
+                }
+            }
+            match self.stream.read(&mut chunk)? {
+                0 => return Err(UnexpectedEof.into()),
+                count => self.unread.extend(&chunk[..count]),
+            }
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Renewing, adopting, condemning and dropping a claim.
+
+use super::jute::{self, ANY_VERSION, Packet};
+use super::reading::{NodeData, entry};
+use super::recipe::LockNode;
+use super::{OwnNode, Zk};
+use crate::claim::{ClaimId, Condemnation, Dropped, Renew, Renewal};
+use crate::clock::{Boot, ms};
+use crate::key::Key;
+use crate::store::Reply;
+use crate::timing;
+
+impl Zk {
+    /// Never restores a claim: once its node has gone, nothing tells whether somebody else has held the key.
+    pub(super) fn renew(&mut self, key: &Key, renew: &Renew, own: &mut OwnNode, by: Boot) -> Reply<Renewal> {
+        let began = Boot::now();
+        // Renewals within a quarter of their interval, such as those of several keys, share one extension.
+        let extended = self.session.extend(timing::renew_every(self.session.timeout()) / 4, by)?;
+        if own.path.is_none()
+            && let Some(refusal) = self.adopt(key, renew.id, own, by)?
+        {
+            return Ok(refusal);
+        }
+        // A waiter has no token.
+        if own.session != self.session.id() || own.data.token.is_none() {
+            return Ok(Renewal::Gone);
+        }
+        self.confirm(own, false, (began, extended), by)
+    }
+
+    /// Proves a holder's lease by a write to its node, unless that `is_new`, and watches the node. The lease counts
+    /// from `extended`, and the answer says what was left of it when the operation `began`.
+    pub(super) fn confirm(
+        &mut self,
+        own: &mut OwnNode,
+        is_new: bool,
+        (began, extended): (Boot, Boot),
+        by: Boot,
+    ) -> Reply<Renewal> {
+        let (path, timeout) = (&own.path.clone().unwrap_or_default(), self.session.timeout());
+        loop {
+            let data = &NodeData { ttl_ms: ms(timeout), ..own.data.clone() }.encode();
+            let read = Packet::GetData { path, watch: true };
+            let (refusal, response) = if is_new || own.data.condemned {
+                self.session.call([read], by).map(|[response]| (None, response))?
+            } else {
+                let write = Packet::SetData { path, data, version: own.version };
+                self.session.call([write, read], by).map(|[written, response]| (written.err(), response))?
+            };
+            let node = self.session.found(response, path)?.filter(|node| node.stat.owner == own.session);
+            let Some(node) = node else { return Ok(Renewal::Gone) };
+            let seen = NodeData::of(&node);
+            own.version = node.stat.version;
+            own.data.condemned |= seen.condemned;
+            match refusal {
+                _ if own.data.condemned => {
+                    own.expires.get_or_insert(began + timeout);
+                    return Ok(Renewal::Condemned);
+                }
+                None => (own.data.since_ms, own.data.token) = (seen.since_ms, seen.token),
+                // An earlier try has succeeded after all.
+                Some(jute::BAD_VERSION) => continue,
+                Some(code) => return Err(self.session.error(code, path)),
+            }
+            own.watching = vec![path.clone()];
+            own.renew_at = (extended < began).then(|| extended + timing::renew_every(timeout));
+            return Ok(Renewal::Renewed { left_ms: ms((extended.min(began) + timeout).since(began)), restored: false });
+        }
+    }
+
+    /// An adopter cannot extend its owner's session, so it puts a node of its own at the same place in the queue. The
+    /// key then stays held if the owner dies. Returns the answer if there is nothing to adopt.
+    fn adopt(&mut self, key: &Key, id: ClaimId, own: &mut OwnNode, by: Boot) -> Reply<Option<Renewal>> {
+        loop {
+            let lineup = self.lineup(key, &[Packet::Sync], by)?.0;
+            let Some(at) = lineup.place(id).filter(|at| *at < lineup.holding) else { return Ok(Some(Renewal::Gone)) };
+            let Some(node) = self.read(&lineup.nodes[at..=at], by)?.remove(0) else { continue };
+            let (data, session) = (NodeData::of(&node), self.session.id());
+            if data.condemned {
+                return Ok(Some(Renewal::Condemned));
+            }
+            let (sibling, path) = (&lineup.nodes[at].path, lineup.nodes[at].twin(session));
+            if lineup.of(id).all(|name| name.path != path) {
+                let create =
+                    Packet::CreateBeside { path: &path, data: &data.encode(), sibling, version: node.stat.version };
+                match self.session.call([create], by)? {
+                    [Ok(_)] => {}
+                    [Err(jute::NO_NODE | jute::BAD_VERSION)] => continue,
+                    [Err(code)] => return Err(self.session.error(code, &path)),
+                }
+            }
+            *own = OwnNode { session, path: Some(path), data, ..OwnNode::default() };
+            return Ok(None);
+        }
+    }
+
+    /// Deletes all nodes of a claim, whoever created them.
+    pub(super) fn drop_claim(&mut self, key: &Key, id: ClaimId, own: &OwnNode, by: Boot) -> Reply<Dropped> {
+        self.session.connect(by)?;
+        // A holder's own node goes first, so that the next waiter does not wait for a listing.
+        if let (Some(path), Some(_)) = (&own.path, own.data.token) {
+            let first = [Packet::GetData { path, watch: false }, Packet::Delete { path, version: ANY_VERSION }];
+            let (lineup, mut responses) = self.lineup(key, &first, by)?;
+            self.delete(lineup.of(id), by)?;
+            let node = self.session.found(responses.remove(1).and(responses.remove(0)), path)?;
+            let name = path.rsplit_once('/').and_then(|(parent, name)| LockNode::parse(parent, name));
+            return Ok(name
+                .and_then(|name| entry(&name, &node?, true))
+                .map_or(Dropped::Unknown, |held| Dropped::Held(held.into())));
+        }
+        let lineup = self.lineup(key, &[Packet::Sync], by)?.0;
+        let Some(at) = lineup.place(id) else { return Ok(Dropped::Unknown) };
+        let (node, holds) = (self.read(&lineup.nodes[at..=at], by)?.remove(0), at < lineup.holding);
+        self.delete(lineup.of(id), by)?;
+        let dropped = node.and_then(|node| entry(&lineup.nodes[at], &node, holds)).map(Box::new);
+        Ok(dropped.map_or(Dropped::Unknown, if holds { Dropped::Held } else { Dropped::Waited }))
+    }
+
+    pub(super) fn delete<'a>(&mut self, names: impl Iterator<Item = &'a LockNode>, by: Boot) -> Reply<()> {
+        let paths: Vec<_> = names.map(|name| &name.path).collect();
+        let packets: Vec<_> = paths.iter().map(|path| Packet::Delete { path, version: ANY_VERSION }).collect();
+        for (path, response) in paths.iter().zip(self.session.call_all(&packets, by)?) {
+            self.session.found(response, path)?;
+        }
+        Ok(())
+    }
+
+    /// Sets the mark in the data of the claim's nodes, where it ends with them and fails the next renewal's write.
+    pub(super) fn condemn(&mut self, key: &Key, id: ClaimId, by: Boot) -> Reply<Condemnation> {
+        self.session.connect(by)?;
+        let mut answer = Condemnation::Unknown;
+        // Repeats until a listing shows no unmarked node: a renewal or an adopter may come in between.
+        loop {
+            let lineup = self.lineup(key, &[Packet::Sync], by)?.0;
+            let is_waiter = lineup.place(id).is_some_and(|at| at >= lineup.holding);
+            let (names, mut is_done) = (lineup.of(id).cloned().collect::<Vec<_>>(), true);
+            for (LockNode { path, .. }, node) in names.iter().zip(self.read(&names, by)?) {
+                let Some(node) = node else { continue };
+                let (old, version) = (NodeData::of(&node), node.stat.version);
+                // The holder extends its session once more by reading the mark.
+                answer = if is_waiter { Condemnation::Dropped } else { Condemnation::Marked { left_ms: old.ttl_ms } };
+                let data = &NodeData { condemned: true, ..old }.encode();
+                let packet = match node.stat.version {
+                    // A grant is a write, so this spares a waiter that has just been granted.
+                    0 if is_waiter => Packet::Delete { path, version },
+                    _ if old.condemned => continue,
+                    _ => Packet::SetData { path, data, version },
+                };
+                match self.session.call([packet], by)? {
+                    [Ok(_) | Err(jute::NO_NODE | jute::BAD_VERSION)] => is_done = false,
+                    [Err(code)] => return Err(self.session.error(code, path)),
+                }
+            }
+            if is_done {
+                return Ok(answer);
+            }
+        }
+    }
+
+    /// Ends condemned claims whose lease is over, which the renewals of other keys in the session would keep alive.
+    pub(super) fn expire(&mut self, by: Boot) -> Reply<()> {
+        for own in self.claims.values_mut().filter(|own| own.expires.is_some_and(|at| at <= Boot::now())) {
+            let path = own.path.as_deref().unwrap_or_default();
+            self.session.connect(by)?;
+            let [response] = self.session.call([Packet::Delete { path, version: ANY_VERSION }], by)?;
+            self.session.found(response, path)?;
+            own.expires = None;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,296 @@
+//! The wire format (jute) of the requests that rlock sends, and of their responses. No I/O.
+
+// The error codes of a response.
+pub(super) const UNIMPLEMENTED: i32 = -6;
+pub(super) const NO_NODE: i32 = -101;
+pub(super) const NO_AUTH: i32 = -102;
+pub(super) const BAD_VERSION: i32 = -103;
+pub(super) const EPHEMERAL_PARENT: i32 = -108;
+pub(super) const NOT_EMPTY: i32 = -111;
+pub(super) const AUTH_FAILED: i32 = -115;
+pub(super) const NEEDS_SASL: i32 = -124;
+pub(super) const OVER_QUOTA: i32 = -125;
+
+/// The version that matches every version of a node.
+pub(super) const ANY_VERSION: i32 = -1;
+/// The id of a watch event, in place of a request's.
+pub(super) const EVENT_XID: i32 = -1;
+
+const READ_PERMISSION: i32 = 1;
+const ALL_PERMISSIONS: i32 = 31;
+
+/// How long a node lives, and whether the server appends a sequence number to its name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CreateMode {
+    Ephemeral = 1,
+    EphemeralSequential = 3,
+    /// Removed some time after its last child.
+    Container = 4,
+}
+
+/// One request. A `watch` fires once: that on children when the node is deleted, that on data also when it is written.
+#[derive(Clone, Copy)]
+pub(super) enum Packet<'a> {
+    Create {
+        path: &'a str,
+        data: &'a [u8],
+        mode: CreateMode,
+    },
+    /// Creates an ephemeral node in a transaction, provided that `sibling` has this version.
+    CreateBeside {
+        path: &'a str,
+        data: &'a [u8],
+        sibling: &'a str,
+        version: i32,
+    },
+    Delete {
+        path: &'a str,
+        version: i32,
+    },
+    GetData {
+        path: &'a str,
+        watch: bool,
+    },
+    SetData {
+        path: &'a str,
+        data: &'a [u8],
+        version: i32,
+    },
+    GetChildren {
+        path: &'a str,
+        watch: bool,
+    },
+    /// Makes a follower catch up with its leader before later requests.
+    Sync,
+    Ping,
+    /// Logs in as `user:password`.
+    Auth(&'a str),
+    CloseSession,
+}
+
+/// A node's metadata.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct NodeStat {
+    /// The transaction that created it.
+    pub(super) czxid: u64,
+    /// When it was last written, by the leader's clock.
+    pub(super) mtime_ms: u64,
+    pub(super) version: i32,
+    /// The session that it ends with, or 0.
+    pub(super) owner: u64,
+}
+
+/// A successful response. What its request does not return is empty.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Znode {
+    pub(super) path: String,
+    pub(super) data: Vec<u8>,
+    pub(super) children: Vec<String>,
+    pub(super) stat: NodeStat,
+}
+
+/// A response, or its error code.
+pub(super) type Returned = Result<Znode, i32>;
+
+/// What resumes a session. An id of 0 asks for a new one, and in a response means that it has expired.
+#[derive(Clone, Copy, Default)]
+pub(super) struct SessionTicket {
+    pub(super) id: u64,
+    pub(super) timeout_ms: i32,
+    password: [u8; 16],
+}
+
+impl SessionTicket {
+    /// The first frame of a connection. It names no last transaction, or an ensemble that was set up anew would turn us
+    /// away forever; [`Packet::Sync`] keeps reads from going back instead.
+    pub(super) fn encode(&self, timeout_ms: i32) -> Vec<u8> {
+        let (protocol, last_zxid, accepts_read_only) = (0, 0, false);
+        let start = JuteWriter::default().int(protocol).long(last_zxid).int(timeout_ms);
+        start.long(self.id).bytes(&self.password).flag(accepts_read_only).frame()
+    }
+
+    /// `None` if the response is malformed, or comes from a read-only server.
+    pub(super) fn decode(frame: &[u8]) -> Option<Self> {
+        let mut from = JuteReader(frame);
+        let (_protocol, timeout_ms, id) = (from.int()?, from.int()?, from.long()?);
+        let password = from.bytes()?.try_into().ok()?;
+        matches!(from.0, [] | [0]).then_some(Self { id: if timeout_ms > 0 { id } else { 0 }, timeout_ms, password })
+    }
+}
+
+impl Packet<'_> {
+    /// The id that its response will carry, if `next` is the next free one.
+    pub(super) fn xid(&self, next: i32) -> i32 {
+        match self {
+            Self::Ping => -2,
+            Self::Auth(_) => -4,
+            _ => next,
+        }
+    }
+
+    /// The frame. Nodes that are created `with_login` can be changed only by that user, and read by all.
+    pub(super) fn encode(&self, xid: i32, with_login: bool) -> Vec<u8> {
+        let op = |number| JuteWriter::default().int(xid).int(number);
+        let written = match *self {
+            Self::Create { path, data, mode } => {
+                op(if mode == CreateMode::Container { 19 } else { 15 }).node(path, data, mode, with_login)
+            }
+            Self::CreateBeside { path, data, sibling, version } => {
+                let checked = op(14).part(13).text(sibling).int(version);
+                checked.part(1).node(path, data, CreateMode::Ephemeral, with_login).part(-1)
+            }
+            Self::Delete { path, version } => op(2).text(path).int(version),
+            Self::GetData { path, watch } => op(4).text(path).flag(watch),
+            Self::SetData { path, data, version } => op(5).text(path).bytes(data).int(version),
+            Self::GetChildren { path, watch } => op(8).text(path).flag(watch),
+            Self::Sync => op(9).text("/"),
+            Self::Ping => op(11),
+            Self::Auth(login) => op(100).int(0).text("digest").text(login),
+            Self::CloseSession => op(-11),
+        };
+        written.frame()
+    }
+
+    /// Reads the body of a response whose header has no error; `None` if it is malformed.
+    pub(super) fn decode(&self, mut from: JuteReader<'_>) -> Option<Returned> {
+        let mut node = Znode::default();
+        match self {
+            Self::Create { .. } => (node.path, node.stat) = (from.text()?, from.stat()?),
+            Self::GetData { .. } => (node.data, node.stat) = (from.bytes()?.into(), from.stat()?),
+            Self::SetData { .. } => node.stat = from.stat()?,
+            Self::GetChildren { .. } => node.children = (0..from.int()?).map(|_| from.text()).collect::<Option<_>>()?,
+            // Each part of a failed transaction has the type -1; those before the failure have the code 0.
+            Self::CreateBeside { .. } => {
+                while from.int()? == -1 {
+                    if let (_, _, code @ ..0) = (from.take::<1>()?, from.int()?, from.int()?) {
+                        return Some(Err(code));
+                    }
+                }
+            }
+            _ => {}
+        }
+        Some(Ok(node))
+    }
+}
+
+#[derive(Default)]
+struct JuteWriter(Vec<u8>);
+
+impl JuteWriter {
+    fn raw(mut self, bytes: &[u8]) -> Self {
+        self.0.extend(bytes);
+        self
+    }
+
+    fn flag(self, value: bool) -> Self {
+        self.raw(&[value.into()])
+    }
+
+    fn int(self, value: i32) -> Self {
+        self.raw(&value.to_be_bytes())
+    }
+
+    fn long(self, value: u64) -> Self {
+        self.raw(&value.to_be_bytes())
+    }
+
+    fn bytes(self, bytes: &[u8]) -> Self {
+        self.int(i32::try_from(bytes.len()).unwrap_or(i32::MAX)).raw(bytes)
+    }
+
+    fn text(self, text: &str) -> Self {
+        self.bytes(text.as_bytes())
+    }
+
+    /// The header of one operation in a transaction; -1 ends the transaction.
+    fn part(self, op: i32) -> Self {
+        self.int(op).flag(op == -1).int(-1)
+    }
+
+    fn node(self, path: &str, data: &[u8], mode: CreateMode, with_login: bool) -> Self {
+        let start = self.text(path).bytes(data);
+        let acl = if with_login {
+            start.int(2).int(ALL_PERMISSIONS).text("auth").text("").int(READ_PERMISSION)
+        } else {
+            start.int(1).int(ALL_PERMISSIONS)
+        };
+        acl.text("world").text("anyone").int(mode as i32)
+    }
+
+    fn frame(self) -> Vec<u8> {
+        Self::default().bytes(&self.0).0
+    }
+}
+
+/// The unread part of a frame. A read past its end gives `None`.
+pub(super) struct JuteReader<'a>(pub(super) &'a [u8]);
+
+impl<'a> JuteReader<'a> {
+    /// The request's id and the error code, or 0.
+    pub(super) fn header(&mut self) -> Option<(i32, i32)> {
+        let (xid, _zxid) = (self.int()?, self.long()?);
+        Some((xid, self.int()?))
+    }
+
+    /// The path in a watch event.
+    pub(super) fn event(&mut self) -> Option<String> {
+        let (_kind, _state) = (self.int()?, self.int()?);
+        self.text()
+    }
+
+    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.0.split_off(..N)?.try_into().ok()
+    }
+
+    fn int(&mut self) -> Option<i32> {
+        self.take().map(i32::from_be_bytes)
+    }
+
+    fn long(&mut self) -> Option<u64> {
+        self.take().map(u64::from_be_bytes)
+    }
+
+    /// A length of -1 stands for null.
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let length = usize::try_from(self.int()?).unwrap_or(0);
+        self.0.split_off(..length)
+    }
+
+    fn text(&mut self) -> Option<String> {
+        Some(String::from_utf8_lossy(self.bytes()?).into())
+    }
+
+    fn stat(&mut self) -> Option<NodeStat> {
+        let (czxid, _mzxid, _ctime, mtime_ms) = (self.long()?, self.long()?, self.long()?, self.long()?);
+        let (version, _cversion, _aversion, owner) = (self.int()?, self.int()?, self.int()?, self.long()?);
+        Some(NodeStat { czxid, mtime_ms, version, owner })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::sample::select;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn no_response_causes_a_panic(frame in vec(select(&[0_u8, 0, 0, 1, 127, 255][..]), 0..99)) {
+            let (path, watch) = ("/", false);
+            let beside = Packet::CreateBeside { path, data: b"", sibling: path, version: 0 };
+            for packet in [Packet::GetData { path, watch }, Packet::GetChildren { path, watch }, beside] {
+                packet.decode(JuteReader(&frame));
+            }
+            SessionTicket::decode(&frame);
+        }
+    }
+
+    #[test]
+    fn a_read_only_server_is_refused() {
+        let response = |read_only| JuteWriter::default().int(0).int(4000).long(7).bytes(&[0; 16]).flag(read_only).0;
+        let ids = [false, true].map(|read_only| SessionTicket::decode(&response(read_only)).map(|ticket| ticket.id));
+        assert_eq!(ids, [Some(7), None]);
+    }
+}

@@ -1,0 +1,194 @@
+//! The names of lock nodes in the recipes of Curator, kazoo and go-zookeeper, and who holds among them. No I/O.
+//!
+//! Other clients read only the end of a name: their marker and the sequence number. rlock puts its claim and limit in
+//! front, `_c_<claim as a UUID>-rlock1.<limit>-<marker><sequence>`, so one listing says who holds.
+
+use std::collections::BTreeSet;
+
+use crate::claim::{ClaimId, Limit, order};
+
+/// The children of a Curator semaphore: its queue, and its permits.
+pub(super) const LOCKS: &str = "locks";
+pub(super) const LEASES: &str = "leases";
+
+const SEQUENCE_DIGITS: usize = 10;
+
+/// Each marker, the recipe that writes it, its limit, and what it is called.
+const MARKERS: [(&str, Recipe, Limit, &str); 6] = [
+    ("lock-", Recipe::Mutex, Limit::EXCLUSIVE, "a Curator or go-zookeeper lock"),
+    ("__WRIT__", Recipe::ReadWrite, Limit::EXCLUSIVE, "a Curator write lock"),
+    ("__READ__", Recipe::ReadWrite, Limit::SHARED, "a Curator read lock"),
+    ("lease-", Recipe::Semaphore, Limit::EXCLUSIVE, "a Curator semaphore"),
+    ("__lock__", Recipe::Kazoo, Limit::EXCLUSIVE, "a kazoo lock"),
+    ("__rlock__", Recipe::Kazoo, Limit::SHARED, "a kazoo read lock"),
+];
+
+/// Whose names rlock writes. Each recipe wants the digits right after its own marker, so no name suits two of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Recipe {
+    Mutex,
+    ReadWrite,
+    /// Curator takes a lease only while it is first in [`LOCKS`]. rlock stays there instead of taking one.
+    Semaphore,
+    Kazoo,
+}
+
+impl Recipe {
+    /// Its name in `?layout=`.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Mutex => "curator",
+            Self::ReadWrite => "curator-rw",
+            Self::Semaphore => "curator-semaphore",
+            Self::Kazoo => "kazoo",
+        }
+    }
+
+    /// The error completes the sentence "the URL …".
+    pub(super) fn parse(name: &str) -> Result<Self, String> {
+        let all = [Self::Mutex, Self::ReadWrite, Self::Semaphore, Self::Kazoo];
+        let known = all.into_iter().find(|recipe| recipe.name() == name);
+        known.ok_or_else(|| format!("has an unknown layout; write one of {}", all.map(Self::name).join(", ")))
+    }
+
+    /// The parent of the queue's nodes, for the key at `path`.
+    pub(super) fn queue(self, path: &str) -> String {
+        if self == Self::Semaphore { format!("{path}/{LOCKS}") } else { path.into() }
+    }
+
+    /// A claim's name up to the sequence number. Others do not count permits, so to them a permit is exclusive.
+    pub(super) fn prefix(self, id: ClaimId, limit: Limit) -> String {
+        let shown = if limit == Limit::SHARED { limit } else { Limit::EXCLUSIVE };
+        let own = MARKERS.iter().find(|marker| (marker.1, marker.2) == (self, shown) && self != Self::Semaphore);
+        let mut uuid = id.to_string();
+        for at in [20, 16, 12, 8] {
+            uuid.insert(at, '-');
+        }
+        format!("_c_{uuid}-rlock1.{}-{}", u32::from(limit), own.unwrap_or(&MARKERS[0]).0)
+    }
+}
+
+/// A node that holds a key or waits for it, as far as its name tells.
+#[derive(Clone, Debug)]
+pub(super) struct LockNode {
+    pub(super) path: String,
+    /// `None` for another program's.
+    pub(super) id: Option<ClaimId>,
+    pub(super) limit: Limit,
+    /// What it is called, if it is another program's.
+    pub(super) what: &'static str,
+    recipe: Option<Recipe>,
+    sequence: u32,
+}
+
+impl LockNode {
+    /// `None` for any other child of `parent`.
+    pub(super) fn parse(parent: &str, name: &str) -> Option<Self> {
+        let (front, digits) = name.split_at_checked(name.len().checked_sub(SEQUENCE_DIGITS)?)?;
+        let sequence = crate::net::url::digits(digits)?;
+        let (recipe, limit, what) = match MARKERS.iter().find(|marker| front.ends_with(marker.0)) {
+            Some(&(_, recipe, limit, what)) => (Some(recipe), limit, what),
+            None if front.starts_with("x-") && front.ends_with('-') => (None, Limit::EXCLUSIVE, "a Java WriteLock"),
+            None => return None,
+        };
+        let (id, own_limit) = claim_in(front).unzip();
+        Some(Self { path: format!("{parent}/{name}"), id, limit: own_limit.unwrap_or(limit), what, recipe, sequence })
+    }
+
+    /// Whether the parent's counter, a signed 32-bit number, still puts nodes in order.
+    pub(super) fn is_in_order(&self) -> bool {
+        self.sequence < i32::MAX.unsigned_abs()
+    }
+
+    /// The path of an adopter's node in `session`: the same claim at the same place in the queue.
+    pub(super) fn twin(&self, session: u64) -> String {
+        let (front, back) = self.path.rsplit_once("-rlock1.").unwrap_or_default();
+        let marker_and_sequence = back.split_once('-').unwrap_or_default().1;
+        format!("{front}-rlock1.{}.{session:x}-{marker_and_sequence}", u32::from(self.limit))
+    }
+}
+
+fn claim_in(name: &str) -> Option<(ClaimId, Limit)> {
+    let (uuid, rest) = name.strip_prefix("_c_")?.split_once("-rlock1.")?;
+    Some((ClaimId::parse(&uuid.replace('-', ""))?, Limit::of(rest.split(['-', '.']).next()?.parse().ok()?)))
+}
+
+/// The lock nodes of a key.
+pub(super) struct Lineup {
+    /// One for each holder and waiter, oldest first.
+    pub(super) nodes: Vec<LockNode>,
+    /// Further nodes of the same claims: those of adopters.
+    twins: Vec<LockNode>,
+    /// How many of `nodes` hold.
+    pub(super) holding: usize,
+    /// The layout of clients that use this key but do not see rlock's nodes.
+    pub(super) blind: Option<Recipe>,
+}
+
+impl Lineup {
+    /// From the names in the queue of the key at `path`, and those of a semaphore's leases.
+    pub(super) fn new(recipe: Recipe, path: &str, queued: &[String], leases: &[String]) -> Self {
+        let sorted = |parent: String, names: &[String]| {
+            let mut nodes: Vec<_> = names.iter().filter_map(|name| LockNode::parse(&parent, name)).collect();
+            nodes.sort_by_key(|node| (node.sequence, node.path.len()));
+            nodes
+        };
+        let all = sorted(format!("{path}/{LEASES}"), leases).into_iter().chain(sorted(recipe.queue(path), queued));
+        let mut seen = BTreeSet::new();
+        let (nodes, twins): (Vec<_>, _) = all.partition(|node| node.id.is_none_or(|id| seen.insert(id)));
+        let is_semaphore = [LOCKS, LEASES].iter().all(|part| queued.iter().any(|name| name == part));
+        let others = nodes.iter().filter(|node| node.id.is_none()).filter_map(|node| node.recipe);
+        let mut others = others.chain(is_semaphore.then_some(Recipe::Semaphore));
+        let blind = others.find(|other| *other != recipe && recipe != Recipe::Semaphore);
+        Self { holding: order::holding(nodes.iter().map(|node| node.limit)), nodes, twins, blind }
+    }
+
+    /// The index of a claim in `nodes`.
+    pub(super) fn place(&self, id: ClaimId) -> Option<usize> {
+        self.nodes.iter().position(|node| node.id == Some(id))
+    }
+
+    /// All nodes of a claim, the owner's first.
+    pub(super) fn of(&self, id: ClaimId) -> impl Iterator<Item = &LockNode> {
+        self.nodes.iter().chain(&self.twins).filter(move |node| node.id == Some(id))
+    }
+
+    /// Whether a new claim would hold at once.
+    pub(super) fn admits(&self, limit: Limit) -> bool {
+        order::holding(self.nodes.iter().map(|node| node.limit).chain([limit])) > self.nodes.len()
+    }
+
+    /// The paths that the waiter at index `at` watches: those in its way, and its own.
+    pub(super) fn to_watch(&self, at: usize) -> Vec<String> {
+        let limits: Vec<_> = self.nodes[..=at].iter().map(|node| node.limit).collect();
+        order::blockers(&limits).into_iter().chain([at]).map(|at| self.nodes[at].path.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lineup(names: &[&str]) -> Lineup {
+        Lineup::new(Recipe::Mutex, "", &names.iter().map(ToString::to_string).collect::<Vec<_>>(), &[])
+    }
+
+    #[test]
+    fn every_known_layout_counts_in_the_order_of_its_sequence() {
+        let [read, also_read] = ["_c_a-__READ__0000000001", "b__rlock__0000000002"];
+        for writer in ["_c_c-lock-", "_c_c-__WRIT__", "c__lock__", "x-7-", "_c_c-rlock2.0-lock-"] {
+            let all = lineup(&[&format!("{writer}0000000003"), "sub-key", "1700000000", "éééééa", also_read, read]);
+            assert_eq!((all.nodes.len(), all.holding, all.admits(Limit::SHARED)), (3, 2, false), "{writer}");
+            assert_eq!(all.blind, Some(Recipe::ReadWrite));
+        }
+    }
+
+    #[test]
+    fn an_adopter_takes_no_second_permit() {
+        let (id, limit) = (ClaimId::from_bits(0xab), Limit::of(2));
+        let name = Recipe::Kazoo.prefix(id, limit) + "0000000007";
+        assert_eq!(name, "_c_00000000-0000-0000-0000-0000000000ab-rlock1.2-__lock__0000000007");
+        let both = lineup(&[&lineup(&[&name]).nodes[0].twin(9)[1..], &name]);
+        assert_eq!((both.of(id).count(), both.admits(limit), &both.nodes[0].path[1..]), (2, true, name.as_str()));
+    }
+}

@@ -1,0 +1,258 @@
+//! A session across connections and members, and how long it is certain to live.
+//!
+//! Only the leader expires sessions. A follower tells it of its clients' activity twice a tick, and a forwarded write
+//! does not count as activity. So an answer from a follower, even to a write, does not prove that the session was
+//! extended: the follower may be cut off before its next report. Resuming the session on a new connection does reach
+//! the leader at once, and a write that commits on that connection proves that it still was the leader. A later leader
+//! starts every timeout afresh.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use super::channel::ZkChannel;
+use super::jute::{self, Packet, Returned, SessionTicket, Znode};
+use super::site::ZkSite;
+use crate::clock::Boot;
+use crate::net::cancel::Cancel;
+use crate::net::dial::{Dialer, Endpoint};
+use crate::net::http::{HttpError, authority};
+use crate::net::stream::{Abort, Stream};
+use crate::net::tls::TlsClient;
+use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
+use crate::store::{Options, Reply};
+
+/// Lists the members of an ensemble; empty on a standalone server.
+pub(super) const GET_CONFIG: Packet<'_> = Packet::GetData { path: "/zookeeper/config", watch: false };
+/// The timeout to ask for in order to get the server's longest.
+pub(super) const LONGEST_MS: i32 = i32::MAX;
+/// How many requests are in flight at most. A server stops reading at 1,000 from all its clients.
+pub(super) const PIPELINE: usize = 128;
+
+/// A session, which begins with the first request and is replaced when it has expired.
+pub(super) struct ZkSession {
+    pub(super) site: ZkSite,
+    pub(super) options: Options,
+    pub(super) cancel: Cancel,
+    /// Hosts, ports and their dialers. The member in use comes first.
+    members: Vec<(String, u16, Dialer)>,
+    tls: Option<TlsClient>,
+    login: Option<String>,
+    pub(super) channel: Option<ZkChannel>,
+    /// The last connection that timed out. Its member may yet carry out what it was sent.
+    abandoned: Option<ZkChannel>,
+    ticket: SessionTicket,
+    /// The timeout that is asked for.
+    pub(super) asked_ms: i32,
+    /// When the session was last created or resumed.
+    resumed: Boot,
+    /// `None` until a member has answered.
+    is_standalone: Option<bool>,
+    pub(super) round_trip: Option<Duration>,
+}
+
+impl ZkSession {
+    pub(super) fn new(site: &ZkSite, options: &Options, cancel: &Cancel) -> Self {
+        let member = |(host, port): (String, u16)| {
+            (host.clone(), port, Dialer::new(Endpoint::Tcp { host, port }, cancel.clone()))
+        };
+        Self {
+            members: site.members.hosts.iter().cloned().map(member).collect(),
+            tls: site.members.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls))),
+            site: site.clone(),
+            options: options.clone(),
+            cancel: cancel.clone(),
+            login: None,
+            channel: None,
+            abandoned: None,
+            ticket: SessionTicket::default(),
+            asked_ms: LONGEST_MS,
+            resumed: Boot::now(),
+            is_standalone: None,
+            round_trip: None,
+        }
+    }
+
+    /// The session's id, or 0.
+    pub(super) fn id(&self) -> u64 {
+        self.ticket.id
+    }
+
+    /// The timeout that the server granted last, or zero.
+    pub(super) fn timeout(&self) -> Duration {
+        Duration::from_millis(self.ticket.timeout_ms.try_into().unwrap_or(0))
+    }
+
+    pub(super) fn watches(&self, path: &str) -> bool {
+        self.channel.as_ref().is_some_and(|channel| channel.watched.contains(path))
+    }
+
+    /// Connects, and returns an instant at most `age` ago. Once a write has succeeded on this connection, the session
+    /// is certain to live for its timeout from that instant.
+    pub(super) fn extend(&mut self, age: Duration, by: Boot) -> Reply<Boot> {
+        let now = Boot::now();
+        if self.is_standalone == Some(false) && now.since(self.resumed) > age {
+            // Closing first frees a descriptor here and a connection slot there.
+            self.channel = None;
+        }
+        self.connect(by)?;
+        Ok(if self.is_standalone == Some(true) { now } else { self.resumed })
+    }
+
+    /// Connects unless connected, trying each member once. Only this changes the session's id to a new one.
+    pub(super) fn connect(&mut self, by: Boot) -> Reply<()> {
+        if self.cancel.is_fired() {
+            return Err(Cancelled);
+        }
+        self.channel.take_if(|channel| channel.drain(by).is_err());
+        if self.channel.is_some() {
+            return Ok(());
+        }
+        // The password file may be in the middle of being replaced.
+        self.login = self.site.credentials(&self.options).or_else(|error| self.login.clone().map(Some).ok_or(error))?;
+        let mut untried = self.members.len();
+        while let Err(cause) = self.greet(by) {
+            untried -= 1;
+            let error = self.failed(cause);
+            if untried == 0 || error == Cancelled || by.left().is_zero() {
+                return Err(error);
+            }
+        }
+        if self.is_standalone.is_none() {
+            let [config] = self.call([GET_CONFIG], by).inspect_err(|_| self.channel = None)?;
+            self.is_standalone = Some(config.is_ok_and(|config| config.data.is_empty()));
+        }
+        Ok(())
+    }
+
+    /// Opens a connection to the member in use.
+    pub(super) fn dial(&mut self, by: Boot) -> io::Result<Stream> {
+        let (host, _, dialer) = &mut self.members[0];
+        let tls = self.tls.as_mut().map(|tls| tls.session(host)).transpose();
+        let tls = tls.map_err(|why| io::Error::new(ErrorKind::InvalidInput, why))?;
+        let mut stream = dialer.dial(by)?;
+        if let Some(tls) = tls {
+            stream.start_tls(tls);
+            stream.handshake(by)?;
+        }
+        Ok(stream)
+    }
+
+    fn greet(&mut self, by: Boot) -> io::Result<()> {
+        let mut channel = ZkChannel::new(self.dial(by)?, self.login.is_some());
+        let (sent, is_resuming) = (Boot::now(), self.id() != 0);
+        let ticket = channel.greet(&self.ticket, self.asked_ms)?;
+        if ticket.id == 0 {
+            self.ticket.id = 0;
+            drop(channel);
+            return if is_resuming { self.greet(by) } else { Err(ErrorKind::UnexpectedEof.into()) };
+        }
+        (self.ticket, self.resumed, self.abandoned) = (ticket, sent, None);
+        self.round_trip = Some(Boot::now().since(sent));
+        // This member may not have seen what the session wrote through another.
+        let first = self.login.as_deref().map(Packet::Auth).into_iter().chain(is_resuming.then_some(Packet::Sync));
+        channel.send(&first.collect::<Vec<_>>(), by)?;
+        self.channel = Some(channel);
+        Ok(())
+    }
+
+    /// [`Self::call_all`] for a fixed number of packets.
+    pub(super) fn call<const N: usize>(&mut self, packets: [Packet<'_>; N], by: Boot) -> Reply<[Returned; N]> {
+        self.call_all(&packets, by)?.try_into().map_err(|_| self.closed())
+    }
+
+    /// Sends the packets on the open connection, and returns a response for each. The server keeps their order.
+    pub(super) fn call_all(&mut self, packets: &[Packet<'_>], by: Boot) -> Reply<Vec<Returned>> {
+        let mut responses = Vec::new();
+        for batch in packets.chunks(PIPELINE) {
+            let sent = Boot::now();
+            // A write that was cut short leaves half a frame behind.
+            let xids = self.on_channel(|channel| channel.send(batch, by)).inspect_err(|_| self.channel = None)?;
+            for (packet, xid) in batch.iter().zip(xids) {
+                match self.on_channel(|channel| channel.receive(packet, xid))? {
+                    Err(code @ (jute::AUTH_FAILED | jute::NEEDS_SASL | jute::UNIMPLEMENTED)) => {
+                        self.channel = None;
+                        return Err(self.error(code, "/"));
+                    }
+                    response => responses.push(response),
+                }
+            }
+            self.round_trip = Some(Boot::now().since(sent));
+        }
+        Ok(responses)
+    }
+
+    /// Does `work` on the open connection, which is given up if that fails for another reason than a cancel.
+    pub(super) fn on_channel<T>(&mut self, work: impl FnOnce(&mut ZkChannel) -> io::Result<T>) -> Reply<T> {
+        let Some(channel) = &mut self.channel else { return Err(self.closed()) };
+        work(channel).map_err(|cause| self.failed(cause))
+    }
+
+    /// Ends the session, and with it its nodes, without waiting. If that gets lost, the session times out.
+    pub(super) fn close(&mut self) {
+        for mut channel in [self.channel.take(), self.abandoned.take()].into_iter().flatten() {
+            let _ = channel.send(&[Packet::CloseSession], Boot::now());
+        }
+        self.ticket.id = 0;
+    }
+
+    /// The node in a response about `path`; `None` if there is no such node.
+    pub(super) fn found(&mut self, response: Returned, path: &str) -> Reply<Option<Znode>> {
+        match response {
+            Err(jute::NO_NODE) => Ok(None),
+            response => response.map(Some).map_err(|code| self.error(code, path)),
+        }
+    }
+
+    /// Classifies and words an error code.
+    pub(super) fn error(&mut self, code: i32, path: &str) -> StoreError {
+        let site = &self.site;
+        match code {
+            jute::NO_AUTH => Refused(format!(
+                "{site} denies access to {path}; check the user (zk://user@host) and --password-file, or grant \
+                 cdrw on it and its parent with setAcl"
+            )),
+            jute::AUTH_FAILED | jute::NEEDS_SASL => Refused(format!(
+                "{site} refuses the login; rlock has digest (zk://user@host) and TLS certificates, but no SASL"
+            )),
+            jute::UNIMPLEMENTED => Config(format!("{site} lacks an operation; use ZooKeeper 3.5 or newer")),
+            jute::EPHEMERAL_PARENT | jute::NOT_EMPTY => {
+                Config(format!("{site}: {path} is in use for something other than a lock; choose another key"))
+            }
+            jute::OVER_QUOTA => Unavailable(format!("{site}: {path} is over its quota (see listquota)")),
+            // The session has expired or moved, or the member is overloaded. A new connection finds out which.
+            _ => {
+                self.channel = None;
+                Indeterminate(format!("{site} answered with error {code} for {path}"))
+            }
+        }
+    }
+
+    fn closed(&self) -> StoreError {
+        Indeterminate(format!("{} closed the connection", self.site))
+    }
+
+    /// Moves on to the next member, unless the cause is a cancel.
+    fn failed(&mut self, cause: io::Error) -> StoreError {
+        if Abort::of(&cause) == Some(Abort::Cancelled) {
+            return Cancelled;
+        }
+        let (host, port, dialer) = &mut self.members[0];
+        let (member, is_sent) = (authority(host, *port), self.channel.is_some());
+        dialer.next_address();
+        self.members.rotate_left(1);
+        self.abandoned = self.channel.take().filter(|_| Abort::of(&cause).is_some()).or(self.abandoned.take());
+        let (site, has_answered) = (&self.site, self.is_standalone.is_some());
+        match cause.kind() {
+            ErrorKind::InvalidData => {
+                let text = format!("{site}: {member} does not speak ZooKeeper's protocol; check host and port");
+                if has_answered { Indeterminate(text) } else { Config(text) }
+            }
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset if !is_sent => Unavailable(format!(
+                "{site}: {member} hung up: it has no quorum, this host exceeds its maxClientCnxns, or only one side \
+                 uses TLS (zks://)"
+            )),
+            ErrorKind::UnexpectedEof => self.closed(),
+            _ => site.members.explain(&HttpError { member, is_sent, cause }, has_answered),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The URL `zk://[user[:password]@]host[:port],…[/chroot][?layout=…]`, and the paths of keys below it.
+
+use std::fmt;
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use super::Zk;
+use super::recipe::{LockNode, Recipe};
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::net::tls::TlsFiles;
+use crate::store::members::Members;
+use crate::store::{Options, Reply, Site, Store, StoreError};
+use crate::text::decode;
+
+/// Starts a name that is percent-encoded. No key contains it, so all other names can stay as other clients write them.
+const ENCODED: &str = ":rlock1:";
+
+/// An ensemble, and how locks are laid out in it.
+#[derive(Clone, Debug)]
+pub struct ZkSite {
+    pub(super) members: Members,
+    /// Empty, or a path.
+    pub(super) chroot: String,
+    pub(super) recipe: Recipe,
+}
+
+impl ZkSite {
+    /// Parses the part after `zk://` or `zks://`. The error completes the sentence "the URL …".
+    pub fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
+        let mut recipe = None;
+        let members = Members::parse(rest, ("zk", if is_tls { 2281 } else { 2181 }), is_tls, |name, value| {
+            if name == "layout" && recipe.replace(Recipe::parse(value)?).is_some() {
+                return Err("has `layout` twice; remove one".into());
+            }
+            Ok(name == "layout")
+        })?;
+        if members.password.is_some() && members.user.is_none() {
+            return Err("has a password but no user; write zk://user:password@host".into());
+        }
+        let chroot = decode(members.path.trim_end_matches('/'))
+            .filter(|path| path.split('/').skip(1).all(is_legal))
+            .ok_or("has a chroot that is not a ZooKeeper path; write zk://host/locks")?;
+        Ok(Self { members, chroot, recipe: recipe.unwrap_or(Recipe::Mutex) })
+    }
+
+    /// `user:password`, if there is a login.
+    pub(super) fn credentials(&self, options: &Options) -> Reply<Option<String>> {
+        match (&self.members.user, self.members.password(options, false)?) {
+            (None, None) => Ok(None),
+            (Some(user), Some(password)) => Ok(Some(format!("{user}:{password}"))),
+            _ => Err(StoreError::Config(format!(
+                "{self}: a login needs both a user (zk://user@host) and a password (--password-file)"
+            ))),
+        }
+    }
+
+    /// The path of a key. A leading slash is optional, so that a path can be copied from another client's code.
+    pub(super) fn path(&self, key: &Key) -> String {
+        let names = key.as_str().strip_prefix('/').unwrap_or(key.as_str()).split('/');
+        names.fold(self.chroot.clone(), |path, name| {
+            let is_reserved = path.is_empty() && name == "zookeeper" || LockNode::parse(&path, name).is_some();
+            if is_legal(name) && !is_reserved {
+                format!("{path}/{name}")
+            } else {
+                // The last colon keeps the name from ending in a sequence number.
+                format!("{path}/{ENCODED}{}:", utf8_percent_encode(name, NON_ALPHANUMERIC))
+            }
+        })
+    }
+
+    /// The text of the key that has this path.
+    pub(super) fn key_at(&self, path: &str) -> String {
+        let decoded = |name: &str| decode(name.strip_prefix(ENCODED)?.strip_suffix(':')?);
+        let names = path.strip_prefix(&self.chroot).unwrap_or(path).split('/').skip(1);
+        let names: Vec<_> = names.map(|name| decoded(name).unwrap_or_else(|| name.into())).collect();
+        format!("{}{}", if names.first().is_some_and(String::is_empty) { "/" } else { "" }, names.join("/"))
+    }
+}
+
+/// Whether the server accepts this as the name of a node.
+fn is_legal(name: &str) -> bool {
+    let is_banned = |c: char| c.is_control() || matches!(c, '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..);
+    !matches!(name, "" | "." | "..") && !name.contains(is_banned)
+}
+
+impl fmt::Display for ZkSite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.members, self.members.path.trim_end_matches('/'))?;
+        // The other layouts share their queue, so they are one store.
+        if self.recipe == Recipe::Semaphore { write!(f, "?layout={}", self.recipe.name()) } else { Ok(()) }
+    }
+}
+
+impl Site for ZkSite {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Zk::new(self, options, cancel))
+    }
+
+    fn login(&self) -> Option<String> {
+        Some(format!("{}@{}", self.members.user.as_deref().unwrap_or_default(), self.members))
+    }
+
+    fn has_password(&self) -> bool {
+        self.members.password.is_some()
+    }
+
+    fn tls(&self) -> Vec<TlsFiles> {
+        self.members.tls.iter().cloned().collect()
+    }
+
+    fn advice(&self, error: &StoreError) -> Option<&'static str> {
+        matches!(error, StoreError::Indeterminate(_)).then_some("check that a majority of the ensemble is up")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_is_named_without_its_login_or_refused_with_the_way_out() {
+        let site = ZkSite::parse("u:hunter2@a,b:7/x/y/?layout=kazoo", false).unwrap();
+        assert_eq!((site.to_string().as_str(), site.recipe), ("zk://a:2181,b:7/x/y", Recipe::Kazoo));
+        for (bad, told) in [("a/x//y", "chroot"), ("a/..", "chroot"), ("a?layout=x", "kazoo"), (":p@a", "no user")] {
+            assert!(ZkSite::parse(bad, false).unwrap_err().contains(told), "{bad}");
+        }
+    }
+
+    #[test]
+    fn every_key_has_a_legal_path_that_reads_back() {
+        let site = ZkSite::parse("a", false).unwrap();
+        let path = |key| site.path(&Key::parse(key).unwrap());
+        assert_eq!(["a/job:5%", "/a/job:5%"].map(path), ["/a/job:5%"; 2]);
+        for key in ["/", "//a", "a/", "a/../b", "zookeeper", "a/lock-0000000001", "🔒"] {
+            let path = path(key);
+            assert!(path[1..].split('/').all(|name| is_legal(name) && LockNode::parse("", name).is_none()), "{path}");
+            assert_eq!(site.key_at(&path), key);
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Debian's ZooKeeper: one server, a chroot on a server that all tests of a process share, and an ensemble of three.
+
+use std::fmt::Write as _;
+use std::fs::{self, File};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use crate::{Ensemble, Killed, Place, Proxy, Way, free_port, until};
+
+/// Options for a JVM that starts quickly and stays small.
+pub const SMALL_JVM: [&str; 4] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx256m"];
+
+/// Every ttl is granted as asked.
+const SETTINGS: &str = "clientPortAddress=127.0.0.1\nadmin.enableServer=false\nforceSync=no\npreAllocSize=1024\n\
+    maxClientCnxns=0\nminSessionTimeout=2000\nmaxSessionTimeout=86400000\n4lw.commands.whitelist=*\ndataDir=./.";
+
+/// A class path with ZooKeeper and these further jars of Debian's.
+pub fn class_path(jars: &[&str]) -> String {
+    let all = ["zookeeper", "slf4j-simple"].iter().chain(jars);
+    all.map(|jar| format!("/usr/share/java/{jar}.jar")).collect::<Vec<_>>().join(":")
+}
+
+/// A server, killed on drop and when this process ends.
+pub struct ZkServer {
+    dir: PathBuf,
+    process: Option<Killed>,
+    pub port: u16,
+}
+
+impl ZkServer {
+    /// A standalone server with its files in `dir`, and with extra configuration lines.
+    pub fn with(dir: &Path, lines: &str) -> Self {
+        let server = Self::begin(dir, &format!("tickTime=100\n{lines}"));
+        server.serves();
+        server
+    }
+
+    fn begin(dir: &Path, lines: &str) -> Self {
+        let mut server = Self { dir: dir.into(), process: None, port: free_port() };
+        fs::write(dir.join("zoo.cfg"), format!("{SETTINGS}\nclientPort={}\n{lines}\n", server.port)).unwrap();
+        server.restart();
+        server
+    }
+
+    /// Kills the server if it runs, and starts it with its data.
+    pub fn restart(&mut self) {
+        self.process = None;
+        // A static is never dropped, but its pipe closes with the process.
+        let script = r#"exec 3<&0; (read -r _ <&3; kill -9 $$; [ -e shared ] && rm -r "$PWD") & exec java "$@""#;
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", script, "sh"])
+            .args(SMALL_JVM)
+            .args(["-cp", &class_path(&["netty-codec", "netty-resolver", "netty-transport-native-unix-common"])]);
+        command.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-Dzookeeper.jmx.log4j.disable=true"]);
+        command.args(["org.apache.zookeeper.server.quorum.QuorumPeerMain", "./zoo.cfg"]).current_dir(&self.dir);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(File::create(self.dir.join("log")).unwrap());
+        self.process = Some(Killed(command.spawn().unwrap()));
+    }
+
+    /// Waits until the server takes requests, and has loaded the classes for a lock.
+    pub fn serves(&self) {
+        until("ZooKeeper serves", || {
+            assert!(crate::is_alive(&self.pid().to_string()), "{:?}", fs::read_to_string(self.dir.join("log")));
+            self.status("Mode")
+        });
+        let url = format!("zk://127.0.0.1:{}/warm", self.port);
+        crate::rlock(["run", "--url", &url, "-k", "up", "--", "true"]).done().code(0);
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.process.as_ref().expect("a running server").0.id()
+    }
+
+    /// A line of the server's answer to `srvr`, such as `Mode` or `Received`.
+    pub fn status(&self, name: &str) -> Option<String> {
+        let (mut socket, mut text) = (TcpStream::connect(("127.0.0.1", self.port)).ok()?, String::new());
+        socket.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
+        socket.write_all(b"srvr").and_then(|()| socket.read_to_string(&mut text)).ok()?;
+        text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
+    }
+}
+
+/// A chroot of its own on a shared server, since a JVM is slow to start.
+pub struct ZooKeeper {
+    pub port: u16,
+    pub chroot: String,
+}
+
+impl ZooKeeper {
+    /// Its URL through a proxy on `port`.
+    pub fn url_at(&self, port: u16) -> String {
+        format!("zk://127.0.0.1:{port}{}", self.chroot)
+    }
+}
+
+impl Place for ZooKeeper {
+    const DETECTS_DEATH: bool = false;
+
+    fn start() -> Self {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        static SERVER: LazyLock<ZkServer> = LazyLock::new(|| {
+            let dir = tempfile::tempdir().unwrap().keep();
+            fs::write(dir.join("shared"), "").unwrap();
+            ZkServer::with(&dir, "")
+        });
+        Self { port: SERVER.port, chroot: format!("/t{}", COUNT.fetch_add(1, Ordering::Relaxed)) }
+    }
+
+    fn url(&self) -> String {
+        self.url_at(self.port)
+    }
+}
+
+/// Three members, which reach each other through proxies.
+pub struct ZkEnsemble {
+    pub members: Vec<ZkServer>,
+    /// The two members of each proxy.
+    links: Vec<([usize; 2], Proxy)>,
+    isolated: [bool; 3],
+}
+
+impl Ensemble for ZkEnsemble {
+    fn start_three(dir: &Path) -> Self {
+        let ports = [(); 3].map(|()| [free_port(), free_port()]);
+        let (mut members, mut links) = (Vec::new(), Vec::new());
+        for own in 0..3 {
+            let mut config = String::from("tickTime=400\ninitLimit=10\nsyncLimit=4\n");
+            for (other, ports) in ports.into_iter().enumerate() {
+                let link = |port| {
+                    links.push(([own, other], Proxy::before(port)));
+                    links[links.len() - 1].1.port()
+                };
+                // Peers would call back any other address of its own directly, past the proxies.
+                let (host, [data, votes]) =
+                    if own == other { ("0.0.0.0", ports) } else { ("127.0.0.1", ports.map(link)) };
+                writeln!(config, "server.{}={host}:{data}:{votes}", other + 1).unwrap();
+            }
+            let dir = dir.join(format!("zk{own}"));
+            fs::create_dir_all(&dir).unwrap();
+            fs::write(dir.join("myid"), (own + 1).to_string()).unwrap();
+            members.push(ZkServer::begin(&dir, &config));
+        }
+        members.iter().for_each(ZkServer::serves);
+        Self { members, links, isolated: [false; 3] }
+    }
+
+    fn url_of(&self, ports: &[u16]) -> String {
+        format!("zk://{}/locks", ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(","))
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        self.members.iter().map(|member| member.port).collect()
+    }
+
+    fn pid(&self, member: usize) -> u32 {
+        self.members[member].pid()
+    }
+
+    fn kill(&mut self, member: usize) {
+        self.members[member].process = None;
+    }
+
+    fn restart(&mut self, member: usize) {
+        self.members[member].restart();
+    }
+
+    fn leader(&self) -> Option<usize> {
+        self.members.iter().position(|member| member.status("Mode").is_some_and(|mode| mode == "leader"))
+    }
+
+    fn isolate(&mut self, member: usize, is_isolated: bool) {
+        self.isolated[member] = is_isolated;
+        for (ends, proxy) in &self.links {
+            let way = if ends.iter().any(|end| self.isolated[*end]) { Way::Held } else { Way::Open };
+            proxy.set(way, way);
+        }
+    }
+}

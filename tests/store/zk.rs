@@ -1,0 +1,157 @@
+//! What is particular to ZooKeeper: sessions, lost responses, logins and TLS.
+
+mod clients;
+mod ensemble;
+
+use std::fs;
+
+use kit::{Calls as _, Fate, Proxy, TTL, Way, ZkServer, ZooKeeper};
+use kit::{after, ample, ask, id, key, open, promptly, until};
+use rlock::claim::{Answer, Ask, Renewal};
+use rlock::store::{Store, StoreError};
+
+use crate::steps::{Steps as _, runs};
+
+type Stage = kit::Stage<ZooKeeper>;
+
+/// Asks with a lease of two seconds.
+fn ask_briefly(store: &mut dyn Store, claim: u128) -> Answer {
+    store.ask(&key("job"), &Ask { ttl_ms: 2000, ..ask(claim, true) }, ample()).unwrap()
+}
+
+#[test]
+fn a_create_whose_response_is_lost_makes_one_node() {
+    let stage = Stage::new();
+    // Only the response to a create has a slash before the name.
+    let is_created = |chunk: &[u8]| chunk.windows(4).any(|part| part == b"/_c_");
+    let proxy =
+        Proxy::on_replies(stage.place.port, move |chunk| if is_created(chunk) { Fate::Close } else { Fate::Pass });
+    let mut store = open(&stage.place.url_at(proxy.port())).0;
+    expect!(store.try_acquire("job", 1), Err(StoreError::Indeterminate(_)));
+    assert_eq!(stage.held("job").number, store.acquire("job", 1));
+}
+
+#[test]
+fn a_late_create_is_followed_by_the_end_of_its_session() {
+    let stage = Stage::new();
+    let proxy = Proxy::before(stage.place.port);
+    let (mut late, mut other) = (open(&stage.place.url_at(proxy.port())).0, open(&stage.url()).0);
+    other.acquire("job", 1);
+    late.acquire("first", 2);
+    proxy.set(Way::Held, Way::Open);
+    expect!(late.ask(&key("job"), &ask(3, true), after(50)), Err(StoreError::Indeterminate(_)));
+    for (name, claim) in [("job", 3), ("first", 2)] {
+        late.drop_claim(&key(name), id(claim), TTL, after(0)).unwrap_err();
+    }
+    proxy.set(Way::Open, Way::Open);
+    promptly("the session has ended", || !stage.is_held("first"));
+    assert_eq!(stage.look("job").queue, []);
+}
+
+#[test]
+fn after_its_session_a_holder_is_lost_and_a_waiter_starts_over() {
+    let stage = Stage::new();
+    let [mut holder, mut waiter, mut next] = runs(&stage.url());
+    expect!(ask_briefly(&mut *holder, 1), Answer::Granted { left_ms: 2000, .. });
+    expect!(ask_briefly(&mut *waiter, 2), Answer::Waiting { position: 1, .. });
+    next.enqueue("job", 3);
+    until("both sessions have expired", || stage.held("job").id == id(3));
+    assert_eq!(until("an answer", || holder.try_renew("job", 1).ok()), Renewal::Gone);
+    let again = until("an answer", || waiter.ask(&key("job"), &ask(2, true), ample()).ok());
+    expect!(again, Answer::Waiting { position: 1, .. });
+    // A node that somebody deletes stays deleted.
+    next.drop_claim(&key("job"), id(2), TTL, ample()).unwrap();
+    next.release("job", 3);
+    waiter.wakes("job", 2);
+    assert_eq!(ask_briefly(&mut *waiter, 2), Answer::Gone);
+}
+
+#[test]
+fn an_adopter_keeps_the_key_when_its_owners_session_ends() {
+    let stage = Stage::new();
+    let [mut owner, mut adopter, mut other] = runs(&stage.url());
+    let token = expect!(ask_briefly(&mut *owner, 1), Answer::Granted { number, .. } => number);
+    owner.acquire("witness", 9);
+    other.enqueue("job", 3);
+    expect!(adopter.try_renew("job", 1), Ok(Renewal::Renewed { left_ms: 30_000, .. }));
+    stage.freed("witness");
+    assert_eq!((stage.held("job").number, other.enqueue("job", 3)), (token, 1));
+}
+
+#[test]
+fn a_condemned_claim_ends_although_its_session_lives_on() {
+    let stage = Stage::new();
+    let [mut holder, mut other] = runs(&stage.url());
+    ask_briefly(&mut *holder, 1);
+    holder.acquire("kept", 2);
+    other.condemn(&key("job"), id(1), TTL, ample()).unwrap();
+    assert_eq!(holder.try_renew("job", 1), Ok(Renewal::Condemned));
+    promptly("the key is free", || holder.try_renew("kept", 2).is_ok() && !stage.is_held("job"));
+    assert!(stage.is_held("kept"));
+}
+
+#[test]
+fn what_zookeeper_lacks_is_refused_before_it_is_asked() {
+    let claim = format!("{}@job", id(1));
+    for words in [&["acquire", "-k", "job"][..], &["renew", &claim], &["release", &claim]] {
+        kit::rlock(words).env("RLOCK_URL", "zk://127.0.0.1:1").done().says(78, &["session", "use `run`"]);
+    }
+    kit::rlock(["history", "job", "--url", "zk://127.0.0.1:1"]).done().says(78, &["keeps no log"]);
+}
+
+#[test]
+fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
+    let stage = Stage::new();
+    let url = |login: &str| stage.url().replace("://", &format!("://{login}@"));
+    open(&url("ann:right")).0.acquire("job", 1);
+    assert_eq!(stage.keys(), ["job"]);
+    let force = |login| stage.rlock(["force-release", "job", "--now", "--yes"]).env("RLOCK_URL", url(login)).done();
+    force("ann:wrong").says(77, &["denies access"]);
+    force("ann").says(78, &["--password-file"]);
+    stage.run("other/job", &["--", "true"]).done().says(77, &["denies access"]);
+    force("ann:right").code(0);
+}
+
+#[test]
+fn a_server_with_tls_and_short_sessions() {
+    let (dir, certificates, port) = (tempfile::tempdir().unwrap(), kit::Certificates::new(), kit::free_port());
+    let both = ["server.key", "server.pem"].map(|file| fs::read(certificates.path(file)).unwrap());
+    fs::write(dir.path().join("both.pem"), both.concat()).unwrap();
+    let lines = format!(
+        "maxSessionTimeout=3000\nsecureClientPort={port}\nsecureClientPortAddress=127.0.0.1\n\
+         serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\nssl.keyStore.location=both.pem\n\
+         ssl.trustStore.location={}",
+        certificates.path("ca.pem")
+    );
+    let _server = ZkServer::with(dir.path(), &lines);
+    let url = format!("zks://127.0.0.1:{port}?{}", certificates.query(""));
+    let rlock = |words: &[&str]| kit::rlock(words).env("RLOCK_URL", &url).done();
+    let checkup = rlock(&["doctor"]).code(1).stdout;
+    assert!(checkup.contains("30s becomes 3") && checkup.contains("standalone"), "{checkup}");
+    rlock(&["run", "-k", "job", "--", "sleep", "4"]).notes(0, "a lease of 3s, not 30s");
+    rlock(&["ttl", "job", "--url", &format!("zks://127.0.0.1:{port}")]).says(78, &["--tls-ca"]);
+}
+
+#[test]
+fn a_hand_over_takes_as_many_requests_with_200_waiters_as_with_10() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = ZkServer::with(dir.path(), "");
+    let received = || until("the count", || server.status("Received")).parse::<u64>().unwrap();
+    let [few, many] = [10, 200].map(|waiters| {
+        let url = format!("zk://127.0.0.1:{}/{waiters}", server.port);
+        let mut all: Vec<_> = (0..=waiters).map(|claim| (claim, open(&url).0)).collect();
+        for (claim, store) in &mut all {
+            store.ask(&key("job"), &ask(*claim, true), ample()).unwrap();
+        }
+        // This keeps the session, whose end is not awaited, out of the count.
+        all[0].1.acquire("other", 0);
+        let before = received();
+        all[0].1.release("job", 0);
+        all[1].1.wakes("job", 1);
+        all[1].1.acquire("job", 1);
+        assert!(all[2..].iter_mut().all(|(claim, store)| store.hears(&key("job"), id(*claim), after(1)) == Ok(false)));
+        // Reading the count is a request too.
+        received() - before - 1
+    });
+    assert_eq!((few, many), (6, 6));
+}

@@ -1,0 +1,116 @@
+//! Exclusion both ways with the lock recipes of other clients. Each client reads `KIND PATH` from its input, takes that
+//! lock, prints a line, and releases the lock at the next line.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{ChildStdout, Command, Stdio};
+use std::thread;
+
+use kit::{Killed, until};
+
+use super::Stage;
+
+const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/store/zk");
+/// Fails if another section is running.
+const SECTION: &str = "mkdir inside && echo $RLOCK_TOKEN >> tokens && rmdir inside";
+
+struct OtherClient {
+    stage: Stage,
+    process: Killed,
+    output: BufReader<ChildStdout>,
+}
+
+impl OtherClient {
+    fn start(command: &mut Command) -> Self {
+        let stage = Stage::new();
+        command.arg(format!("127.0.0.1:{}", stage.place.port)).current_dir(SOURCES);
+        let mut process = Killed(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+        Self { stage, output: BufReader::new(process.0.stdout.take().unwrap()), process }
+    }
+
+    /// Asks for the lock of this kind, on the key of the same name.
+    fn ask(&self, kind: &str) {
+        writeln!(self.process.0.stdin.as_ref().unwrap(), "{kind} {}/{kind}", self.stage.place.chroot).unwrap();
+    }
+
+    fn holds(&mut self) {
+        assert!(self.output.read_line(&mut String::new()).unwrap() > 0, "the client has ended");
+    }
+
+    fn release(&self) {
+        writeln!(self.process.0.stdin.as_ref().unwrap()).unwrap();
+    }
+
+    fn excludes(&mut self, kind: &str, layout: &str, called: &str) {
+        let url = format!("--url={}?layout={layout}", self.stage.url());
+        self.ask(kind);
+        self.holds();
+        self.stage.run(kind, &[&url, "-n", "--", "true"]).done().says(75, &[called]);
+        self.stage.run(kind, &[&url, "-ns", "--", "true"]).done().code(if kind == "read" { 0 } else { 75 });
+        for words in [["inspect", kind, &url], ["list", kind, &url]] {
+            let shown = self.stage.rlock(words).done().code(0).stdout;
+            assert!(shown.contains(called), "{shown}");
+        }
+        self.release();
+        let sections = std::env::var("RLOCK_SECTIONS").map_or(20, |count| count.parse().unwrap());
+        let (starter, mut theirs) = (self.stage.starter(), 0);
+        self.stage.write("tokens", "");
+        thread::scope(|scope| {
+            let ours = scope
+                .spawn(|| (0..sections).for_each(|_| drop(starter.run(kind, &[&url, "-c", SECTION]).done().code(0))));
+            while theirs < sections || !ours.is_finished() {
+                self.ask(kind);
+                self.holds();
+                let done = self.stage.through("sh", &["-c", SECTION]).done();
+                self.release();
+                done.code(0);
+                theirs += 1;
+            }
+        });
+        let tokens: Vec<u64> = self.stage.lines("tokens").iter().filter_map(|line| line.parse().ok()).collect();
+        assert!(tokens.len() == sections && tokens.is_sorted_by(|a, b| a < b), "{kind}: {tokens:?}");
+    }
+}
+
+#[test]
+fn curator_and_rlock_exclude_each_other() {
+    let jars = kit::class_path(&["curator-client", "curator-framework", "curator-recipes", "guava"]);
+    let words = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", &jars, "Locker.java"];
+    let mut curator = OtherClient::start(Command::new("java").args(kit::SMALL_JVM).args(words));
+    curator.excludes("mutex", "curator", "a Curator or go-zookeeper lock");
+    curator.excludes("write", "curator-rw", "a Curator write lock");
+    curator.excludes("read", "curator-rw", "a Curator read lock");
+    curator.excludes("semaphore", "curator-semaphore", "a Curator semaphore");
+}
+
+#[test]
+fn kazoo_and_rlock_exclude_each_other() {
+    let mut kazoo = OtherClient::start(Command::new("/usr/bin/python3").arg("locker.py"));
+    kazoo.excludes("mutex", "kazoo", "a kazoo lock");
+    kazoo.excludes("write", "kazoo", "a kazoo lock");
+    kazoo.excludes("read", "kazoo", "a kazoo read lock");
+    // In another layout rlock still waits, but says that kazoo would not.
+    kazoo.ask("mutex");
+    kazoo.holds();
+    let stage = &kazoo.stage;
+    assert!(stage.run("mutex", &["-w", "2", "--", "true"]).done().code(75).stderr.contains("add ?layout=kazoo"));
+    assert!(stage.rlock(["doctor", "-k", "mutex"]).done().code(1).stdout.contains("?layout=kazoo"));
+    stage.rlock(["force-release", "mutex", "--yes"]).done().says(1, &["--now"]);
+    stage.rlock(["force-release", "mutex", "--yes", "--now"]).done().code(0);
+    assert!(!stage.is_held("mutex"));
+    kazoo.release();
+    let _holder = stage.holder("mutex", &["--url", &format!("{}?layout=kazoo", stage.url()), "--", "sleep", "60"]);
+    kazoo.ask("mutex");
+    assert_eq!(until("kazoo waits", || stage.look("mutex").foreign_queue.pop()), (1, "a kazoo lock".into()));
+}
+
+#[test]
+#[ignore = "long form: builds a Go module"]
+fn go_zookeeper_and_rlock_exclude_each_other() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::copy(format!("{SOURCES}/locker.go"), dir.path().join("locker.go")).unwrap();
+    let build = "go mod init locker && go get github.com/go-zookeeper/zk@v1.0.4 && go build";
+    assert!(Command::new("sh").args(["-c", build]).current_dir(&dir).status().unwrap().success());
+    let mut go = OtherClient::start(&mut Command::new(dir.path().join("locker")));
+    go.excludes("mutex", "curator", "a Curator or go-zookeeper lock");
+}

@@ -1,0 +1,113 @@
+//! An ensemble of three whose members are killed, frozen and cut off.
+
+use std::time::Duration;
+
+use kit::{Calls as _, Ensemble as _, Place, Stage, ZkEnsemble, ZkServer, after, ample, ask, id, key, open, until};
+use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
+use rlock::claim::{Ask, Renewal};
+use rlock::clock::Boot;
+
+use crate::steps::Steps as _;
+
+struct Three {
+    ensemble: ZkEnsemble,
+    _dir: tempfile::TempDir,
+}
+
+impl Place for Three {
+    const DETECTS_DEATH: bool = false;
+
+    fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        Self { ensemble: ZkEnsemble::start_three(dir.path()), _dir: dir }
+    }
+
+    fn url(&self) -> String {
+        self.ensemble.url_of(&self.ensemble.ports())
+    }
+}
+
+impl Three {
+    /// Waits until all members serve, and returns the leader.
+    fn settled(&self) -> usize {
+        self.ensemble.members.iter().for_each(ZkServer::serves);
+        until("there is a leader", || self.ensemble.leader())
+    }
+
+    /// A URL with `count` members, from `first` on.
+    fn url_from(&self, first: usize, count: usize) -> String {
+        self.ensemble.url_of(&self.ensemble.ports().repeat(2)[first..first + count])
+    }
+}
+
+#[test]
+fn a_lease_holds_if_the_follower_is_cut_off_right_after_a_renewal() {
+    let mut three = Three::start();
+    let leader = three.settled();
+    let follower = (leader + 1) % 3;
+    let [mut holder, mut next] = [follower, leader].map(|member| open(&three.url_from(member, 1)).0);
+    holder.ask(&key("job"), &Ask { ttl_ms: 4000, ..ask(1, false) }, ample()).unwrap();
+    next.enqueue("job", 2);
+    holder.hears(&key("job"), id(1), after(1300)).unwrap();
+    let sent = Boot::now();
+    let left_ms = expect!(holder.try_renew("job", 1), Ok(Renewal::Renewed { left_ms, .. }) => left_ms);
+    three.ensemble.isolate(follower, true);
+    next.wakes("job", 2);
+    assert_eq!((sent + Duration::from_millis(left_ms)).left(), Duration::ZERO, "the key passed this much too early");
+    let checkup = kit::rlock(["doctor", "--url", &three.url()]).done().code(1).stdout;
+    assert!(["leader", "follower", "hung up"].iter().all(|part| checkup.contains(part)), "{checkup}");
+}
+
+#[test]
+#[ignore = "long form: each fault lasts longer than a lease"]
+fn a_holder_and_20_waiters_are_undisturbed_while_a_majority_lives() {
+    let mut stage = Stage::<Three>::new();
+    for fault in ["follower killed", "leader killed", "leader frozen", "leader cut off", "all restarted"] {
+        let victim = (stage.place.settled() + usize::from(fault == "follower killed")) % 3;
+        let ttl = if fault == "all restarted" { 40 } else { 15 };
+        let options = [format!("--url={}", stage.place.url_from(victim, 3)), format!("--ttl={ttl}")];
+        let section =
+            |seconds| format!("mkdir inside && echo $RLOCK_TOKEN >> tokens && sleep {seconds} && rmdir inside");
+        let mut runs = vec![stage.holder("job", &[&options[0], &options[1], "-c", &section(ttl + 3)])];
+        runs.extend((1..=20).map(|place| stage.waiter("job", place, &[&options[0], &options[1], "-c", &section(0)])));
+        let ensemble = &mut stage.place.ensemble;
+        match fault {
+            "leader frozen" => kit::send(&ensemble.pid(victim).to_string(), SIGSTOP),
+            "leader cut off" => ensemble.isolate(victim, true),
+            "all restarted" => (0..3).for_each(|member| ensemble.restart(member)),
+            _ => ensemble.kill(victim),
+        }
+        for done in runs.into_iter().map(kit::Running::done) {
+            assert!(done.status.success(), "{fault}: {done:?}");
+        }
+        match fault {
+            "leader frozen" => kit::send(&ensemble.pid(victim).to_string(), SIGCONT),
+            "leader cut off" | "all restarted" => ensemble.isolate(victim, false),
+            _ => ensemble.restart(victim),
+        }
+    }
+    let tokens: Vec<u64> = stage.lines("tokens").iter().map(|line| line.parse().unwrap()).collect();
+    assert!(tokens.len() == 5 * 21 && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+}
+
+#[test]
+#[ignore = "long form: three more servers"]
+fn without_a_majority_the_command_ends_in_time_or_pauses_until_it_is_back() {
+    let mut stage = Stage::<Three>::new();
+    let leader = stage.place.settled();
+    let [alone, others] = [(leader, 1), (leader + 1, 2)].map(|(first, count)| stage.place.url_from(first, count));
+    let holder = stage.holder("job", &["--url", &alone, "--ttl=5", "-c", kit::OBEYS]);
+    let next = stage.waiter("job", 1, &["--url", &others, "-c", &format!("! kill -0 {}", stage.written("pid"))]);
+    stage.place.ensemble.isolate(leader, true);
+    holder.done().code(79);
+    next.done().code(0);
+    stage.fifo("go");
+    let pausing = stage.holder("job", &["--ttl=8", "--on-lost=pause", "-c", "echo $$ > paused; read x < go"]);
+    let pid = stage.written("paused");
+    stage.place.ensemble.isolate((leader + 1) % 3, true);
+    until("the command is paused", || kit::state(&pid) == Some('T'));
+    (0..3).for_each(|member| stage.place.ensemble.isolate(member, false));
+    until("the command runs again", || kit::state(&pid) == Some('S'));
+    stage.go();
+    pausing.done().code(0);
+}
