@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::claim::Limit;
 use crate::exit::{Code, Error};
+use crate::store::etcd::EtcdUrl;
 use crate::store::redis::Deployment;
 use crate::store::{Site, Store, Wanted, local, quorum, redis, zk};
 
@@ -24,11 +25,13 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["rediss+sentinel://", "valkeys+sentinel://"], |rest| Deployment::parse_sentinel(rest, true).map(Url::new)),
     (&["redis+cluster://", "valkey+cluster://"], |rest| Deployment::parse_cluster(rest, false).map(Url::new)),
     (&["rediss+cluster://", "valkeys+cluster://"], |rest| Deployment::parse_cluster(rest, true).map(Url::new)),
+    (&["etcd://"], |rest| EtcdUrl::parse(rest, false).map(Url::new)),
+    (&["etcds://"], |rest| EtcdUrl::parse(rest, true).map(Url::new)),
     (&["unix://", "redis+unix://", "valkey+unix://"], |rest| redis::Address::parse_unix(rest).map(Url::new)),
 ];
 
 /// Schemes that are planned but not supported yet.
-const LATER: [&str; 2] = ["etcd", "consul"];
+const LATER: [&str; 1] = ["consul"];
 const FORMS: &str = "write local:, redis://host:6379 or unix:///path";
 
 /// The URL of any store.
@@ -153,8 +156,8 @@ mod tests {
             assert_eq!(url.has_password(), good.contains("hunter2"));
             assert!(!format!("{url:?}").contains("hunter2"));
         }
-        for later in ["etcd://a", "consul://a"] {
-            let told = Url::parse(later).unwrap_err();
+        for later in LATER.map(|scheme| format!("{scheme}://a")) {
+            let told = Url::parse(&later).unwrap_err();
             assert!(told.contains("not supported yet") && told.contains(later.split(':').next().unwrap()), "{told}");
         }
         for bad in

@@ -101,7 +101,7 @@ impl HttpClient {
     pub fn call(&mut self, request: &HttpRequest<'_>, by: Boot) -> Result<HttpResponse, HttpError> {
         let stream = self.idle.take().filter(|idle| !idle.is_stale()).map_or_else(|| self.connect(by), Ok)?;
         let sent = Boot::now();
-        let mut exchange = self.send(stream, request, by)?;
+        let mut exchange = self.send(stream, request, by).map_err(|err| self.failed(err, true))?;
         let response = exchange.response(by).and_then(|whole| whole.ok_or_else(|| exchange.error(Abort::Late.into())));
         let response = response.map_err(|error| self.failed(error.cause, true))?;
         self.round_trip = Some(Boot::now().since(sent));
@@ -111,14 +111,19 @@ impl HttpClient {
 
     /// Sends a request whose response takes long, on a connection of its own.
     pub fn begin(&mut self, request: &HttpRequest<'_>, by: Boot) -> Result<Exchange, HttpError> {
-        let stream = self.connect(by)?;
-        self.send(stream, request, by)
+        if self.idle.as_ref().is_none_or(Stream::is_stale) {
+            let stream = self.connect(by)?;
+            return self.send(stream, request, by).map_err(|err| self.failed(err, true));
+        }
+        // A member that takes no more connections may still serve the open one, so it is not given up.
+        let exchange = self.dial(by).and_then(|stream| self.send(stream, request, by));
+        exchange.map_err(|cause| HttpError { member: self.members[0].authority.clone(), is_sent: true, cause })
     }
 
-    fn send(&mut self, mut stream: Stream, request: &HttpRequest<'_>, by: Boot) -> Result<Exchange, HttpError> {
+    fn send(&self, mut stream: Stream, request: &HttpRequest<'_>, by: Boot) -> io::Result<Exchange> {
         let member = self.members[0].authority.clone();
         stream.set_deadline(by);
-        encode(request, &member).and_then(|bytes| stream.write_all(&bytes)).map_err(|err| self.failed(err, true))?;
+        stream.write_all(&encode(request, &member)?)?;
         Ok(Exchange { stream, member, decoder: Decoder::default() })
     }
 
@@ -146,11 +151,10 @@ impl HttpClient {
         Ok(stream)
     }
 
-    /// Moves on to the next member, unless the cause lies with this process: then the open connection is all it has.
+    /// Moves on to the next member, unless the request was cancelled.
     fn failed(&mut self, cause: io::Error, is_sent: bool) -> HttpError {
         let member = self.members[0].authority.clone();
-        let is_exhausted = matches!(cause.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::EAGAIN));
-        if !is_exhausted && Abort::of(&cause) != Some(Abort::Cancelled) {
+        if Abort::of(&cause) != Some(Abort::Cancelled) {
             self.next_member();
         }
         HttpError { member, is_sent, cause }

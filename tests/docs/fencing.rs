@@ -104,7 +104,7 @@ fn sqlite_rejects_a_frozen_holder() {
 #[test]
 fn etcd_rejects_a_frozen_holder() {
     let dir = tempfile::tempdir().unwrap();
-    let etcd = Etcd::start(dir.path()).expect("etcd must be installed; tests/run.sh does that");
+    let etcd = Etcd::start_in(dir.path()).expect("etcd must be installed; tests/run.sh does that");
     let variables = format!("ETCDCTL_ENDPOINTS=127.0.0.1:{} ETCDCTL_COMMAND_TIMEOUT=30s", etcd.port);
     Example::new("etcd", &variables).check("etcdctl get --print-value-only app/version", "stale token");
 }

@@ -53,6 +53,7 @@ impl Deployment {
             "tls" => Self::Tls(Tls::start()),
             "sentinel" => Self::Sentinel(Sentinel::start()),
             "cluster" => Self::Cluster(Cluster::start()),
+            "etcd" => Self::Other(Box::new(crate::Etcd::start())),
             "zk" => Self::Other(Box::new(crate::ZooKeeper::start())),
             "quorum3" => Self::Three(Box::new(Quorum::start())),
             "quorum5" => Self::Five(Box::new(Quorum::start())),

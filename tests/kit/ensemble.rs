@@ -30,3 +30,11 @@ pub trait Ensemble: Send {
     /// Cuts a member off from its peers but not from its clients, or ends that.
     fn isolate(&mut self, member: usize, is_isolated: bool);
 }
+
+/// Starts a cluster of the store with this scheme.
+pub fn ensemble(scheme: &str, dir: &Path) -> Box<dyn Ensemble> {
+    match scheme {
+        "etcd" => Box::new(crate::EtcdCluster::start_three(dir)),
+        other => panic!("no cluster of three is called {other}"),
+    }
+}

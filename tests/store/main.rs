@@ -5,6 +5,7 @@
 #[macro_use]
 mod steps;
 
+mod etcd;
 mod local;
 mod log;
 mod quorum;

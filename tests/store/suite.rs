@@ -40,6 +40,7 @@ macro_rules! suite {
 suite!(local, kit::Directory);
 suite!(zk, kit::ZooKeeper);
 suite!(redis, kit::Redis);
+suite!(etcd, kit::Etcd);
 suite!(sentinel, kit::Sentinel);
 suite!(cluster, kit::Cluster);
 suite!(quorum_of_3, kit::Quorum<3>);

@@ -101,7 +101,7 @@ fn see(tool: Tool, harm: Harm) -> Option<Seen> {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let redis = (tool == Tool::RlockRedis).then(Server::start);
-    let etcd = if tool == Tool::Etcdctl { Some(Etcd::start(dir)?) } else { None };
+    let etcd = if tool == Tool::Etcdctl { Some(Etcd::start_in(dir)?) } else { None };
     let port = redis.as_ref().map(Server::port).or(etcd.as_ref().map(|etcd| etcd.port));
     let proxy = port.map(Proxy::before);
     let job = |run, family, lasts| Job { run, keys: vec![0], limit: 1, on_term: OnTerm::Obeys, family, lasts };

@@ -1,0 +1,197 @@
+//! etcd, through its JSON gateway, in the layout of `etcdctl lock`.
+//!
+//! A claim is a key under `KEY/` with a lease, and the revisions that created these keys are their order. The server
+//! knows no rule: each client reads the list and works out whether it holds. Every write is conditional on what was
+//! read, so that a late one changes nothing.
+
+mod api;
+mod asking;
+mod ending;
+mod examine;
+mod gateway;
+mod layout;
+mod looking;
+mod renewing;
+mod watching;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::time::Duration;
+
+use self::gateway::Gateway;
+use self::layout::{Listing, Ticket};
+use self::watching::Vigil;
+use super::exam::{Checkup, Exam};
+use super::members::Members;
+use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store, StoreError};
+use crate::claim::{ClaimId, Op, Said};
+use crate::clock::{self, Boot};
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::net::tls::TlsFiles;
+use crate::timing;
+
+const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
+/// How much longer a waiter sleeps for each one ahead of it. Each ask reads the whole list, so 200 waiters ask 50 times
+/// a second rather than 200.
+const REST_PER_POSITION: Duration = Duration::from_millis(50);
+
+/// The URL of an etcd cluster.
+#[derive(Debug)]
+pub(crate) struct EtcdUrl(Members);
+
+impl EtcdUrl {
+    /// Parses the part after `etcd://` or `etcds://`. The error completes the sentence "the URL …".
+    pub(crate) fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
+        let members = Members::parse(rest, SCHEME_AND_PORT, is_tls, |_, _| Ok(false))?;
+        if members.path.len() > 1 {
+            return Err("has a path, which means nothing to etcd; make it part of the key".into());
+        }
+        Ok(Self(members))
+    }
+}
+
+impl fmt::Display for EtcdUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Site for EtcdUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Etcd { gateway: Gateway::new(self.0.clone(), options, cancel), claims: HashMap::new(), ttl: None })
+    }
+
+    fn login(&self) -> Option<String> {
+        Some(format!("{self} {:?}", self.0.user))
+    }
+
+    fn has_password(&self) -> bool {
+        self.0.password.is_some()
+    }
+
+    fn tls(&self) -> Vec<TlsFiles> {
+        self.0.tls.iter().cloned().collect()
+    }
+
+    fn advice(&self, error: &StoreError) -> Option<&'static str> {
+        matches!(error, StoreError::Indeterminate(_))
+            .then_some("check that most members are up (etcdctl endpoint health), and whether they want etcds://")
+    }
+}
+
+/// What this process remembers of a claim. It saves requests; any process can renew or drop a claim without it.
+#[derive(Default)]
+struct Memo {
+    /// The claim's key as last seen, and an instant after which its lease was renewed.
+    seen: Option<(Ticket, Boot)>,
+    /// This process asked for the claim and stands behind it.
+    is_owner: bool,
+    /// A request went unanswered, and may still arrive.
+    is_unsure: bool,
+    /// The last revision at which it is known to have held.
+    held_at: i64,
+    vigil: Vigil,
+}
+
+struct Etcd {
+    gateway: Gateway,
+    /// By the name of the claim's key.
+    claims: HashMap<Vec<u8>, Memo>,
+    /// See [`Line::ttl`].
+    ttl: Option<Duration>,
+}
+
+impl Etcd {
+    fn memo(&mut self, key: &Key, id: ClaimId) -> &mut Memo {
+        self.claims.entry(layout::ticket_name(key, id)).or_default()
+    }
+
+    fn listing(&mut self, key: &Key, by: Boot) -> Reply<Listing> {
+        let found = self.gateway.range(&layout::tickets(key), by)?;
+        Ok(Listing::new(key, found.kvs, found.header))
+    }
+
+    /// The claim's key, and the header of the response.
+    fn ticket(&mut self, key: &Key, id: ClaimId, by: Boot) -> Reply<(Option<Ticket>, api::ResponseHeader)> {
+        let found = self.gateway.range(&api::single(&layout::ticket_name(key, id)), by)?;
+        Ok((found.kvs.first().and_then(Ticket::parse).filter(|ticket| ticket.claim.id == id), found.header))
+    }
+
+    /// Stores a changed ticket; `None` if somebody else has changed or deleted it since it was read.
+    fn rewrite(&mut self, ticket: &Ticket, by: Boot) -> Reply<Option<Ticket>> {
+        let done = self.gateway.txn(&api::txn(&[ticket.is_unchanged()], &[ticket.put()], &[]), by)?;
+        Ok(done.succeeded.then(|| ticket.clone().written_at(done.header.revision)))
+    }
+}
+
+impl Store for Etcd {
+    fn name(&self) -> String {
+        self.gateway.members.to_string()
+    }
+
+    fn can(&self) -> Can {
+        Can {
+            least_ttl: timing::LEAST_TTL,
+            greatest_ttl: timing::GREATEST_TTL,
+            limits: Limits::Any,
+            ordered: true,
+            condemn: true,
+            detached: true,
+            remembers: false,
+            replicas: false,
+            other_hosts: true,
+        }
+    }
+
+    fn line(&self) -> Line {
+        let (round_trip, is_up) = (self.gateway.round_trip(), self.gateway.http.is_up());
+        Line { round_trip, is_up, clock: None, now_ms: clock::wall_ms(), ttl: self.ttl }
+    }
+
+    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+        let said = match op {
+            Op::Ask(ask) => self.ask(key, ask, by).map(Said::Ask),
+            Op::Renew(renew) => self.renew(key, renew, by).map(Said::Renew),
+            &Op::Drop { id, ttl_ms } => self.drop_claim(key, id, ttl_ms, by).map(Said::Drop),
+            &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, by).map(Said::Renew),
+            &Op::Condemn { id, ttl_ms } => self.condemn(key, id, ttl_ms, by).map(Said::Condemn),
+        };
+        if said.is_err() {
+            self.memo(key, op.id()).is_unsure = true;
+            self.close_watches();
+        }
+        said
+    }
+
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+        self.listen(claims, until)
+    }
+
+    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+        self.describe(key, by)
+    }
+
+    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+        self.scan(pattern.unwrap_or("*"), step, each)
+    }
+
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+        let listing = self.listing(key, by)?;
+        let Some((kv, _)) = listing.all.iter().find(|(kv, _)| layout::snapshot(kv) == shown.seen) else {
+            return Ok(false);
+        };
+        let removal = api::txn(&[api::is_at(&kv.key, kv.mod_revision)], &[api::delete(&kv.key)], &[]);
+        Ok(self.gateway.txn(&removal, by)?.succeeded)
+    }
+
+    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        self.check_up(exam, step)
+    }
+
+    /// A waiter's asks renew its lease. An expiry wakes it like a release.
+    fn rest(&self, position: usize, _lapse: Option<Duration>) -> Duration {
+        let ahead = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
+        (timing::REFRESH + REST_PER_POSITION * ahead).min(timing::renew_every(self.ttl.unwrap_or(timing::LEAST_TTL)))
+    }
+}

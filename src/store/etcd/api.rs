@@ -1,0 +1,176 @@
+//! etcd's messages in the gateway's JSON: bytes are base64, 64-bit numbers are strings, and defaults are left out.
+
+use std::str::FromStr;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::{Value, json};
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ResponseHeader {
+    #[serde(deserialize_with = "number")]
+    pub(super) cluster_id: u64,
+    #[serde(deserialize_with = "number")]
+    pub(super) member_id: u64,
+    #[serde(deserialize_with = "number")]
+    pub(super) revision: i64,
+    #[serde(deserialize_with = "number")]
+    pub(super) raft_term: u64,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct KeyValue {
+    #[serde(deserialize_with = "bytes")]
+    pub(super) key: Vec<u8>,
+    #[serde(deserialize_with = "bytes")]
+    pub(super) value: Vec<u8>,
+    #[serde(deserialize_with = "number")]
+    pub(super) create_revision: i64,
+    #[serde(deserialize_with = "number")]
+    pub(super) mod_revision: i64,
+    #[serde(deserialize_with = "number")]
+    pub(super) lease: i64,
+}
+
+/// The keys that were read or deleted.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct RangeResponse {
+    pub(super) header: ResponseHeader,
+    #[serde(alias = "prev_kvs")]
+    pub(super) kvs: Vec<KeyValue>,
+    pub(super) more: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct TxnResponse {
+    pub(super) header: ResponseHeader,
+    pub(super) succeeded: bool,
+    responses: Vec<ResponseOp>,
+}
+
+#[derive(Deserialize)]
+struct ResponseOp {
+    response_range: Option<RangeResponse>,
+}
+
+impl TxnResponse {
+    /// The keys that all its reads found.
+    pub(super) fn into_kvs(self) -> Vec<KeyValue> {
+        self.responses.into_iter().filter_map(|op| op.response_range).flat_map(|range| range.kvs).collect()
+    }
+}
+
+/// To a grant, a keep-alive or a question for the time to live.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct LeaseResponse {
+    pub(super) header: ResponseHeader,
+    #[serde(rename = "ID", deserialize_with = "number")]
+    pub(super) id: i64,
+    /// Whole seconds, rounded down. If the lease is gone: 0 from a keep-alive, otherwise -1.
+    #[serde(rename = "TTL", deserialize_with = "number")]
+    pub(super) ttl: i64,
+    #[serde(rename = "grantedTTL", deserialize_with = "number")]
+    pub(super) granted_ttl: i64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct WatchResponse {
+    pub(super) canceled: bool,
+    #[serde(deserialize_with = "number")]
+    pub(super) compact_revision: i64,
+    pub(super) events: Vec<WatchEvent>,
+}
+
+/// After a deletion, `kv` has only its name and the deletion's revision.
+#[derive(Deserialize)]
+pub(super) struct WatchEvent {
+    pub(super) kv: KeyValue,
+    pub(super) prev_kv: Option<KeyValue>,
+}
+
+impl WatchResponse {
+    /// Parses one line of a watch. An error counts as its cancellation.
+    pub(super) fn parse(line: &[u8]) -> Self {
+        let mut line: Value = serde_json::from_slice(line).unwrap_or_default();
+        let parsed = line.get_mut("result").and_then(|result| Self::deserialize(result.take()).ok());
+        parsed.unwrap_or(Self { canceled: true, ..Self::default() })
+    }
+}
+
+/// A number, whether or not it is written as a string.
+pub(super) fn as_number<T: FromStr>(value: &Value) -> Option<T> {
+    value.as_str().map_or_else(|| value.to_string().parse(), str::parse).ok()
+}
+
+fn number<'de, D: Deserializer<'de>, T: FromStr>(from: D) -> Result<T, D::Error> {
+    as_number(&Value::deserialize(from)?).ok_or_else(|| D::Error::custom("not a number"))
+}
+
+fn bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+    BASE64_STANDARD.decode(String::deserialize(from)?).map_err(D::Error::custom)
+}
+
+pub(super) fn encoded(bytes: &[u8]) -> Value {
+    BASE64_STANDARD.encode(bytes).into()
+}
+
+/// A length of lease in milliseconds.
+pub(super) fn lease_ms(seconds: i64) -> u64 {
+    u64::try_from(seconds).unwrap_or(0).saturating_mul(1000)
+}
+
+/// The range of one key.
+pub(super) fn single(key: &[u8]) -> Value {
+    json!({"key": encoded(key)})
+}
+
+/// The range of all keys that begin with `prefix`.
+pub(super) fn prefixed(prefix: &str) -> Value {
+    match prefix.as_bytes().split_last() {
+        // No byte of UTF-8 is 255.
+        Some((last, rest)) => with(single(prefix.as_bytes()), [("range_end", encoded(&[rest, &[last + 1]].concat()))]),
+        None => with(single(&[0]), [("range_end", encoded(&[0]))]),
+    }
+}
+
+/// `request` with more fields.
+pub(super) fn with<const N: usize>(mut request: Value, fields: [(&str, Value); N]) -> Value {
+    for (name, value) in fields {
+        request[name] = value;
+    }
+    request
+}
+
+/// The condition that `key` was last written at `revision`; for 0, that it does not exist.
+pub(super) fn is_at(key: &[u8], revision: i64) -> Value {
+    with(single(key), [("target", "MOD".into()), ("mod_revision", revision.to_string().into())])
+}
+
+/// The condition that every key in `range` was created at a revision `LESS` or `GREATER` than this one.
+pub(super) fn all_created(range: Value, relation: &str, revision: i64) -> Value {
+    let revision = revision.to_string().into();
+    with(range, [("target", "CREATE".into()), ("result", relation.into()), ("create_revision", revision)])
+}
+
+pub(super) fn get(range: &Value) -> Value {
+    json!({"request_range": range})
+}
+
+pub(super) fn put(key: &[u8], value: &[u8], lease: i64) -> Value {
+    json!({"request_put": {"key": encoded(key), "value": encoded(value), "lease": lease.to_string()}})
+}
+
+pub(super) fn delete(key: &[u8]) -> Value {
+    json!({"request_delete_range": single(key)})
+}
+
+pub(super) fn txn(conditions: &[Value], success: &[Value], failure: &[Value]) -> Value {
+    json!({"compare": conditions, "success": success, "failure": failure})
+}

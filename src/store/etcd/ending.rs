@@ -1,0 +1,90 @@
+//! The ends of a claim: drop, finish and condemn.
+
+use super::api::{self, RangeResponse};
+use super::layout::{self, CONDEMNED, Ticket, TicketState};
+use super::{Etcd, Memo};
+use crate::claim::{ClaimId, Condemnation, Dropped, Renewal};
+use crate::clock::{Boot, ms, wall_ms};
+use crate::key::Key;
+use crate::store::{Reply, StoreError};
+use crate::timing;
+
+impl Etcd {
+    /// An owner whose requests were all answered leaves no tombstone, since nothing of it can arrive late.
+    pub(super) fn drop_claim(&mut self, key: &Key, id: ClaimId, ttl_ms: u64, by: Boot) -> Reply<Dropped> {
+        let name = layout::ticket_name(key, id);
+        let &mut Memo { is_owner, is_unsure, .. } = self.memo(key, id);
+        // Otherwise a waiter would take the missing ticket for an expiry, and start over.
+        if !is_owner {
+            self.bury(key, id, b"dropped", ttl_ms, by)?;
+        }
+        let request = api::with(api::single(&name), [("prev_kv", true.into())]);
+        let deleted: RangeResponse = self.gateway.call("kv/deleterange", &request, by)?;
+        let ticket = deleted.kvs.first().and_then(Ticket::parse);
+        let memo = self.claims.remove(&name).unwrap_or_default();
+        let last = ticket.as_ref().or(memo.seen.as_ref().map(|(last, _)| last));
+        // The key has passed on. If the rest fails, a late ask can cost others a ttl of waiting, but never safety.
+        let tidied = self.gateway.revoke(last.map_or(layout::first_lease(id), |last| last.lease), by);
+        if tidied.is_ok() && is_owner && is_unsure {
+            let _ = self.bury(key, id, b"dropped", ttl_ms, by);
+        }
+        Ok(match ticket {
+            Some(ticket) if ticket.claim.state == TicketState::Queued => {
+                Dropped::Waited(Box::new(ticket.entry(wall_ms())))
+            }
+            Some(ticket) => Dropped::Held(Box::new(ticket.entry(wall_ms()))),
+            None => Dropped::Unknown,
+        })
+    }
+
+    /// Moves the ticket to a lease of the remaining time, which etcd rounds up.
+    pub(super) fn finish(&mut self, key: &Key, id: ClaimId, left_ms: u64, ttl_ms: u64, by: Boot) -> Reply<Renewal> {
+        let loss = loop {
+            let (Some(mut ticket), _) = self.ticket(key, id, by)? else { break Renewal::Gone };
+            match ticket.claim.state {
+                TicketState::Queued => break Renewal::Gone,
+                TicketState::Condemned => break Renewal::Condemned,
+                TicketState::Finished => return Ok(Renewal::Renewed { left_ms, restored: false }),
+                TicketState::Granted => {}
+            }
+            let lease = self.gateway.grant(0, left_ms, by)?;
+            (ticket.lease, ticket.claim.state, ticket.claim.process) = (lease.id, TicketState::Finished, false);
+            if self.rewrite(&ticket, by)?.is_some() {
+                return Ok(Renewal::Renewed { left_ms: api::lease_ms(lease.ttl), restored: false });
+            }
+        };
+        self.drop_claim(key, id, ttl_ms, by).map(|_| loss)
+    }
+
+    /// The tombstone outlasts the ticket. The ticket says so too, which wakes the holder that watches it.
+    pub(super) fn condemn(&mut self, key: &Key, id: ClaimId, ttl_ms: u64, by: Boot) -> Reply<Condemnation> {
+        self.bury(key, id, CONDEMNED, ttl_ms, by)?;
+        loop {
+            let (Some(mut ticket), _) = self.ticket(key, id, by)? else { return Ok(Condemnation::Unknown) };
+            if ticket.claim.process && ticket.claim.state != TicketState::Queued {
+                ticket.claim.state = TicketState::Condemned;
+                if self.rewrite(&ticket, by)?.is_some() {
+                    return Ok(Condemnation::Marked { left_ms: self.gateway.time_to_live(ticket.lease, by)? });
+                }
+            } else if self.delete(&ticket, by)? {
+                return Ok(Condemnation::Dropped);
+            }
+        }
+    }
+
+    /// Deletes a ticket unless it has changed, and returns whether it did.
+    pub(super) fn delete(&mut self, ticket: &Ticket, by: Boot) -> Reply<bool> {
+        Ok(self.gateway.txn(&api::txn(&[ticket.is_unchanged()], &[api::delete(&ticket.name)], &[]), by)?.succeeded)
+    }
+
+    /// Leaves a tombstone, unless the claim has one.
+    fn bury(&mut self, key: &Key, id: ClaimId, cause: &[u8], ttl_ms: u64, by: Boot) -> Reply<()> {
+        let name = layout::tombstone_name(key, id);
+        let lease = match self.gateway.grant(0, ttl_ms.saturating_add(ms(timing::TOMBSTONE)), by) {
+            // A full database takes no ticket either, and must not prevent a release.
+            Err(StoreError::Unavailable(_)) if cause != CONDEMNED => return Ok(()),
+            lease => lease?,
+        };
+        self.gateway.txn(&api::txn(&[api::is_at(&name, 0)], &[api::put(&name, cause, lease.id)], &[]), by).map(drop)
+    }
+}

@@ -1,0 +1,121 @@
+//! `doctor` on etcd. Clocks are not compared: leases run on the leader's monotonic clock.
+
+use std::time::Duration;
+
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+
+use super::api::{ResponseHeader, as_number};
+use super::gateway::{Gateway, MAKE_SPACE};
+use super::{Etcd, SCHEME_AND_PORT};
+use crate::clock::Boot;
+use crate::key::Key;
+use crate::net::url::parse_host;
+use crate::store::exam::{self, Checkup, Exam, Examined, Finding};
+use crate::store::{Reply, StoreError};
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Where a member says that clients reach it.
+fn advertised(member: &Value) -> Option<(String, u16)> {
+    let (scheme, port) = SCHEME_AND_PORT;
+    parse_host(member["clientURLs"][0].as_str()?.split_once("://")?.1, scheme, port).ok()
+}
+
+/// Asks one member. It refuses to answer if it has no leader.
+fn question(member: &mut Gateway, step: Duration) -> Reply<(ResponseHeader, Examined)> {
+    let list: Value = member.call("cluster/member/list", &json!({}), Boot::now() + step)?;
+    let header = ResponseHeader::deserialize(&list["header"]).unwrap_or_default();
+    // Newer versions show the status to root alone.
+    let status: Value = member.call("maintenance/status", &json!({}), Boot::now() + step).unwrap_or_default();
+    let role = as_number(&status["leader"]).map(|id: u64| if id == header.member_id { "leader" } else { "follower" });
+    let mut facts = vec![
+        ("version", status["version"].clone()),
+        ("member", format!("{:x}", header.member_id).into()),
+        ("role", role.into()),
+        ("database_bytes", as_number::<u64>(&status["dbSize"]).into()),
+    ];
+    facts.retain(|(_, value)| !value.is_null());
+    Ok((
+        header,
+        Examined { name: member.members.to_string(), round_trip: member.round_trip(), facts, ..Examined::default() },
+    ))
+}
+
+impl Etcd {
+    pub(super) fn check_up(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+        let list: Value = self.gateway.call("cluster/member/list", &json!({}), Boot::now() + step)?;
+        let voters: Vec<_> = items(&list["members"]).filter(|member| member["isLearner"] != true).collect();
+        let mut checkup = self.check_members(&voters, step);
+        let alarms: Value = match self.gateway.call("maintenance/alarm", &json!({}), Boot::now() + step) {
+            Err(StoreError::Refused(_)) => Value::Null,
+            alarms => alarms?,
+        };
+        if let Some(alarm) = alarms["alarms"][0]["alarm"].as_str() {
+            let fix = if alarm == "NOSPACE" { MAKE_SPACE } else { "replace the member that etcdctl alarm list names" };
+            let what = format!("the alarm {alarm} is raised");
+            checkup.findings.push(Finding::problem("alarm", what, "no lock can be taken until it is disarmed", fix));
+            return Ok(checkup);
+        }
+        checkup.findings.extend(self.check_lock(exam, step)?);
+        Ok(checkup)
+    }
+
+    /// Asks the URL's hosts, and then the members that were not among them.
+    fn check_members(&self, voters: &[&Value], step: Duration) -> Checkup {
+        let (mut checkup, mut heard, hosts) =
+            (Checkup::default(), Vec::<ResponseHeader>::new(), &self.gateway.members.hosts);
+        let others =
+            voters.iter().filter_map(|member| Some((advertised(member)?, Some(as_number::<u64>(&member["ID"])?))));
+        for (host, id) in hosts.iter().map(|host| (host.clone(), None)).chain(others) {
+            if id.is_some_and(|id| hosts.contains(&host) || heard.iter().any(|header| header.member_id == id)) {
+                continue;
+            }
+            let mut member = self.gateway.only(host);
+            match question(&mut member, step) {
+                Ok((header, node)) => {
+                    let (why, fix) =
+                        ("rlock fails over only to the URL's hosts", "add it, unless the URL is a load balancer's");
+                    checkup.findings.extend(
+                        id.map(|_| Finding::note("members", "a member is not in the URL", why, fix).on(&node.name)),
+                    );
+                    heard.push(header);
+                    checkup.nodes.push(node);
+                }
+                Err(error) => checkup.add(member.members.to_string(), Err(&error)),
+            }
+        }
+        if heard.iter().any(|header| header.cluster_id != heard[0].cluster_id) {
+            let (what, why) =
+                ("the URL names members of different clusters", "each grants the same key to another holder");
+            checkup.findings.push(Finding::problem("members", what, why, "name the members of one cluster"));
+        }
+        heard.sort_by_key(|header| header.member_id);
+        heard.dedup_by_key(|header| header.member_id);
+        if heard.len() <= voters.len() / 2 + 1 {
+            let what = format!("the quorum has no member to spare: {} of {} answer", heard.len(), voters.len());
+            let why = "if one fails, every command is stopped at the end of its lease";
+            checkup.findings.push(Finding::note("quorum", what, why, "keep three or five members running"));
+        }
+        checkup
+    }
+
+    /// Takes and releases a scratch key, which begins with the user's so that the same permissions apply.
+    fn check_lock(&mut self, exam: &Exam, step: Duration) -> Reply<Option<Finding>> {
+        let beside = exam.key.as_ref().and_then(|key| Key::parse(&format!("{}:{}", key.as_str(), exam.scratch)).ok());
+        let exam = Exam { scratch: beside.unwrap_or_else(|| exam.scratch.clone()), ..exam.clone() };
+        match exam::trial(self, &exam, step) {
+            Err(StoreError::Refused(refusal)) if self.gateway.members.user.is_some() => {
+                let what = format!("`{}` cannot be locked (name a key of your jobs with --key)", exam.scratch);
+                return Ok(Some(Finding::problem("permissions", what, "a run on such a key exits 77", refusal)));
+            }
+            result => result?,
+        };
+        Ok(self.ttl.filter(|granted| *granted != exam.ttl).map(|granted| {
+            let (seconds, why) = (granted.as_secs(), "etcd counts whole seconds, and at least 1.5 election timeouts");
+            Finding::note("ttl", format!("the lease in force is {seconds}s"), why, format!("give --ttl {seconds}s"))
+        }))
+    }
+}

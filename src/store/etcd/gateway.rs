@@ -1,0 +1,231 @@
+//! Requests to the JSON gateway: the login, the version in the path, and what its errors mean.
+
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::api::{LeaseResponse, RangeResponse, TxnResponse, lease_ms};
+use crate::clock::Boot;
+use crate::net::cancel::Cancel;
+use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
+use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
+use crate::store::members::Members;
+use crate::store::{Options, Reply};
+use crate::text::shown;
+
+/// Makes a member without a leader refuse requests and end watches, rather than stay silent.
+const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
+/// How servers say that a token is missing or has expired. Their codes for that differ between versions.
+const NO_TOKEN: [&str; 3] = ["invalid auth token", "user name is empty", "revision of auth store is old"];
+/// How much of a server's message is shown, in characters.
+const LONGEST_MESSAGE: usize = 200;
+/// The way out of a NOSPACE alarm.
+pub(super) const MAKE_SPACE: &str = "run etcdctl compact, etcdctl defrag and etcdctl alarm disarm";
+
+/// An error reply.
+struct Rejection {
+    status: u16,
+    message: String,
+}
+
+impl Rejection {
+    fn wants_login(&self) -> bool {
+        NO_TOKEN.iter().any(|phrase| self.message.contains(phrase))
+    }
+}
+
+/// The result in a response. Only etcd's header tells an empty result from an answer that is not etcd's.
+fn result_of(HttpResponse { status, body, .. }: &HttpResponse) -> Result<Value, Rejection> {
+    let mut json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let json = json.get_mut("result").map(Value::take).unwrap_or(json);
+    if *status == 200 && json["header"].is_object() {
+        return Ok(json);
+    }
+    let message = [&json["message"], &json["error"]["message"], &json["error"]].into_iter().find_map(Value::as_str);
+    Err(Rejection { status: *status, message: message.unwrap_or(&String::from_utf8_lossy(body)).trim().into() })
+}
+
+/// A client of one cluster.
+pub(super) struct Gateway {
+    pub(super) members: Members,
+    pub(super) http: HttpClient,
+    pub(super) cancel: Cancel,
+    options: Options,
+    /// `v3`, or `v3beta` for etcd 3.3.
+    version: &'static str,
+    /// `None` if a login is due; empty if none is needed.
+    token: Option<String>,
+    /// How long the last login took. Hashing the password makes it the slowest request by far.
+    login_time: Option<Duration>,
+    has_answered: bool,
+}
+
+impl Gateway {
+    pub(super) fn new(members: Members, options: &Options, cancel: &Cancel) -> Self {
+        let (http, cancel, options) = (members.client(options, cancel), cancel.clone(), options.clone());
+        Self { members, http, cancel, options, version: "v3", token: None, login_time: None, has_answered: false }
+    }
+
+    /// A client of one member.
+    pub(super) fn only(&self, host: (String, u16)) -> Self {
+        let mut members = self.members.clone();
+        members.hosts = vec![host];
+        Self::new(members, &self.options, &self.cancel)
+    }
+
+    /// How long the next request should take.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.http.round_trip().max(self.login_time.filter(|_| self.token.is_none()))
+    }
+
+    /// A linearizable read. Unlike a transaction of reads, it also works while the database is full.
+    pub(super) fn range(&mut self, range: &Value, by: Boot) -> Reply<RangeResponse> {
+        self.call("kv/range", range, by)
+    }
+
+    pub(super) fn txn(&mut self, txn: &Value, by: Boot) -> Reply<TxnResponse> {
+        self.call("kv/txn", txn, by)
+    }
+
+    /// Creates a lease of at least `ttl_ms`. The server chooses its id if `id` is 0, or taken by an earlier try.
+    pub(super) fn grant(&mut self, id: i64, ttl_ms: u64, by: Boot) -> Reply<LeaseResponse> {
+        let request = json!({"ID": id.to_string(), "TTL": ttl_ms.div_ceil(1000).to_string()});
+        match self.send("lease/grant", &request, by)? {
+            Err(rejection) if id != 0 && rejection.message.contains("already exists") => self.grant(0, ttl_ms, by),
+            result => self.conclude(result),
+        }
+    }
+
+    /// Restarts a lease. Returns false if it has ended, or the member takes a deposed leader's word for that.
+    pub(super) fn keep_alive(&mut self, id: i64, by: Boot) -> Reply<bool> {
+        Ok(self.call::<LeaseResponse>("lease/keepalive", &json!({"ID": id.to_string()}), by)?.ttl > 0)
+    }
+
+    /// The milliseconds that a lease has left, rounded up to a second.
+    pub(super) fn time_to_live(&mut self, id: i64, by: Boot) -> Reply<u64> {
+        let lease: LeaseResponse = self.call("kv/lease/timetolive", &json!({"ID": id.to_string()}), by)?;
+        Ok(lease_ms(lease.ttl.saturating_add(1).min(lease.granted_ttl)))
+    }
+
+    /// Ends a lease, if it exists, and deletes its keys.
+    pub(super) fn revoke(&mut self, id: i64, by: Boot) -> Reply<()> {
+        match self.send("kv/lease/revoke", &json!({"ID": id.to_string()}), by)? {
+            Err(rejection) if !rejection.message.contains("lease not found") => Err(self.rejected(&rejection)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Starts a watch, with the token of the last request.
+    pub(super) fn watch(&mut self, watch: &Value, by: Boot) -> Reply<Exchange> {
+        self.post(HttpClient::begin, "watch", &json!({"create_request": watch}), by)
+    }
+
+    pub(super) fn call<T: DeserializeOwned>(&mut self, method: &str, request: &Value, by: Boot) -> Reply<T> {
+        let result = self.send(method, request, by)?;
+        self.conclude(result)
+    }
+
+    pub(super) fn explain(&self, error: &HttpError) -> StoreError {
+        self.members.explain(error, self.has_answered)
+    }
+
+    fn conclude<T: DeserializeOwned>(&mut self, result: Result<Value, Rejection>) -> Reply<T> {
+        let result = result.map_err(|rejection| self.rejected(&rejection))?;
+        T::deserialize(result).map_err(|_| Indeterminate(format!("{} sent a malformed reply", self.members)))
+    }
+
+    /// Logs in first if that is due, and once more if the token has expired.
+    fn send(&mut self, method: &str, request: &Value, by: Boot) -> Reply<Result<Value, Rejection>> {
+        if self.token.is_some() {
+            match self.exchange(method, request, by)? {
+                Err(rejection) if rejection.wants_login() => self.token = None,
+                result => return Ok(result),
+            }
+        }
+        self.token = Some(self.log_in(by)?);
+        self.exchange(method, request, by)
+    }
+
+    fn log_in(&mut self, by: Boot) -> Reply<String> {
+        let password = self.members.password(&self.options, self.has_answered)?;
+        // Whether it works without a login is for the server to say.
+        let Some((user, password)) = self.members.user.clone().zip(password) else { return Ok(String::new()) };
+        let result = self.exchange("auth/authenticate", &json!({"name": user, "password": password}), by)?;
+        self.login_time = self.http.round_trip();
+        match result {
+            Ok(result) => Ok(result["token"].as_str().unwrap_or_default().into()),
+            Err(rejection) if rejection.message.contains("authentication is not enabled") => Ok(String::new()),
+            // Only a known message is worded; an unknown one could be a proxy's echo of the password.
+            Err(rejection) => Err(self.classify(&rejection, &format!("HTTP {} to the login", rejection.status))),
+        }
+    }
+
+    fn exchange(&mut self, method: &str, request: &Value, by: Boot) -> Reply<Result<Value, Rejection>> {
+        let mut result = result_of(&self.post(HttpClient::call, method, request, by)?);
+        if result.as_ref().is_err_and(|rejection| rejection.status == 404 && !rejection.message.contains("etcdserver"))
+        {
+            self.version = if self.version == "v3" { "v3beta" } else { "v3" };
+            result = result_of(&self.post(HttpClient::call, method, request, by)?);
+        }
+        self.has_answered |= result.is_ok();
+        Ok(result)
+    }
+
+    fn post<T>(
+        &mut self,
+        send: fn(&mut HttpClient, &HttpRequest<'_>, Boot) -> Result<T, HttpError>,
+        method: &str,
+        request: &Value,
+        by: Boot,
+    ) -> Reply<T> {
+        if self.cancel.is_fired() {
+            return Err(Cancelled);
+        }
+        let token = self.token.as_deref().filter(|token| !token.is_empty()).map(|token| ("Authorization", token));
+        let headers: Vec<_> = [REQUIRE_LEADER].into_iter().chain(token).collect();
+        let (path, body) = (format!("/{}/{method}", self.version), request.to_string());
+        let request = HttpRequest { method: "POST", path: &path, headers: &headers, body: body.as_bytes() };
+        send(&mut self.http, &request, by).map_err(|error| self.explain(&error))
+    }
+
+    fn rejected(&mut self, rejection: &Rejection) -> StoreError {
+        let said = format!("HTTP {} {}", rejection.status, shown(&rejection.message, LONGEST_MESSAGE));
+        self.classify(rejection, said.trim_end())
+    }
+
+    /// Moves on to the next member if that may do better. `said` is what may be shown of the reply.
+    fn classify(&mut self, rejection: &Rejection, said: &str) -> StoreError {
+        let (name, says) = (&self.members, |phrase| rejection.message.contains(phrase));
+        let user = shown(name.user.as_deref().unwrap_or_default(), LONGEST_MESSAGE);
+        match rejection.status {
+            _ if says("CommonName of client") => Refused(format!(
+                "{name} has logins enabled, so its JSON gateway refuses a client certificate with a common name (CN); \
+                 use one without, and log in as etcds://user@host with a --password-file"
+            )),
+            _ if says("authentication failed") => {
+                Refused(format!("{name} refuses the login of user {user}; check the user and the password file"))
+            }
+            _ if rejection.wants_login() && self.token.as_deref() == Some("") => {
+                let hint = self.options.login_hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
+                Refused(format!("{name} wants a login; give a --password-file, and a user as etcd://user@host{hint}"))
+            }
+            _ if says("permission denied") => Refused(format!(
+                "{name} denies permission to user {user}; grant it with: etcdctl role grant-permission ROLE --prefix \
+                 readwrite KEY (list needs a pattern that begins with such a prefix)"
+            )),
+            _ if says("database space exceeded") => Unavailable(format!("{name} is full (NOSPACE); {MAKE_SPACE}")),
+            _ if says("to an HTTPS server") => Config(format!("{name} wants TLS; write etcds://")),
+            200..=407 if !self.has_answered && !rejection.message.is_empty() && !says("etcdserver") => Config(format!(
+                "{name} is not the JSON gateway of etcd 3.3 or newer ({said}); check the port, and that the server has \
+                 enable-grpc-gateway: true"
+            )),
+            status => {
+                // Some versions answer an expired token with nothing at all.
+                self.token.take_if(|_| status == 200 && rejection.message.is_empty());
+                self.http.next_member();
+                Indeterminate(format!("{name} is temporarily unavailable: {said}"))
+            }
+        }
+    }
+}

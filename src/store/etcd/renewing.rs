@@ -1,0 +1,112 @@
+//! The renewal: a linearizable read of the ticket, then a keep-alive.
+//!
+//! A keep-alive alone proves nothing: a deposed leader answers it too, and so does any leader if only the key was
+//! deleted. The read shows that the leader still led after the renewal began, and every later one restarts all leases.
+//!
+//! After an election the ticket moves to a new lease. In older versions of etcd, a leader that wakes from a stall
+//! revokes the leases that have expired on its own clock, although its successor has renewed them.
+
+use super::Etcd;
+use super::api::{self, ResponseHeader, WatchEvent, WatchResponse};
+use super::layout::{self, CONDEMNED, Ticket, TicketState};
+use crate::claim::{Ask, Renew, Renewal};
+use crate::clock::{Boot, wall_ms};
+use crate::key::Key;
+use crate::store::{PAUSE_MEMBER, Reply, StoreError};
+
+impl Etcd {
+    pub(super) fn renew(&mut self, key: &Key, renew: &Renew, by: Boot) -> Reply<Renewal> {
+        let (began, mut restored) = (Boot::now(), false);
+        loop {
+            let (ticket, header) = self.ticket(key, renew.id, by)?;
+            let Some(mut ticket) = ticket.filter(|ticket| ticket.claim.state != TicketState::Queued) else {
+                if let Some(loss) = self.restore(key, renew, by)? {
+                    return Ok(loss);
+                }
+                restored = true;
+                continue;
+            };
+            let claim = &mut ticket.claim;
+            match claim.state {
+                TicketState::Condemned => return Ok(Renewal::Condemned),
+                // With another number, a late ask has made the ticket anew.
+                TicketState::Granted if renew.number.is_none_or(|number| number == claim.number) => {}
+                _ => return Ok(Renewal::Gone),
+            }
+            if renew.ttl_ms > claim.ttl_ms {
+                // A lease cannot grow. Retire it before its successor starts, or another process could renew it to
+                // outlast that.
+                (claim.ttl_ms, claim.term) = (renew.ttl_ms, 0);
+                self.rewrite(&ticket, by)?;
+            } else if renew.process && !claim.process {
+                claim.process = true;
+                self.rewrite(&ticket, by)?;
+            } else if let Some(ticket) = self.prolong(ticket, header, by)? {
+                let (left_ms, memo) = (ticket.claim.ttl_ms, self.memo(key, renew.id));
+                (memo.seen, memo.held_at) = (Some((ticket, began)), header.revision);
+                return Ok(Renewal::Renewed { left_ms, restored });
+            }
+        }
+    }
+
+    /// Restarts the lease of a ticket that was just read, with this header; `None` if it must be read again.
+    pub(super) fn prolong(&mut self, mut ticket: Ticket, read: ResponseHeader, by: Boot) -> Reply<Option<Ticket>> {
+        if ticket.claim.term == read.raft_term {
+            return Ok(self.gateway.keep_alive(ticket.lease, by)?.then_some(ticket));
+        }
+        let lease = self.gateway.grant(0, ticket.claim.ttl_ms, by)?;
+        (ticket.lease, ticket.claim.ttl_ms, ticket.claim.term) = (lease.id, api::lease_ms(lease.ttl), read.raft_term);
+        self.rewrite(&ticket, by)
+    }
+
+    /// Puts back the expired claim of a run that may pause, if nobody has had the key since; otherwise returns why it is
+    /// lost. For any other run a missing ticket is final, since etcd loses no data by itself.
+    fn restore(&mut self, key: &Key, renew: &Renew, by: Boot) -> Reply<Option<Renewal>> {
+        let Renew { id, limit, ttl_ms, process, number, record } = renew.clone();
+        let tombstone = self.gateway.range(&api::single(&layout::tombstone_name(key, id)), by)?.kvs.pop();
+        if let Some(tombstone) = tombstone {
+            return Ok(Some(if tombstone.value == CONDEMNED { Renewal::Condemned } else { Renewal::Gone }));
+        }
+        if number.is_none() || !record.contains(&format!("\"{PAUSE_MEMBER}\":")) {
+            return Ok(Some(Renewal::Gone));
+        }
+        let listing = self.enter(key, &Ask { id, limit, ttl_ms, process, wait: false, record }, number, by)?;
+        let Some((_, ticket)) = listing.and_then(|listing| listing.find(key, id)) else {
+            return Ok(Some(Renewal::Gone));
+        };
+        if ticket.claim.state != TicketState::Queued {
+            return Ok(None);
+        }
+        if Some(ticket.claim.number) != number || self.may_be_overtaken(key, &ticket, by)? {
+            self.delete(&ticket, by)?;
+            return Ok(Some(Renewal::Gone));
+        }
+        self.rewrite(&ticket.granted(wall_ms()), by).map(|_| None)
+    }
+
+    /// Replays the key's history up to the new ticket. True also if that history has been compacted.
+    fn may_be_overtaken(&mut self, key: &Key, ticket: &Ticket, by: Boot) -> Reply<bool> {
+        // A compaction at the start revision would hide a deletion there, so start at one where the claim still held.
+        let start = self.memo(key, ticket.claim.id).held_at.unsigned_abs().max(ticket.claim.number);
+        let request =
+            api::with(layout::tickets(key), [("start_revision", start.to_string().into()), ("prev_kv", true.into())]);
+        let (mut history, mut has_lapsed) = (self.gateway.watch(&request, by)?, false);
+        while let Some(line) = history.line(by).map_err(|error| self.gateway.explain(&error))? {
+            let response = WatchResponse::parse(&line);
+            if response.compact_revision != 0 {
+                return Ok(true);
+            }
+            for WatchEvent { kv, prev_kv } in &response.events {
+                let limit = layout::limit_on(key, prev_kv.as_ref().unwrap_or(kv));
+                if kv.mod_revision >= ticket.created {
+                    return Ok(false);
+                } else if kv.key == ticket.name {
+                    has_lapsed |= kv.create_revision == 0;
+                } else if has_lapsed && limit.is_some_and(|limit| limit.stricter(ticket.claim.limit).is_exclusive()) {
+                    return Ok(true);
+                }
+            }
+        }
+        Err(StoreError::Indeterminate(format!("{} did not answer in time", self.gateway.members)))
+    }
+}

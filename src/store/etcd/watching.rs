@@ -1,0 +1,143 @@
+//! Wake-ups. A waiter watches those ahead of it, and a holder its own ticket; a claim without a watch is polled.
+//!
+//! A watch starts at the present, and a read then shows what happened before. One that starts at a past revision could
+//! find it compacted, and waits up to 100 ms for the server to catch up.
+
+use std::mem;
+
+use serde_json::Value;
+
+use super::Etcd;
+use super::api::{self, KeyValue, WatchResponse};
+use super::layout::{self, Ticket, TicketState};
+use crate::claim::ClaimId;
+use crate::clock::Boot;
+use crate::key::Key;
+use crate::net::http::{self, Exchange};
+use crate::store::{Reply, StoreError};
+use crate::timing;
+
+/// Each watch takes a connection, so holders get none beyond this many. A run waits for only one key at a time.
+const MOST_WATCHES: usize = 3;
+
+/// How one claim learns of changes.
+#[derive(Default)]
+pub(super) struct Vigil {
+    /// The names of the claims that it waits behind; none if it holds.
+    blockers: Vec<Vec<u8>>,
+    watch: Option<Exchange>,
+    /// Without a watch: when to try for one, and to read. `None` for at once.
+    next_poll: Option<Boot>,
+    is_called: bool,
+}
+
+impl Vigil {
+    pub(super) fn wait_behind(&mut self, blockers: Vec<Vec<u8>>) {
+        if blockers != self.blockers {
+            *self = Self { blockers, ..Self::default() };
+        }
+    }
+
+    /// Whether the claim was woken since the last call.
+    pub(super) fn take_call(&mut self) -> bool {
+        mem::take(&mut self.is_called)
+    }
+
+    fn range(&self, key: &Key, id: ClaimId) -> Value {
+        match &self.blockers[..] {
+            [] => api::single(&layout::ticket_name(key, id)),
+            [one] => api::single(one),
+            _ => layout::tickets(key),
+        }
+    }
+
+    /// Whether this state of the range calls for an ask or a renewal.
+    fn is_woken_by_state(&self, kvs: &[KeyValue]) -> bool {
+        if self.blockers.is_empty() {
+            return !kvs.iter().any(is_granted);
+        }
+        !self.blockers.iter().all(|name| kvs.iter().any(|kv| kv.key == *name))
+    }
+
+    fn is_woken_by_event(&self, kv: &KeyValue) -> bool {
+        if self.blockers.is_empty() { !is_granted(kv) } else { self.blockers.contains(&kv.key) }
+    }
+}
+
+fn is_granted(kv: &KeyValue) -> bool {
+    Ticket::parse(kv).is_some_and(|ticket| ticket.claim.state == TicketState::Granted)
+}
+
+impl Etcd {
+    pub(super) fn listen(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+        match self.next_call(claims, until) {
+            Ok(Some((key, id))) => {
+                self.memo(key, id).vigil.is_called = true;
+                Ok(Some(id))
+            }
+            Err(StoreError::Indeterminate(_)) if until.left().is_zero() => Ok(None),
+            other => other.map(|_| None),
+        }
+    }
+
+    /// After a failed request: the member that has the watches may be frozen.
+    pub(super) fn close_watches(&mut self) {
+        for Vigil { watch, next_poll, .. } in self.claims.values_mut().map(|memo| &mut memo.vigil) {
+            (*watch, *next_poll) = (None, None);
+        }
+    }
+
+    fn next_call<'a>(&mut self, claims: &[(&'a Key, ClaimId)], until: Boot) -> Reply<Option<(&'a Key, ClaimId)>> {
+        while !until.left().is_zero() {
+            let by = until.min(Boot::now() + timing::waiter_try_limit(self.gateway.round_trip(), false));
+            let vigils = claims
+                .iter()
+                .filter_map(|&(key, id)| Some(((key, id), &self.claims.get(&layout::ticket_name(key, id))?.vigil)));
+            let (listeners, watches): (Vec<_>, Vec<_>) =
+                vigils.clone().filter_map(|(claim, vigil)| Some((claim, vigil.watch.as_ref()?))).unzip();
+            let polled = vigils.filter(|(_, vigil)| vigil.watch.is_none()).min_by_key(|(_, vigil)| vigil.next_poll);
+            let due = polled.map_or(until, |(_, vigil)| vigil.next_poll.unwrap_or_else(Boot::now));
+            let called = if let Some(((key, id), _)) = polled.filter(|_| due.left().is_zero()) {
+                self.poll(key, id, watches.len(), by).inspect_err(|_| self.close_watches())?.then_some((key, id))
+            } else {
+                let ready = http::first_ready(&watches, &self.gateway.cancel, due.min(until));
+                let ready = ready.map_err(|_| StoreError::Cancelled)?;
+                ready.map(|at| listeners[at]).filter(|(key, id)| self.hear(key, *id, until))
+            };
+            if called.is_some() {
+                return Ok(called);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Tries to start a watch beside the `open` ones, then reads. Returns whether the claim is woken.
+    fn poll(&mut self, key: &Key, id: ClaimId, open: usize, by: Boot) -> Reply<bool> {
+        let vigil = &mut self.memo(key, id).vigil;
+        vigil.next_poll = Some(Boot::now() + timing::REFRESH);
+        let (range, waits) = (vigil.range(key, id), !vigil.blockers.is_empty());
+        let request = api::with(range.clone(), [("filters", waits.then_some("NOPUT").into_iter().collect())]);
+        let watch = (waits || open < MOST_WATCHES).then(|| self.start_watch(&request, Boot::now() + by.left() / 2));
+        let found = self.gateway.range(&range, by)?;
+        let vigil = &mut self.memo(key, id).vigil;
+        vigil.watch = watch.flatten();
+        Ok(vigil.is_woken_by_state(&found.kvs))
+    }
+
+    /// A watch that the server has confirmed. Whatever prevents it, polling takes its place.
+    fn start_watch(&mut self, request: &Value, by: Boot) -> Option<Exchange> {
+        let mut watch = self.gateway.watch(request, by).ok()?;
+        let line = watch.line(by).ok()??;
+        (!WatchResponse::parse(&line).canceled).then_some(watch)
+    }
+
+    /// Reads a line from the claim's watch, and returns whether that wakes it.
+    fn hear(&mut self, key: &Key, id: ClaimId, until: Boot) -> bool {
+        let vigil = &mut self.memo(key, id).vigil;
+        let Some(watch) = &mut vigil.watch else { return false };
+        let Some(line) = watch.line(until.min(Boot::now() + timing::FIRST_PAUSE)).transpose() else { return false };
+        let response = WatchResponse::parse(&line.unwrap_or_default());
+        vigil.watch.take_if(|_| response.canceled);
+        response.events.iter().any(|event| vigil.is_woken_by_event(&event.kv))
+    }
+}

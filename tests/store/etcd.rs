@@ -1,0 +1,209 @@
+//! What is particular to etcd. `tests/etcd.sh` runs this on other versions, with the long forms.
+
+mod access;
+mod clients;
+mod cluster;
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, after, ample, ask, etcd_url, id, key, open, until};
+use rlock::claim::{Answer, Ask, Renew, Renewal};
+
+use crate::steps::{Steps as _, runs};
+
+type Stage = kit::Stage<Etcd>;
+
+fn revision(etcd: &Etcd) -> u64 {
+    kit::json_lines(&etcd.tell("get none -w json"))[0]["header"]["revision"].as_u64().unwrap()
+}
+
+/// The name of the key of a claim with a small number.
+fn ticket(name: &str, claim: u64) -> String {
+    format!("{name}/{:x}", (1 << 62) + claim)
+}
+
+#[test]
+fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
+    let stage = Stage::new();
+    let holder = stage.holder_until_go(&[]);
+    let before = revision(&stage.place);
+    assert_eq!(stage.held("job").number, before);
+    for kind in ["-x", "-s", "--permits=2"] {
+        stage.run("job", &["-n", kind, "true"]).done().says(75, &["held by"]);
+    }
+    assert_eq!(revision(&stage.place), before);
+    stage.go();
+    holder.done().is(0, "");
+    assert_eq!([stage.place.tell("get --prefix j"), stage.place.tell("lease list")], ["", "found 0 leases\n"]);
+}
+
+#[test]
+fn data_and_longer_keys_under_a_key_do_not_hold_it() {
+    let etcd = Etcd::start();
+    let mut store = open(&etcd.url()).0;
+    etcd.tell("put job/config x");
+    (1..1200).step_by(100).for_each(|from| {
+        let script = format!("(echo; seq -f 'put data/%g x' {from} {}; echo; echo) | \"$@\"", from + 99);
+        etcd.client(&["txn"]).under(&["sh", "-c", &script, "sh"]).done().code(0);
+    });
+    store.acquire("job/daily", 1);
+    store.acquire("job", 2);
+    assert_eq!(store.names(None), ["job", "job/daily"]);
+}
+
+#[test]
+fn the_lease_in_force_is_told_and_can_grow() {
+    let stage = Stage::new();
+    let done = stage.rlock(["acquire", "-k", "job", "--ttl", "20.5"]).done();
+    done.notes(0, "a lease of 21s, not 20.5s");
+    let token = stage.held("job").number;
+    stage.rlock(["renew", "--ttl", "1h", done.stdout.trim()]).done().is(0, "");
+    assert!(stage.left("job").as_secs() > 3500 && stage.held("job").number == token);
+    stage.rlock(["release", done.stdout.trim()]).done().is(0, "");
+    assert!(!stage.is_held("job"));
+    stage.rlock(["history", "job"]).done().says(78, &["keeps no log"]);
+}
+
+#[test]
+fn a_waiter_whose_entry_vanished_starts_over() {
+    let etcd = Etcd::start();
+    let [mut holder, mut deleted, mut revoked, mut last] = runs(&etcd.url());
+    holder.acquire("job", 1);
+    assert_eq!([deleted.enqueue("job", 2), revoked.enqueue("job", 3), last.enqueue("job", 4)], [1, 2, 3]);
+    etcd.tell(&format!("del {}", ticket("job", 2)));
+    etcd.tell(&format!("lease revoke {}", &ticket("", 3)[1..]));
+    holder.release("job", 1);
+    etcd.tell(&format!("compact {}", revision(&etcd)));
+    deleted.wakes("job", 2);
+    revoked.wakes("job", 3);
+    assert_eq!([deleted.enqueue("job", 2), revoked.enqueue("job", 3)], [1, 2]);
+    last.acquire("job", 4);
+}
+
+#[test]
+fn a_holder_hears_that_any_of_its_keys_was_deleted() {
+    let stage = Stage::new();
+    // The first key has a watch; the last is polled.
+    for name in ["a", "e"] {
+        let script = format!("echo >{name}; exec sleep 600");
+        let run = stage.run("a", &["-kb", "-kc", "-kd", "-ke", "--ttl", "1h", "-c", &script]).start();
+        stage.written(name);
+        until("it watches", || stage.place.metric("etcd_debugging_mvcc_watcher_total") == Some(3));
+        stage.place.tell(&format!("del --prefix {name}/"));
+        run.done().code(79);
+        stage.place.tell("del --from-key a");
+    }
+}
+
+#[test]
+fn late_requests_revive_nothing() {
+    let (etcd, sent) = (Etcd::start(), Arc::new(Mutex::new(Vec::new())));
+    let recorded = Arc::clone(&sent);
+    let proxy = Proxy::on_requests(etcd.port, move |connection, request| {
+        recorded.lock().unwrap().push(request.to_vec());
+        if connection == 1 && request.starts_with(b"POST /v3/kv/txn") { Fate::Close } else { Fate::Pass }
+    });
+    let mut store = open(&etcd_url(&[proxy.port()])).0;
+    store.try_acquire("job", 1).unwrap_err();
+    store.acquire("job", 1);
+    store.renew(&key("job"), &Renew { ttl_ms: 60_000, ..kit::renew(1) }, ample()).unwrap();
+    let late = sent.lock().unwrap().clone();
+    store.release("job", 1);
+    for request in late {
+        let mut stream = TcpStream::connect(("127.0.0.1", etcd.port)).unwrap();
+        stream.write_all(&request).and_then(|()| stream.read_exact(&mut [0])).unwrap();
+        assert!(store.see("job").is_unknown());
+    }
+    assert_eq!(store.try_acquire("job", 1), Ok(Answer::Gone));
+}
+
+#[test]
+fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
+    let etcd = Etcd::start();
+    let [mut paused, mut other] = runs(&etcd.url());
+    let restored = Renewal::Renewed { left_ms: 30_000, restored: true };
+    let cases =
+        [("idle", restored), ("taken", Renewal::Gone), ("compacted", Renewal::Gone), ("condemned", Renewal::Condemned)];
+    for (claim, (name, wanted)) in (1..).zip(cases) {
+        let number = paused.acquire(name, claim.into());
+        etcd.tell(&format!("lease revoke {}", &ticket("", claim)[1..]));
+        match name {
+            "taken" => {
+                other.acquire(name, 9);
+                other.release(name, 9);
+            }
+            "compacted" => drop(etcd.tell(&format!("compact {}", revision(&etcd)))),
+            "condemned" => drop(other.condemn(&key(name), id(claim.into()), TTL, ample())),
+            _ => {}
+        }
+        let renew =
+            Renew { number: Some(number), record: r#""pause_at_most_ms":9"#.into(), ..kit::renew(claim.into()) };
+        assert_eq!(paused.renew(&key(name), &renew, ample()), Ok(wanted), "{name}");
+        assert_eq!(other.see(name).holders.pop().map(|held| held.number), (wanted == restored).then_some(number));
+    }
+}
+
+#[test]
+fn odd_replies_to_any_request_mean_look_again() {
+    const REPLIES: [&str; 6] = [
+        "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n",
+        "HTTP/1.1 408 Timeout\r\nContent-Length: 2\r\n\r\n{}",
+        "HTTP/1.1 429 Busy\r\nContent-Length: 0\r\n\r\n",
+        "HTTP/1.1 502 Bad Gateway\r\nContent-Length: 6\r\n\r\n<html>",
+        "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}",
+        "HTTP/1.1 200 OK\r\nContent-Length: 29\r\n\r\n{\"result\":{\"canceled\":true}}\n",
+    ];
+    let (stage, count) = (Stage::new(), Arc::new(AtomicUsize::new(0)));
+    let counted = Arc::clone(&count);
+    let proxy = Proxy::on_requests(stage.place.port, move |_, request| match counted.fetch_add(1, Ordering::Relaxed) {
+        at if at % 5 == 0 || request.starts_with(b"POST /v3/watch") => Fate::Reply(REPLIES[at / 5 % REPLIES.len()]),
+        _ => Fate::Pass,
+    });
+    let holder = stage.holder_until_go(&[]);
+    let waiter = stage.run("job", &["-q", "touch", "ran"]).env("RLOCK_URL", etcd_url(&[proxy.port()])).start();
+    until("each reply was given", || count.load(Ordering::Relaxed) > 5 * REPLIES.len());
+    assert!(!stage.path("ran").exists() && stage.look("job").queue.len() == 1);
+    stage.go();
+    holder.done().code(0);
+    waiter.done().code(0);
+}
+
+/// The requests for each of the first five hand-overs. All that were woken ask.
+fn requests_per_hand_over(waiters: u128) -> u64 {
+    let etcd = Etcd::start();
+    // Long enough that no lease needs renewing.
+    let long = |claim| Ask { ttl_ms: 86_400_000, ..ask(claim, true) };
+    let mut all: Vec<_> = (0..=waiters).map(|claim| (claim, open(&etcd.url()).0)).collect();
+    let metric = |name| until("etcd answers", || etcd.metric(name));
+    for (claim, store) in &mut all {
+        store.ask(&key("job"), &long(*claim), ample()).unwrap();
+    }
+    for (watching, (claim, store)) in (1..).zip(&mut all) {
+        until("it watches", || {
+            store.stays_asleep("job", *claim);
+            store.line().is_up && metric("etcd_debugging_mvcc_watcher_total") == watching
+        });
+    }
+    let before = metric("grpc_server_started_total");
+    for claim in 0..5 {
+        all.remove(0).1.release("job", claim);
+        all[0].1.wakes("job", claim + 1);
+        expect!(all[0].1.ask(&key("job"), &long(claim + 1), ample()), Ok(Answer::Granted { .. }));
+        assert!(all[1..].iter_mut().all(|(claim, store)| store.hears(&key("job"), id(*claim), after(2)) == Ok(false)));
+    }
+    (metric("grpc_server_started_total") - before) / 5
+}
+
+#[test]
+fn a_hand_over_takes_three_requests() {
+    assert_eq!(requests_per_hand_over(10), 3);
+}
+
+#[test]
+#[ignore = "long form: tests/etcd.sh"]
+fn a_hand_over_among_200_takes_no_more() {
+    assert_eq!(requests_per_hand_over(200), 3);
+}

@@ -1,0 +1,96 @@
+//! Logins, TLS, and servers that cannot serve.
+
+use kit::{Certificates, Etcd, Place as _, etcd_url, free_port, open, until};
+use rlock::claim::Renewal;
+
+use super::Stage;
+use crate::steps::Steps as _;
+
+/// User `app` may use the keys that begin with `job`.
+fn enable_logins(etcd: &Etcd) {
+    let root = ["user add root:root", "role add root", "user grant-role root root"];
+    let app = ["user add app:hunter2", "role add app", "role grant-permission app --prefix readwrite job"];
+    for line in root.into_iter().chain(app).chain(["user grant-role app app", "auth enable"]) {
+        etcd.tell(line);
+    }
+}
+
+#[test]
+fn a_login_is_renewed_and_each_refusal_explained() {
+    let stage = Stage::at(Etcd::with(|_| vec!["--bcrypt-cost=4".into()]));
+    let url = |login: &str| stage.url().replace("//", &format!("//{login}@"));
+    let rlock = |login, line: &str| stage.rlock(line.split(' ')).env("RLOCK_URL", url(login)).done();
+    let mut store = open(&url("app:hunter2")).0;
+    store.acquire("job:held", 1);
+    enable_logins(&stage.place);
+    expect!(store.try_renew("job:held", 1), Ok(Renewal::Renewed { .. }));
+    // This invalidates all tokens.
+    stage.place.tell("--user root:root auth disable");
+    stage.place.tell("auth enable");
+    store.release("job:held", 1);
+    stage.secret("password", "hunter2\n");
+    rlock("app", "--password-file password run -k job true").is(0, "");
+    rlock("", "run -k job true").says(77, &["wants a login"]);
+    rlock("app:wrong", "run -k job true").says(77, &["refuses the login of user app"]);
+    rlock("app:hunter2", "run -k other true").says(77, &["grant-permission"]);
+    rlock("app:hunter2", "list job*").code(0);
+    rlock("app:hunter2", "doctor --key job").code(0);
+    assert!(rlock("app:hunter2", "doctor").code(1).stdout.contains("grant-permission"));
+}
+
+#[test]
+fn tls_works_but_a_common_name_does_not_go_with_logins() {
+    let (certificates, port) = (Certificates::new(), free_port());
+    let stage = Stage::at(Etcd::with(|plain| {
+        let files = [("trusted-ca", "ca.pem"), ("cert", "server.pem"), ("key", "server.key")];
+        let mut options = Vec::from(files.map(|(name, file)| format!("--{name}-file={}", certificates.path(file))));
+        options.push(format!("--listen-client-urls=http://127.0.0.1:{plain},https://127.0.0.1:{port}"));
+        options.extend(["--client-cert-auth", "--bcrypt-cost=4"].map(String::from));
+        options
+    }));
+    let url = |port| format!("etcds://app:hunter2@127.0.0.1:{port}?{}", certificates.query(""));
+    let run = |url: &str| stage.run("job", &["-q", "true"]).env("RLOCK_URL", url);
+    let holder = stage.holder_until_go(&[]);
+    let waiter = run(&url(port)).start();
+    until("both watch", || stage.place.metric("etcd_debugging_mvcc_watcher_total") == Some(2));
+    stage.go();
+    holder.done().code(0);
+    waiter.done().is(0, "");
+    run(&format!("etcds://127.0.0.1:{port}")).done().says(78, &["--tls-ca"]);
+    run(url(port).split('&').next().unwrap()).done().says(77, &["--tls-cert"]);
+    enable_logins(&stage.place);
+    run(&url(port)).done().says(77, &["common name (CN)"]);
+    certificates.openssl(
+        "req -x509 -key client.key -out client.pem -subj /O=jobs -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE",
+    );
+    run(&url(port)).done().is(0, "");
+}
+
+#[test]
+fn a_server_without_the_gateway_and_bad_urls_are_explained() {
+    let stage = Stage::at(Etcd::with(|_| vec!["--enable-grpc-gateway=false".into()]));
+    stage.run("job", &["true"]).done().says(78, &["enable-grpc-gateway"]);
+    for (url, part) in [("etcd://a,", "etcd://host:2379"), ("etcd://a/x", "path"), ("etcd://a?tls-ca=/c", "etcds://")] {
+        stage.run("job", &["--url", url, "true"]).done().says(64, &[part]);
+    }
+}
+
+#[test]
+fn a_full_database_grants_nothing_but_renews_and_releases() {
+    let stage = Stage::at(Etcd::with(|_| vec!["--quota-backend-bytes=300000".into()]));
+    let mut store = open(&stage.url()).0;
+    store.acquire("job", 1);
+    until("it is full", || !stage.place.client(&["put", "data", &"x".repeat(100_000)]).done().status.success());
+    expect!(store.try_acquire("other", 2), Err(error) if error.to_string().contains("alarm disarm"));
+    assert!(stage.rlock(["doctor"]).done().code(1).stdout.contains("NOSPACE"));
+    expect!(store.try_renew("job", 1), Ok(Renewal::Renewed { .. }));
+    open(&stage.url()).0.release("job", 1);
+}
+
+#[test]
+fn doctor_finds_a_dead_host_and_a_second_cluster_in_the_url() {
+    let (stage, other) = (Stage::new(), Etcd::start());
+    let url = etcd_url(&[free_port(), stage.place.port, other.port]);
+    let said = stage.rlock(["doctor", "--url", &url]).done().code(1).stdout;
+    assert!(["cannot be reached", "different clusters", "leader"].iter().all(|part| said.contains(part)), "{said}");
+}

@@ -1,0 +1,133 @@
+//! Faults in a cluster of three, while one run holds and 20 wait.
+
+use std::time::Duration;
+
+use kit::{Ensemble as _, EtcdCluster, Place as _, Running, Stage, after, etcd_url, key, open, send, until, within};
+use nix::sys::signal::Signal;
+
+use crate::steps::Steps as _;
+
+const WAITERS: usize = 20;
+/// Rides out 4 s without a leader.
+const TTL: Duration = Duration::from_secs(10);
+
+/// A cluster whose leader is the first member that its clients try.
+struct Crowd {
+    stage: Stage<EtcdCluster>,
+    leader: usize,
+    holder: Running,
+    waiters: Vec<Running>,
+}
+
+impl Crowd {
+    /// A waiter's command fails if the holder's is alive, or if another waiter's runs.
+    fn new() -> Self {
+        let stage = Stage::<EtcdCluster>::new();
+        let (leader, mut ports) = (until("one leads", || stage.place.leader()), stage.place.ports());
+        ports.rotate_left(leader);
+        let (url, ttl) = (etcd_url(&ports), TTL.as_secs().to_string());
+        let start = |script| stage.run("job", &["--url", &url, "-q", "--ttl", &ttl, "-c", script]).start();
+        stage.fifo("go");
+        let holder = start("echo $RLOCK_TOKEN >>tokens; echo $$ >pid; read x <go");
+        stage.written("pid");
+        let script = "! kill -0 $(cat pid) && mkdir in && echo $RLOCK_TOKEN >>tokens && rmdir in";
+        let waiters = (0..WAITERS).map(|_| start(script)).collect();
+        stage.waiting("job", WAITERS);
+        Self { stage, leader, holder, waiters }
+    }
+
+    #[track_caller]
+    fn holds_for(&mut self, time: Duration) {
+        assert!(within(time, || self.holder.is_over()).is_none(), "the holder was disturbed");
+    }
+
+    fn ends(mut self, code: i32) {
+        self.stage.place.await_health();
+        if code == 0 {
+            // A deposed leader looks for expired leases twice a second.
+            self.holds_for(Duration::from_secs(1));
+            self.stage.go();
+        }
+        self.holder.done().code(code);
+        for waiter in self.waiters {
+            waiter.done().code(0);
+        }
+        let tokens: Vec<u64> = self.stage.lines("tokens").iter().map(|line| line.parse().unwrap()).collect();
+        assert!(tokens.len() == 1 + WAITERS && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+    }
+}
+
+/// It wakes when, by its own clock, every lease has expired.
+#[test]
+fn a_frozen_leader_disturbs_nobody() {
+    let mut crowd = Crowd::new();
+    let (pid, mut ports) = (crowd.stage.place.pid(crowd.leader).to_string(), crowd.stage.place.ports());
+    let entry = crowd.stage.look("job").facts.remove(1);
+    send(&pid, Signal::SIGSTOP);
+    crowd.holds_for(TTL);
+    ports.rotate_left(crowd.leader);
+    let mut store = open(&etcd_url(&ports)).0;
+    store.look(&key("job"), after(500)).unwrap_err();
+    assert_ne!(store.see("job").facts[1], entry, "the holder has a lease that the old leader does not know");
+    send(&pid, Signal::SIGCONT);
+    crowd.ends(0);
+}
+
+#[test]
+#[ignore = "long form: tests/etcd.sh"]
+fn a_killed_leader_disturbs_nobody() {
+    let mut crowd = Crowd::new();
+    crowd.stage.place.kill(crowd.leader);
+    crowd.holds_for(TTL);
+    let url = crowd.stage.place.members[(crowd.leader + 1) % 3].url();
+    let said = crowd.stage.rlock(["doctor", "--url", &url]).done().code(1).stdout;
+    assert!(said.contains("2 of 3 answer") && said.contains("not in the URL"), "{said}");
+    crowd.stage.place.restart(crowd.leader);
+    crowd.ends(0);
+}
+
+#[test]
+#[ignore = "long form: tests/etcd.sh"]
+fn a_leader_that_is_cut_off_disturbs_nobody() {
+    let mut crowd = Crowd::new();
+    crowd.stage.place.isolate(crowd.leader, true);
+    crowd.holds_for(TTL);
+    assert_eq!(crowd.stage.place.members[crowd.leader].metric("etcd_server_has_leader"), Some(0));
+    crowd.stage.place.isolate(crowd.leader, false);
+    crowd.ends(0);
+}
+
+#[test]
+#[ignore = "long form: tests/etcd.sh"]
+fn a_restart_of_all_disturbs_nobody() {
+    let mut crowd = Crowd::new();
+    (0..3).for_each(|member| crowd.stage.place.kill(member));
+    (0..3).for_each(|member| crowd.stage.place.restart(member));
+    crowd.holds_for(TTL);
+    crowd.ends(0);
+}
+
+#[test]
+#[ignore = "long form: tests/etcd.sh"]
+fn without_a_majority_the_command_dies_within_its_lease() {
+    let mut crowd = Crowd::new();
+    let (followers, pid) = ([1, 2].map(|after| (crowd.leader + after) % 3), crowd.stage.written("pid"));
+    for member in followers {
+        crowd.stage.place.kill(member);
+    }
+    within(TTL, || !kit::is_alive(&pid)).unwrap();
+    for member in followers {
+        crowd.stage.place.restart(member);
+    }
+    crowd.ends(79);
+}
+
+#[test]
+fn a_leader_that_is_cut_off_renews_nothing() {
+    let mut cluster = EtcdCluster::start();
+    let leader = until("one leads", || cluster.leader());
+    let mut store = open(&cluster.members[leader].url()).0;
+    store.acquire("job", 1);
+    cluster.isolate(leader, true);
+    store.obey(&key("job"), &rlock::claim::Op::Renew(kit::renew(1)), after(500)).unwrap_err();
+}
