@@ -5,6 +5,9 @@
 //! The server is frozen, restarted, paused, flushed, full, demoted or slow, forgets scripts, revokes permissions or has
 //! its clock stepped. rlock, keeper, command and process group get STOP, CONT, TERM and KILL. The disk fills up.
 //!
+//! With `RLOCK_ENSEMBLE` the store is a cluster of three (`trio.rs`): its leader is frozen, killed or cut off from its
+//! peers, a follower is killed, or all are restarted.
+//!
 //! Worlds take turns at being exclusive, mixed, all permits, and readers with writers. In each, some runs name several
 //! keys in any order, some use `--local-first` with their host's own `/run`, and some start a nested run on their keys.
 //! A third use `--on-lost pause`; their commands count while they log, and the others as long as they are alive.
@@ -17,6 +20,7 @@
 //! cargo test --test worlds                                        # what CI does
 //! RLOCK_SECONDS=1800 RLOCK_LANES=6 cargo test --test worlds whatever   # half an hour, six worlds side by side
 //! RLOCK_SEED=7 RLOCK_WORLD=3 cargo test --test worlds whatever    # one world's schedule again
+//! RLOCK_ENSEMBLE=etcd RLOCK_SECONDS=600 RLOCK_LANES=2 cargo test --test worlds whatever   # or zk, consul
 //! cargo test --test worlds side_by_side                           # the table for the README
 //! ```
 //!
@@ -57,6 +61,7 @@
 #![allow(clippy::unwrap_used, reason = "a test ends where something is not as it must be")]
 #![allow(clippy::print_stdout, reason = "figures, and what was left out")]
 
+mod backend;
 mod command;
 mod figures;
 mod history;
@@ -64,12 +69,13 @@ mod judge;
 mod place;
 mod plan;
 mod table;
+mod trio;
 mod world;
 
 use std::env;
 use std::process::ExitCode;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{LazyLock, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -87,6 +93,7 @@ const LASTS: Duration = Duration::from_secs(15);
 const SECONDS: u64 = 25;
 const BACKENDS: [Backend; 5] =
     [Backend::Server, Backend::Directory, Backend::Server, Backend::Stepped, Backend::Server];
+static ENSEMBLE: LazyLock<Option<String>> = LazyLock::new(|| env::var("RLOCK_ENSEMBLE").ok());
 
 fn main() -> ExitCode {
     let words: Vec<_> = env::args_os().collect();
@@ -150,6 +157,7 @@ fn worlds() {
 
 fn play(seed: u64, world: u64) -> Figures {
     let backend = BACKENDS[usize::try_from(world).unwrap() % BACKENDS.len()];
+    let backend = ENSEMBLE.as_deref().map_or(backend, Backend::Ensemble);
     let plan = Plan::new(seed, world, backend, LASTS);
     if kit::env_number("RLOCK_WORLD").is_some() {
         println!("{:#?}", plan.faults.iter().map(|fault| format!("{fault:?}")).collect::<Vec<_>>());

@@ -11,6 +11,7 @@ use std::time::Duration;
 use kit::{Cmd, Proxy, Server, Way, rlock};
 
 use crate::plan::{Backend, Fault, HOSTS, Line, ServerFault, What};
+use crate::trio::Trio;
 
 /// Whether [`on_host`] works here: only root may mount, and not in every container.
 pub(crate) static HAS_HOSTS: LazyLock<bool> = LazyLock::new(|| {
@@ -36,6 +37,7 @@ pub(crate) fn on_host(command: Cmd, dir: &Path, host: usize) -> Cmd {
 pub(crate) enum Place {
     Server(Box<Site>),
     Directory(Disk),
+    Ensemble(Trio),
 }
 
 /// A server and each host's proxy to it.
@@ -54,8 +56,10 @@ pub(crate) struct Disk {
 
 impl Place {
     pub(crate) fn start(backend: Backend, dir: &Path) -> Self {
-        if backend == Backend::Directory {
-            return Self::Directory(Disk::new(dir));
+        match backend {
+            Backend::Directory => return Self::Directory(Disk::new(dir)),
+            Backend::Ensemble(scheme) => return Self::Ensemble(Trio::start(scheme, dir)),
+            Backend::Server | Backend::Stepped => {}
         }
         fs::write(dir.join("pw"), "pw").unwrap();
         fs::set_permissions(dir.join("pw"), fs::Permissions::from_mode(0o600)).unwrap();
@@ -77,6 +81,7 @@ impl Place {
         let url = match self {
             Self::Server(site) => site.lines[host].url().replace("//", "//app@"),
             Self::Directory(disk) => return vec!["--url".into(), disk.url()],
+            Self::Ensemble(trio) => return vec!["--url".into(), trio.url(Some(host))],
         };
         ["--url", &url, "--password-file", "pw"].map(str::to_owned).into()
     }
@@ -86,12 +91,14 @@ impl Place {
         match self {
             Self::Server(site) => site.server.unix_url(),
             Self::Directory(disk) => disk.url(),
+            Self::Ensemble(trio) => trio.url(None),
         }
     }
 
     pub(crate) fn begin(&mut self, fault: &Fault) {
         match (self, fault.what) {
-            (Self::Server(site), What::Line { host, how }) => site.line(host, how),
+            (place, What::Line { host, how }) => place.lines(host).iter().for_each(|line| disturb(line, how)),
+            (Self::Ensemble(trio), What::Server(how)) => trio.begin(how),
             (Self::Server(site), What::Server(how)) => site.begin(how, fault.lasts),
             (Self::Directory(disk), What::FullDisk) => disk.fill(),
             _ => {}
@@ -101,8 +108,11 @@ impl Place {
     pub(crate) fn end(&mut self, what: What) {
         match (self, what) {
             // The next fault follows at once and sets the proxy.
-            (Self::Server(_), What::Line { how: Line::Late(_), .. }) => {}
-            (Self::Server(site), What::Line { host, .. }) => site.lines[host].set(Way::Open, Way::Open),
+            (_, What::Line { how: Line::Late(_), .. }) => {}
+            (place, What::Line { host, .. }) => {
+                place.lines(host).iter().for_each(|line| line.set(Way::Open, Way::Open));
+            }
+            (Self::Ensemble(trio), What::Server(how)) => trio.end(how),
             (Self::Server(site), What::Server(how)) => site.end(how),
             (Self::Directory(disk), What::FullDisk) => disk.empty(),
             _ => {}
@@ -111,8 +121,14 @@ impl Place {
 
     /// Ends late replies too, which otherwise last until the line's next fault.
     pub(crate) fn open_lines(&self) {
-        if let Self::Server(site) = self {
-            site.lines.iter().for_each(|line| line.set(Way::Open, Way::Open));
+        (0..HOSTS).flat_map(|host| self.lines(host)).for_each(|line| line.set(Way::Open, Way::Open));
+    }
+
+    fn lines(&self, host: usize) -> &[Proxy] {
+        match self {
+            Self::Server(site) => &site.lines[host..=host],
+            Self::Ensemble(trio) => &trio.lines[host],
+            Self::Directory(_) => &[],
         }
     }
 
@@ -137,25 +153,24 @@ impl Place {
     }
 }
 
-impl Site {
-    fn line(&self, host: usize, how: Line) {
-        let line = &self.lines[host];
-        line.forget_the_lost();
-        let (to_server, to_client) = match how {
-            Line::LostLost => (Way::Lost, Way::Lost),
-            Line::LostOpen => (Way::Lost, Way::Open),
-            Line::OpenLost => (Way::Open, Way::Lost),
-            Line::HeldHeld => (Way::Held, Way::Held),
-            Line::HeldOpen => (Way::Held, Way::Open),
-            Line::OpenHeld => (Way::Open, Way::Held),
-            Line::Slow(ms) => (Way::Slow(Duration::from_millis(ms)), Way::Slow(Duration::from_millis(ms))),
-            Line::Late(ms) => (Way::Open, Way::Slow(Duration::from_millis(ms))),
-            Line::Drip => (Way::Open, Way::Drip(Duration::from_millis(30))),
-            Line::Cut => return line.cut(),
-        };
-        line.set(to_server, to_client);
-    }
+fn disturb(line: &Proxy, how: Line) {
+    line.forget_the_lost();
+    let (to_server, to_client) = match how {
+        Line::LostLost => (Way::Lost, Way::Lost),
+        Line::LostOpen => (Way::Lost, Way::Open),
+        Line::OpenLost => (Way::Open, Way::Lost),
+        Line::HeldHeld => (Way::Held, Way::Held),
+        Line::HeldOpen => (Way::Held, Way::Open),
+        Line::OpenHeld => (Way::Open, Way::Held),
+        Line::Slow(ms) => (Way::Slow(Duration::from_millis(ms)), Way::Slow(Duration::from_millis(ms))),
+        Line::Late(ms) => (Way::Open, Way::Slow(Duration::from_millis(ms))),
+        Line::Drip => (Way::Open, Way::Drip(Duration::from_millis(30))),
+        Line::Cut => return line.cut(),
+    };
+    line.set(to_server, to_client);
+}
 
+impl Site {
     fn tell(&self, words: &[&str]) {
         redis::cmd(words[0]).arg(&words[1..]).exec(&mut self.server.connect()).unwrap();
     }
@@ -174,6 +189,7 @@ impl Site {
             ServerFault::Demoted => self.tell(&["REPLICAOF", "127.0.0.1", "1"]),
             ServerFault::ClockBack(ms) => self.step(-i64::try_from(ms).unwrap()),
             ServerFault::ClockForward(ms) => self.step(i64::try_from(ms).unwrap()),
+            ServerFault::LeaderKilled | ServerFault::LeaderCutOff | ServerFault::FollowerKilled => unreachable!(),
             ServerFault::SlowScript => {
                 let (mut connection, ms) = (self.server.connect(), ms);
                 thread::spawn(move || {

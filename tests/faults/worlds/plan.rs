@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use kit::Random;
+use rlock::store::Limits;
 
+pub(crate) use crate::backend::Backend;
 use crate::command::{Family, Job, OnTerm};
 use crate::history::SHARED;
 
@@ -12,19 +14,6 @@ pub(crate) const KEYS: [&str; 3] = ["a", "b b", "{c}d"];
 pub(crate) const HOSTS: usize = 3;
 /// A nested run has the number of its outer run plus this.
 pub(crate) const NESTED: usize = 1_000_000;
-/// The limits that a world's runs pick from: exclusive, everything, permits, readers and writers.
-const MIXTURES: [&[usize]; 4] = [&[1], &[1, 1, 2, 3, SHARED, SHARED], &[2, 2, 3], &[1, SHARED, SHARED]];
-
-/// Where a world keeps its locks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Backend {
-    /// One Redis server whose writes survive a restart, with a proxy per host.
-    Server,
-    /// The same with a stepped wall clock: back by any amount, forward by less than the margin.
-    Stepped,
-    /// The local store.
-    Directory,
-}
 
 /// The faults, their instants and the runs all follow from `seed` and `world`.
 #[derive(Clone, Debug)]
@@ -111,6 +100,9 @@ pub(crate) enum ServerFault {
     OutOfMemory,
     RightsTaken,
     Demoted,
+    LeaderKilled,
+    LeaderCutOff,
+    FollowerKilled,
     /// In milliseconds.
     ClockBack(u64),
     ClockForward(u64),
@@ -195,15 +187,15 @@ impl Plan {
         let mut faults = processes(&mut dice, lasts);
         match backend {
             Backend::Directory => faults.extend(disk(&mut dice, lasts)),
-            Backend::Server | Backend::Stepped => {
+            Backend::Server | Backend::Stepped | Backend::Ensemble(_) => {
                 for host in 0..HOSTS {
                     faults.extend(lines(&mut dice, lasts, host));
                 }
-                faults.extend(server_faults(&mut dice, lasts, backend == Backend::Stepped));
+                faults.extend(server_faults(&mut dice, lasts, backend));
             }
         }
         faults.sort_by_key(|fault| fault.at);
-        let limits = MIXTURES[usize::try_from(world).unwrap() % MIXTURES.len()];
+        let limits = backend.limits(world);
         Self { seed, world, backend, lasts, faults, jobs: Jobs::Any, limits, is_varied: true }
     }
 
@@ -228,7 +220,7 @@ impl Plan {
         let on_lost = if dice.one_in(4) { "kill" } else { "terminate" };
         let on_lost = if self.jobs == Jobs::Warned { "warn" } else { on_lost };
         let mut max_runtime = dice.one_in(12).then_some(Duration::from_secs(1));
-        let hold_at_least = dice.one_in(12).then_some(Duration::from_millis(500));
+        let hold_at_least = (dice.one_in(12) && self.backend.can().detached).then_some(Duration::from_millis(500));
         let mut job = Job::random(&mut dice, number, vec![key], 1);
         match self.jobs {
             Jobs::Any => {}
@@ -253,7 +245,7 @@ impl Plan {
             nested: None,
             pause,
         };
-        if self.is_varied { plain.varied(&mut dice, self.limits) } else { plain }
+        if self.is_varied { plain.varied(&mut dice, self) } else { plain }
     }
 }
 
@@ -288,7 +280,13 @@ fn lines(dice: &mut Random, end: Duration, host: usize) -> Vec<Fault> {
 }
 
 /// Faults of the server, one after the other.
-fn server_faults(dice: &mut Random, end: Duration, is_stepped: bool) -> Vec<Fault> {
+fn server_faults(dice: &mut Random, end: Duration, backend: Backend) -> Vec<Fault> {
+    if let Backend::Ensemble(_) = backend {
+        use ServerFault::{FollowerKilled, Freeze, LeaderCutOff, LeaderKilled, Restart};
+        let all = [Freeze, LeaderCutOff, LeaderKilled, FollowerKilled, Restart];
+        return series(dice, end, (2_000, 4_000), |dice| (What::Server(dice.pick(&all)), short_or_long(dice)));
+    }
+    let is_stepped = backend == Backend::Stepped;
     series(dice, end, (500, 3_000), |dice| {
         use ServerFault::{
             ClientKill, ClientPause, ClockBack, ClockForward, Demoted, FlushAll, Freeze, OutOfMemory, Restart,
@@ -382,19 +380,19 @@ pub(crate) struct RunPlan {
 }
 
 impl RunPlan {
-    fn varied(mut self, dice: &mut Random, limits: &[usize]) -> Self {
+    fn varied(mut self, dice: &mut Random, plan: &Plan) -> Self {
         for _ in 0..dice.pick(&[0, 0, 0, 0, 1, 1, 2]) {
             self.typed_keys.push(dice.index(KEYS.len()));
         }
         self.job.keys = (0..KEYS.len()).filter(|key| self.typed_keys.contains(key)).collect();
-        self.job.limit = dice.pick(limits);
+        self.job.limit = dice.pick(plan.limits);
         self.is_local_first = dice.one_in(3);
         if dice.one_in(3) {
             // Only a command that outlasts its lease is ever paused.
             (self.on_lost, self.job.lasts) = ("pause", self.job.lasts.max(self.ttl * dice.pick(&[0, 1, 2])));
         }
         if dice.one_in(5) {
-            self.nested = Some(Box::new(self.inner(dice)));
+            self.nested = Some(Box::new(self.inner(dice, plan.backend)));
             self.job.family = dice.pick(&[Family::Nested, Family::NestedLeft, Family::NestedLeft]);
             if dice.one_in(2) {
                 // The owner's end races with the adopter's start.
@@ -405,9 +403,10 @@ impl RunPlan {
     }
 
     /// A run that may adopt one or all of this run's claims.
-    fn inner(&self, dice: &mut Random) -> Self {
+    fn inner(&self, dice: &mut Random, backend: Backend) -> Self {
         let keys = if dice.one_in(2) { self.job.keys.clone() } else { vec![dice.pick(&self.job.keys)] };
-        let limit = dice.pick(&[self.job.limit, self.job.limit, SHARED]);
+        let less = if backend.can().limits == Limits::Any { SHARED } else { self.job.limit };
+        let limit = dice.pick(&[self.job.limit, self.job.limit, less]);
         let job = Job::random(dice, self.job.run + NESTED, keys.clone(), limit);
         let ttl = Duration::from_secs(dice.pick(&[2, 5]));
         // A run that comes too late to adopt is an orphan, and must end by itself.

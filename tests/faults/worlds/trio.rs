@@ -1,0 +1,59 @@
+//! A cluster of three as a world's store, with a proxy from each host to each member.
+
+use std::path::Path;
+
+use kit::{Ensemble, Proxy, send, until};
+use nix::sys::signal::Signal;
+
+use crate::plan::{HOSTS, ServerFault};
+
+pub(crate) struct Trio {
+    cluster: Box<dyn Ensemble>,
+    /// By host. Each host lists another member first.
+    pub(crate) lines: Vec<Vec<Proxy>>,
+    /// The member that the current fault has hit.
+    victim: usize,
+}
+
+impl Trio {
+    pub(crate) fn start(scheme: &str, dir: &Path) -> Self {
+        // Whatever runs in the world's own directory at the end counts as left behind.
+        let dir = dir.join("cluster");
+        std::fs::create_dir(&dir).unwrap();
+        let cluster = kit::ensemble(scheme, &dir);
+        let lines =
+            (0..HOSTS).map(|host| cluster.ports().into_iter().cycle().skip(host).take(3).map(Proxy::before).collect());
+        Self { lines: lines.collect(), cluster, victim: 0 }
+    }
+
+    /// The URL for a host, or for an observer, which bypasses the proxies.
+    pub(crate) fn url(&self, host: Option<usize>) -> String {
+        let proxies = host.map(|host| self.lines[host].iter().map(Proxy::port).collect());
+        self.cluster.url_of(&proxies.unwrap_or_else(|| self.cluster.ports()))
+    }
+
+    pub(crate) fn begin(&mut self, how: ServerFault) {
+        self.victim = (self.leader() + usize::from(how == ServerFault::FollowerKilled)) % 3;
+        match how {
+            ServerFault::Freeze => send(&self.cluster.pid(self.victim).to_string(), Signal::SIGSTOP),
+            ServerFault::Restart => (0..3).for_each(|member| self.cluster.kill(member)),
+            ServerFault::LeaderCutOff => self.cluster.isolate(self.victim, true),
+            _ => self.cluster.kill(self.victim),
+        }
+    }
+
+    /// The fault lasts until there is a leader again.
+    pub(crate) fn end(&mut self, how: ServerFault) {
+        match how {
+            ServerFault::Freeze => send(&self.cluster.pid(self.victim).to_string(), Signal::SIGCONT),
+            ServerFault::Restart => (0..3).for_each(|member| self.cluster.restart(member)),
+            ServerFault::LeaderCutOff => self.cluster.isolate(self.victim, false),
+            _ => self.cluster.restart(self.victim),
+        }
+        self.leader();
+    }
+
+    fn leader(&self) -> usize {
+        until("the cluster has a leader", || self.cluster.leader())
+    }
+}
