@@ -263,6 +263,11 @@ impl History {
         self.totals.count().saturating_sub(kept as u64)
     }
 
+    /// The entry that says who force-released the claim.
+    pub fn revocation(&self, id: ClaimId) -> Option<&LogEntry> {
+        self.entries.iter().find(|entry| entry.id == Some(id) && entry.by.is_some())
+    }
+
     /// The milliseconds since the last success.
     pub fn last_success_age_ms(&self) -> Option<u64> {
         self.totals.last_success_ms.map(|then_ms| self.now_ms.saturating_sub(then_ms))

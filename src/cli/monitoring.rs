@@ -34,7 +34,7 @@ pub enum MonitorArgs {
     ///
     /// Counts the runs in each key's log by result, and shows how long they held and waited. OVER is how far back the
     /// data goes, and SHARE the part of that time for which these runs held the key. CUT is the number of earlier runs
-    /// that --log-entries or --log-max-age has removed.
+    /// that --log-entries or --log-max-age has removed. A run counts once it has ended; rlock list shows the others.
     #[command(after_long_help = "Examples:\n  rlock stats\n  rlock stats --since 24h 'job:*'")]
     Stats {
         /// Include only keys that match this glob: * ? [a-z]
@@ -98,7 +98,7 @@ const AFTER_CHECK: &str = "\
 Exit codes:
   0    every key is in order
   1    at least one is not
-  64   a usage error
+  64   a usage error, such as a glob in place of a key
   69   unknown: the store is unreachable or failing
   77   unknown: refused by the store
   78   unknown: bad configuration, or --max-age is longer than a success is remembered

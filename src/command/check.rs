@@ -10,11 +10,14 @@ use crate::clock::ms;
 use crate::exit::{Code, Exit};
 use crate::key::Key;
 use crate::log::{History, Retention, word};
-use crate::report::{HolderView, KeyView};
+use crate::report::{HolderView, KeyView, Notice};
 use crate::settings::{Settings, Thresholds};
 use crate::store::{Look, Wanted};
 use crate::stores;
 use crate::text::{escape, short, short_ms};
+
+/// How far ahead of the store's clock a success may be dated: the servers of a quorum, or of a failover, differ a little.
+const MOST_AHEAD_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -76,6 +79,11 @@ impl CheckView<'_> {
             self.judge_age(&client.history(key, 0)?, age, client.settings.options.log);
         }
         let look = client.look(key)?;
+        // A glob would be free, and so in order, for ever.
+        let is_glob = key.as_str().contains('*') && look.is_unknown() && look.number == 0;
+        if is_glob && !client.history(key, 0).is_ok_and(|log| log.totals.count() > 0) {
+            return Err(Code::Usage.error(Notice::NotAPattern(key.as_str()).to_string()).into());
+        }
         self.judge_state(&look, &client.view(key, &look), most);
         Ok(())
     }
@@ -101,7 +109,15 @@ impl CheckView<'_> {
     fn judge_age(&mut self, log: &History, most: Duration, ours: Retention) {
         self.last_success_age_ms = log.last_success_age_ms();
         let kept_ms = log.totals.kept_ms.unwrap_or(ms(ours.of_totals()));
+        let ahead_ms = log.totals.last_success_ms.unwrap_or(0).saturating_sub(log.now_ms);
         match self.last_success_age_ms {
+            // Its age would stay 0 until the clock has caught up.
+            Some(_) if ahead_ms > MOST_AHEAD_MS => {
+                self.add(
+                    Code::No,
+                    &format!("last success dated {} ahead: check the store's clock", short_ms(ahead_ms)),
+                );
+            }
             None if ours.entries == 0 => self.add(Code::Config, "the log is turned off: raise log-entries"),
             Some(age) if age > ms(most) || ms(most) <= kept_ms => {
                 self.compare(&format!("last success {} ago", short_ms(age)), (age > ms(most)).then(|| short(most)));
@@ -116,10 +132,12 @@ impl CheckView<'_> {
     }
 
     fn judge_state(&mut self, look: &Look, key: &KeyView, most: Thresholds) {
-        let (oldest, waiters) = (key.holders.iter().max_by_key(|holder| holder.held_ms), key.queue.len());
+        let (oldest, waiters) = (key.holders.iter().max_by_key(|holder| holder.held_ms), key.waiting());
         (self.held_ms, self.waiters) = (oldest.map(|holder| holder.held_ms), Some(waiters));
         let holder = oldest.map(HolderView::past).or_else(|| Some(key.foreign.as_ref()?.line.clone()));
-        let finding = holder.map_or("free".into(), |holder| format!("held by {holder}"));
+        // A monitoring agent runs as its own user, whose `local:` is not the job's.
+        let free = look.whose.as_ref().map_or("free".into(), |whose| format!("free in {whose}"));
+        let finding = holder.map_or(free, |holder| format!("held by {holder}"));
         self.compare(&finding, most.held.filter(|most| look.is_held_longer_than(*most)).map(short));
         if waiters > 0 {
             self.compare(

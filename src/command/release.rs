@@ -87,8 +87,12 @@ impl Acquired<'_> {
             Lapse::Unknown if !look.is_free() && !self.has_tombstone(client)? => true,
             Lapse::Unknown | Lapse::Released => return Ok(Code::Ok),
         };
-        let (what, code) =
-            if was_overtaken { (Detached::Overtaken(look), Code::Lost) } else { (Detached::Expired, Code::Ok) };
+        let revocation = log.revocation(self.id);
+        let (what, code) = if was_overtaken {
+            (Detached::Overtaken(look, revocation), Code::Lost)
+        } else {
+            (Detached::Expired(revocation), Code::Ok)
+        };
         self.log_late_release(client, &log, code);
         Ok(self.say(client, what, code))
     }

@@ -12,7 +12,7 @@ use crate::exit::{Code, Exit};
 use crate::log::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
 use crate::report::{Screen, aligned};
 use crate::settings::Settings;
-use crate::text::{instant, short_ms, shown};
+use crate::text::{columns, instant, short_ms, shown};
 
 /// The width of the bar, in columns.
 const BAR: u64 = 10;
@@ -74,13 +74,23 @@ pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>
     if views.is_empty() {
         client.note_default_store();
     } else {
-        let head = "KEY,RUNS,OK,FAILED,BUSY,LOST,FORCED,LAST OK,HELD p50/p90/max,WAITED p50/p90/max,OVER,CUT,SHARE";
-        let has_bar = Screen::is_available();
-        let rows =
-            std::iter::once(head.split(',').map(Into::into).collect()).chain(views.iter().map(|it| it.row(has_bar)));
-        client.print(&views, || aligned(&rows.collect::<Vec<_>>()))?;
+        client.print(&views, || table(&views, Screen::is_available().then(|| Screen::size().0)))?;
     }
     Ok(Code::Ok.exit())
+}
+
+/// On a terminal of `width` columns there is a bar, and a table that would wrap is split into counts and times.
+fn table(views: &[StatsView], width: Option<usize>) -> String {
+    let counts = ["KEY", "RUNS", "OK", "FAILED", "BUSY", "LOST", "FORCED", "RELEASED", "CUT", "LAST OK"];
+    let times = ["HELD p50/p90/max", "WAITED p50/p90/max", "OVER", "SHARE"];
+    let mut rows = vec![counts.into_iter().chain(times).map(Into::into).collect()];
+    rows.extend(views.iter().map(|view| view.row(width.is_some())));
+    let whole = aligned(&rows);
+    if width.is_none_or(|width| whole.lines().all(|line| columns(line) <= width)) {
+        return whole;
+    }
+    let second: Vec<_> = rows.iter_mut().map(|row| [row[..1].to_vec(), row.split_off(counts.len())].concat()).collect();
+    aligned(&rows) + "\n" + &aligned(&second)
 }
 
 impl StatsView {
@@ -116,13 +126,13 @@ impl StatsView {
 
     fn row(&self, has_bar: bool) -> Vec<String> {
         let mut row = vec![shown(&self.key, 120)];
-        row.extend(
-            [self.runs, self.succeeded, self.failed, self.busy, self.lost, self.force_released].map(|n| n.to_string()),
-        );
+        let counts = [self.runs, self.succeeded, self.failed, self.busy, self.lost, self.force_released, self.released];
+        row.extend(counts.map(|count| count.to_string()));
+        row.push(self.cut_off.to_string());
         row.push(self.last_success_age_ms.map_or("-".into(), |age| short_ms(age) + " ago"));
         let three = |it: SpreadView| [it.p50_ms, it.p90_ms, it.max_ms].map(short_ms).join("/");
         row.extend([self.held, self.waited].map(|spread| spread.map_or("-".into(), three)));
-        row.extend([short_ms(self.span_ms), self.cut_off.to_string(), format!("{:.0}%", self.held_share * 100.0)]);
+        row.extend([short_ms(self.span_ms), format!("{:.0}%", self.held_share * 100.0)]);
         // A cell is filled if its middle is.
         let halves = self.held_total_ms.saturating_mul(2 * BAR) / self.span_ms.max(1);
         row.extend(has_bar.then(|| (0..BAR).map(|cell| if 2 * cell < halves { '█' } else { '·' }).collect()));
@@ -185,6 +195,6 @@ mod tests {
             Some(Duration::from_millis(100)),
         );
         assert_eq!((view.runs, view.span_ms, view.held_total_ms), (4, 100, 30 + 20));
-        assert_eq!(view.row(true)[12..], ["50%", "█████·····"]);
+        assert_eq!(view.row(true)[13..], ["50%", "█████·····"]);
     }
 }

@@ -3,7 +3,7 @@
 //! A thread reads the store, so that a resize or a signal never waits for it.
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 use std::{io, mem, thread};
 
@@ -60,7 +60,8 @@ struct Feed {
 
 impl Feed {
     fn start(client: &Client<'_>, watched: Watched) -> io::Result<Self> {
-        let ((sender, readings), notifier) = (channel(), Cancel::new()?);
+        // Bounded, or readings would pile up while a pager blocks the output.
+        let ((sender, readings), notifier) = (sync_channel(1), Cancel::new()?);
         let feed = Self { readings, notifier: notifier.clone() };
         let (mut store, timeout) = (client.settings.open(&client.cancel), client.settings.timeout);
         let mut step = timing::LONGEST_TRY;
@@ -164,7 +165,8 @@ fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
 fn essence(view: &KeyView) -> impl PartialEq {
     let holders: Vec<_> = view.holders.iter().map(|holder| (holder.claim, holder.condemned)).collect();
     let waiters: Vec<_> = view.queue.iter().map(|waiter| waiter.claim).collect();
-    (holders, waiters, view.foreign.as_ref().map(|foreign| &foreign.value))
+    let paused: Vec<_> = view.paused.iter().map(|run| run.claim).collect();
+    (holders, waiters, paused, view.waiting(), view.foreign.as_ref().map(|foreign| &foreign.value))
 }
 
 fn line(view: &KeyView, now_ms: u64) -> String {
@@ -173,6 +175,7 @@ fn line(view: &KeyView, now_ms: u64) -> String {
         ([], Some(foreign)) => format!("held by {}", foreign.line),
         ([], None) => "free".into(),
     };
-    let queue = if view.queue.is_empty() { String::new() } else { format!("; {} waiting", view.queue.len()) };
-    format!("{}  {}  {state}{queue}\n", local_time(now_ms), shown(&view.key, 120))
+    let counted = |count, what| if count == 0 { String::new() } else { format!("; {count} {what}") };
+    let others = counted(view.waiting(), "waiting") + &counted(view.paused.len(), "paused");
+    format!("{}  {}  {state}{others}\n", local_time(now_ms), shown(&view.key, 120))
 }

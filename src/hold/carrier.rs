@@ -198,8 +198,9 @@ impl Carrier {
 /// The entry that says who condemned claim `id`, if the log can be read in the time that the look has left.
 fn revocation(store: &mut dyn Store, key: &Key, id: ClaimId, by: Boot) -> Option<Box<LogEntry>> {
     let log = store.history(std::slice::from_ref(key), RECENT, by).ok()?.pop()?;
-    log.entries.into_iter().find(|entry| entry.id == Some(id) && entry.by.is_some()).map(Box::new)
+    log.revocation(id).cloned().map(Box::new)
 }
+
 #[cfg(test)]
 mod tests {
     use std::sync::{Mutex, PoisonError};

@@ -1,8 +1,9 @@
 //! The notices about claims that span processes: nested runs, `renew` and `release`.
 
 use super::Who;
-use super::phrases::{held_by, kind};
+use super::phrases::{held_by, kind, revoked_by};
 use crate::claim::Limit;
+use crate::log::LogEntry;
 use crate::nest::Nest;
 use crate::store::Look;
 use crate::text::short_ms;
@@ -51,7 +52,7 @@ impl Deadlock {
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum Detached<'a> {
     NotRenewed { store: &'a str },
-    Condemned,
+    Condemned(Option<&'a LogEntry>),
     OtherStore { store: &'a str },
     OtherKey,
     OwnedByRun,
@@ -59,19 +60,23 @@ pub enum Detached<'a> {
     Waiting,
     AdoptedElsewhere { who: &'a Who, left_ms: u64 },
     LeftHeld(&'a Nest),
-    Expired,
-    Overtaken(&'a Look),
+    Expired(Option<&'a LogEntry>),
+    Overtaken(&'a Look, Option<&'a LogEntry>),
 }
 
 impl Detached<'_> {
     /// The text after the key; `hint` says how to inspect it.
     pub(super) fn text(self, hint: &str) -> String {
         const LONGER: &str = "give acquire a longer --ttl, or renew between steps";
+        let revoked = |entry: Option<&LogEntry>| {
+            let by = entry.and_then(revoked_by).map(|by| format!(", run {by}"));
+            format!("force-release revoked it{}", by.unwrap_or_default())
+        };
         match self {
             Self::NotRenewed { store } => {
                 format!("not renewed: the claim has expired or was released in {store}; stop the work ({hint})")
             }
-            Self::Condemned => format!("not renewed: force-release revoked it; stop the work and release ({hint})"),
+            Self::Condemned(entry) => format!("not renewed: {}; stop the work and release ({hint})", revoked(entry)),
             Self::OtherStore { store } => format!("left alone: it was acquired in {store}; give that store as --url"),
             Self::OtherKey => "left alone: the claim is for another key; pass the word as acquire printed it".into(),
             Self::OwnedByRun => {
@@ -89,18 +94,18 @@ impl Detached<'_> {
                 who.shown(),
                 short_ms(left_ms)
             ),
-            Self::Expired => {
+            Self::Expired(None) => {
                 format!("the claim had expired or was force-released, but no conflicting grant is on record; {LONGER}")
             }
-            Self::Overtaken(look) => {
+            Self::Expired(entry) => format!("{}; no conflicting grant is on record", revoked(entry)),
+            Self::Overtaken(look, entry) => {
+                let why = if entry.is_some() { revoked(entry) } else { LONGER.into() };
                 let now = if look.is_free() {
                     "has been held by another since".into()
                 } else {
                     format!("is now {}", held_by(look))
                 };
-                format!(
-                    "the lease was lost before the release, and the key {now}; the work may have overlapped: {LONGER}"
-                )
+                format!("the lease was lost before the release, and the key {now}; the work may have overlapped: {why}")
             }
         }
     }

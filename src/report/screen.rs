@@ -21,14 +21,18 @@ impl Screen {
         io::stdout().is_terminal() && has_escapes()
     }
 
+    /// The terminal's columns and lines.
+    pub fn size() -> (usize, usize) {
+        terminal_size::terminal_size_of(io::stdout())
+            .map_or((80, 24), |(width, height)| (width.0.into(), height.0.into()))
+    }
+
     /// Shows as much of `text` as fits. A background job draws nothing. Fails if the terminal is gone.
     pub fn draw(&mut self, text: &str) -> Result<(), Error> {
         if tcgetpgrp(io::stdout()).is_ok_and(|front| front != getpgrp()) {
             return Ok(());
         }
-        let size = terminal_size::terminal_size_of(io::stdout());
-        let (width, height): (usize, usize) =
-            size.map_or((80, 24), |(width, height)| (width.0.into(), height.0.into()));
+        let (width, height) = Self::size();
         let mut lines: Vec<String> = text.lines().map(Into::into).collect();
         if lines.len() > height {
             lines[height - 1] = format!("… and {} more lines", lines.len() - height + 1);

@@ -282,6 +282,11 @@ impl KeyView {
         out.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
     }
 
+    /// The number of waiters of all programs.
+    pub fn waiting(&self) -> usize {
+        self.queue.len() + self.foreign_queue.len()
+    }
+
     /// The waiters of all programs, by position.
     fn waiters(&self) -> BTreeMap<usize, String> {
         let own = self.queue.iter().map(|waiter| {
@@ -311,11 +316,7 @@ impl KeyView {
         };
         let kind = self.limit.map(Limit::of).map_or("-".into(), kind);
         let states: Vec<_> = self.servers.iter().map(|server| server.state).collect();
-        let last = if states.is_empty() {
-            (self.queue.len() + self.foreign_queue.len()).to_string()
-        } else {
-            states.join(",")
-        };
+        let last = if states.is_empty() { self.waiting().to_string() } else { states.join(",") };
         vec![shown(&self.key, MOST_SHOWN), kind, holder, since, left, last]
     }
 }

@@ -33,7 +33,7 @@ use std::time::Duration;
 use nix::poll::PollFlags;
 
 use self::fifo::{Fifos, Liveness, OwnFifo, is_ready};
-use self::folder::{Access, Folder, name_of};
+use self::folder::{Access, Folder, key_in, name_of};
 use self::host::Host;
 pub(crate) use self::location::Location;
 use self::newer::Newer;
@@ -329,15 +329,17 @@ impl Store for Local {
     }
 
     fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
-        let names = Folder::names(&self.location)?;
+        let is_wanted = |key: &str| pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
+        let mut names = Folder::names(&self.location)?;
+        // A damaged or stuck key must not fail a search for others.
+        names.retain(|name| key_in(name).is_none_or(|key| is_wanted(&key)));
         let all = names.len() as u64;
         for (name, searched) in names.into_iter().zip(0..) {
             if !each(Find::Searched(searched, Some(all))) {
                 break;
             }
             let Some((key, look)) = self.look_in(&name, None, Boot::now() + step)? else { continue };
-            let is_wanted = pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
-            if let (true, Ok(key)) = (is_wanted && !look.is_unknown(), Key::parse(&key))
+            if let (true, Ok(key)) = (is_wanted(&key) && !look.is_unknown(), Key::parse(&key))
                 && !each(Find::Key(Box::new(Listed { key, look })))
             {
                 break;

@@ -95,6 +95,68 @@ fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
     assert!(!stage.place.path().join("../target").exists());
 }
 
+/// Runs a script with the local store on a disk of its own.
+fn on_a_small_disk(limit: &str, script: &str) -> kit::Done {
+    let line = format!("mkdir d; mount -t tmpfs -o {limit},mode=700 none d; export RLOCK_URL=local:$PWD/d; {script}");
+    Stage::<Directory>::new().through("unshare", &["--mount", "sh", "-ec", &line]).done()
+}
+
+#[test]
+fn logs_leave_the_last_of_the_disk_to_the_locks() {
+    for limit in ["size=128k", "nr_inodes=40"] {
+        // The removal stands in for the sweep of idle keys.
+        let runs = "for n in $(seq 42); do $R run -k k$n --store-timeout=5 true; rm -r d/keys/k$n; done";
+        on_a_small_disk(limit, &format!("{runs}; $R check -q k1 --max-age=1h")).is(0, "");
+    }
+    // Other bounds call for a compaction, whose draft does not fit.
+    let runs = "for n in $(seq 20); do $R run -k job true; done; head -c 8k /dev/zero > d/spare";
+    let fill = "cat /dev/zero > d/fill 2>&- || rm d/spare";
+    let after = "$R run -k job --log-entries=99 true; $R run -k new --store-timeout=5 true";
+    on_a_small_disk("size=128k", &format!("{runs}; {fill}; {after}")).is(0, "");
+}
+
+#[test]
+fn a_damaged_key_does_not_stop_the_metrics_of_others() {
+    let stage = Stage::<Directory>::new();
+    stage.run("job", &["-k", "other", "true"]).done().is(0, "");
+    for copy in ["a", "b"] {
+        fs::write(stage.place.path().join("keys/other").join(copy), "junk").unwrap();
+    }
+    assert!(stage.rlock(["metrics", "j*"]).done().code(0).stdout.contains(r#"{key="job",result="succeeded"} 1"#));
+}
+
+#[test]
+fn a_success_from_before_the_clock_was_set_back_does_not_satisfy_check() {
+    let stage = on_a_server();
+    let totals = json!({"last_success_ms": rlock::clock::wall_ms() + 3_600_000});
+    stage.redis::<()>(&["SET", "job:rlock1:log-totals:{job}", &totals.to_string()]);
+    assert!(stage.rlock(["check", "job", "--max-age=1m"]).done().code(1).stdout.contains("the store's clock"));
+}
+
+#[test]
+fn dead_waiters_behind_a_live_one_do_not_count_for_max_queue() {
+    let stage = on_a_server();
+    let holder = stage.holder_until_go(&[]);
+    let _live = stage.waiter("job", 1, &["true"]);
+    // A place without a heartbeat.
+    stage.redis::<()>(&["ZADD", "job:rlock1:queue:{job}", "2", &id(1).to_string()]);
+    stage.run("job", &["--max-queue=0", "true"]).done().notes(75, "; 1 waiting is more");
+    stage.run("job", &["-q", "--max-queue=1", "-w1", "true"]).done().notes(75, "gave up");
+    stage.redis::<()>(&["ACL", "SETUSER", "default", "-getrange"]);
+    stage.run("job", &["--max-queue=0", "true"]).done().says(75, &["--max-queue", &holder.pid().to_string()]);
+}
+
+#[test]
+fn stats_adds_up_and_fits_eighty_columns() {
+    let stage = Stage::<Directory>::new();
+    stage.through("sh", &["-c", "$R release $($R acquire -k job:backup)"]).done().is(0, "");
+    let terminal = Terminal::open(&stage);
+    terminal.resize(80, 24);
+    terminal.line("$R stats");
+    terminal.shows("job:backup  1     0   0       0     0     0       1 ");
+    terminal.shows("KEY         HELD p50/p90/max");
+}
+
 #[test]
 fn stats_skips_the_logs_that_its_user_may_not_read() {
     let stage = on_a_server();

@@ -133,7 +133,11 @@ fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
         let done = rlock(&stage, &format!("check job {options}")).code(code);
         assert!(done.stdout.lines().next().unwrap().contains(part) && done.stderr.is_empty(), "{done:?}");
     };
-    check("--max-age=1h", 1, "RLOCK WARNING - job: no success on record; free | held=0s waiters=0");
+    let whose = stage.look("job").whose.map(|whose| format!(" in {whose}")).unwrap_or_default();
+    check("--max-age=1h", 1, &format!("RLOCK WARNING - job: no success on record; free{whose} | held=0s waiters=0"));
+    check("x* --max-held=1h", 64, "RLOCK UNKNOWN - x*: `x*` is a key here, not a pattern");
+    rlock(&stage, "run -k x* true").is(0, "");
+    check("x* --max-held=1h", 0, "RLOCK OK");
     rlock(&stage, "run -k job --log-max-age=100ms true").is(0, "");
     until("the entries have expired", || rlock(&stage, "history job").stderr.contains("last success"));
     check("--max-age=32d", 0, "RLOCK OK - job: last success");
@@ -181,6 +185,21 @@ fn the_holder_and_the_log_learn_who_forced_the_release() {
         let failed = rlock(&stage, "history --failed job").stdout;
         assert!(failed.contains(&told) && failed.lines().count() == 2, "{failed}");
         assert!(stage.written("run.prom").contains(r#"rlock_run_result{key="job",result="force_released"} 1"#));
+    }
+}
+
+#[test]
+fn renew_and_release_say_who_forced_the_release() {
+    let stage = Stage::new();
+    kit::needs!(stage.keeps_log());
+    for code in [0, 79] {
+        let claim = acquire(&stage, &[]);
+        rlock(&stage, "force-release -y --label=ann --reason=stuck job").code(0);
+        stage.rlock(["renew", &claim]).done().notes(79, "(ann): stuck");
+        if code == 79 {
+            stage.run("job", &["true"]).done().is(0, "");
+        }
+        stage.rlock(["release", &claim]).done().notes(code, "(ann): stuck");
     }
 }
 

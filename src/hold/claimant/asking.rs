@@ -119,7 +119,8 @@ impl Claimant {
         self.not_before = self.pace.due().min(now + timing::LISTEN_AFTER);
     }
 
-    /// Records the holders. The reply to an ask does not describe a foreign holder; that takes a look.
+    /// Records the holders. The reply to an ask does not describe a foreign holder, and its position may count dead
+    /// waiters behind a live one. Both take a look.
     pub(super) fn note_holders(&mut self, now: Boot, line: &Line, count: usize, holders: Vec<Entry>, then: Then) {
         // The owner has restored the claim that could not be adopted, and is waiting for this run.
         if holders.iter().any(|held| held.process && Some(held.id) == self.missed) {
@@ -128,7 +129,9 @@ impl Claimant {
         if !holders.is_empty() && (count <= holders.len() || !mem::take(&mut self.lists_holders)) {
             let more = count.saturating_sub(holders.len());
             (self.held, self.looked) = (Look { holders, more, ..Look::default() }, None);
-            return self.proceed(now, line, then);
+            if !self.exceeds_max_queue(&then) {
+                return self.proceed(now, line, then);
+            }
         }
         let left = self.held.foreign.as_ref().and_then(|foreign| foreign.left).unwrap_or(LOOK_AGAIN);
         if self.looked.is_some_and(|looked| now.since(looked) < left.min(LOOK_AGAIN)) {
@@ -139,15 +142,29 @@ impl Claimant {
 
     /// A failed look only makes the message less specific.
     pub(super) fn looked(&mut self, now: Boot, line: &Line, reply: Reply<Heard>) {
-        let Phase::LookingAtHolders { began, then } = mem::replace(&mut self.phase, Phase::Asking) else { return };
-        self.held = if let Ok(Heard::Look(look)) = reply { look } else { Look::default() };
+        let Phase::LookingAtHolders { began, mut then } = mem::replace(&mut self.phase, Phase::Asking) else { return };
+        let is_recount = self.exceeds_max_queue(&then);
+        if let Ok(Heard::Look(look)) = reply {
+            if is_recount && let Then::Wait { position, .. } = &mut then {
+                // A claim that is missing has been granted meanwhile.
+                let ahead = look.queue.iter().position(|waiter| waiter.id == self.id());
+                *position = ahead.map_or(1, |ahead| ahead + look.foreign_queue.len() + 1).min(*position);
+            }
+            self.held = look;
+        } else if !is_recount {
+            self.held = Look::default();
+        }
         self.looked = Some(began);
         self.proceed(now, line, then);
     }
 
+    fn exceeds_max_queue(&self, then: &Then) -> bool {
+        matches!((then, self.max_queue), (Then::Wait { position, .. }, Some(most)) if position.saturating_sub(1) > most)
+    }
+
     pub(super) fn proceed(&mut self, now: Boot, line: &Line, then: Then) {
         match then {
-            Then::Wait { position, .. } if self.max_queue.is_some_and(|most| position.saturating_sub(1) > most) => {
+            Then::Wait { position, .. } if self.exceeds_max_queue(&then) => {
                 self.leave(End::QueueFull { held: Box::new(self.held.at(line.now_ms)), waiting: position - 1 }, now);
             }
             Then::Wait { position, until } => {

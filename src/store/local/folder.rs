@@ -27,7 +27,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::store::{Reply, StoreError};
-use crate::{sys, timing};
+use crate::{sys, text, timing};
 
 /// Longer names are cut and end in a hash of the key: file systems allow 255 bytes.
 const LONGEST_NAME: usize = 200;
@@ -216,6 +216,11 @@ pub(super) fn name_of(key: &Key) -> String {
         let _ = write!(name, "~{:016x}", fnv1a(key.as_str().bytes().map(u64::from)));
     }
     name
+}
+
+/// The key that [`name_of`] gave this name, unless the name was cut.
+pub(super) fn key_in(name: &str) -> Option<String> {
+    text::decode(name).filter(|_| !name.contains('~'))
 }
 
 #[cfg(test)]

@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, renameat};
+use nix::sys::statfs::fstatfs;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use serde::{Deserialize, Serialize};
 
-use super::folder::name_of;
+use super::folder::{key_in, name_of};
 use super::location::Location;
 use super::path::{lstat, names_in};
 use super::root::Root;
@@ -35,6 +36,8 @@ const HEAD: usize = 64;
 const GROWTH: usize = 32 << 10;
 /// How many bytes of a file are read: more than twice the largest snapshot.
 const LONGEST: u64 = 64 << 20;
+/// A tenth of the disk's blocks and inodes is left to the locks, but at most this many: 64 MiB in blocks of 4 KiB.
+const RESERVE: u128 = 16_384;
 
 /// A log with its runs counted.
 #[derive(Default, Serialize, Deserialize)]
@@ -130,22 +133,35 @@ pub(super) fn append(root: &Root, key: &Key, entries: Vec<LogEntry>, retention: 
         return Ok(());
     }
     let (logs, name) = (root.dir(LOGS).or_else(|_| root.create_dir(LOGS))?, name_of(key));
-    let open_log = || open(root, &logs, &name, OFlag::O_RDWR | OFlag::O_APPEND | OFlag::O_CREAT);
-    let (mut file, size) = open_log()?;
+    let access = OFlag::O_RDWR | OFlag::O_APPEND;
+    let (mut file, size) = match open(root, &logs, &name, access) {
+        Err(_) if has_room(root) => open(root, &logs, &name, access | OFlag::O_CREAT)?,
+        opened => opened?,
+    };
     if size == 0 {
         Snapshot { key: key.to_string(), retention, ..Snapshot::default() }.write(&file)?;
     } else if head(&file).is_none_or(|(most, bounds)| size >= most || bounds != retention) {
         let (log, draft) = (Snapshot { key: key.to_string(), retention, ..Snapshot::read(file)? }, format!(".{name}"));
+        let remove_draft = || _ = unlinkat(&logs, draft.as_str(), UnlinkatFlags::NoRemoveDir);
         // A killed writer may have left one.
-        let _ = unlinkat(&logs, draft.as_str(), UnlinkatFlags::NoRemoveDir);
-        log.write(&open(root, &logs, &draft, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?.0)?;
+        remove_draft();
+        file = open(root, &logs, &draft, access | OFlag::O_CREAT | OFlag::O_EXCL)?.0;
+        // A draft that does not fit has taken all the space that was left.
+        log.write(&file).inspect_err(|_| remove_draft())?;
         renameat(&logs, draft.as_str(), &logs, name.as_str())?;
-        file = open_log()?.0;
     }
     // The newline comes first, so that a torn write spoils only its own entry.
     let at_ms = wall_ms();
     let lines = entries.into_iter().flat_map(|entry| ["\n".into(), LogEntry { at_ms, ..entry }.to_json()]);
     file.write_all(lines.collect::<String>().as_bytes())
+}
+
+/// Whether another log may be created. Keys that are used once would otherwise fill a small disk such as /run for weeks.
+fn has_room(root: &Root) -> bool {
+    fstatfs(&root.fd).is_ok_and(|disk| {
+        let counts = [(disk.blocks_available(), disk.blocks()), (disk.files_free(), disk.files())];
+        counts.into_iter().all(|(free, all)| u128::from(free) >= RESERVE.min(u128::from(all) / 10))
+    })
 }
 
 /// The first line.
@@ -184,9 +200,7 @@ pub(super) fn search(at: &Location, pattern: Option<&str>, each: &mut dyn FnMut(
         Some(names) => names.map_err(at.cannot("list the logs"))?,
     };
     for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
-        // Only a name that was cut, and so has a tilde, does not spell its key.
-        let spelled = percent_encoding::percent_decode_str(name).decode_utf8_lossy();
-        let key = if name.contains('~') { read(at, name)?.key.into() } else { spelled };
+        let key = key_in(name).map_or_else(|| read(at, name).map(|log| log.key), Ok)?;
         let is_wanted = pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
         let key = Key::parse(&key).ok().filter(|_| is_wanted);
         let find = key.map(|key| Find::Key(Box::new(Listed { key, look: Look::default() })));
