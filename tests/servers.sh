@@ -78,7 +78,7 @@ if [[ ${1-} == --short ]]; then
     shift
     # No further world starts after the first second.
     seconds=$((seconds > 0))
-    export RLOCK_OPS=2000 RLOCK_SEEDS=10 RLOCK_HAND_OVERS=200
+    export RLOCK_OPS=2000 RLOCK_SEEDS=25 RLOCK_HAND_OVERS=200
 fi
 
 (($# > 0)) || set -- "${known[@]}"
