@@ -29,7 +29,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use self::contender::Contender;
-use self::crew::Crew;
+use self::crew::{Crew, STRAGGLER};
 pub(crate) use self::site::Electorate;
 use self::worker::Errand;
 use super::exam::{Checkup, Exam};
@@ -210,7 +210,7 @@ impl Store for Quorum {
         let up = self.crew.iter().flat_map(|crew| &crew.workers).filter(|worker| worker.desk().line.is_up);
         Line {
             ttl: None,
-            round_trip: self.crew.as_ref().and_then(|crew| crew.round_trip()),
+            round_trip: self.crew.as_ref().and_then(|crew| crew.round_trip(STRAGGLER)),
             is_up: up.count() >= tally::majority(&self.site.servers),
             clock: None,
             now_ms: clock::wall_ms(),

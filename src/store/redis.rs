@@ -427,6 +427,7 @@ impl Store for Redis {
         let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
         let said = self.call(key, op, &call, by);
         self.note(key, op, &call, &said);
+        self.thin_unanswered(key);
         said
     }
 

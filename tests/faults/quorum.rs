@@ -142,6 +142,65 @@ fn a_distant_server_outvotes_a_leftover() {
     stage.run("job", &["-qn", "true"]).env("RLOCK_URL", url).done().is(0, "");
 }
 
+/// Waits until this server has seen `count` more renewals.
+fn renewals(server: &Server, count: usize) {
+    for _ in 0..count {
+        let before = lease(server);
+        until("it is renewed", || lease(server) > before);
+    }
+}
+
+#[test]
+fn a_distant_server_stands_in_for_a_near_one() {
+    let mut stage = Stage::<Quorum<3>>::new();
+    // A round trip of 500 ms, where a try among the near servers gets 6 s / 15 = 400 ms.
+    let ((proxies, url), slow) = (proxied(stage.place.servers()), Way::Slow(Duration::from_millis(250)));
+    proxies[2].set(slow, slow);
+    stage.fifo("go");
+    let mut holder = stage.run("job", &["--ttl", "6s", "-c", "read x < go"]).env("RLOCK_URL", url).start();
+    let end_ms = until("the distant server has the claim", || lease(&stage.place.servers()[2]));
+    stage.place.servers_mut()[0].stop();
+    until("that lease is over", || rlock::clock::wall_ms() > end_ms);
+    assert!(!holder.is_over(), "{}", holder.done().stderr);
+    stage.go();
+    holder.done().code(0);
+}
+
+#[test]
+fn a_frozen_server_does_not_use_up_the_descriptors() {
+    let stage = Stage::<Quorum<3>>::new();
+    let (holder, servers) = (stage.holder_until_go(&["--ttl", "2s"]), stage.place.servers());
+    let descriptors = || std::fs::read_dir(format!("/proc/{}/fd", holder.pid())).unwrap().count();
+    renewals(&servers[1], 2);
+    let healthy = descriptors();
+    servers[0].freeze();
+    renewals(&servers[1], 5);
+    // Two that are kept, one that listened and one that renews, in place of two.
+    assert!(descriptors() <= healthy + 2, "{} after {healthy}", descriptors());
+    stage.go();
+    holder.done().code(0);
+    servers[0].thaw();
+    promptly("the release has arrived", || {
+        let tombstones: usize = servers[0].query(&["ZCARD", "job:rlock1:gone:{job}"]);
+        tombstones == 1 && on(&servers[0]).is_free()
+    });
+}
+
+#[test]
+fn a_claim_acquired_on_a_bare_majority_survives_the_loss_of_a_server() {
+    let mut stage = Stage::<Quorum<3>>::new();
+    stage.place.servers_mut()[0].stop();
+    let [renewed, adopted, overtaken] =
+        ["a", "b", "c"].map(|name| stage.rlock(["acquire", "-k", name]).done().code(0).stdout);
+    stage.place.servers_mut()[0].restart();
+    stage.place.servers()[1].freeze();
+    stage.rlock(["renew", "--store-timeout", "5s", renewed.trim()]).done().is(0, "");
+    stage.run("b", &["-n", "true"]).env("RLOCK_CLAIM", adopted.trim()).done().is(0, "");
+    // A later token on the server that lacks the claim: another may have held the key.
+    stage.run("c", &["true"]).env("RLOCK_URL", stage.place.servers()[0].url()).done().is(0, "");
+    stage.rlock(["renew", "--store-timeout", "1s", overtaken.trim()]).done().code(69);
+}
+
 #[test]
 fn new_servers_sit_out_and_say_so() {
     let stage = Stage::<Quorum<3>>::new();

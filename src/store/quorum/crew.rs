@@ -74,11 +74,16 @@ impl Crew {
         self.send((Errand::Other, by), |_| true, request).into_survey()
     }
 
-    /// The time in which a majority answers, if it has been measured.
-    pub(super) fn round_trip(&self) -> Option<Duration> {
-        let mut all: Vec<_> = self.workers.iter().filter_map(|worker| worker.desk().line.round_trip).collect();
+    /// The time in which a majority answers, if it has been measured. If too few servers work, any may be needed: a
+    /// distant one never answers within a timeout that suited the near ones. One that never has counts as `unmeasured`.
+    pub(super) fn round_trip(&self, unmeasured: Duration) -> Option<Duration> {
+        let desks = || self.workers.iter().map(|worker| worker.desk());
+        let mut all: Vec<_> = desks().filter_map(|desk| Some((desk.has_failed, desk.line.round_trip?))).collect();
         all.sort();
-        all.get(tally::majority(&self.workers) - 1).copied()
+        match all.get(tally::majority(&self.workers) - 1)? {
+            (false, round_trip) => Some(*round_trip),
+            (true, _) => desks().map(|desk| desk.line.round_trip.unwrap_or(unmeasured)).max(),
+        }
     }
 
     pub(super) fn sleep(&self, until: Boot) -> Reply<()> {

@@ -37,7 +37,7 @@ impl Crew {
     }
 
     fn pace(&self) -> Duration {
-        self.round_trip().unwrap_or_default().max(LEAST_ROUND_TRIP)
+        self.round_trip(LEAST_ROUND_TRIP).unwrap_or_default().max(LEAST_ROUND_TRIP)
     }
 
     pub(super) fn backoff(&self, contender: &Contender) -> Duration {
@@ -146,7 +146,23 @@ impl Crew {
         was_woken: bool,
         by: Boot,
     ) -> Reply<Renewal> {
+        // Without its number, a renewal restores nothing.
+        let is_missing = |replies: &tally::Replies<Said>| {
+            renew.number.is_none() && tally::answers(replies).any(|said| *said == Said::Renew(Renewal::Gone))
+        };
         let mut round = self.propose(key, contender.renewal(renew, by), by, |_| true);
+        round.gather(by, |replies| tally::is_quorate(replies) || tally::is_hopeless(replies))?;
+        let is_split = |replies: &tally::Replies<Said>| {
+            tally::is_quorate(replies) && is_missing(replies) && tally::renewal(replies).is_none()
+        };
+        if is_split(&round.replies) {
+            round.settle(|_| STRAGGLER)?;
+        }
+        let was_split = is_split(&round.replies);
+        if was_split {
+            // The claim may have had a bare majority, of which a server has failed.
+            round = self.spread(key, renew, contender, by)?.unwrap_or(round);
+        }
         round.decide(by.left(), tally::renewal)?;
         if was_woken || !renew.process {
             round.settle(|_| STRAGGLER)?;
@@ -154,21 +170,24 @@ impl Crew {
         let renewal = tally::renewal(&round.replies).ok_or_else(|| round.failure())?;
         if let Renewal::Renewed { .. } = renewal {
             contender.leased(round.sent, renew.ttl_ms);
-            if renew.number.is_none() && tally::answers(&round.replies).any(|said| *said == Said::Renew(Renewal::Gone))
+            // Now even a server that sits out takes the claim. The lease is renewed whether or not this works.
+            if (was_split || is_missing(&round.replies))
+                && let Ok(Some(mut copies)) = self.spread(key, renew, contender, by)
             {
-                // The lease is renewed whether or not this works.
-                let _ = self.spread(key, renew, contender, by);
+                let _ = copies.settle(patience);
             }
         }
         Ok(renewal)
     }
 
-    /// Copies a claim that holds to the servers that lack it. An acquired claim has no owner who would.
-    fn spread(&self, key: &Key, renew: &Renew, contender: &Contender, by: Boot) -> Reply<()> {
+    /// Renews a claim as its owner would, with its number, so that the servers that lack it take it. An acquired claim
+    /// has no owner to do that. `None` if no majority can have the claim.
+    fn spread(&self, key: &Key, renew: &Renew, contender: &Contender, by: Boot) -> Reply<Option<Round<'_, Said>>> {
         let held = self.look(key, by)?.holders.into_iter().find(|held| held.id == renew.id);
-        let Some(Entry { limit, number, record, .. }) = held else { return Ok(()) };
-        let restoring = Renew { limit, number: Some(number), record, ..renew.clone() };
-        self.propose(key, contender.renewal(&restoring, by), by, |_| true).settle(patience)
+        Ok(held.map(|Entry { limit, number, record, .. }| {
+            let restoring = Renew { limit, number: Some(number), record, ..renew.clone() };
+            self.propose(key, contender.renewal(&restoring, by), by, |_| true)
+        }))
     }
 
     /// Drops, finishes or condemns a claim. The process may exit next, and a copy left on a minority would stand for a

@@ -45,6 +45,8 @@ pub(super) struct Desk {
     is_closed: bool,
     /// The connection after the last job.
     pub(super) line: Line,
+    /// Its last request failed.
+    pub(super) has_failed: bool,
     /// When the first request since its last answer began.
     pub(super) silent_since: Option<Boot>,
     /// The claims that it was asked to lease, and has not confirmed the end of.
@@ -128,7 +130,10 @@ impl Worker {
             {
                 desk.warning = Some(format!("the quorum is one server short: {why}"));
             }
-            desk.silent_since.take_if(|_| is_answered && errand != Errand::Listen);
+            if errand != Errand::Listen {
+                desk.has_failed = !is_answered;
+                desk.silent_since.take_if(|_| is_answered);
+            }
             if let (Errand::Undo(id) | Errand::LastWord(id), true) = (errand, is_answered) {
                 desk.may_hold.remove(&id);
             }

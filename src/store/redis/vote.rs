@@ -1,11 +1,13 @@
-//! One server as a member of a quorum: the replies that only `vote.lua` gives.
+//! One server as a member of a quorum: the replies that only `vote.lua` gives, and outages that never end a run.
 
 use std::time::Duration;
 
 use redis::Value;
 
+use super::Redis;
 use super::script::{items, text};
 use super::url::Address;
+use crate::key::Key;
 use crate::store::StoreError;
 use crate::text::{quoted, short};
 
@@ -27,5 +29,18 @@ pub(super) fn abstention(address: &Address, reply: &Value) -> Option<StoreError>
             })
         ))),
         _ => None,
+    }
+}
+
+impl Redis {
+    /// Keeps only the newest and the oldest unanswered connection about `key`. A run outlasts a frozen member, and would
+    /// fill its descriptors with them; a drop on any one leaves a tombstone for the requests on all.
+    pub(super) fn thin_unanswered(&mut self, key: &Key) {
+        let is_about = |(about, _): &(Option<Key>, _)| about.as_ref() == Some(key);
+        let (count, mut seen) = (self.unanswered.iter().filter(|one| is_about(one)).count(), 0);
+        self.unanswered.retain(|one| {
+            seen += usize::from(is_about(one));
+            !is_about(one) || seen == 1 || seen == count
+        });
     }
 }
