@@ -23,6 +23,9 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["rediss://", "valkeys://"], |rest| redis::Address::parse_tls(rest).map(Url::new)),
     (&["redis+sentinel://", "valkey+sentinel://"], |rest| Deployment::parse_sentinel(rest, false).map(Url::new)),
     (&["rediss+sentinel://", "valkeys+sentinel://"], |rest| Deployment::parse_sentinel(rest, true).map(Url::new)),
+    (&["sentinel://", "redis-sentinel://"], |_| {
+        Err("has another client's scheme; write redis+sentinel://HOSTS/SERVICE".into())
+    }),
     (&["redis+cluster://", "valkey+cluster://"], |rest| Deployment::parse_cluster(rest, false).map(Url::new)),
     (&["rediss+cluster://", "valkeys+cluster://"], |rest| Deployment::parse_cluster(rest, true).map(Url::new)),
     (&["etcd://"], |rest| EtcdUrl::parse(rest, false).map(Url::new)),
@@ -58,6 +61,15 @@ impl Url {
     /// Parses a URL, or those of a quorum with blanks between them. The error completes the sentence "the URL …" and
     /// repeats nothing that could be a password.
     pub fn parse(text: &str) -> Result<Self, String> {
+        // Otherwise the second URL, with its password, could pass for the end of a path.
+        let is_scheme = |name: &str| name.trim_start().chars().all(|c| c.is_ascii_lowercase() || c == '+');
+        if text.split([',', ';']).skip(1).filter_map(|part| part.split_once("://")).any(|(name, _)| is_scheme(name)) {
+            return Err(
+                "has a scheme after a `,` or `;`; put blanks between the URLs of a quorum, and write the hosts \
+                        of one store as SCHEME://host1,host2"
+                    .into(),
+            );
+        }
         // A blank alone does not make a list: it may be part of a path.
         let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).collect();
         if words.iter().skip(1).any(|word| has_scheme(word)) {
@@ -136,6 +148,15 @@ mod tests {
         for bad in ["local://host/x", "local:///x", "local:x", "local:/x?db=1"] {
             assert!(Url::parse(bad).unwrap_err().contains("local:/"), "{bad}");
         }
+    }
+
+    #[test]
+    fn urls_joined_by_commas_are_explained_without_their_passwords() {
+        for first in ["redis://a,", "redis://a, ", "unix:///a,", "local:/a;"] {
+            let told = Url::parse(&format!("{first}redis://:hunter2@b")).unwrap_err();
+            assert!(told.contains("put blanks") && !told.contains("hunter2"), "{told}");
+        }
+        assert!(Url::parse("redis://:a,b@a unix:///b,c redis://c").is_ok());
     }
 
     #[test]

@@ -5,6 +5,7 @@ use crate::text::decode;
 const ENCODE: &str = "special characters in a user or a password must be percent-encoded, `@` as %40, `/` as %2F";
 
 /// `[user[:password]@]hosts[/path][?query]`, with the login decoded.
+#[derive(Clone)]
 pub(crate) struct UrlParts<'a> {
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,

@@ -162,6 +162,7 @@ impl Redis {
         if let Some(wire) = self.wire.take().filter(|wire| !wire.is_stale()) {
             return self.request_on(wire, what, by, &mut send);
         }
+        let may_be_sentinel = !self.connector.answered && what.0 != Purpose::FindMaster;
         let tried = self.connector.connect(by).and_then(|wire| self.request_on(wire, what, by, &mut send));
         match tried {
             Ok(_) | Err(StoreError::Cancelled) => tried,
@@ -171,6 +172,7 @@ impl Redis {
                 let what = "wants TLS; write rediss:// instead of redis://";
                 Err(StoreError::Config(format!("{} {what}", self.name())))
             }
+            Err(StoreError::Config(_)) if may_be_sentinel && self.is_sentinel(by) => Err(self.keeps_no_locks()),
             Err(error) => match self.recover(by)? {
                 Some(wire) => self.request_on(wire, what, by, &mut send),
                 None => Err(error),

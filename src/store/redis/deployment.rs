@@ -7,6 +7,7 @@ use super::rights::{CLUSTER, ROLE};
 use super::url::Address;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
+use crate::net::url::{UrlParts, parse_host};
 use crate::store::Options;
 use crate::text::{decode, decode_path};
 
@@ -25,29 +26,13 @@ pub(crate) struct Deployment {
     sentinel_password_file: Option<PathBuf>,
 }
 
-/// `login@hosts/path?query`, still percent-encoded.
-struct UrlParts<'a> {
-    login: &'a str,
-    hosts: &'a str,
-    path: &'a str,
-    query: &'a str,
-}
-
-impl<'a> UrlParts<'a> {
-    fn of(rest: &'a str) -> Result<Self, String> {
-        let (authority, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-        if tail.contains(['@', '#']) {
-            return Err("has an `@` or a `#` after its hosts; special characters in a user or a password must be \
-                        percent-encoded, `@` as %40, `/` as %2F, `#` as %23"
-                .into());
-        }
-        let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
-        let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
-        if hosts.split(',').any(str::is_empty) {
-            return Err("has an empty host; write the hosts as host1:port,host2:port".into());
-        }
-        Ok(Self { login, hosts, path: path.strip_prefix('/').unwrap_or(path), query })
+/// Splits a URL that may have several hosts. The path loses its first `/`.
+fn split(rest: &str) -> Result<UrlParts<'_>, String> {
+    let parts = UrlParts::split(rest)?;
+    if parts.hosts.split(',').any(str::is_empty) {
+        return Err("has an empty host; write the hosts as host1:port,host2:port".into());
     }
+    Ok(UrlParts { path: parts.path.strip_prefix('/').unwrap_or(parts.path), ..parts })
 }
 
 /// The `sentinel-` parameters of a URL.
@@ -102,30 +87,33 @@ impl SentinelQuery {
 impl Deployment {
     /// Parses the part after `redis+cluster://`. The error completes the sentence "the URL …".
     pub(crate) fn parse_cluster(rest: &str, is_tls: bool) -> Result<Self, String> {
-        let UrlParts { login, hosts, path, query } = UrlParts::of(rest)?;
-        if !matches!(path, "" | "0") {
+        let parts = split(rest)?;
+        if !matches!(parts.path, "" | "0") {
             return Err("names a database, but rlock uses only database 0 of a cluster; leave it out".into());
         }
-        let seeds = hosts
-            .split(',')
-            .map(|host| Address::parse(&format!("{login}@{host}?{query}"), is_tls.then(TlsFiles::default)));
-        let seeds: Vec<_> = seeds.collect::<Result<_, _>>()?;
+        let seed = |hosts| Address::of(UrlParts { hosts, ..parts.clone() }, is_tls.then(TlsFiles::default));
+        let seeds: Vec<_> = parts.hosts.split(',').map(seed).collect::<Result<_, _>>()?;
         Ok(Self { data: seeds[0].clone(), seeds, service: None, sentinel_password_file: None })
     }
 
     /// Parses the part after `redis+sentinel://`. The error completes the sentence "the URL …".
     pub(crate) fn parse_sentinel(rest: &str, is_tls: bool) -> Result<Self, String> {
-        let UrlParts { login, hosts, path, query } = UrlParts::of(rest)?;
-        let (service, db) = path.split_once('/').unwrap_or((path, ""));
+        let parts = split(rest)?;
+        let (service, db) = parts.path.split_once('/').unwrap_or((parts.path, ""));
+        // The name is shown in messages, and `&sentinel-password=` must not be.
+        if service.contains('=') {
+            return Err("has a `=` in its service name; parameters begin with `?`".into());
+        }
         let service = decode(service).filter(|name| !name.is_empty() && name.chars().all(|c| c.is_ascii_graphic()));
         let service = service.ok_or_else(|| format!("has no valid service name; {SENTINEL_FORM}"))?;
-        let (own, query) = SentinelQuery::take(query)?;
-        let data = Address::parse(&format!("{login}@master/{db}?{query}"), is_tls.then(TlsFiles::default))?;
+        let (own, query) = SentinelQuery::take(parts.query)?;
+        let data = UrlParts { hosts: "master", path: db, query: &query, ..parts.clone() };
+        let data = Address::of(data, is_tls.then(TlsFiles::default))?;
         let tls = own.tls(data.tls.as_ref())?;
-        let seeds = hosts.split(',').map(|host| {
-            let port = if host.ends_with(']') || !host.contains(':') { &format!(":{SENTINEL_PORT}") } else { "" };
-            let address = Address::parse(&format!("{host}{port}"), tls.clone())?;
-            Ok(Address { user: own.user.clone(), password: own.password.clone(), ..address })
+        let seeds = parts.hosts.split(',').map(|host| {
+            let (host, port) = parse_host(host, "redis+sentinel", SENTINEL_PORT)?;
+            let (user, password) = (own.user.clone(), own.password.clone());
+            Ok(Address { endpoint: Endpoint::Tcp { host, port }, db: 0, user, password, tls: tls.clone() })
         });
         let seeds = seeds.collect::<Result<_, String>>()?;
         Ok(Self { seeds, service: Some(service), data, sentinel_password_file: own.password_file })
@@ -195,6 +183,7 @@ mod tests {
             ("a/main?sentinel-pass=hunter2", "`?sentinel-pass=`"),
             ("a/main?sentinel-password=hunter2%", "%25"),
             ("a/main?sentinel-password=hunter2&sentinel-password-file=f", "keep one"),
+            ("a/main&sentinel-password=hunter2", "begin with `?`"),
             ("a/main?sentinel-tls=1", "yes nor no"),
             ("a/main?sentinel-tls-ca=f", "not encrypted"),
         ] {

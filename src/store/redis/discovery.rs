@@ -153,6 +153,7 @@ fn ask(peer: &mut Redis, service: Option<&str>, by: Boot) -> Reply<Topology> {
         (Err(_), Some(_)) if detail.contains("unknown command") => {
             config("is not a sentinel; name the sentinels (usually on port 26379), or leave out `+sentinel`")
         }
+        (Err(error), None) if error == peer.keeps_no_locks() => Err(error),
         (Err(_), None) if detail.contains("unknown command") || detail.contains("support disabled") => {
             config("is not a cluster node; leave out `+cluster`")
         }
@@ -164,6 +165,7 @@ fn ask(peer: &mut Redis, service: Option<&str>, by: Boot) -> Reply<Topology> {
         }
         (Err(StoreError::Refused(text)), Some(_)) => Err(StoreError::Refused(for_sentinels(&text))),
         (Err(StoreError::Config(text)), Some(_)) => Err(StoreError::Config(for_sentinels(&text))),
+        (Err(StoreError::Config(text)), None) => Err(StoreError::Config(for_clusters(&text))),
         (view, _) => view?
             .filter(|view| !view.masters().is_empty())
             .ok_or_else(|| StoreError::Unavailable(format!("{name} knows no master with a usable address"))),
@@ -175,6 +177,12 @@ fn for_sentinels(text: &str) -> String {
     let text = text.replace("--tls-", "the URL's sentinel-tls-");
     text.replace("write rediss:// instead of redis://", "add ?sentinel-tls=yes")
         .replace("write redis://", "add ?sentinel-tls=no")
+}
+
+/// Rewords advice about the scheme, which would drop `+cluster`.
+fn for_clusters(text: &str) -> String {
+    text.replace("write rediss:// instead of redis://", "write rediss+cluster://")
+        .replace("write redis://", "write redis+cluster://")
 }
 
 fn ask_sentinel(wire: &mut Wire, service: &str) -> RedisResult<Option<Topology>> {

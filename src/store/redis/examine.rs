@@ -43,12 +43,27 @@ impl Redis {
         survey.obstacles.extend(first.err().and_then(|err| errors::obstacle(&err)).map(|obstacle| ("pttl", obstacle)));
         self.read_info(&mut survey, step)?;
         if survey.mode() == Some("sentinel") {
-            let advice = "write redis+sentinel://HOST/SERVICE";
-            return Err(StoreError::Config(format!("{} is a sentinel, which keeps no locks; {advice}", survey.name)));
+            return Err(self.keeps_no_locks());
         }
         self.measure(&mut survey, key, step)?;
         self.try_commands(&mut survey, key, usage, step)?;
         Ok(survey)
+    }
+
+    /// Asks on the open connection. To any other request, a sentinel looks like a server that lacks a command.
+    pub(super) fn is_sentinel(&mut self, by: Boot) -> bool {
+        let role = self.wire.as_mut().and_then(|wire| wire.until(by).req_command(&cmd("ROLE")).ok());
+        self.wire.take_if(|wire| !wire.is_open());
+        role.is_some_and(|role| items(&role).first().and_then(text).as_deref() == Some("sentinel"))
+    }
+
+    /// The error for a sentinel that was taken for a data server.
+    pub(super) fn keeps_no_locks(&self) -> StoreError {
+        let address = &self.connector.address;
+        let scheme = if address.tls.is_some() { "rediss" } else { "redis" };
+        StoreError::Config(format!(
+            "{address} is a sentinel, which keeps no locks; write {scheme}+sentinel://HOST/SERVICE"
+        ))
     }
 
     /// Sends one command. An error reply is an answer, unless it means that no command would be answered.

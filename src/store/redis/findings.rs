@@ -213,7 +213,8 @@ impl Survey {
                 Finding::problem("replication", what, "no grant can be confirmed, so every run exits 69", fix)
             }
             () if awaited == 0 => {
-                Finding::problem("replication", what, why, "give --wait-replicas 1 or more, best in the config file")
+                let fix = "give --wait-replicas 1 or more, best in the config file; a failover takes one replica more";
+                Finding::problem("replication", what, why, fix)
             }
             () => {
                 let fix = format!("--wait-replicas {have} rules that out, but stops all jobs while a replica is down");

@@ -27,19 +27,21 @@ const LONGEST_SOCKET: usize = 107;
 impl Address {
     /// Parses the part after `redis://`. The error completes the sentence "the URL …".
     pub(crate) fn parse_tcp(rest: &str) -> Result<Self, String> {
-        Self::parse(rest, None)
+        Self::of(UrlParts::split(rest)?, None)
     }
 
     /// Parses the part after `rediss://`. The error completes the sentence "the URL …".
     pub(crate) fn parse_tls(rest: &str) -> Result<Self, String> {
-        Self::parse(rest, Some(TlsFiles::default()))
+        Self::of(UrlParts::split(rest)?, Some(TlsFiles::default()))
     }
 
-    /// Parses the part after the scheme; `tls` is set if that is encrypted.
-    pub(super) fn parse(rest: &str, mut tls: Option<TlsFiles>) -> Result<Self, String> {
-        let UrlParts { user, password, hosts, path, query } = UrlParts::split(rest)?;
+    /// The server that `parts` name; `tls` is set if their scheme is encrypted.
+    pub(super) fn of(parts: UrlParts<'_>, mut tls: Option<TlsFiles>) -> Result<Self, String> {
+        let UrlParts { user, password, hosts, path, query } = parts;
         if hosts.contains(',') {
-            return Err("names several hosts; write redis+cluster://HOSTS or redis+sentinel://HOSTS/SERVICE".into());
+            return Err("names several hosts; write redis+cluster://HOSTS, redis+sentinel://HOSTS/SERVICE or, for a \
+                        quorum, whole URLs with blanks between them"
+                .into());
         }
         let (host, port) = parse_host(hosts, "redis", PORT)?;
         for (name, value) in pairs(query) {

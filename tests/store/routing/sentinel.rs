@@ -114,13 +114,15 @@ fn sentinels_and_servers_have_separate_logins() {
 
 #[test]
 fn a_wrong_service_or_kind_of_server_is_named() {
-    let place = Sentinel::start();
+    let (place, certificates) = (Sentinel::start(), Certificates::new());
     let (sentinels, servers) = (hosts(place.sentinels()), hosts(place.servers()));
     for (url, why) in [
         (format!("redis+sentinel://127.0.0.1:1,{sentinels}/other"), "no service `other`"),
         (format!("redis+sentinel://{servers}/{SERVICE}"), "not a sentinel"),
         (format!("redis+cluster://{servers}"), "not a cluster node"),
-        (format!("redis+cluster://{sentinels}"), "not a cluster node"),
+        (format!("redis+cluster://{sentinels}"), "write redis+sentinel://"),
+        (place.sentinels()[0].url(), "write redis+sentinel://"),
+        (format!("rediss+cluster://{servers}?{}", certificates.query("")), "write redis+cluster://"),
     ] {
         is_misconfigured(open(&url).0.try_acquire("job", 1), why);
     }
