@@ -24,6 +24,11 @@ fn main() {
     let named: Vec<_> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
     let wants = |store: &str| named.is_empty() || named.iter().any(|name| name == store);
     println!("| median | own client | rlock | ratio |\n|---|---|---|---|");
+    if wants("consul") {
+        let stage = Stage::<kit::ConsulPrefix>::new();
+        let lock = ["lock", "-shell=false", &format!("{}/job", stage.place.prefix)];
+        compare(&stage, "consul lock", &|words| stage.place.agent.client(&[&lock, words].concat()));
+    }
     if wants("etcd") {
         let stage = Stage::<Etcd>::new();
         compare(&stage, "etcdctl lock", &|words| stage.place.client(&[&["lock", "job", "--"], words].concat()));

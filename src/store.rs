@@ -3,6 +3,7 @@
 //! An `Err` never means *no*: "held by another" and "gone" are answers. After [`StoreError::Indeterminate`] the
 //! operation may or may not have happened. Every operation may be repeated with the same claim id.
 
+pub mod consul;
 pub mod etcd;
 pub mod exam;
 mod glob;

@@ -8,7 +8,7 @@ use crate::claim::Limit;
 use crate::exit::{Code, Error};
 use crate::store::etcd::EtcdUrl;
 use crate::store::redis::Deployment;
-use crate::store::{Site, Store, Wanted, local, quorum, redis, zk};
+use crate::store::{Site, Store, Wanted, consul, local, quorum, redis, zk};
 
 /// Parses the rest of a URL after its prefix.
 type Parse = fn(&str) -> Result<Url, String>;
@@ -19,6 +19,8 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["local:"], |rest| local::Location::parse(rest).map(Url::new)),
     (&["zk://"], |rest| zk::ZkSite::parse(rest, false).map(Url::new)),
     (&["zks://"], |rest| zk::ZkSite::parse(rest, true).map(Url::new)),
+    (&["consul://"], |rest| consul::Datacenter::parse(rest, false).map(Url::new)),
+    (&["consuls://"], |rest| consul::Datacenter::parse(rest, true).map(Url::new)),
     (&["redis://", "valkey://"], |rest| redis::Address::parse_tcp(rest).map(Url::new)),
     (&["rediss://", "valkeys://"], |rest| redis::Address::parse_tls(rest).map(Url::new)),
     (&["redis+sentinel://", "valkey+sentinel://"], |rest| Deployment::parse_sentinel(rest, false).map(Url::new)),
@@ -33,9 +35,7 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["unix://", "redis+unix://", "valkey+unix://"], |rest| redis::Address::parse_unix(rest).map(Url::new)),
 ];
 
-/// Schemes that are planned but not supported yet.
-const LATER: [&str; 1] = ["consul"];
-const FORMS: &str = "write local:, redis://host:6379 or unix:///path";
+const FORMS: &str = "write local:, redis://host:6379, unix:///path, etcd://host, zk://host or consul://host";
 
 /// The URL of any store.
 #[derive(Clone, Debug)]
@@ -80,10 +80,7 @@ impl Url {
                 return parse(rest);
             }
         }
-        Err(match text.split_once(':').filter(|(scheme, _)| LATER.contains(scheme)) {
-            Some((scheme, _)) => format!("has the scheme `{scheme}`, which is not supported yet; {FORMS}"),
-            None => format!("has no known scheme; {FORMS}"),
-        })
+        Err(format!("has no known scheme; {FORMS}"))
     }
 
     /// The store's name for messages, without user and password.
@@ -169,6 +166,7 @@ mod tests {
             ("valkeys://:hunter2@db1", "rediss://db1:6379"),
             ("valkey+sentinel://a/x?sentinel-password=hunter2", "redis+sentinel://a:26379/x"),
             ("valkeys+cluster://:hunter2@a,b", "rediss+cluster://a:6379,b:6379"),
+            ("consuls://:hunter2@a/locks/?node=n", "consuls://a:8501/locks"),
             ("redis+unix:///r", "unix:///r"),
             ("valkey+unix:///r", "unix:///r"),
         ] {
@@ -176,10 +174,6 @@ mod tests {
             assert_eq!(url.name(), name);
             assert_eq!(url.has_password(), good.contains("hunter2"));
             assert!(!format!("{url:?}").contains("hunter2"));
-        }
-        for later in LATER.map(|scheme| format!("{scheme}://a")) {
-            let told = Url::parse(&later).unwrap_err();
-            assert!(told.contains("not supported yet") && told.contains(later.split(':').next().unwrap()), "{told}");
         }
         for bad in
             ["", "db1:6379", "local", "redis:", "redis:/db1", "http://db1", "hunter2", "hunter2:x@db1", "hunter2://"]

@@ -148,7 +148,9 @@ impl<'a> Case<'a> {
         let (view, name) = (client.view(key, &look), shown(key.as_str(), 120));
         client.note_servers(&view);
         let named = view.holders.iter().find(|held| Some(held.claim) == force.claim);
-        let (is, was) = match (named.map_or(&view.holders[..], std::slice::from_ref), &view.foreign) {
+        // Another program's lock is the target even if rlock's holders share the key with it.
+        let holders = if view.foreign.is_some() { &[] } else { &view.holders[..] };
+        let (is, was) = match (named.map_or(holders, std::slice::from_ref), &view.foreign) {
             ([first, more @ ..], _) => {
                 let more = and_more(more.len());
                 (first.line() + &more, first.past() + &more)

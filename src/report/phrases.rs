@@ -51,6 +51,7 @@ pub(super) fn operand(word: &str) -> String {
 /// `` `key` is held by …``, and for a foreign holder what would free the key.
 pub(super) fn is_held(key: &str, held: &Look) -> String {
     let end = match held.foreign.as_ref().map(|foreign| foreign.left) {
+        _ if held.foreign.as_ref().is_some_and(|foreign| foreign.kind == Foreign::DELAY) => " at most".into(),
         Some(Some(_)) => " unless its program renews it".into(),
         Some(None) => {
             format!(": it never expires; only its program or `rlock force-release --now {}` frees it", operand(key))

@@ -51,6 +51,8 @@ pub struct KeyView {
     /// Whose keys these are, if the store keeps them per user.
     #[serde(skip)]
     whose: Option<String>,
+    #[serde(skip)]
+    is_unordered: bool,
 }
 
 /// A claim that holds.
@@ -229,6 +231,7 @@ impl KeyView {
             facts: Vec::new(),
             servers: look.servers.iter().map(ServerView::new).collect(),
             whose: look.whose.clone(),
+            is_unordered: look.is_unordered,
         }
     }
 
@@ -273,6 +276,9 @@ impl KeyView {
             if !foreign.value.is_empty() {
                 line("value", &foreign.value);
             }
+        }
+        if self.is_unordered && !self.free {
+            line("queue", "not shown: this store keeps no order among waiters");
         }
         for (position, text) in self.waiters() {
             line(if position == 1 { "queue" } else { "" }, &format!("{position}. {text}"));

@@ -15,6 +15,8 @@ pub struct Look {
     pub more: usize,
     /// The waiters whose heartbeats have not expired, oldest first.
     pub queue: Vec<Entry>,
+    /// Whether waiters race for the key, so that the queue is empty however many there are.
+    pub is_unordered: bool,
     /// The condemned claims among both.
     pub condemned: Vec<ClaimId>,
     /// The log's entry on who condemned the claim of the one who looks. No store sets it.
@@ -83,4 +85,9 @@ pub struct Foreign {
     pub left: Option<Duration>,
     /// A snapshot that the store compares before removing the value; empty if the value cannot be removed.
     pub seen: Vec<Vec<u8>>,
+}
+
+impl Foreign {
+    /// The kind of a wait that the store itself imposes, and nobody can renew.
+    pub const DELAY: &str = "delay";
 }

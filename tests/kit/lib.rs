@@ -6,6 +6,7 @@
 mod calls;
 mod cluster;
 mod consul;
+mod consul_cluster;
 mod deployment;
 mod ensemble;
 mod etcd;
@@ -27,6 +28,7 @@ mod zookeeper;
 pub use calls::*;
 pub use cluster::*;
 pub use consul::*;
+pub use consul_cluster::*;
 pub use deployment::*;
 pub use ensemble::*;
 pub use etcd::*;

@@ -5,6 +5,7 @@
 #[macro_use]
 mod steps;
 
+mod consul;
 mod etcd;
 mod local;
 mod log;

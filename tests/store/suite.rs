@@ -37,6 +37,7 @@ macro_rules! suite {
     };
 }
 
+suite!(consul, kit::ConsulPrefix);
 suite!(local, kit::Directory);
 suite!(zk, kit::ZooKeeper);
 suite!(redis, kit::Redis);
@@ -85,8 +86,12 @@ fn a_release_wakes_only_the_next_waiter(url: &str) {
     let is_ordered = holder.can().ordered;
     assert_eq!((first.enqueue("job", 2), second.enqueue("job", 3)), if is_ordered { (1, 2) } else { (0, 0) });
     holder.release("job", 1);
-    assert!(if is_ordered { first.wakes("job", 2) } else { first.rest(0, None) } < WAKE_UP);
-    second.stays_asleep("job", 3);
+    let polls = !is_ordered && first.rest(0, None) < WAKE_UP;
+    assert!(polls || first.wakes("job", 2) < WAKE_UP);
+    // Where waiters neither queue nor poll, any of them may be next.
+    if is_ordered || polls {
+        second.stays_asleep("job", 3);
+    }
     assert!(first.acquire("job", 2) > token);
 }
 

@@ -1,0 +1,253 @@
+//! The requests of Consul's HTTP API, and what their failures mean.
+
+use std::time::Duration;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::Datacenter;
+use super::layout::{KvOp, KvPair, LOCK, Subtree};
+use crate::clock::{Boot, ms};
+use crate::net::cancel::Cancel;
+use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
+use crate::store::StoreError::{self, Config, Indeterminate, Refused};
+use crate::store::{Options, Reply};
+use crate::text::shown;
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
+/// Consul promises a session its ttl, and ends it after this many.
+pub(super) const TTLS_TO_EXPIRY: u32 = 2;
+
+/// The result of a transaction.
+pub(super) enum Commit {
+    /// The state that it left.
+    Done(Subtree),
+    /// Somebody else was faster.
+    Conflict,
+    /// A lock delay is running on these keys.
+    Delayed(Vec<String>),
+    NoSession,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct TxnReply {
+    results: Option<Vec<TxnResult>>,
+    errors: Option<Vec<TxnError>>,
+}
+
+#[derive(Deserialize)]
+struct TxnResult {
+    #[serde(rename = "KV")]
+    pair: KvPair,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct TxnError {
+    op_index: usize,
+    what: String,
+}
+
+/// The connection to one of the URL's agents.
+pub(super) struct Agent {
+    pub(super) site: Datacenter,
+    pub(super) options: Options,
+    pub(super) cancel: Cancel,
+    pub(super) http: HttpClient,
+    token: Option<String>,
+    has_answered: bool,
+}
+
+/// The request target under `/v1/`.
+fn target(path: &str, query: &str) -> String {
+    format!("/v1/{}?{query}", utf8_percent_encode(path, ESCAPED))
+}
+
+impl Agent {
+    pub(super) fn new(site: Datacenter, options: &Options, cancel: &Cancel) -> Self {
+        let http = site.members.client(options, cancel);
+        Self { site, options: options.clone(), cancel: cancel.clone(), http, token: None, has_answered: false }
+    }
+
+    pub(super) fn explain(&self, error: &HttpError) -> StoreError {
+        self.site.members.explain(error, self.has_answered)
+    }
+
+    /// Any response. After a refusal the token is read again, since it may have been rotated.
+    pub(super) fn send(
+        &mut self,
+        method: &str,
+        (path, query): (&str, &str),
+        body: &str,
+        by: Boot,
+    ) -> Reply<HttpResponse> {
+        if self.token.is_none() {
+            self.reload_token()?;
+        }
+        let path = &target(path, query);
+        loop {
+            let header = self.token.as_deref().map(|token| ("X-Consul-Token", token));
+            let request = HttpRequest { method, path, headers: header.as_slice(), body: body.as_bytes() };
+            let response = self.http.call(&request, by).map_err(|error| self.explain(&error))?;
+            if response.status != 403 || !self.reload_token()? {
+                return Ok(response);
+            }
+        }
+    }
+
+    /// Returns whether the token has changed.
+    fn reload_token(&mut self) -> Reply<bool> {
+        let token = self.site.members.password(&self.options, self.has_answered)?;
+        Ok(std::mem::replace(&mut self.token, token) != self.token)
+    }
+
+    /// The body of a response; `None` for "not found".
+    fn parse<T: DeserializeOwned>(&mut self, response: &HttpResponse) -> Reply<Option<T>> {
+        let (status, text) = (response.status, String::from_utf8_lossy(&response.body));
+        let parsed = match status {
+            200 | 409 => serde_json::from_str(&text).ok().map(Some),
+            // A proxy's 404 says nothing about a key or a session.
+            404 => (response.header("x-consul-index").is_some() || text.starts_with("Session id")).then_some(None),
+            _ => None,
+        };
+        self.has_answered |= parsed.is_some();
+        parsed.ok_or_else(|| self.failure(status, &text))
+    }
+
+    fn failure(&mut self, status: u16, text: &str) -> StoreError {
+        let (name, said) =
+            (&self.site, if text.is_empty() { format!("HTTP {status}") } else { shown(text.trim(), 200) });
+        let config = |fix: &str| Config(format!("{name} says: {said}; {fix}"));
+        match status {
+            _ if matches!(status, 401 | 403) || text.contains("Permission denied") => {
+                let hint = self.options.login_hint.as_ref().filter(|_| self.token.is_none());
+                Refused(format!(
+                    "{name} says: {said}; give --password-file with an ACL token that may write the key's key_prefix \
+                     and the node's session{}",
+                    hint.map(|hint| format!("; {hint}")).unwrap_or_default()
+                ))
+            }
+            // Every version refuses unprintable characters, without a word.
+            _ if text.contains("invalid key name") || status == 400 && text.is_empty() => {
+                config("this Consul restricts names: use only letters, digits and -_./ in the key, as in job/backup")
+            }
+            _ if text.contains("Invalid Session TTL") => {
+                config("give a longer --ttl, and that minimum as ?session-ttl-min= in the URL")
+            }
+            _ if text.contains("Missing node registration") && name.node.is_some() => {
+                config("register the URL's node in the catalog (see: man rlock-stores)")
+            }
+            400 if text.contains("HTTPS") => config("write consuls:// for TLS"),
+            _ if self.has_answered || matches!(status, 408 | 429 | 500..) || status == 200 && text.is_empty() => {
+                self.http.next_member();
+                Indeterminate(format!("{name} says: {said}"))
+            }
+            _ => Config(format!("{name} does not answer like Consul (HTTP {status}); check host and port")),
+        }
+    }
+
+    pub(super) fn get<T: DeserializeOwned>(&mut self, path: &str, query: &str, by: Boot) -> Reply<Option<T>> {
+        let response = self.send("GET", (path, query), "", by)?;
+        self.parse(&response)
+    }
+
+    fn put<T: DeserializeOwned>(&mut self, path: &str, body: &str, by: Boot) -> Reply<Option<T>> {
+        let response = self.send("PUT", (path, ""), body, by)?;
+        self.parse(&response)
+    }
+
+    /// The current state under `dir`. `extent` is that of an earlier state, if one is known.
+    pub(super) fn read(&mut self, dir: &str, extent: Option<String>, by: Boot) -> Reply<Subtree> {
+        let prefix = extent.unwrap_or_else(|| format!("{dir}{LOCK}"));
+        let response = self.send("GET", (&format!("kv/{prefix}"), "recurse&consistent"), "", by)?;
+        let tree = self.subtree(dir, prefix, &response)?;
+        if tree.is_complete() { Ok(tree) } else { self.read(dir, Some(tree.extent()), by) }
+    }
+
+    /// Fails if `tree` is empty only because the token may not read it: Consul filters a listing without saying so.
+    pub(super) fn confirm(&mut self, tree: &Subtree, by: Boot) -> Reply<()> {
+        if tree.lock().is_none() {
+            self.get::<Value>(&format!("kv/{}", tree.lock_key()), "", by)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn subtree(&mut self, dir: &str, prefix: String, response: &HttpResponse) -> Reply<Subtree> {
+        let index = response.header("x-consul-index").and_then(|index| index.parse().ok());
+        Ok(Subtree::new(dir, prefix, self.parse(response)?.unwrap_or_default(), index))
+    }
+
+    /// Starts a read that is answered when `prefix` has changed since `index`, or after `wait`.
+    pub(super) fn begin_read(&mut self, prefix: &str, index: u64, wait: Duration, by: Boot) -> Reply<Exchange> {
+        let path = &target(&format!("kv/{prefix}"), &format!("recurse&index={index}&wait={}ms", ms(wait)));
+        let header = self.token.as_deref().map(|token| ("X-Consul-Token", token));
+        let request = HttpRequest { method: "GET", path, headers: header.as_slice(), body: &[] };
+        self.http.begin(&request, by).map_err(|error| self.explain(&error))
+    }
+
+    /// Runs `ops`, and reads `prefix` in the same transaction.
+    pub(super) fn commit(&mut self, dir: &str, prefix: String, ops: &[KvOp], by: Boot) -> Reply<Commit> {
+        // A transaction cannot read the root.
+        let prefix = if prefix.is_empty() { LOCK.into() } else { prefix };
+        let body: Value = ops.iter().chain([&KvOp::new("get-tree", &prefix)]).map(|op| json!({"KV": op})).collect();
+        let TxnReply { results, errors } =
+            self.put("txn", &body.to_string(), by)?.ok_or_else(|| self.failure(404, ""))?;
+        let errors = errors.unwrap_or_default();
+        let with = |part: &'static str| errors.iter().filter(move |error| error.what.contains(part));
+        let delayed: Vec<_> =
+            with("lock delay").filter_map(|error| Some(ops.get(error.op_index)?.key.clone())).collect();
+        let is_race = |what: &str| what.starts_with("failed ") || what.ends_with(" exists");
+        Ok(match (results, errors.first()) {
+            (Some(results), None) => {
+                let read = results.into_iter().skip(ops.iter().filter(|op| op.has_result()).count());
+                Commit::Done(Subtree::new(dir, prefix, read.map(|result| result.pair).collect(), None))
+            }
+            _ if !delayed.is_empty() => Commit::Delayed(delayed),
+            _ if with("invalid session").next().is_some() => Commit::NoSession,
+            (_, Some(error)) if is_race(&error.what) => Commit::Conflict,
+            (_, error) => return Err(self.failure(409, error.map_or("", |error| &error.what))),
+        })
+    }
+
+    /// Returns the new session's id. If it `deletes`, its end deletes the keys that it has locked.
+    pub(super) fn create_session(
+        &mut self,
+        dir: &str,
+        ttl: Duration,
+        delay: Duration,
+        deletes: bool,
+        by: Boot,
+    ) -> Reply<String> {
+        let mut session = json!({
+            "Name": format!("rlock at '{}', pid {}", dir.trim_end_matches('/'), std::process::id()),
+            "TTL": format!("{}ms", ms(ttl.max(self.site.least_ttl))),
+            "LockDelay": format!("{}ms", ms(delay)),
+            "Behavior": if deletes { "delete" } else { "release" },
+            // A failing health check would end the session before the holder's deadline.
+            "Checks": [], "NodeChecks": [],
+        });
+        if let Some(node) = &self.site.node {
+            session["Node"] = node.as_str().into();
+        }
+        let created: Value = self.put("session/create", &session.to_string(), by)?.unwrap_or_default();
+        created["ID"].as_str().map(Into::into).ok_or_else(|| self.failure(200, ""))
+    }
+
+    /// Returns false if the session has ended.
+    pub(super) fn renew_session(&mut self, session: &str, by: Boot) -> Reply<bool> {
+        Ok(self.put::<[Value; 1]>(&format!("session/renew/{session}"), "", by)?.is_some())
+    }
+
+    /// Ends a session that locks nothing. A refusal is no error: an operator may lack the permission for another
+    /// host's node, and with ACLs Consul 1.7 objects to a session that has ended already.
+    pub(super) fn destroy_session(&mut self, session: &str, by: Boot) -> Reply<()> {
+        let response = self.send("PUT", (&format!("session/destroy/{session}"), ""), "", by)?;
+        if response.status == 403 || String::from_utf8_lossy(&response.body).contains("Unknown session") {
+            return Ok(());
+        }
+        self.parse::<Value>(&response).map(drop)
+    }
+}

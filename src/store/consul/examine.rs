@@ -1,0 +1,89 @@
+//! `doctor` on Consul.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::api::{Agent, TTLS_TO_EXPIRY};
+use super::site::LONGEST_DELAY;
+use super::{Consul, Datacenter};
+use crate::clock::Boot;
+use crate::key::Key;
+use crate::store::exam::{Checkup, Exam, Examined, Finding, trial};
+use crate::store::{Reply, StoreError};
+use crate::text::short;
+
+/// Every version of Consul takes this name.
+const SCRATCH: &str = "rlock-doctor";
+
+pub(super) fn examine(store: &mut Consul, exam: &Exam, step: Duration) -> Reply<Checkup> {
+    // The permission that a key needs covers what is below it.
+    let scratch = exam.key.as_ref().map_or(SCRATCH.into(), |key| format!("{}/{SCRATCH}", key.as_str()));
+    let scratch = Key::parse(&scratch).unwrap_or_else(|_| exam.scratch.clone());
+    trial(store, &Exam { scratch, ..exam.clone() }, step)?;
+    let agent = &mut store.agent;
+    let mut checkup = Checkup { findings: servers(agent, step)?, ..Checkup::default() };
+    checkup.findings.push(lock_delay(&agent.site, exam.ttl));
+    for host in &agent.site.members.hosts {
+        let mut one = agent.site.clone();
+        one.members.hosts = vec![host.clone()];
+        let name = one.members.to_string();
+        let found = member(&mut Agent::new(one, &agent.options, &agent.cancel), &name, step);
+        checkup.add(name, found.as_ref().cloned());
+    }
+    Ok(checkup)
+}
+
+/// The JSON of any response, or null: these need permissions that locks do not, and bad health comes with HTTP 429.
+fn optional(agent: &mut Agent, path: &str, step: Duration) -> Reply<Value> {
+    Ok(serde_json::from_slice(&agent.send("GET", (path, ""), "", Boot::now() + step)?.body).unwrap_or_default())
+}
+
+fn member(agent: &mut Agent, name: &str, step: Duration) -> Reply<Checkup> {
+    let own = optional(agent, "agent/self", step)?;
+    let leader = agent.get::<String>("status/leader", "", Boot::now() + step)?.filter(|leader| !leader.is_empty());
+    let leader = leader.ok_or_else(|| StoreError::Unavailable(format!("{name} knows no leader")))?;
+    let fields = [("version", "Version"), ("node", "NodeName"), ("datacenter", "Datacenter"), ("server", "Server")];
+    let facts = fields.into_iter().filter_map(|(fact, field)| Some((fact, own["Config"].get(field)?.clone())));
+    let facts = facts.chain([("leader", leader.into())]).collect();
+    let node = Examined { name: name.into(), round_trip: agent.http.round_trip(), facts, ..Examined::default() };
+    let mut checkup = Checkup { nodes: vec![node], ..Checkup::default() };
+    if own["DebugConfig"]["DevMode"] == true {
+        let why = "a restart forgets every lock while its command still runs, and tokens start over";
+        let fix = "run it with -server and a -data-dir";
+        checkup.findings.push(Finding::problem("persistence", "the agent runs with -dev", why, fix).on(name));
+    }
+    Ok(checkup)
+}
+
+fn servers(agent: &mut Agent, step: Duration) -> Reply<Vec<Finding>> {
+    let (mut findings, why) = (Vec::new(), "without a majority of the servers, every running command is stopped");
+    let peers = agent.get::<Vec<String>>("status/peers", "", Boot::now() + step)?.unwrap_or_default().len();
+    if peers < 3 {
+        let what = format!("a cluster of {peers} survives the loss of no server");
+        findings.push(Finding::note("quorum", what, why, "run three or five servers"));
+    }
+    let health = optional(agent, "operator/autopilot/health", step)?;
+    if health.is_null() {
+        let fix = r#"examine with a token that has operator = "read""#;
+        findings.push(Finding::note("health", "the health of the servers cannot be seen", why, fix));
+    }
+    for server in health["Servers"].as_array().into_iter().flatten().filter(|server| server["Healthy"] == false) {
+        let what = format!("the server {} is not healthy", server["Name"]);
+        findings.push(Finding::problem("health", what, why, "restart or replace it; see: consul members"));
+    }
+    Ok(findings)
+}
+
+fn lock_delay(site: &Datacenter, ttl: Duration) -> Finding {
+    let delay = site.lock_delay(ttl);
+    if site.node.is_none() && delay < ttl {
+        let what = format!("the lock delay of {} is shorter than the ttl of {}", short(delay), short(ttl));
+        let why = "when an agent leaves the cluster its sessions end at once, so the key may pass while a command runs";
+        let first = if ttl > LONGEST_DELAY { "give --ttl 60s or less" } else { "omit ?lock-delay=" };
+        return Finding::problem("lock-delay", what, why, format!("{first}, or give ?node= (see: man rlock-stores)"));
+    }
+    let what = format!("a dead holder blocks its key for up to {}", short(ttl * TTLS_TO_EXPIRY + delay));
+    let why = "Consul ends a session after twice its ttl, and then keeps the key locked for the lock delay";
+    Finding::note("lock-delay", what, why, "if that is too long, give a shorter --ttl, or ?node= with ?lock-delay=0s")
+}

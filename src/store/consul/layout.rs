@@ -1,0 +1,300 @@
+//! What Consul stores for a key, and the transactions that change it. No I/O.
+//!
+//! As with `consul lock`, `KEY/.lock` is either locked by the holder's session, or is a semaphore that lists the
+//! holders' sessions, each of which locks `KEY/SESSION` to show that it lives. rlock adds `KEY/.lock-CLAIM` for each
+//! holder, so that a renewal or a condemnation leaves `.lock` and its index, the token, alone.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::claim::{ClaimId, Entry, Limit};
+
+pub(super) const LOCK: &str = ".lock";
+/// The flags by which Consul's client library tells its two recipes from other data.
+const LOCK_FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
+const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
+/// The version of [`Tenure`].
+pub(super) const LAYOUT: u32 = 1;
+/// How many dead holders one grant attends to. Each takes up to 3 of a transaction's 64 operations: 3 × 16 + 9 < 64.
+const MOST_SWEPT: usize = 16;
+
+/// One key of Consul's.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct KvPair {
+    key: String,
+    value: Option<String>,
+    pub(super) flags: u64,
+    #[serde(default)]
+    pub(super) session: String,
+    create_index: u64,
+    pub(super) modify_index: u64,
+}
+
+impl KvPair {
+    pub(super) fn bytes(&self) -> Vec<u8> {
+        self.value.as_ref().and_then(|value| STANDARD.decode(value).ok()).unwrap_or_default()
+    }
+
+    fn unchanged(&self) -> KvOp {
+        KvOp { index: self.modify_index, ..KvOp::new("check-index", &self.key) }
+    }
+}
+
+/// One operation of a transaction.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct KvOp {
+    verb: &'static str,
+    pub(super) key: String,
+    value: String,
+    flags: u64,
+    index: u64,
+    session: String,
+}
+
+impl KvOp {
+    pub(super) fn new(verb: &'static str, key: &str) -> Self {
+        Self { verb, key: key.into(), ..Self::default() }
+    }
+
+    pub(super) fn by(self, session: &str) -> Self {
+        Self { session: session.into(), ..self }
+    }
+
+    fn with(self, flags: u64, value: &serde_json::Value) -> Self {
+        Self { flags, value: STANDARD.encode(value.to_string()), ..self }
+    }
+
+    /// Whether a successful transaction returns a pair for it.
+    pub(super) fn has_result(&self) -> bool {
+        !matches!(self.verb, "delete" | "check-not-exists")
+    }
+}
+
+/// The value of `KEY/.lock-CLAIM`. Its times are by the clock of the host that wrote it: Consul reveals none.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Tenure {
+    pub(super) rlock: u32,
+    /// A number of 0 stands for the index at which this key was created.
+    pub(super) claim: Entry,
+    pub(super) session: String,
+    pub(super) lock_delay_ms: u64,
+    pub(super) condemned: bool,
+    /// No command runs under it any more, so any contender may remove it after `until_ms`.
+    pub(super) finished: bool,
+}
+
+impl Tenure {
+    fn is_over(&self, now_ms: u64) -> bool {
+        self.finished && self.claim.until_ms <= now_ms
+    }
+}
+
+/// The value of a semaphore's `.lock`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Semaphore {
+    limit: u32,
+    holders: Option<BTreeMap<String, bool>>,
+}
+
+/// Whether a claim may hold.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    /// Yes, beside these sessions.
+    Beside(Vec<String>),
+    Full,
+    /// The holders have agreed on this other number of permits.
+    OtherLimit(u32),
+}
+
+/// A key's part of the store at one instant.
+#[derive(Clone, Debug)]
+pub(super) struct Subtree {
+    pub(super) dir: String,
+    /// The prefix that was read.
+    read: String,
+    pairs: Vec<KvPair>,
+    /// Every later change has a higher index.
+    pub(super) index: u64,
+    /// The limit, if `.lock` is a semaphore.
+    pub(super) permits: Option<u32>,
+    /// The sessions that `.lock` names, dead or alive.
+    listed: Vec<String>,
+    pub(super) tenures: Vec<Tenure>,
+}
+
+impl Subtree {
+    pub(super) fn new(dir: &str, read: String, pairs: Vec<KvPair>, index: Option<u64>) -> Self {
+        let index = index.or(pairs.iter().map(|pair| pair.modify_index).max()).unwrap_or_default();
+        let mut tree = Self { dir: dir.into(), read, pairs, index, permits: None, listed: vec![], tenures: vec![] };
+        let semaphore = tree.lock().filter(|lock| lock.flags == SEMAPHORE_FLAGS);
+        (tree.permits, tree.listed) = match semaphore.and_then(|lock| serde_json::from_slice(&lock.bytes()).ok()) {
+            Some(Semaphore { limit, holders }) => (Some(limit), holders.unwrap_or_default().into_keys().collect()),
+            None => {
+                (None, tree.lock().map(|lock| lock.session.clone()).into_iter().filter(|id| !id.is_empty()).collect())
+            }
+        };
+        tree.tenures = tree.pairs.iter().filter_map(|pair| tree.parse_tenure(pair)).collect();
+        tree.tenures.sort_by_key(|tenure| tenure.claim.number);
+        tree
+    }
+
+    fn parse_tenure(&self, pair: &KvPair) -> Option<Tenure> {
+        let mut tenure: Tenure = serde_json::from_slice(&pair.bytes()).ok()?;
+        if tenure.claim.number == 0 {
+            tenure.claim.number = pair.create_index;
+        }
+        (tenure.rlock == LAYOUT && pair.key == self.tenure_key(tenure.claim.id)).then_some(tenure)
+    }
+
+    /// The prefix to read. Only a semaphore needs all of `KEY/`, where applications may keep data of their own.
+    pub(super) fn extent(&self) -> String {
+        if self.permits.is_some() { self.dir.clone() } else { self.lock_key() }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.extent().starts_with(&self.read)
+    }
+
+    pub(super) fn lock_key(&self) -> String {
+        self.dir.clone() + LOCK
+    }
+
+    fn tenure_key(&self, id: ClaimId) -> String {
+        format!("{}{LOCK}-{id}", self.dir)
+    }
+
+    fn contender_key(&self, session: &str) -> String {
+        self.dir.clone() + session
+    }
+
+    /// The key that a holding session has locked.
+    fn locked_key(&self, session: &str) -> String {
+        if self.permits.is_some() { self.contender_key(session) } else { self.lock_key() }
+    }
+
+    fn pair(&self, key: &str) -> Option<&KvPair> {
+        self.pairs.iter().find(|pair| pair.key == key)
+    }
+
+    pub(super) fn lock(&self) -> Option<&KvPair> {
+        self.pair(&self.lock_key())
+    }
+
+    /// Whether `.lock` is something other than a lock or a semaphore.
+    pub(super) fn is_alien(&self) -> bool {
+        self.permits.is_none() && self.lock().is_some_and(|lock| lock.flags != LOCK_FLAGS)
+    }
+
+    fn is_alive(&self, session: &str) -> bool {
+        self.pairs.iter().any(|pair| pair.session == session)
+    }
+
+    pub(super) fn tenure_of(&self, session: &str) -> Option<&Tenure> {
+        self.tenures.iter().find(|tenure| tenure.session == session)
+    }
+
+    /// The sessions that hold, of any program.
+    pub(super) fn sessions(&self, now_ms: u64) -> impl Iterator<Item = &String> {
+        let is_over = move |session| self.tenure_of(session).is_some_and(|tenure| tenure.is_over(now_ms));
+        self.listed.iter().filter(move |session| self.is_alive(session) && !is_over(session))
+    }
+
+    /// rlock's holders, oldest first.
+    pub(super) fn holders(&self, now_ms: u64) -> impl Iterator<Item = &Tenure> {
+        let sessions: Vec<_> = self.sessions(now_ms).collect();
+        self.tenures.iter().filter(move |tenure| sessions.contains(&&tenure.session))
+    }
+
+    /// The keys that dead sessions had locked, on which a lock delay may be running.
+    pub(super) fn abandoned(&self) -> Vec<String> {
+        if self.permits.is_none() {
+            return self.lock().iter().filter(|lock| lock.session.is_empty()).map(|lock| lock.key.clone()).collect();
+        }
+        let is_id = |session: &str| session.len() == 36 && session.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+        let dead = self.listed.iter().filter(|session| is_id(session) && !self.is_alive(session));
+        dead.take(MOST_SWEPT).map(|session| self.contender_key(session)).collect()
+    }
+
+    /// Whether a claim with `limit` may hold. A dead holder counts while its key is among the `delayed`.
+    pub(super) fn admission(&self, limit: Limit, now_ms: u64, delayed: &[String]) -> Admission {
+        let lingering = self.listed.iter().filter(|session| delayed.contains(&self.contender_key(session)));
+        let others: Vec<_> = self.sessions(now_ms).chain(lingering).cloned().collect();
+        match self.permits.filter(|_| !limit.is_exclusive()) {
+            _ if self.is_alien() || delayed.contains(&self.lock_key()) => Admission::Full,
+            _ if others.is_empty() => Admission::Beside(others),
+            Some(permits) if permits != u32::from(limit) => Admission::OtherLimit(permits),
+            Some(_) if limit.allows(others.len() + 1) => Admission::Beside(others),
+            _ => Admission::Full,
+        }
+    }
+
+    fn guard(&self) -> KvOp {
+        self.lock().map_or_else(|| KvOp::new("check-not-exists", &self.lock_key()), KvPair::unchanged)
+    }
+
+    /// Makes `tenure` a holder beside `others`, and clears away everybody else.
+    pub(super) fn admit(&self, tenure: &Tenure, others: &[String]) -> Vec<KvOp> {
+        let mut ops = vec![self.guard()];
+        // Consul enforces a lock delay only against locking the same key, which a semaphore would never do.
+        for key in self.abandoned().iter().filter(|key| others.iter().all(|other| self.contender_key(other) != **key)) {
+            ops.extend([KvOp::new("lock", key).by(&tenure.session), KvOp::new("delete", key)]);
+        }
+        let stale = self.tenures.iter().filter(|old| !others.contains(&old.session)).take(MOST_SWEPT);
+        ops.extend(stale.map(|old| KvOp::new("delete", &self.tenure_key(old.claim.id))));
+        ops.extend(self.occupy(tenure, others.iter()));
+        ops
+    }
+
+    fn occupy<'a>(&self, tenure: &'a Tenure, others: impl Iterator<Item = &'a String>) -> Vec<KvOp> {
+        let (Tenure { claim, session, .. }, lock) = (tenure, self.lock_key());
+        let (own, mark) = (self.tenure_key(claim.id), json!({"rlock": LAYOUT, "id": claim.id}));
+        let mut ops = vec![KvOp::new("delete", &lock), KvOp::new("lock", &own).by(session).with(0, &json!(tenure))];
+        if claim.limit.is_exclusive() {
+            ops.push(KvOp::new("lock", &lock).by(session).with(LOCK_FLAGS, &mark));
+        } else {
+            ops.push(KvOp::new("lock", &self.contender_key(session)).by(session).with(SEMAPHORE_FLAGS, &mark));
+            ops.push(self.semaphore(claim.limit.into(), others.chain([session])));
+        }
+        ops
+    }
+
+    fn semaphore<'a>(&self, limit: u32, holders: impl Iterator<Item = &'a String>) -> KvOp {
+        let holders: BTreeMap<_, _> = holders.map(|session| (session, true)).collect();
+        KvOp::new("set", &self.lock_key()).with(SEMAPHORE_FLAGS, &json!({"Limit": limit, "Holders": holders}))
+    }
+
+    /// Removes a holder of any program. Its session then locks nothing, so its end starts no lock delay.
+    pub(super) fn vacate(&self, session: &str) -> Vec<KvOp> {
+        let mut ops = vec![self.guard(), KvOp::new("delete", &self.locked_key(session))];
+        if let Some(own) = self.tenure_of(session).and_then(|tenure| self.pair(&self.tenure_key(tenure.claim.id))) {
+            ops.extend([own.unchanged(), KvOp::new("delete", &own.key)]);
+        }
+        ops.extend(self.permits.map(|limit| match self.listed.len() {
+            1 => KvOp::new("delete", &self.lock_key()),
+            _ => self.semaphore(limit, self.listed.iter().filter(|other| *other != session)),
+        }));
+        ops
+    }
+
+    /// Stores the changed `tenure` of a holder.
+    pub(super) fn update(&self, tenure: &Tenure) -> Vec<KvOp> {
+        let own = self.tenure_key(tenure.claim.id);
+        let holds = KvOp::new("check-session", &self.locked_key(&tenure.session)).by(&tenure.session);
+        let guard = self.pair(&own).map(KvPair::unchanged);
+        guard.into_iter().chain([holds, KvOp::new("set", &own).with(0, &json!(tenure))]).collect()
+    }
+
+    /// Moves a holder from the session `old` to that of `tenure` in one step.
+    pub(super) fn transfer(&self, old: &str, tenure: &Tenure) -> Vec<KvOp> {
+        let mut ops = self.vacate(old);
+        ops.extend(self.occupy(tenure, self.listed.iter().filter(|other| *other != old)));
+        ops
+    }
+}

@@ -1,0 +1,261 @@
+//! The five operations. Each reads, decides and commits, and starts over if somebody else was faster.
+
+use std::time::Duration;
+
+use super::api::{Agent, Commit, TTLS_TO_EXPIRY};
+use super::layout::{Admission, KvOp, LAYOUT, Subtree, Tenure};
+use super::{ClaimMemory, Consul};
+use crate::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Op, Renewal, Said};
+use crate::clock::{Boot, ms, wall_ms};
+use crate::key::Key;
+use crate::store::StoreError::Config;
+use crate::store::{Reply, StoreError};
+use crate::text::shown;
+use crate::timing;
+
+impl Consul {
+    pub(super) fn carry_out(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+        let (site, id) = (&self.agent.site, op.id());
+        let dir = site.dir(key)?;
+        let is_alias = |other: &Key| other != key && site.dir(other).is_ok_and(|same| same == dir);
+        if let (Op::Ask(_), Some((other, _))) = (op, self.claims.keys().find(|(other, _)| is_alias(other))) {
+            let [key, other] = [key, other].map(|key| shown(key.as_str(), 120));
+            return Err(Config(format!("{site} takes `{key}` and `{other}` as the same path; give only one of them")));
+        }
+        let memory = self.claims.entry((key.clone(), id)).or_default();
+        let mut turn = ConsulOp { agent: &mut self.agent, memory, dir, id, began: Boot::now(), by };
+        let said = match op {
+            Op::Ask(ask) => turn.ask(ask).map(Said::Ask),
+            Op::Renew(renew) => turn.renew(renew.ttl_ms, renew.process).map(Said::Renew),
+            Op::Drop { .. } => turn.drop_claim().map(Said::Drop),
+            Op::Finish { left_ms, .. } => turn.finish(*left_ms).map(Said::Renew),
+            Op::Condemn { .. } => turn.condemn().map(Said::Condemn),
+        };
+        if let (Op::Ask(_), Err(StoreError::Refused(_))) = (op, &said) {
+            // No drop follows a refusal. If this fails too, the session expires.
+            let _ = turn.end_session();
+        }
+        match said {
+            // The blocking queries went to the agent that has just failed.
+            Err(StoreError::Indeterminate(_)) => self.claims.values_mut().for_each(|memory| memory.query = None),
+            Ok(Said::Drop(_) | Said::Ask(Answer::Busy { .. })) => drop(self.claims.remove(&(key.clone(), id))),
+            _ => {}
+        }
+        said
+    }
+}
+
+/// One operation on one claim. Its loops end at `by`, since every round makes a request.
+struct ConsulOp<'a> {
+    agent: &'a mut Agent,
+    memory: &'a mut ClaimMemory,
+    dir: String,
+    id: ClaimId,
+    began: Boot,
+    by: Boot,
+}
+
+impl ConsulOp<'_> {
+    fn read(&mut self) -> Reply<Subtree> {
+        let tree = self.agent.read(&self.dir, self.memory.seen.clone().map(|(extent, _)| extent), self.by)?;
+        self.memory.saw(&tree);
+        Ok(tree)
+    }
+
+    fn own(&self, tree: &Subtree) -> Option<Tenure> {
+        tree.holders(wall_ms()).find(|tenure| tenure.claim.id == self.id).cloned()
+    }
+
+    /// The current state and the claim's part of it, if it holds.
+    fn find(&mut self) -> Reply<Option<(Tenure, Subtree)>> {
+        let tree = self.read()?;
+        self.agent.confirm(&tree, self.by)?;
+        Ok(self.own(&tree).map(|tenure| (tenure, tree)))
+    }
+
+    fn commit(&mut self, extent: String, ops: &[KvOp]) -> Reply<Commit> {
+        self.memory.guess = None;
+        let commit = self.agent.commit(&self.dir, extent, ops, self.by)?;
+        if let Commit::Done(tree) = &commit {
+            self.memory.saw(tree);
+        }
+        Ok(commit)
+    }
+
+    fn commits(&mut self, tree: &Subtree, ops: &[KvOp]) -> Reply<bool> {
+        Ok(matches!(self.commit(tree.extent(), ops)?, Commit::Done(_)))
+    }
+
+    fn ask(&mut self, ask: &Ask) -> Reply<Answer> {
+        let mut delayed = Vec::new();
+        loop {
+            // A guess is good enough to try a write on, but never for an answer.
+            let has_room = |tree: &Subtree| matches!(tree.admission(ask.limit, wall_ms(), &[]), Admission::Beside(_));
+            let tree = self.memory.guess.take().filter(has_room).map_or_else(|| self.read(), Ok)?;
+            if let Some(held) = self.own(&tree) {
+                return Ok(match self.renew(ask.ttl_ms, false)? {
+                    Renewal::Renewed { left_ms, .. } => Answer::Granted { number: held.claim.number, left_ms },
+                    Renewal::Condemned | Renewal::Gone => Answer::Gone,
+                });
+            }
+            let others = match tree.admission(ask.limit, wall_ms(), &delayed) {
+                Admission::Beside(others) => others,
+                Admission::Full => return self.refuse(ask, &tree),
+                Admission::OtherLimit(permits) => {
+                    let (name, path) = (&self.agent.site, shown(&tree.lock_key(), 120));
+                    return Err(Config(format!(
+                        "{name}: `{path}` is held with {permits} permits, and Consul needs all holders to agree; \
+                         give --permits {permits}, or change it while nobody holds the key"
+                    )));
+                }
+            };
+            let tenure = self.new_tenure(ask)?;
+            let extent = if ask.limit.is_exclusive() { tree.lock_key() } else { self.dir.clone() };
+            match self.commit(extent, &tree.admit(&tenure, &others))? {
+                Commit::Done(tree) => {
+                    let Some(held) = self.own(&tree) else { continue };
+                    self.memory.awaits = None;
+                    let left_ms = tenure.claim.until_ms - tenure.claim.since_ms;
+                    return Ok(Answer::Granted { number: held.claim.number, left_ms });
+                }
+                Commit::Delayed(keys) if delayed.is_empty() => delayed = keys,
+                Commit::Delayed(_) => return self.refuse(ask, &tree),
+                Commit::NoSession => self.memory.session = None,
+                Commit::Conflict => {}
+            }
+        }
+    }
+
+    /// What to store for a grant. Its lease is what the session had left when this operation began.
+    fn new_tenure(&mut self, ask: &Ask) -> Reply<Tenure> {
+        let (session, renewed) = self.session(ask)?;
+        let (Ask { id, limit, ttl_ms, process, record, .. }, since_ms) = (ask.clone(), wall_ms());
+        let until_ms = since_ms + ttl_ms.saturating_sub(ms(self.began.since(renewed)));
+        let claim = Entry { id, limit, process, number: 0, since_ms, until_ms, ttl_ms, record };
+        let lock_delay_ms = ms(self.agent.site.lock_delay(Duration::from_millis(ttl_ms)));
+        Ok(Tenure { rlock: LAYOUT, claim, session, lock_delay_ms, condemned: false, finished: false })
+    }
+
+    /// A contender's session, renewed no more than one try's time ago. One that has ended is replaced.
+    fn session(&mut self, ask: &Ask) -> Reply<(String, Boot)> {
+        let (ttl, now) = (Duration::from_millis(ask.ttl_ms), Boot::now());
+        let session = match self.memory.session.clone() {
+            Some(recent) if now.since(recent.1) < timing::try_limit(ttl, None, true) => return Ok(recent),
+            Some((session, _)) if self.agent.renew_session(&session, self.by)? => session,
+            _ => {
+                let delay = self.agent.site.lock_delay(ttl);
+                self.agent.create_session(&self.dir, ttl, delay, !ask.limit.is_exclusive(), self.by)?
+            }
+        };
+        Ok(self.memory.session.insert((session, now)).clone())
+    }
+
+    /// A waiter keeps a session ready, so that a hand-over takes one request.
+    fn refuse(&mut self, ask: &Ask, tree: &Subtree) -> Reply<Answer> {
+        let now_ms = wall_ms();
+        let holders = tree.holders(now_ms).map(|tenure| tenure.claim.clone()).collect();
+        let count = tree.sessions(now_ms).count();
+        if !ask.wait {
+            return self.end_session().map(|()| Answer::Busy { count, holders });
+        }
+        self.session(ask)?;
+        self.memory.awaits = Some(ask.limit);
+        // The end of any other holder wakes the waiters.
+        let finished = tree.holders(now_ms).filter(|tenure| tenure.finished);
+        let lapse_ms = finished.map(|tenure| tenure.claim.until_ms - now_ms).min();
+        Ok(Answer::Waiting { position: 0, lapse_ms, count, holders })
+    }
+
+    /// A deposed leader also renews sessions. The write that follows proves that a majority knows the claim.
+    fn renew(&mut self, ttl_ms: u64, process: bool) -> Reply<Renewal> {
+        self.memory.awaits = None;
+        while let Some((mut tenure, tree)) = self.find()?.filter(|(tenure, _)| !tenure.finished) {
+            if tenure.condemned {
+                return Ok(Renewal::Condemned);
+            }
+            let (grows, left_ms) = (ttl_ms > tenure.claim.ttl_ms, ttl_ms.max(tenure.claim.ttl_ms));
+            (tenure.claim.ttl_ms, tenure.claim.until_ms) = (left_ms, wall_ms().saturating_add(left_ms));
+            tenure.claim.process |= process;
+            let is_done = if grows {
+                self.transfer(&tree, tenure, left_ms)?
+            } else {
+                self.agent.renew_session(&tenure.session, self.by)? && self.commits(&tree, &tree.update(&tenure))?
+            };
+            if is_done {
+                return Ok(Renewal::Renewed { left_ms, restored: false });
+            }
+        }
+        Ok(Renewal::Gone)
+    }
+
+    /// A session's ttl is fixed, so another length takes a new session.
+    fn transfer(&mut self, tree: &Subtree, mut tenure: Tenure, ttl_ms: u64) -> Reply<bool> {
+        let ttl = Duration::from_millis(ttl_ms);
+        let delay = if tenure.finished { Duration::ZERO } else { self.agent.site.lock_delay(ttl) };
+        let new =
+            self.agent.create_session(&self.dir, ttl, delay, tenure.finished || tree.permits.is_some(), self.by)?;
+        let old = std::mem::replace(&mut tenure.session, new);
+        tenure.lock_delay_ms = ms(delay);
+        let is_done = self.commits(tree, &tree.transfer(&old, &tenure))?;
+        self.agent.destroy_session(if is_done { &old } else { &tenure.session }, self.by)?;
+        Ok(is_done)
+    }
+
+    fn finish(&mut self, left_ms: u64) -> Reply<Renewal> {
+        let until_ms = wall_ms() + left_ms;
+        while let Some((mut tenure, tree)) = self.find()? {
+            if tenure.condemned {
+                return self.drop_claim().map(|_| Renewal::Condemned);
+            }
+            let is_repeated = std::mem::replace(&mut tenure.finished, true);
+            (tenure.claim.until_ms, tenure.claim.process) = (until_ms, false);
+            if is_repeated || self.transfer(&tree, tenure, left_ms)? {
+                return Ok(Renewal::Renewed { left_ms: until_ms.saturating_sub(wall_ms()), restored: false });
+            }
+        }
+        self.end_session().map(|()| Renewal::Gone)
+    }
+
+    fn drop_claim(&mut self) -> Reply<Dropped> {
+        let mut guess = self.memory.guess.take().and_then(|tree| Some((self.own(&tree)?, tree)));
+        while let Some((tenure, tree)) = if guess.is_some() { guess.take() } else { self.find()? } {
+            if self.vacate(&tree, &tenure)? {
+                return Ok(Dropped::Held(Box::new(tenure.claim)));
+            }
+        }
+        self.end_session().map(|()| Dropped::Unknown)
+    }
+
+    fn vacate(&mut self, tree: &Subtree, tenure: &Tenure) -> Reply<bool> {
+        // If the reply is lost, the repeated drop still has a session to end.
+        self.memory.session = Some((tenure.session.clone(), Boot::at(Duration::ZERO)));
+        let is_done = self.commits(tree, &tree.vacate(&tenure.session))?;
+        if is_done {
+            self.end_session()?;
+        }
+        Ok(is_done)
+    }
+
+    fn end_session(&mut self) -> Reply<()> {
+        if let Some((session, _)) = &self.memory.session {
+            self.agent.destroy_session(session, self.by)?;
+        }
+        self.memory.session = None;
+        Ok(())
+    }
+
+    /// An unknown claim needs no mark, since nothing restores it.
+    fn condemn(&mut self) -> Reply<Condemnation> {
+        while let Some((tenure, tree)) = self.find()? {
+            let left_ms = tenure.claim.ttl_ms.saturating_mul(TTLS_TO_EXPIRY.into());
+            if !tenure.claim.process {
+                if self.vacate(&tree, &tenure)? {
+                    return Ok(Condemnation::Dropped);
+                }
+            } else if self.commits(&tree, &tree.update(&Tenure { condemned: true, ..tenure }))? {
+                return Ok(Condemnation::Marked { left_ms });
+            }
+        }
+        Ok(Condemnation::Unknown)
+    }
+}

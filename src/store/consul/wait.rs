@@ -1,0 +1,79 @@
+//! Wake-ups, from one blocking query for each claim.
+
+use std::time::Duration;
+
+use super::Consul;
+use super::layout::{Admission, LOCK};
+use crate::claim::ClaimId;
+use crate::clock::{Boot, wall_ms};
+use crate::key::Key;
+use crate::net::http::{Exchange, first_ready};
+use crate::store::{Reply, StoreError};
+use crate::timing;
+
+/// How long a query blocks: less than the 60 s after which common proxies close an idle connection.
+const BLOCKING: Duration = Duration::from_secs(30);
+/// Consul adds up to a sixteenth. A query that is older than this has a dead connection.
+const OVERDUE: Duration = Duration::from_secs(35);
+/// Each query takes one of the 200 connections that an agent allows a host. Further claims hear at their renewals.
+const MOST_QUERIES: usize = 16;
+
+/// A read that Consul answers when something has changed.
+pub(super) struct BlockingQuery {
+    exchange: Exchange,
+    prefix: String,
+    began: Boot,
+}
+
+impl Consul {
+    pub(super) fn await_change(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+        let mut watched: Vec<_> = claims.iter().map(|&(key, id)| (key.clone(), id)).collect();
+        watched.sort_by_key(|claim| (self.claims.get(claim).is_none_or(|memory| memory.awaits.is_none()), claim.1));
+        watched.truncate(MOST_QUERIES);
+        for (claim, memory) in &mut self.claims {
+            memory.query.take_if(|query| !watched.contains(claim) || Boot::now().since(query.began) > OVERDUE);
+        }
+        while Boot::now() < until {
+            watched.iter().try_for_each(|claim| self.begin_query(claim, until))?;
+            let queries = watched.iter().filter_map(|claim| self.claims.get(claim)?.query.as_ref());
+            let exchanges: Vec<_> = queries.map(|query| &query.exchange).collect();
+            let ready = first_ready(&exchanges, &self.agent.cancel, until).map_err(|_| StoreError::Cancelled)?;
+            if let Some(claim) = ready.map(|at| &watched[at])
+                && self.is_woken(claim, until)?
+            {
+                return Ok(Some(claim.1));
+            }
+        }
+        Ok(None)
+    }
+
+    fn begin_query(&mut self, claim: &(Key, ClaimId), until: Boot) -> Reply<()> {
+        let (memory, began) = (self.claims.entry(claim.clone()).or_default(), Boot::now());
+        if memory.query.is_none() {
+            let (prefix, index) = memory.seen.clone().unwrap_or((self.agent.site.dir(&claim.0)? + LOCK, 0));
+            // A connection that times out counts against the agent, so it gets a moment even at the end of a wait.
+            let by = until.clamp(began + timing::FIRST_PAUSE, began + timing::LONGEST_TRY);
+            memory.query =
+                Some(BlockingQuery { exchange: self.agent.begin_read(&prefix, index, BLOCKING, by)?, prefix, began });
+        }
+        Ok(())
+    }
+
+    /// Takes the answer to the claim's query. A waiter is woken if there is room, a holder if it must stop.
+    fn is_woken(&mut self, claim: &(Key, ClaimId), until: Boot) -> Reply<bool> {
+        let memory = self.claims.entry(claim.clone()).or_default();
+        let Some(mut query) = memory.query.take() else { return Ok(false) };
+        let Some(response) = query.exchange.response(until).map_err(|error| self.agent.explain(&error))? else {
+            memory.query = Some(query);
+            return Ok(false);
+        };
+        // The next operation finds out whether an error lasts: the token may merely have been rotated.
+        let tree = self.agent.subtree(&self.agent.site.dir(&claim.0)?, query.prefix, &response);
+        let (tree, now_ms) = (tree.map_err(|error| StoreError::Unavailable(error.to_string()))?, wall_ms());
+        memory.saw(&tree);
+        Ok(match memory.awaits {
+            Some(limit) => !tree.is_complete() || tree.admission(limit, now_ms, &[]) != Admission::Full,
+            None => !tree.holders(now_ms).any(|tenure| tenure.claim.id == claim.1 && !tenure.condemned),
+        })
+    }
+}

@@ -1,0 +1,198 @@
+//! What is particular to Consul. `tests/consul.sh` adds the long forms and a newer server.
+
+mod access;
+mod cluster;
+mod peers;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use kit::{
+    Calls as _, ConsulPrefix, Fate, OBEYS, Place as _, Proxy, TTL, ample, ask, consul_url, id, key, open, until,
+};
+use rlock::claim::{Answer, Ask, Limit, Renew, Renewal};
+use rlock::clock::Boot;
+use serde_json::{Value, json};
+
+use crate::steps::{Steps as _, WAKE_UP, runs};
+
+type Stage = kit::Stage<ConsulPrefix>;
+
+fn destroy(place: &ConsulPrefix, session: &str) {
+    place.agent.call("PUT", &format!("session/destroy/{session}"), "");
+}
+
+#[track_caller]
+fn assert_nothing_is_left(place: &ConsulPrefix) {
+    assert_eq!((place.stored(), place.sessions("job")), (Value::Null, vec![]));
+}
+
+#[test]
+fn the_token_is_the_index_of_the_lock_and_only_the_ttl_ends_the_session() {
+    let place = ConsulPrefix::start();
+    let mut store = open(place.url().split('?').next().unwrap()).0;
+    let token = store.acquire("job", 1);
+    expect!(store.try_renew("job", 1), Ok(Renewal::Renewed { left_ms: 30_000, .. }));
+    let lock = place.stored()[0].take();
+    assert_eq!([&lock["ModifyIndex"], &lock["Flags"]], [token, 3_304_740_253_564_472_344]);
+    let session = &place.agent.call("GET", &format!("session/info/{}", lock["Session"].as_str().unwrap()), "")[0];
+    assert_eq!(json!([session["Behavior"], session["LockDelay"]]), json!(["release", 30_000_000_000_u64]));
+    assert!(!session.to_string().contains("serfHealth"), "{session}");
+    expect!(store.try_acquire("job", 2), Ok(Answer::Busy { .. }));
+    store.release("job", 1);
+    assert_nothing_is_left(&place);
+    assert!(store.acquire("job", 3) > token, "a release starts no lock delay");
+}
+
+#[test]
+fn of_two_waiters_that_saw_the_same_room_one_gets_it() {
+    for limit in [1, 2] {
+        let place = ConsulPrefix::start();
+        let [mut holder, mut first, mut second] = runs(&place.url());
+        let claim = |bits| Ask { limit: Limit::of(limit), ..ask(bits, true) };
+        (0..limit.into()).for_each(|at| drop(holder.ask(&key("job"), &claim(10 + at), ample())));
+        expect!(first.ask(&key("job"), &claim(2), ample()), Ok(Answer::Waiting { position: 0, .. }));
+        expect!(second.ask(&key("job"), &claim(3), ample()), Ok(Answer::Waiting { .. }));
+        holder.try_renew("job", 10).unwrap();
+        first.stays_asleep("job", 2);
+        holder.release("job", 10);
+        assert!(first.wakes("job", 2).max(second.wakes("job", 3)) < WAKE_UP);
+        expect!(second.ask(&key("job"), &claim(3), ample()), Ok(Answer::Granted { .. }));
+        expect!(first.ask(&key("job"), &claim(2), ample()), Ok(Answer::Waiting { .. }));
+    }
+}
+
+#[test]
+fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
+    for kind in ["-x", "--permits=2"] {
+        let (stage, sent) = (Stage::new(), Arc::new(Mutex::new(Vec::new())));
+        let log = Arc::clone(&sent);
+        let proxy = Proxy::on_requests(stage.place.agent.port, move |_, chunk| {
+            log.lock().unwrap().push(String::from_utf8_lossy(chunk).into_owned());
+            Fate::Pass
+        });
+        stage.run("job", &[kind, "--url", &consul_url(&[proxy.port()], &stage.place.prefix), "true"]).done().is(0, "");
+        let sent = sent.lock().unwrap();
+        // A run that takes a while also listens.
+        assert_eq!(sent.iter().filter(|request| !request.contains("&wait=")).count(), 5, "{sent:?}");
+        let replay = || {
+            for request in sent.iter().filter(|request| request.starts_with("PUT /v1/txn")) {
+                let reply = stage.place.agent.call("PUT", "txn", request.split_once("\r\n\r\n").unwrap().1);
+                assert!(reply["Errors"].is_array(), "{request}");
+            }
+        };
+        replay();
+        assert_nothing_is_left(&stage.place);
+        let _next = stage.holder_until_go(&[kind]);
+        replay();
+    }
+}
+
+#[test]
+fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
+    let stage = Stage::new();
+    let errors = [
+        "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n",
+        "HTTP/1.1 408 \r\nContent-Length: 0\r\n\r\n",
+        "HTTP/1.1 429 \r\nContent-Length: 0\r\n\r\n",
+        "HTTP/1.1 500 \r\nContent-Length: 17\r\n\r\nNo cluster leader",
+    ];
+    for (nth, error) in (0..5).flat_map(|nth| errors.map(Some).into_iter().chain([None]).map(move |error| (nth, error)))
+    {
+        let (count, port) = (AtomicUsize::new(0), stage.place.agent.port);
+        let fate = move |bad| if count.fetch_add(1, Ordering::Relaxed) == nth { bad } else { Fate::Pass };
+        let proxy = match error {
+            Some(error) => Proxy::on_requests(port, move |_, _| fate(Fate::Reply(error))),
+            None => Proxy::on_replies(port, move |_| fate(Fate::Close)),
+        };
+        let url = consul_url(&[kit::free_port(), proxy.port()], &stage.place.prefix);
+        stage.run("job", &["-qn", "--url", &url, "echo", "ran"]).done().is(0, "ran\n");
+        assert_eq!(stage.place.stored(), Value::Null, "{nth} {error:?}");
+    }
+}
+
+#[test]
+fn a_waiter_whose_session_ends_starts_over() {
+    let stage = Stage::new();
+    let mut holder = open(&stage.url()).0;
+    holder.acquire("job", 1);
+    let waiter = stage.waiter("job", 1, &["-q", "touch", "ran"]);
+    let end_session = || {
+        let own = stage.place.sessions("job").into_iter().find(|(_, pid)| *pid == waiter.pid().to_string());
+        destroy(&stage.place, &own.unwrap().0);
+    };
+    end_session();
+    stage.waiting("job", 1);
+    assert!(!stage.path("ran").exists());
+    end_session();
+    holder.release("job", 1);
+    waiter.done().is(0, "");
+    assert_nothing_is_left(&stage.place);
+}
+
+#[test]
+fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
+    let case = |kind| {
+        let stage = Stage::new();
+        let url = stage.url().replace("delay=0s", "delay=4s");
+        let holder = stage.run("job", &[kind, "--ttl=1h", "--url", &url, "-c", OBEYS]).start();
+        stage.written("pid");
+        let ended = Boot::now();
+        destroy(&stage.place, &stage.place.sessions("job")[0].0);
+        holder.done().tells(79, &["`job`"]);
+        stage.run("job", &["-n", "true"]).done().says(75, &["lock delay", "at most"]);
+        let _other_permit = (kind != "-x").then(|| stage.holder_until_go(&["-n", kind]));
+        stage.run("job", &["-q", kind, "true"]).done().is(0, "");
+        assert!(Boot::now().since(ended) >= Duration::from_secs(4), "{kind}");
+        assert!(kind != "-x" || stage.place.stored().is_null());
+    };
+    std::thread::scope(|scope| drop(["-x", "--permits=2"].map(|kind| scope.spawn(move || case(kind)))));
+}
+
+#[test]
+fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
+    for limit in [Limit::EXCLUSIVE, Limit::of(2)] {
+        let place = ConsulPrefix::start();
+        let ([mut store, mut other], job) = (runs(&place.url()), key("job"));
+        let token = expect!(store.ask(&job, &Ask { limit, ..ask(1, false) }, ample()), Ok(Answer::Granted { number, .. }) => number);
+        other.renew(&job, &Renew { ttl_ms: 90_000, ..kit::renew(1) }, ample()).unwrap();
+        expect!(store.try_renew("job", 1), Ok(Renewal::Renewed { left_ms: 90_000, .. }));
+        assert_eq!((store.see("job").holders[0].number, place.sessions("job").len()), (token, 1));
+        let end = Boot::now() + Duration::from_millis(298);
+        store.finish(&job, id(1), Duration::from_millis(300), TTL, ample()).unwrap();
+        assert_eq!(store.try_renew("job", 1), Ok(Renewal::Gone));
+        until("it passes", || matches!(other.try_acquire("job", 2), Ok(Answer::Granted { .. })));
+        assert!(end.left().is_zero() && place.sessions("job").len() == 2, "it passes while the session still lives");
+    }
+}
+
+#[test]
+fn what_consul_cannot_do_is_refused_with_the_way_out() {
+    let stage = Stage::new();
+    let _holder = stage.holder_until_go(&["--permits=3"]);
+    for (line, code, part) in [
+        ("run -k job --permits=2 true", 78, "give --permits 3"),
+        ("run -k job -s true", 78, "omit --shared"),
+        ("run -k job --max-queue=1 true", 78, "omit --max-queue"),
+        ("run -k a/../.. true", 78, "omit the `..`"),
+        ("run -k a -k /a/ true", 78, "the same path"),
+        ("run -k a\u{a0}b true", 78, "use only letters"),
+        ("history job", 78, "keeps no log"),
+        ("run -k job --ttl=9s --url consul://h true", 78, "under 10s"),
+        ("list --url consul://h?lock-delay=2m", 64, "from 0s to 1m"),
+        ("list --url consul://secret@h", 64, "--password-file"),
+        (&format!("run -k a --url {}&node=none true", stage.url()), 78, "register"),
+    ] {
+        stage.rlock(line.split(' ')).done().says(code, &[part]);
+    }
+    let shown = stage.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
+    assert!(
+        ["no order", "/job/.lock\n", "0xe0f69a2baa414de0", "lock delay"].iter().all(|part| shown.contains(part)),
+        "{shown}"
+    );
+    // The first words of Consul 1.21.5 for a name with a colon.
+    let refusal = "HTTP/1.1 500 \r\nContent-Length: 16\r\n\r\ninvalid key name";
+    let proxy = Proxy::on_requests(stage.place.agent.port, move |_, _| Fate::Reply(refusal));
+    stage.run("job:backup", &["--url", &consul_url(&[proxy.port()], ""), "true"]).done().says(78, &["job/backup"]);
+}

@@ -1,0 +1,56 @@
+//! ACLs, TLS and `doctor`.
+
+use kit::{CONSUL_ROOT, Certificates, ConsulAgent, Directory, Stage, free_port, until};
+use serde_json::json;
+
+/// The policy of the manual.
+const RULES: &str = r#"key_prefix "jobs/" { policy = "write" } session_prefix "" { policy = "write" }"#;
+
+#[test]
+fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
+    let (stage, files, port) = (Stage::<Directory>::new(), Certificates::new(), free_port());
+    let agent = ConsulAgent::with(&json!({
+        "primary_datacenter": "dc1", "session_ttl_min": "5s",
+        "acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": CONSUL_ROOT}},
+        "ports": {"https": port}, "verify_incoming_https": true,
+        "ca_file": files.path("ca.pem"), "cert_file": files.path("server.pem"), "key_file": files.path("server.key"),
+    }));
+    let policy = json!({"Name": "jobs", "Rules": RULES}).to_string();
+    until("ACLs are ready", || agent.try_call("PUT", "acl/policy", &policy, kit::PATIENCE));
+    let issue = || {
+        let token = agent.call("PUT", "acl/token", r#"{"Policies": [{"Name": "jobs"}]}"#);
+        stage.secret("token", &format!("{}\n", token["SecretID"].as_str().unwrap()));
+        format!("acl/token/{}", token["AccessorID"].as_str().unwrap())
+    };
+    let (first, url) = (issue(), format!("consuls://127.0.0.1:{port}?session-ttl-min=2s&{}", files.query("")));
+    let anonymous = |line: &str| stage.rlock(line.split(' ')).env("RLOCK_URL", &url);
+    let rlock = |line: &str| anonymous(&format!("--password-file=token {line}"));
+    for refused in
+        [anonymous("run -k jobs/a true"), rlock("run -k other true"), rlock("inspect other"), rlock("doctor")]
+    {
+        refused.done().says(77, &["ACL token"]);
+    }
+    assert_eq!(agent.call("GET", "session/list", ""), json!([]));
+    rlock("run -k jobs/a --ttl=2s true").done().says(78, &["longer --ttl"]);
+    anonymous(&format!("list --url consul://127.0.0.1:{port}")).done().says(78, &["consuls://"]);
+
+    stage.fifo("go");
+    stage.write("stay", "echo > up; read x < go");
+    let holder = rlock("run -k jobs/a --permits=2 sh stay").start();
+    stage.written("up");
+    issue();
+    agent.call("DELETE", &first, "");
+    assert!(rlock("list").done().code(0).stdout.contains("jobs/a"));
+    stage.go();
+    holder.done().is(0, "");
+    rlock("inspect jobs/a").done().code(1);
+
+    let problems = |line: &str| -> Vec<_> {
+        let all = rlock(line).done().json()[0]["findings"].as_array().unwrap().clone();
+        all.iter().filter(|finding| finding["severity"] == "problem").map(|finding| finding["check"].clone()).collect()
+    };
+    assert_eq!(problems("doctor --json --key jobs/a --ttl=60s"), [""; 0]);
+    assert_eq!(problems("doctor --json --key jobs/a --ttl=61s"), ["lock-delay"]);
+    stage.secret("token", CONSUL_ROOT);
+    assert!(problems("doctor --json").contains(&json!("persistence")));
+}

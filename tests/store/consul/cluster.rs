@@ -1,0 +1,127 @@
+//! Three servers that fail while one run holds and twenty wait.
+
+use kit::{ConsulCluster, Directory, Ensemble as _, Running, Stage, dies, send, until};
+use nix::sys::signal::Signal;
+
+/// Logs an overlap if the holder's command lives, or another waiter's.
+const SECTION: &str =
+    "[ ! -e /proc/$(cat pid)/exe ] && mkdir inside || echo overlap; echo $RLOCK_TOKEN >> tokens; rmdir inside";
+
+struct Scene {
+    cluster: ConsulCluster,
+    stage: Stage<Directory>,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let stage = Stage::new();
+        Self { cluster: ConsulCluster::start_three(stage.dir.path()), stage }
+    }
+
+    /// All members, from `first` on.
+    fn url(&self, first: usize) -> String {
+        let mut ports = self.cluster.ports();
+        ports.rotate_left(first);
+        self.cluster.url_of(&ports)
+    }
+
+    fn leader(&self) -> usize {
+        until("there is a leader", || self.cluster.leader())
+    }
+
+    fn hold(&self, url: &str, ttl: &str) -> (Running, Vec<Running>) {
+        self.stage.fifo("go");
+        let holder = self.stage.run("job", &["--url", url, ttl, "-c", "echo $$ > pid; read x < go"]).start();
+        self.stage.written("pid");
+        let wait = |at: usize| {
+            self.stage.run("job", &["-q", "--store-timeout=2m", "--url", &self.url(at % 3), "-c", SECTION]).start()
+        };
+        let waiters = (0..20).map(wait).collect();
+        until("all wait", || self.cluster.agents[0].call("GET", "session/list", "").as_array().unwrap().len() > 20);
+        (holder, waiters)
+    }
+
+    fn await_renewal(&self) {
+        let (mut store, now_ms) = (kit::open(&self.url(0)).0, rlock::clock::wall_ms());
+        until("the holder has renewed", || {
+            let look = store.look(&kit::key("job"), kit::after(1000));
+            look.is_ok_and(|look| look.holders[0].until_ms > now_ms + look.holders[0].ttl_ms)
+        });
+    }
+
+    fn drain(&self, waiters: Vec<Running>) {
+        for waiter in waiters {
+            assert_eq!(waiter.done().code(0).stdout, "");
+        }
+        let tokens: Vec<u64> = self.stage.lines("tokens").iter().map(|token| token.parse().unwrap()).collect();
+        assert!(tokens.len() == 20 && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+    }
+}
+
+#[test]
+#[ignore = "long form: tests/consul.sh"]
+fn a_command_is_undisturbed_while_a_majority_lives() {
+    let mut scene = Scene::new();
+    let leader = scene.leader();
+    let (holder, waiters) = scene.hold(&scene.url(leader), "--ttl=45s");
+    scene.cluster.kill(leader);
+    scene.await_renewal();
+    let findings = scene.stage.rlock(["doctor", "--json", "--url", &scene.url(0)]).done().code(1).stdout;
+    assert!(findings.contains("reachability") && findings.contains("is not healthy"), "{findings}");
+    scene.cluster.restart(leader);
+    scene.await_renewal();
+
+    let pid = scene.cluster.pid(scene.leader()).to_string();
+    send(&pid, Signal::SIGSTOP);
+    scene.await_renewal();
+    send(&pid, Signal::SIGCONT);
+    scene.await_renewal();
+
+    let leader = scene.leader();
+    scene.cluster.isolate(leader, true);
+    scene.await_renewal();
+    assert_ne!(scene.leader(), leader);
+    scene.cluster.isolate(leader, false);
+
+    (0..3).for_each(|member| scene.cluster.kill(member));
+    (0..3).for_each(|member| scene.cluster.restart(member));
+    scene.await_renewal();
+    scene.stage.go();
+    holder.done().code(0);
+    scene.drain(waiters);
+}
+
+#[test]
+#[ignore = "long form: tests/consul.sh"]
+fn a_command_on_the_side_of_a_deposed_leader_dies_before_the_key_passes() {
+    let mut scene = Scene::new();
+    let leader = scene.leader();
+    let (holder, waiters) = scene.hold(&scene.cluster.agents[leader].url(), "--ttl=6s");
+    scene.cluster.isolate(leader, true);
+    scene.drain(waiters);
+    holder.done().code(79);
+}
+
+#[test]
+#[ignore = "long form: tests/consul.sh"]
+fn an_agent_that_leaves_ends_its_sessions_unless_they_have_a_node_of_their_own() {
+    let scene = Scene::new();
+    let leaving = (scene.leader() + 1) % 3;
+    let agent = &scene.cluster.agents[leaving];
+    agent.call("PUT", "catalog/register", r#"{"Node": "rlock", "Address": "0.0.0.0"}"#);
+    let url = scene.url(leaving) + "&node=rlock";
+    let mut safe = scene.stage.run("other", &["--url", &url, "-c", "echo > up; exec sleep 600"]).start();
+    scene.stage.written("up");
+    // Behind a silent proxy the holder hears nothing, so only the default lock delay prevents an overlap.
+    let proxy = kit::Proxy::before(agent.port);
+    let (holder, waiters) = scene.hold(&format!("consul://127.0.0.1:{}", proxy.port()), "--ttl=40s");
+    proxy.set(kit::Way::Lost, kit::Way::Lost);
+    agent.client(&["leave"]).done().code(0);
+    until("the session has ended", || {
+        scene.stage.rlock(["inspect", "job", "--url", &url]).done().stdout.contains("lock delay")
+    });
+    dies(&scene.stage.written("pid"));
+    scene.drain(waiters);
+    holder.done().code(79);
+    assert!(!safe.is_over());
+}

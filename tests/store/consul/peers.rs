@@ -1,0 +1,85 @@
+//! rlock and `consul lock` on one name.
+
+use std::thread;
+
+use kit::{Cmd, until};
+
+use super::Stage;
+
+fn consul_lock(stage: &Stage, permits: usize, options: &[&str], line: &str) -> Cmd {
+    let (count, path) = (format!("-n={permits}"), format!("{}/job", stage.place.prefix));
+    let mut command = stage.place.agent.client(&[&["lock", &count], options, &[&path, line]].concat());
+    command.0.current_dir(stage.dir.path());
+    command
+}
+
+#[test]
+fn each_keeps_the_other_out_and_rlock_says_who_holds() {
+    for permits in [1, 2] {
+        let (stage, kind) = (Stage::new(), &format!("--permits={permits}"));
+        let stay = || stage.run("job", &[kind, "-q", "-c", "echo >> ours; exec sleep 600"]).start();
+        let theirs = consul_lock(&stage, permits, &[], "echo $$ > pid; SECRET=1 exec sleep 60").start();
+        let pid = stage.written("pid");
+        let _ours: Vec<_> = (0..permits).map(|_| stay()).collect();
+        until("the other permits are taken", || stage.lines("ours").len() == permits - 1);
+        stage.waiting("job", 1);
+        stage.run("job", &[kind, "-n", "true"]).done().code(75);
+        let shown = stage.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
+        assert!(shown.contains("`consul lock` on node node") && !shown.contains("SECRET"), "{shown}");
+        assert_eq!(stage.keys(), ["job"]);
+        stage.rlock(["force-release", "--yes", "job"]).done().says(1, &["--now"]);
+        stage.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["`consul lock`", "removed"]);
+        kit::dies(&pid);
+        theirs.ended();
+        until("rlock has all permits", || stage.lines("ours").len() == permits);
+        let refused = consul_lock(&stage, permits, &["-timeout=200ms"], "touch wrong").done();
+        assert!(refused.stderr.contains("timeout") && !stage.path("wrong").exists(), "{refused:?}");
+    }
+}
+
+#[test]
+fn other_data_at_the_lock_is_left_alone_until_it_is_removed_by_force() {
+    let stage = Stage::new();
+    stage.place.agent.call("PUT", &format!("kv/{}/job/.lock", stage.place.prefix), "precious");
+    stage.run("job", &["-n", "true"]).done().says(75, &["another program's value", "without end"]);
+    stage.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
+    stage.run("job", &["-n", "true"]).done().is(0, "");
+}
+
+/// Four lanes of each program run `rounds` sections each, all at once.
+fn race(permits: usize, rounds: usize) {
+    let stage = Stage::new();
+    // The first sections last until all permits are in use.
+    let full = format!("until sleep 0.1; [ $(wc -l < log) -ge {permits} ]; do :; done");
+    let line = &format!("echo in $RLOCK_TOKEN >> log; {full}; echo out >> log");
+    let ours = || stage.run("job", &["-q", &format!("--permits={permits}"), "-c", line]);
+    thread::scope(|scope| {
+        for is_ours in [false, true].repeat(4) {
+            let one = |_| if is_ours { ours() } else { consul_lock(&stage, permits, &[], line) };
+            let runs: Vec<_> = (0..rounds).map(one).collect();
+            // The exit code of `consul lock` also tells of a lost race to clean up; the log shows whether it ran.
+            scope.spawn(move || runs.into_iter().for_each(|run| assert!(run.done().status.success() || !is_ours)));
+        }
+    });
+    let (log, mut inside, mut most) = (stage.lines("log"), 0, 0);
+    for line in &log {
+        inside = if line == "out" { inside - 1 } else { inside + 1 };
+        most = most.max(inside);
+    }
+    let tokens: Vec<u64> = log.iter().filter_map(|line| line.strip_prefix("in ")?.parse().ok()).collect();
+    assert_eq!((log.len(), most, tokens.len()), (16 * rounds, permits, if permits == 1 { 4 * rounds } else { 0 }));
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+}
+
+#[test]
+fn racing_sections_never_exceed_the_limit() {
+    race(1, 2);
+    race(3, 4);
+}
+
+#[test]
+#[ignore = "long form: tests/consul.sh"]
+fn two_hundred_sections_of_each_never_exceed_the_limit() {
+    race(1, 50);
+    race(3, 50);
+}
