@@ -201,6 +201,8 @@ impl Totals {
     pub fn add(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
         let (id, result) = (entry.id?, entry.result?);
         let (tag, is_finished) = (tag(id), entry.event == LogEvent::Finished);
+        // A claim that was counted as lost is open again once it is restored.
+        let is_open = is_open && !self.lost.contains(&tag);
         let remember = |list: &mut String| *list = tag.chars().chain(list.chars()).take(REMEMBERED).collect();
         if is_finished && self.finished.contains(&tag) {
             return None;

@@ -79,6 +79,24 @@ fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
 }
 
 #[test]
+fn a_run_that_was_counted_as_lost_is_not_counted_again_after_it_resumes() {
+    let (directory, server) = (Directory::start(), kit::Server::start());
+    for url in [directory.url(), server.url()] {
+        let store = &mut *open(&url).0;
+        store.obey(&key("job"), &Op::Ask(Ask { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
+        until("the lease has expired", || store.see("job").is_free());
+        // Any other claim's request finds the expired lease.
+        finish(store, 2, Busy);
+        let number = Some(store.see("job").number);
+        store.obey(&key("job"), &Op::Renew(Renew { number, ..kit::renew(1) }), ample()).unwrap();
+        finish(store, 1, Succeeded);
+        let totals = history(store).totals;
+        assert_eq!(totals.runs, [(Busy, 1), (Lost, 1)].into(), "{url}");
+        assert!(totals.last_success_ms.is_some());
+    }
+}
+
+#[test]
 fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
     let (place, days) = (Directory::start(), |days: u64| Duration::from_secs(days * 86_400));
     let log = |name| place.path().join("logs").join(name);

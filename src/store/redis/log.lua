@@ -41,6 +41,7 @@ do
     local entry, totals = cjson.decode(json), read_totals()
     local is_open = redis.call('HDEL', OPEN, entry.id) == 1
     local tag, is_finished = string.sub(entry.id, -12) .. ' ', entry.event == 'finished'
+    is_open = is_open and not string.find(totals.lost, tag, 1, true)
     if is_finished and string.find(totals.finished, tag, 1, true) then
       return
     elseif is_finished then

@@ -21,7 +21,7 @@ use crate::text::cut;
 /// The script.
 pub const SOURCE: &str = concat!(include_str!("log.lua"), include_str!("claim.lua"), include_str!("vote.lua"));
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "d6cb54fe7d9fbe39f91963310c61e85c95e18cc2";
+pub const SHA1: &str = "bf281211cfbba3e82d48209139a09de321398602";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
