@@ -17,6 +17,8 @@ pub(crate) struct Stat {
     flags: u32,
     parent: Pid,
     pub(crate) threads: u32,
+    /// The signals up to 31 that have a handler, one bit each.
+    pub(crate) caught: u64,
 }
 
 impl Stat {
@@ -24,7 +26,8 @@ impl Stat {
         Self::parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
     }
 
-    /// Parses `pid (comm) state parent …`. The flags are field 9, the thread count 20; `comm` may contain any byte.
+    /// Parses `pid (comm) state parent …`. The flags are field 9, the thread count 20, the caught signals 34; `comm`
+    /// may contain any byte.
     fn parse(text: &[u8]) -> Option<Self> {
         let open = text.iter().position(|byte| *byte == b'(')?;
         let close = text.iter().rposition(|byte| *byte == b')')?;
@@ -35,7 +38,8 @@ impl Stat {
         let parent = Pid::from_raw(fields.next()?.parse().ok()?);
         let flags = fields.nth(4)?.parse().ok()?;
         let threads = fields.nth(10)?.parse().ok()?;
-        Some(Self { comm, state, flags, parent, threads })
+        let caught = fields.nth(13).and_then(|field| field.parse().ok()).unwrap_or_default();
+        Some(Self { comm, state, flags, parent, threads, caught })
     }
 
     /// A process whose main thread has exited shows as a zombie although its other threads still run.

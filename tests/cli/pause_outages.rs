@@ -143,6 +143,18 @@ fn term_kills_a_paused_command() {
 }
 
 #[test]
+fn the_death_of_the_parent_kills_a_paused_command() {
+    let stage = Stage::single();
+    // In a session of its own, rlock gets no HUP from the kernel.
+    let parent = ["sh", "-c", "setsid \"$@\" 2> log; exit", "sh"];
+    let (shell, tree, _proxy) = cut_off_under(&stage, &parent, &["--die-with-parent"]);
+    let beats = tree.outlives_lease();
+    shell.signal(SIGKILL);
+    tree.dies_after(beats);
+    until("it says why", || stage.lines("log").concat().contains("(--die-with-parent); the command gets SIGKILL"));
+}
+
+#[test]
 fn max_runtime_kills_a_paused_command() {
     ends_in_a_pause(&["--max-runtime=5s"], |_, _, _| {}, 124, "during a pause");
 }

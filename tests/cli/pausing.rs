@@ -87,6 +87,23 @@ fn a_process_that_was_stopped_before_stays_stopped() {
     tree.completes(run);
 }
 
+/// script reads a signalfd and stops itself along with its child; each perl fails if waitpid tells it of a stop.
+#[test]
+fn parents_do_not_notice_that_their_children_were_paused() {
+    let stage = Stage::new();
+    kit::needs!(stage.can().remembers);
+    stage.write("beater", BEATER);
+    stage.write("parents", "for (1..8) { fork or next; waitpid -1, 2; exit !!${^CHILD_ERROR_NATIVE} } exec @ARGV");
+    let options = ["--on-lost=pause", "--ttl=6s", "--kill-after=2s", "--report=report"];
+    let script = ["script", "-qec", "perl parents perl beater", "/dev/null"];
+    let (run, tree) = Beating::start(&stage, stage.run("job", &[options, script].concat()));
+    run.signal(SIGSTOP);
+    let beats = tree.outlives_lease();
+    run.signal(SIGCONT);
+    until("it runs", || tree.beats() > beats + 20);
+    tree.completes(run);
+}
+
 #[test]
 fn a_command_with_a_nested_run_is_killed_in_time() {
     let stage = Stage::new();

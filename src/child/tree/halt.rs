@@ -2,6 +2,9 @@
 //!
 //! Anybody can undo SIGSTOP: `fg`, `timeout`, systemd, and the kernel when a process group is orphaned. So each stopped
 //! thread is also pinned with ptrace. Where that is not permitted, the tree has to be watched.
+//!
+//! A parent must not learn that its child has stopped. A shell with job control would go on to its next command; su,
+//! nsenter and script would stop themselves after the pause, and hold the lock for ever.
 
 use std::collections::HashSet;
 use std::ffi::CStr;
@@ -60,6 +63,8 @@ pub struct Halt {
     pinned: HashSet<Pid>,
     /// Nothing runs, and every thread is pinned.
     is_sealed: bool,
+    /// Until then, a process is stopped only after its parent has stopped.
+    orderly_until: Option<Boot>,
 }
 
 impl Halt {
@@ -70,6 +75,8 @@ impl Halt {
             return Sighting::Halted;
         }
         let is_late = || until.is_some_and(|until| Boot::now() >= until);
+        // Two thirds of the time remain for the children of a parent that is slow to stop.
+        self.orderly_until = until.map(|until| self.orderly_until.unwrap_or_else(|| Boot::now() + until.left() / 3));
         let mut history = ScanHistory::default();
         // A process may fork between being listed and being seen stopped, so a second scan must find nothing new.
         for _ in 0..2 {
@@ -80,8 +87,13 @@ impl Halt {
                 return Sighting::Unfit(holdout);
             }
             self.threads.clear();
-            let running: Vec<_> = members.into_iter().filter(|(pid, _)| is_late() || self.stop_process(*pid)).collect();
-            if let Some((pid, _)) = running.first() {
+            let mut running = HashSet::new();
+            for (pid, _) in &members {
+                if is_late() || self.waits_for_parent(*pid, &running) || self.stop_process(*pid) {
+                    running.insert(*pid);
+                }
+            }
+            if let Some((pid, _)) = members.iter().find(|(pid, _)| running.contains(pid)) {
                 return Sighting::Moving(Some(Holdout::of(*pid, Hindrance::Runs)));
             }
         }
@@ -90,6 +102,23 @@ impl Halt {
         }
         self.is_sealed = self.threads.iter().all(|(_, thread)| self.pinned.contains(thread));
         Sighting::Halted
+    }
+
+    /// Signalling the parent first is not enough: woken in waitpid, it looks at its children before its signals.
+    fn waits_for_parent(&self, pid: Pid, running: &HashSet<Pid>) -> bool {
+        self.orderly_until.is_some_and(|until| Boot::now() < until)
+            && proc::parent_of(pid).is_some_and(|parent| running.contains(&parent))
+    }
+
+    /// A parent that reads a signalfd would find the stop described in its SIGCHLD. Only one can be pending, so a blank
+    /// one takes its place. A parent with a handler gets none, since it may have asked not to hear of stops.
+    fn hide_from_parent(&self, pid: Pid) {
+        if let Some(parent) = proc::parent_of(pid).filter(|parent| self.stopped.contains(parent))
+            && Stat::of(parent).is_some_and(|stat| stat.caught & sys::bit(libc::SIGCHLD) == 0)
+        {
+            // The parent may have been killed meanwhile.
+            let _ = sys::kill(parent, libc::SIGCHLD);
+        }
     }
 
     /// Returns whether the process may still run.
@@ -101,9 +130,13 @@ impl Halt {
             self.threads.push((pid, thread));
             // Another tracer's `t` may last for only one system call.
             if state != b'T' && !(state == b't' && self.pinned.contains(&thread)) {
+                let is_new = self.stopped.insert(pid);
+                if is_new {
+                    self.hide_from_parent(pid);
+                }
                 sys::stop_thread(pid, thread);
                 // A parent in vfork sleeps until its stopped child goes on, and then meets the signal first.
-                runs |= self.stopped.insert(pid) || state != b'D' || !proc::has_forked(pid);
+                runs |= is_new || state != b'D' || !proc::has_forked(pid);
             }
         }
         runs
@@ -123,12 +156,18 @@ impl Halt {
 
     /// Continues what we stopped, children first: a shell must not find its jobs stopped.
     pub fn resume(&mut self, tree: &Tree) {
-        self.is_sealed = false;
+        (self.is_sealed, self.orderly_until) = (false, None);
         let members = if self.stopped.is_empty() { Vec::new() } else { tree.members() };
         let listed: Vec<_> = members.into_iter().rev().filter(|pid| self.stopped.remove(pid)).collect();
         for pid in listed.into_iter().chain(self.stopped.drain()) {
             // The process may have been killed meanwhile.
             let _ = sys::kill(pid, libc::SIGCONT);
+        }
+        // Parents get a head start to read the SIGCHLD of the pause, before that of an exit is merged into it.
+        for (_, thread) in self.threads.drain(..) {
+            if self.pinned.contains(&thread) && sys::unpin(thread) {
+                self.pinned.remove(&thread);
+            }
         }
         // A parent in vfork can be unpinned only after its child has run. SIGCHLD says when to call this again.
         self.pinned.retain(|thread| !sys::unpin(*thread) && Stat::of(*thread).is_some());

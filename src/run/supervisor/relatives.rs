@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::stage::{Stage, StopCause};
 use super::{COUNT_EVERY, Supervisor};
 use crate::clock::Boot;
+use crate::hold::lease::Loss;
 use crate::run::events::Do;
 use crate::signal;
 
@@ -46,7 +47,10 @@ impl Supervisor {
             return;
         }
         match self.stage {
-            _ if self.is_paused(now) => return self.signalled(libc::SIGTERM, false, false, now),
+            _ if self.is_paused(now) => {
+                self.todo.push(Do::SayParentDied(Some(libc::SIGKILL)));
+                return self.lost(Loss::Late, now);
+            }
             Stage::Asking | Stage::Late { .. } => self.signalled(libc::SIGTERM, false, false, now),
             Stage::Starting => {
                 self.stop_later(number, Some(now + self.policy.plan.grace));
