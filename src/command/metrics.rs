@@ -14,15 +14,19 @@ use crate::settings::Settings;
 pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let mut found = BTreeMap::new();
-    search(&mut client, pattern, |search| {
+    let has_log = search(&mut client, pattern, |search| {
         found.extend(search.held()?.into_iter().map(|(key, look)| (key, (look, Totals::default()))));
-        search.logs(0, |key, log| found.entry(key.clone()).or_default().1 = log.totals)
+        match search.logs(0, |key, log| found.entry(key.clone()).or_default().1 = log.totals) {
+            // The store keeps no log.
+            Err(error) if Code::of(&error) == Code::Config => Ok(false),
+            read => read.map(|()| true),
+        }
     })?;
     let keys: Vec<_> = found.into_iter().map(|(key, (look, totals))| (client.view(&key, &look), totals)).collect();
     if keys.is_empty() {
         client.note_default_store();
     }
-    let text = metrics::of_keys(&keys);
+    let text = metrics::of_keys(&keys, has_log);
     match output {
         Some(path) => metrics::replace(path, &text)
             .map_err(|error| Code::CannotCreate.error(Notice::MetricsNotWritten(path, &error).to_string()))?,

@@ -63,7 +63,7 @@ fn seconds(ms: u64) -> String {
 }
 
 /// The metrics of keys.
-pub fn of_keys(keys: &[(KeyView, Totals)]) -> String {
+pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
     let mut out = Exposition::default();
     let totals = || keys.iter().map(|(view, totals)| (view.key.as_str(), totals));
     let mut gauge = |name, help, value: fn(&KeyView) -> Option<String>| {
@@ -75,6 +75,10 @@ pub fn of_keys(keys: &[(KeyView, Totals)]) -> String {
     gauge("holder_age_seconds", "Time since the grant of the oldest holder.", |view| {
         view.holders.iter().map(|holder| holder.held_ms).max().map(seconds)
     });
+    // Zeros would say that no run has ever succeeded.
+    if !has_log {
+        return out.text;
+    }
     let successes = totals().map(|(key, totals)| (key, Some(seconds(totals.last_success_ms.unwrap_or(0)))));
     out.gauge("last_success_timestamp_seconds", "When a run last succeeded; 0 if none is known.", successes);
     out.begin("runs_total", "counter", "Number of runs that have ended.");
