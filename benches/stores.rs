@@ -33,6 +33,13 @@ fn main() {
         let stage = Stage::<Etcd>::new();
         compare(&stage, "etcdctl lock", &|words| stage.place.client(&[&["lock", "job", "--"], words].concat()));
     }
+    if wants("zk") {
+        let stage = Stage::<kit::ZooKeeper>::new();
+        let mut lock = kit::ZooKeeper::curator(stage.dir.path());
+        lock.extend([format!("127.0.0.1:{}", stage.place.port), format!("{}/job", stage.place.chroot)]);
+        let lock: Vec<_> = lock.iter().map(String::as_str).collect();
+        compare(&stage, "Curator", &|words| stage.through("java", &[&lock, words].concat()));
+    }
 }
 
 fn compare<P: Place>(stage: &Stage<P>, name: &str, theirs: Wrapper<'_>) {

@@ -52,6 +52,8 @@ pub struct Can {
     pub limits: Limits,
     /// Whether waiters are queued, woken and served in order. If not, they poll at position 0 and no look shows them.
     pub ordered: bool,
+    /// Whether a dead waiter delays the next by the grant window at most, rather than until its own lease ends.
+    pub grant_window: bool,
     /// Whether a claim can be condemned.
     pub condemn: bool,
     /// Whether a claim outlives the process that asked for it.
@@ -408,6 +410,7 @@ mod tests {
             greatest_ttl: Duration::from_secs(60),
             limits: Limits::Exclusive,
             ordered: true,
+            grant_window: true,
             condemn: false,
             detached: false,
             remembers: false,

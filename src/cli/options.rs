@@ -47,6 +47,8 @@ pub struct Global {
     /// Redis Sentinel is redis[s]+sentinel://[USER@]HOST,HOST,HOST/SERVICE[/DB], and Redis Cluster is
     /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis(7).
     ///
+    /// For etcd[s]://HOST,HOST,HOST, zk[s]://HOST,HOST,HOST[/CHROOT] and consul[s]://HOST, see rlock-stores(7).
+    ///
     /// Repeat --url, or put blanks between the URLs, for a quorum of 3, 5 or more independent Redis servers. A server has
     /// no vote for 5 minutes after it starts, unless a URL has ?quorum-max-ttl=DUR; see rlock-redis(7).
     #[arg(long, global = true, value_name = "URL", value_hint = ValueHint::Other, env = "RLOCK_URL", hide_env_values = true, action = ArgAction::Append)]

@@ -70,6 +70,7 @@ impl Store for Consul {
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::ExclusiveAndPermits,
             ordered: false,
+            grant_window: true,
             condemn: true,
             detached: true,
             remembers: false,

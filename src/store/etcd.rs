@@ -136,6 +136,7 @@ impl Store for Etcd {
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::Any,
             ordered: true,
+            grant_window: false,
             condemn: true,
             detached: true,
             remembers: false,

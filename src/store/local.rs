@@ -278,6 +278,7 @@ impl Store for Local {
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::Any,
             ordered: true,
+            grant_window: true,
             condemn: true,
             detached: true,
             remembers: true,

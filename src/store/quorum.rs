@@ -193,6 +193,7 @@ impl Store for Quorum {
             greatest_ttl: self.site.max_ttl.unwrap_or(timing::GREATEST_TTL),
             limits: Limits::ExclusiveAndShared,
             ordered: false,
+            grant_window: true,
             condemn: true,
             detached: true,
             remembers: true,

@@ -386,6 +386,7 @@ impl Store for Redis {
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::Any,
             ordered: true,
+            grant_window: true,
             condemn: true,
             detached: true,
             remembers: true,

@@ -1,7 +1,7 @@
 //! ZooKeeper. A claim is an ephemeral sequential node below its key's path, and the session is its lease.
 //!
 //! [`crate::claim::order`] says who holds. The token is the node's `czxid`, which keeps growing when an empty parent is
-//! removed and its sequence starts over. All claims of a store share one session, which their asks and renewals keep
+//! removed and its sequence starts over. Claims with one ttl share a session, which their asks and renewals keep
 //! alive; the last drop ends it, so that a late request finds nothing to revive.
 
 mod asking;
@@ -51,10 +51,14 @@ struct OwnNode {
     expires: Option<Boot>,
 }
 
+type OwnNodes = BTreeMap<(Key, ClaimId), OwnNode>;
+
 /// An ensemble as a store.
 struct Zk {
     session: ZkSession,
-    claims: BTreeMap<(Key, ClaimId), OwnNode>,
+    claims: OwnNodes,
+    /// The sessions of claims with another ttl: a run may adopt one key and ask for another.
+    others: Vec<(ZkSession, OwnNodes)>,
     /// The layout of a client that was seen on a key and does not wait for rlock.
     blind: Option<Recipe>,
     has_warned: bool,
@@ -62,14 +66,33 @@ struct Zk {
 
 impl Zk {
     fn new(site: &ZkSite, options: &Options, cancel: &Cancel) -> Self {
-        Self { session: ZkSession::new(site, options, cancel), claims: BTreeMap::new(), blind: None, has_warned: false }
+        Self {
+            session: ZkSession::new(site, options, cancel),
+            claims: BTreeMap::new(),
+            others: Vec::new(),
+            blind: None,
+            has_warned: false,
+        }
     }
 
-    /// The first claim chooses the session's timeout.
-    fn choose_timeout(&mut self, ttl_ms: u64) {
-        let asked_ms = i32::try_from(ttl_ms).unwrap_or(LONGEST_MS);
-        if self.claims.is_empty() && mem::replace(&mut self.session.asked_ms, asked_ms) != asked_ms {
-            self.session.close();
+    /// Switches to the session that has `claim`, or else to one with the timeout `ttl_ms`.
+    fn choose_session(&mut self, claim: &(Key, ClaimId), ttl_ms: Option<u64>) {
+        if self.claims.contains_key(claim) {
+            return;
+        }
+        let asked_ms = ttl_ms.map_or(self.session.asked_ms, |ms| i32::try_from(ms).unwrap_or(LONGEST_MS));
+        let known = self.others.iter().position(|(_, claims)| claims.contains_key(claim));
+        if let Some(at) = known.or_else(|| self.others.iter().position(|(session, _)| session.asked_ms == asked_ms)) {
+            mem::swap(&mut self.session, &mut self.others[at].0);
+            mem::swap(&mut self.claims, &mut self.others[at].1);
+        } else if self.session.asked_ms != asked_ms {
+            if self.claims.is_empty() {
+                self.session.close();
+            } else {
+                let new = ZkSession::new(&self.session.site, &self.session.options, &self.session.cancel);
+                self.others.push((mem::replace(&mut self.session, new), mem::take(&mut self.claims)));
+            }
+            self.session.asked_ms = asked_ms;
         }
     }
 }
@@ -85,6 +108,7 @@ impl Store for Zk {
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::Any,
             ordered: true,
+            grant_window: false,
             condemn: true,
             detached: false,
             remembers: false,
@@ -115,11 +139,13 @@ impl Store for Zk {
     }
 
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
-        if let Op::Ask(Ask { ttl_ms, .. }) | Op::Renew(Renew { ttl_ms, .. }) = op {
-            self.choose_timeout(*ttl_ms);
-            self.expire(by)?;
-        }
         let claim = (key.clone(), op.id());
+        if let Op::Ask(Ask { ttl_ms, .. }) | Op::Renew(Renew { ttl_ms, .. }) = op {
+            self.choose_session(&claim, Some(*ttl_ms));
+            self.expire(by)?;
+        } else {
+            self.choose_session(&claim, None);
+        }
         let mut own = self.claims.remove(&claim).unwrap_or_default();
         let said = match op {
             Op::Ask(ask) => self.ask(key, ask, &mut own, by).map(Said::Ask),
@@ -143,6 +169,10 @@ impl Store for Zk {
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+        // Adopters do not listen, so these share a session.
+        if let Some(&(key, id)) = claims.first() {
+            self.choose_session(&(key.clone(), id), None);
+        }
         let mut next = Boot::now();
         loop {
             self.session.on_channel(|channel| channel.listen(next))?;

@@ -290,12 +290,14 @@ fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
 
 #[test]
 fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s() {
+    kit::needs!(Stage::new().can().grant_window);
     let took = hand_over(1);
     assert!(took <= Duration::from_secs(4), "{took:?}");
 }
 
 #[test]
 fn ten_dead_waiters_cost_the_next_at_most_15_s() {
+    kit::needs!(Stage::new().can().grant_window);
     let took = hand_over(10);
     assert!(took <= Duration::from_secs(15), "{took:?}");
 }

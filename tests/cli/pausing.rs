@@ -39,7 +39,8 @@ fn one_overtaken_key_kills_the_command_while_it_is_stopped() {
     stage.run("other", &["true"]).done().code(0);
     killpg(run.pid(), SIGCONT).unwrap();
     tree.dies_after(beats);
-    ends(run, 79, "`other`: the lease is lost: another held the key during the pause");
+    let overtaken = "`other`: the lease is lost: another held the key during the pause";
+    ends(run, 79, if stage.can().remembers { overtaken } else { "the lease is lost" });
 }
 
 #[test]
@@ -50,7 +51,7 @@ fn force_release_keeps_a_paused_command_from_resuming() {
     stage.rlock(["force-release", "--yes", "job"]).done().says(0, &["was held by"]);
     run.signal(SIGCONT);
     tree.dies_after(beats);
-    ends(run, 79, "force-release revoked it");
+    ends(run, 79, if stage.can().remembers { "force-release revoked it" } else { "the lease is lost" });
 }
 
 #[test]

@@ -32,7 +32,11 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
         assert_shown();
         stage.run("job", &["-q", "-w0.2", "true"]).done().says(75, &["eve@db9 pid 77 (next)"]);
         stage.run("job", &["-n", "-s", "true"]).done().code(if limit.is_exclusive() { 75 } else { 0 });
-        stage.rlock(["renew", &format!("{}@job", id(1)), "--ttl=1h"]).done().code(0);
+        stage.rlock(["renew", &format!("{}@job", id(1)), "--ttl=1h"]).done().code(if stage.can().detached {
+            0
+        } else {
+            78
+        });
         stage.rlock(["force-release", "--yes", "-w0.1", "job"]).done().code(75);
         let [held] = &stage.look("job").holders[..] else { panic!("not the only holder") };
         assert_eq!((held.id, held.limit, held.record.as_str()), (id(1), limit, LATER));

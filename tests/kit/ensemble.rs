@@ -36,6 +36,7 @@ pub fn ensemble(scheme: &str, dir: &Path) -> Box<dyn Ensemble> {
     match scheme {
         "etcd" => Box::new(crate::EtcdCluster::start_three(dir)),
         "consul" => Box::new(crate::ConsulCluster::start_three(dir)),
+        "zk" => Box::new(crate::ZkEnsemble::start_three(dir)),
         other => panic!("no cluster of three is called {other}"),
     }
 }

@@ -13,14 +13,14 @@ use std::time::Duration;
 use crate::{Ensemble, Killed, Place, Proxy, Way, free_port, until};
 
 /// Options for a JVM that starts quickly and stays small.
-pub const SMALL_JVM: [&str; 4] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx256m"];
+const SMALL_JVM: [&str; 4] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx256m"];
 
 /// Every ttl is granted as asked.
 const SETTINGS: &str = "clientPortAddress=127.0.0.1\nadmin.enableServer=false\nforceSync=no\npreAllocSize=1024\n\
     maxClientCnxns=0\nminSessionTimeout=2000\nmaxSessionTimeout=86400000\n4lw.commands.whitelist=*\ndataDir=./.";
 
 /// A class path with ZooKeeper and these further jars of Debian's.
-pub fn class_path(jars: &[&str]) -> String {
+fn class_path(jars: &[&str]) -> String {
     let all = ["zookeeper", "slf4j-simple"].iter().chain(jars);
     all.map(|jar| format!("/usr/share/java/{jar}.jar")).collect::<Vec<_>>().join(":")
 }
@@ -93,6 +93,17 @@ pub struct ZooKeeper {
 }
 
 impl ZooKeeper {
+    /// Compiles `tests/store/zk/Locker.java` into `dir`, and returns the arguments with which `java` runs it.
+    pub fn curator(dir: &Path) -> Vec<String> {
+        let jars = class_path(&["curator-client", "curator-framework", "curator-recipes", "guava"]);
+        let mut javac = Command::new("javac");
+        javac.args(SMALL_JVM.map(|option| format!("-J{option}"))).args(["-proc:none", "-cp", &jars, "-d"]).arg(dir);
+        assert!(javac.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../store/zk/Locker.java")).status().unwrap().success());
+        let rest =
+            ["-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", &format!("{jars}:{}", dir.display()), "Locker"];
+        SMALL_JVM.into_iter().chain(rest).map(String::from).collect()
+    }
+
     /// Its URL through a proxy on `port`.
     pub fn url_at(&self, port: u16) -> String {
         format!("zk://127.0.0.1:{port}{}", self.chroot)

@@ -15,8 +15,8 @@ use crate::steps::{Steps as _, runs};
 type Stage = kit::Stage<ZooKeeper>;
 
 /// Asks with a lease of two seconds.
-fn ask_briefly(store: &mut dyn Store, claim: u128) -> Answer {
-    store.ask(&key("job"), &Ask { ttl_ms: 2000, ..ask(claim, true) }, ample()).unwrap()
+fn ask_briefly(store: &mut dyn Store, name: &str, claim: u128) -> Answer {
+    store.ask(&key(name), &Ask { ttl_ms: 2000, ..ask(claim, true) }, ample()).unwrap()
 }
 
 #[test]
@@ -52,8 +52,8 @@ fn a_late_create_is_followed_by_the_end_of_its_session() {
 fn after_its_session_a_holder_is_lost_and_a_waiter_starts_over() {
     let stage = Stage::new();
     let [mut holder, mut waiter, mut next] = runs(&stage.url());
-    expect!(ask_briefly(&mut *holder, 1), Answer::Granted { left_ms: 2000, .. });
-    expect!(ask_briefly(&mut *waiter, 2), Answer::Waiting { position: 1, .. });
+    expect!(ask_briefly(&mut *holder, "job", 1), Answer::Granted { left_ms: 2000, .. });
+    expect!(ask_briefly(&mut *waiter, "job", 2), Answer::Waiting { position: 1, .. });
     next.enqueue("job", 3);
     until("both sessions have expired", || stage.held("job").id == id(3));
     assert_eq!(until("an answer", || holder.try_renew("job", 1).ok()), Renewal::Gone);
@@ -63,15 +63,15 @@ fn after_its_session_a_holder_is_lost_and_a_waiter_starts_over() {
     next.drop_claim(&key("job"), id(2), TTL, ample()).unwrap();
     next.release("job", 3);
     waiter.wakes("job", 2);
-    assert_eq!(ask_briefly(&mut *waiter, 2), Answer::Gone);
+    assert_eq!(ask_briefly(&mut *waiter, "job", 2), Answer::Gone);
 }
 
 #[test]
 fn an_adopter_keeps_the_key_when_its_owners_session_ends() {
     let stage = Stage::new();
     let [mut owner, mut adopter, mut other] = runs(&stage.url());
-    let token = expect!(ask_briefly(&mut *owner, 1), Answer::Granted { number, .. } => number);
-    owner.acquire("witness", 9);
+    let token = expect!(ask_briefly(&mut *owner, "job", 1), Answer::Granted { number, .. } => number);
+    ask_briefly(&mut *owner, "witness", 9);
     other.enqueue("job", 3);
     expect!(adopter.try_renew("job", 1), Ok(Renewal::Renewed { left_ms: 30_000, .. }));
     stage.freed("witness");
@@ -82,8 +82,8 @@ fn an_adopter_keeps_the_key_when_its_owners_session_ends() {
 fn a_condemned_claim_ends_although_its_session_lives_on() {
     let stage = Stage::new();
     let [mut holder, mut other] = runs(&stage.url());
-    ask_briefly(&mut *holder, 1);
-    holder.acquire("kept", 2);
+    ask_briefly(&mut *holder, "job", 1);
+    ask_briefly(&mut *holder, "kept", 2);
     other.condemn(&key("job"), id(1), TTL, ample()).unwrap();
     assert_eq!(holder.try_renew("job", 1), Ok(Renewal::Condemned));
     promptly("the key is free", || holder.try_renew("kept", 2).is_ok() && !stage.is_held("job"));

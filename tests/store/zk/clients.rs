@@ -74,9 +74,8 @@ impl OtherClient {
 
 #[test]
 fn curator_and_rlock_exclude_each_other() {
-    let jars = kit::class_path(&["curator-client", "curator-framework", "curator-recipes", "guava"]);
-    let words = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", &jars, "Locker.java"];
-    let mut curator = OtherClient::start(Command::new("java").args(kit::SMALL_JVM).args(words));
+    let dir = tempfile::tempdir().unwrap();
+    let mut curator = OtherClient::start(Command::new("java").args(kit::ZooKeeper::curator(dir.path())));
     curator.excludes("mutex", "curator", "a Curator or go-zookeeper lock");
     curator.excludes("write", "curator-rw", "a Curator write lock");
     curator.excludes("read", "curator-rw", "a Curator read lock");
