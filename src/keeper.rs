@@ -48,7 +48,7 @@ pub struct Instants {
 pub const NAME: &CStr = c"rlock-keeper";
 
 /// How long a new keeper may take to become ready, in milliseconds.
-const READY_WITHIN_MS: u16 = 5000;
+const READY_WITHIN: Duration = Duration::from_secs(5);
 
 /// The keeper's configuration, fixed at the fork.
 #[derive(Clone, Debug)]
@@ -170,8 +170,13 @@ impl Keeper {
     /// Waits until the keeper is ready. Call it before any other method.
     pub fn wait_ready(&self) -> Result<(), Error> {
         let mut fds = [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)];
-        if poll(&mut fds, PollTimeout::from(READY_WITHIN_MS)).map_err(failed)? == 0 {
-            return Err(failed(io::ErrorKind::TimedOut));
+        let by = Boot::now() + READY_WITHIN;
+        while poll(&mut fds, PollTimeout::from(100_u8)).map_err(failed)? == 0 {
+            // Nothing else would wake a keeper that was stopped this early.
+            self.resume();
+            if by.left().is_zero() {
+                return Err(failed(io::ErrorKind::TimedOut));
+            }
         }
         match receive::<Result<(), i32>>(&self.socket) {
             Incoming::Message(ready) => ready.map_err(|errno| failed(io::Error::from_raw_os_error(errno))),

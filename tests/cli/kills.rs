@@ -322,6 +322,15 @@ pub(super) fn hand_over(count: usize) -> Duration {
 }
 
 #[test]
+fn a_keeper_that_is_stopped_before_it_is_ready_is_resumed() {
+    let stage = Stage::new();
+    // Only the keeper creates a timer.
+    let stopper = ["strace", "-fo", "trace", "-e", "timer_create", "-e", "inject=timer_create:signal=STOP"];
+    stage.run("job", &["-q", "echo", "ran"]).under(&stopper).done().is(0, "ran\n");
+    assert!(stage.lines("trace").iter().any(|line| line.contains("stopped by SIGSTOP")));
+}
+
+#[test]
 fn a_stopped_keeper_hides_neither_the_start_nor_the_exit() {
     let stage = Stage::new();
     let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e over ]; do sleep 0.01; done"]);

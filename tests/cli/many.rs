@@ -21,7 +21,7 @@ fn many() -> Stage {
 #[test]
 fn a_long_search_shows_progress_only_on_a_terminal() {
     let stage = many();
-    let _holder = stage.holder("job", &["--", "sleep", "100"]);
+    let _holder = stage.holder("job", &["--", "sleep", "1000"]);
     let text = raw(&stage, "exec $R list", 0);
     let (progress, table) = text.rsplit_once("\x1b[J\r").expect("a line that is wiped");
     assert!(progress.contains(" of 100000"), "{progress:?}");

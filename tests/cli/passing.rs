@@ -11,7 +11,7 @@ fn force_release_stops_the_holder_and_then_the_key_passes() {
     let holder = stage.run("job", &["--ttl", "20s", "--", "sh", "-c", OBEYS]).start();
     let pid = stage.written("pid");
     let line = format!("grep -qs '^State:.[^ZX]' /proc/{pid}/status && echo overlap; echo next > next");
-    let next = stage.waiter("job", 1, &["--", "sh", "-c", &line]);
+    let next = stage.waiter("job", 1, &["-q", "--", "sh", "-c", &line]);
     let asked = Boot::now();
     let done = stage.rlock(["force-release", "job", "--yes"]).done().code(0);
     assert!(format!("{}{}", done.stdout, done.stderr).contains("was held by"), "{done:?}");

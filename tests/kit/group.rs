@@ -34,6 +34,8 @@ const ONLY_ROOT: &[&str] = &[
     "a_network_file_system",
     "a_read_only_remount",
     "the_suggested_fuser_commands",
+    // This asks, behind a wrapper, what root is permitted.
+    "real_time_priority",
     // A member cannot create the group's directory again.
     "a_directory_that_is_removed",
     // These adopt the claim of a command behind a wrapper, or resume one.

@@ -183,7 +183,7 @@ impl Connector {
         match (Abort::of(err), TlsFailure::of(err)) {
             (Some(Abort::Cancelled), _) => StoreError::Cancelled,
             (Some(Abort::Late), _) => {
-                StoreError::Indeterminate(format!("{name} did not answer in time (TLS handshake)"))
+                StoreError::Indeterminate(format!("{name} (TLS handshake) did not answer in time"))
             }
             (_, None) => StoreError::Indeterminate(format!("{name} broke the connection in the TLS handshake: {err}")),
             // Certificates that worked before are probably being replaced.

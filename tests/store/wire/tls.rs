@@ -16,7 +16,7 @@ fn a_handshake_and_a_request_end_at_their_deadline() {
         let (mut store, cancel) = open(&tls.url_at(proxy.port()));
         store.see("k");
         proxy.set(Way::Open, way);
-        for why in ["did not answer in time", "(TLS handshake)"] {
+        for why in ["did not answer in time", "(TLS handshake) did not answer in time"] {
             let error = ends_in_time(&mut *store, |store, by| store.look(&key("k"), by));
             expect!(&error, StoreError::Indeterminate(text) if text.ends_with(why));
         }
