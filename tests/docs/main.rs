@@ -101,7 +101,8 @@ fn the_man_pages_are_current() {
         .collect();
     let mut made: Vec<String> = pages.iter().map(|(name, _)| format!("{name}.1")).collect();
     made.extend(
-        ["rlock-fencing.7", "rlock-hosts.7", "rlock-monitoring.7", "rlock-redis.7", "rlock-steps.7"].map(String::from),
+        ["rlock-fencing.7", "rlock-hosts.7", "rlock-monitoring.7", "rlock-redis.7", "rlock-steps.7", "rlock-stores.7"]
+            .map(String::from),
     );
     there.sort();
     made.sort();

@@ -19,6 +19,8 @@ const MAX_LINES: usize = 500;
 const KEPT_UNUSED: &[&str] = &[
     "cli/lock: .exclusive",           // names the default; clap only checks it for conflicts
     "store/redis/script: entry_text", // the reference for the format that claim.lua writes
+    "store: .grant_window",           // the suites ask a store what to expect of it
+    "store: .remembers",              // likewise
     "store: Limits::Exclusive",       // part of the port; every present store can do more
 ];
 
