@@ -58,7 +58,7 @@ fn data_and_longer_keys_under_a_key_do_not_hold_it() {
 fn the_lease_in_force_is_told_and_can_grow() {
     let stage = Stage::new();
     let done = stage.rlock(["acquire", "-k", "job", "--ttl", "20.5"]).done();
-    done.notes(0, "a lease of 21s, not 20.5s");
+    assert!(done.status.success() && done.stderr.contains("a lease of 21s, not 20.5s"), "{done:?}");
     let token = stage.held("job").number;
     stage.rlock(["renew", "--ttl", "1h", done.stdout.trim()]).done().is(0, "");
     assert!(stage.left("job").as_secs() > 3500 && stage.held("job").number == token);

@@ -55,7 +55,7 @@ impl Etcd {
         let memo = self.memo(key, ask.id);
         let (is_called, is_unsure) = (memo.vigil.take_call(), memo.is_unsure);
         let listing = match memo.seen.clone() {
-            Some((ticket, _)) if is_called && ticket.claim.state == TicketState::Queued => {
+            Some((ticket, _)) if is_called && ticket.created > 0 && ticket.claim.state == TicketState::Queued => {
                 Some(self.take_over(key, ticket, by)?)
             }
             None if !is_unsure => None,

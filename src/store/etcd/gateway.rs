@@ -36,10 +36,11 @@ impl Rejection {
 }
 
 /// The result in a response. Only etcd's header tells an empty result from an answer that is not etcd's.
-fn result_of(HttpResponse { status, body, .. }: &HttpResponse) -> Result<Value, Rejection> {
+fn result_of(method: &str, HttpResponse { status, body, .. }: &HttpResponse) -> Result<Value, Rejection> {
     let mut json: Value = serde_json::from_slice(body).unwrap_or_default();
     let json = json.get_mut("result").map(Value::take).unwrap_or(json);
-    if *status == 200 && json["header"].is_object() {
+    // Version 3.4 leaves it out of the list of alarms.
+    if *status == 200 && (json["header"].is_object() || method == "maintenance/alarm" && json.is_object()) {
         return Ok(json);
     }
     let message = [&json["message"], &json["error"]["message"], &json["error"]].into_iter().find_map(Value::as_str);
@@ -162,11 +163,11 @@ impl Gateway {
     }
 
     fn exchange(&mut self, method: &str, request: &Value, by: Boot) -> Reply<Result<Value, Rejection>> {
-        let mut result = result_of(&self.post(HttpClient::call, method, request, by)?);
+        let mut result = result_of(method, &self.post(HttpClient::call, method, request, by)?);
         if result.as_ref().is_err_and(|rejection| rejection.status == 404 && !rejection.message.contains("etcdserver"))
         {
             self.version = if self.version == "v3" { "v3beta" } else { "v3" };
-            result = result_of(&self.post(HttpClient::call, method, request, by)?);
+            result = result_of(method, &self.post(HttpClient::call, method, request, by)?);
         }
         self.has_answered |= result.is_ok();
         Ok(result)

@@ -94,7 +94,7 @@ pub(super) struct TicketValue {
 pub(super) struct Ticket {
     pub(super) name: Vec<u8>,
     pub(super) lease: i64,
-    /// The revisions of its first and its last write.
+    /// The revisions of its first and its last write; 0 before it is stored.
     pub(super) created: i64,
     pub(super) modified: i64,
     pub(super) claim: TicketValue,

@@ -30,7 +30,8 @@ impl Crowd {
         stage.fifo("go");
         let holder = start("echo $RLOCK_TOKEN >>tokens; echo $$ >pid; read x <go");
         stage.written("pid");
-        let script = "! kill -0 $(cat pid) && mkdir in && echo $RLOCK_TOKEN >>tokens && rmdir in";
+        // The keeper leaves a zombie until after the release, so `kill -0` would not do.
+        let script = "! test -e /proc/$(cat pid)/cwd && mkdir in && echo $RLOCK_TOKEN >>tokens && rmdir in";
         let waiters = (0..WAITERS).map(|_| start(script)).collect();
         stage.waiting("job", WAITERS);
         Self { stage, leader, holder, waiters }
