@@ -59,7 +59,13 @@ impl fmt::Display for EtcdUrl {
 
 impl Site for EtcdUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
-        Box::new(Etcd { gateway: Gateway::new(self.0.clone(), options, cancel), claims: HashMap::new(), ttl: None })
+        Box::new(Etcd {
+            gateway: Gateway::new(self.0.clone(), options, cancel),
+            claims: HashMap::new(),
+            ttl: None,
+            heartbeat: timing::LEAST_TTL,
+            failed_after: Duration::ZERO,
+        })
     }
 
     fn login(&self) -> Option<String> {
@@ -89,6 +95,8 @@ struct Memo {
     is_owner: bool,
     /// A request went unanswered, and may still arrive.
     is_unsure: bool,
+    /// The lease named after the claim was asked for. It is never granted again: a late revocation could end it.
+    has_leased: bool,
     /// The last revision at which it is known to have held.
     held_at: i64,
     vigil: Vigil,
@@ -100,6 +108,10 @@ struct Etcd {
     claims: HashMap<Vec<u8>, Memo>,
     /// See [`Line::ttl`].
     ttl: Option<Duration>,
+    /// The length of the last waiter's lease.
+    heartbeat: Duration,
+    /// How long the last operation took, if it was an ask that failed.
+    failed_after: Duration,
 }
 
 impl Etcd {
@@ -107,8 +119,9 @@ impl Etcd {
         self.claims.entry(layout::ticket_name(key, id)).or_default()
     }
 
-    fn listing(&mut self, key: &Key, by: Boot) -> Reply<Listing> {
-        let found = self.gateway.range(&layout::tickets(key), by)?;
+    /// The claims that were created up to revision `last`; all for 0.
+    fn listing(&mut self, key: &Key, last: i64, by: Boot) -> Reply<Listing> {
+        let found = self.gateway.range(&api::created_between(layout::tickets(key), 0, last), by)?;
         Ok(Listing::new(key, found.kvs, found.header))
     }
 
@@ -146,11 +159,15 @@ impl Store for Etcd {
     }
 
     fn line(&self) -> Line {
-        let (round_trip, is_up) = (self.gateway.round_trip(), self.gateway.http.is_up());
+        // A retry gets 8 round trips, so this doubles its time. Otherwise waiters that give up on a long list too soon
+        // would keep a busy server from ever catching up.
+        let round_trip = self.gateway.round_trip().map(|measured| measured.max(self.failed_after / 4));
+        let is_up = self.gateway.http.is_up();
         Line { round_trip, is_up, clock: None, now_ms: clock::wall_ms(), ttl: self.ttl }
     }
 
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+        let began = Boot::now();
         let said = match op {
             Op::Ask(ask) => self.ask(key, ask, by).map(Said::Ask),
             Op::Renew(renew) => self.renew(key, renew, by).map(Said::Renew),
@@ -158,6 +175,8 @@ impl Store for Etcd {
             &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, by).map(Said::Renew),
             &Op::Condemn { id, ttl_ms } => self.condemn(key, id, ttl_ms, by).map(Said::Condemn),
         };
+        let is_failed_ask = matches!((op, &said), (Op::Ask(_), Err(_)));
+        self.failed_after = if is_failed_ask { Boot::now().since(began) } else { Duration::ZERO };
         if said.is_err() {
             self.memo(key, op.id()).is_unsure = true;
             self.close_watches();
@@ -178,7 +197,7 @@ impl Store for Etcd {
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
-        let listing = self.listing(key, by)?;
+        let listing = self.listing(key, 0, by)?;
         let Some((kv, _)) = listing.all.iter().find(|(kv, _)| layout::snapshot(kv) == shown.seen) else {
             return Ok(false);
         };
@@ -193,6 +212,6 @@ impl Store for Etcd {
     /// A waiter's asks renew its lease. An expiry wakes it like a release.
     fn rest(&self, position: usize, _lapse: Option<Duration>) -> Duration {
         let ahead = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
-        (timing::REFRESH + REST_PER_POSITION * ahead).min(timing::renew_every(self.ttl.unwrap_or(timing::LEAST_TTL)))
+        (timing::REFRESH + REST_PER_POSITION * ahead).min(timing::renew_every(self.heartbeat))
     }
 }

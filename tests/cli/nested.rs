@@ -352,7 +352,7 @@ fn with_no_reenter_the_ancestor_is_a_holder_like_any_other() {
     stage.waiting("job", 1);
     outer.exit(0);
     owner.done().code(0);
-    assert!(stranger.inside().token > outer.inside().token);
+    assert!(stranger.inside().token.parse::<u64>().unwrap() > outer.inside().token.parse().unwrap());
     stranger.exit(0);
     stage.freed("job");
 }

@@ -121,6 +121,30 @@ fn late_requests_revive_nothing() {
 }
 
 #[test]
+fn a_late_revocation_does_not_end_a_later_grant() {
+    let etcd = Etcd::start();
+    let [mut first, mut second] = runs(&etcd.url());
+    first.acquire("job", 1);
+    expect!(second.try_acquire("job", 2), Ok(Answer::Busy { .. }));
+    first.release("job", 1);
+    second.acquire("job", 2);
+    etcd.client(&["lease", "revoke", &ticket("", 2)[1..]]).done();
+    assert!(!first.see("job").is_free());
+}
+
+#[test]
+fn a_long_lease_begins_with_the_grant() {
+    let stage = Stage::new();
+    let holder = stage.holder_until_go(&[]);
+    let waiter = stage.rlock(["acquire", "-q", "-k", "job", "--ttl=1h"]).start();
+    stage.waiting("job", 1);
+    stage.go();
+    holder.done().code(0);
+    assert_eq!(waiter.done().code(0).stderr, "");
+    assert!(stage.left("job").as_secs() > 3500);
+}
+
+#[test]
 fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
     let etcd = Etcd::start();
     let [mut paused, mut other] = runs(&etcd.url());
@@ -171,30 +195,31 @@ fn odd_replies_to_any_request_mean_look_again() {
     waiter.done().code(0);
 }
 
-/// The requests for each of the first five hand-overs. All that were woken ask.
+/// The requests for each of the first five hand-overs, without the keep-alives, which depend on the time alone.
 fn requests_per_hand_over(waiters: u128) -> u64 {
     let etcd = Etcd::start();
-    // Long enough that no lease needs renewing.
-    let long = |claim| Ask { ttl_ms: 86_400_000, ..ask(claim, true) };
+    let long = |claim| Ask { ttl_ms: 60_000, ..ask(claim, true) };
     let mut all: Vec<_> = (0..=waiters).map(|claim| (claim, open(&etcd.url()).0)).collect();
     let metric = |name| until("etcd answers", || etcd.metric(name));
     for (claim, store) in &mut all {
         store.ask(&key("job"), &long(*claim), ample()).unwrap();
     }
-    for (watching, (claim, store)) in (1..).zip(&mut all) {
-        until("it watches", || {
+    until("all watch", || {
+        for (claim, store) in &mut all {
             store.stays_asleep("job", *claim);
-            store.line().is_up && metric("etcd_debugging_mvcc_watcher_total") == watching
-        });
-    }
-    let before = metric("grpc_server_started_total");
+        }
+        u128::from(metric("etcd_debugging_mvcc_watcher_total")) > waiters
+    });
+    let requests =
+        || metric("grpc_server_started_total") - metric("grpc_server_started_total{grpc_method=\"LeaseKeepAlive");
+    let before = requests();
     for claim in 0..5 {
         all.remove(0).1.release("job", claim);
         all[0].1.wakes("job", claim + 1);
         expect!(all[0].1.ask(&key("job"), &long(claim + 1), ample()), Ok(Answer::Granted { .. }));
         assert!(all[1..].iter_mut().all(|(claim, store)| store.hears(&key("job"), id(*claim), after(2)) == Ok(false)));
     }
-    (metric("grpc_server_started_total") - before) / 5
+    (requests() - before) / 5
 }
 
 #[test]

@@ -140,6 +140,11 @@ pub(super) fn prefixed(prefix: &str) -> Value {
     }
 }
 
+/// Narrows a read to the keys that were created at these revisions or between them; 0 is no bound.
+pub(super) fn created_between(range: Value, first: i64, last: i64) -> Value {
+    with(range, [("min_create_revision", first.to_string().into()), ("max_create_revision", last.to_string().into())])
+}
+
 /// `request` with more fields.
 pub(super) fn with<const N: usize>(mut request: Value, fields: [(&str, Value); N]) -> Value {
     for (name, value) in fields {

@@ -103,10 +103,12 @@ impl Gateway {
         Ok(self.call::<LeaseResponse>("lease/keepalive", &json!({"ID": id.to_string()}), by)?.ttl > 0)
     }
 
-    /// The milliseconds that a lease has left, rounded up to a second.
+    /// The milliseconds that a lease has left. etcd says only the second; within it, the value nearest to where a
+    /// renewal is due neither overstates a punctual holder's lease nor makes it look late.
     pub(super) fn time_to_live(&mut self, id: i64, by: Boot) -> Reply<u64> {
         let lease: LeaseResponse = self.call("kv/lease/timetolive", &json!({"ID": id.to_string()}), by)?;
-        Ok(lease_ms(lease.ttl.saturating_add(1).min(lease.granted_ttl)))
+        let due_ms = lease_ms(lease.granted_ttl) / 3 * 2;
+        Ok(due_ms.clamp(lease_ms(lease.ttl), lease_ms(lease.ttl.saturating_add(1))))
     }
 
     /// Ends a lease, if it exists, and deletes its keys.

@@ -116,6 +116,12 @@ impl Ticket {
         self
     }
 
+    /// The same ticket on a lease that was just granted.
+    pub(super) fn on(mut self, lease: &api::LeaseResponse) -> Self {
+        (self.lease, self.claim.ttl_ms) = (lease.id, api::lease_ms(lease.ttl));
+        self
+    }
+
     pub(super) fn granted(mut self, now_ms: u64) -> Self {
         (self.claim.state, self.claim.since_ms) = (TicketState::Granted, now_ms);
         self
@@ -163,10 +169,13 @@ impl Listing {
         order::holding(self.all.iter().map(|(_, limit)| *limit).chain([limit])) > self.all.len()
     }
 
-    /// The names of the claims of which one must leave before the one at this index can hold.
-    pub(super) fn blockers(&self, at: usize) -> Vec<Vec<u8>> {
+    /// The claims of which one must leave before the one at this index can hold: their names by first revision.
+    pub(super) fn blockers(&self, at: usize) -> BTreeMap<i64, Vec<u8>> {
         let limits: Vec<_> = self.all[..=at].iter().map(|(_, limit)| *limit).collect();
-        order::blockers(&limits).into_iter().map(|at| self.all[at].0.key.clone()).collect()
+        order::blockers(&limits)
+            .into_iter()
+            .map(|at| (self.all[at].0.create_revision, self.all[at].0.key.clone()))
+            .collect()
     }
 }
 

@@ -55,8 +55,8 @@ impl Etcd {
             return Ok(self.gateway.keep_alive(ticket.lease, by)?.then_some(ticket));
         }
         let lease = self.gateway.grant(0, ticket.claim.ttl_ms, by)?;
-        (ticket.lease, ticket.claim.ttl_ms, ticket.claim.term) = (lease.id, api::lease_ms(lease.ttl), read.raft_term);
-        self.rewrite(&ticket, by)
+        ticket.claim.term = read.raft_term;
+        self.rewrite(&ticket.on(&lease), by)
     }
 
     /// Puts back the expired claim of a run that may pause, if nobody has had the key since; otherwise returns why it is

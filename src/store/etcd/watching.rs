@@ -3,6 +3,7 @@
 //! A watch starts at the present, and a read then shows what happened before. One that starts at a past revision could
 //! find it compacted, and waits up to 100 ms for the server to catch up.
 
+use std::collections::BTreeMap;
 use std::mem;
 
 use serde_json::Value;
@@ -24,7 +25,7 @@ const MOST_WATCHES: usize = 3;
 #[derive(Default)]
 pub(super) struct Vigil {
     /// The names of the claims that it waits behind; none if it holds.
-    blockers: Vec<Vec<u8>>,
+    blockers: BTreeMap<i64, Vec<u8>>,
     watch: Option<Exchange>,
     /// Without a watch: when to try for one, and to read. `None` for at once.
     next_poll: Option<Boot>,
@@ -32,7 +33,7 @@ pub(super) struct Vigil {
 }
 
 impl Vigil {
-    pub(super) fn wait_behind(&mut self, blockers: Vec<Vec<u8>>) {
+    pub(super) fn wait_behind(&mut self, blockers: BTreeMap<i64, Vec<u8>>) {
         if blockers != self.blockers {
             *self = Self { blockers, ..Self::default() };
         }
@@ -44,7 +45,7 @@ impl Vigil {
     }
 
     fn range(&self, key: &Key, id: ClaimId) -> Value {
-        match &self.blockers[..] {
+        match self.blockers.values().collect::<Vec<_>>()[..] {
             [] => api::single(&layout::ticket_name(key, id)),
             [one] => api::single(one),
             _ => layout::tickets(key),
@@ -56,11 +57,11 @@ impl Vigil {
         if self.blockers.is_empty() {
             return !kvs.iter().any(is_granted);
         }
-        !self.blockers.iter().all(|name| kvs.iter().any(|kv| kv.key == *name))
+        !self.blockers.values().all(|name| kvs.iter().any(|kv| kv.key == *name))
     }
 
     fn is_woken_by_event(&self, kv: &KeyValue) -> bool {
-        if self.blockers.is_empty() { !is_granted(kv) } else { self.blockers.contains(&kv.key) }
+        if self.blockers.is_empty() { !is_granted(kv) } else { self.blockers.values().any(|name| *name == kv.key) }
     }
 }
 
@@ -116,9 +117,11 @@ impl Etcd {
         let vigil = &mut self.memo(key, id).vigil;
         vigil.next_poll = Some(Boot::now() + timing::REFRESH);
         let (range, waits) = (vigil.range(key, id), !vigil.blockers.is_empty());
+        let [first, last] = [vigil.blockers.keys().next(), vigil.blockers.keys().next_back()]
+            .map(|revision| revision.copied().unwrap_or(0));
         let request = api::with(range.clone(), [("filters", waits.then_some("NOPUT").into_iter().collect())]);
         let watch = (waits || open < MOST_WATCHES).then(|| self.start_watch(&request, Boot::now() + by.left() / 2));
-        let found = self.gateway.range(&range, by)?;
+        let found = self.gateway.range(&api::created_between(range, first, last), by)?;
         let vigil = &mut self.memo(key, id).vigil;
         vigil.watch = watch.flatten();
         Ok(vigil.is_woken_by_state(&found.kvs))
