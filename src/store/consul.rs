@@ -26,10 +26,16 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::timing;
 
+/// The longest time between a waiter's asks. They only keep its session alive and find a frozen agent.
+const LONGEST_REST: Duration = Duration::from_secs(5);
+
 /// The store.
 struct Consul {
     agent: Agent,
     claims: HashMap<(Key, ClaimId), ClaimMemory>,
+    /// How long the last ask went unanswered. An ask takes several requests, and a crowd that retries a slow server
+    /// with the same timeout never gets through.
+    unanswered: Duration,
 }
 
 /// What this process remembers of a claim between operations.
@@ -43,19 +49,26 @@ struct ClaimMemory {
     guess: Option<Subtree>,
     /// The prefix and the index of that state, for the next blocking query.
     seen: Option<(String, u64)>,
+    /// Whether it has been woken, outrun or left unanswered since it was last told to wait.
+    is_racing: bool,
+    /// The index of `.lock` in the last known state, which moves when holders come and go.
+    lock_index: Option<u64>,
+    /// After a lost race, it does not listen before this instant.
+    backoff: Option<Boot>,
     query: Option<BlockingQuery>,
 }
 
 impl ClaimMemory {
     fn saw(&mut self, tree: &Subtree) {
         self.seen = Some((tree.extent(), tree.index));
+        self.lock_index = tree.lock().map(|lock| lock.modify_index);
         self.guess = tree.is_complete().then(|| tree.clone());
     }
 }
 
 impl Consul {
     fn new(site: &Datacenter, options: &Options, cancel: &Cancel) -> Self {
-        Self { agent: Agent::new(site.clone(), options, cancel), claims: HashMap::new() }
+        Self { agent: Agent::new(site.clone(), options, cancel), claims: HashMap::new(), unanswered: Duration::ZERO }
     }
 }
 
@@ -81,7 +94,9 @@ impl Store for Consul {
 
     fn line(&self) -> Line {
         let http = &self.agent.http;
-        Line { round_trip: http.round_trip(), is_up: http.is_up(), now_ms: wall_ms(), ..Line::default() }
+        // A try on a new connection gets eight round trips, so this doubles it.
+        let round_trip = http.round_trip().map(|measured| measured.max(self.unanswered / 4));
+        Line { round_trip, is_up: http.is_up(), now_ms: wall_ms(), ..Line::default() }
     }
 
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
@@ -102,6 +117,10 @@ impl Store for Consul {
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
         looking::remove_foreign(&mut self.agent, key, shown, by)
+    }
+
+    fn rest(&self, _position: usize, lapse: Option<Duration>) -> Duration {
+        lapse.map_or(LONGEST_REST, |lapse| lapse.min(LONGEST_REST))
     }
 
     fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {

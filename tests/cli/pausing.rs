@@ -57,10 +57,11 @@ fn force_release_keeps_a_paused_command_from_resuming() {
 #[test]
 fn the_keeper_ends_a_pause_that_lasts_too_long() {
     let stage = Stage::new();
-    let (run, tree) = stopped(&stage, &["--pause-at-most=2s"]);
+    // Longer than the ttl, since Consul frees the key only after twice that.
+    let (run, tree) = stopped(&stage, &["--pause-at-most=5s"]);
     tree.dies_after(tree.outlives_lease());
     run.signal(SIGCONT);
-    ends(run, 79, "--pause-at-most 2s");
+    ends(run, 79, "--pause-at-most 5s");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Real Consul servers.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -150,7 +151,9 @@ impl Place for ConsulPrefix {
         static SHARED: Mutex<Weak<ConsulAgent>> = Mutex::new(Weak::new());
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let mut shared = SHARED.lock().unwrap();
-        let agent = shared.upgrade().unwrap_or_else(|| Arc::new(ConsulAgent::with(&json!({}))));
+        let agent = shared
+            .upgrade()
+            .unwrap_or_else(|| Arc::new(ConsulAgent::with(&json!({"disable_http_unprintable_char_filter": true}))));
         *shared = Arc::downgrade(&agent);
         Self { agent, prefix: format!("test{}", COUNT.fetch_add(1, Ordering::Relaxed)) }
     }
@@ -163,7 +166,14 @@ impl Place for ConsulPrefix {
     fn await_contenders(&self, key: &str, count: usize) {
         until(&format!("{count} wait for {key}"), || {
             let (sessions, stored) = (self.sessions(key), self.stored().to_string());
-            sessions.iter().filter(|(session, pid)| is_alive(pid) && !stored.contains(session)).count() == count
+            // A reply that came too late leaves a process with a spare session.
+            let mut pids: HashSet<_> = sessions.iter().map(|(_, pid)| pid).filter(|pid| is_alive(pid)).collect();
+            for (_, holder) in sessions.iter().filter(|(session, _)| stored.contains(session)) {
+                pids.remove(holder);
+            }
+            // Listing the sessions is costly: leave the server most of its time.
+            std::thread::sleep(Duration::from_millis(sessions.len() as u64 * 5));
+            pids.len() == count
         });
     }
 }

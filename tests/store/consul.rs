@@ -113,6 +113,18 @@ fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
 }
 
 #[test]
+fn a_run_that_gives_up_after_an_unanswered_grant_leaves_no_ghost() {
+    let (stage, replies) = (Stage::new(), AtomicUsize::new(0));
+    // The read and the session are answered.
+    let proxy = Proxy::on_replies(stage.place.agent.port, move |_| {
+        if replies.fetch_add(1, Ordering::Relaxed) < 2 { Fate::Pass } else { Fate::Drop }
+    });
+    let url = consul_url(&[proxy.port()], &stage.place.prefix);
+    stage.run("job", &["--store-timeout=2s", "--url", &url, "true"]).done().code(69);
+    kit::promptly("the key is free", || !stage.is_held("job"));
+}
+
+#[test]
 fn a_waiter_whose_session_ends_starts_over() {
     let stage = Stage::new();
     let mut holder = open(&stage.url()).0;
@@ -177,7 +189,6 @@ fn what_consul_cannot_do_is_refused_with_the_way_out() {
         ("run -k job --max-queue=1 true", 78, "omit --max-queue"),
         ("run -k a/../.. true", 78, "omit the `..`"),
         ("run -k a -k /a/ true", 78, "the same path"),
-        ("run -k a\u{a0}b true", 78, "use only letters"),
         ("history job", 78, "keeps no log"),
         ("run -k job --ttl=9s --url consul://h true", 78, "under 10s"),
         ("list --url consul://h?lock-delay=2m", 64, "from 0s to 1m"),

@@ -35,6 +35,9 @@ impl Consul {
             // No drop follows a refusal. If this fails too, the session expires.
             let _ = turn.end_session();
         }
+        let is_unanswered = matches!((op, &said), (Op::Ask(_), Err(StoreError::Indeterminate(_))));
+        turn.memory.is_racing |= is_unanswered;
+        self.unanswered = if is_unanswered { Boot::now().since(turn.began) } else { Duration::ZERO };
         match said {
             // The blocking queries went to the agent that has just failed.
             Err(StoreError::Indeterminate(_)) => self.claims.values_mut().for_each(|memory| memory.query = None),
@@ -114,14 +117,14 @@ impl ConsulOp<'_> {
             match self.commit(extent, &tree.admit(&tenure, &others))? {
                 Commit::Done(tree) => {
                     let Some(held) = self.own(&tree) else { continue };
-                    self.memory.awaits = None;
+                    (self.memory.awaits, self.memory.backoff) = (None, None);
                     let left_ms = tenure.claim.until_ms - tenure.claim.since_ms;
                     return Ok(Answer::Granted { number: held.claim.number, left_ms });
                 }
                 Commit::Delayed(keys) if delayed.is_empty() => delayed = keys,
                 Commit::Delayed(_) => return self.refuse(ask, &tree),
                 Commit::NoSession => self.memory.session = None,
-                Commit::Conflict => {}
+                Commit::Conflict => self.memory.is_racing = true,
             }
         }
     }
@@ -150,7 +153,7 @@ impl ConsulOp<'_> {
         Ok(self.memory.session.insert((session, now)).clone())
     }
 
-    /// A waiter keeps a session ready, so that a hand-over takes one request.
+    /// A waiter keeps a session ready, so that a hand-over need not wait for one.
     fn refuse(&mut self, ask: &Ask, tree: &Subtree) -> Reply<Answer> {
         let now_ms = wall_ms();
         let holders = tree.holders(now_ms).map(|tenure| tenure.claim.clone()).collect();
@@ -160,9 +163,15 @@ impl ConsulOp<'_> {
         }
         self.session(ask)?;
         self.memory.awaits = Some(ask.limit);
-        // The end of any other holder wakes the waiters.
+        if std::mem::take(&mut self.memory.is_racing) {
+            self.memory.back_off(Boot::now().since(self.began));
+        }
+        // Nothing announces the end of a lock delay or of a finished claim, and the session must be renewed.
+        let is_delayed = tree.admission(ask.limit, now_ms, &[]) != Admission::Full;
+        let renewal = timing::renew_every(Duration::from_millis(ask.ttl_ms));
+        let rest = if is_delayed { renewal.min(timing::REFRESH) } else { renewal };
         let finished = tree.holders(now_ms).filter(|tenure| tenure.finished);
-        let lapse_ms = finished.map(|tenure| tenure.claim.until_ms - now_ms).min();
+        let lapse_ms = finished.map(|tenure| tenure.claim.until_ms - now_ms).chain([ms(rest)]).min();
         Ok(Answer::Waiting { position: 0, lapse_ms, count, holders })
     }
 
@@ -217,6 +226,11 @@ impl ConsulOp<'_> {
     }
 
     fn drop_claim(&mut self) -> Reply<Dropped> {
+        // A run that gives up on a silent store leaves no time. One request must still go out, to undo a late grant.
+        if self.by.left().is_zero() && self.memory.session.is_some() {
+            self.by = Boot::now() + timing::FIRST_PAUSE;
+            return self.end_session().map(|()| Dropped::Unknown);
+        }
         let mut guess = self.memory.guess.take().and_then(|tree| Some((self.own(&tree)?, tree)));
         while let Some((tenure, tree)) = if guess.is_some() { guess.take() } else { self.find()? } {
             if self.vacate(&tree, &tenure)? {

@@ -31,6 +31,7 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
         refused.done().says(77, &["ACL token"]);
     }
     assert_eq!(agent.call("GET", "session/list", ""), json!([]));
+    rlock("run -k jobs/a\u{a0}b true").done().says(78, &["use only letters"]);
     rlock("run -k jobs/a --ttl=2s true").done().says(78, &["longer --ttl"]);
     anonymous(&format!("list --url consul://127.0.0.1:{port}")).done().says(78, &["consuls://"]);
 

@@ -66,8 +66,10 @@ fn a_command_is_undisturbed_while_a_majority_lives() {
     let (holder, waiters) = scene.hold(&scene.url(leader), "--ttl=45s");
     scene.cluster.kill(leader);
     scene.await_renewal();
-    let findings = scene.stage.rlock(["doctor", "--json", "--url", &scene.url(0)]).done().code(1).stdout;
-    assert!(findings.contains("reachability") && findings.contains("is not healthy"), "{findings}");
+    until("doctor names the dead member", || {
+        let findings = scene.stage.rlock(["doctor", "--json", "--url", &scene.url(0)]).done().code(1).stdout;
+        findings.contains("reachability") && findings.contains("is not healthy")
+    });
     scene.cluster.restart(leader);
     scene.await_renewal();
 
