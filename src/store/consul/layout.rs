@@ -283,6 +283,16 @@ impl Subtree {
         ops
     }
 
+    /// Gives up a permit without touching `.lock`, which others keep changing. The next grant strikes it off that list.
+    pub(super) fn withdraw(&self, Tenure { claim, session, .. }: &Tenure) -> [KvOp; 3] {
+        let locked = &self.contender_key(session);
+        [
+            KvOp::new("check-session", locked).by(session),
+            KvOp::new("delete", locked),
+            KvOp::new("delete", &self.tenure_key(claim.id)),
+        ]
+    }
+
     /// Stores the changed `tenure` of a holder.
     pub(super) fn update(&self, tenure: &Tenure) -> Vec<KvOp> {
         let own = self.tenure_key(tenure.claim.id);

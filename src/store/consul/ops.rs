@@ -233,17 +233,20 @@ impl ConsulOp<'_> {
         }
         let mut guess = self.memory.guess.take().and_then(|tree| Some((self.own(&tree)?, tree)));
         while let Some((tenure, tree)) = if guess.is_some() { guess.take() } else { self.find()? } {
-            if self.vacate(&tree, &tenure)? {
+            if self.leave(&tree, &tenure, &tree.vacate(&tenure.session))?
+                || tree.permits.is_some() && self.leave(&tree, &tenure, &tree.withdraw(&tenure))?
+            {
                 return Ok(Dropped::Held(Box::new(tenure.claim)));
             }
         }
         self.end_session().map(|()| Dropped::Unknown)
     }
 
-    fn vacate(&mut self, tree: &Subtree, tenure: &Tenure) -> Reply<bool> {
+    /// Commits `ops`, which remove the holder, and then ends its session.
+    fn leave(&mut self, tree: &Subtree, tenure: &Tenure, ops: &[KvOp]) -> Reply<bool> {
         // If the reply is lost, the repeated drop still has a session to end.
         self.memory.session = Some((tenure.session.clone(), Boot::at(Duration::ZERO)));
-        let is_done = self.commits(tree, &tree.vacate(&tenure.session))?;
+        let is_done = self.commits(tree, ops)?;
         if is_done {
             self.end_session()?;
         }
@@ -263,7 +266,7 @@ impl ConsulOp<'_> {
         while let Some((tenure, tree)) = self.find()? {
             let left_ms = tenure.claim.ttl_ms.saturating_mul(TTLS_TO_EXPIRY.into());
             if !tenure.claim.process {
-                if self.vacate(&tree, &tenure)? {
+                if self.leave(&tree, &tenure, &tree.vacate(&tenure.session))? {
                     return Ok(Condemnation::Dropped);
                 }
             } else if self.commits(&tree, &tree.update(&Tenure { condemned: true, ..tenure }))? {
