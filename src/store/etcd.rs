@@ -19,7 +19,7 @@ use std::fmt;
 use std::time::Duration;
 
 use self::gateway::Gateway;
-use self::layout::{Listing, Ticket};
+use self::layout::{EtcdTicket, Listing};
 use self::watching::Vigil;
 use super::exam::{Checkup, Exam};
 use super::members::Members;
@@ -90,7 +90,7 @@ impl Site for EtcdUrl {
 #[derive(Default)]
 struct Memo {
     /// The claim's key as last seen, and an instant after which its lease was renewed.
-    seen: Option<(Ticket, Boot)>,
+    seen: Option<(EtcdTicket, Boot)>,
     /// This process asked for the claim and stands behind it.
     is_owner: bool,
     /// A request went unanswered, and may still arrive.
@@ -126,13 +126,13 @@ impl Etcd {
     }
 
     /// The claim's key, and the header of the response.
-    fn ticket(&mut self, key: &Key, id: ClaimId, by: Boot) -> Reply<(Option<Ticket>, api::ResponseHeader)> {
+    fn ticket(&mut self, key: &Key, id: ClaimId, by: Boot) -> Reply<(Option<EtcdTicket>, api::ResponseHeader)> {
         let found = self.gateway.range(&api::single(&layout::ticket_name(key, id)), by)?;
-        Ok((found.kvs.first().and_then(Ticket::parse).filter(|ticket| ticket.claim.id == id), found.header))
+        Ok((found.kvs.first().and_then(EtcdTicket::parse).filter(|ticket| ticket.claim.id == id), found.header))
     }
 
     /// Stores a changed ticket; `None` if somebody else has changed or deleted it since it was read.
-    fn rewrite(&mut self, ticket: &Ticket, by: Boot) -> Reply<Option<Ticket>> {
+    fn rewrite(&mut self, ticket: &EtcdTicket, by: Boot) -> Reply<Option<EtcdTicket>> {
         let done = self.gateway.txn(&api::txn(&[ticket.is_unchanged()], &[ticket.put()], &[]), by)?;
         Ok(done.succeeded.then(|| ticket.clone().written_at(done.header.revision)))
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::layout::{self, LAYOUT, Listing, Ticket, TicketState, TicketValue};
+use super::layout::{self, EtcdTicket, LAYOUT, Listing, TicketState, TicketValue};
 use super::{Etcd, api};
 use crate::claim::{Answer, Ask, Entry, Limit};
 use crate::clock::{Boot, ms, wall_ms};
@@ -64,7 +64,7 @@ impl Etcd {
     fn find_place(&mut self, key: &Key, ask: &Ask, by: Boot) -> Reply<Option<Listing>> {
         let memo = self.memo(key, ask.id);
         let (is_called, is_unsure) = (memo.vigil.take_call(), memo.is_unsure);
-        let is_ready = |ticket: &Ticket| {
+        let is_ready = |ticket: &EtcdTicket| {
             ticket.created > 0 && ticket.claim.state == TicketState::Queued && ticket.claim.ttl_ms >= ask.ttl_ms
         };
         let listing = match memo.seen.clone() {
@@ -79,7 +79,7 @@ impl Etcd {
     }
 
     /// The hand-over, in one request: confirms the grant if the ticket is the oldest, and reads the list.
-    fn take_over(&mut self, key: &Key, ticket: Ticket, by: Boot) -> Reply<Listing> {
+    fn take_over(&mut self, key: &Key, ticket: EtcdTicket, by: Boot) -> Reply<Listing> {
         let is_first = api::all_created(layout::tickets(key), "GREATER", ticket.created - 1);
         let (is_unchanged, own) = (ticket.is_unchanged(), api::get(&api::single(&ticket.name)));
         let ahead = api::get(&api::created_between(layout::tickets(key), 0, ticket.created));
@@ -129,7 +129,7 @@ impl Etcd {
         }
     }
 
-    fn new_ticket(&mut self, key: &Key, ask: &Ask, number: u64, by: Boot) -> Reply<Ticket> {
+    fn new_ticket(&mut self, key: &Key, ask: &Ask, number: u64, by: Boot) -> Reply<EtcdTicket> {
         let Ask { id, limit, ttl_ms, process, record, .. } = ask.clone();
         let sent = Boot::now();
         let is_first = !mem::replace(&mut self.memo(key, id).has_leased, true);
@@ -138,7 +138,7 @@ impl Etcd {
         let (state, since_ms) = (TicketState::Queued, wall_ms());
         let claim =
             TicketValue { rlock: LAYOUT, id, limit, state, process, number, since_ms, ttl_ms, term, record, unknown };
-        let ticket = Ticket { name: layout::ticket_name(key, id), lease: lease.id, created: 0, modified: 0, claim };
+        let ticket = EtcdTicket { name: layout::ticket_name(key, id), lease: lease.id, created: 0, modified: 0, claim };
         self.memo(key, id).seen = Some((ticket.clone(), sent));
         Ok(ticket)
     }
@@ -147,13 +147,13 @@ impl Etcd {
     fn refresh(
         &mut self,
         key: &Key,
-        ticket: Ticket,
+        ticket: EtcdTicket,
         listing: &Listing,
         began: Boot,
         by: Boot,
-    ) -> Reply<Option<(Ticket, Boot)>> {
+    ) -> Reply<Option<(EtcdTicket, Boot)>> {
         match self.memo(key, ticket.claim.id).seen {
-            Some((Ticket { lease, .. }, renewed))
+            Some((EtcdTicket { lease, .. }, renewed))
                 if lease == ticket.lease && ms(began.since(renewed)) < ticket.claim.ttl_ms / FRESH =>
             {
                 Ok(Some((ticket, renewed)))
@@ -172,7 +172,7 @@ impl Etcd {
         let holders = &listing.all[..listing.holding];
         let in_force = holders.iter().map(|(_, limit)| *limit).reduce(Limit::stricter);
         let Some(first) =
-            holders.iter().find(|(_, limit)| Some(*limit) == in_force).and_then(|(kv, _)| Ticket::parse(kv))
+            holders.iter().find(|(_, limit)| Some(*limit) == in_force).and_then(|(kv, _)| EtcdTicket::parse(kv))
         else {
             return Ok(Vec::new());
         };

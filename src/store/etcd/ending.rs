@@ -1,7 +1,7 @@
 //! The ends of a claim: drop, finish and condemn.
 
 use super::api::{self, RangeResponse};
-use super::layout::{self, CONDEMNED, Ticket, TicketState};
+use super::layout::{self, CONDEMNED, EtcdTicket, TicketState};
 use super::{Etcd, Memo};
 use crate::claim::{ClaimId, Condemnation, Dropped, Renewal};
 use crate::clock::{Boot, ms, wall_ms};
@@ -20,7 +20,7 @@ impl Etcd {
         }
         let request = api::with(api::single(&name), [("prev_kv", true.into())]);
         let deleted: RangeResponse = self.gateway.call("kv/deleterange", &request, by)?;
-        let ticket = deleted.kvs.first().and_then(Ticket::parse);
+        let ticket = deleted.kvs.first().and_then(EtcdTicket::parse);
         let memo = self.claims.remove(&name).unwrap_or_default();
         let last = ticket.as_ref().or(memo.seen.as_ref().map(|(last, _)| last));
         // The key has passed on. If the rest fails, a late ask can cost others a ttl of waiting, but never safety.
@@ -73,7 +73,7 @@ impl Etcd {
     }
 
     /// Deletes a ticket unless it has changed, and returns whether it did.
-    pub(super) fn delete(&mut self, ticket: &Ticket, by: Boot) -> Reply<bool> {
+    pub(super) fn delete(&mut self, ticket: &EtcdTicket, by: Boot) -> Reply<bool> {
         Ok(self.gateway.txn(&api::txn(&[ticket.is_unchanged()], &[api::delete(&ticket.name)], &[]), by)?.succeeded)
     }
 

@@ -43,7 +43,7 @@ pub(super) fn limit_on(key: &Key, kv: &KeyValue) -> Option<Limit> {
     let name = String::from_utf8_lossy(kv.key.strip_prefix(key.as_str().as_bytes())?.strip_prefix(b"/")?);
     match name.split_once('/') {
         _ if name.contains(":rlock1:") || kv.lease == 0 && claimed_key(&kv.key).is_none() => None,
-        None => Some(Ticket::parse(kv).map_or(Limit::EXCLUSIVE, |ticket| ticket.claim.limit)),
+        None => Some(EtcdTicket::parse(kv).map_or(Limit::EXCLUSIVE, |ticket| ticket.claim.limit)),
         // Go's `recipes.RWMutex` names its keys after the nanoseconds since 1970.
         Some((_, time)) if time.len() != 19 || time.parse::<u64>().is_err() => None,
         Some(("read", _)) => Some(Limit::SHARED),
@@ -91,7 +91,7 @@ pub(super) struct TicketValue {
 
 /// The etcd key of one of rlock's claims.
 #[derive(Clone)]
-pub(super) struct Ticket {
+pub(super) struct EtcdTicket {
     pub(super) name: Vec<u8>,
     pub(super) lease: i64,
     /// The revisions of its first and its last write; 0 before it is stored.
@@ -100,7 +100,7 @@ pub(super) struct Ticket {
     pub(super) claim: TicketValue,
 }
 
-impl Ticket {
+impl EtcdTicket {
     pub(super) fn parse(kv: &KeyValue) -> Option<Self> {
         let claim = serde_json::from_slice(&kv.value).ok().filter(|claim: &TicketValue| claim.rlock == LAYOUT)?;
         let ticket = Self { name: kv.key.clone(), lease: kv.lease, created: kv.create_revision, modified: 0, claim };
@@ -158,10 +158,10 @@ impl Listing {
     }
 
     /// The index and the ticket of a claim.
-    pub(super) fn find(&self, key: &Key, id: ClaimId) -> Option<(usize, Ticket)> {
+    pub(super) fn find(&self, key: &Key, id: ClaimId) -> Option<(usize, EtcdTicket)> {
         let name = ticket_name(key, id);
         let at = self.all.iter().position(|(kv, _)| kv.key == name)?;
-        Some((at, Ticket::parse(&self.all[at].0).filter(|ticket| ticket.claim.id == id)?))
+        Some((at, EtcdTicket::parse(&self.all[at].0).filter(|ticket| ticket.claim.id == id)?))
     }
 
     /// Whether one more claim with this limit would hold at once.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Etcd;
 use super::api::{self, KeyValue};
-use super::layout::{self, Ticket, TicketState};
+use super::layout::{self, EtcdTicket, TicketState};
 use crate::clock::{Boot, wall_ms};
 use crate::key::Key;
 use crate::store::{Find, Foreign, Listed, Look, Reply, glob};
@@ -34,7 +34,7 @@ impl Etcd {
             let name = String::from_utf8_lossy(&kv.key);
             let fact = format!("{name}, lease {:x}, created at revision {}", kv.lease, kv.create_revision);
             look.facts.push(("entry".into(), fact));
-            match (Ticket::parse(kv), at.checked_sub(listing.holding)) {
+            match (EtcdTicket::parse(kv), at.checked_sub(listing.holding)) {
                 (Some(ticket), None) => self.add_holder(&mut look, &ticket, by)?,
                 (Some(ticket), Some(_)) => {
                     look.queue.push(ticket.entry(look.now_ms.saturating_add(ticket.claim.ttl_ms)));
@@ -47,7 +47,7 @@ impl Etcd {
         Ok(look)
     }
 
-    fn add_holder(&mut self, look: &mut Look, ticket: &Ticket, by: Boot) -> Reply<()> {
+    fn add_holder(&mut self, look: &mut Look, ticket: &EtcdTicket, by: Boot) -> Reply<()> {
         let (claim, is_timed) = (&ticket.claim, look.holders.len() < MOST_TIMED);
         let left_ms = if is_timed { self.gateway.time_to_live(ticket.lease, by)? } else { claim.ttl_ms };
         look.holders.push(ticket.entry(look.now_ms.saturating_add(left_ms)));

@@ -8,7 +8,7 @@
 
 use super::Etcd;
 use super::api::{self, ResponseHeader, WatchEvent, WatchResponse};
-use super::layout::{self, CONDEMNED, Ticket, TicketState};
+use super::layout::{self, CONDEMNED, EtcdTicket, TicketState};
 use crate::claim::{Ask, Renew, Renewal};
 use crate::clock::{Boot, wall_ms};
 use crate::key::Key;
@@ -50,7 +50,12 @@ impl Etcd {
     }
 
     /// Restarts the lease of a ticket that was just read, with this header; `None` if it must be read again.
-    pub(super) fn prolong(&mut self, mut ticket: Ticket, read: ResponseHeader, by: Boot) -> Reply<Option<Ticket>> {
+    pub(super) fn prolong(
+        &mut self,
+        mut ticket: EtcdTicket,
+        read: ResponseHeader,
+        by: Boot,
+    ) -> Reply<Option<EtcdTicket>> {
         if ticket.claim.term == read.raft_term {
             return Ok(self.gateway.keep_alive(ticket.lease, by)?.then_some(ticket));
         }
@@ -85,7 +90,7 @@ impl Etcd {
     }
 
     /// Replays the key's history up to the new ticket. True also if that history has been compacted.
-    fn may_be_overtaken(&mut self, key: &Key, ticket: &Ticket, by: Boot) -> Reply<bool> {
+    fn may_be_overtaken(&mut self, key: &Key, ticket: &EtcdTicket, by: Boot) -> Reply<bool> {
         // A compaction at the start revision would hide a deletion there, so start at one where the claim still held.
         let start = self.memo(key, ticket.claim.id).held_at.unsigned_abs().max(ticket.claim.number);
         let request =

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::Etcd;
 use super::api::{self, KeyValue, WatchResponse};
-use super::layout::{self, Ticket, TicketState};
+use super::layout::{self, EtcdTicket, TicketState};
 use crate::claim::ClaimId;
 use crate::clock::Boot;
 use crate::key::Key;
@@ -66,7 +66,7 @@ impl Vigil {
 }
 
 fn is_granted(kv: &KeyValue) -> bool {
-    Ticket::parse(kv).is_some_and(|ticket| ticket.claim.state == TicketState::Granted)
+    EtcdTicket::parse(kv).is_some_and(|ticket| ticket.claim.state == TicketState::Granted)
 }
 
 impl Etcd {
