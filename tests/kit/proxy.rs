@@ -44,6 +44,8 @@ struct Ways {
     cut_before: usize,
     made: usize,
     refuses: bool,
+    /// How long a server that does not listen yet is waited for.
+    patience: Duration,
     /// The sockets of lost connections, kept so that both peers see them as open but silent.
     lost: Vec<(TcpStream, TcpStream)>,
     is_over: bool,
@@ -59,6 +61,12 @@ impl Proxy {
     /// Forwards everything to this port of 127.0.0.1.
     pub fn before(server: u16) -> Self {
         Self::on_replies(server, |_| Fate::Pass)
+    }
+
+    /// Waits this long for the server to listen: for clients that retry a refused connection, but not a closed one.
+    pub fn patient(self, patience: Duration) -> Self {
+        self.ways.0.lock().unwrap().patience = patience;
+        self
     }
 
     /// A proxy that filters requests; the filter also gets the connection's number, counted from 1.
@@ -85,16 +93,18 @@ impl Proxy {
                     return;
                 }
                 let client = client.unwrap();
-                let (number, refuses) = {
+                let (number, refuses, patience) = {
                     let mut ways = shared.0.lock().unwrap();
                     ways.made += 1;
-                    (ways.made, ways.refuses)
+                    (ways.made, ways.refuses, ways.patience)
                 };
                 if refuses {
                     continue;
                 }
                 // A server that is down refuses, and so does its proxy.
-                let Ok(upstream) = TcpStream::connect(("127.0.0.1", server)) else { continue };
+                let Some(upstream) = crate::within(patience, || TcpStream::connect(("127.0.0.1", server)).ok()) else {
+                    continue;
+                };
                 let _ = (client.set_nodelay(true), upstream.set_nodelay(true));
                 for to_server in [true, false] {
                     let (client, upstream) = (client.try_clone().unwrap(), upstream.try_clone().unwrap());

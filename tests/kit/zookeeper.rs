@@ -144,7 +144,9 @@ impl Ensemble for ZkEnsemble {
             let mut config = String::from("tickTime=400\ninitLimit=10\nsyncLimit=4\n");
             for (other, ports) in ports.into_iter().enumerate() {
                 let link = |port| {
-                    links.push(([own, other], Proxy::before(port)));
+                    // A leader opens its first port only once it is elected, and a follower may be quicker.
+                    let patience = Duration::from_secs(if port == ports[0] { 2 } else { 0 });
+                    links.push(([own, other], Proxy::before(port).patient(patience)));
                     links[links.len() - 1].1.port()
                 };
                 // Peers would call back any other address of its own directly, past the proxies.

@@ -102,10 +102,11 @@ fn without_a_majority_the_command_ends_in_time_or_pauses_until_it_is_back() {
     holder.done().code(79);
     next.done().code(0);
     stage.fifo("go");
-    let pausing = stage.holder("job", &["--ttl=8", "--on-lost=pause", "-c", "echo $$ > paused; read x < go"]);
+    let mut pausing = stage.holder("job", &["--ttl=8", "--on-lost=pause", "-c", "echo $$ > paused; read x < go"]);
     let pid = stage.written("paused");
     stage.place.ensemble.isolate((leader + 1) % 3, true);
-    until("the command is paused", || kit::state(&pid) == Some('T'));
+    until("the command is paused", || matches!(kit::state(&pid), Some('T' | 't')) || pausing.is_over());
+    assert!(!pausing.is_over(), "{:?}", pausing.done());
     (0..3).for_each(|member| stage.place.ensemble.isolate(member, false));
     until("the command runs again", || kit::state(&pid) == Some('S'));
     stage.go();
