@@ -19,7 +19,9 @@ status=0
 for name; do
     suites=(--test cli)
     case $name in
-    tcp | unix | tls | sentinel | cluster | quorum[35]) filters=(redis::) ;;
+    tcp | tls | sentinel | cluster | quorum[35]) filters=(redis::) ;;
+    # The store suite has a line for each of those, but not for these two.
+    unix) filters=(redis::) suites+=(--test store) ;;
     group) filters=(local::) suites+=(--test store) ;;
     etcd | zk | consul)
         # The modules that Redis and the local store share, less the tests that write those two layouts by hand.

@@ -37,7 +37,7 @@ fn clients(stage: &Stage) -> Vec<String> {
 fn listener(stage: &Stage) -> String {
     until("somebody listens", || {
         let clients = clients(stage);
-        let listens = clients.iter().find(|client| client.contains(" flags=b ") && client.contains(" cmd=blpop "))?;
+        let listens = clients.iter().find(|client| client.contains(" flags=b") && client.contains(" cmd=blpop "))?;
         Some(listens.split([' ', '=']).nth(1)?.to_owned())
     })
 }
@@ -50,7 +50,7 @@ fn holder(stage: &Stage, words: &[&str]) -> Running {
 
 /// Waits until `count` clients block waiting for a wake-up.
 pub(super) fn listening(stage: &Stage, count: usize) {
-    until("they listen", || clients(stage).iter().filter(|client| client.contains(" flags=b ")).count() == count);
+    until("they listen", || clients(stage).iter().filter(|client| client.contains(" flags=b")).count() == count);
 }
 
 #[test]
