@@ -53,6 +53,8 @@ if [ -n "$missing" ]; then
     fi
 fi
 
+# Most tests wait, so run two on each core.
+export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$((2 * $(nproc)))}"
 # The user's own lock settings must not affect the tests.
 unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
 # Nor must signals that nohup or a background job ignores: rlock would rightly leave them ignored.
