@@ -53,7 +53,7 @@ impl Etcd {
             if holds {
                 return Ok(Answer::Granted { number, left_ms: ttl_ms.saturating_sub(ms(began.since(renewed))) });
             }
-            let (count, holders) = (listing.holding, self.first_holder(&listing, by)?);
+            let (count, holders) = (listing.holding, self.named_holders(&listing, by)?);
             let lapse_ms = holders.first().map(|first| first.until_ms.saturating_sub(wall_ms()));
             return Ok(Answer::Waiting { position: at - count + 1, lapse_ms, count, holders });
         }
@@ -163,20 +163,21 @@ impl Etcd {
     }
 
     fn busy(&mut self, listing: &Listing, by: Boot) -> Reply<Answer> {
-        Ok(Answer::Busy { count: listing.holding, holders: self.first_holder(listing, by)? })
+        Ok(Answer::Busy { count: listing.holding, holders: self.named_holders(listing, by)? })
     }
 
-    /// Each holder's remaining lease costs a request, so an answer names only one: the first whose limit is in force.
-    /// None if that is another program's.
-    fn first_holder(&mut self, listing: &Listing, by: Boot) -> Reply<Vec<Entry>> {
+    /// Each holder's remaining lease costs a request, so an answer names only the first, and the one whose limit is in
+    /// force. None if either is another program's.
+    fn named_holders(&mut self, listing: &Listing, by: Boot) -> Reply<Vec<Entry>> {
         let holders = &listing.all[..listing.holding];
         let in_force = holders.iter().map(|(_, limit)| *limit).reduce(Limit::stricter);
-        let Some(first) =
-            holders.iter().find(|(_, limit)| Some(*limit) == in_force).and_then(|(kv, _)| EtcdTicket::parse(kv))
-        else {
-            return Ok(Vec::new());
-        };
-        let left_ms = self.gateway.time_to_live(first.lease, by)?;
-        Ok(vec![first.entry(wall_ms().saturating_add(left_ms))])
+        let strictest = holders.iter().position(|(_, limit)| Some(*limit) == in_force).filter(|at| *at > 0);
+        let mut named = Vec::new();
+        for (kv, _) in holders.first().into_iter().chain(strictest.map(|at| &holders[at])) {
+            let Some(ticket) = EtcdTicket::parse(kv) else { return Ok(Vec::new()) };
+            let left_ms = self.gateway.time_to_live(ticket.lease, by)?;
+            named.push(ticket.entry(wall_ms().saturating_add(left_ms)));
+        }
+        Ok(named)
     }
 }
