@@ -163,6 +163,23 @@ fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
 }
 
 #[test]
+fn the_lock_delay_keeps_more_permits_than_one_transaction_can_test() {
+    for (delay, expected) in [("delay=60s", 0), ("delay=0s", 18)] {
+        let place = ConsulPrefix::start();
+        let mut store = open(&place.url().replace("delay=0s", delay)).0;
+        let mut is_granted = |bits: &u128| {
+            let permit = Ask { limit: Limit::of(18), ..ask(*bits, false) };
+            matches!(store.ask(&key("job"), &permit, ample()).unwrap(), Answer::Granted { .. })
+        };
+        assert_eq!((1..20).filter(&mut is_granted).count(), 18);
+        for (session, _) in place.sessions("job") {
+            destroy(&place, &session);
+        }
+        assert_eq!((21..40).filter(is_granted).count(), expected, "{delay}");
+    }
+}
+
+#[test]
 fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
     for limit in [Limit::EXCLUSIVE, Limit::of(2)] {
         let place = ConsulPrefix::start();

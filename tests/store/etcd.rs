@@ -68,6 +68,15 @@ fn the_lease_in_force_is_told_and_can_grow() {
 }
 
 #[test]
+fn a_drop_on_the_wrong_key_leaves_the_claim_alone() {
+    let etcd = Etcd::start();
+    let [mut holder, mut other] = runs(&etcd.url());
+    holder.acquire("job", 1);
+    other.obey(&key("typo"), &rlock::claim::Op::Drop { id: id(1), ttl_ms: 2000 }, ample()).unwrap();
+    expect!(holder.try_renew("job", 1), Ok(Renewal::Renewed { .. }));
+}
+
+#[test]
 fn a_waiter_whose_entry_vanished_starts_over() {
     let etcd = Etcd::start();
     let [mut holder, mut deleted, mut revoked, mut last] = runs(&etcd.url());

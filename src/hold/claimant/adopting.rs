@@ -2,7 +2,7 @@
 
 use super::{Claimant, Phase};
 use crate::claim::{ClaimId, Renewal};
-use crate::clock::Boot;
+use crate::clock::{Boot, ms};
 use crate::hold::words::{End, News};
 use crate::store::{Line, Look};
 
@@ -46,8 +46,11 @@ impl Claimant {
     pub(super) fn adopted(&mut self, times: (Boot, Boot), line: &Line, renewal: Renewal) {
         match (self.adoption, renewal) {
             (Some(Adoption { is_enough: false, .. }), Renewal::Renewed { .. }) => self.end(End::HeldAround),
-            (Some(Adoption { number, .. }), Renewal::Renewed { left_ms, .. }) => {
-                self.granted(times, line, number, left_ms);
+            (Some(adoption), Renewal::Renewed { left_ms, .. }) => {
+                // The server may grant less than the owner asked for. The owner has warned of that.
+                let ttl_ms = line.ttl.map_or(adoption.ttl_ms, |granted| ms(granted).min(adoption.ttl_ms));
+                self.adoption = Some(Adoption { ttl_ms, ..adoption });
+                self.granted(times, line, adoption.number, left_ms);
             }
             _ => {
                 self.missed = (renewal == Renewal::Gone).then(|| self.id());

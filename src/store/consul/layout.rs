@@ -217,15 +217,22 @@ impl Subtree {
         if self.permits.is_none() {
             return self.lock().iter().filter(|lock| lock.session.is_empty()).map(|lock| lock.key.clone()).collect();
         }
+        self.dead().take(MOST_SWEPT).map(|session| self.contender_key(session)).collect()
+    }
+
+    /// The listed sessions that have ended or left.
+    fn dead(&self) -> impl Iterator<Item = &String> {
         let is_id = |session: &str| session.len() == 36 && session.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
-        let dead = self.listed.iter().filter(|session| is_id(session) && !self.is_alive(session));
-        dead.take(MOST_SWEPT).map(|session| self.contender_key(session)).collect()
+        self.listed.iter().filter(move |session| is_id(session) && !self.is_alive(session))
     }
 
     /// Whether a claim with `limit` may hold. A dead holder counts while its key is among the `delayed`.
     pub(super) fn admission(&self, limit: Limit, now_ms: u64, delayed: &[String]) -> Admission {
         let lingering = self.listed.iter().filter(|session| delayed.contains(&self.contender_key(session)));
-        let others: Vec<_> = self.sessions(now_ms).chain(lingering).cloned().collect();
+        // Those beyond one transaction's reach keep their permits until a later grant has tested their lock delay.
+        let untested = self.dead().skip(MOST_SWEPT).filter(|_| self.permits == Some(limit.into()));
+        let untested = untested.filter(|session| !delayed.contains(&self.contender_key(session)));
+        let others: Vec<_> = self.sessions(now_ms).chain(lingering).chain(untested).cloned().collect();
         match self.permits.filter(|_| !limit.is_exclusive()) {
             _ if self.is_alien() || delayed.contains(&self.lock_key()) => Admission::Full,
             _ if others.is_empty() => Admission::Beside(others),

@@ -23,8 +23,10 @@ impl Etcd {
         let ticket = deleted.kvs.first().and_then(EtcdTicket::parse);
         let memo = self.claims.remove(&name).unwrap_or_default();
         let last = ticket.as_ref().or(memo.seen.as_ref().map(|(last, _)| last));
+        // A lease that only bears the claim's name may be holding another key.
+        let lease = last.map(|last| last.lease).or((memo.has_leased && is_owner).then(|| layout::first_lease(id)));
         // The key has passed on. If the rest fails, a late ask can cost others a ttl of waiting, but never safety.
-        let tidied = self.gateway.revoke(last.map_or(layout::first_lease(id), |last| last.lease), by);
+        let tidied = lease.map_or(Ok(()), |lease| self.gateway.revoke(lease, by));
         if tidied.is_ok() && is_owner && is_unsure {
             let _ = self.bury(key, id, b"dropped", ttl_ms, by);
         }
