@@ -43,6 +43,8 @@ struct Consul {
 struct ClaimMemory {
     /// Its session, and an instant no later than that session's last renewal.
     session: Option<(String, Boot)>,
+    /// Whether one of its transactions went unanswered, and so may still arrive.
+    has_stray: bool,
     /// The limit that it asks for, while it waits.
     awaits: Option<Limit>,
     /// The last known state, which saves the next write its read.

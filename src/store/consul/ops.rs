@@ -78,7 +78,8 @@ impl ConsulOp<'_> {
 
     fn commit(&mut self, extent: String, ops: &[KvOp]) -> Reply<Commit> {
         self.memory.guess = None;
-        let commit = self.agent.commit(&self.dir, extent, ops, self.by)?;
+        let commit =
+            self.agent.commit(&self.dir, extent, ops, self.by).inspect_err(|_| self.memory.has_stray = true)?;
         if let Commit::Done(tree) = &commit {
             self.memory.saw(tree);
         }
@@ -247,10 +248,11 @@ impl ConsulOp<'_> {
         // If the reply is lost, the repeated drop still has a session to end.
         self.memory.session = Some((tenure.session.clone(), Boot::at(Duration::ZERO)));
         let is_done = self.commits(tree, ops)?;
-        if is_done {
-            self.end_session()?;
+        match is_done.then(|| self.end_session()) {
+            // Without a stray request to disarm, the key is released, and an idle session may as well expire.
+            Some(Err(error)) if self.memory.has_stray => Err(error),
+            _ => Ok(is_done),
         }
-        Ok(is_done)
     }
 
     fn end_session(&mut self) -> Reply<()> {
