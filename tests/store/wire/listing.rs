@@ -2,6 +2,7 @@
 
 use kit::{Calls as _, Server, TTL, ample, ask, id, key, open};
 use rlock::claim::{Entry, Limit, Op};
+use rlock::clock::Boot;
 use rlock::store::redis::script::{Call, entry_text};
 
 use crate::steps::Steps as _;
@@ -49,7 +50,8 @@ fn expired_entries_are_not_shown() {
 
 #[test]
 fn ten_thousand_waiters_are_seen() {
-    let server = Server::start();
+    let server = Server::with_own_clock(&[]);
+    let began = Boot::now();
     let (mut store, _) = open(&server.url());
     store.try_acquire("k", 1).unwrap();
     let record = format!(r#""label":"{}""#, "x".repeat(1000));
@@ -57,8 +59,12 @@ fn ten_thousand_waiters_are_seen() {
     for bits in 2..10_002 {
         let waiter = rlock::claim::Ask { record: record.clone(), ..ask(bits, true) };
         fill.add_command(Call::of(&key("k"), &Op::Ask(waiter)).by_name()).ignore();
+        if fill.len() == 500 {
+            std::mem::take(&mut fill).exec(&mut server.connect()).unwrap();
+            // Slow the server's clock to a tenth, or on a busy machine the first heartbeats expire meanwhile.
+            server.set_clock(-i64::try_from(Boot::now().since(began).as_millis()).unwrap() * 9 / 10);
+        }
     }
-    fill.exec(&mut server.connect()).unwrap();
     let look = store.see("k");
     assert_eq!((look.queue.len(), look.queue[9_999].id), (10_000, id(10_001)));
 }
