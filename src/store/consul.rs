@@ -19,7 +19,7 @@ use self::layout::Subtree;
 pub use self::site::Datacenter;
 use self::wait::BlockingQuery;
 use super::exam::{Checkup, Exam};
-use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Store};
+use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Store, Wanted};
 use crate::claim::{ClaimId, Limit, Op, Said};
 use crate::clock::{Boot, wall_ms};
 use crate::key::Key;
@@ -92,6 +92,11 @@ impl Store for Consul {
             replicas: false,
             other_hosts: true,
         }
+    }
+
+    fn refusal(&self, wanted: Wanted) -> Option<String> {
+        let objection = if let Wanted::Claim { ttl, .. } = wanted { self.agent.site.objection(ttl) } else { None };
+        objection.or_else(|| self.can().refusal(wanted))
     }
 
     fn line(&self) -> Line {

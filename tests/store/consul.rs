@@ -208,6 +208,7 @@ fn what_consul_cannot_do_is_refused_with_the_way_out() {
         ("run -k a -k /a/ true", 78, "the same path"),
         ("history job", 78, "keeps no log"),
         ("run -k job --ttl=9s --url consul://h true", 78, "under 10s"),
+        ("run -k job --ttl=61s --url consul://h true", 78, "?node="),
         ("list --url consul://h?lock-delay=2m", 64, "from 0s to 1m"),
         ("list --url consul://secret@h", 64, "--password-file"),
         (&format!("run -k a --url {}&node=none true", stage.url()), 78, "register"),

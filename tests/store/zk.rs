@@ -128,7 +128,9 @@ fn a_server_with_tls_and_short_sessions() {
     let rlock = |words: &[&str]| kit::rlock(words).env("RLOCK_URL", &url).done();
     let checkup = rlock(&["doctor"]).code(1).stdout;
     assert!(checkup.contains("30s becomes 3") && checkup.contains("standalone"), "{checkup}");
-    rlock(&["run", "-k", "job", "--", "sleep", "4"]).notes(0, "a lease of 3s, not 30s");
+    let done = rlock(&["run", "-k", "job", "--", "sleep", "4"]).code(0);
+    // A cold JVM may be slow enough for a second warning.
+    assert_eq!(done.stderr.matches("a lease of 3s, not 30s").count(), 1, "{done:?}");
     let adopter = format!("'{}' run -k job sleep 4", env!("CARGO_BIN_EXE_rlock"));
     rlock(&["run", "-k", "job", "-c", &adopter]).code(0);
     rlock(&["ttl", "job", "--url", &format!("zks://127.0.0.1:{port}")]).says(78, &["--tls-ca"]);

@@ -56,6 +56,13 @@ impl Datacenter {
         Ok(Self { members, prefix, node, least_ttl, lock_delay })
     }
 
+    /// Why a lease of `ttl` would be unsafe, unless the URL has chosen a lock delay and with it that risk.
+    pub(super) fn objection(&self, ttl: Duration) -> Option<String> {
+        let why = "leases over 1m are not supported, since the key passes 1m after the holder's agent leaves; give a \
+                   shorter --ttl, or ?node= (see: man rlock-stores)";
+        (ttl > LONGEST_DELAY && self.node.is_none() && self.lock_delay.is_none()).then(|| why.into())
+    }
+
     /// The lock delay for a lease of `ttl`. Consul ends a session at once when its agent leaves the cluster. The holder
     /// may be unable to hear of that, so the delay has to cover the rest of its lease.
     pub(super) fn lock_delay(&self, ttl: Duration) -> Duration {

@@ -51,7 +51,7 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
         all.iter().filter(|finding| finding["severity"] == "problem").map(|finding| finding["check"].clone()).collect()
     };
     assert_eq!(problems("doctor --json --key jobs/a --ttl=60s"), [""; 0]);
-    assert_eq!(problems("doctor --json --key jobs/a --ttl=61s"), ["lock-delay"]);
+    assert_eq!(problems("doctor --json --key jobs/a --ttl=61s"), ["lock-delay", "settings"]);
     stage.secret("token", CONSUL_ROOT);
     assert!(problems("doctor --json").contains(&json!("persistence")));
 }
