@@ -61,7 +61,7 @@ fn warm(url: &str) {
 
 /// The times until the command's first output, if it has any, and until rlock has exited.
 fn run(url: &str, round: usize, program: &str) -> (Duration, Duration) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_rlock"));
+    let mut command = Command::new(kit::binary());
     command.args(["run", "-q", "-k", &format!("job-{}", round % KEYS), "--", program]);
     command.env("RLOCK_URL", url).env("RLOCK_CONFIG", "/dev/null").stdin(Stdio::null()).stdout(Stdio::piped());
     let began = Boot::now();

@@ -66,7 +66,7 @@ impl Bench {
     fn locked(&self, kind: Kind, name: &str, what: &[&str]) -> Command {
         let mut command = match kind {
             Kind::Flock => Command::new("flock"),
-            Kind::Local | Kind::Redis => Command::new(env!("CARGO_BIN_EXE_rlock")),
+            Kind::Local | Kind::Redis => Command::new(kit::binary()),
         };
         match self.url(kind) {
             None => command.arg(self.path(name)),
