@@ -122,5 +122,11 @@ fn environment<'a>(command: &'a mut Command, at: &Path) -> &'a mut Command {
     for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_KEY", "RLOCK_TOKEN", "RLOCK_CLAIM"] {
         command.env_remove(name);
     }
+    // Cargo sets these for a test. The build script of ring watches them, so they would cause a whole release build.
+    let is_cargos =
+        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") || name == "OUT_DIR";
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_cargos)) {
+        command.env_remove(name);
+    }
     command.env("HOME", at.join("home")).env("PREFIX", at.join("prefix")).env("CARGO_NET_OFFLINE", "true")
 }
