@@ -83,6 +83,8 @@ pub(crate) struct Redis {
     scans_closed: u32,
     /// The server turned out to be older than Redis 6.0.
     is_old: bool,
+    /// A waiter's last BLPOP was not answered in time.
+    is_pop_overdue: bool,
     /// A warning not yet passed on to the user.
     warning: Option<String>,
     /// How many replicas must have a grant or a renewal.
@@ -142,6 +144,7 @@ impl Redis {
             redirect: None,
             scans_closed: 0,
             is_old: false,
+            is_pop_overdue: false,
             warning: None,
             replicas: options.replicas,
             retention: options.log,
@@ -236,6 +239,7 @@ impl Redis {
 
     /// Runs the script.
     fn call(&mut self, key: &Key, op: &Op, call: &Call, by: Boot) -> Reply<Said> {
+        self.await_overdue_pop(op, by)?;
         let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
         let undo = if let Op::Ask(ask) = op { Some(Op::Drop { id: ask.id, ttl_ms: ask.ttl_ms }) } else { None };
         let retention = self.retention;

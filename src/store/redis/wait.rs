@@ -8,7 +8,7 @@ use super::rights::Purpose;
 use super::script::{self, wake_key};
 use super::wire::Wire;
 use super::{ClaimState, Redis, errors};
-use crate::claim::ClaimId;
+use crate::claim::{ClaimId, Op};
 use crate::clock::Boot;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
@@ -86,6 +86,7 @@ impl Redis {
             if failure.as_ref().is_some_and(errors::is_from_old_server) {
                 self.note_old(until);
             }
+            self.is_pop_overdue = !holds && failure.is_some() && until.left().is_zero();
             if was_up || woken.is_ok() {
                 self.fallback.note(failure.as_ref(), Boot::now());
             }
@@ -99,6 +100,16 @@ impl Redis {
             }
         }
         self.poll(claims, until)
+    }
+
+    /// Lets a waiter's ask spend half of its time on the late reply to its BLPOP, to keep the TLS connection. Otherwise a
+    /// server that is a little behind gets a handshake from each waiter every second, and never catches up.
+    pub(super) fn await_overdue_pop(&mut self, op: &Op, by: Boot) -> Reply<()> {
+        let is_overdue = std::mem::take(&mut self.is_pop_overdue);
+        if is_overdue && matches!(op, Op::Ask(_)) && self.wire.is_none() && self.connector.address.tls.is_some() {
+            self.wire = self.recover(Boot::now() + by.left() / 2)?;
+        }
+        Ok(())
     }
 
     /// Stands in for BLPOP. A waiter asks again at `until` anyway. Each holder is woken once per refresh, so that it

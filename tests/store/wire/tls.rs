@@ -84,3 +84,18 @@ fn requests_and_replies_may_span_many_records() {
     }
     assert_eq!(store.names(None).len(), 200);
 }
+
+#[test]
+fn a_late_reply_to_a_waiters_blpop_costs_no_handshake() {
+    let tls = Tls::start();
+    let proxy = Proxy::before(tls.port());
+    let (mut store, _) = open(&tls.url_at(proxy.port()));
+    open(&tls.url()).0.acquire("k", 1);
+    store.ask(&key("k"), &ask(2, true), ample()).unwrap();
+    let made = proxy.made();
+    proxy.set(Way::Open, Way::Held);
+    store.hears(&key("k"), id(2), rlock::clock::Boot::now() + Duration::from_secs(2)).unwrap_err();
+    proxy.set(Way::Open, Way::Open);
+    store.ask(&key("k"), &ask(2, true), ample()).unwrap();
+    assert_eq!(proxy.made(), made);
+}
