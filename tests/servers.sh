@@ -94,7 +94,7 @@ for name; do
         skip+=(--skip tls)
     fi
     # Most of these tests wait, too.
-    check "$name" store --test-threads 6 "${skip[@]}" || failed+=("$name")
+    check "$name" store --test-threads 4 "${skip[@]}" || failed+=("$name")
 done
 
 # Worlds mostly wait, so the servers share the lanes.

@@ -90,7 +90,7 @@ fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
     stage.freeze();
     let done = start(&stage, &host, &["--store-timeout=1s", "touch", "ran"]).done();
     // Of several servers, the silent one is named.
-    let silent = if stage.name().contains([' ', ',']) { stage.server().url() } else { stage.name() };
+    let silent = if stage.name().contains([' ', ',']) { format!(":{}", stage.server().port()) } else { stage.name() };
     done.says(69, &[&silent]);
     assert!(host.keys().is_empty() && !stage.path("ran").exists());
 }

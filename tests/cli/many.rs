@@ -24,7 +24,9 @@ fn a_long_search_shows_progress_only_on_a_terminal() {
     let _holder = stage.holder("job", &["--", "sleep", "1000"]);
     let text = raw(&stage, "exec $R list", 0);
     let (progress, table) = text.rsplit_once("\x1b[J\r").expect("a line that is wiped");
-    assert!(progress.contains(" of 100000"), "{progress:?}");
+    // A cluster is searched node by node, so its total is unknown.
+    let counted = if stage.url().contains("+cluster") { "0 keys, found " } else { " of 100000" };
+    assert!(progress.contains(counted), "{progress:?}");
     assert!(table.starts_with("KEY  ") && table.contains("\njob  ") && !table.contains('\x1b'), "{table:?}");
     assert!(!raw(&stage, "TERM=dumb exec $R list", 0).contains("searched"));
     let done = stage.rlock(["list", "job*"]).done().code(0);

@@ -264,8 +264,11 @@ fn replica(stage: &Stage) -> Server {
     let replica = Server::start();
     let port = stage.server().port().to_string();
     redis::cmd("REPLICAOF").arg("127.0.0.1").arg(port).exec(&mut replica.connect()).unwrap();
-    stage.redis::<()>(&["SET", "seen", "x", "PX", "60000"]);
-    until("the replica follows", || stage.redis::<u32>(&["WAIT", "1", "100"]) == 1);
+    // The first write arrives with the snapshot; only the second shows that the stream has begun.
+    for _ in 0..2 {
+        stage.redis::<()>(&["SET", "seen", "x", "PX", "60000"]);
+        until("the replica follows", || stage.redis::<u32>(&["WAIT", "1", "100"]) == 1);
+    }
     replica
 }
 
