@@ -14,6 +14,9 @@ use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::store::{Options, Reply, Site, Store, StoreError};
 
+/// Bytes: ample for a server's two connections and a few copies of the script.
+const HEAP_PER_SERVER: usize = 256 * 1024;
+
 /// How long a server may be silent before a look does without it: connecting, logging in and reading twice are 4 round
 /// trips, here of 60 ms.
 pub(super) const STRAGGLER: Duration = Duration::from_millis(250);
@@ -43,6 +46,10 @@ impl Crew {
         for site in servers {
             crew.workers.push(Worker::start(site.as_ref(), options)?);
         }
+        // The stacks may have used up a memory limit. Fail now, instead of aborting while the command runs.
+        let mut headroom = Vec::<u8>::new();
+        headroom.try_reserve_exact(servers.len() * HEAP_PER_SERVER).map_err(|_| nix::errno::Errno::ENOMEM)?;
+        std::hint::black_box(headroom);
         Ok(crew)
     }
 
