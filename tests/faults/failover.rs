@@ -69,7 +69,25 @@ impl Replicated for Cluster {
     }
 
     fn hand_over(&self) {
-        self.servers()[3].query::<()>(&["CLUSTER", "FAILOVER"]);
+        let heir = &self.servers()[3];
+        // The masters ignore a candidate whose role or epoch has not got around yet.
+        let (id, info) = (heir.query::<String>(&["CLUSTER", "MYID"]), ["CLUSTER", "INFO"]);
+        let epoch = |node: &Server| {
+            node.query::<String>(&info).lines().find(|line| line.contains("current_epoch")).map(str::to_owned)
+        };
+        let knows = |node: &Server| {
+            node.query::<String>(&["CLUSTER", "NODES"])
+                .lines()
+                .any(|line| line.starts_with(&id) && line.contains(" slave "))
+        };
+        until("the cluster has settled", || {
+            self.servers()[..3].iter().all(|node| knows(node) && epoch(node) == epoch(heir))
+        });
+        // Redis gives up after 5 s and does not retry. The rest of the wait lets the paused clients renew.
+        until("the replica takes over", || {
+            heir.query::<()>(&["CLUSTER", "FAILOVER"]);
+            kit::within(std::time::Duration::from_secs(12), || heir.is_master())
+        });
     }
 
     fn isolate(&self) {
