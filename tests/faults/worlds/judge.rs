@@ -288,7 +288,10 @@ impl<'a> Judge<'a> {
         let tolerance = (ttl * 2 / 3).saturating_sub(unused);
         // A stopped command logs nothing, and rlock may keep trying to release after a loss: look back from the log.
         let last = [number, number + NESTED].into_iter().filter_map(|run| Some(self.life(run)?.to)).max();
-        let from = last.unwrap_or(run.to.before(LEAVING)).before(ttl + timing::grace(ttl));
+        // A set that still waits has no deadline: it hears of a loss only when the store answers again, however late.
+        let last_held = |claim| self.past.samples.iter().rfind(|sample| sample.holders.contains_key(claim));
+        let lapsed = run.claims().filter_map(last_held).map(|sample| sample.to).fold(run.to.before(LEAVING), Boot::min);
+        let from = last.unwrap_or(lapsed).before(ttl + timing::grace(ttl));
         // A paused command may be seen alive long after the outage that paused it.
         let last_beat = self.stretches.iter().filter(|life| life.run == number).map(|life| life.to).max();
         let paused = last_beat.filter(|_| run.report["pauses"] != 0);
@@ -299,7 +302,7 @@ impl<'a> Judge<'a> {
             // After each fault the next try must start and be answered.
             covered(counted.map(|fault| (fault.from.max(from), (fault.to + one_try * 2).min(run.to))).collect())
         };
-        let injected = outage(|what| what.keeps_from_renewing() && *what != What::Busy);
+        let injected = outage(|what| what.keeps_from_renewing() && !matches!(what, What::Busy | What::Stalled));
         if injected >= tolerance || faults.iter().any(|fault| fault.what == FLUSH) {
             return;
         }

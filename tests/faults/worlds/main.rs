@@ -32,7 +32,7 @@
 //! its host; a nested run that is refused or fails to adopt; a claim that outlives its run; a run that hangs.
 //!
 //! A lost lease is needless if the faults in its last ttl add up to less than `timing.rs` tolerates and the machine
-//! never stalled; a few are allowed.
+//! and the cluster never stalled; a few are allowed.
 //!
 //! # What is not promised, and so not injected or not counted
 //!

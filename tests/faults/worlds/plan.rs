@@ -66,6 +66,8 @@ pub(crate) enum What {
     FullDisk,
     /// Observed, never planned: the machine stalled this process.
     Busy,
+    /// Observed, never planned: a cluster did not answer even the observer, whose connections have no faults.
+    Stalled,
 }
 
 /// A fault between a host and the server. The first word applies to requests, the second to replies.
@@ -141,6 +143,7 @@ impl What {
             Self::Process { target, how, .. } => format!("{how:?} {target:?}"),
             Self::FullDisk => "full disk".into(),
             Self::Busy => "busy machine".into(),
+            Self::Stalled => "stalled cluster".into(),
         };
         name.split('(').next().unwrap().into()
     }
@@ -154,7 +157,7 @@ impl What {
                 matches!(how, ClientKill | ScriptFlush | FlushAll | ClockBack(_) | ClockForward(_))
             }
             Self::Process { how, .. } => *how != Sig::Stop,
-            Self::FullDisk | Self::Busy => false,
+            Self::FullDisk | Self::Busy | Self::Stalled => false,
         }
     }
 
@@ -164,14 +167,14 @@ impl What {
             Self::Line { how, .. } => matches!(how, Line::LostLost | Line::LostOpen | Line::OpenLost | Line::Cut),
             // A paused server discards the requests of clients that disconnect meanwhile.
             Self::Server(how) => !matches!(how, ServerFault::Freeze | ServerFault::ScriptFlush),
-            Self::Process { .. } | Self::FullDisk | Self::Busy => true,
+            Self::Process { .. } | Self::FullDisk | Self::Busy | Self::Stalled => true,
         }
     }
 
     /// Whether the fault keeps a holder from renewing.
     pub(crate) fn keeps_from_renewing(&self) -> bool {
         match self {
-            Self::Line { .. } | Self::FullDisk | Self::Busy => true,
+            Self::Line { .. } | Self::FullDisk | Self::Busy | Self::Stalled => true,
             // Renewals work on a full server, and a clock that steps back only lengthens leases.
             Self::Server(how) => {
                 !matches!(how, ServerFault::OutOfMemory | ServerFault::ClockBack(_) | ServerFault::ClockForward(_))

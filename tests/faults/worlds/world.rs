@@ -180,9 +180,24 @@ pub(crate) fn play(plan: Plan) -> Recording {
     // The scheduler may wake a sleeper on time while it starves those that work; then a look succeeds past its limit.
     let starved = samples.iter().filter(|sample| sample.to.since(sample.from) > LOOK_LIMIT + PAUSED);
     world.faults.extend(starved.map(|&Sample { from, to, .. }| Applied { what: What::Busy, run: None, from, to }));
+    if matches!(world.plan.backend, Backend::Ensemble(_)) {
+        world.faults.extend(stalls(&samples, &world.faults));
+    }
     let history = std::fs::read_to_string(world.dir.path().join(HISTORY)).unwrap_or_default();
     let World { plan, over, faults, left_out, wrong, dir, .. } = world;
     Recording { plan, runs: over, faults, samples, history, wrong, left_out, dir }
+}
+
+/// The spans in which all three members missed a look, unless a planned fault covers them. A cluster can starve while
+/// this process runs on time, and can have a leader long before it serves.
+fn stalls(samples: &[Sample], faults: &[Applied]) -> Vec<Applied> {
+    let least = LOOK + LOOK_LIMIT * 3;
+    let planned = || faults.iter().filter(|fault| matches!(fault.what, What::Server(_)));
+    let gaps = samples.windows(2).map(|pair| (pair[0].to, pair[1].from));
+    gaps.filter(|&(from, to)| to.since(from) >= least)
+        .filter(|&(from, to)| !planned().any(|fault| fault.from < from + least && to < fault.to + least))
+        .map(|(from, to)| Applied { what: What::Stalled, run: None, from, to })
+        .collect()
 }
 
 /// Samples the keys until the world ends.
