@@ -1,88 +1,160 @@
-//! rlock against each store's own client, in one run: `cargo bench --bench stores`, or with a store's name after `--`.
-//! The servers are on this host and do not sync to disk, so the ratios show work, not distance.
+//! rlock against each store's own client, in one run: `cargo bench --bench stores`, or with `etcd`, `zk` or `consul`
+//! after `--`. The servers are on this host and do not sync to disk, so the ratios show work, not distance. flock(1)
+//! shows what it takes to end one command and start the next with no server at all.
+//!
+//! Curator is a library, so it hands over between the sessions of one warm JVM. `zk-cold` starts a JVM for each command
+//! instead, as a cron entry would; that is slow, and runs only if it is named.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints, and panics on errors")]
 
+use std::cell::RefCell;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use kit::{Cmd, Etcd, Place, Stage, until};
+use kit::{Cmd, Etcd, Killed, Place, Stage, ZooKeeper, until};
 use rlock::clock::Boot;
 
-const RUNS: usize = 30;
+const RUNS: usize = 15;
 const WAITERS: usize = 20;
 const ROUNDS: usize = 3;
+/// A JVM compiles a method after 200 calls.
+const WARM_UP: usize = 300;
 /// Logs its start and its end, in seconds, without starting another process. The first one holds until `go`.
-const SECTION: &str = "echo $EPOCHREALTIME >>times; [ -z \"$0\" ] || read -r <go; echo $EPOCHREALTIME >>times";
-/// How long waiters get to arrive where the store cannot show them, and to fall asleep where it can.
-const SETTLING: Duration = Duration::from_secs(3);
+const SECTION: &str = "echo $EPOCHREALTIME >>times; [ $0 = next ] || read -r <go; echo $EPOCHREALTIME >>times";
+/// How long waiters get to fall asleep.
+const SETTLING: Duration = Duration::from_millis(300);
+/// How long waiters get to arrive where the store cannot show them.
+const ARRIVING: Duration = Duration::from_secs(2);
 
 /// Runs these words under the lock `job`.
 type Wrapper<'a> = &'a dyn Fn(&[&str]) -> Cmd;
+/// Waits for a command to succeed.
+type Join<'a> = Box<dyn FnOnce() + 'a>;
+/// Starts these words under the lock `job`.
+type Contender<'a> = &'a dyn Fn(&[&str]) -> Join<'a>;
 
 fn main() {
     let named: Vec<_> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
-    let wants = |store: &str| named.is_empty() || named.iter().any(|name| name == store);
-    println!("| median | own client | rlock | ratio |\n|---|---|---|---|");
-    if wants("consul") {
-        let stage = Stage::<kit::ConsulPrefix>::new();
-        let lock = ["lock", "-shell=false", &format!("{}/job", stage.place.prefix)];
-        compare(&stage, "consul lock", &|words| stage.place.agent.client(&[&lock, words].concat()));
-    }
-    if wants("etcd") {
-        let stage = Stage::<Etcd>::new();
-        compare(&stage, "etcdctl lock", &|words| stage.place.client(&[&["lock", "job", "--"], words].concat()));
-    }
-    if wants("zk") {
-        let stage = Stage::<kit::ZooKeeper>::new();
-        let mut lock = kit::ZooKeeper::curator(stage.dir.path());
-        lock.extend([format!("127.0.0.1:{}", stage.place.port), format!("{}/job", stage.place.chroot)]);
-        let lock: Vec<_> = lock.iter().map(String::as_str).collect();
-        compare(&stage, "Curator", &|words| stage.through("java", &[&lock, words].concat()));
+    let all = ["consul", "etcd", "zk"].map(String::from);
+    println!("| median | flock | own client | rlock | ratio |\n|---|---|---|---|---|");
+    for name in if named.is_empty() { &all[..] } else { &named } {
+        match name.as_str() {
+            "consul" => {
+                let stage = Stage::<kit::ConsulPrefix>::new();
+                let lock = ["lock", "-shell=false", &format!("{}/job", stage.place.prefix)];
+                compare(&stage, "consul lock", &|words| stage.place.agent.client(&[&lock, words].concat()));
+            }
+            "etcd" => {
+                let stage = Stage::<Etcd>::new();
+                compare(&stage, "etcdctl lock", &|words| stage.place.client(&[&["lock", "job", "--"], words].concat()));
+            }
+            "zk" | "zk-cold" => curator(name == "zk-cold"),
+            _ => panic!("no store is called {name}; name etcd, zk, zk-cold or consul"),
+        }
     }
 }
 
 fn compare<P: Place>(stage: &Stage<P>, name: &str, theirs: Wrapper<'_>) {
-    let both: [Wrapper<'_>; 2] = [theirs, &|words| stage.run("job", &[&["-q", "--"], words].concat())];
-    row(&format!("{name}: `true`"), both, RUNS, |wrapper| {
-        let began = Boot::now();
-        assert!(wrapper(&["true"]).0.output().unwrap().status.success());
-        vec![Boot::now().since(began).as_secs_f64()]
-    });
-    row(&format!("{name}: hand-over, {WAITERS} waiters"), both, ROUNDS, |wrapper| hand_overs(stage, wrapper));
+    uncontended(stage, name, RUNS, theirs);
+    contended(stage, name, ROUNDS, &|words| start(stage, theirs(words)));
 }
 
-/// Measures both in turn, in seconds.
-fn row(title: &str, both: [Wrapper<'_>; 2], rounds: usize, measure: impl Fn(Wrapper<'_>) -> Vec<f64>) {
-    let mut times = [Vec::new(), Vec::new()];
-    (0..2 * rounds).for_each(|turn| times[turn % 2].extend(measure(both[turn % 2])));
-    let [theirs, ours] = times.map(|mut times| {
+fn curator(is_cold: bool) {
+    let stage = Stage::<ZooKeeper>::new();
+    let mut lock = ZooKeeper::curator(stage.dir.path());
+    lock.extend([format!("127.0.0.1:{}", stage.place.port), format!("{}/job", stage.place.chroot)]);
+    let lock: Vec<_> = lock.iter().map(String::as_str).collect();
+    let cold = |words: &[&str]| stage.through("java", &[&lock, words].concat());
+    let mut java = Command::new("java");
+    java.args(&lock).current_dir(stage.dir.path()).env("LC_ALL", "C").stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut java = Killed(java.spawn().unwrap());
+    let codes = RefCell::new(BufReader::new(java.0.stdout.take().unwrap()).lines());
+    let warm: Contender<'_> = &|words| {
+        writeln!(java.0.stdin.as_ref().unwrap(), "{}", words.join("\t")).unwrap();
+        Box::new(|| assert_eq!(codes.borrow_mut().next().unwrap().unwrap(), "0"))
+    };
+    // The server is a JVM too, and the two send it different requests.
+    for _ in 0..WARM_UP / WAITERS {
+        let both = (0..WAITERS).flat_map(|_| [warm(&["true"]), start(&stage, rlock(&stage, &["true"]))]);
+        both.collect::<Vec<_>>().into_iter().for_each(|join| join());
+    }
+    if is_cold {
+        contended(&stage, "Curator, a JVM each", 1, &|words| start(&stage, cold(words)));
+    } else {
+        uncontended(&stage, "Curator, a JVM each", ROUNDS, &cold);
+        contended(&stage, "Curator, one warm JVM", ROUNDS, warm);
+    }
+}
+
+fn rlock<P: Place>(stage: &Stage<P>, words: &[&str]) -> Cmd {
+    stage.run("job", &[&["-q", "--"], words].concat())
+}
+
+fn flock<P: Place>(stage: &Stage<P>, words: &[&str]) -> Cmd {
+    stage.through("flock", &[&["job"], words].concat())
+}
+
+fn start<P: Place>(stage: &Stage<P>, mut command: Cmd) -> Join<'static> {
+    command.0.current_dir(stage.dir.path());
+    let run = command.env("LC_ALL", "C").start();
+    Box::new(|| drop(run.done().code(0)))
+}
+
+fn uncontended<P: Place>(stage: &Stage<P>, name: &str, runs: usize, theirs: Wrapper<'_>) {
+    row(&format!("{name}: `true`"), runs, || {
+        [flock(stage, &["true"]), theirs(&["true"]), rlock(stage, &["true"])].map(|mut command| {
+            let began = Boot::now();
+            assert!(command.0.output().unwrap().status.success());
+            vec![Boot::now().since(began).as_secs_f64()]
+        })
+    });
+}
+
+fn contended<P: Place>(stage: &Stage<P>, name: &str, rounds: usize, theirs: Contender<'_>) {
+    let arrive = || {
+        if !stage.can().ordered {
+            return thread::sleep(ARRIVING);
+        }
+        until("all wait", || {
+            let look = stage.look("job");
+            look.queue.len() + look.foreign_queue.len() == WAITERS
+        });
+    };
+    row(&format!("{name}: hand-over, {WAITERS} waiters"), rounds, || {
+        [
+            hand_overs(stage, &|words| start(stage, flock(stage, words)), || ()),
+            hand_overs(stage, theirs, arrive),
+            hand_overs(stage, &|words| start(stage, rlock(stage, words)), arrive),
+        ]
+    });
+}
+
+/// Prints the medians of the seconds that flock, the store's client and rlock take, which take turns in each round.
+fn row(title: &str, rounds: usize, round: impl Fn() -> [Vec<f64>; 3]) {
+    let rounds: Vec<_> = (0..rounds).map(|_| round()).collect();
+    let [floor, theirs, ours] = [0, 1, 2].map(|at| {
+        let mut times: Vec<_> = rounds.iter().flat_map(|round| &round[at]).copied().collect();
         times.sort_by(f64::total_cmp);
         times[times.len() / 2] * 1000.0
     });
-    println!("| {title} | {theirs:.1} ms | {ours:.1} ms | {:.2} |", ours / theirs);
+    println!("| {title} | {floor:.1} ms | {theirs:.1} ms | {ours:.1} ms | {:.2} |", ours / theirs);
 }
 
 /// The seconds from the end of each command to the start of the next.
-fn hand_overs<P: Place>(stage: &Stage<P>, wrapper: Wrapper<'_>) -> Vec<f64> {
-    let start = |role| {
-        let mut command = wrapper(&["bash", "-c", SECTION, role]).env("LC_ALL", "C");
-        command.0.current_dir(stage.dir.path());
-        command.start()
-    };
+fn hand_overs<P: Place>(stage: &Stage<P>, contender: Contender<'_>, arrive: impl Fn()) -> Vec<f64> {
+    let start = |role| contender(&["bash", "-c", SECTION, role]);
     stage.fifo("go");
     stage.write("times", "");
     let mut runs = vec![start("first")];
     stage.written("times");
-    runs.extend((0..WAITERS).map(|_| start("")));
-    until("all wait", || {
-        let look = stage.look("job");
-        !stage.can().ordered || look.queue.len() + look.foreign_queue.len() == WAITERS
-    });
+    runs.extend((0..WAITERS).map(|_| start("next")));
+    arrive();
     thread::sleep(SETTLING);
     stage.go();
-    for run in runs {
-        run.done().code(0);
+    for join in runs {
+        join();
     }
     let times: Vec<f64> = stage.lines("times").iter().map(|line| line.parse().unwrap()).collect();
     times[1..].chunks_exact(2).map(|gap| gap[1] - gap[0]).collect()
