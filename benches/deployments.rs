@@ -72,15 +72,10 @@ fn run(url: &str, round: usize, program: &str) -> (Duration, Duration) {
     (started, Boot::now().since(began))
 }
 
-/// Calls `measure(row, round)` for all rows in each round, shuffled: a fixed order would bias each by its predecessor.
+/// Calls `measure(row, round)` for all rows in each round, in random order.
 fn interleaved<T: Clone>(rows: usize, runs: usize, measure: impl Fn(usize, usize) -> T) -> Vec<Vec<T>> {
-    let (mut results, mut order) = (vec![Vec::new(); rows], (0..rows).collect::<Vec<_>>());
-    for round in 0..runs {
-        order.sort_by_cached_key(|_| getrandom::u32().unwrap());
-        for row in &order {
-            results[*row].push(measure(*row, round));
-        }
-    }
+    let mut results = vec![Vec::new(); rows];
+    kit::interleaved(runs, rows).for_each(|(round, row)| results[row].push(measure(row, round)));
     results
 }
 

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# What flock(1), etcdctl lock, consul lock and rlock cost, and what each does when something breaks: two tables.
+# What flock(1), etcdctl lock, consul lock and rlock do when something breaks.
 #
-#   benches/peers.sh [RLOCK [costs]]     RLOCK defaults to target/release/rlock; costs prints only the first table
+#   benches/peers.sh [RLOCK]     RLOCK defaults to target/release/rlock
 #
 # As root, on Linux: every row runs in namespaces of its own, with its own servers. Needs flock, ip and redis-server;
 # etcd, etcdctl and consul get rows if they are installed. Takes about ten minutes.
 set -euo pipefail
 
-readonly SERVER=10.9.0.1 RUNS=${RUNS:-100}
+readonly SERVER=10.9.0.1
 readonly TOOLS=(flock local redis etcdctl consul) BREAKS=(cut KILL TERM STOP)
 # How long to wait for the next holder, and to watch both, in seconds.
 readonly PATIENCE=90 WATCH=30
@@ -125,26 +125,6 @@ seconds() {
     printf '%d.%d' $(($1 / 1000)) $(($1 % 1000 / 100))
 }
 
-# The median time of one run of `true`, in microseconds, each lock in turn.
-costs() {
-    local tool begin times lock base
-    local -A all=()
-    for _ in $(seq "$RUNS"); do
-        for tool in "$@"; do
-            read -ra lock <<<"$(words "$tool")"
-            begin=${EPOCHREALTIME/./}
-            "${lock[@]}" true >/dev/null
-            all[$tool]+="$((${EPOCHREALTIME/./} - begin)) "
-        done
-    done
-    for tool in "$@"; do
-        times=$(tr ' ' '\n' <<<"${all[$tool]}" | sort -n | grep . | sed -n "$((RUNS / 2 + 1))p")
-        base=${base:-$times}
-        printf '| %s | %d.%d ms | %d.%d |\n' "$tool" $((times / 1000)) $((times % 1000 / 100)) \
-            $((times / base)) $((times * 10 / base % 10))
-    done
-}
-
 # Runs in fresh namespaces, so that every process dies on exit.
 inside() {
     unshare --mount --net --pid --fork --kill-child --mount-proc --propagation private "$self" --inside "$rlock" "$@"
@@ -158,27 +138,15 @@ if [[ ${1:-} == --inside ]]; then
     trap 'rm -rf "$dir" 2>/dev/null || true' EXIT
     chmod 700 "$dir"
     network
-    if [[ $1 == costs ]]; then
-        shift
-        for tool in "$@"; do serve "$tool"; done
-        costs "$@"
-    else
-        serve "$1"
-        broken "$1" "$2"
-    fi
+    serve "$1"
+    broken "$1" "$2"
     exit
 fi
 
 rlock=$(realpath "${1:-$(dirname "$self")/../target/release/rlock}")
-present=()
+printf '| lock | what breaks | what follows |\n|---|---|---|\n'
 for tool in "${TOOLS[@]}"; do
-    if has "$tool"; then present+=("$tool"); fi
-done
-printf '\n| %s runs of true each | median | times flock |\n|---|---|---|\n' "$RUNS"
-inside costs "${present[@]}"
-if [[ ${2:-} == costs ]]; then exit; fi
-printf '\n| lock | what breaks | what follows |\n|---|---|---|\n'
-for tool in "${present[@]}"; do
+    has "$tool" || continue
     for how in "${BREAKS[@]}"; do
         # They have no server.
         if [[ $how == cut && ($tool == flock || $tool == local) ]]; then continue; fi

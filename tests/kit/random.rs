@@ -78,3 +78,11 @@ impl Random {
         sum
     }
 }
+
+/// Every `(round, row)`, with each round's rows shuffled: a fixed order would bias a measurement by its predecessor.
+pub fn interleaved(rounds: usize, rows: usize) -> impl Iterator<Item = (usize, usize)> {
+    let mut random = Random::new(seed());
+    let mut turns: Vec<_> = (0..rounds * rows).map(|turn| (turn / rows, turn % rows)).collect();
+    turns.sort_by_cached_key(|(round, _)| (*round, random.bits()));
+    turns.into_iter()
+}
