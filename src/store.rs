@@ -365,6 +365,13 @@ pub trait Store: Send {
         self.history(&[], 0, Boot::now() + step).map(drop)
     }
 
+    /// For a store without a log: whether somebody got the key after claim `id` expired who could not have held beside
+    /// it. `None` if the claim was released, or the store cannot tell. `grant` is its limit and number, if this host
+    /// acquired it and has not released it.
+    fn retrace(&mut self, _key: &Key, _id: ClaimId, _grant: Option<(Limit, u64)>, _by: Boot) -> Reply<Option<bool>> {
+        Ok(None)
+    }
+
     /// Like [`Self::obey`], as one server of a quorum.
     fn vote(&mut self, _key: &Key, _op: &Op, _ballot: &Ballot, _by: Boot) -> Reply<Said> {
         Err(StoreError::Config(format!("{} cannot be one of a quorum; give its URL alone", self.name())))

@@ -82,7 +82,10 @@ impl Acquired<'_> {
             log => log?,
         };
         let has_newer_token = self.charter.as_ref().is_some_and(|charter| look.number > charter.number);
-        let was_overtaken = match lapse(&log, self.id, self.charter.as_ref().map(|charter| charter.limit)) {
+        let grant = self.charter.as_ref().map(|charter| (charter.limit, charter.number));
+        let retraced = client.request(|store, by| store.retrace(self.key, self.id, grant, by))?;
+        let was_overtaken = match lapse(&log, self.id, grant.map(|(limit, _)| limit)) {
+            _ if retraced.is_some() => retraced == Some(true),
             Lapse::Expired { limit, was_overtaken } => was_overtaken || has_newer_token || !has_room(look, limit),
             Lapse::Unknown if !look.is_free() && !self.has_tombstone(client)? => true,
             Lapse::Unknown | Lapse::Released => return Ok(Code::Ok),

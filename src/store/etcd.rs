@@ -11,7 +11,10 @@ mod examine;
 mod gateway;
 mod layout;
 mod looking;
+mod passing;
+mod reading;
 mod renewing;
+mod replaying;
 mod watching;
 
 use std::collections::HashMap;
@@ -19,12 +22,12 @@ use std::fmt;
 use std::time::Duration;
 
 use self::gateway::Gateway;
-use self::layout::{EtcdTicket, Listing};
+use self::layout::{EtcdTicket, TicketState};
 use self::watching::Vigil;
 use super::exam::{Checkup, Exam};
 use super::members::Members;
 use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store, StoreError};
-use crate::claim::{ClaimId, Op, Said};
+use crate::claim::{ClaimId, Limit, Op, Said};
 use crate::clock::{self, Boot};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
@@ -32,8 +35,8 @@ use crate::net::tls::TlsFiles;
 use crate::timing;
 
 const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
-/// How much longer a waiter sleeps for each one ahead of it. Each ask reads the whole list, so 200 waiters ask 50 times
-/// a second rather than 200.
+/// How much longer a waiter sleeps for each one ahead of it. The server sorts the whole list for each ask, so 200
+/// waiters ask 50 times a second rather than 200.
 const REST_PER_POSITION: Duration = Duration::from_millis(50);
 
 /// The URL of an etcd cluster.
@@ -99,6 +102,9 @@ struct Memo {
     has_leased: bool,
     /// The last revision at which it is known to have held.
     held_at: i64,
+    /// The entry right behind it, as last seen.
+    successor: Option<api::KeyValue>,
+    gap: Option<reading::Gap>,
     vigil: Vigil,
 }
 
@@ -119,10 +125,12 @@ impl Etcd {
         self.claims.entry(layout::ticket_name(key, id)).or_default()
     }
 
-    /// The claims that were created up to revision `last`; all for 0.
-    fn listing(&mut self, key: &Key, last: i64, by: Boot) -> Reply<Listing> {
-        let found = self.gateway.range(&api::created_between(layout::tickets(key), 0, last), by)?;
-        Ok(Listing::new(key, found.kvs, found.header))
+    /// Renewals wait while a request is under way, and an expired claim is not restored. So beside a held claim, nothing
+    /// for a waiter may take longer than the interval between renewals.
+    fn sparing_holders(&self, waiter: ClaimId, by: Boot) -> Boot {
+        let tickets = self.claims.values().filter_map(|memo| Some(&memo.seen.as_ref()?.0));
+        let held = tickets.filter(|ticket| ticket.claim.state == TicketState::Granted && ticket.claim.id != waiter);
+        held.map(|ticket| Boot::now() + timing::renew_every(ticket.ttl())).fold(by, Boot::min)
     }
 
     /// The claim's key, and the header of the response.
@@ -169,7 +177,7 @@ impl Store for Etcd {
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
         let began = Boot::now();
         let said = match op {
-            Op::Ask(ask) => self.ask(key, ask, by).map(Said::Ask),
+            Op::Ask(ask) => self.ask(key, ask, self.sparing_holders(ask.id, by)).map(Said::Ask),
             Op::Renew(renew) => self.renew(key, renew, by).map(Said::Renew),
             &Op::Drop { id, ttl_ms } => self.drop_claim(key, id, ttl_ms, by).map(Said::Drop),
             &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, by).map(Said::Renew),
@@ -197,12 +205,20 @@ impl Store for Etcd {
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
-        let listing = self.listing(key, 0, by)?;
+        let listing = self.listing(key, by)?;
         let Some((kv, _)) = listing.all.iter().find(|(kv, _)| layout::snapshot(kv) == shown.seen) else {
             return Ok(false);
         };
         let removal = api::txn(&[api::is_at(&kv.key, kv.mod_revision)], &[api::delete(&kv.key)], &[]);
         Ok(self.gateway.txn(&removal, by)?.succeeded)
+    }
+
+    fn retrace(&mut self, key: &Key, id: ClaimId, grant: Option<(Limit, u64)>, by: Boot) -> Reply<Option<bool>> {
+        match self.trace_lapse(key, id, grant, by) {
+            // A full database takes no mark, and must not prevent a release.
+            Err(StoreError::Unavailable(_)) => Ok(None),
+            verdict => verdict,
+        }
     }
 
     fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {

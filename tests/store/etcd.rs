@@ -3,14 +3,15 @@
 mod access;
 mod clients;
 mod cluster;
+mod queue;
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, after, ample, ask, etcd_url, id, key, open, until};
-use rlock::claim::{Answer, Ask, Renew, Renewal};
+use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, ample, etcd_url, id, key, open, until};
+use rlock::claim::{Answer, Renew, Renewal};
 
 use crate::steps::{Steps as _, runs};
 
@@ -204,40 +205,46 @@ fn odd_replies_to_any_request_mean_look_again() {
     waiter.done().code(0);
 }
 
-/// The requests for each of the first five hand-overs, without the keep-alives, which depend on the time alone.
-fn requests_per_hand_over(waiters: u128) -> u64 {
-    let etcd = Etcd::start();
-    let long = |claim| Ask { ttl_ms: 60_000, ..ask(claim, true) };
-    let mut all: Vec<_> = (0..=waiters).map(|claim| (claim, open(&etcd.url()).0)).collect();
-    let metric = |name| until("etcd answers", || etcd.metric(name));
-    for (claim, store) in &mut all {
-        store.ask(&key("job"), &long(*claim), ample()).unwrap();
-    }
-    until("all watch", || {
-        for (claim, store) in &mut all {
-            store.stays_asleep("job", *claim);
+#[test]
+fn a_late_release_finds_its_rivals_in_the_revisions() {
+    let stage = Stage::new();
+    for (name, own, other, code) in
+        [("a", "-x", "-s", 79), ("b", "-s", "-s", 0), ("c", "--permits=2", "-s", 0), ("compacted", "-s", "-x", 79)]
+    {
+        let claim = stage.rlock(["acquire", "-k", name, own]).done().code(0).stdout;
+        stage.place.tell(&format!("del --prefix {name}/"));
+        if name == "compacted" {
+            stage.place.tell(&format!("compact {}", revision(&stage.place)));
         }
-        u128::from(metric("etcd_debugging_mvcc_watcher_total")) > waiters
-    });
-    let requests =
-        || metric("grpc_server_started_total") - metric("grpc_server_started_total{grpc_method=\"LeaseKeepAlive");
-    let before = requests();
-    for claim in 0..5 {
-        all.remove(0).1.release("job", claim);
-        all[0].1.wakes("job", claim + 1);
-        expect!(all[0].1.ask(&key("job"), &long(claim + 1), ample()), Ok(Answer::Granted { .. }));
-        assert!(all[1..].iter_mut().all(|(claim, store)| store.hears(&key("job"), id(*claim), after(2)) == Ok(false)));
+        stage.run(name, &[other, "true"]).done().is(0, "");
+        stage.rlock(["release", claim.trim()]).done().says(code, &["longer --ttl"]);
+        stage.rlock(["release", claim.trim()]).done().is(0, "");
     }
-    (requests() - before) / 5
 }
 
 #[test]
-fn a_hand_over_takes_three_requests() {
-    assert_eq!(requests_per_hand_over(10), 3);
+fn another_host_tells_an_expiry_from_a_release() {
+    let etcd = Etcd::start();
+    let [mut owner, mut other] = runs(&etcd.url());
+    owner.acquire("job", 1);
+    other.release("job", 1);
+    etcd.tell("del --prefix job:rlock1:");
+    for claim in [2, 3] {
+        owner.acquire("job", claim);
+        etcd.tell("del --prefix job/");
+    }
+    let verdicts = [1, 2, 3, 4].map(|claim| other.retrace(&key("job"), id(claim), None, ample()).unwrap());
+    assert_eq!(verdicts, [None, Some(true), Some(false), None]);
 }
 
 #[test]
-#[ignore = "long form: tests/etcd.sh"]
-fn a_hand_over_among_200_takes_no_more() {
-    assert_eq!(requests_per_hand_over(200), 3);
+fn an_unanswered_ask_leaves_time_to_renew_the_other_keys() {
+    let etcd = Etcd::start();
+    let proxy = Proxy::before(etcd.port);
+    let mut store = open(&etcd_url(&[proxy.port()])).0;
+    store.ask(&key("a"), &rlock::claim::Ask { ttl_ms: 3000, ..kit::ask(1, false) }, ample()).unwrap();
+    proxy.set(kit::Way::Lost, kit::Way::Open);
+    store.try_acquire("b", 2).unwrap_err();
+    proxy.set(kit::Way::Open, kit::Way::Open);
+    expect!(store.try_renew("a", 1), Ok(Renewal::Renewed { .. }));
 }

@@ -99,8 +99,10 @@ impl Claimant {
     }
 
     pub(super) fn granted(&mut self, (sent, now): (Boot, Boot), line: &Line, number: u64, left_ms: u64) {
+        // A lease that began while the claim waited is renewed that much sooner.
+        let leased = sent.before(self.ttl().saturating_sub(Duration::from_millis(left_ms)));
         // The reply took so long that the first renewal is due: ask again for a fresh lease.
-        if now.since(sent) >= timing::renew_every(self.ttl()) {
+        if now.since(leased) >= timing::renew_every(self.ttl()) {
             self.may_be_queued = true;
             self.late += 1;
             if self.late == MOST_LATE {
@@ -113,7 +115,7 @@ impl Claimant {
         }
         self.news.push(News::Granted { number, sent, left: Duration::from_millis(left_ms), ttl: self.ttl() });
         (self.phase, self.token) = (Phase::Holding { number }, Some(number));
-        self.pace = Pace::new(self.ttl(), sent);
+        self.pace = Pace::new(self.ttl(), leased);
         self.round_trips = vec![line.round_trip];
         self.check_clock(line);
         self.not_before = self.pace.due().min(now + timing::LISTEN_AFTER);

@@ -43,6 +43,9 @@ pub(super) struct RangeResponse {
     #[serde(alias = "prev_kvs")]
     pub(super) kvs: Vec<KeyValue>,
     pub(super) more: bool,
+    /// Of all keys in the range, whatever the limit and the filters.
+    #[serde(deserialize_with = "number")]
+    pub(super) count: usize,
 }
 
 #[derive(Default, Deserialize)]
@@ -59,9 +62,10 @@ struct ResponseOp {
 }
 
 impl TxnResponse {
-    /// The keys that all its reads found.
-    pub(super) fn into_kvs(self) -> Vec<KeyValue> {
-        self.responses.into_iter().filter_map(|op| op.response_range).flat_map(|range| range.kvs).collect()
+    /// The results of its reads, in order; empty for those that it did not make.
+    pub(super) fn into_reads<const N: usize>(self) -> [RangeResponse; N] {
+        let mut reads = self.responses.into_iter().filter_map(|op| op.response_range);
+        std::array::from_fn(|_| RangeResponse { header: self.header, ..reads.next().unwrap_or_default() })
     }
 }
 
@@ -143,6 +147,16 @@ pub(super) fn prefixed(prefix: &str) -> Value {
 /// Narrows a read to the keys that were created at these revisions or between them; 0 is no bound.
 pub(super) fn created_between(range: Value, first: i64, last: i64) -> Value {
     with(range, [("min_create_revision", first.to_string().into()), ("max_create_revision", last.to_string().into())])
+}
+
+/// Narrows a read to the `count` oldest keys.
+pub(super) fn oldest(range: Value, count: u32) -> Value {
+    with(range, [("sort_target", "CREATE".into()), ("sort_order", "ASCEND".into()), ("limit", count.into())])
+}
+
+/// A read of the past; of the present for 0.
+pub(super) fn as_of(range: Value, revision: i64) -> Value {
+    with(range, [("revision", revision.to_string().into())])
 }
 
 /// `request` with more fields.

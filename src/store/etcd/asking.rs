@@ -7,14 +7,15 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::layout::{self, EtcdTicket, LAYOUT, Listing, TicketState, TicketValue};
-use super::{Etcd, api};
+use super::{Etcd, api, reading};
 use crate::claim::{Answer, Ask, Entry, Limit};
 use crate::clock::{Boot, ms, wall_ms};
 use crate::key::Key;
 use crate::store::{Reply, StoreError};
+use crate::timing;
 
-/// An ask does not renew a lease that is younger than the ttl divided by this: a tenth of the renewal interval.
-const FRESH: u64 = 30;
+/// A waiter does not renew a lease that is younger than the ttl divided by this: a tenth of the renewal interval.
+const FRESH: u32 = 30;
 /// A dead waiter keeps its place until its lease ends. With a ttl above this it waits on a short lease instead, at the
 /// price of two more requests in the hand-over.
 const LONGEST_WAITING_MS: u64 = 60_000;
@@ -25,6 +26,9 @@ impl Etcd {
     pub(super) fn ask(&mut self, key: &Key, ask: &Ask, by: Boot) -> Reply<Answer> {
         let began = Boot::now();
         self.memo(key, ask.id).is_owner = ask.process;
+        if let Some(granted) = self.accept(key, ask) {
+            return Ok(granted);
+        }
         loop {
             let Some(listing) = self.find_place(key, ask, by)? else { return Ok(Answer::Gone) };
             let Some((at, ticket)) = listing.find(key, ask.id) else { return self.busy(&listing, by) };
@@ -36,8 +40,18 @@ impl Etcd {
                 self.delete(&ticket, by)?;
                 return self.busy(&listing, by);
             }
-            let Some((mut ticket, mut renewed)) = self.refresh(key, ticket, &listing, began, by)? else { continue };
-            if holds && ticket.claim.state == TicketState::Queued {
+            // A run renews in time whatever lease it is granted, so a hand-over needs no keep-alive.
+            let fresh = if holds && ask.process { timing::renew_every(ticket.ttl()) } else { ticket.ttl() / FRESH };
+            let (mut ticket, mut renewed) = match self.memo(key, ask.id).seen {
+                Some((EtcdTicket { lease, .. }, at)) if lease == ticket.lease && Boot::now().since(at) < fresh => {
+                    (ticket, at)
+                }
+                _ => match self.prolong(ticket, listing.header, by)? {
+                    Some(ticket) => (ticket, began),
+                    None => continue,
+                },
+            };
+            if holds && (ticket.claim.state == TicketState::Queued || ticket.claim.ttl_ms < ask.ttl_ms) {
                 if ticket.claim.ttl_ms < ask.ttl_ms {
                     (ticket, renewed) = (ticket.on(&self.gateway.grant(0, ask.ttl_ms, by)?), began);
                 }
@@ -47,15 +61,20 @@ impl Etcd {
             let TicketValue { number, ttl_ms, .. } = ticket.claim;
             self.heartbeat = Duration::from_millis(ttl_ms);
             self.ttl = (ttl_ms >= ask.ttl_ms).then_some(self.heartbeat);
-            let memo = self.memo(key, ask.id);
+            let (memo, next) = (self.memo(key, ask.id), listing.all.get(at + 1).map(|(kv, _)| kv.clone()));
+            let has_kept_place = memo.seen.as_ref().is_some_and(|(last, _)| last.created == ticket.created);
+            memo.successor = next.or(memo.successor.take().filter(|_| has_kept_place && listing.is_partial));
             memo.seen = Some((ticket, renewed));
             memo.vigil.wait_behind(listing.blockers(at));
             if holds {
                 return Ok(Answer::Granted { number, left_ms: ttl_ms.saturating_sub(ms(began.since(renewed))) });
             }
+            if has_kept_place && listing.is_partial {
+                self.find_successor(key, ask.id, by)?;
+            }
             let (count, holders) = (listing.holding, self.named_holders(&listing, by)?);
             let lapse_ms = holders.first().map(|first| first.until_ms.saturating_sub(wall_ms()));
-            return Ok(Answer::Waiting { position: at - count + 1, lapse_ms, count, holders });
+            return Ok(Answer::Waiting { position: at + listing.skipped - count + 1, lapse_ms, count, holders });
         }
     }
 
@@ -67,26 +86,31 @@ impl Etcd {
         let is_ready = |ticket: &EtcdTicket| {
             ticket.created > 0 && ticket.claim.state == TicketState::Queued && ticket.claim.ttl_ms >= ask.ttl_ms
         };
-        let listing = match memo.seen.clone() {
-            Some((ticket, _)) if is_called && is_ready(&ticket) => Some(self.take_over(key, ticket, by)?),
-            None if !is_unsure => None,
-            seen => Some(self.listing(key, seen.map_or(0, |(ticket, _)| ticket.created), by)?),
+        let (created, head) = match memo.seen.clone() {
+            Some((ticket, _)) if is_called && is_ready(&ticket) => {
+                (ticket.created, Some(self.take_over(key, ticket, by)?))
+            }
+            Some((ticket, _)) if ticket.created > 0 => (ticket.created, None),
+            None if !is_unsure => (0, None),
+            _ => (self.ticket(key, ask.id, by)?.0.map_or(0, |ticket| ticket.created), None),
         };
-        match listing.filter(|listing| listing.find(key, ask.id).is_some()) {
-            None => self.enter(key, ask, None, by),
-            found => Ok(found),
+        if created > 0 {
+            let head = head.map_or_else(|| self.gateway.range(&reading::head(key, ask.limit), by), Ok)?;
+            let listing = self.complete(key, ask, head, created, by)?;
+            if listing.find(key, ask.id).is_some() {
+                return Ok(Some(listing));
+            }
         }
+        self.enter(key, ask, None, by)
     }
 
-    /// The hand-over, in one request: confirms the grant if the ticket is the oldest, and reads the list.
-    fn take_over(&mut self, key: &Key, ticket: EtcdTicket, by: Boot) -> Reply<Listing> {
+    /// Confirms the grant if the ticket is the oldest, and reads the head of the list.
+    fn take_over(&mut self, key: &Key, ticket: EtcdTicket, by: Boot) -> Reply<api::RangeResponse> {
         let is_first = api::all_created(layout::tickets(key), "GREATER", ticket.created - 1);
-        let (is_unchanged, own) = (ticket.is_unchanged(), api::get(&api::single(&ticket.name)));
-        let ahead = api::get(&api::created_between(layout::tickets(key), 0, ticket.created));
-        let confirm = [ticket.granted(wall_ms()).put(), own];
-        let done = self.gateway.txn(&api::txn(&[is_unchanged, is_first], &confirm, &[ahead]), by)?;
-        let header = done.header;
-        Ok(Listing::new(key, done.into_kvs(), header))
+        let (is_unchanged, head) = (ticket.is_unchanged(), api::get(&reading::head(key, ticket.claim.limit)));
+        let confirm = [ticket.granted(wall_ms()).put(), api::get(&api::oldest(layout::tickets(key), 2))];
+        let [head] = self.gateway.txn(&api::txn(&[is_unchanged, is_first], &confirm, &[head]), by)?.into_reads();
+        Ok(head)
     }
 
     /// Creates the claim's lease and ticket, and returns as [`Self::find_place`]. A claim that is to be `restored` has
@@ -99,25 +123,32 @@ impl Etcd {
             waiting = waiting.on(&self.gateway.grant(0, SHORT_WAITING_MS, by)?);
         }
         let (holding, waiting) = ([holding], Vec::from_iter(ask.wait.then(|| waiting.put())));
-        let (tombstone, list) = (layout::tombstone_name(key, ask.id), api::get(&layout::tickets(key)));
+        let tombstone = layout::tombstone_name(key, ask.id);
+        let reads = [reading::head(key, ask.limit), api::single(&queued.name), api::single(&tombstone)]
+            .map(|range| api::get(&range));
         let is_new = [api::is_at(&queued.name, 0), api::is_at(&tombstone, 0)];
         // The claim may hold beside all that were created up to this revision.
         let mut admitted_at = 0;
         let outcome = loop {
             let may_hold = api::all_created(layout::tickets(key), "LESS", admitted_at + 1);
             let put = json!({"request_txn": api::txn(&[may_hold], &holding, &waiting)});
-            let reads = [list.clone(), api::get(&api::single(&tombstone))];
-            let done = self.gateway.txn(&api::txn(&is_new, &[put, list.clone()], &reads), by)?;
-            let (header, was_new, kvs) = (done.header, done.succeeded, done.into_kvs());
-            if kvs.iter().any(|kv| kv.key == tombstone) {
+            let done = self.gateway.txn(&api::txn(&is_new, &[put, reads[0].clone()], &reads), by)?;
+            let (header, was_new, [head, own, buried]) = (done.header, done.succeeded, done.into_reads());
+            if !buried.kvs.is_empty() {
                 break None;
             }
-            let listing = Listing::new(key, kvs, header);
+            let created =
+                if was_new && ask.wait { header.revision } else { own.kvs.first().map_or(0, |kv| kv.create_revision) };
+            let listing = self.complete(key, ask, head, created, by)?;
             match listing.find(key, ask.id) {
                 Some((_, ticket)) if ticket.lease == queued.lease => return Ok(Some(listing)),
                 // Somebody has overwritten the ticket.
-                None if !was_new => break None,
-                None if listing.admits(ask.limit) => admitted_at = header.revision,
+                None if own.kvs.iter().any(|kv| EtcdTicket::parse(kv).is_none_or(|found| found.claim.id != ask.id)) => {
+                    break None;
+                }
+                // It was deleted between two reads.
+                None if ask.wait => {}
+                None if listing.admits(ask.limit) => admitted_at = listing.header.revision,
                 _ => break Some(listing),
             }
         };
@@ -139,27 +170,9 @@ impl Etcd {
         let claim =
             TicketValue { rlock: LAYOUT, id, limit, state, process, number, since_ms, ttl_ms, term, record, unknown };
         let ticket = EtcdTicket { name: layout::ticket_name(key, id), lease: lease.id, created: 0, modified: 0, claim };
-        self.memo(key, id).seen = Some((ticket.clone(), sent));
+        let memo = self.memo(key, id);
+        (memo.seen, memo.successor, memo.gap) = (Some((ticket.clone(), sent)), None, None);
         Ok(ticket)
-    }
-
-    /// Like [`Self::prolong`], unless the lease is fresh. Also returns the instant from which the lease counts.
-    fn refresh(
-        &mut self,
-        key: &Key,
-        ticket: EtcdTicket,
-        listing: &Listing,
-        began: Boot,
-        by: Boot,
-    ) -> Reply<Option<(EtcdTicket, Boot)>> {
-        match self.memo(key, ticket.claim.id).seen {
-            Some((EtcdTicket { lease, .. }, renewed))
-                if lease == ticket.lease && ms(began.since(renewed)) < ticket.claim.ttl_ms / FRESH =>
-            {
-                Ok(Some((ticket, renewed)))
-            }
-            _ => Ok(self.prolong(ticket, listing.header, by)?.map(|ticket| (ticket, began))),
-        }
     }
 
     fn busy(&mut self, listing: &Listing, by: Boot) -> Reply<Answer> {

@@ -18,6 +18,10 @@ impl Etcd {
         if !is_owner {
             self.bury(key, id, b"dropped", ttl_ms, by)?;
         }
+        if !is_unsure && let Some(ticket) = self.pass_on(key, id, by)? {
+            self.claims.remove(&name);
+            return Ok(Dropped::Held(Box::new(ticket.entry(wall_ms()))));
+        }
         let request = api::with(api::single(&name), [("prev_kv", true.into())]);
         let deleted: RangeResponse = self.gateway.call("kv/deleterange", &request, by)?;
         let ticket = deleted.kvs.first().and_then(EtcdTicket::parse);

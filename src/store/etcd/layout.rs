@@ -1,6 +1,7 @@
 //! What is stored: `KEY/<lease in hex>` for a claim, `KEY:rlock1:gone:<claim>` for its tombstone. No I/O.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,6 +14,8 @@ use crate::key::Key;
 pub(super) const LAYOUT: u32 = 1;
 /// The value of a tombstone if the claim was condemned.
 pub(super) const CONDEMNED: &[u8] = b"condemned";
+/// Begins the value that replaces a ticket in a hand-over.
+const RECEIPT: &[u8] = b"rlock1:passed:";
 
 /// A claim's first lease: 62 bits of its id, and one more so that it is positive and has 16 digits.
 pub(super) fn first_lease(id: ClaimId) -> i64 {
@@ -38,10 +41,16 @@ pub(super) fn claimed_key(name: &[u8]) -> Option<Key> {
     Key::parse(key).ok().filter(|_| (13..=16).contains(&lease.len()) && i64::from_str_radix(lease, 16).is_ok())
 }
 
+/// Whether `kv` was deleted, or has given way to a receipt.
+pub(super) fn has_left(kv: &KeyValue) -> bool {
+    kv.create_revision == 0 || kv.value.starts_with(RECEIPT)
+}
+
 /// The limit of `kv`, if it is any program's claim on `key`. Data is none, nor is a claim on `KEY/MORE`.
 pub(super) fn limit_on(key: &Key, kv: &KeyValue) -> Option<Limit> {
     let name = String::from_utf8_lossy(kv.key.strip_prefix(key.as_str().as_bytes())?.strip_prefix(b"/")?);
     match name.split_once('/') {
+        _ if kv.value.starts_with(RECEIPT) => None,
         _ if name.contains(":rlock1:") || kv.lease == 0 && claimed_key(&kv.key).is_none() => None,
         None => Some(EtcdTicket::parse(kv).map_or(Limit::EXCLUSIVE, |ticket| ticket.claim.limit)),
         // Go's `recipes.RWMutex` names its keys after the nanoseconds since 1970.
@@ -60,7 +69,7 @@ pub(super) fn snapshot(kv: &KeyValue) -> Vec<Vec<u8>> {
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum TicketState {
-    /// Its owner has not yet found that it holds.
+    /// Nobody has found yet that it holds.
     Queued,
     Granted,
     Condemned,
@@ -78,7 +87,7 @@ pub(super) struct TicketValue {
     pub(super) process: bool,
     /// 0 stands for the revision that writes this value.
     pub(super) number: u64,
-    /// On the owner's clock: etcd shows none.
+    /// On the clock of the owner, or of the holder before it: etcd shows none.
     pub(super) since_ms: u64,
     pub(super) ttl_ms: u64,
     /// The Raft term in which the lease may be kept alive; in any other it must be replaced.
@@ -127,6 +136,15 @@ impl EtcdTicket {
         self
     }
 
+    pub(super) fn ttl(&self) -> Duration {
+        Duration::from_millis(self.claim.ttl_ms)
+    }
+
+    /// Says that this version of the ticket was granted.
+    pub(super) fn receipt(&self) -> Vec<u8> {
+        [RECEIPT, format!("{}:{}", self.claim.id, self.modified).as_bytes()].concat()
+    }
+
     pub(super) fn is_unchanged(&self) -> Value {
         api::is_at(&self.name, self.modified)
     }
@@ -141,12 +159,15 @@ impl EtcdTicket {
     }
 }
 
-/// The claims of all programs on one key, at one revision.
+/// The claims of all programs on one key.
 pub(super) struct Listing {
     /// Oldest first.
     pub(super) all: Vec<(KeyValue, Limit)>,
     /// How many of them hold.
     pub(super) holding: usize,
+    /// Whether some may be missing, and how many of those wait ahead of the claim that has read it.
+    pub(super) is_partial: bool,
+    pub(super) skipped: usize,
     pub(super) header: ResponseHeader,
 }
 
@@ -154,7 +175,13 @@ impl Listing {
     pub(super) fn new(key: &Key, mut kvs: Vec<KeyValue>, header: ResponseHeader) -> Self {
         kvs.sort_by_key(|kv| kv.create_revision);
         let all: Vec<_> = kvs.into_iter().filter_map(|kv| limit_on(key, &kv).map(|limit| (kv, limit))).collect();
-        Self { holding: order::holding(all.iter().map(|(_, limit)| *limit)), all, header }
+        Self {
+            holding: order::holding(all.iter().map(|(_, limit)| *limit)),
+            all,
+            is_partial: false,
+            skipped: 0,
+            header,
+        }
     }
 
     /// The index and the ticket of a claim.

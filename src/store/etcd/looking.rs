@@ -26,7 +26,7 @@ fn guess(kv: &KeyValue) -> String {
 
 impl Etcd {
     pub(super) fn describe(&mut self, key: &Key, by: Boot) -> Reply<Look> {
-        let listing = self.listing(key, 0, by)?;
+        let listing = self.listing(key, by)?;
         let mut look = Look { now_ms: wall_ms(), ..Look::default() };
         let api::ResponseHeader { cluster_id, revision, .. } = listing.header;
         look.facts.push(("etcd".into(), format!("cluster {cluster_id:x} at revision {revision}")));

@@ -7,12 +7,12 @@
 //! revokes the leases that have expired on its own clock, although its successor has renewed them.
 
 use super::Etcd;
-use super::api::{self, ResponseHeader, WatchEvent, WatchResponse};
+use super::api::{self, ResponseHeader};
 use super::layout::{self, CONDEMNED, EtcdTicket, TicketState};
 use crate::claim::{Ask, Renew, Renewal};
 use crate::clock::{Boot, wall_ms};
 use crate::key::Key;
-use crate::store::{PAUSE_MEMBER, Reply, StoreError};
+use crate::store::{PAUSE_MEMBER, Reply};
 
 impl Etcd {
     pub(super) fn renew(&mut self, key: &Key, renew: &Renew, by: Boot) -> Reply<Renewal> {
@@ -87,31 +87,5 @@ impl Etcd {
             return Ok(Some(Renewal::Gone));
         }
         self.rewrite(&ticket.granted(wall_ms()), by).map(|_| None)
-    }
-
-    /// Replays the key's history up to the new ticket. True also if that history has been compacted.
-    fn may_be_overtaken(&mut self, key: &Key, ticket: &EtcdTicket, by: Boot) -> Reply<bool> {
-        // A compaction at the start revision would hide a deletion there, so start at one where the claim still held.
-        let start = self.memo(key, ticket.claim.id).held_at.unsigned_abs().max(ticket.claim.number);
-        let request =
-            api::with(layout::tickets(key), [("start_revision", start.to_string().into()), ("prev_kv", true.into())]);
-        let (mut history, mut has_lapsed) = (self.gateway.watch(&request, by)?, false);
-        while let Some(line) = history.line(by).map_err(|error| self.gateway.explain(&error))? {
-            let response = WatchResponse::parse(&line);
-            if response.compact_revision != 0 {
-                return Ok(true);
-            }
-            for WatchEvent { kv, prev_kv } in &response.events {
-                let limit = layout::limit_on(key, prev_kv.as_ref().unwrap_or(kv));
-                if kv.mod_revision >= ticket.created {
-                    return Ok(false);
-                } else if kv.key == ticket.name {
-                    has_lapsed |= kv.create_revision == 0;
-                } else if has_lapsed && limit.is_some_and(|limit| limit.stricter(ticket.claim.limit).is_exclusive()) {
-                    return Ok(true);
-                }
-            }
-        }
-        Err(StoreError::Indeterminate(format!("{} did not answer in time", self.gateway.members)))
     }
 }

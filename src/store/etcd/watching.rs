@@ -30,18 +30,27 @@ pub(super) struct Vigil {
     /// Without a watch: when to try for one, and to read. `None` for at once.
     next_poll: Option<Boot>,
     is_called: bool,
+    /// The event that has woken it.
+    event: Option<KeyValue>,
 }
 
 impl Vigil {
     pub(super) fn wait_behind(&mut self, blockers: BTreeMap<i64, Vec<u8>>) {
-        if blockers != self.blockers {
+        if blockers.len() > 1 && self.blockers.len() > 1 && self.watch.is_some() {
+            // The watch covers the whole list, and has not been read since the list was.
+            self.blockers = blockers;
+        } else if blockers != self.blockers {
             *self = Self { blockers, ..Self::default() };
         }
     }
 
-    /// Whether the claim was woken since the last call.
+    /// Whether the claim was woken since the last call, and may be the oldest now.
     pub(super) fn take_call(&mut self) -> bool {
-        mem::take(&mut self.is_called)
+        mem::take(&mut self.is_called) && self.blockers.len() == 1
+    }
+
+    pub(super) fn take_event(&mut self) -> Option<KeyValue> {
+        self.event.take()
     }
 
     fn range(&self, key: &Key, id: ClaimId) -> Value {
@@ -57,11 +66,15 @@ impl Vigil {
         if self.blockers.is_empty() {
             return !kvs.iter().any(is_granted);
         }
-        !self.blockers.values().all(|name| kvs.iter().any(|kv| kv.key == *name))
+        !self.blockers.values().all(|name| kvs.iter().any(|kv| kv.key == *name && !layout::has_left(kv)))
     }
 
     fn is_woken_by_event(&self, kv: &KeyValue) -> bool {
-        if self.blockers.is_empty() { !is_granted(kv) } else { self.blockers.values().any(|name| *name == kv.key) }
+        if self.blockers.is_empty() {
+            !is_granted(kv)
+        } else {
+            layout::has_left(kv) && self.blockers.values().any(|name| *name == kv.key)
+        }
     }
 }
 
@@ -90,7 +103,7 @@ impl Etcd {
 
     fn next_call<'a>(&mut self, claims: &[(&'a Key, ClaimId)], until: Boot) -> Reply<Option<(&'a Key, ClaimId)>> {
         while !until.left().is_zero() {
-            let by = until.min(Boot::now() + timing::waiter_try_limit(self.gateway.round_trip(), false));
+            let by = self.try_ends(until);
             let vigils = claims
                 .iter()
                 .filter_map(|&(key, id)| Some(((key, id), &self.claims.get(&layout::ticket_name(key, id))?.vigil)));
@@ -103,7 +116,8 @@ impl Etcd {
             } else {
                 let ready = http::first_ready(&watches, &self.gateway.cancel, due.min(until));
                 let ready = ready.map_err(|_| StoreError::Cancelled)?;
-                ready.map(|at| listeners[at]).filter(|(key, id)| self.hear(key, *id, until))
+                let Some((key, id)) = ready.map(|at| listeners[at]) else { continue };
+                self.hear(key, id, until)?.then_some((key, id))
             };
             if called.is_some() {
                 return Ok(called);
@@ -119,7 +133,10 @@ impl Etcd {
         let (range, waits) = (vigil.range(key, id), !vigil.blockers.is_empty());
         let [first, last] = [vigil.blockers.keys().next(), vigil.blockers.keys().next_back()]
             .map(|revision| revision.copied().unwrap_or(0));
-        let request = api::with(range.clone(), [("filters", waits.then_some("NOPUT").into_iter().collect())]);
+        let request = api::with(
+            range.clone(),
+            [("filters", (vigil.blockers.len() > 1).then_some("NOPUT").into_iter().collect())],
+        );
         let watch = (waits || open < MOST_WATCHES).then(|| self.start_watch(&request, Boot::now() + by.left() / 2));
         let found = self.gateway.range(&api::created_between(range, first, last), by)?;
         let vigil = &mut self.memo(key, id).vigil;
@@ -135,12 +152,23 @@ impl Etcd {
     }
 
     /// Reads a line from the claim's watch, and returns whether that wakes it.
-    fn hear(&mut self, key: &Key, id: ClaimId, until: Boot) -> bool {
+    fn hear(&mut self, key: &Key, id: ClaimId, until: Boot) -> Reply<bool> {
         let vigil = &mut self.memo(key, id).vigil;
-        let Some(watch) = &mut vigil.watch else { return false };
-        let Some(line) = watch.line(until.min(Boot::now() + timing::FIRST_PAUSE)).transpose() else { return false };
+        let Some(watch) = &mut vigil.watch else { return Ok(false) };
+        let Some(line) = watch.line(until.min(Boot::now() + timing::FIRST_PAUSE)).transpose() else { return Ok(false) };
         let response = WatchResponse::parse(&line.unwrap_or_default());
         vigil.watch.take_if(|_| response.canceled);
-        response.events.iter().any(|event| vigil.is_woken_by_event(&event.kv))
+        let mut changes = response.events.iter().map(|event| &event.kv);
+        vigil.event = changes.clone().find(|kv| vigil.is_woken_by_event(kv)).cloned();
+        let is_woken = vigil.event.is_some();
+        // The claim is next, and has time to prepare its own hand-over.
+        if !is_woken && !vigil.blockers.is_empty() && changes.any(is_granted) {
+            self.find_successor(key, id, self.try_ends(until)).inspect_err(|_| self.close_watches())?;
+        }
+        Ok(is_woken)
+    }
+
+    fn try_ends(&self, until: Boot) -> Boot {
+        until.min(Boot::now() + timing::waiter_try_limit(self.gateway.round_trip(), false))
     }
 }

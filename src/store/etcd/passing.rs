@@ -1,0 +1,65 @@
+//! The hand-over in one write: an exclusive holder's release grants the key to its successor, the next in the list.
+//!
+//! If neither ticket has changed, one transaction marks the successor's as granted and replaces the holder's with a
+//! receipt, which is no claim. The successor watches that key, so the receipt tells it all that the reply to its own
+//! write would: that it held at this revision, which is its token. Its lease still counts from its last keep-alive.
+//!
+//! In any other case the holder's ticket is just deleted, and the next claim confirms its grant itself.
+
+use super::layout::{self, EtcdTicket, TicketState};
+use super::{Etcd, Memo, api};
+use crate::claim::{Answer, Ask, ClaimId};
+use crate::clock::{Boot, ms, wall_ms};
+use crate::key::Key;
+use crate::store::{Reply, StoreError};
+use crate::timing;
+
+impl Etcd {
+    /// Reads the entry behind an exclusive claim, unless it is known.
+    pub(super) fn find_successor(&mut self, key: &Key, id: ClaimId, by: Boot) -> Reply<()> {
+        let Memo { seen: Some((own, _)), successor: None, .. } = self.memo(key, id) else { return Ok(()) };
+        if own.created > 0 && own.claim.limit.is_exclusive() {
+            let behind = api::created_between(layout::tickets(key), own.created + 1, 0);
+            let next = self.gateway.range(&api::oldest(behind, 1), by)?.kvs.pop();
+            self.memo(key, id).successor = next.filter(|kv| layout::limit_on(key, kv).is_some());
+        }
+        Ok(())
+    }
+
+    /// Releases the claim in favour of its successor and returns its ticket; `None` if nothing was done.
+    pub(super) fn pass_on(&mut self, key: &Key, id: ClaimId, by: Boot) -> Reply<Option<EtcdTicket>> {
+        let memo = self.memo(key, id);
+        let own = memo.seen.clone().map(|(own, _)| own);
+        let own = own.filter(|own| own.claim.state == TicketState::Granted && own.claim.limit.is_exclusive());
+        // A queued ticket with a number is being restored, which only its owner may decide.
+        let next = memo.successor.take().as_ref().and_then(EtcdTicket::parse);
+        let next =
+            next.filter(|next| next.claim.state == TicketState::Queued && next.claim.number == 0 && next.claim.process);
+        let (Some(own), Some(next)) = (own, next) else { return Ok(None) };
+        let conditions = [own.is_unchanged(), next.is_unchanged()];
+        let writes = [api::put(&own.name, &next.receipt(), own.lease), next.granted(wall_ms()).put()];
+        match self.gateway.txn(&api::txn(&conditions, &writes, &[]), by) {
+            // Other programs wait until the receipt is gone.
+            Ok(done) if done.succeeded => self.gateway.revoke(own.lease, by).map(|()| Some(own)),
+            // A full database takes only deletions.
+            Ok(_) | Err(StoreError::Unavailable(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The grant that the last wake-up has brought, if the lease is as good as a holder's before its renewal.
+    pub(super) fn accept(&mut self, key: &Key, ask: &Ask) -> Option<Answer> {
+        let memo = self.memo(key, ask.id);
+        let (event, (ticket, renewed)) = (memo.vigil.take_event()?, memo.seen.as_mut()?);
+        let age = Boot::now().since(*renewed);
+        if event.value != ticket.receipt()
+            || ticket.claim.ttl_ms < ask.ttl_ms
+            || age >= timing::renew_every(ticket.ttl())
+        {
+            return None;
+        }
+        *ticket = ticket.clone().granted(wall_ms()).written_at(event.mod_revision);
+        memo.vigil.wait_behind([].into());
+        Some(Answer::Granted { number: ticket.claim.number, left_ms: ticket.claim.ttl_ms - ms(age) })
+    }
+}

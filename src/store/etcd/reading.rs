@@ -1,0 +1,79 @@
+//! Reads as little of a long list as an ask needs: its head, which has the holders, and the claim's neighbours.
+//!
+//! Leaving entries out never hides a grant: a claim that waits in part of the list waits in all of it. A grant itself
+//! always rests on one read of everything ahead.
+
+use serde_json::Value;
+
+use super::Etcd;
+use super::api::{self, RangeResponse};
+use super::layout::{self, Listing};
+use crate::claim::{Ask, Limit};
+use crate::clock::Boot;
+use crate::key::Key;
+use crate::store::Reply;
+
+/// How many entries one read takes beyond the claim's limit.
+const SPARE: u32 = 5;
+
+/// The number of entries between the head and a claim's neighbours, and the state of the list in which it was counted.
+#[derive(Clone, Copy)]
+pub(super) struct Gap {
+    length: usize,
+    /// The first revision of the oldest claim.
+    oldest: i64,
+    total: usize,
+}
+
+/// The request for the head of the list.
+pub(super) fn head(key: &Key, limit: Limit) -> Value {
+    api::oldest(layout::tickets(key), u32::from(limit).saturating_add(SPARE))
+}
+
+impl Etcd {
+    /// Adds to the `head` what is needed to answer the claim that was `created` at this revision; 0 if it is not stored.
+    pub(super) fn complete(
+        &mut self,
+        key: &Key,
+        ask: &Ask,
+        head: RangeResponse,
+        created: i64,
+        by: Boot,
+    ) -> Reply<Listing> {
+        let (read, last) = (head.kvs.len(), head.kvs.last().map_or(0, |kv| kv.create_revision));
+        let mut listing = Listing { is_partial: head.more, ..Listing::new(key, head.kvs, head.header) };
+        if !head.more || listing.find(key, ask.id).is_some() {
+            return Ok(listing);
+        }
+        if listing.holding == listing.all.len() {
+            return self.listing(key, by);
+        }
+        if created <= last {
+            return Ok(listing);
+        }
+        let nearest = api::with(self::head(key, ask.limit), [("sort_order", "DESCEND".into())]);
+        let near = self.gateway.range(&api::created_between(nearest, last + 1, created), by)?;
+        if let Some(farthest) = near.kvs.last().filter(|_| near.more) {
+            let (oldest, total) = (listing.all[0].0.create_revision, head.count);
+            // Only the position depends on this. If it errs it is too high, and only until the key changes hands.
+            listing.skipped = match self.memo(key, ask.id).gap {
+                None => total.saturating_sub(read + near.kvs.len()),
+                Some(gap) if gap.oldest == oldest && gap.total <= total => gap.length,
+                Some(_) => {
+                    let between = api::created_between(layout::tickets(key), last + 1, farthest.create_revision - 1);
+                    let names = api::with(between, [("keys_only", true.into())]);
+                    self.gateway.range(&names, by)?.kvs.iter().filter_map(|kv| layout::limit_on(key, kv)).count()
+                }
+            };
+            self.memo(key, ask.id).gap = Some(Gap { length: listing.skipped, oldest, total });
+        }
+        listing.all.extend(Listing::new(key, near.kvs, near.header).all);
+        Ok(listing)
+    }
+
+    /// The whole list.
+    pub(super) fn listing(&mut self, key: &Key, by: Boot) -> Reply<Listing> {
+        let found = self.gateway.range(&layout::tickets(key), by)?;
+        Ok(Listing::new(key, found.kvs, found.header))
+    }
+}

@@ -1,0 +1,104 @@
+//! What happened on a key after a claim had expired, from the revisions that etcd has not yet compacted.
+
+use std::ops::Range;
+
+use super::Etcd;
+use super::api::{self, WatchEvent, WatchResponse};
+use super::layout::{self, EtcdTicket, Listing};
+use crate::claim::{ClaimId, Limit, order};
+use crate::clock::{Boot, ms};
+use crate::key::Key;
+use crate::store::{Reply, StoreError};
+use crate::timing;
+
+/// How far a late release looks back. The server loads these revisions of all keys at once: 50 MB at 5 kB each.
+const MOST_REVISIONS: i64 = 10_000;
+
+impl Etcd {
+    /// Whether a claim that is being restored with this new ticket has met a rival. True also if history cannot tell.
+    pub(super) fn may_be_overtaken(&mut self, key: &Key, ticket: &EtcdTicket, by: Boot) -> Reply<bool> {
+        // A compaction at the start revision would hide a deletion there, so start at one where the claim still held.
+        let start = self.memo(key, ticket.claim.id).held_at.max(ticket.claim.number.cast_signed());
+        let Ok(events) = self.replay(key, start..ticket.created, by)? else { return Ok(true) };
+        let since = events.iter().skip_while(|event| event.kv.key != ticket.name || event.kv.create_revision != 0);
+        let others = since.filter(|event| event.kv.key != ticket.name);
+        let mut limits = others.filter_map(|event| layout::limit_on(key, event.prev_kv.as_ref().unwrap_or(&event.kv)));
+        Ok(limits.any(|limit| limit.stricter(ticket.claim.limit).is_exclusive()))
+    }
+
+    /// See [`Store::retrace`](crate::store::Store::retrace).
+    pub(super) fn trace_lapse(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        grant: Option<(Limit, u64)>,
+        by: Boot,
+    ) -> Reply<Option<bool>> {
+        if grant.is_none() && self.was_buried(key, id, 0, by)? {
+            return Ok(None);
+        }
+        let end = self.mark_present(key, by)?;
+        let mut start = grant.map_or(1, |(_, number)| number.cast_signed()).max(end - MOST_REVISIONS).min(end);
+        let events = loop {
+            match self.replay(key, start..end, by)? {
+                Ok(events) => break events,
+                Err(compacted) if start < compacted && compacted < end => start = compacted,
+                Err(_) => return Ok(None),
+            }
+        };
+        let then = self.gateway.range(&api::as_of(layout::tickets(key), start), by)?;
+        let (mut list, name) = (Listing::new(key, then.kvs, then.header).all, layout::ticket_name(key, id));
+        let (mut limit, mut lapsed_at, mut was_overtaken) = (grant.map(|(limit, _)| limit), None, false);
+        let changes = events.into_iter().map(|event| event.kv).filter(|kv| kv.mod_revision > start);
+        for kv in [api::KeyValue::default()].into_iter().chain(changes) {
+            let revision = kv.mod_revision;
+            match layout::limit_on(key, &kv).filter(|_| kv.create_revision != 0) {
+                Some(limit) => list.extend((kv.create_revision == revision).then_some((kv, limit))),
+                None => list.retain(|(other, _)| other.key != kv.key),
+            }
+            let limits = || list.iter().map(|(_, limit)| *limit);
+            if let Some((_, own)) = list.iter().find(|(kv, _)| kv.key == name) {
+                // While it waited, it may have started over.
+                (limit, lapsed_at, was_overtaken) = (Some(*own), None, false);
+            } else if let Some(limit) = limit {
+                lapsed_at.get_or_insert(revision);
+                was_overtaken |= order::holding([limit].into_iter().chain(limits())) <= order::holding(limits());
+            }
+        }
+        // A release leaves its tombstone before it deletes the ticket.
+        let Some(lapsed_at) = lapsed_at else { return Ok(None) };
+        Ok((grant.is_some() || !self.was_buried(key, id, lapsed_at, by)?).then_some(was_overtaken))
+    }
+
+    fn was_buried(&mut self, key: &Key, id: ClaimId, revision: i64, by: Boot) -> Reply<bool> {
+        let tombstone = api::as_of(api::single(&layout::tombstone_name(key, id)), revision);
+        Ok(!self.gateway.range(&tombstone, by)?.kvs.is_empty())
+    }
+
+    /// A watch does not say when it has caught up, so this causes an event under the key and returns its revision.
+    fn mark_present(&mut self, key: &Key, by: Boot) -> Reply<i64> {
+        let lease = self.gateway.grant(0, ms(timing::LEAST_TTL), by)?.id;
+        let mark = api::put(format!("{}/:rlock1:now", key.as_str()).as_bytes(), &[], lease);
+        let revision = self.gateway.txn(&api::txn(&[], &[mark], &[]), by)?.header.revision;
+        self.gateway.revoke(lease, by).map(|()| revision)
+    }
+
+    /// The key's events at these revisions, at whose end there must be another; or how far history has been compacted.
+    fn replay(&mut self, key: &Key, revisions: Range<i64>, by: Boot) -> Reply<Result<Vec<WatchEvent>, i64>> {
+        let fields = [("start_revision", revisions.start.to_string().into()), ("prev_kv", true.into())];
+        let (mut watch, mut events) = (self.gateway.watch(&api::with(layout::tickets(key), fields), by)?, Vec::new());
+        while let Some(line) = watch.line(by).map_err(|error| self.gateway.explain(&error))? {
+            let response = WatchResponse::parse(&line);
+            if response.compact_revision != 0 {
+                return Ok(Err(response.compact_revision));
+            }
+            for event in response.events {
+                if event.kv.mod_revision >= revisions.end {
+                    return Ok(Ok(events));
+                }
+                events.push(event);
+            }
+        }
+        Err(StoreError::Indeterminate(format!("{} did not answer in time", self.gateway.members)))
+    }
+}

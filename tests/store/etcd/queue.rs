@@ -1,0 +1,145 @@
+//! Hand-overs and long queues.
+
+use std::thread;
+use std::time::Duration;
+
+use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, after, ample, ask, etcd_url, id, key, open, until};
+use rlock::claim::{Answer, Ask, Condemnation, Limit, Renewal};
+use rlock::store::Store;
+
+use super::ticket;
+use crate::steps::Steps as _;
+
+fn metric(etcd: &Etcd, name: &str) -> u64 {
+    until("etcd answers", || etcd.metric(name))
+}
+
+/// One store for each of these claims, which are numbered from 0. Each has asked twice, and watches.
+fn queue(etcd: &Etcd, url: &str, asks: &[Ask]) -> Vec<Box<dyn Store>> {
+    let mut all: Vec<_> = asks.iter().map(|_| open(url).0).collect();
+    let mut ask_all = || {
+        for (ask, store) in asks.iter().zip(&mut all) {
+            store.ask(&key("job"), ask, ample()).unwrap();
+            assert_eq!(store.hears(&key("job"), ask.id, after(20)), Ok(false));
+        }
+    };
+    ask_all();
+    until("all watch", || {
+        ask_all();
+        metric(etcd, "etcd_debugging_mvcc_watcher_total") >= asks.len() as u64
+    });
+    all
+}
+
+/// The requests of five releases, and those of the five grants.
+fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
+    let etcd = Etcd::start();
+    let asks: Vec<_> = (0..=waiters).map(|claim| Ask { ttl_ms: 60_000, ..ask(claim, true) }).collect();
+    let mut all = queue(&etcd, &etcd.url(), &asks);
+    let (requests, mut sums) = (|| metric(&etcd, "grpc_server_started_total"), (0, 0));
+    for (claim, next) in (0..5).zip(&asks[1..]) {
+        let before = requests();
+        all.remove(0).release("job", claim);
+        let between = requests();
+        all[0].wakes("job", claim + 1);
+        let token = expect!(all[0].ask(&key("job"), next, ample()), Ok(Answer::Granted { number, .. }) => number);
+        assert!(
+            (claim + 2..)
+                .zip(&mut all[1..])
+                .all(|(claim, store)| store.hears(&key("job"), id(claim), after(2)) == Ok(false))
+        );
+        sums = (sums.0 + between - before, sums.1 + requests() - between);
+        assert_eq!(all[0].see("job").number, token);
+    }
+    sums
+}
+
+#[test]
+fn a_hand_over_takes_two_requests_and_none_of_the_waiter() {
+    assert_eq!(requests_for_hand_overs(10), (10, 0));
+}
+
+#[test]
+#[ignore = "long form: tests/etcd.sh"]
+fn a_hand_over_among_200_takes_no_more() {
+    assert_eq!(requests_for_hand_overs(200), (10, 0));
+}
+
+#[test]
+fn a_successor_that_was_removed_is_granted_nothing() {
+    for is_condemned in [false, true] {
+        let etcd = Etcd::start();
+        let mut all = queue(&etcd, &etcd.url(), &[0, 1, 2].map(|claim| ask(claim, true)));
+        if is_condemned {
+            assert_eq!(all[2].condemn(&key("job"), id(1), TTL, ample()), Ok(Condemnation::Dropped));
+        } else {
+            etcd.tell(&format!("del {}", ticket("job", 1)));
+        }
+        all[0].release("job", 0);
+        all[1].wakes("job", 1);
+        expect!(all[1].ask(&key("job"), &ask(1, true), ample()), Ok(Answer::Gone | Answer::Waiting { .. }));
+        all[2].acquire("job", 2);
+    }
+}
+
+#[test]
+fn a_receipt_lengthens_no_lease_and_outlasts_none() {
+    let (etcd, asks) =
+        (Etcd::start(), [ask(0, true), ask(1, true), Ask { ttl_ms: 2000, ..ask(2, true) }, ask(3, true)]);
+    let mut all = queue(&etcd, &etcd.url(), &asks);
+    thread::sleep(Duration::from_millis(100));
+    all[0].release("job", 0);
+    all[1].wakes("job", 1);
+    expect!(all[1].try_acquire("job", 1), Ok(Answer::Granted { left_ms: ..=29_900, .. }));
+    all[1].release("job", 1);
+    all[3].wakes("job", 3);
+    all[2].wakes("job", 2);
+    expect!(all[2].ask(&key("job"), &asks[2], ample()), Ok(Answer::Waiting { .. }));
+}
+
+#[test]
+fn a_successor_on_a_short_lease_gets_its_long_one() {
+    let (etcd, asks) = (Etcd::start(), [ask(0, true), Ask { ttl_ms: 3_600_000, ..ask(1, true) }]);
+    let mut all = queue(&etcd, &etcd.url(), &asks);
+    all[0].release("job", 0);
+    let token = all[0].see("job").number;
+    all[1].wakes("job", 1);
+    assert_eq!(all[1].ask(&key("job"), &asks[1], ample()), Ok(Answer::Granted { number: token, left_ms: 3_600_000 }));
+}
+
+#[test]
+fn a_receipt_that_stays_holds_nothing_and_serves_one_claim() {
+    let etcd = Etcd::start();
+    let proxy = Proxy::on_requests(etcd.port, |_, request| {
+        if request.starts_with(b"POST /v3/kv/lease/revoke") { Fate::Close } else { Fate::Pass }
+    });
+    let reader = |claim| Ask { limit: Limit::SHARED, ..ask(claim, true) };
+    let mut all = queue(&etcd, &etcd_url(&[proxy.port()]), &[ask(0, true), reader(1), reader(2)]);
+    all[0].drop_claim(&key("job"), id(0), TTL, ample()).unwrap_err();
+    assert_eq!(all[0].try_renew("job", 0), Ok(Renewal::Gone));
+    for (claim, store) in (1..).zip(&mut all[1..]) {
+        store.wakes("job", claim);
+        expect!(store.ask(&key("job"), &reader(claim), ample()), Ok(Answer::Granted { .. }));
+        expect!(store.try_renew("job", claim), Ok(Renewal::Renewed { .. }));
+    }
+    all[0].drop_claim(&key("job"), id(0), TTL, ample()).unwrap();
+    assert_eq!(etcd.tell(&format!("get {}", ticket("job", 0))), "");
+}
+
+#[test]
+fn a_waiter_knows_its_position_without_reading_the_whole_queue() {
+    let etcd = Etcd::start();
+    let mut store = open(&etcd.url()).0;
+    let sent = || metric(&etcd, "etcd_network_client_grpc_sent_bytes_total");
+    store.acquire("job", 0);
+    let bytes = [1..21, 21..41, 41..61].map(|claims| {
+        let before = sent();
+        claims.for_each(|claim| assert_eq!([(); 2].map(|()| store.enqueue("job", claim) as u128), [claim; 2]));
+        sent() - before
+    });
+    assert!(bytes[2] < bytes[1] * 11 / 10, "{bytes:?}");
+    store.drop_claim(&key("job"), id(20), TTL, ample()).unwrap();
+    assert_eq!(store.enqueue("job", 60), 59);
+    store.release("job", 0);
+    assert_eq!([61, 60, 30].map(|claim| store.enqueue("job", claim)), [59, 58, 28]);
+}
