@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
@@ -230,16 +230,27 @@ impl Drop for Server {
     }
 }
 
-/// An unused port on 127.0.0.1 that no other caller in this process gets. It and its cluster bus port (10000 higher) are
-/// below 32768, where the kernel's own choices begin, so no proxy or client takes it before the server has started.
+/// An unused port on 127.0.0.1 that no other caller gets, in any process, even while its server is down. It and its
+/// cluster bus port (10000 higher) are below 32768, where the kernel's own choices begin, so no proxy or client takes it.
 pub fn free_port() -> u16 {
-    static TRIED: AtomicU32 = AtomicU32::new(0);
-    loop {
-        // Test processes that run side by side begin far apart.
-        let at = (std::process::id() % 12_000 * 997 + TRIED.fetch_add(1, Ordering::Relaxed)) % 12_000;
-        let port = 10_000 + u16::try_from(at).expect("a port");
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+    const FIRST: u16 = 12_700;
+    const COUNT: u16 = 10_000;
+    const BLOCK: u16 = 100;
+    /// A long run gives back what it took this many blocks ago.
+    const MOST_BLOCKS: usize = 10;
+    /// The next offset, and a listener on the first port of each block, which reserves the block for this process.
+    static TAKEN: Mutex<(u16, Vec<TcpListener>)> = Mutex::new((0, Vec::new()));
+    let (next, blocks) = &mut *TAKEN.lock().unwrap();
+    for _ in 0..COUNT {
+        let (port, opens_block) = (FIRST + *next, *next % BLOCK == 0);
+        let bound = TcpListener::bind(("127.0.0.1", port)).ok();
+        *next = (*next + if opens_block && bound.is_none() { BLOCK } else { 1 }) % COUNT;
+        if opens_block {
+            blocks.extend(bound);
+            blocks.drain(..blocks.len().saturating_sub(MOST_BLOCKS));
+        } else if bound.is_some() {
             return port;
         }
     }
+    panic!("other processes have reserved all ports from {FIRST} on");
 }
