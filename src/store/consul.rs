@@ -1,11 +1,12 @@
 //! Consul, with the sessions and keys of `consul lock`, so that each excludes the other.
 //!
 //! A session is the lease. Every write is a transaction that fails if what it was decided on has changed, and a claim's
-//! end destroys its session, so a late request revives nothing. Waiters race; nothing of them is stored but a session.
+//! end destroys its session, so a late request revives nothing. Whoever asks first gets a free key.
 
 mod api;
 mod examine;
 mod layout;
+mod lineup;
 mod looking;
 mod ops;
 mod site;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use self::api::Agent;
 use self::layout::Subtree;
+use self::lineup::Lineup;
 pub use self::site::Datacenter;
 use self::wait::BlockingQuery;
 use super::exam::{Checkup, Exam};
@@ -23,11 +25,13 @@ use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Store, Wante
 use crate::claim::{ClaimId, Limit, Op, Said};
 use crate::clock::{Boot, wall_ms};
 use crate::key::Key;
+use crate::log::{LogEntry, RunResult};
 use crate::net::cancel::Cancel;
 use crate::timing;
 
-/// The longest time between a waiter's asks. They only keep its session alive and find a frozen agent.
-const LONGEST_REST: Duration = Duration::from_secs(5);
+/// The longest time between a waiter's asks. A dead waiter delays the next by this and one try, which must stay
+/// within the grant window: 2 + 0.6 < 3 s.
+const LONGEST_REST: Duration = Duration::from_secs(2);
 
 /// The store.
 struct Consul {
@@ -51,12 +55,9 @@ struct ClaimMemory {
     guess: Option<Subtree>,
     /// The prefix and the index of that state, for the next blocking query.
     seen: Option<(String, u64)>,
-    /// Whether it has been woken, outrun or left unanswered since it was last told to wait.
-    is_racing: bool,
     /// The index of `.lock` in the last known state, which moves when holders come and go.
     lock_index: Option<u64>,
-    /// After a lost race, it does not listen before this instant.
-    backoff: Option<Boot>,
+    lineup: Lineup,
     query: Option<BlockingQuery>,
 }
 
@@ -107,7 +108,11 @@ impl Store for Consul {
     }
 
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
-        self.carry_out(key, op, by)
+        self.carry_out(key, op, false, by)
+    }
+
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+        self.carry_out(key, op, note.is_some_and(|note| note.result == Some(RunResult::Released)), by)
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {

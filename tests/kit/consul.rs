@@ -121,6 +121,10 @@ pub fn consul_url(ports: &[u16], prefix: &str) -> String {
     format!("consul://{}/{prefix}?session-ttl-min=2s&lock-delay=0s", hosts.join(","))
 }
 
+fn escaped(key: &str) -> String {
+    key.bytes().map(|byte| format!("%{byte:02x}")).collect::<Vec<_>>().concat()
+}
+
 /// A key prefix of its own on a server that concurrent tests share.
 pub struct ConsulPrefix {
     pub agent: Arc<ConsulAgent>,
@@ -165,7 +169,9 @@ impl Place for ConsulPrefix {
     /// A waiter is a live process with a session that holds nothing.
     fn await_contenders(&self, key: &str, count: usize) {
         until(&format!("{count} wait for {key}"), || {
-            let (sessions, stored) = (self.sessions(key), self.stored().to_string());
+            let sessions = self.sessions(key);
+            let stored =
+                self.agent.call("GET", &format!("kv/{}/{}/.lock?recurse", self.prefix, escaped(key)), "").to_string();
             // A reply that came too late leaves a process with a spare session.
             let mut pids: HashSet<_> = sessions.iter().map(|(_, pid)| pid).filter(|pid| is_alive(pid)).collect();
             for (_, holder) in sessions.iter().filter(|(session, _)| stored.contains(session)) {

@@ -3,6 +3,8 @@
 mod access;
 mod cluster;
 mod peers;
+mod releases;
+mod waiters;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -46,7 +48,7 @@ fn the_token_is_the_index_of_the_lock_and_only_the_ttl_ends_the_session() {
 }
 
 #[test]
-fn of_two_waiters_that_saw_the_same_room_one_gets_it() {
+fn a_waiter_does_not_get_the_room_that_it_saw_once_another_has_taken_it() {
     for limit in [1, 2] {
         let place = ConsulPrefix::start();
         let [mut holder, mut first, mut second] = runs(&place.url());
@@ -57,7 +59,7 @@ fn of_two_waiters_that_saw_the_same_room_one_gets_it() {
         holder.try_renew("job", 10).unwrap();
         first.stays_asleep("job", 2);
         holder.release("job", 10);
-        assert!(first.wakes("job", 2).max(second.wakes("job", 3)) < WAKE_UP);
+        assert!(first.wakes("job", 2) < WAKE_UP);
         expect!(second.ask(&key("job"), &claim(3), ample()), Ok(Answer::Granted { .. }));
         expect!(first.ask(&key("job"), &claim(2), ample()), Ok(Answer::Waiting { .. }));
     }
@@ -177,6 +179,54 @@ fn the_lock_delay_keeps_more_permits_than_one_transaction_can_test() {
         }
         assert_eq!((21..40).filter(is_granted).count(), expected, "{delay}");
     }
+}
+
+#[test]
+fn one_lock_delay_among_many_dead_holders_keeps_out_every_other_limit() {
+    for has_delay in [true, false] {
+        let place = ConsulPrefix::start();
+        let put = |path: &str, body: Value| place.agent.call("PUT", path, &body.to_string());
+        let session = put("session/create", json!({"LockDelay": if has_delay { "60s" } else { "0s" }}))["ID"].take();
+        let (session, dir) = (session.as_str().unwrap(), format!("kv/{}/job", place.prefix));
+        put(&format!("{dir}/{session}?acquire={session}"), Value::Null);
+        // Ninety others sort before it: more than a grant and one further transaction can test.
+        let others = (0..90).map(|at| format!("00000000-0000-0000-0000-{at:012}"));
+        let holders: Value = others.chain([session.into()]).map(|session| (session, true)).collect();
+        put(&format!("{dir}/.lock?flags=16210313421097356768"), json!({"Limit": 91, "Holders": holders}));
+        destroy(&place, session);
+        let mut store = open(&place.url()).0;
+        let is_free = store.see("job").is_free();
+        for limit in [1, 2] {
+            let answer = store.ask(&key("job"), &Ask { limit: Limit::of(limit), ..ask(limit.into(), false) }, ample());
+            assert_eq!([matches!(answer, Ok(Answer::Granted { .. })), is_free], [!has_delay; 2], "{answer:?}");
+            if !has_delay {
+                store.release("job", limit.into());
+            }
+        }
+    }
+}
+
+#[test]
+fn confirming_an_unanswered_grant_takes_one_request_and_a_renewal_two() {
+    let (place, sent) = (ConsulPrefix::start(), Arc::new(AtomicUsize::new(0)));
+    let (count, seen) = (Arc::clone(&sent), Arc::clone(&sent));
+    let lossy =
+        Proxy::on_replies(
+            place.agent.port,
+            move |_| {
+                if seen.load(Ordering::Relaxed) == 3 { Fate::Close } else { Fate::Pass }
+            },
+        );
+    let proxy = Proxy::on_requests(lossy.port(), move |_, _| {
+        count.fetch_add(1, Ordering::Relaxed);
+        Fate::Pass
+    });
+    let mut store = open(&consul_url(&[proxy.port()], &place.prefix)).0;
+    store.try_acquire("job", 1).unwrap_err();
+    store.acquire("job", 1);
+    assert_eq!(sent.load(Ordering::Relaxed), 3 + 1);
+    expect!(store.try_renew("job", 1), Ok(Renewal::Renewed { .. }));
+    assert_eq!(sent.load(Ordering::Relaxed), 3 + 1 + 2);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::Datacenter;
-use super::layout::{KvOp, KvPair, LOCK, Subtree};
+use super::layout::{KvOp, KvPair, LOCK, MOST_OPS, Subtree};
 use crate::clock::{Boot, ms};
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
@@ -19,11 +19,13 @@ use crate::text::shown;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 /// Consul promises a session its ttl, and ends it after this many.
 pub(super) const TTLS_TO_EXPIRY: u32 = 2;
+/// Well-formed, but never issued.
+const NO_SESSION: &str = "00000000-0000-0000-0000-000000000000";
 
 /// The result of a transaction.
-pub(super) enum Commit {
-    /// The state that it left.
-    Done(Subtree),
+pub(super) enum Commit<T = Subtree> {
+    /// What it has read.
+    Done(T),
     /// Somebody else was faster.
     Conflict,
     /// A lock delay is running on these keys.
@@ -105,7 +107,7 @@ impl Agent {
     }
 
     /// The body of a response; `None` for "not found".
-    fn parse<T: DeserializeOwned>(&mut self, response: &HttpResponse) -> Reply<Option<T>> {
+    pub(super) fn parse<T: DeserializeOwned>(&mut self, response: &HttpResponse) -> Reply<Option<T>> {
         let (status, text) = (response.status, String::from_utf8_lossy(&response.body));
         let parsed = match status {
             200 | 409 => serde_json::from_str(&text).ok().map(Some),
@@ -192,7 +194,36 @@ impl Agent {
     pub(super) fn commit(&mut self, dir: &str, prefix: String, ops: &[KvOp], by: Boot) -> Reply<Commit> {
         // A transaction cannot read the root.
         let prefix = if prefix.is_empty() { LOCK.into() } else { prefix };
-        let body: Value = ops.iter().chain([&KvOp::new("get-tree", &prefix)]).map(|op| json!({"KV": op})).collect();
+        let read = KvOp::new("get-tree", &prefix);
+        self.transact(ops, Some(&read), |pairs| Subtree::new(dir, prefix, pairs, None), by)
+    }
+
+    /// Runs `ops`, and reads nothing.
+    pub(super) fn write(&mut self, ops: &[KvOp], by: Boot) -> Reply<Commit<()>> {
+        self.transact(ops, None, drop, by)
+    }
+
+    /// Those of `keys` on which a lock delay runs. No read shows that. An attempt to lock without a session always
+    /// fails, and its error tells.
+    pub(super) fn delayed(&mut self, keys: &[String], by: Boot) -> Reply<Vec<String>> {
+        let attempts: Vec<_> = keys.iter().map(|key| KvOp::new("lock", key).by(NO_SESSION)).collect();
+        let mut delayed = Vec::new();
+        for batch in attempts.chunks(MOST_OPS) {
+            if let Commit::Delayed(keys) = self.write(batch, by)? {
+                delayed.extend(keys);
+            }
+        }
+        Ok(delayed)
+    }
+
+    fn transact<T>(
+        &mut self,
+        ops: &[KvOp],
+        read: Option<&KvOp>,
+        take: impl FnOnce(Vec<KvPair>) -> T,
+        by: Boot,
+    ) -> Reply<Commit<T>> {
+        let body: Value = ops.iter().chain(read).map(|op| json!({"KV": op})).collect();
         let TxnReply { results, errors } =
             self.put("txn", &body.to_string(), by)?.ok_or_else(|| self.failure(404, ""))?;
         let errors = errors.unwrap_or_default();
@@ -203,7 +234,7 @@ impl Agent {
         Ok(match (results, errors.first()) {
             (Some(results), None) => {
                 let read = results.into_iter().skip(ops.iter().filter(|op| op.has_result()).count());
-                Commit::Done(Subtree::new(dir, prefix, read.map(|result| result.pair).collect(), None))
+                Commit::Done(take(read.map(|result| result.pair).collect()))
             }
             _ if !delayed.is_empty() => Commit::Delayed(delayed),
             _ if with("invalid session").next().is_some() => Commit::NoSession,

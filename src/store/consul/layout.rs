@@ -19,19 +19,21 @@ const LOCK_FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
 /// The version of [`Tenure`].
 pub(super) const LAYOUT: u32 = 1;
+/// The most operations in a transaction.
+pub(super) const MOST_OPS: usize = 64;
 /// How many dead holders one grant attends to. Each takes up to 3 of a transaction's 64 operations: 3 × 16 + 9 < 64.
-const MOST_SWEPT: usize = 16;
+pub(super) const MOST_SWEPT: usize = 16;
 
 /// One key of Consul's.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct KvPair {
-    key: String,
+    pub(super) key: String,
     value: Option<String>,
     pub(super) flags: u64,
     #[serde(default)]
     pub(super) session: String,
-    create_index: u64,
+    pub(super) create_index: u64,
     pub(super) modify_index: u64,
 }
 
@@ -217,7 +219,14 @@ impl Subtree {
         if self.permits.is_none() {
             return self.lock().iter().filter(|lock| lock.session.is_empty()).map(|lock| lock.key.clone()).collect();
         }
-        self.dead().take(MOST_SWEPT).map(|session| self.contender_key(session)).collect()
+        self.dead().map(|session| self.contender_key(session)).collect()
+    }
+
+    /// The exclusive claim whose session ended, if no program has taken `.lock` since: that end wrote both keys last.
+    pub(super) fn lapsed(&self) -> Option<ClaimId> {
+        let ended = self.lock().filter(|lock| self.permits.is_none() && lock.session.is_empty())?.modify_index;
+        let mut ids = self.tenures.iter().map(|tenure| tenure.claim.id);
+        ids.find(|id| self.pair(&self.tenure_key(*id)).is_some_and(|own| own.modify_index == ended))
     }
 
     /// The listed sessions that have ended or left.
@@ -229,10 +238,7 @@ impl Subtree {
     /// Whether a claim with `limit` may hold. A dead holder counts while its key is among the `delayed`.
     pub(super) fn admission(&self, limit: Limit, now_ms: u64, delayed: &[String]) -> Admission {
         let lingering = self.listed.iter().filter(|session| delayed.contains(&self.contender_key(session)));
-        // Those beyond one transaction's reach keep their permits until a later grant has tested their lock delay.
-        let untested = self.dead().skip(MOST_SWEPT).filter(|_| self.permits == Some(limit.into()));
-        let untested = untested.filter(|session| !delayed.contains(&self.contender_key(session)));
-        let others: Vec<_> = self.sessions(now_ms).chain(lingering).chain(untested).cloned().collect();
+        let others: Vec<_> = self.sessions(now_ms).chain(lingering).cloned().collect();
         match self.permits.filter(|_| !limit.is_exclusive()) {
             _ if self.is_alien() || delayed.contains(&self.lock_key()) => Admission::Full,
             _ if others.is_empty() => Admission::Beside(others),
@@ -246,11 +252,17 @@ impl Subtree {
         self.lock().map_or_else(|| KvOp::new("check-not-exists", &self.lock_key()), KvPair::unchanged)
     }
 
-    /// Makes `tenure` a holder beside `others`, and clears away everybody else.
+    /// Makes `tenure` a holder beside `others`, and clears away everybody else. It fails on a lock delay among the
+    /// first [`MOST_SWEPT`] abandoned keys; the caller must have tested the rest.
     pub(super) fn admit(&self, tenure: &Tenure, others: &[String]) -> Vec<KvOp> {
         let mut ops = vec![self.guard()];
         // Consul enforces a lock delay only against locking the same key, which a semaphore would never do.
-        for key in self.abandoned().iter().filter(|key| others.iter().all(|other| self.contender_key(other) != **key)) {
+        let abandoned = self.abandoned();
+        for key in abandoned
+            .iter()
+            .take(MOST_SWEPT)
+            .filter(|key| others.iter().all(|other| self.contender_key(other) != **key))
+        {
             ops.extend([KvOp::new("lock", key).by(&tenure.session), KvOp::new("delete", key)]);
         }
         let stale = self.tenures.iter().filter(|old| !others.contains(&old.session)).take(MOST_SWEPT);

@@ -5,15 +5,12 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::api::{Agent, Commit, TTLS_TO_EXPIRY};
-use super::layout::{KvOp, KvPair, LOCK, Subtree};
+use super::layout::{KvPair, LOCK, Subtree};
 use super::site::LONGEST_DELAY;
 use crate::clock::{Boot, wall_ms};
 use crate::key::Key;
 use crate::store::{Find, Foreign, Listed, Look, Reply, StoreError, glob};
 use crate::text::{short, short_ms, shown};
-
-/// Well-formed, but never issued.
-const NO_SESSION: &str = "00000000-0000-0000-0000-000000000000";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -89,14 +86,10 @@ fn snapshot(tree: &Subtree, session: &str) -> Vec<Vec<u8>> {
     vec![session.into(), index.to_be_bytes().into()]
 }
 
-/// No read shows a lock delay. An attempt to lock without a session always fails, and its error tells.
+/// The running lock delay, if the token may test for one.
 fn lock_delay(agent: &mut Agent, tree: &Subtree, by: Boot) -> Reply<Option<Foreign>> {
-    let attempts: Vec<_> = tree.abandoned().iter().map(|key| KvOp::new("lock", key).by(NO_SESSION)).collect();
-    if attempts.is_empty() {
-        return Ok(None);
-    }
-    match agent.commit(&tree.dir, tree.lock_key(), &attempts, by) {
-        Ok(Commit::Delayed(_)) => Ok(Some(Foreign {
+    match agent.delayed(&tree.abandoned(), by) {
+        Ok(keys) if !keys.is_empty() => Ok(Some(Foreign {
             kind: Foreign::DELAY.into(),
             what: "Consul's lock delay after a holder's session ended".into(),
             value: Vec::new(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::api::{Agent, Commit, TTLS_TO_EXPIRY};
-use super::layout::{Admission, KvOp, LAYOUT, Subtree, Tenure};
+use super::layout::{Admission, KvOp, KvPair, LAYOUT, MOST_SWEPT, Subtree, Tenure};
 use super::{ClaimMemory, Consul};
 use crate::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Op, Renewal, Said};
 use crate::clock::{Boot, ms, wall_ms};
@@ -14,7 +14,8 @@ use crate::text::shown;
 use crate::timing;
 
 impl Consul {
-    pub(super) fn carry_out(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+    /// `is_release`: the operation is that of `rlock release`, which a script may repeat.
+    pub(super) fn carry_out(&mut self, key: &Key, op: &Op, is_release: bool, by: Boot) -> Reply<Said> {
         let (site, id) = (&self.agent.site, op.id());
         let dir = site.dir(key)?;
         let is_alias = |other: &Key| other != key && site.dir(other).is_ok_and(|same| same == dir);
@@ -23,7 +24,7 @@ impl Consul {
             return Err(Config(format!("{site} takes `{key}` and `{other}` as the same path; give only one of them")));
         }
         let memory = self.claims.entry((key.clone(), id)).or_default();
-        let mut turn = ConsulOp { agent: &mut self.agent, memory, dir, id, began: Boot::now(), by };
+        let mut turn = ConsulOp { agent: &mut self.agent, memory, dir, id, is_release, began: Boot::now(), by };
         let said = match op {
             Op::Ask(ask) => turn.ask(ask).map(Said::Ask),
             Op::Renew(renew) => turn.renew(renew.ttl_ms, renew.process).map(Said::Renew),
@@ -36,7 +37,6 @@ impl Consul {
             let _ = turn.end_session();
         }
         let is_unanswered = matches!((op, &said), (Op::Ask(_), Err(StoreError::Indeterminate(_))));
-        turn.memory.is_racing |= is_unanswered;
         self.unanswered = if is_unanswered { Boot::now().since(turn.began) } else { Duration::ZERO };
         match said {
             // The blocking queries went to the agent that has just failed.
@@ -54,6 +54,7 @@ struct ConsulOp<'a> {
     memory: &'a mut ClaimMemory,
     dir: String,
     id: ClaimId,
+    is_release: bool,
     began: Boot,
     by: Boot,
 }
@@ -76,6 +77,17 @@ impl ConsulOp<'_> {
         Ok(self.own(&tree).map(|tenure| (tenure, tree)))
     }
 
+    /// Like [`Self::find`], but trusts the last known state once. The write that follows must check it.
+    fn recall(&mut self) -> Reply<Option<(Tenure, Subtree)>> {
+        let guess = self.memory.guess.take().and_then(|tree| Some((self.own(&tree)?, tree)));
+        let found = match guess.filter(|(tenure, _)| !tenure.condemned) {
+            None => self.find()?,
+            guess => guess,
+        };
+        self.memory.guess = None;
+        Ok(found)
+    }
+
     fn commit(&mut self, extent: String, ops: &[KvOp]) -> Reply<Commit> {
         self.memory.guess = None;
         let commit =
@@ -91,16 +103,33 @@ impl ConsulOp<'_> {
     }
 
     fn ask(&mut self, ask: &Ask) -> Reply<Answer> {
+        // Of all asks, only this kind is ever made with the id of a released claim.
+        if !ask.process && !ask.wait && self.has_tombstone()? {
+            return Ok(Answer::Gone);
+        }
         let mut delayed = Vec::new();
+        let mut current = None;
+        if self.memory.has_stray {
+            // A grant whose reply came too late is confirmed without a write, or the retry would be slower still.
+            let (fresh, tree) = (self.new_tenure(ask)?, self.read()?);
+            if let Some(held) = self.own(&tree).filter(|held| held.session == fresh.session && !held.condemned) {
+                return Ok(self.granted(&held, &fresh));
+            }
+            current = Some(tree);
+        }
         loop {
             // A guess is good enough to try a write on, but never for an answer.
             let has_room = |tree: &Subtree| matches!(tree.admission(ask.limit, wall_ms(), &[]), Admission::Beside(_));
-            let tree = self.memory.guess.take().filter(has_room).map_or_else(|| self.read(), Ok)?;
+            let guess = self.memory.guess.take().filter(has_room);
+            let tree = current.take().or(guess).map_or_else(|| self.read(), Ok)?;
             if let Some(held) = self.own(&tree) {
                 return Ok(match self.renew(ask.ttl_ms, false)? {
                     Renewal::Renewed { left_ms, .. } => Answer::Granted { number: held.claim.number, left_ms },
                     Renewal::Condemned | Renewal::Gone => Answer::Gone,
                 });
+            }
+            if has_room(&tree) {
+                delayed.extend(self.agent.delayed(tree.abandoned().get(MOST_SWEPT..).unwrap_or_default(), self.by)?);
             }
             let others = match tree.admission(ask.limit, wall_ms(), &delayed) {
                 Admission::Beside(others) => others,
@@ -115,19 +144,26 @@ impl ConsulOp<'_> {
             };
             let tenure = self.new_tenure(ask)?;
             let extent = if ask.limit.is_exclusive() { tree.lock_key() } else { self.dir.clone() };
-            match self.commit(extent, &tree.admit(&tenure, &others))? {
+            let mut ops = tree.admit(&tenure, &others);
+            ops.extend(self.memory.lineup.removal());
+            match self.commit(extent, &ops)? {
                 Commit::Done(tree) => {
                     let Some(held) = self.own(&tree) else { continue };
-                    (self.memory.awaits, self.memory.backoff) = (None, None);
-                    let left_ms = tenure.claim.until_ms - tenure.claim.since_ms;
-                    return Ok(Answer::Granted { number: held.claim.number, left_ms });
+                    return Ok(self.granted(&held, &tenure));
                 }
-                Commit::Delayed(keys) if delayed.is_empty() => delayed = keys,
+                Commit::Delayed(keys) if keys.iter().any(|key| !delayed.contains(key)) => delayed.extend(keys),
                 Commit::Delayed(_) => return self.refuse(ask, &tree),
                 Commit::NoSession => self.memory.session = None,
-                Commit::Conflict => self.memory.is_racing = true,
+                Commit::Conflict => self.memory.lineup.is_settled = false,
             }
         }
+    }
+
+    /// The grant that is stored as `held`, with the lease of `fresh`.
+    fn granted(&mut self, held: &Tenure, fresh: &Tenure) -> Answer {
+        self.memory.awaits = None;
+        self.memory.lineup.granted();
+        Answer::Granted { number: held.claim.number, left_ms: fresh.claim.until_ms - fresh.claim.since_ms }
     }
 
     /// What to store for a grant. Its lease is what the session had left when this operation began.
@@ -164,9 +200,6 @@ impl ConsulOp<'_> {
         }
         self.session(ask)?;
         self.memory.awaits = Some(ask.limit);
-        if std::mem::take(&mut self.memory.is_racing) {
-            self.memory.back_off(Boot::now().since(self.began));
-        }
         // Nothing announces the end of a lock delay or of a finished claim, and the session must be renewed.
         let is_delayed = tree.admission(ask.limit, now_ms, &[]) != Admission::Full;
         let renewal = timing::renew_every(Duration::from_millis(ask.ttl_ms));
@@ -179,7 +212,7 @@ impl ConsulOp<'_> {
     /// A deposed leader also renews sessions. The write that follows proves that a majority knows the claim.
     fn renew(&mut self, ttl_ms: u64, process: bool) -> Reply<Renewal> {
         self.memory.awaits = None;
-        while let Some((mut tenure, tree)) = self.find()?.filter(|(tenure, _)| !tenure.finished) {
+        while let Some((mut tenure, tree)) = self.recall()?.filter(|(tenure, _)| !tenure.finished) {
             if tenure.condemned {
                 return Ok(Renewal::Condemned);
             }
@@ -189,7 +222,9 @@ impl ConsulOp<'_> {
             let is_done = if grows {
                 self.transfer(&tree, tenure, left_ms)?
             } else {
-                self.agent.renew_session(&tenure.session, self.by)? && self.commits(&tree, &tree.update(&tenure))?
+                // The state that it leaves shows whether a semaphore still lists the holder.
+                self.agent.renew_session(&tenure.session, self.by)?
+                    && matches!(self.commit(tree.extent(), &tree.update(&tenure))?, Commit::Done(left) if self.own(&left).is_some())
             };
             if is_done {
                 return Ok(Renewal::Renewed { left_ms, restored: false });
@@ -232,10 +267,9 @@ impl ConsulOp<'_> {
             self.by = Boot::now() + timing::FIRST_PAUSE;
             return self.end_session().map(|()| Dropped::Unknown);
         }
-        let mut guess = self.memory.guess.take().and_then(|tree| Some((self.own(&tree)?, tree)));
-        while let Some((tenure, tree)) = if guess.is_some() { guess.take() } else { self.find()? } {
-            if self.leave(&tree, &tenure, &tree.vacate(&tenure.session))?
-                || tree.permits.is_some() && self.leave(&tree, &tenure, &tree.withdraw(&tenure))?
+        while let Some((tenure, tree)) = self.recall()? {
+            if self.leave(&tree, &tenure, tree.vacate(&tenure.session))?
+                || tree.permits.is_some() && self.leave(&tree, &tenure, tree.withdraw(&tenure).into())?
             {
                 return Ok(Dropped::Held(Box::new(tenure.claim)));
             }
@@ -244,14 +278,35 @@ impl ConsulOp<'_> {
     }
 
     /// Commits `ops`, which remove the holder, and then ends its session.
-    fn leave(&mut self, tree: &Subtree, tenure: &Tenure, ops: &[KvOp]) -> Reply<bool> {
+    fn leave(&mut self, tree: &Subtree, tenure: &Tenure, mut ops: Vec<KvOp>) -> Reply<bool> {
+        if self.is_release {
+            ops.extend(self.bury(tenure)?);
+        }
         // If the reply is lost, the repeated drop still has a session to end.
         self.memory.session = Some((tenure.session.clone(), Boot::at(Duration::ZERO)));
-        let is_done = self.commits(tree, ops)?;
+        let is_done = self.commits(tree, &ops)?;
         match is_done.then(|| self.end_session()) {
             // Without a stray request to disarm, the key is released, and an idle session may as well expire.
             Some(Err(error)) if self.memory.has_stray => Err(error),
             _ => Ok(is_done),
+        }
+    }
+
+    fn tombstone(&self) -> String {
+        format!("{}.released-{}", self.dir, self.id)
+    }
+
+    fn has_tombstone(&mut self) -> Reply<bool> {
+        Ok(self.agent.get::<Vec<KvPair>>(&format!("kv/{}", self.tombstone()), "consistent", self.by)?.is_some())
+    }
+
+    /// Writes a tombstone, which ends with a session of its own. A token that may create none can still release.
+    fn bury(&mut self, tenure: &Tenure) -> Reply<Option<KvOp>> {
+        let ttl = (Duration::from_millis(tenure.claim.ttl_ms) + timing::TOMBSTONE).min(timing::GREATEST_TTL);
+        let tombstone = self.tombstone();
+        match self.agent.create_session(&tombstone, ttl, Duration::ZERO, true, self.by) {
+            Err(StoreError::Refused(_) | Config(_)) => Ok(None),
+            session => Ok(Some(KvOp::new("lock", &tombstone).by(&session?))),
         }
     }
 
@@ -260,6 +315,7 @@ impl ConsulOp<'_> {
             self.agent.destroy_session(session, self.by)?;
         }
         self.memory.session = None;
+        std::mem::take(&mut self.memory.lineup).leave(self.agent, self.by);
         Ok(())
     }
 
@@ -268,7 +324,7 @@ impl ConsulOp<'_> {
         while let Some((tenure, tree)) = self.find()? {
             let left_ms = tenure.claim.ttl_ms.saturating_mul(TTLS_TO_EXPIRY.into());
             if !tenure.claim.process {
-                if self.leave(&tree, &tenure, &tree.vacate(&tenure.session))? {
+                if self.leave(&tree, &tenure, tree.vacate(&tenure.session))? {
                     return Ok(Condemnation::Dropped);
                 }
             } else if self.commits(&tree, &tree.update(&Tenure { condemned: true, ..tenure }))? {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::layout::{Admission, LOCK};
-use super::{ClaimMemory, Consul};
+use super::Consul;
+use super::layout::{Admission, KvPair, LOCK};
 use crate::claim::ClaimId;
 use crate::clock::{Boot, wall_ms};
 use crate::key::Key;
@@ -17,21 +17,16 @@ const BLOCKING: Duration = Duration::from_secs(30);
 const OVERDUE: Duration = Duration::from_secs(35);
 /// Each query takes one of the 200 connections that an agent allows a host. Further claims hear at their renewals.
 const MOST_QUERIES: usize = 16;
+/// A shorter wait takes no ticket, since a request that it cut short would cost the connection.
+const LINING_UP: Duration = Duration::from_millis(250);
 
 /// A read that Consul answers when something has changed.
 pub(super) struct BlockingQuery {
     exchange: Exchange,
     prefix: String,
+    /// Whether it watches the waiter ahead, rather than the lock.
+    is_on_ticket: bool,
     began: Boot,
-}
-
-impl ClaimMemory {
-    /// Stays out of the next races for a random time, up to 32 times what the lost one `took`. The more race, the longer
-    /// that is, so a crowd thins out instead of swamping the server with transactions that must fail.
-    pub(super) fn back_off(&mut self, took: Duration) {
-        let share = f64::from(getrandom::u32().unwrap_or(u32::MAX)) / f64::from(u32::MAX);
-        self.backoff = Some(Boot::now() + (took * 32).min(super::LONGEST_REST).mul_f64(share));
-    }
 }
 
 impl Consul {
@@ -44,19 +39,20 @@ impl Consul {
         }
         let waiter =
             watched.first().filter(|claim| self.claims.get(claim).is_some_and(|memory| memory.awaits.is_some()));
-        let backoff = waiter.and_then(|claim| self.claims.get(claim)?.backoff);
-        if let Some(end) = backoff
-            && let Some(woken) = self.listen(&watched[1..], until.min(end))?
-        {
-            return Ok(Some(woken));
-        }
-        match (self.listen(&watched, until), waiter) {
+        let settled = waiter.map_or(Ok(()), |claim| self.line_up(claim, until));
+        match (settled.and_then(|()| self.listen(&watched, until)), waiter) {
             // Without wake-ups, a waiter polls.
             (Err(error), Some((_, id))) if error.is_transient() => {
                 self.listen(&[], until.min(Boot::now() + timing::REFRESH)).map(|_| Some(*id))
             }
             (heard, _) => heard,
         }
+    }
+
+    fn line_up(&mut self, claim: &(Key, ClaimId), until: Boot) -> Reply<()> {
+        let (dir, memory) = (self.agent.site.dir(&claim.0)?, self.claims.entry(claim.clone()).or_default());
+        let Some((session, _)) = memory.session.as_ref().filter(|_| until.left() >= LINING_UP) else { return Ok(()) };
+        memory.lineup.settle(&mut self.agent, &dir, session, until.min(Boot::now() + timing::LONGEST_TRY))
     }
 
     fn listen(&mut self, watched: &[(Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
@@ -76,18 +72,21 @@ impl Consul {
 
     fn begin_query(&mut self, claim: &(Key, ClaimId), until: Boot) -> Reply<()> {
         let (memory, began) = (self.claims.entry(claim.clone()).or_default(), Boot::now());
+        let ahead = memory.lineup.ahead.as_ref().filter(|_| memory.awaits.is_some());
+        memory.query.take_if(|query| ahead.map_or(query.is_on_ticket, |(ticket, _)| *ticket != query.prefix));
         if memory.query.is_none() {
-            let (prefix, index) = memory.seen.clone().unwrap_or((self.agent.site.dir(&claim.0)? + LOCK, 0));
+            let (prefix, index) =
+                ahead.or(memory.seen.as_ref()).cloned().unwrap_or((self.agent.site.dir(&claim.0)? + LOCK, 0));
             // A connection that times out counts against the agent, so it gets a moment even at the end of a wait.
             let by = until.clamp(began + timing::FIRST_PAUSE, began + timing::LONGEST_TRY);
-            memory.query =
-                Some(BlockingQuery { exchange: self.agent.begin_read(&prefix, index, BLOCKING, by)?, prefix, began });
+            let exchange = self.agent.begin_read(&prefix, index, BLOCKING, by)?;
+            memory.query = Some(BlockingQuery { exchange, prefix, is_on_ticket: ahead.is_some(), began });
         }
         Ok(())
     }
 
     /// Takes the answer to the claim's query. A holder is woken if it must stop. A waiter is woken if there is room,
-    /// and also if it has missed a hand-over, so that it backs off instead of following every change.
+    /// if it has become the first, and if it has missed a hand-over, so that it finds its place again.
     fn is_woken(&mut self, claim: &(Key, ClaimId), until: Boot) -> Reply<bool> {
         let memory = self.claims.entry(claim.clone()).or_default();
         let Some(mut query) = memory.query.take() else { return Ok(false) };
@@ -96,14 +95,20 @@ impl Consul {
             return Ok(false);
         };
         // The next operation finds out whether an error lasts: the token may merely have been rotated.
+        let passing = |error: StoreError| StoreError::Unavailable(error.to_string());
+        if query.is_on_ticket {
+            let ahead: Vec<KvPair> = self.agent.parse(&response).map_err(passing)?.unwrap_or_default();
+            return Ok(memory.lineup.advance(ahead.first()));
+        }
         let tree = self.agent.subtree(&self.agent.site.dir(&claim.0)?, query.prefix, &response);
-        let (tree, now_ms) = (tree.map_err(|error| StoreError::Unavailable(error.to_string()))?, wall_ms());
+        let (tree, now_ms) = (tree.map_err(passing)?, wall_ms());
         let before = memory.lock_index;
         memory.saw(&tree);
         Ok(match memory.awaits {
-            Some(limit) => {
-                memory.is_racing = memory.lock_index != before || tree.admission(limit, now_ms, &[]) != Admission::Full;
-                memory.is_racing
+            Some(limit) if tree.admission(limit, now_ms, &[]) != Admission::Full => true,
+            Some(_) => {
+                memory.lineup.is_settled &= memory.lock_index == before;
+                memory.lock_index != before
             }
             None => !tree.holders(now_ms).any(|tenure| tenure.claim.id == claim.1 && !tenure.condemned),
         })

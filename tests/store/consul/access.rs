@@ -46,6 +46,13 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     holder.done().is(0, "");
     rlock("inspect jobs/a").done().code(1);
 
+    // This key's tickets would lie outside `jobs/`.
+    let claim = rlock("acquire -k jobs").done().code(0).stdout;
+    let waiter = rlock("run -k jobs true").start();
+    rlock("run -k jobs -w 0.5 true").done().code(75);
+    rlock(&format!("release {}", claim.trim())).done().is(0, "");
+    waiter.done().code(0);
+
     let problems = |line: &str| -> Vec<_> {
         let all = rlock(line).done().json()[0]["findings"].as_array().unwrap().clone();
         all.iter().filter(|finding| finding["severity"] == "problem").map(|finding| finding["check"].clone()).collect()

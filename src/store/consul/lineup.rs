@@ -1,0 +1,80 @@
+//! Keeps a release from waking every waiter.
+//!
+//! Each waiter locks a ticket, `KEY.rlock-waiter-SESSION`, and watches the ticket before its own; only the first watches
+//! the lock. Tickets decide who is woken, never who may hold: any ask takes a free key, so a dead waiter delays the
+//! others only until their next ask. They lie outside `KEY/`, all of which every user of a semaphore reads.
+
+use super::api::{Agent, Commit};
+use super::layout::{KvOp, KvPair, MOST_OPS};
+use crate::clock::Boot;
+use crate::store::{Reply, StoreError};
+
+/// A waiter's place among the others.
+#[derive(Default)]
+pub(super) struct Lineup {
+    /// Its ticket, which may exist.
+    ticket: Option<String>,
+    is_stored: bool,
+    /// The token may not write tickets, so this waiter watches the lock.
+    is_refused: bool,
+    /// Whether `ahead` can be trusted. A lost race shows that it cannot: two were watching the lock.
+    pub(super) is_settled: bool,
+    /// The ticket to watch and its index; `None` for the first waiter.
+    pub(super) ahead: Option<(String, u64)>,
+}
+
+impl Lineup {
+    /// Takes a ticket if `session` has none, finds the one before it, and removes those of ended sessions.
+    pub(super) fn settle(&mut self, agent: &mut Agent, dir: &str, session: &str, by: Boot) -> Reply<()> {
+        let stem = if dir == agent.site.prefix { dir } else { dir.trim_end_matches('/') };
+        let prefix = format!("{stem}.rlock-waiter-");
+        let own = prefix.clone() + session;
+        if self.ticket.as_ref() != Some(&own) {
+            *self = Self { ticket: Some(own.clone()), ..Self::default() };
+        }
+        if !self.is_stored && !self.is_refused {
+            match agent.write(&[KvOp::new("lock", &own).by(session)], by) {
+                Err(StoreError::Refused(_)) => self.is_refused = true,
+                commit => self.is_stored = matches!(commit?, Commit::Done(())),
+            }
+        }
+        if self.is_settled || !self.is_stored {
+            return Ok(());
+        }
+        let mut all: Vec<KvPair> = agent.get(&format!("kv/{prefix}"), "recurse", by)?.unwrap_or_default();
+        all.retain(|pair| pair.key.len() == own.len() && pair.flags == 0 && pair.bytes().is_empty());
+        all.sort_by_key(|pair| pair.create_index);
+        let (ended, live): (Vec<_>, Vec<_>) = all.iter().partition(|pair| pair.session.is_empty());
+        self.ahead = live.windows(2).find(|two| two[1].key == own).map(|two| (two[0].key.clone(), two[0].modify_index));
+        self.is_settled = true;
+        for batch in ended.chunks(MOST_OPS) {
+            agent.write(&batch.iter().map(|pair| KvOp::new("delete", &pair.key)).collect::<Vec<_>>(), by)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the present state of the ticket ahead, and returns whether its owner has stopped waiting. One that is gone
+    /// was most likely granted, which makes this waiter the first without another listing.
+    pub(super) fn advance(&mut self, ahead: Option<&KvPair>) -> bool {
+        self.ahead = ahead.filter(|pair| !pair.session.is_empty()).map(|pair| (pair.key.clone(), pair.modify_index));
+        self.is_settled &= self.ahead.is_some() || ahead.is_none();
+        self.ahead.is_none()
+    }
+
+    /// What a grant adds to its transaction. An unconfirmed ticket may be forbidden, and must not fail the grant.
+    pub(super) fn removal(&self) -> Option<KvOp> {
+        self.ticket.as_ref().filter(|_| self.is_stored).map(|ticket| KvOp::new("delete", ticket))
+    }
+
+    /// Notes a grant, whose transaction had [`Self::removal`].
+    pub(super) fn granted(&mut self) {
+        *self = Self { ticket: self.ticket.take().filter(|_| !self.is_stored && !self.is_refused), ..Self::default() };
+    }
+
+    /// Removes the ticket of a session that has ended. If that fails, the next waiter does it.
+    pub(super) fn leave(self, agent: &mut Agent, by: Boot) {
+        if let Some(ticket) = self.ticket.filter(|_| !self.is_refused) {
+            let _ = agent.write(&[KvOp::new("delete", &ticket)], by);
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! What `release` says without a log.
+
+use std::fs;
+
+use kit::Done;
+
+use super::{Stage, destroy};
+
+fn acquire(stage: &Stage) -> String {
+    stage.rlock(["acquire", "-k", "job"]).done().code(0).stdout.trim().into()
+}
+
+/// Another host is one without the claim's gate.
+fn release(stage: &Stage, claim: &str, is_elsewhere: bool) -> Done {
+    if !is_elsewhere {
+        return stage.rlock(["release", claim]).done();
+    }
+    let mut files = fs::read_dir("/dev/shm").unwrap().flatten().map(|file| file.path());
+    let gate = files.find(|path| path.to_string_lossy().contains(&claim[..32])).unwrap();
+    fs::rename(&gate, gate.with_extension("hidden")).unwrap();
+    let done = release(stage, claim, false);
+    fs::rename(gate.with_extension("hidden"), gate).unwrap();
+    done
+}
+
+#[test]
+fn a_release_may_be_repeated_on_any_host_while_another_holds() {
+    for hosts in [[true, true, false], [false, true, false]] {
+        let stage = Stage::new();
+        let claim = acquire(&stage);
+        release(&stage, &claim, hosts[0]).is(0, "");
+        let _next = stage.holder_until_go(&[]);
+        release(&stage, &claim, hosts[1]).is(0, "");
+        release(&stage, &claim, hosts[2]).is(0, "");
+    }
+}
+
+#[test]
+fn a_late_release_is_79_if_any_program_has_had_the_key() {
+    for (rival, code) in [("", 0), ("rlock", 79), ("consul", 79)] {
+        let stage = Stage::new();
+        let claim = acquire(&stage);
+        destroy(&stage.place, &stage.place.sessions("job")[0].0);
+        match rival {
+            "rlock" => stage.run("job", &["true"]).done().is(0, ""),
+            "consul" => {
+                stage.place.agent.client(&["lock", &format!("{}/job", stage.place.prefix), "true"]).done().is(0, "");
+            }
+            _ => {}
+        }
+        release(&stage, &claim, false).says(code, &[if code == 0 { "expired" } else { "may have overlapped" }]);
+    }
+}

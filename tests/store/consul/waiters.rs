@@ -1,0 +1,77 @@
+//! Who is woken, and what waiters leave behind.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use kit::{ConsulPrefix, Fate, Proxy, Running, consul_url, open, send, until};
+use nix::sys::signal::Signal;
+
+use super::{Stage, assert_nothing_is_left, destroy};
+use crate::steps::Steps as _;
+
+fn tickets(place: &ConsulPrefix) -> usize {
+    place.agent.call("GET", &format!("kv/{}/job.rlock-waiter-?keys", place.prefix), "").as_array().map_or(0, Vec::len)
+}
+
+/// Starts waiters one behind the other.
+fn line_up(stage: &Stage, url: &str, count: usize) -> Vec<Running> {
+    let start = |place| {
+        let waiter = stage.run("job", &["-q", "--url", url, "true"]).start();
+        until("it has a ticket", || tickets(&stage.place) == place);
+        waiter
+    };
+    (1..=count).map(start).collect()
+}
+
+/// The transactions for each hand-over among `count` waiters, of which a grant and a release are the least.
+#[expect(clippy::print_stdout, reason = "the figures are of interest")]
+fn transactions_per_hand_over(count: usize) -> usize {
+    let (stage, sent) = (Stage::new(), Arc::new([0; 2].map(AtomicUsize::new)));
+    let counts = Arc::clone(&sent);
+    let proxy = Proxy::on_requests(stage.place.agent.port, move |_, chunk| {
+        counts[usize::from(chunk.starts_with(b"PUT /v1/txn"))].fetch_add(1, Ordering::Relaxed);
+        Fate::Pass
+    });
+    let holder = stage.holder_until_go(&[]);
+    let waiters = line_up(&stage, &consul_url(&[proxy.port()], &stage.place.prefix), count);
+    let take = || sent.each_ref().map(|count| count.swap(0, Ordering::Relaxed));
+    take();
+    stage.go();
+    waiters.into_iter().chain([holder]).for_each(|run| run.done().is(0, ""));
+    assert_eq!(stage.place.stored(), serde_json::Value::Null);
+    let [others, transactions] = take();
+    println!("{count} waiters: {transactions} transactions, {others} other requests");
+    transactions / count
+}
+
+#[test]
+fn a_release_does_not_make_every_waiter_race() {
+    assert!(transactions_per_hand_over(20) <= 3);
+}
+
+#[test]
+#[ignore = "long form: tests/consul.sh"]
+fn a_release_does_not_make_two_hundred_waiters_race() {
+    assert!(transactions_per_hand_over(200) < 10);
+}
+
+#[test]
+fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
+    let stage = Stage::new();
+    let mut holder = open(&stage.url()).0;
+    holder.acquire("job", 1);
+    let [frozen, dead, last, leaving] = line_up(&stage, &stage.url(), 4).try_into().ok().unwrap();
+    for (run, signal) in [(&frozen, Signal::SIGSTOP), (&dead, Signal::SIGKILL), (&leaving, Signal::SIGTERM)] {
+        send(&run.pid().to_string(), signal);
+    }
+    for (session, _) in stage.place.sessions("job").iter().filter(|(_, pid)| *pid == dead.pid().to_string()) {
+        destroy(&stage.place, session);
+    }
+    until("two tickets are removed", || tickets(&stage.place) == 2);
+    holder.release("job", 1);
+    last.done().is(0, "");
+    assert_eq!(stage.place.sessions("job").len(), 1, "the frozen waiter's session has not ended yet");
+    send(&frozen.pid().to_string(), Signal::SIGCONT);
+    frozen.done().is(0, "");
+    assert_nothing_is_left(&stage.place);
+}
