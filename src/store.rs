@@ -23,7 +23,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 
 use self::exam::{Checkup, Exam};
-pub use self::look::{Foreign, Look};
+pub use self::look::{Aftermath, Foreign, Look};
 use crate::claim::{ClaimId, Limit, Op, Said};
 use crate::clock::Boot;
 use crate::exit::{Code, Error};
@@ -365,10 +365,15 @@ pub trait Store: Send {
         self.history(&[], 0, Boot::now() + step).map(drop)
     }
 
-    /// For a store without a log: whether somebody got the key after claim `id` expired who could not have held beside
-    /// it. `None` if the claim was released, or the store cannot tell. `grant` is its limit and number, if this host
-    /// acquired it and has not released it.
-    fn retrace(&mut self, _key: &Key, _id: ClaimId, _grant: Option<(Limit, u64)>, _by: Boot) -> Reply<Option<bool>> {
+    /// For a store without a log: what became of claim `id`, which no longer holds; `None` if it has nothing to add to
+    /// a look. `grant` is the claim's limit and number, if this host acquired it and has not released it.
+    fn retrace(
+        &mut self,
+        _key: &Key,
+        _id: ClaimId,
+        _grant: Option<(Limit, u64)>,
+        _by: Boot,
+    ) -> Reply<Option<Aftermath>> {
         Ok(None)
     }
 

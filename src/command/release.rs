@@ -15,7 +15,7 @@ use crate::log::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
 use crate::nest::{self, Nest};
 use crate::report::{Detached, Who};
 use crate::settings::Settings;
-use crate::store::Look;
+use crate::store::{Aftermath, Look};
 use crate::timing;
 
 /// Releases in reverse order. Exits with the highest code of any claim: 79 if another got the key after it expired.
@@ -84,15 +84,19 @@ impl Acquired<'_> {
         let has_newer_token = self.charter.as_ref().is_some_and(|charter| look.number > charter.number);
         let grant = self.charter.as_ref().map(|charter| (charter.limit, charter.number));
         let retraced = client.request(|store, by| store.retrace(self.key, self.id, grant, by))?;
-        let was_overtaken = match lapse(&log, self.id, grant.map(|(limit, _)| limit)) {
-            _ if retraced.is_some() => retraced == Some(true),
-            Lapse::Expired { limit, was_overtaken } => was_overtaken || has_newer_token || !has_room(look, limit),
-            Lapse::Unknown if !look.is_free() && !self.has_tombstone(client)? => true,
-            Lapse::Unknown | Lapse::Released => return Ok(Code::Ok),
+        let was_overtaken = match (retraced, lapse(&log, self.id, grant.map(|(limit, _)| limit))) {
+            (Some(Aftermath::Released), _) => return Ok(Code::Ok),
+            (Some(Aftermath::Expired { was_overtaken }), _) => was_overtaken,
+            (_, Lapse::Expired { limit, was_overtaken }) => was_overtaken || has_newer_token || !has_room(look, limit),
+            (Some(Aftermath::Untraced), _) if !look.is_free() => false,
+            (_, Lapse::Unknown) if !look.is_free() && !self.has_tombstone(client)? => true,
+            (_, Lapse::Unknown | Lapse::Released) => return Ok(Code::Ok),
         };
         let revocation = log.revocation(self.id);
         let (what, code) = if was_overtaken {
             (Detached::Overtaken(look, revocation), Code::Lost)
+        } else if retraced == Some(Aftermath::Untraced) {
+            (Detached::Untraced, Code::Lost)
         } else {
             (Detached::Expired(revocation), Code::Ok)
         };

@@ -61,6 +61,7 @@ pub enum Detached<'a> {
     AdoptedElsewhere { who: &'a Who, left_ms: u64 },
     LeftHeld(&'a Nest),
     Expired(Option<&'a LogEntry>),
+    Untraced,
     Overtaken(&'a Look, Option<&'a LogEntry>),
 }
 
@@ -98,6 +99,10 @@ impl Detached<'_> {
                 format!("the claim had expired or was force-released, but no conflicting grant is on record; {LONGER}")
             }
             Self::Expired(entry) => format!("{}; no conflicting grant is on record", revoked(entry)),
+            Self::Untraced => format!(
+                "the claim had ended before this release, and the store no longer shows how; the work may have \
+                 overlapped: {LONGER}"
+            ),
             Self::Overtaken(look, entry) => {
                 let why = if entry.is_some() { revoked(entry) } else { LONGER.into() };
                 let now = if look.is_free() {

@@ -21,7 +21,7 @@ use self::lineup::Lineup;
 pub use self::site::Datacenter;
 use self::wait::BlockingQuery;
 use super::exam::{Checkup, Exam};
-use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Store, Wanted};
+use super::{Aftermath, Can, Find, Foreign, Limits, Line, Look, Options, Reply, Store, Wanted};
 use crate::claim::{ClaimId, Limit, Op, Said};
 use crate::clock::{Boot, wall_ms};
 use crate::key::Key;
@@ -129,6 +129,10 @@ impl Store for Consul {
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
         looking::remove_foreign(&mut self.agent, key, shown, by)
+    }
+
+    fn retrace(&mut self, key: &Key, id: ClaimId, grant: Option<(Limit, u64)>, by: Boot) -> Reply<Option<Aftermath>> {
+        looking::retrace(&mut self.agent, key, id, grant.map(|(_, number)| number), by).map(Some)
     }
 
     fn rest(&self, _position: usize, lapse: Option<Duration>) -> Duration {

@@ -26,7 +26,7 @@ use self::layout::{EtcdTicket, TicketState};
 use self::watching::Vigil;
 use super::exam::{Checkup, Exam};
 use super::members::Members;
-use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store, StoreError};
+use super::{Aftermath, Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store, StoreError};
 use crate::claim::{ClaimId, Limit, Op, Said};
 use crate::clock::{self, Boot};
 use crate::key::Key;
@@ -213,11 +213,11 @@ impl Store for Etcd {
         Ok(self.gateway.txn(&removal, by)?.succeeded)
     }
 
-    fn retrace(&mut self, key: &Key, id: ClaimId, grant: Option<(Limit, u64)>, by: Boot) -> Reply<Option<bool>> {
+    fn retrace(&mut self, key: &Key, id: ClaimId, grant: Option<(Limit, u64)>, by: Boot) -> Reply<Option<Aftermath>> {
         match self.trace_lapse(key, id, grant, by) {
             // A full database takes no mark, and must not prevent a release.
             Err(StoreError::Unavailable(_)) => Ok(None),
-            verdict => verdict,
+            verdict => Ok(verdict?.map(|was_overtaken| Aftermath::Expired { was_overtaken })),
         }
     }
 

@@ -72,6 +72,20 @@ impl Look {
     }
 }
 
+/// What became of a claim that no longer holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aftermath {
+    /// `rlock release` has ended it.
+    Released,
+    /// It expired.
+    Expired {
+        /// Whether somebody got the key afterwards who could not have held beside it.
+        was_overtaken: bool,
+    },
+    /// What its expiry would have left is missing, most likely because of a later grant.
+    Untraced,
+}
+
 /// A value that another program, or a newer rlock, has stored at the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Foreign {

@@ -132,6 +132,12 @@ pub struct ConsulPrefix {
 }
 
 impl ConsulPrefix {
+    /// On a server of its own, where no other test's crowd delays the answers.
+    pub fn alone() -> Self {
+        let agent = ConsulAgent::with(&json!({"disable_http_unprintable_char_filter": true}));
+        Self { agent: Arc::new(agent), prefix: "test".into() }
+    }
+
     /// rlock's sessions for `key`, each with the pid of its process.
     pub fn sessions(&self, key: &str) -> Vec<(String, String)> {
         let (all, name) =
@@ -155,9 +161,7 @@ impl Place for ConsulPrefix {
         static SHARED: Mutex<Weak<ConsulAgent>> = Mutex::new(Weak::new());
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let mut shared = SHARED.lock().unwrap();
-        let agent = shared
-            .upgrade()
-            .unwrap_or_else(|| Arc::new(ConsulAgent::with(&json!({"disable_http_unprintable_char_filter": true}))));
+        let agent = shared.upgrade().unwrap_or_else(|| Self::alone().agent);
         *shared = Arc::downgrade(&agent);
         Self { agent, prefix: format!("test{}", COUNT.fetch_add(1, Ordering::Relaxed)) }
     }

@@ -234,7 +234,8 @@ fn another_host_tells_an_expiry_from_a_release() {
         etcd.tell("del --prefix job/");
     }
     let verdicts = [1, 2, 3, 4].map(|claim| other.retrace(&key("job"), id(claim), None, ample()).unwrap());
-    assert_eq!(verdicts, [None, Some(true), Some(false), None]);
+    let expired = |was_overtaken| rlock::store::Aftermath::Expired { was_overtaken };
+    assert_eq!(verdicts, [None, Some(true), Some(false), None].map(|verdict| verdict.map(expired)));
 }
 
 #[test]

@@ -24,6 +24,11 @@ pub(super) const MOST_OPS: usize = 64;
 /// How many dead holders one grant attends to. Each takes up to 3 of a transaction's 64 operations: 3 × 16 + 9 < 64.
 pub(super) const MOST_SWEPT: usize = 16;
 
+/// Shows for a while that `rlock release` has ended a claim.
+pub(super) fn tombstone_key(dir: &str, id: ClaimId) -> String {
+    format!("{dir}.released-{id}")
+}
+
 /// One key of Consul's.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -5,11 +5,12 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::api::{Agent, Commit, TTLS_TO_EXPIRY};
-use super::layout::{KvPair, LOCK, Subtree};
+use super::layout::{KvPair, LOCK, Subtree, tombstone_key};
 use super::site::LONGEST_DELAY;
+use crate::claim::ClaimId;
 use crate::clock::{Boot, wall_ms};
 use crate::key::Key;
-use crate::store::{Find, Foreign, Listed, Look, Reply, StoreError, glob};
+use crate::store::{Aftermath, Find, Foreign, Listed, Look, Reply, StoreError, glob};
 use crate::text::{short, short_ms, shown};
 
 #[derive(Deserialize)]
@@ -99,6 +100,17 @@ fn lock_delay(agent: &mut Agent, tree: &Subtree, by: Boot) -> Reply<Option<Forei
         Ok(_) | Err(StoreError::Refused(_)) => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// `number` is that of the claim's grant, if known. Every later grant, of any program, rewrites `.lock`.
+pub(super) fn retrace(agent: &mut Agent, key: &Key, id: ClaimId, number: Option<u64>, by: Boot) -> Reply<Aftermath> {
+    let dir = agent.site.dir(key)?;
+    if agent.get::<Vec<KvPair>>(&format!("kv/{}", tombstone_key(&dir, id)), "consistent", by)?.is_some() {
+        return Ok(Aftermath::Released);
+    }
+    let tree = agent.read(&dir, None, by)?;
+    let was_last = tree.lapsed() == Some(id) || tree.lock().is_some_and(|lock| Some(lock.modify_index) == number);
+    Ok(if was_last { Aftermath::Expired { was_overtaken: false } } else { Aftermath::Untraced })
 }
 
 /// Leaves the session alone, which may hold other locks.

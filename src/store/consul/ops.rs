@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::api::{Agent, Commit, TTLS_TO_EXPIRY};
-use super::layout::{Admission, KvOp, KvPair, LAYOUT, MOST_SWEPT, Subtree, Tenure};
+use super::layout::{Admission, KvOp, LAYOUT, MOST_SWEPT, Subtree, Tenure, tombstone_key};
 use super::{ClaimMemory, Consul};
 use crate::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Op, Renewal, Said};
 use crate::clock::{Boot, ms, wall_ms};
@@ -12,6 +12,12 @@ use crate::store::StoreError::Config;
 use crate::store::{Reply, StoreError};
 use crate::text::shown;
 use crate::timing;
+
+/// The ttl divided by these is the age at which a session is renewed: by a waiter, before a run's grant, and before
+/// that of `acquire`. At the default ttl a waiter's is never too old for a run: 30/6 + a rest of 2 < 30/4 s.
+const WAITER_AGE: u32 = 6;
+const GRANT_AGE: u32 = 4;
+const DETACHED_AGE: u32 = 15;
 
 impl Consul {
     /// `is_release`: the operation is that of `rlock release`, which a script may repeat.
@@ -103,10 +109,6 @@ impl ConsulOp<'_> {
     }
 
     fn ask(&mut self, ask: &Ask) -> Reply<Answer> {
-        // Of all asks, only this kind is ever made with the id of a released claim.
-        if !ask.process && !ask.wait && self.has_tombstone()? {
-            return Ok(Answer::Gone);
-        }
         let mut delayed = Vec::new();
         let mut current = None;
         if self.memory.has_stray {
@@ -168,7 +170,8 @@ impl ConsulOp<'_> {
 
     /// What to store for a grant. Its lease is what the session had left when this operation began.
     fn new_tenure(&mut self, ask: &Ask) -> Reply<Tenure> {
-        let (session, renewed) = self.session(ask)?;
+        // A run renews an older lease sooner. Nobody does that for `acquire`.
+        let (session, renewed) = self.session(ask, if ask.process { GRANT_AGE } else { DETACHED_AGE })?;
         let (Ask { id, limit, ttl_ms, process, record, .. }, since_ms) = (ask.clone(), wall_ms());
         let until_ms = since_ms + ttl_ms.saturating_sub(ms(self.began.since(renewed)));
         let claim = Entry { id, limit, process, number: 0, since_ms, until_ms, ttl_ms, record };
@@ -176,11 +179,11 @@ impl ConsulOp<'_> {
         Ok(Tenure { rlock: LAYOUT, claim, session, lock_delay_ms, condemned: false, finished: false })
     }
 
-    /// A contender's session, renewed no more than one try's time ago. One that has ended is replaced.
-    fn session(&mut self, ask: &Ask) -> Reply<(String, Boot)> {
+    /// A contender's session, renewed no more than ttl / `share` ago. One that has ended is replaced.
+    fn session(&mut self, ask: &Ask, share: u32) -> Reply<(String, Boot)> {
         let (ttl, now) = (Duration::from_millis(ask.ttl_ms), Boot::now());
         let session = match self.memory.session.clone() {
-            Some(recent) if now.since(recent.1) < timing::try_limit(ttl, None, true) => return Ok(recent),
+            Some(recent) if now.since(recent.1) < ttl / share => return Ok(recent),
             Some((session, _)) if self.agent.renew_session(&session, self.by)? => session,
             _ => {
                 let delay = self.agent.site.lock_delay(ttl);
@@ -198,7 +201,7 @@ impl ConsulOp<'_> {
         if !ask.wait {
             return self.end_session().map(|()| Answer::Busy { count, holders });
         }
-        self.session(ask)?;
+        self.session(ask, WAITER_AGE)?;
         self.memory.awaits = Some(ask.limit);
         // Nothing announces the end of a lock delay or of a finished claim, and the session must be renewed.
         let is_delayed = tree.admission(ask.limit, now_ms, &[]) != Admission::Full;
@@ -292,18 +295,10 @@ impl ConsulOp<'_> {
         }
     }
 
-    fn tombstone(&self) -> String {
-        format!("{}.released-{}", self.dir, self.id)
-    }
-
-    fn has_tombstone(&mut self) -> Reply<bool> {
-        Ok(self.agent.get::<Vec<KvPair>>(&format!("kv/{}", self.tombstone()), "consistent", self.by)?.is_some())
-    }
-
     /// Writes a tombstone, which ends with a session of its own. A token that may create none can still release.
     fn bury(&mut self, tenure: &Tenure) -> Reply<Option<KvOp>> {
         let ttl = (Duration::from_millis(tenure.claim.ttl_ms) + timing::TOMBSTONE).min(timing::GREATEST_TTL);
-        let tombstone = self.tombstone();
+        let tombstone = tombstone_key(&self.dir, self.id);
         match self.agent.create_session(&tombstone, ttl, Duration::ZERO, true, self.by) {
             Err(StoreError::Refused(_) | Config(_)) => Ok(None),
             session => Ok(Some(KvOp::new("lock", &tombstone).by(&session?))),

@@ -6,8 +6,8 @@ use kit::Done;
 
 use super::{Stage, destroy};
 
-fn acquire(stage: &Stage) -> String {
-    stage.rlock(["acquire", "-k", "job"]).done().code(0).stdout.trim().into()
+fn acquire(stage: &Stage, kind: &str) -> String {
+    stage.rlock(["acquire", "-k", "job", kind]).done().code(0).stdout.trim().into()
 }
 
 /// Another host is one without the claim's gate.
@@ -27,7 +27,7 @@ fn release(stage: &Stage, claim: &str, is_elsewhere: bool) -> Done {
 fn a_release_may_be_repeated_on_any_host_while_another_holds() {
     for hosts in [[true, true, false], [false, true, false]] {
         let stage = Stage::new();
-        let claim = acquire(&stage);
+        let claim = acquire(&stage, "-x");
         release(&stage, &claim, hosts[0]).is(0, "");
         let _next = stage.holder_until_go(&[]);
         release(&stage, &claim, hosts[1]).is(0, "");
@@ -37,9 +37,11 @@ fn a_release_may_be_repeated_on_any_host_while_another_holds() {
 
 #[test]
 fn a_late_release_is_79_if_any_program_has_had_the_key() {
-    for (rival, code) in [("", 0), ("rlock", 79), ("consul", 79)] {
+    for (kind, rival, code) in
+        [("-x", "", 0), ("-x", "rlock", 79), ("-x", "consul", 79), ("--permits=2", "", 0), ("--permits=2", "rlock", 79)]
+    {
         let stage = Stage::new();
-        let claim = acquire(&stage);
+        let claim = acquire(&stage, kind);
         destroy(&stage.place, &stage.place.sessions("job")[0].0);
         match rival {
             "rlock" => stage.run("job", &["true"]).done().is(0, ""),
