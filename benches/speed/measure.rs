@@ -129,7 +129,8 @@ impl Queue {
         }
         if let Some(url) = lock.url() {
             let (mut store, key) = (kit::open(&url).0, kit::key(&lock.key));
-            until("all are queued", || store.look(&key, kit::ample()).is_ok_and(|look| look.queue.len() == waiters));
+            // The records of a much older commit may be unreadable.
+            until("all are queued", || !store.look(&key, kit::ample()).is_ok_and(|look| look.queue.len() < waiters));
         }
         sleep(SETTLING);
         Self { runs, fifo }
