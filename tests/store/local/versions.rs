@@ -42,6 +42,24 @@ fn an_earlier_versions_record_keeps_its_layout_until_the_key_is_idle() {
     assert!(text(&place, "a").starts_with("rlock2 "));
 }
 
+/// Records outlive an upgrade, so these bytes must never be edited: a new checksum or member needs a new layout.
+#[test]
+fn the_bytes_of_layout_1_stay_readable() {
+    let bytes = concat!(
+        "rlock1 0000000000000001 00000112 f1e7b6b0ec4d2213\n",
+        r#"{"boot":"earlier","key":"job","origin_us":1,"state":{"number":9000000000000000,"#,
+        r#""holders":[{"id":"7881faa440cb48bf445005010f0d3a2c","limit":1,"process":true,"#,
+        r#""number":9000000000000000,"since_ms":1,"until_ms":30001,"ttl_ms":30000,"record":"\"pid\":7"}],"#,
+        r#""queue":[],"traces":[]}}"#,
+    );
+    let place = Place::new();
+    let mut store = crowd(&place, 1);
+    for name in ["a", "b"] {
+        fs::write(place.folder("job").join(name), bytes).unwrap();
+    }
+    assert_eq!(store.acquire("job", 2), 9_000_000_000_000_001);
+}
+
 #[test]
 fn unknown_members_survive_in_every_object() {
     let place = Place::new();
