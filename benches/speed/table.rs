@@ -119,7 +119,9 @@ impl<'a> Table<'a> {
                 line(title, ours().map(|(contender, row)| verdict(judge(contender, row))));
             }
         };
-        head("aim", ours().map(|(contender, _)| contender.title.clone()));
+        if ours().next().is_some() {
+            head("aim", ours().map(|(contender, _)| contender.title.clone()));
+        }
         for figure in figures {
             aim(&figure.title(), &|contender, row| {
                 self.shown(*figure, row).zip(figure.aim(contender.uses_redis(), contender.name.contains("static")))
