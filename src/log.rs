@@ -88,32 +88,44 @@ pub enum RunResult {
 #[serde(default)]
 pub struct LogEntry {
     /// When it was written, since 1970 on the store's clock. The store sets it.
+    #[serde(skip_serializing_if = "is_default")]
     pub at_ms: u64,
     /// What happened.
     pub event: LogEvent,
     /// The claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<ClaimId>,
     /// Its limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<Limit>,
     /// The number of its grant.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
     /// How long it held the key; `None` in a note means that it never did.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub held_ms: Option<u64>,
     /// How long it waited.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub waited_ms: Option<u64>,
     /// The record of its owner.
     pub record: String,
     /// What the run counts as. The store removes it from a note if the run has been counted.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<RunResult>,
     /// The outcome, as in the run's report.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<String>,
     /// The exit code.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<u8>,
     /// How often the lease was renewed.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub renewals: Option<u64>,
     /// The record of whoever condemned the claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
     /// The reason that they gave.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The fields of a newer rlock.
     #[serde(flatten)]
@@ -140,12 +152,13 @@ impl LogEntry {
 
     /// Compact JSON, without the fields that are not set.
     pub fn to_json(&self) -> String {
-        let mut json = serde_json::json!(self);
-        if let Some(fields) = json.as_object_mut() {
-            fields.retain(|name, value| !(value.is_null() || name == "at_ms" && self.at_ms == 0));
-        }
-        json.to_string()
+        // Only a map whose keys are not strings could fail.
+        serde_json::to_string(self).unwrap_or_default()
     }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The stored name of an event, a result or an outcome.

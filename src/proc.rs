@@ -1,13 +1,28 @@
 //! The state, parent and children of processes, from Linux's /proc.
 
 use std::collections::HashMap;
+use std::io::Read as _;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::{fs, io};
 
 use nix::unistd::{Pid, getpid};
 
 /// The file with a random id for this boot of this host.
 pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// The content of [`BOOT_ID`], which is read once. An error is not remembered.
+pub(crate) fn boot_id() -> io::Result<&'static str> {
+    static ID: OnceLock<String> = OnceLock::new();
+    if let Some(id) = ID.get() {
+        return Ok(id);
+    }
+    // A UUID and a newline are 37 bytes.
+    let mut bytes = [0; 64];
+    let length = fs::File::open(BOOT_ID)?.read(&mut bytes)?;
+    let id = str::from_utf8(bytes[..length].trim_ascii()).map_err(io::Error::other)?;
+    Ok(ID.get_or_init(|| id.to_owned()))
+}
 
 /// The fields of /proc/PID/stat that rlock uses.
 pub(crate) struct Stat {

@@ -182,7 +182,7 @@ impl AsRawFd for Gate {
 }
 
 fn file_name(id: ClaimId) -> String {
-    format!("{PREFIX}{}-{id}", fs::read_to_string(proc::BOOT_ID).unwrap_or_default().trim())
+    format!("{PREFIX}{}-{id}", proc::boot_id().unwrap_or_default())
 }
 
 /// Removes this user's old gates: those of runs that could not release, and those of `acquire`, which outlive theirs.

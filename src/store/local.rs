@@ -1,8 +1,14 @@
 //! The local store: the rule of `claim.rs`, applied to files in a directory on this host.
 //!
 //! Every operation locks the key's directory, reads the record, runs the rule, writes the record, unlocks, and wakes
-//! the claims that were served. Only each claim's FIFO stays open between operations (`local/fifo.rs`). A long
-//! queue continues in a file of its own (`local/queue.rs`).
+//! the claims that were served. A long queue continues in a file of its own (`local/queue.rs`).
+//!
+//! Only the store's directory and each claim's FIFO (`local/fifo.rs`) stay open between operations. An open record would
+//! keep the disk from being remounted read-only, and with every waiter in the key's directory, `fuser` could not tell
+//! which of them is stuck.
+//!
+//! A woken waiter confirms its grant here too. To start without that, it would need a grant for its whole ttl. But the
+//! kernel reports only deaths, so a stopped waiter would then block the queue for its ttl instead of the grant window.
 //!
 //! The store's clock is `CLOCK_BOOTTIME`, aligned with the wall clock when the key's record was created. Setting the
 //! wall clock therefore affects no lease, and tokens keep growing even if a record is lost.
@@ -26,8 +32,9 @@ mod saved;
 mod sharing;
 mod tracked;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::poll::PollFlags;
@@ -35,10 +42,12 @@ use nix::poll::PollFlags;
 use self::fifo::{Fifos, Liveness, OwnFifo, is_ready};
 use self::folder::{Access, Folder, key_in, name_of};
 use self::host::Host;
+use self::journal::FullLog;
 pub(crate) use self::location::Location;
 use self::newer::Newer;
 use self::path::FileId;
 use self::reading::Decoded;
+use self::root::Root;
 use self::saved::Saved;
 use self::tracked::Tracked;
 use super::exam::{Checkup, Exam};
@@ -48,6 +57,7 @@ use crate::clock::{self, Boot};
 use crate::key::Key;
 use crate::log::{History, LogEntry, Retention};
 use crate::net::cancel::Cancel;
+use crate::net::poll::Woken;
 use crate::{text, timing};
 
 /// How soon a claim notices that its directory was deleted, or a condemnation that its FIFO could not report.
@@ -58,6 +68,8 @@ const REFRESH_PER_PLACE: Duration = Duration::from_millis(20);
 const LONGEST_REFRESH: Duration = Duration::from_secs(6);
 /// One drop in this many, chosen by its random claim id, also cleans up the store.
 const SWEEP_EVERY: u128 = 256;
+/// How long a compaction waits for the key's lock, and so delays an answer: time for dozens of other operations.
+const COMPACTION_WAIT: Duration = Duration::from_millis(10);
 
 /// One user's or one group's local store.
 pub(crate) struct Local {
@@ -66,12 +78,15 @@ pub(crate) struct Local {
     cancel: Cancel,
     /// Read on first use.
     host: Option<Host>,
+    /// Kept so that a short run walks the path once, and a hand-over not at all. Renewals, refreshes and looks are in no
+    /// hurry: they walk it again, which checks the directories above.
+    root: Option<Arc<Root>>,
     /// The claims that this store has enrolled or run an operation for.
-    claims: HashMap<ClaimId, Tracked>,
+    claims: Vec<(ClaimId, Tracked)>,
     /// Wake-ups that [`Store::wait`], which returns one at a time, has yet to report.
     pending: VecDeque<ClaimId>,
     /// When each directory's record was first found broken.
-    broken: HashMap<FileId, Boot>,
+    broken: BTreeMap<FileId, Boot>,
 }
 
 impl Local {
@@ -81,9 +96,10 @@ impl Local {
             retention,
             cancel,
             host: None,
-            claims: HashMap::new(),
+            root: None,
+            claims: Vec::new(),
             pending: VecDeque::new(),
-            broken: HashMap::new(),
+            broken: BTreeMap::new(),
         }
     }
 
@@ -93,6 +109,7 @@ impl Local {
         let folder = self.lock_or_create(key, by, &host)?;
         claim.directory = Some(folder.identity);
         let (mut record, fifos) = self.read(&folder, Access::Change)?;
+        fifos.assume_alive(claim.fifo.as_ref().map(|_| id));
         let is_rebuilt = record.is_broken();
         let mut saved = match &claim.backup {
             Some(backup) if is_rebuilt && backup.key == key.as_str() => backup.clone(),
@@ -132,7 +149,7 @@ impl Local {
             ended.push(id);
         }
         self.write(&folder, record, &saved, place.is_some())?;
-        self.log(&folder, key, journal::entries(op, &said, note, &events, saved.now_us(&host) / 1000));
+        let full = self.log(&folder, key, journal::entries(op, &said, note, &events, saved.now_us(&host) / 1000));
 
         // Unlock first: a woken claim needs the directory at once.
         drop(folder);
@@ -142,28 +159,53 @@ impl Local {
             }
         }
         fifos.remove(ended);
-        claim.backup = claim.fifo.as_ref().and_then(|_| saved.backup_for(id));
+        drop(fifos);
+        self.compact(key, full, by);
         match &mut said {
             Said::Ask(answer) => claim.note_answer(answer, place, &saved.state.holders),
             Said::Renew(Renewal::Renewed { restored, .. }) => *restored |= is_rebuilt,
             _ => {}
         }
         to_wall_clock(entries_of(&mut said), saved.now_us(&host) / 1000, clock::wall_ms());
+        claim.backup = claim.fifo.as_ref().and_then(|_| saved.into_backup(id));
         Ok(said)
     }
 
     /// Close the record first: the log needs its descriptors. A failure to write the log undoes nothing.
-    fn log(&self, folder: &Folder, key: &Key, entries: Vec<LogEntry>) {
-        let _ = journal::append(&folder.root, key, entries, self.retention);
+    fn log(&self, folder: &Folder, key: &Key, entries: Vec<LogEntry>) -> Option<FullLog> {
+        journal::append(folder, key, entries, self.retention).ok()?
     }
 
-    fn lock_or_create(&self, key: &Key, by: Boot, host: &Host) -> Reply<Folder> {
+    /// Best effort: a later writer makes up for a failure.
+    fn compact(&mut self, key: &Key, full: Option<FullLog>, by: Boot) {
+        let Some(full) = full else { return };
+        let _ = full.compact(key, self.retention, || {
+            self.lock(&name_of(key), Access::Change, by.min(Boot::now() + COMPACTION_WAIT)).ok()?
+        });
+    }
+
+    fn tracked(&self, id: ClaimId) -> Option<&Tracked> {
+        self.claims.iter().find(|(known, _)| *known == id).map(|(_, claim)| claim)
+    }
+
+    /// Like [`Self::tracked`], but adds a claim that is new.
+    fn track(&mut self, id: ClaimId) -> &mut Tracked {
+        let at = self.claims.iter().position(|(known, _)| *known == id).unwrap_or_else(|| {
+            self.claims.push((id, Tracked::default()));
+            self.claims.len() - 1
+        });
+        &mut self.claims[at].1
+    }
+
+    fn lock_or_create(&mut self, key: &Key, by: Boot, host: &Host) -> Reply<Folder> {
         let name = name_of(key);
         loop {
-            if let Some(folder) = Folder::lock(&self.location, &name, Access::Change, by, &self.cancel)? {
+            if let Some(folder) = self.lock(&name, Access::Change, by)? {
                 return Ok(folder);
             }
-            Folder::create(&self.location, &name, &Saved::new(host, key.as_str(), 0).encode())?;
+            if let Some(root) = self.root(true)? {
+                Folder::create(&self.location, &root, &name, &Saved::new(host, key.as_str(), 0).encode())?;
+            }
             if by.left().is_zero() {
                 return Err(self.location.unavailable("the directory keeps being removed; find out what removes it"));
             }
@@ -172,37 +214,42 @@ impl Local {
 
     /// Call this before opening anything else: descriptors may be scarce.
     fn host(&mut self) -> Reply<Host> {
-        let host = self.host.take().map_or_else(|| Host::read(&self.location), Ok)?;
-        Ok(self.host.insert(host).clone())
+        let host = self.host.map_or_else(|| Host::read(&self.location), Ok)?;
+        Ok(*self.host.insert(host))
     }
 
     /// Whether other processes can still find the claim's FIFO, and the key's directory has not been replaced.
     fn can_be_woken(&self, key: &Key, id: ClaimId) -> bool {
-        let Some(Tracked { fifo: Some(fifo), directory, .. }) = self.claims.get(&id) else { return false };
-        !fifo.is_unlinked() && (directory.is_none() || Folder::identity_of(&self.location, key) == *directory)
+        let Some(Tracked { fifo: Some(fifo), directory, .. }) = self.tracked(id) else { return false };
+        let current = || Folder::identity_of(self.root.as_ref().filter(|root| root.is_at(&self.location))?, key);
+        !fifo.is_unlinked() && (directory.is_none() || current() == *directory)
     }
 
     /// Blocks until some of `claims` should check their key, or until `until`. Returns all of those: a claim whose FIFO
     /// was deleted qualifies every time, and must not hide the others.
-    fn listen(&self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<VecDeque<ClaimId>> {
-        let fifos = self.location.open(false)?.map(|root| Fifos::open(&root)).unwrap_or_default();
+    fn listen(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<VecDeque<ClaimId>> {
+        let fifos = self.root(false)?.as_ref().map(Fifos::new);
         let (mut fds, mut watched) = (Vec::new(), Vec::new());
-        for (&id, claim) in claims.iter().filter_map(|(_, id)| self.claims.get_key_value(id)) {
+        for (id, claim) in claims.iter().filter_map(|(_, id)| Some((*id, self.tracked(*id)?))) {
             fds.extend(claim.fifo.as_ref().map(|fifo| (id, fifo.0.as_fd())));
             for ahead in &claim.watched {
-                match fifos.liveness(*ahead) {
+                match fifos.as_ref().map_or(Liveness::Unknown, |fifos| fifos.liveness(*ahead)) {
                     Liveness::Dead => return Ok([id].into()),
                     Liveness::Alive(fd) => watched.push((id, fd)),
                     Liveness::Unknown => {}
                 }
             }
         }
+        drop(fifos);
         // The write end of a FIFO is never readable; it reports an error once the last reader is gone.
         fds.extend(watched.iter().map(|(id, fd)| (*id, fd.as_fd())));
         let polled: Vec<_> = fds.iter().map(|(_, fd)| (fd as &dyn AsFd, PollFlags::POLLIN)).collect();
         let is_woken = |id| fds.iter().any(|(owner, fd)| *owner == id && is_ready(*fd));
         loop {
-            folder::wait(&polled, &self.cancel, until.min(Boot::now() + RECHECK))?;
+            let is_any = folder::wait(&polled, &self.cancel, until.min(Boot::now() + RECHECK))? == Woken::Ready;
+            if let (true, [(_, id)]) = (is_any, claims) {
+                return Ok([*id].into());
+            }
             let due = claims.iter().filter(|(key, id)| is_woken(*id) || !self.can_be_woken(key, *id));
             let due: VecDeque<_> = due.map(|(_, id)| *id).collect();
             if !due.is_empty() || until.left().is_zero() {
@@ -214,7 +261,7 @@ impl Local {
     /// The key stored in directory `name` and its state; `None` if there is no such directory.
     fn look_in(&mut self, name: &str, key: Option<&Key>, by: Boot) -> Reply<Option<(String, Look)>> {
         let host = self.host()?;
-        let Some(folder) = Folder::lock(&self.location, name, Access::Look, by, &self.cancel)? else { return Ok(None) };
+        let Some(folder) = self.lock(name, Access::Look, by)? else { return Ok(None) };
         let (record, fifos) = self.read(&folder, Access::Look)?;
         let mut saved = match self.decode(&folder, &record, key, &fifos)? {
             Decoded::Known(saved) => saved,
@@ -238,11 +285,15 @@ impl Local {
     }
 
     /// Removes the directories of idle keys and the FIFOs of dead claims. Best effort: a later sweep gets the rest.
-    fn sweep(&mut self) {
-        let (Ok(host), Ok(Some(root))) = (self.host(), self.location.open(false)) else { return };
-        for name in Folder::names(&self.location).unwrap_or_default() {
+    ///
+    /// Leaves out the key that was just `dropped`: its next holder needs the directory now.
+    fn sweep(&mut self, dropped: &str) {
+        let (Ok(host), Ok(Some(root))) = (self.host(), self.root(false)) else { return };
+        for name in
+            Folder::names(Some(&root), &self.location).unwrap_or_default().into_iter().filter(|name| name != dropped)
+        {
             // The deadline is now, which skips directories that are in use.
-            let locked = Folder::lock(&self.location, &name, Access::Change, Boot::now(), &self.cancel);
+            let locked = self.lock(&name, Access::Change, Boot::now());
             let Ok(Some(folder)) = locked else { continue };
             let Ok((record, fifos)) = self.read(&folder, Access::Look) else { continue };
             let Ok(Decoded::Known(mut saved)) = self.decode(&folder, &record, None, &fifos) else { continue };
@@ -259,7 +310,7 @@ impl Local {
                 folder.remove();
             }
         }
-        Fifos::open(&root).sweep();
+        Fifos::new(&root).sweep();
         Folder::sweep(&root);
         journal::sweep(&root);
     }
@@ -289,16 +340,16 @@ impl Store for Local {
 
     fn enrol(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
         // The first ask will report any problem with the directory.
-        let root = self.location.open(true).ok()??;
-        let claim = self.claims.entry(id).or_default();
+        let root = self.root(true).ok()??;
+        let claim = self.track(id);
         claim.fifo = OwnFifo::create(&root, id).ok().or(claim.fifo.take());
         claim.ticket.is_owner = claim.fifo.is_some();
         claim.fifo.as_ref().map(|fifo| fifo.0.as_fd())
     }
 
     fn join(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
-        let fd = Fifos::open(&self.location.open(false).ok()??).join(id)?;
-        Some(OwnedFd::as_fd(self.claims.entry(id).or_default().joined.insert(fd)))
+        let fd = Fifos::new(&self.root(false).ok()??).join(id)?;
+        Some(OwnedFd::as_fd(self.track(id).joined.insert(fd)))
     }
 
     fn name(&self) -> String {
@@ -314,16 +365,20 @@ impl Store for Local {
     }
 
     fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
-        let mut claim = self.claims.remove(&op.id()).unwrap_or_default();
+        if matches!(op, Op::Renew(_)) {
+            self.root = None;
+        }
+        let mut claim = std::mem::take(self.track(op.id()));
         let said = self.change(key, by, op, note, &mut claim);
-        self.claims.insert(op.id(), claim);
+        *self.track(op.id()) = claim;
         if said.is_ok() && matches!(op, Op::Drop { id, .. } if id.bits() % SWEEP_EVERY == 0) {
-            self.sweep();
+            self.sweep(&name_of(key));
         }
         said
     }
 
     fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+        self.root = None;
         let found = self.look_in(&name_of(key), Some(key), by)?;
         let look = found.map_or_else(|| Look { now_ms: clock::wall_ms(), ..Look::default() }, |(_, look)| look);
         Ok(Look { whose: Some(self.location.whose()), ..look })
@@ -331,7 +386,8 @@ impl Store for Local {
 
     fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
         let is_wanted = |key: &str| pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
-        let mut names = Folder::names(&self.location)?;
+        self.root = None;
+        let mut names = Folder::names(self.root(false)?.as_deref(), &self.location)?;
         // A damaged or stuck key must not fail a search for others.
         names.retain(|name| key_in(name).is_none_or(|key| is_wanted(&key)));
         let all = names.len() as u64;
@@ -363,7 +419,7 @@ impl Store for Local {
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
         let host = self.host()?;
-        let locked = Folder::lock(&self.location, &name_of(key), Access::Change, by, &self.cancel)?;
+        let locked = self.lock(&name_of(key), Access::Change, by)?;
         let Some(folder) = locked else { return Ok(false) };
         let (record, fifos) = self.read(&folder, Access::Change)?;
         match self.decode(&folder, &record, Some(key), &fifos)? {
@@ -380,8 +436,10 @@ impl Store for Local {
             self.pending = self.listen(claims, until)?;
         }
         let woken = self.pending.pop_front();
-        if let Some(fifo) = woken.and_then(|id| self.claims.get(&id)?.fifo.as_ref()) {
+        if let Some(fifo) = woken.and_then(|id| self.tracked(id)?.fifo.as_ref()) {
             fifo.drain();
+        } else {
+            self.root = None;
         }
         Ok(woken)
     }

@@ -116,6 +116,36 @@ fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
     assert_eq!(["job", "quarterly", "other"].map(|name| log(name).exists()), [false, true, true]);
 }
 
+#[test]
+fn entries_that_are_appended_during_a_local_compaction_are_kept() {
+    let place = Directory::start();
+    let (url, store) = (&place.url(), &mut *open(&place.url()).0);
+    store.obey(&key("job"), &Op::Ask(Ask { ttl_ms: 3_600_000, ..ask(1, false) }), ample()).unwrap();
+    std::thread::scope(|scope| {
+        for first in [1000, 2000, 3000] {
+            scope.spawn(move || {
+                let mut store = open(url).0;
+                for claim in first..first + 400 {
+                    let (op, note) = (Op::Ask(ask(claim, false)), note(claim, Busy));
+                    store.obey_noted(&key("job"), &op, Some(&note), ample()).unwrap();
+                }
+            });
+        }
+    });
+    assert_eq!(history(store).totals.count(), 1200);
+}
+
+#[test]
+fn a_local_log_is_compacted_even_if_the_writer_that_filled_it_was_killed() {
+    let place = Directory::start();
+    let (log, store) = (place.path().join("logs/job"), &mut *open(&place.url()).0);
+    store.acquire("job", 1);
+    std::fs::write(&log, std::fs::read_to_string(&log).unwrap() + "\n" + &"x".repeat(60_000)).unwrap();
+    finish(store, 1, Succeeded);
+    assert!(log.metadata().unwrap().len() < 10_000);
+    assert_eq!(history(store).totals.runs, [(Succeeded, 1)].into());
+}
+
 pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
     let store = &mut *open(url).0;
     kit::needs!(kit::keeps_log(store));

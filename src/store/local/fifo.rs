@@ -5,7 +5,9 @@
 //! last reader exits, and writing a byte wakes the owner. So nothing busy-waits and no pid is ever trusted. A file lock
 //! would also report the death, but only to a thread that blocks on it.
 
+use std::cell::{Cell, OnceCell};
 use std::os::fd::{BorrowedFd, OwnedFd};
+use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
@@ -15,7 +17,6 @@ use nix::unistd::{UnlinkatFlags, read, unlinkat, write};
 
 use super::path::{CLAIMS, is_stale, names_in};
 use super::root::Root;
-use super::sharing::Sharing;
 use crate::claim::ClaimId;
 
 /// The state of a claim's processes according to the kernel.
@@ -32,9 +33,7 @@ pub(super) struct OwnFifo(pub(super) OwnedFd);
 
 impl OwnFifo {
     pub(super) fn create(root: &Root, id: ClaimId) -> nix::Result<Self> {
-        let (folder, name) = (root.create_dir(CLAIMS)?, id.to_string());
-        root.sharing.create_fifo(&folder, &name)?;
-        root.sharing.open_fifo(&folder, &name, OFlag::O_RDWR).map(Self)
+        root.sharing.create_fifo(&root.create_dir(CLAIMS)?, &id.to_string()).map(Self)
     }
 
     pub(super) fn is_unlinked(&self) -> bool {
@@ -52,20 +51,32 @@ pub(super) fn is_ready(fd: BorrowedFd<'_>) -> bool {
     matches!(poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], PollTimeout::ZERO), Ok(1..))
 }
 
-/// The directory of all FIFOs, if it could be opened.
-#[derive(Default)]
+/// The FIFOs of all claims, for the length of one operation.
 pub(super) struct Fifos {
-    folder: Option<OwnedFd>,
-    sharing: Sharing,
+    root: Arc<Root>,
+    /// Their directory, opened on first use. An ask for a free key never needs it.
+    folder: OnceCell<OwnedFd>,
+    /// The last claim that was found alive. If it dies during the operation, whoever watches it is told.
+    alive: Cell<Option<ClaimId>>,
 }
 
 impl Fifos {
-    pub(super) fn open(root: &Root) -> Self {
-        Self { folder: root.dir(CLAIMS).ok(), sharing: root.sharing }
+    pub(super) fn new(root: &Arc<Root>) -> Self {
+        Self { root: Arc::clone(root), folder: OnceCell::new(), alive: Cell::new(None) }
+    }
+
+    fn folder(&self) -> Option<&OwnedFd> {
+        // A failure is not remembered: there may be a descriptor to spare by the time of the wake-up.
+        self.folder.get().or_else(|| self.root.dir(CLAIMS).ok().map(|fd| self.folder.get_or_init(|| fd)))
+    }
+
+    /// Saves asking the kernel about a claim whose FIFO this process has open.
+    pub(super) fn assume_alive(&self, id: Option<ClaimId>) {
+        self.alive.set(id);
     }
 
     pub(super) fn liveness(&self, id: ClaimId) -> Liveness {
-        match self.folder.as_ref().map(|folder| self.sharing.open_fifo(folder, &id.to_string(), OFlag::O_WRONLY)) {
+        match self.folder().map(|folder| self.root.sharing.open_fifo(folder, &id.to_string(), OFlag::O_WRONLY)) {
             Some(Ok(fd)) => Liveness::Alive(fd),
             Some(Err(Errno::ENXIO)) => Liveness::Dead,
             _ => Liveness::Unknown,
@@ -73,13 +84,17 @@ impl Fifos {
     }
 
     pub(super) fn is_dead(&self, id: ClaimId) -> bool {
-        matches!(self.liveness(id), Liveness::Dead)
+        let is_dead = self.alive.get() != Some(id) && matches!(self.liveness(id), Liveness::Dead);
+        if !is_dead {
+            self.alive.set(Some(id));
+        }
+        is_dead
     }
 
     /// Becomes one of the processes that keep a claim alive, unless it is dead already.
     pub(super) fn join(&self, id: ClaimId) -> Option<OwnedFd> {
-        let folder = self.folder.as_ref().filter(|_| !self.is_dead(id))?;
-        self.sharing.open_fifo(folder, &id.to_string(), OFlag::O_RDWR).ok()
+        let folder = self.folder().filter(|_| !self.is_dead(id))?;
+        self.root.sharing.open_fifo(folder, &id.to_string(), OFlag::O_RDWR).ok()
     }
 
     /// Wakes the owner of a claim.
@@ -92,8 +107,8 @@ impl Fifos {
 
     /// Removes the FIFOs of claims that have ended.
     pub(super) fn remove(&self, ids: impl IntoIterator<Item = ClaimId>) {
-        let Some(folder) = &self.folder else { return };
         for id in ids {
+            let Some(folder) = self.folder() else { return };
             // A claim without a process has no FIFO.
             let _ = unlinkat(folder, id.to_string().as_str(), UnlinkatFlags::NoRemoveDir);
         }
@@ -101,7 +116,7 @@ impl Fifos {
 
     /// Removes the FIFOs of processes that were killed before their first ask or after their lease had expired.
     pub(super) fn sweep(&self) {
-        let Some(folder) = &self.folder else { return };
+        let Some(folder) = self.folder() else { return };
         let stale = names_in(folder, ".").unwrap_or_default().into_iter().filter(|name| is_stale(folder, name));
         self.remove(stale.filter_map(|name| ClaimId::parse(&name)).filter(|id| self.is_dead(*id)));
     }

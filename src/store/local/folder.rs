@@ -6,6 +6,7 @@
 use std::fmt::Write as _;
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 use std::{io, thread};
@@ -13,12 +14,12 @@ use std::{io, thread};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg, OFlag, renameat};
 use nix::poll::PollFlags;
-use nix::sys::stat::fstat;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
+use super::Local;
 use super::location::Location;
 use super::path::{FileId, KEYS, READ_DIR, file_id, is_stale, names_in};
-use super::record::{Record, SELF_CONTAINED, fnv1a};
+use super::record::{Record, fnv1a};
 use super::resume;
 use super::root::Root;
 use super::sharing::temporary_name;
@@ -50,44 +51,44 @@ type Locked = Flock<OwnedFd>;
 
 /// A locked directory.
 pub(super) struct Folder {
-    pub(super) root: Root,
+    pub(super) root: Arc<Root>,
     pub(super) name: String,
     pub(super) fd: Locked,
     pub(super) identity: FileId,
 }
 
-impl Folder {
+impl Local {
     /// Opens and locks the directory `name`, if it exists.
-    pub(super) fn lock(at: &Location, name: &str, access: Access, by: Boot, cancel: &Cancel) -> Reply<Option<Self>> {
-        wait(&[], cancel, Boot::now())?;
+    pub(super) fn lock(&mut self, name: &str, access: Access, by: Boot) -> Reply<Option<Folder>> {
+        if self.cancel.is_fired() {
+            return Err(StoreError::Cancelled);
+        }
         loop {
-            let Some(root) = at.open(false)? else { return Ok(None) };
+            let (Some(root), at) = (self.root(false)?, &self.location) else { return Ok(None) };
             let opened = root.dir(KEYS).and_then(|keys| Ok((root.sharing.open_dir(&keys, name, READ_DIR)?, keys)));
-            let (fd, parent) = match opened {
+            let ((fd, stat), parent) = match opened {
                 Err(Errno::ENOENT) => return Ok(None),
                 opened => opened.map_err(at.cannot("open a key's directory"))?,
             };
-            let stat = fstat(&fd).map_err(at.cannot("stat a key's directory"))?;
             let identity = (stat.st_dev, stat.st_ino);
-            let fd = lock(at, fd, identity, access, by, cancel)?;
+            let fd = lock(at, fd, identity, access, by, &self.cancel)?;
             // The directory may have been removed or replaced while we waited.
             if file_id(&parent, name) == Some(identity) {
-                return Ok(Some(Self { root, name: name.to_owned(), fd, identity }));
+                return Ok(Some(Folder { root, name: name.to_owned(), fd, identity }));
             }
         }
     }
+}
 
+impl Folder {
     /// Creates the directory `name` with its first record. Losing a race with a creation or a removal is not an error.
-    pub(super) fn create(at: &Location, name: &str, first: &[u8]) -> Reply<()> {
-        let Some(root) = at.open(true)? else { return Ok(()) };
+    pub(super) fn create(at: &Location, root: &Root, name: &str, first: &[u8]) -> Reply<()> {
         let sharing = root.sharing;
         let created = root.create_dir(KEYS).and_then(|keys| {
-            // A run must fit in 16 descriptors.
-            drop(root);
             let draft = temporary_name();
             sharing.create_dir(&keys, &draft)?;
-            let fd = sharing.open_dir(&keys, &draft, READ_DIR)?;
-            let written = Record::new(sharing).write(&fd, SELF_CONTAINED, first, 0);
+            let (fd, _) = sharing.open_dir(&keys, &draft, READ_DIR)?;
+            let written = Record::create(&fd, sharing, first);
             let named = written.and_then(|()| renameat(&keys, draft.as_str(), &keys, name));
             named.inspect_err(|_| remove(&keys, &draft, &fd))
         });
@@ -99,7 +100,7 @@ impl Folder {
 
     /// Opens a regular file in the directory. With `O_CREAT`, a new one gets the mode that the store's users need.
     pub(super) fn open(&self, name: &str, access: OFlag) -> nix::Result<File> {
-        self.root.sharing.open_file(&self.fd, name, access)
+        self.root.sharing.open_file(&self.fd, name, access).map(|(file, _)| file)
     }
 
     /// Removes the directory and all its files. Processes that are waiting for the lock notice and start over.
@@ -118,14 +119,14 @@ impl Folder {
         let Ok(keys) = root.dir(KEYS) else { return };
         let names = names_in(&keys, ".").unwrap_or_default();
         for name in names.iter().filter(|name| name.starts_with('.') && is_stale(&keys, name)) {
-            let Ok(fd) = root.sharing.open_dir(&keys, name, READ_DIR) else { continue };
+            let Ok((fd, _)) = root.sharing.open_dir(&keys, name, READ_DIR) else { continue };
             remove(&keys, name, &fd);
         }
     }
 
     /// The directory names of all keys.
-    pub(super) fn names(at: &Location) -> Reply<Vec<String>> {
-        match at.open(false)?.map(|root| names_in(&root.dir(KEYS)?, ".")) {
+    pub(super) fn names(root: Option<&Root>, at: &Location) -> Reply<Vec<String>> {
+        match root.map(|root| names_in(&root.dir(KEYS)?, ".")) {
             None | Some(Err(Errno::ENOENT)) => Ok(Vec::new()),
             Some(Err(errno)) => Err(at.failed("list the keys", errno)),
             Some(Ok(names)) => Ok(names.into_iter().filter(|name| !name.starts_with('.')).collect()),
@@ -133,9 +134,8 @@ impl Folder {
     }
 
     /// The identity of the key's current directory.
-    pub(super) fn identity_of(at: &Location, key: &Key) -> Option<FileId> {
-        let keys = at.open(false).ok()??.dir(KEYS).ok()?;
-        file_id(&keys, &name_of(key))
+    pub(super) fn identity_of(root: &Root, key: &Key) -> Option<FileId> {
+        file_id(&root.fd, &format!("{KEYS}/{}", name_of(key)))
     }
 }
 
@@ -196,8 +196,8 @@ fn lock_in_thread(fd: &OwnedFd, kind: FlockArg) -> io::Result<(Cancel, Receiver<
 }
 
 /// [`poll::wait`], with cancellation as an error.
-pub(super) fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, until: Boot) -> Reply<()> {
-    if poll::wait(fds, cancel, until) == Woken::Cancelled { Err(StoreError::Cancelled) } else { Ok(()) }
+pub(super) fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, until: Boot) -> Reply<Woken> {
+    Some(poll::wait(fds, cancel, until)).filter(|woken| *woken != Woken::Cancelled).ok_or(StoreError::Cancelled)
 }
 
 /// The name of a key's directory: the key, percent-encoded. The lower-case hex digits are part of the stored format.

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use super::location::Location;
 use crate::clock::{self, Boot};
-use crate::proc::BOOT_ID;
+use crate::proc::{BOOT_ID, boot_id};
 use crate::store::{Reply, StoreError};
 use crate::sys;
 
@@ -16,12 +16,14 @@ use crate::sys;
 const OFFSETS: &str = "/proc/self/timens_offsets";
 /// Our time namespace and our children's. They differ only between an `unshare` and the next fork.
 const NAMESPACES: [&str; 2] = ["/proc/self/ns/time", "/proc/self/ns/time_for_children"];
+/// The machine's own time namespace, which has no offsets. The kernel gives it a fixed inode number.
+const INITIAL: &str = "time:[4026531834]";
 
 /// The current boot of this machine.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Host {
     /// The boot id.
-    pub(super) boot: String,
+    pub(super) boot: &'static str,
     /// How far this namespace's `CLOCK_BOOTTIME` is ahead of the machine's.
     ahead_us: i64,
 }
@@ -32,9 +34,9 @@ impl Host {
             let exhausted = StoreError::of_os(location, what, sys::errno_of(&error));
             exhausted.unwrap_or_else(|| StoreError::Config(format!("{what}: {path}: {error}")))
         };
-        let boot = fs::read_to_string(BOOT_ID).map_err(|error| failed("cannot read the boot id", BOOT_ID, error))?;
+        let boot = boot_id().map_err(|error| failed("cannot read the boot id", BOOT_ID, error))?;
         let ahead_us = ahead_us().map_err(|error| failed("cannot read the clock offset", OFFSETS, error))?;
-        Ok(Self { boot: boot.trim().to_owned(), ahead_us })
+        Ok(Self { boot, ahead_us })
     }
 
     /// Microseconds since boot, the same in every time namespace.
@@ -44,13 +46,16 @@ impl Host {
 }
 
 fn ahead_us() -> io::Result<i64> {
+    let here = fs::read_link(NAMESPACES[0]);
+    if here.as_ref().is_ok_and(|here| here.as_os_str() == INITIAL) {
+        return Ok(0);
+    }
     let text = match fs::read_to_string(OFFSETS) {
         // A kernel without time namespaces.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         text => text?,
     };
-    let [here, below] = NAMESPACES.map(fs::read_link);
-    if here? != below? {
+    if here? != fs::read_link(NAMESPACES[1])? {
         return Err(io::Error::other("it describes another time namespace; fork before starting rlock"));
     }
     boottime_us(&text).ok_or_else(|| io::Error::other("it has no valid boottime line"))

@@ -3,12 +3,15 @@
 //! The first line has the size at which the file is next compacted, and the bounds of its last writer. The second is a
 //! [`Snapshot`], and each further line an entry. A writer, which has the key's directory locked, only appends; readers do
 //! the counting, and take no lock.
+//!
+//! Counting depends on the order of the entries, so they are appended before the next holder is woken. Compaction takes
+//! far longer than any operation, so it comes afterwards, and needs the lock only to replace the file.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -17,9 +20,9 @@ use nix::sys::statfs::fstatfs;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use serde::{Deserialize, Serialize};
 
-use super::folder::{key_in, name_of};
+use super::folder::{Folder, key_in, name_of};
 use super::location::Location;
-use super::path::{lstat, names_in};
+use super::path::{file_id, lstat, names_in};
 use super::root::Root;
 use crate::claim::{Answer, ClaimId, Event, Limit, Op, Said, What};
 use crate::clock::{self, ms, wall_ms};
@@ -30,11 +33,12 @@ use crate::{sys, timing};
 
 /// The subdirectory with one log per key.
 const LOGS: &str = "logs";
+const APPEND: OFlag = OFlag::O_RDWR.union(OFlag::O_APPEND);
 /// The most bytes in the first line: three numbers.
 const HEAD: usize = 64;
 /// A file is compacted when it has doubled and grown by this many bytes, which is about 50 runs.
 const GROWTH: usize = 32 << 10;
-/// How many bytes of a file are read: more than twice the largest snapshot.
+/// How many bytes of a file are read: more than three times the largest snapshot.
 const LONGEST: u64 = 64 << 20;
 /// A tenth of the disk's blocks and inodes is left to the locks, but at most this many: 64 MiB in blocks of 4 KiB.
 const RESERVE: u128 = 16_384;
@@ -43,8 +47,6 @@ const RESERVE: u128 = 16_384;
 #[derive(Default, Serialize, Deserialize)]
 struct Snapshot {
     key: String,
-    #[serde(skip)]
-    retention: Retention,
     totals: Totals,
     /// The grant of each holder whose run is not counted yet.
     open: BTreeMap<ClaimId, LogEntry>,
@@ -52,18 +54,20 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    /// Skips whatever is damaged.
-    fn read(file: File) -> io::Result<Self> {
-        let (_, retention) = head(&file).unwrap_or_default();
+    /// Reads the first `size` bytes. Skips whatever is damaged.
+    fn read(mut file: &File, size: u64) -> io::Result<Self> {
+        let ((_, retention), size) = (head(file).unwrap_or_default(), size.min(LONGEST));
         let mut bytes = Vec::new();
-        file.take(LONGEST).read_to_end(&mut bytes)?;
+        bytes.try_reserve_exact(size.try_into().unwrap_or_default())?;
+        file.rewind()?;
+        file.take(size).read_to_end(&mut bytes)?;
         let mut lines = bytes.split(|byte| *byte == b'\n');
         let mut log: Self = lines.nth(1).and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default();
         lines.filter_map(|line| serde_json::from_slice(line).ok()).for_each(|entry| log.add(entry));
         let oldest_ms = wall_ms().saturating_sub(ms(retention.age));
         log.entries.retain(|entry| entry.at_ms >= oldest_ms);
         log.entries.drain(..log.entries.len().saturating_sub(retention.entries));
-        (log.retention, log.totals.kept_ms) = (retention, Some(ms(retention.of_totals())));
+        log.totals.kept_ms = Some(ms(retention.of_totals()));
         Ok(log)
     }
 
@@ -85,10 +89,37 @@ impl Snapshot {
         self.entries.extend(if entry.result.is_some() { self.totals.add(entry, is_open) } else { Some(entry) });
     }
 
-    fn write(&self, mut file: &File) -> io::Result<()> {
-        let json = serde_json::to_string(self)?;
-        let Retention { entries, age } = self.retention;
-        file.write_all(format!("{} {entries} {}\n{json}", 2 * json.len() + GROWTH, ms(age)).as_bytes())
+    /// The first two lines of a file.
+    fn encode(self, key: &Key, Retention { entries, age }: Retention) -> io::Result<Vec<u8>> {
+        let json = serde_json::to_string(&Self { key: key.to_string(), ..self })?;
+        Ok(format!("{} {entries} {}\n{json}", 2 * json.len() + GROWTH, ms(age)).into_bytes())
+    }
+}
+
+/// A log that an append has made due for compaction.
+pub(super) struct FullLog {
+    file: File,
+    /// Its size in bytes after that append. Later bytes may be half written unless the key's directory is locked.
+    size: u64,
+}
+
+impl FullLog {
+    /// Compacts the log, and calls `lock` once only the replacement is left to do.
+    pub(super) fn compact(
+        self,
+        key: &Key,
+        retention: Retention,
+        lock: impl FnOnce() -> Option<Folder>,
+    ) -> io::Result<()> {
+        let (mut text, stat) = (Snapshot::read(&self.file, self.size)?.encode(key, retention)?, self.file.metadata()?);
+        let Some(folder) = lock() else { return Ok(()) };
+        let logs = folder.root.dir(LOGS)?;
+        if file_id(&logs, &folder.name) == Some((stat.dev(), stat.ino())) {
+            // What others have appended meanwhile.
+            (&self.file).take(LONGEST).read_to_end(&mut text)?;
+            replace(&folder, &logs, &text)?;
+        }
+        Ok(())
     }
 }
 
@@ -127,33 +158,55 @@ fn entry(Event { what, entry }: &Event, is_kept: bool, now_ms: u64) -> LogEntry 
     }
 }
 
-/// Appends to the log of a key whose directory is locked.
-pub(super) fn append(root: &Root, key: &Key, entries: Vec<LogEntry>, retention: Retention) -> io::Result<()> {
+/// Appends to a key's log. The one writer that fills it gets it back, to compact it after unlocking.
+pub(super) fn append(
+    folder: &Folder,
+    key: &Key,
+    entries: Vec<LogEntry>,
+    retention: Retention,
+) -> io::Result<Option<FullLog>> {
     if entries.is_empty() || retention.entries == 0 {
-        return Ok(());
+        return Ok(None);
     }
-    let (logs, name) = (root.dir(LOGS).or_else(|_| root.create_dir(LOGS))?, name_of(key));
-    let access = OFlag::O_RDWR | OFlag::O_APPEND;
-    let (mut file, size) = match open(root, &logs, &name, access) {
-        Err(_) if has_room(root) => open(root, &logs, &name, access | OFlag::O_CREAT)?,
+    // Room for the three entries of a hand-over, at about 300 bytes each.
+    let (at_ms, mut lines) = (wall_ms(), Vec::with_capacity(1024));
+    for entry in entries {
+        // The newline comes first, so that a torn write spoils only its own entry.
+        lines.push(b'\n');
+        serde_json::to_writer(&mut lines, &LogEntry { at_ms, ..entry })?;
+    }
+    let Folder { root, name, .. } = folder;
+    let logs = root.create_dir(LOGS)?;
+    let (mut file, size) = match open(root, &logs, name, APPEND) {
+        Err(_) if has_room(root) => open(root, &logs, name, APPEND | OFlag::O_CREAT)?,
         opened => opened?,
     };
+    // At one and a half times the limit, the writer that filled the log has evidently been killed or stopped.
+    let head = head(&file).filter(|(most, bounds)| size / 3 < most / 2 && *bounds == retention);
     if size == 0 {
-        Snapshot { key: key.to_string(), retention, ..Snapshot::default() }.write(&file)?;
-    } else if head(&file).is_none_or(|(most, bounds)| size >= most || bounds != retention) {
-        let (log, draft) = (Snapshot { key: key.to_string(), retention, ..Snapshot::read(file)? }, format!(".{name}"));
-        let remove_draft = || _ = unlinkat(&logs, draft.as_str(), UnlinkatFlags::NoRemoveDir);
-        // A killed writer may have left one.
-        remove_draft();
-        file = open(root, &logs, &draft, access | OFlag::O_CREAT | OFlag::O_EXCL)?.0;
-        // A draft that does not fit has taken all the space that was left.
-        log.write(&file).inspect_err(|_| remove_draft())?;
-        renameat(&logs, draft.as_str(), &logs, name.as_str())?;
+        file.write_all(&Snapshot::default().encode(key, retention)?)?;
+    } else if head.is_none() {
+        let text = Snapshot::read(&file, size)?.encode(key, retention)?;
+        // The draft needs its descriptor.
+        drop(file);
+        file = replace(folder, &logs, &text)?;
     }
-    // The newline comes first, so that a torn write spoils only its own entry.
-    let at_ms = wall_ms();
-    let lines = entries.into_iter().flat_map(|entry| ["\n".into(), LogEntry { at_ms, ..entry }.to_json()]);
-    file.write_all(lines.collect::<String>().as_bytes())
+    file.write_all(&lines)?;
+    let grown = size + lines.len() as u64;
+    Ok(head.filter(|(most, _)| size < *most && *most <= grown).map(|_| FullLog { file, size: grown }))
+}
+
+/// Replaces a key's log atomically, and returns the new file.
+fn replace(folder: &Folder, logs: &OwnedFd, text: &[u8]) -> io::Result<File> {
+    let draft = format!(".{}", folder.name);
+    let remove_draft = || _ = unlinkat(logs, draft.as_str(), UnlinkatFlags::NoRemoveDir);
+    // A killed writer may have left one.
+    remove_draft();
+    let (mut file, _) = open(&folder.root, logs, &draft, APPEND | OFlag::O_CREAT | OFlag::O_EXCL)?;
+    // A draft that does not fit has taken all the space that was left.
+    file.write_all(text).inspect_err(|_| remove_draft())?;
+    renameat(logs, draft.as_str(), logs, folder.name.as_str())?;
+    Ok(file)
 }
 
 /// Whether another log may be created. Keys that are used once would otherwise fill a small disk such as /run for weeks.
@@ -175,14 +228,13 @@ fn head(file: &File) -> Option<(u64, Retention)> {
 
 /// Opens a regular file, and returns its size too.
 fn open(root: &Root, logs: &OwnedFd, name: &str, access: OFlag) -> io::Result<(File, u64)> {
-    let file = root.sharing.open_file(logs, name, access)?;
-    file.metadata().map(|stat| (file, stat.len()))
+    Ok(root.sharing.open_file(logs, name, access)?)
 }
 
 fn read(at: &Location, name: &str) -> Reply<Snapshot> {
     let Some(root) = at.open(false)? else { return Ok(Snapshot::default()) };
     let opened = root.dir(LOGS).map_err(Into::into).and_then(|logs| open(&root, &logs, name, OFlag::O_RDONLY));
-    match opened.and_then(|(file, _)| Snapshot::read(file)) {
+    match opened.and_then(|(file, size)| Snapshot::read(&file, size)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Snapshot::default()),
         log => log.map_err(|error| at.failed(&format!("read {LOGS}/{name}"), sys::errno_of(&error))),
     }

@@ -40,20 +40,21 @@ pub(super) type FileId = (u64, u64);
 
 /// Opens the store's directory. If it is missing, creates it or returns `None`, depending on `create`. Components of
 /// the home, which the administrator chose, may be symbolic links and are never created.
-pub(super) fn walk(location: &Location, create: bool) -> Reply<Option<OwnedFd>> {
+pub(super) fn walk(location: &Location, create: bool) -> Reply<Option<(OwnedFd, FileStat)>> {
     let home_depth = location.home.iter().count();
     let names = location.path.iter().enumerate().skip(1).map(|(depth, name)| (name.to_owned(), depth < home_depth));
     let mut todo: Vec<(OsString, bool)> = names.collect();
     todo.reverse();
     let root = open("/", TRAVERSE, Mode::empty()).map_err(location.cannot("open /"))?;
     let mut walk = Walk { location, at: root, path: "/".into(), links: 0 };
-    walk.check_ancestor(&walk.stat(&walk.at)?)?;
+    let mut stat = walk.stat(&walk.at)?;
+    walk.check_ancestor(&stat)?;
     while let Some((name, in_home)) = todo.pop() {
         let Some(next) = walk.open(&name, create && !in_home)? else {
             let why = format!("the home {} does not exist; {}", location.home.display(), advice_for(geteuid()));
             return if in_home { Err(location.config(why)) } else { Ok(None) };
         };
-        let stat = walk.stat(&next)?;
+        stat = walk.stat(&next)?;
         let refuse = |why: &str| Err(location.config(format!("`{}` {why}", name.display())));
         match kind(&stat) {
             SFlag::S_IFDIR if todo.is_empty() => walk.at = next,
@@ -67,7 +68,7 @@ pub(super) fn walk(location: &Location, create: bool) -> Reply<Option<OwnedFd>> 
             _ => return refuse(&format!("is not a directory; {USE_DEDICATED}")),
         }
     }
-    Ok(Some(walk.at))
+    Ok(Some((walk.at, stat)))
 }
 
 struct Walk<'a> {

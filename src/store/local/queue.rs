@@ -69,17 +69,21 @@ pub(super) fn apply<T>(
 ) -> nix::Result<(T, Option<QueuePlace>)> {
     let (id, backlog) = (op.id(), saved.backlog.clone().unwrap_or_default());
     let front: Vec<_> = saved.state.queue.iter().map(|waiter| waiter.id).collect();
-    let is_in_record = front.contains(&id) || saved.state.holders.iter().any(|held| held.id == id);
+    let is_in_record = front.contains(&id) || saved.has_holder(id);
     let is_located = is_in_record || ticket.is_owner && !backlog.has_strays;
     let own = ticket.slot.and_then(|slot| backlog.index_of(slot));
-    let centres = [Some(0), own, matches!(op, Op::Ask(_)).then(|| backlog.len())];
-    let mut reach = FIRST_REACH;
+    // A confirmation or a renewal normally moves no waiter, and the first one is enough to show that.
+    let is_extension = matches!(op, Op::Ask(_) | Op::Renew(_)) && saved.has_holder(id);
+    let centres = [Some(0), own, (matches!(op, Op::Ask(_)) && !is_extension).then(|| backlog.len())];
+    let mut reach = if is_extension { 1 } else { FIRST_REACH };
     let (result, slots) = loop {
         let indices = backlog.around(centres.into_iter().flatten(), reach);
         let for_retry = (indices.len() < backlog.len()).then(|| saved.clone());
         let slots = load(folder, saved, &backlog, &indices)?;
         let is_covered = is_located || saved.state.queue.iter().any(|waiter| waiter.id == id);
         let result = rule(saved);
+        // A holder whose lease had expired may have joined the end of the queue, which was not read.
+        let is_covered = is_covered && (!is_extension || saved.has_holder(id));
         let stays = |edge: &Entry| edge.id != id && saved.state.queue.iter().any(|waiter| waiter.id == edge.id);
         let edges_stay = slots.iter().filter(|slot| slot.is_edge).all(|slot| slot.waiter.as_ref().is_some_and(stays));
         let Some(before) = for_retry.filter(|_| !(is_covered && edges_stay)) else { break (result, slots) };

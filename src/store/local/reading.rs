@@ -20,10 +20,10 @@ pub(super) enum Decoded {
 }
 
 impl Local {
-    /// Reads the record of a locked directory, and opens the FIFOs that show which of its claims are alive.
+    /// Reads the record of a locked directory, along with the FIFOs that show which of its claims are alive.
     pub(super) fn read(&self, folder: &Folder, access: Access) -> Reply<(Record, Fifos)> {
         let record = Record::read(&folder.fd, folder.root.sharing, access == Access::Change);
-        Ok((record.map_err(self.location.cannot("open a record"))?, Fifos::open(&folder.root)))
+        Ok((record.map_err(self.location.cannot("open a record"))?, Fifos::new(&folder.root)))
     }
 
     /// Replaces `record` by `saved`, unless they are equal. If `may_grow`, also reserves the room to grant all waiters,

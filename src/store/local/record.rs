@@ -10,7 +10,6 @@ use std::os::unix::fs::FileExt;
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, posix_fallocate};
-use nix::sys::stat::fstat;
 
 use super::path::lstat;
 use super::sharing::Sharing;
@@ -95,31 +94,37 @@ pub(super) struct Record {
     /// The copy that applies, and its index.
     pub(super) frame: Frame,
     at: usize,
-    /// The copies that exist.
-    files: [Option<File>; 2],
+    /// The copies that exist, and their sizes in bytes.
+    files: [Option<(File, u64)>; 2],
     sharing: Sharing,
 }
 
 impl Record {
-    /// A record that has no files yet.
-    pub(super) fn new(sharing: Sharing) -> Self {
-        Self { sharing, ..Self::default() }
+    /// Writes the first record into a directory that nobody uses yet, one copy at a time: descriptors may be scarce.
+    pub(super) fn create(folder: &OwnedFd, sharing: Sharing, text: &[u8]) -> nix::Result<()> {
+        let bytes = Frame::encode(SELF_CONTAINED, 1, text);
+        NAMES.iter().try_for_each(|name| {
+            let (file, size) = sharing.open_file(folder, name, OFlag::O_RDWR | OFlag::O_CREAT)?;
+            preallocate(&file, size, bytes.len())?;
+            file.write_all_at(&bytes, 0).map_err(|error| sys::errno_of(&error))
+        })
     }
 
     /// Reads the newest intact copy in `folder`. If there is none, the result [is broken](Self::is_broken).
     pub(super) fn read(folder: &OwnedFd, sharing: Sharing, writable: bool) -> nix::Result<Self> {
-        let mut record = Self::new(sharing);
+        let mut record = Self { sharing, ..Self::default() };
         for (at, name) in NAMES.iter().enumerate() {
-            let file = match sharing.open_file(folder, name, if writable { OFlag::O_RDWR } else { OFlag::O_RDONLY }) {
-                Err(Errno::ENOENT) => continue,
-                file => file?,
-            };
+            let (file, size) =
+                match sharing.open_file(folder, name, if writable { OFlag::O_RDWR } else { OFlag::O_RDONLY }) {
+                    Err(Errno::ENOENT) => continue,
+                    file => file?,
+                };
             // A read error is damage like any other.
             let frame = Frame::read(&file, 0, LONGEST).unwrap_or_default();
             if frame.rank() > record.frame.rank() {
                 (record.frame, record.at) = (frame, at);
             }
-            record.files[at] = Some(file);
+            record.files[at] = Some((file, size));
         }
         Ok(record)
     }
@@ -143,9 +148,9 @@ impl Record {
         let first = if self.is_broken() { 0 } else { 1 - self.at };
         for (name, slot) in NAMES.iter().zip(&mut self.files) {
             let create = || self.sharing.open_file(folder, name, OFlag::O_RDWR | OFlag::O_CREAT);
-            let file = slot.take().map_or_else(create, Ok)?;
-            preallocate(&file, bytes.len().saturating_add(spare).min(LONGEST))?;
-            files.push(slot.insert(file));
+            let (file, size) = slot.take().map_or_else(create, Ok)?;
+            preallocate(&file, size, bytes.len().saturating_add(spare).min(LONGEST))?;
+            files.push(file);
         }
         files[first].write_all_at(&bytes, 0).map_err(|error| sys::errno_of(&error))?;
         // The write has taken effect. If the second copy fails, the next write catches it up.
@@ -159,9 +164,9 @@ impl Record {
     }
 }
 
-fn preallocate(file: impl AsFd, length: usize) -> nix::Result<()> {
+fn preallocate(file: impl AsFd, size: u64, length: usize) -> nix::Result<()> {
     let room = length.next_multiple_of(BLOCK) as u64;
-    if fstat(&file)?.st_size.unsigned_abs() >= room {
+    if size >= room {
         return Ok(());
     }
     match posix_fallocate(file, 0, i64::try_from(room).unwrap_or(i64::MAX)) {

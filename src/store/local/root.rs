@@ -1,12 +1,14 @@
-//! Opening the store's directory. Every operation checks again that it is ours or our group's, and on a local disk.
+//! Opening the store's directory, which must be ours or our group's, and on a local disk.
 
 use std::fs;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::sync::Arc;
 
-use nix::sys::stat::{FileStat, fstat};
+use nix::sys::stat::{FileStat, lstat};
 use nix::sys::statfs::fstatfs;
 use nix::unistd::{Gid, Uid, getegid, geteuid, getgroups};
 
+use super::Local;
 use super::location::{Location, USE_DEDICATED, group_name, user_name};
 use super::path::{DIR_MODE, TRAVERSE, is_ours_or_roots, repair_umask, walk};
 use super::sharing::{GROUP_DIR_MODE, Sharing};
@@ -17,17 +19,37 @@ use crate::text::quoted;
 pub(super) struct Root {
     pub(super) fd: OwnedFd,
     pub(super) sharing: Sharing,
+    /// As it was when it was checked.
+    stat: FileStat,
 }
 
 impl Root {
+    /// Whether the path still leads to this directory, with the same owner and mode. While the directory is open, no
+    /// other can get its inode number.
+    pub(super) fn is_at(&self, location: &Location) -> bool {
+        let checked = |stat: &FileStat| (stat.st_dev, stat.st_ino, stat.st_mode, stat.st_uid, stat.st_gid);
+        lstat(&location.path).is_ok_and(|now| checked(&now) == checked(&self.stat))
+    }
+
     /// Opens a subdirectory to reach its entries.
     pub(super) fn dir(&self, name: &str) -> nix::Result<OwnedFd> {
-        self.sharing.open_dir(&self.fd, name, TRAVERSE)
+        self.sharing.open_dir(&self.fd, name, TRAVERSE).map(|(fd, _)| fd)
     }
 
     /// Like [`Self::dir`], but creates the subdirectory if it is missing.
     pub(super) fn create_dir(&self, name: &str) -> nix::Result<OwnedFd> {
-        self.sharing.create_dir(&self.fd, name).and_then(|()| self.dir(name))
+        self.dir(name).or_else(|_| self.sharing.create_dir(&self.fd, name).and_then(|()| self.dir(name)))
+    }
+}
+
+impl Local {
+    /// [`Location::open`], unless the directory is still open and unchanged.
+    pub(super) fn root(&mut self, create: bool) -> Reply<Option<Arc<Root>>> {
+        self.root.take_if(|root| !root.is_at(&self.location));
+        if self.root.is_none() {
+            self.root = self.location.open(create)?.map(Arc::new);
+        }
+        Ok(self.root.clone())
     }
 }
 
@@ -37,8 +59,7 @@ impl Location {
         if let Some(why) = &self.no_home {
             return Err(StoreError::Config(why.clone()));
         }
-        let Some(fd) = walk(self, create)? else { return Ok(None) };
-        let stat = fstat(&fd).map_err(self.cannot("stat the directory"))?;
+        let Some((fd, stat)) = walk(self, create)? else { return Ok(None) };
         // Others may list it: its subdirectories are closed to them.
         let is_for_group = !self.is_default && stat.st_mode & 0o2772 == GROUP_DIR_MODE.bits();
         let sharing = if is_for_group { self.check_group(&stat) } else { self.check_private(&stat) }?;
@@ -47,7 +68,9 @@ impl Location {
             repair_umask(&fd);
         }
         let magic = fstatfs(&fd).map_err(self.cannot("stat the file system"))?.filesystem_type().0;
-        let Some(kind) = shared(i128::from(magic), || mount_type(&fd)) else { return Ok(Some(Root { fd, sharing })) };
+        let Some(kind) = shared(i128::from(magic), || mount_type(&fd)) else {
+            return Ok(Some(Root { fd, sharing, stat }));
+        };
         let why = format!("the directory is on {kind}, where file locks are unreliable or shared with other hosts");
         Err(self.config(format!("{why}; use a directory on a local disk, or a server")))
     }

@@ -39,7 +39,7 @@ impl Saved {
         let origin_us = us(wall()).saturating_sub(host.uptime_us());
         let (state, backlog) = (State { number, ..State::default() }, Some(Backlog::default()));
         Self {
-            boot: host.boot.clone(),
+            boot: host.boot.to_owned(),
             key: key.to_owned(),
             origin_us,
             keep_until_us: None,
@@ -63,11 +63,15 @@ impl Saved {
     }
 
     /// If claim `id` holds exclusively: the part of the record that no other claim can change.
-    pub(super) fn backup_for(&self, id: ClaimId) -> Option<Self> {
-        let [held] = &self.state.holders[..] else { return None };
-        let state = State { number: self.state.number, holders: vec![held.clone()], ..State::default() };
-        let is_alone = held.id == id && held.limit.is_exclusive();
-        is_alone.then(|| Self { state, backlog: self.backlog.as_ref().map(|_| Backlog::default()), ..self.clone() })
+    pub(super) fn into_backup(mut self, id: ClaimId) -> Option<Self> {
+        (self.state.queue, self.state.traces) = (Vec::new(), Vec::new());
+        self.backlog = self.backlog.map(|_| Backlog::default());
+        matches!(&self.state.holders[..], [held] if held.id == id && held.limit.is_exclusive()).then_some(self)
+    }
+
+    /// Whether claim `id` is listed as a holder. Its lease may have expired.
+    pub(super) fn has_holder(&self, id: ClaimId) -> bool {
+        self.state.holders.iter().any(|held| held.id == id)
     }
 
     /// Whether every number is in the range that rlock writes, so that adding two cannot overflow.
@@ -102,7 +106,8 @@ impl Saved {
         {
             self.keep_until_us = Some(now_us + us(timing::GREATEST_TTL + timing::LONGEST_PAUSE));
         }
-        let mut expired = self.expire_dead(fifos, matches!(op, Op::Ask(_)).then(|| op.id()), now_us);
+        let asker = Some(op.id()).filter(|id| matches!(op, Op::Ask(_)) && !self.has_holder(*id));
+        let mut expired = self.expire_dead(fifos, asker, now_us);
         let mut step = self.state.at(now_us);
         let (said, mut events) = (step.obey(op), step.events);
         // The rule may have granted the key to a dead process: repeat until the new holder is alive.
@@ -140,7 +145,7 @@ impl Saved {
     /// For a claim whose last request was answered. Kept for a minute plus a ttl, such tombstones grew the record of a
     /// busy key to hundreds of KiB, which every operation reads and writes.
     pub(super) fn remove_tombstone(&mut self, id: ClaimId) {
-        let holds = self.state.holders.iter().any(|held| held.id == id);
+        let holds = self.has_holder(id);
         self.state.traces.retain(|trace| trace.id != id || holds);
     }
 

@@ -35,56 +35,45 @@ pub(super) enum Sharing {
 }
 
 impl Sharing {
-    pub(super) fn open_dir(self, parent: &OwnedFd, name: &str, flags: OFlag) -> nix::Result<OwnedFd> {
-        let open = || openat(parent, name, flags, Mode::empty());
+    pub(super) fn open_dir(self, parent: &OwnedFd, name: &str, flags: OFlag) -> nix::Result<(OwnedFd, FileStat)> {
         if let Self::Group(group) = self {
-            return open_shared(group, parent, name, SFlag::S_IFDIR, open);
+            return open_shared(group, parent, name, SFlag::S_IFDIR, flags);
         }
+        let open = || openat(parent, name, flags, Mode::empty()).and_then(|fd| fstat(&fd).map(|stat| (fd, stat)));
         let repaired = || repair(parent, name, SFlag::S_IFDIR, DIR_MODE);
         match open() {
             Err(Errno::EACCES) if repaired() => open(),
-            Ok(fd) if !fstat(&fd)?.st_mode & DIR_MODE.bits() != 0 && repaired() => open(),
+            Ok((_, stat)) if !stat.st_mode & DIR_MODE.bits() != 0 && repaired() => open(),
             opened => opened,
         }
     }
 
     pub(super) fn open_fifo(self, parent: &OwnedFd, name: &str, access: OFlag) -> nix::Result<OwnedFd> {
-        self.open(parent, name, access, SFlag::S_IFIFO)
+        let Self::Group(group) = self else { return open_private(parent, name, SFlag::S_IFIFO, access) };
+        open_shared(group, parent, name, SFlag::S_IFIFO, access | CAREFULLY).map(|(fd, _)| fd)
     }
 
-    /// Opens a regular file; anything else is [`NOT_A_FILE`]. `O_CREAT` needs the key's exclusive lock.
-    pub(super) fn open_file(self, parent: &OwnedFd, name: &str, access: OFlag) -> nix::Result<File> {
+    /// Opens a regular file, and returns its size in bytes too; anything else is [`NOT_A_FILE`]. `O_CREAT` needs the
+    /// key's exclusive lock.
+    pub(super) fn open_file(self, parent: &OwnedFd, name: &str, access: OFlag) -> nix::Result<(File, u64)> {
         debug_assert!(!access.contains(OFlag::O_TRUNC), "that would happen before the file is checked");
-        if self != Self::Private {
-            return match self.open(parent, name, access - OFlag::O_CREAT, SFlag::S_IFREG) {
+        if let Self::Group(group) = self {
+            return match open_shared(group, parent, name, SFlag::S_IFREG, (access - OFlag::O_CREAT) | CAREFULLY) {
                 Ok(_) if access.contains(OFlag::O_EXCL) => Err(Errno::EEXIST),
-                Err(Errno::ENOENT) if access.contains(OFlag::O_CREAT) => create_shared_file(parent, name, access),
-                opened => opened.map(File::from),
+                Err(Errno::ENOENT) if access.contains(OFlag::O_CREAT) => {
+                    Ok((create_shared_file(parent, name, access)?, 0))
+                }
+                opened => opened.map(|(fd, stat)| (fd.into(), stat.st_size.unsigned_abs())),
             };
         }
-        let opened = self.open(parent, name, access, SFlag::S_IFREG);
-        // ENXIO: a socket, or a device node without a device.
-        let fd = opened.map_err(|errno| if errno == Errno::ENXIO { NOT_A_FILE } else { errno })?;
-        let stat = fstat(&fd)?;
-        if kind(&stat) != SFlag::S_IFREG {
-            return Err(NOT_A_FILE);
-        }
-        if stat.st_mode & 0o7777 != FILE_MODE.bits() {
-            // Fails only if the file is not ours.
-            let _ = fchmod(&fd, FILE_MODE);
-        }
-        Ok(fd.into())
-    }
-
-    fn open(self, parent: &OwnedFd, name: &str, access: OFlag, expected: SFlag) -> nix::Result<OwnedFd> {
-        let open = || openat(parent, name, access | CAREFULLY, FILE_MODE);
-        if let Self::Group(group) = self {
-            return open_shared(group, parent, name, expected, open);
-        }
-        match open() {
-            Err(Errno::EACCES) if repair(parent, name, expected, FILE_MODE) => open(),
+        // Every read follows a write, so even `relatime` would update the inode each time. Only the owner may opt out.
+        let fd = match open_private(parent, name, SFlag::S_IFREG, access | OFlag::O_NOATIME) {
+            Err(Errno::EPERM) => open_private(parent, name, SFlag::S_IFREG, access),
+            // A socket, or a device node without a device.
+            Err(Errno::ENXIO) => Err(NOT_A_FILE),
             opened => opened,
-        }
+        }?;
+        check_private(&fd, SFlag::S_IFREG).map(|stat| (fd.into(), stat.st_size.unsigned_abs()))
     }
 
     /// Creates a directory, unless it exists.
@@ -102,14 +91,18 @@ impl Sharing {
         })
     }
 
-    /// Creates a FIFO. It needs no temporary name, since no other process knows its claim yet.
-    pub(super) fn create_fifo(self, parent: &OwnedFd, name: &str) -> nix::Result<()> {
+    /// Creates a FIFO and opens it read-write. It needs no temporary name, since no other process knows its claim yet.
+    pub(super) fn create_fifo(self, parent: &OwnedFd, name: &str) -> nix::Result<OwnedFd> {
         mkfifoat(parent, name, FILE_MODE)?;
-        let Self::Group(group) = self else { return fchmodat(parent, name, FILE_MODE, FchmodatFlags::FollowSymlink) };
+        let open = || self.open_fifo(parent, name, OFlag::O_RDWR);
+        let Self::Group(group) = self else {
+            // Even if this fails, the FIFO must stay open: without a reader, it says that the claim is dead.
+            return open().inspect(|fd| _ = check_private(fd, SFlag::S_IFIFO));
+        };
         let fd = openat(parent, name, TRAVERSE - OFlag::O_DIRECTORY, Mode::empty())?;
         let stat = fstat(&fd)?;
         let is_new = kind(&stat) == SFlag::S_IFIFO && stat.st_gid == group.as_raw() && stat.st_nlink == 1;
-        if is_new { chmod(&fd, GROUP_FILE_MODE) } else { Err(NOT_SHARED) }
+        if is_new { chmod(&fd, GROUP_FILE_MODE).and_then(|()| open()) } else { Err(NOT_SHARED) }
     }
 }
 
@@ -118,15 +111,36 @@ pub(super) fn temporary_name() -> String {
     format!(".{}.{}", gettid(), Boot::now().since_boot().as_nanos())
 }
 
-/// Checks an entry before `open`, because merely opening a FIFO or a device has effects, and again afterwards, because
+fn open_private(parent: &OwnedFd, name: &str, expected: SFlag, access: OFlag) -> nix::Result<OwnedFd> {
+    let open = || openat(parent, name, access | CAREFULLY, FILE_MODE);
+    match open() {
+        Err(Errno::EACCES) if repair(parent, name, expected, FILE_MODE) => open(),
+        opened => opened,
+    }
+}
+
+/// Checks the type of a file or FIFO of a private store, and repairs its mode.
+fn check_private(fd: &OwnedFd, expected: SFlag) -> nix::Result<FileStat> {
+    let stat = fstat(fd)?;
+    if kind(&stat) != expected {
+        return Err(NOT_A_FILE);
+    }
+    if stat.st_mode & 0o7777 != FILE_MODE.bits() {
+        // Fails only if the file is not ours.
+        let _ = fchmod(fd, FILE_MODE);
+    }
+    Ok(stat)
+}
+
+/// Checks an entry beforehand, because merely opening a FIFO or a device has effects, and again afterwards, because
 /// it may have been replaced in between.
 fn open_shared(
     group: Gid,
     parent: &OwnedFd,
     name: &str,
     expected: SFlag,
-    open: impl Fn() -> nix::Result<OwnedFd>,
-) -> nix::Result<OwnedFd> {
+    flags: OFlag,
+) -> nix::Result<(OwnedFd, FileStat)> {
     let check = |stat: FileStat| {
         let is_dir = expected == SFlag::S_IFDIR;
         let mode = if is_dir { GROUP_DIR_MODE } else { GROUP_FILE_MODE };
@@ -139,8 +153,9 @@ fn open_shared(
         }
     };
     lstat(parent, name).map_or(Ok(()), check)?;
-    let fd = open()?;
-    check(fstat(&fd)?).map(|()| fd)
+    let fd = openat(parent, name, flags, Mode::empty())?;
+    let stat = fstat(&fd)?;
+    check(stat).map(|()| (fd, stat))
 }
 
 fn create_shared_file(parent: &OwnedFd, name: &str, access: OFlag) -> nix::Result<File> {

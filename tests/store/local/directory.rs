@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -115,6 +116,24 @@ fn a_directory_that_is_not_ours_alone_is_refused() {
     symlink(place.dir.path(), &link).expect("a link");
     let url = format!("local:{}/below", link.display());
     is_misconfigured(open(&url).0.look(&key("job"), ample()), "`link` is a symbolic link");
+}
+
+#[test]
+fn a_directory_that_changes_while_it_is_open_is_checked_again() {
+    let place = Place::missing();
+    let mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("chmod");
+    let mut store = place.open();
+    store.acquire("job", 1);
+    fs::rename(place.root(), place.dir.path().join("moved")).expect("mv");
+    place.open().acquire("next", 2);
+    expect!(store.try_acquire("next", 3), Ok(Answer::Busy { .. }));
+
+    mode(&place.root(), 0o755);
+    is_misconfigured(store.try_acquire("job", 4), "mode 755");
+    mode(&place.root(), 0o700);
+    store.acquire("job", 4);
+    mode(place.dir.path(), 0o777);
+    is_misconfigured(store.try_renew("job", 4), "everybody may write");
 }
 
 #[test]

@@ -52,6 +52,7 @@ fn dead_waiters_leave_the_queue_and_the_one_behind_them_is_woken() {
     holder.acquire("job", 1);
     assert_eq!([a.enqueue("job", 2), b.enqueue("job", 3), c.enqueue("job", 4), last.enqueue("job", 5)], [1, 2, 3, 4]);
     drop((b, c));
+    place.await_death(id(3));
     last.wakes("job", 5);
     assert_eq!(last.enqueue("job", 5), 2);
     drop(a);

@@ -88,6 +88,40 @@ fn ten_waiters_and_a_thousand_cost_the_same() {
 }
 
 #[test]
+fn a_confirmation_reads_the_record_and_one_waiter() {
+    let place = Place::new();
+    let mut store = crowd(&place, 20);
+    (1..6).for_each(|holder| hand_over(store.as_mut(), holder));
+    store.release("job", 6);
+    let [.., reads, writes] = cost(|| store.acquire("job", 7));
+    assert_eq!((reads - cost(|| ())[2], writes), (3, 2));
+}
+
+#[test]
+fn a_holder_that_missed_its_window_watches_the_last_waiter() {
+    let place = Place::new();
+    let (mut store, mut last) = (crowd(&place, 20), place.open());
+    join(last.as_mut(), 21..=21);
+    store.release("job", 1);
+    place.advance("job", 3_000);
+    assert_eq!(store.enqueue("job", 2), 19);
+    assert_eq!(store.wait(&[(&key("job"), id(2))], ample()), Ok(Some(id(2))), "the wake-up that it missed");
+    drop(last);
+    store.wakes("job", 2);
+}
+
+#[test]
+fn a_run_looks_nothing_up_twice() {
+    let place = Place::new();
+    place.open().acquire("other", 1);
+    let run = kit::rlock(["run", "-kjob", "--ttl=1h", "true"]).env("RLOCK_URL", place.url());
+    let calls = run.under(&["strace", "-fqq", "-etrace=%file"]).done().code(0).stderr;
+    for name in ["locks", "/proc/sys/kernel/random/boot_id"] {
+        assert_eq!(calls.matches(&format!("\"{name}\"")).count(), 1, "{name}: {calls}");
+    }
+}
+
+#[test]
 fn a_kill_before_any_change_to_a_file_costs_no_other_claim_its_place() {
     let (wait, release) = (["run", "-kjob", "-w0.01", "true"], ["force-release", "--now", "--yes", "job"]);
     // Creates and deletes the file; appends to it; grants from it; grants its last waiter.
