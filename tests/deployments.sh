@@ -24,9 +24,8 @@ for name; do
     unix) filters=(redis::) suites+=(--test store) ;;
     group) filters=(local::) suites+=(--test store) ;;
     etcd | zk | consul)
-        # The modules that Redis and the local store share, less the tests that write those two layouts by hand.
+        # The modules that Redis and the local store share.
         mapfile -t filters < <(sed -n 's/^    mod \(.*\);/redis::\1::/p' tests/cli/main.rs | sort | uniq -d)
-        filters+=(--skip a_higher_layout)
         ;;
     *)
         echo "tests/deployments.sh: no deployment is called '$name'" >&2

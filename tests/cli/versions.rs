@@ -1,6 +1,3 @@
-use std::fs;
-use std::path::Path;
-
 use kit::{Calls as _, Place as _, ample, id, key};
 use rlock::claim::{Answer, Ask, Limit};
 
@@ -46,19 +43,7 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
 /// Gives `job` to a later layout for `ms`, or without end. Returns a function that reads what is stored.
 fn hold_in_a_higher_layout(stage: &Stage, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
     stage.run("job", &["true"]).done().is(0, "");
-    let url = stage.url();
-    if let Some(root) = url.strip_prefix("local:") {
-        let folder = Path::new(root).join("keys/job");
-        kit::record::write_later(&folder, ms);
-        return Box::new(move || ["a", "b"].map(|name| fs::read(folder.join(name)).unwrap()).concat());
-    }
-    let clients = stage.place.redis_clients();
-    let mut set = redis::Cmd::set("job", r#"{"rlock":2,"holders":"aside"}"#);
-    set.arg(ms.map(|ms| ("PX", ms)));
-    for client in &clients {
-        set.exec(&mut client.clone()).unwrap();
-    }
-    Box::new(move || redis::Cmd::get("job").query(&mut clients[0].clone()).unwrap())
+    stage.place.hold_in_a_higher_layout(ms)
 }
 
 #[test]
@@ -67,7 +52,7 @@ fn a_higher_layout_keeps_every_kind_out_until_it_is_removed_by_force() {
         let stage = Stage::new();
         let stored = hold_in_a_higher_layout(&stage, ms);
         let before = stored();
-        for option in ["-nx", "-ns", "-nka", "-qw0.1"] {
+        for option in ["-nx", "-nka", "-qw0.1"].into_iter().chain(stage.grants(Limit::SHARED).then_some("-ns")) {
             stage.run("job", &[option, "touch", "ran"]).done().says(75, &["newer rlock", end]);
         }
         if stage.has_permits() {

@@ -170,6 +170,17 @@ impl Place for ConsulPrefix {
         consul_url(&[self.agent.port], &self.prefix)
     }
 
+    fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
+        let ttl = ms.map_or(String::new(), |ms| format!("{}ms", ms.max(2000)));
+        let terms = json!({"Name": "rlock at 'job'", "TTL": ttl, "LockDelay": "0s"});
+        let session = self.agent.call("PUT", "session/create", &terms.to_string());
+        let (agent, lock) = (Arc::clone(&self.agent), format!("kv/{}/job/.lock", self.prefix));
+        // The flags of `consul lock`.
+        let acquire = format!("{lock}?acquire={}&flags=3304740253564472344", session["ID"].as_str().unwrap());
+        assert_eq!(agent.call("PUT", &acquire, r#"{"rlock":2}"#), true);
+        Box::new(move || agent.call("GET", &lock, "").to_string().into())
+    }
+
     /// A waiter is a live process with a session that holds nothing.
     fn await_contenders(&self, key: &str, count: usize) {
         until(&format!("{count} wait for {key}"), || {

@@ -18,6 +18,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(1500);
 trait AnyPlace {
     fn any_url(&self) -> String;
     fn await_any(&self, key: &str, count: usize);
+    fn hold_any(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>>;
 }
 
 impl<P: Place> AnyPlace for P {
@@ -27,6 +28,10 @@ impl<P: Place> AnyPlace for P {
 
     fn await_any(&self, key: &str, count: usize) {
         self.await_contenders(key, count);
+    }
+
+    fn hold_any(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
+        self.hold_in_a_higher_layout(ms)
     }
 }
 
@@ -123,6 +128,19 @@ impl Place for Redis {
     fn redis_clients(&self) -> Vec<redis::Client> {
         let clients = self.deployment.masters().iter().map(|server| redis::Client::open(server.unix_url()).unwrap());
         clients.filter(|client| redis::Cmd::exists("job").exec(&mut client.clone()).is_ok()).collect()
+    }
+
+    fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
+        if let Deployment::Other(place) = &self.deployment {
+            return place.hold_any(ms);
+        }
+        let clients = self.redis_clients();
+        let mut set = redis::Cmd::set("job", r#"{"rlock":2,"holders":"aside"}"#);
+        set.arg(ms.map(|ms| ("PX", ms)));
+        for client in &clients {
+            set.exec(&mut client.clone()).unwrap();
+        }
+        Box::new(move || redis::Cmd::get("job").query(&mut clients[0].clone()).unwrap())
     }
 
     /// A quorum stores nothing of a waiter, so watch a server for claims that ask repeatedly.

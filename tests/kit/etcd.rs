@@ -118,6 +118,14 @@ impl Place for Etcd {
     fn url(&self) -> String {
         etcd_url(&[self.port])
     }
+
+    fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
+        let granted = ms.map(|ms| self.tell(&format!("lease grant {}", ms.div_ceil(1000))));
+        let lease = granted.as_ref().map_or("0", |line| line.split(' ').nth(1).unwrap());
+        self.tell(&format!(r#"put --lease={lease} job/{lease:0>16} {{"rlock":2}}"#));
+        let get = std::cell::RefCell::new(self.client(&["get", "--prefix", "job/"]));
+        Box::new(move || get.borrow_mut().0.output().unwrap().stdout)
+    }
 }
 
 /// Three members, which reach each other through proxies.

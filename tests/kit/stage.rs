@@ -41,6 +41,11 @@ pub trait Place {
         Vec::new()
     }
 
+    /// Gives `job` to a later rlock for at least `ms`, or without end. Returns a function that reads what is stored.
+    fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
+        panic!("{} cannot hold a key for {ms:?} ms in a higher layout", self.url());
+    }
+
     /// Waits until exactly `count` claims wait for `key`, in a store that has no queue to show them in.
     fn await_contenders(&self, key: &str, count: usize) {
         panic!("{} cannot tell whether {count} wait for {key}", self.url());
@@ -67,6 +72,12 @@ impl Place for Directory {
 
     fn url(&self) -> String {
         format!("local:{}", self.path().display())
+    }
+
+    fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
+        let folder = self.path().join("keys/job");
+        crate::record::write_later(&folder, ms);
+        Box::new(move || ["a", "b"].map(|name| std::fs::read(folder.join(name)).unwrap()).concat())
     }
 }
 

@@ -25,6 +25,17 @@ fn class_path(jars: &[&str]) -> String {
     all.map(|jar| format!("/usr/share/java/{jar}.jar")).collect::<Vec<_>>().join(":")
 }
 
+/// What a Python expression gives with the kazoo client `zk`, whose session is then left to expire after `ms`.
+fn kazoo(port: u16, ms: u64, expression: &str) -> Vec<u8> {
+    let script = format!(
+        "import os, kazoo.client; zk = kazoo.client.KazooClient('127.0.0.1:{port}', {ms} / 1000); zk.start(); \
+         print({expression}, flush=True); os._exit(0)"
+    );
+    let done = Command::new("/usr/bin/python3").args(["-c", &script]).output().unwrap();
+    assert!(done.status.success(), "{done:?}");
+    done.stdout
+}
+
 /// A server, killed on drop and when this process ends.
 pub struct ZkServer {
     dir: PathBuf,
@@ -125,6 +136,15 @@ impl Place for ZooKeeper {
 
     fn url(&self) -> String {
         self.url_at(self.port)
+    }
+
+    fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
+        let (port, job, is_ephemeral) = (self.port, format!("{}/job", self.chroot), u8::from(ms.is_some()));
+        let options = format!("ephemeral=bool({is_ephemeral}), sequence=True, makepath=True");
+        kazoo(port, ms.unwrap_or(10_000), &format!("zk.create('{job}/_c_0-rlock2-lock-', {options})"));
+        Box::new(move || {
+            kazoo(port, 10_000, &format!("[zk.get('{job}/' + name) for name in zk.get_children('{job}')]"))
+        })
     }
 }
 

@@ -18,7 +18,7 @@ const PAGE: u64 = 1000;
 fn guess(kv: &KeyValue) -> String {
     let what = match &kv.value[..] {
         [] if kv.key.ends_with(format!("/{:x}", kv.lease).as_bytes()) => "etcdctl lock or a Go concurrency.Mutex",
-        value if value.starts_with(b"{\"rlock\":") && kv.lease != 0 => "a newer rlock",
+        value if value.starts_with(b"{\"rlock\":") && !value.starts_with(b"{\"rlock\":1,") => "a newer rlock",
         _ => "another program",
     };
     if kv.lease == 0 { what.into() } else { format!("{what} with lease {:x}", kv.lease) }

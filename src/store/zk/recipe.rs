@@ -92,6 +92,7 @@ impl LockNode {
             None => return None,
         };
         let (id, own_limit) = claim_in(front).unzip();
+        let what = if id.is_none() && front.contains("-rlock") { "a newer rlock" } else { what };
         Some(Self { path: format!("{parent}/{name}"), id, limit: own_limit.unwrap_or(limit), what, recipe, sequence })
     }
 
