@@ -273,6 +273,11 @@ pub trait Site: fmt::Debug + fmt::Display + Send + Sync {
     /// Opens the store, which connects at its first request. `cancel` ends its requests and waits.
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store>;
 
+    /// The one spelling of `key`, if the store takes several for the same lock.
+    fn canonical(&self, _key: &Key) -> Option<Key> {
+        None
+    }
+
     /// Identifies the server and the user that a password would go to; `None` if the store has no login.
     fn login(&self) -> Option<String> {
         None

@@ -45,7 +45,7 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
         quiet: if skip { 2 } else { cli.global.quiet.max(file.is_on("quiet").into()) },
         verbose: cli.global.verbose || file.is_on("verbose"),
     };
-    let task = match &cli.task {
+    let mut task = match &cli.task {
         TaskArgs::Run(args) => Task::Run(Box::new(run(args, Sources { file })?)),
         TaskArgs::Acquire(args) => acquire(args, cli.global.json, Sources { file })?,
         TaskArgs::Doctor(args) => doctor(args, Sources { file })?,
@@ -65,7 +65,14 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
             return Err(Code::Software.error("this subcommand has no settings"));
         }
     };
-    Ok((Settings { store: store(cli, Sources { file })?, output, warning: None }, task))
+    let store = store(cli, Sources { file })?;
+    // Under two spellings of a key a run would wait for itself, or take its keys in another order than others do.
+    if let Task::Run(run) | Task::Acquire(run, _) = &mut task {
+        run.keys = run.keys.drain(..).map(|key| store.url.canonical(&key).unwrap_or(key)).collect();
+        run.keys.sort();
+        run.keys.dedup();
+    }
+    Ok((Settings { store, output, warning: None }, task))
 }
 
 fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettings, Error> {

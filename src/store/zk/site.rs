@@ -97,6 +97,10 @@ impl Site for ZkSite {
         Box::new(Zk::new(self, options, cancel))
     }
 
+    fn canonical(&self, key: &Key) -> Option<Key> {
+        Key::parse(&self.key_at(&self.path(key))).ok()
+    }
+
     fn login(&self) -> Option<String> {
         Some(format!("{}@{}", self.members.user.as_deref().unwrap_or_default(), self.members))
     }
