@@ -18,21 +18,25 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use self::jute::Packet;
+use self::jute::{Packet, Znode};
 use self::reading::NodeData;
 use self::recipe::Recipe;
 use self::session::{LONGEST_MS, ZkSession};
 pub use self::site::ZkSite;
 use super::exam::{Checkup, Exam};
 use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Store, StoreError, Wanted};
-use crate::claim::{Ask, ClaimId, Op, Renew, Said};
-use crate::clock::{Boot, wall_ms};
+use crate::claim::{Ask, ClaimId, Op, Renew, Renewal, Said};
+use crate::clock::{Boot, ms, wall_ms};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::timing;
 
 const NOT_DETACHED: &str =
     "a claim cannot outlive its process, which keeps its ZooKeeper session alive; use `run` without --hold-at-least";
+
+/// Each ask lists the whole queue, so a waiter rests at least this much for each place. The first 200 then ask 61 times a
+/// second, not 124: 26 by the first 34, and 20 × ln(200 / 34) by the others.
+const REST_PER_PLACE: Duration = Duration::from_millis(50);
 
 /// What a store remembers of a node that it has created, or has tried to.
 #[derive(Default)]
@@ -49,6 +53,25 @@ struct OwnNode {
     renew_at: Option<Boot>,
     /// When the lease of a condemned claim is over.
     expires: Option<Boot>,
+}
+
+impl OwnNode {
+    /// Takes note of a read. The version never comes without the mark, or the next write would erase that.
+    fn saw(&mut self, node: &Znode) {
+        let seen = NodeData::of(node);
+        self.version = self.version.max(node.stat.version);
+        self.data.condemned |= seen.condemned;
+        if self.data.token.is_some() {
+            self.data.since_ms = self.data.since_ms.or(seen.since_ms);
+        }
+    }
+
+    /// The answer for a lease of `timeout` from `extended`, as it stood when the operation `began`.
+    fn renewed(&mut self, timeout: Duration, (began, extended): (Boot, Boot)) -> Renewal {
+        self.watching = self.path.iter().cloned().collect();
+        self.renew_at = (extended < began).then(|| extended + timing::renew_every(timeout));
+        Renewal::Renewed { left_ms: ms((extended.min(began) + timeout).since(began)), restored: false }
+    }
 }
 
 type OwnNodes = BTreeMap<(Key, ClaimId), OwnNode>;
@@ -129,7 +152,7 @@ impl Store for Zk {
 
     fn line(&self) -> Line {
         Line {
-            round_trip: self.session.round_trip,
+            round_trip: self.session.slowest_step(),
             is_up: self.session.channel.is_some(),
             // Sessions are timed by a monotonic clock, so a step of the server's wall clock is harmless.
             clock: None,
@@ -180,7 +203,11 @@ impl Store for Zk {
             next = until;
             for &(key, id) in claims {
                 let Some(own) = self.claims.get_mut(&(key.clone(), id)) else { continue };
-                if own.renew_at.is_some_and(|at| at <= now)
+                let read_back = own.path.as_ref().and_then(|path| self.session.read_back(path));
+                let is_over =
+                    read_back.is_some_and(|node| node.map(|node| own.saw(&node)).is_err() || own.data.condemned);
+                if is_over
+                    || own.renew_at.is_some_and(|at| at <= now)
                     || !own.watching.iter().all(|path| self.session.watches(path))
                 {
                     (own.watching, own.renew_at) = (Vec::new(), None);
@@ -219,7 +246,8 @@ impl Store for Zk {
 
     /// A watch reports the end of a lease. A waiter's asks keep its session alive.
     fn rest(&self, position: usize, _: Option<Duration>) -> Duration {
-        timing::rest(position, None).min(timing::renew_every(self.session.timeout()))
+        let far_back = REST_PER_PLACE.saturating_mul(u32::try_from(position).unwrap_or(u32::MAX));
+        timing::rest(position, None).max(far_back).min(timing::renew_every(self.session.timeout()))
     }
 
     fn warning(&mut self) -> Option<String> {

@@ -4,6 +4,7 @@ mod clients;
 mod ensemble;
 
 use std::fs;
+use std::sync::{Arc, Mutex};
 
 use kit::{Calls as _, Fate, Proxy, TTL, Way, ZkServer, ZooKeeper};
 use kit::{after, ample, ask, id, key, open, promptly, until};
@@ -91,6 +92,40 @@ fn a_condemned_claim_ends_although_its_session_lives_on() {
 }
 
 #[test]
+fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
+    for is_condemned in [true, false] {
+        let (stage, barrier) = (Stage::new(), Arc::new(Mutex::new(())));
+        let writes = Arc::clone(&barrier);
+        let proxy = Proxy::on_requests(stage.place.port, move |_, chunk| {
+            drop(chunk.windows(6).any(|part| part == b"ttl_ms").then(|| writes.lock()));
+            Fate::Pass
+        });
+        let (mut next, mut other) = (open(&stage.place.url_at(proxy.port())).0, open(&stage.url()).0);
+        other.acquire("job", 1);
+        next.enqueue("job", 2);
+        let no_writes = barrier.lock();
+        other.release("job", 1);
+        assert_eq!(next.acquire("job", 2), stage.held("job").number);
+        if is_condemned {
+            other.condemn(&key("job"), id(2), TTL, ample()).unwrap();
+        } else {
+            other.release("job", 2);
+        }
+        drop(no_writes);
+        next.wakes("job", 2);
+        assert_eq!(next.try_renew("job", 2), Ok(if is_condemned { Renewal::Condemned } else { Renewal::Gone }));
+    }
+}
+
+#[test]
+fn a_key_is_the_same_with_and_without_its_first_slash() {
+    let stage = Stage::new();
+    let keys = stage.run("/b", &["-n", "-kb", "-k/c", "-ka", "printenv", "RLOCK_KEY"]).done().code(0).stdout;
+    assert_eq!(keys, "a\nb\nc\n");
+    stage.run("a", &["--", env!("CARGO_BIN_EXE_rlock"), "run", "-nk/a", "true"]).done().is(0, "");
+}
+
+#[test]
 fn what_zookeeper_lacks_is_refused_before_it_is_asked() {
     let claim = format!("{}@job", id(1));
     for words in [&["acquire", "-k", "job"][..], &["renew", &claim], &["release", &claim]] {
@@ -154,8 +189,10 @@ fn a_hand_over_takes_as_many_requests_with_200_waiters_as_with_10() {
         all[1].1.wakes("job", 1);
         all[1].1.acquire("job", 1);
         assert!(all[2..].iter_mut().all(|(claim, store)| store.hears(&key("job"), id(*claim), after(1)) == Ok(false)));
+        // This follows the requests that the grant did not wait for, and takes two itself.
+        all[1].1.look(&key("free"), ample()).unwrap();
         // Reading the count is a request too.
-        received() - before - 1
+        received() - before - 2 - 1
     });
     assert_eq!((few, many), (6, 6));
 }

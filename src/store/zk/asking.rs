@@ -23,20 +23,33 @@ impl Zk {
                 NodeData { ttl_ms: ms(self.session.timeout()), record: ask.record.clone(), ..NodeData::default() };
             *own = OwnNode { data, ..OwnNode::default() };
         }
-        // A create whose response was lost is found by its name. And an ask that will not wait should not queue.
-        let listed = if own.session != 0 || !ask.wait { Some(self.lineup(key, &[], by)?.0) } else { None };
+        let (listed, czxid) = match own.path.clone() {
+            Some(path) => self.revisit(key, &path, own, by).map(|(lineup, czxid)| (Some(lineup), czxid))?,
+            // A create whose response was lost is found by its name. And an ask that will not wait should not queue.
+            None if own.session != 0 || !ask.wait => (Some(self.lineup(key, &[], by)?.0), None),
+            None => (None, None),
+        };
         let (lineup, is_new) = match listed {
             Some(lineup) if own.path.is_some() || lineup.place(ask.id).is_some() => (lineup, false),
             Some(lineup) if !ask.wait && !lineup.admits(ask.limit) => return self.busy(&lineup, by),
             _ => (self.enqueue(key, ask, own, by)?, true),
         };
-        let Some(at) = lineup.place(ask.id) else { return Ok(Answer::Gone) };
+        let Some(at) = lineup.place(ask.id) else { return self.vanished(own, by) };
         (own.session, own.path) = (self.session.id(), Some(lineup.nodes[at].path.clone()));
         if at < lineup.holding {
-            return Ok(match self.confirm(own, is_new, (began, extended), by)? {
+            let is_plain = own.data.token.is_none() && !own.data.condemned && self.session.is_proven();
+            let renewal = match czxid.filter(|_| is_plain) {
+                Some(token) => self.accept(own, token, (began, extended), by)?,
+                None => self.confirm(own, is_new, (began, extended), by)?,
+            };
+            return Ok(match renewal {
                 Renewal::Renewed { left_ms, .. } => Answer::Granted { number: own.data.token.unwrap_or(0), left_ms },
-                Renewal::Condemned | Renewal::Gone => Answer::Gone,
+                Renewal::Condemned => Answer::Gone,
+                Renewal::Gone => self.vanished(own, by)?,
             });
+        }
+        if own.data.condemned {
+            return Ok(Answer::Gone);
         }
         if !ask.wait {
             own.path = None;
@@ -48,6 +61,33 @@ impl Zk {
         let holders = self.holders(&lineup, by)?;
         let lapse_ms = holders.iter().map(|held| held.until_ms.saturating_sub(wall_ms())).min();
         Ok(Answer::Waiting { position: at + 1 - lineup.holding, lapse_ms, count: lineup.holding, holders })
+    }
+
+    /// Lists the key and then reads the claim's node, in one round trip, and returns its `czxid` if it exists. The write
+    /// that proves the lease goes ahead of the first listing on each connection, so that a grant need not wait for one.
+    fn revisit(&mut self, key: &Key, path: &str, own: &mut OwnNode, by: Boot) -> Reply<(Lineup, Option<u64>)> {
+        let data = &own.data.encode();
+        let proof = (!self.session.is_proven()).then_some(Packet::SetData { path, data, version: own.version });
+        let read = Packet::GetData { path, watch: false };
+        let (lineup, mut responses) = self.lineup_between(key, proof.as_slice(), Some(read), by)?;
+        let node = self.session.found(responses.remove(responses.len() - 1), path)?;
+        let node = node.filter(|node| node.stat.owner == own.session);
+        Ok((lineup, node.inspect(|node| own.saw(node)).map(|node| node.stat.czxid)))
+    }
+
+    /// Takes a grant on a lease that is already proven. The write only dates it for `inspect`, so it is not awaited.
+    fn accept(&mut self, own: &mut OwnNode, token: u64, times: (Boot, Boot), by: Boot) -> Reply<Renewal> {
+        self.session.post(own.path.as_deref().unwrap_or_default(), &own.data.encode(), own.version, by)?;
+        own.data.token = Some(token);
+        Ok(own.renewed(self.session.timeout(), times))
+    }
+
+    /// Whether somebody has removed a node that a read does not show. It may also have just ended with its session, or
+    /// the member may be a deposed leader that never saw it. Only the refusal of a write comes from a majority.
+    fn vanished(&mut self, own: &OwnNode, by: Boot) -> Reply<Answer> {
+        let path = own.path.as_deref().unwrap_or_default();
+        let [response] = self.session.call([Packet::SetData { path, data: b"", version: jute::NO_VERSION }], by)?;
+        self.session.found(response, path).map(|_| Answer::Gone)
     }
 
     /// Creates the claim's node, and its parents if they are missing.
@@ -64,6 +104,7 @@ impl Zk {
             let (lineup, mut responses) = self.lineup(key, &packets, by)?;
             if let Some(node) = self.session.found(responses.remove(packets.len() - 1), &parent)? {
                 if LockNode::parse("", &node.path).is_some_and(|name| name.is_in_order()) {
+                    own.path = Some(node.path);
                     return Ok(lineup);
                 }
                 let site = &self.session.site;

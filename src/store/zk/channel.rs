@@ -1,6 +1,6 @@
 //! One connection: frames, pipelined requests, and the watches that end with it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind::{InvalidData, UnexpectedEof};
 use std::io::{self, Read as _, Write as _};
 
@@ -19,11 +19,25 @@ pub(super) struct ZkChannel {
     with_login: bool,
     /// The paths with a watch that has not fired.
     pub(super) watched: BTreeSet<String>,
+    /// Whether a write has succeeded.
+    pub(super) has_written: bool,
+    /// The paths of the reads that [`Self::post`] has sent, by id, and then their responses, by path.
+    posted: BTreeMap<i32, String>,
+    pub(super) read_back: BTreeMap<String, Returned>,
 }
 
 impl ZkChannel {
     pub(super) fn new(stream: Stream, with_login: bool) -> Self {
-        Self { stream, unread: Vec::new(), last_xid: 0, with_login, watched: BTreeSet::new() }
+        Self {
+            stream,
+            unread: Vec::new(),
+            last_xid: 0,
+            with_login,
+            watched: BTreeSet::new(),
+            has_written: false,
+            posted: BTreeMap::new(),
+            read_back: BTreeMap::new(),
+        }
     }
 
     /// Resumes or creates a session, within the stream's deadline.
@@ -45,6 +59,14 @@ impl ZkChannel {
         self.stream.write_all(&bytes).map(|()| xids)
     }
 
+    /// Writes a node, reads it back and watches it, all without waiting.
+    pub(super) fn post(&mut self, path: &str, data: &[u8], version: i32, by: Boot) -> io::Result<()> {
+        let xids = self.send(&[Packet::SetData { path, data, version }, Packet::GetData { path, watch: true }], by)?;
+        self.posted.insert(xids[1], path.into());
+        self.watched.insert(path.into());
+        Ok(())
+    }
+
     /// Reads the response to `packet`, skipping those that nobody waits for. A refused login answers for every request.
     pub(super) fn receive(&mut self, packet: &Packet<'_>, xid: i32) -> io::Result<Returned> {
         loop {
@@ -57,6 +79,7 @@ impl ZkChannel {
                     if let Packet::GetData { path, watch: true } | Packet::GetChildren { path, watch: true } = packet {
                         self.watched.insert((*path).into());
                     }
+                    self.has_written |= matches!(packet, Packet::Create { .. } | Packet::SetData { .. });
                     return Ok(packet.decode(from).ok_or(InvalidData)?);
                 }
                 (_, code) => return Ok(Err(code)),
@@ -88,6 +111,10 @@ impl ZkChannel {
         let (xid, code) = from.header().ok_or(InvalidData)?;
         if xid == EVENT_XID {
             self.watched.remove(&from.event().ok_or(InvalidData)?);
+        } else if let Some(path) = self.posted.remove(&xid) {
+            let read = Packet::GetData { path: &path, watch: true };
+            let response = if code == 0 { read.decode(JuteReader(from.0)).ok_or(InvalidData)? } else { Err(code) };
+            self.read_back.insert(path, response);
         }
         Ok((xid, code))
     }

@@ -1,11 +1,11 @@
 //! Renewing, adopting, condemning and dropping a claim.
 
-use super::jute::{self, ANY_VERSION, Packet};
+use super::jute::{self, ANY_VERSION, NodeStat, Packet, Znode};
 use super::reading::{NodeData, entry};
 use super::recipe::LockNode;
 use super::{OwnNode, Zk};
 use crate::claim::{ClaimId, Condemnation, Dropped, Renew, Renewal};
-use crate::clock::{Boot, ms};
+use crate::clock::{Boot, ms, wall_ms};
 use crate::key::Key;
 use crate::store::Reply;
 use crate::timing;
@@ -49,22 +49,20 @@ impl Zk {
             };
             let node = self.session.found(response, path)?.filter(|node| node.stat.owner == own.session);
             let Some(node) = node else { return Ok(Renewal::Gone) };
-            let seen = NodeData::of(&node);
-            own.version = node.stat.version;
-            own.data.condemned |= seen.condemned;
+            if refusal.is_none() {
+                own.data.token.get_or_insert(node.stat.czxid);
+            }
+            own.saw(&node);
             match refusal {
                 _ if own.data.condemned => {
                     own.expires.get_or_insert(began + timeout);
                     return Ok(Renewal::Condemned);
                 }
-                None => (own.data.since_ms, own.data.token) = (seen.since_ms, seen.token),
+                None => return Ok(own.renewed(timeout, (began, extended))),
                 // An earlier try has succeeded after all.
-                Some(jute::BAD_VERSION) => continue,
+                Some(jute::BAD_VERSION) => {}
                 Some(code) => return Err(self.session.error(code, path)),
             }
-            own.watching = vec![path.clone()];
-            own.renew_at = (extended < began).then(|| extended + timing::renew_every(timeout));
-            return Ok(Renewal::Renewed { left_ms: ms((extended.min(began) + timeout).since(began)), restored: false });
         }
     }
 
@@ -99,10 +97,11 @@ impl Zk {
         self.session.connect(by)?;
         // A holder's own node goes first, so that the next waiter does not wait for a listing.
         if let (Some(path), Some(_)) = (&own.path, own.data.token) {
-            let first = [Packet::GetData { path, watch: false }, Packet::Delete { path, version: ANY_VERSION }];
-            let (lineup, mut responses) = self.lineup(key, &first, by)?;
+            let (lineup, mut responses) = self.lineup(key, &[Packet::Delete { path, version: ANY_VERSION }], by)?;
             self.delete(lineup.of(id), by)?;
-            let node = self.session.found(responses.remove(1).and(responses.remove(0)), path)?;
+            let stat = NodeStat { mtime_ms: wall_ms(), ..NodeStat::default() };
+            let deleted = self.session.found(responses.remove(0), path)?;
+            let node = deleted.map(|node| Znode { data: own.data.encode(), stat, ..node });
             let name = path.rsplit_once('/').and_then(|(parent, name)| LockNode::parse(parent, name));
             return Ok(name
                 .and_then(|name| entry(&name, &node?, true))
@@ -128,10 +127,11 @@ impl Zk {
     /// Sets the mark in the data of the claim's nodes, where it ends with them and fails the next renewal's write.
     pub(super) fn condemn(&mut self, key: &Key, id: ClaimId, by: Boot) -> Reply<Condemnation> {
         self.session.connect(by)?;
-        let mut answer = Condemnation::Unknown;
+        let (mut answer, mut is_marked) = (Condemnation::Unknown, false);
         // Repeats until a listing shows no unmarked node: a renewal or an adopter may come in between.
         loop {
             let lineup = self.lineup(key, &[Packet::Sync], by)?.0;
+            let was_marked = is_marked;
             let is_waiter = lineup.place(id).is_some_and(|at| at >= lineup.holding);
             let (names, mut is_done) = (lineup.of(id).cloned().collect::<Vec<_>>(), true);
             for (LockNode { path, .. }, node) in names.iter().zip(self.read(&names, by)?) {
@@ -140,14 +140,18 @@ impl Zk {
                 // The holder extends its session once more by reading the mark.
                 answer = if is_waiter { Condemnation::Dropped } else { Condemnation::Marked { left_ms: old.ttl_ms } };
                 let data = &NodeData { condemned: true, ..old }.encode();
-                let packet = match node.stat.version {
-                    // A grant is a write, so this spares a waiter that has just been granted.
-                    0 if is_waiter => Packet::Delete { path, version },
-                    _ if old.condemned => continue,
-                    _ => Packet::SetData { path, data, version },
+                let packet = match (old.condemned, is_waiter && was_marked) {
+                    (false, _) => Packet::SetData { path, data, version },
+                    // It still waited after it was marked, so it will see the mark in place of a grant.
+                    (true, true) => Packet::Delete { path, version },
+                    (true, false) => {
+                        (is_marked, is_done) = (true, is_done && !is_waiter);
+                        continue;
+                    }
                 };
                 match self.session.call([packet], by)? {
-                    [Ok(_) | Err(jute::NO_NODE | jute::BAD_VERSION)] => is_done = false,
+                    [Ok(_)] => (is_marked, is_done) = (true, false),
+                    [Err(jute::NO_NODE | jute::BAD_VERSION)] => is_done = false,
                     [Err(code)] => return Err(self.session.error(code, path)),
                 }
             }

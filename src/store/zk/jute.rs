@@ -7,12 +7,15 @@ pub(super) const NO_AUTH: i32 = -102;
 pub(super) const BAD_VERSION: i32 = -103;
 pub(super) const EPHEMERAL_PARENT: i32 = -108;
 pub(super) const NOT_EMPTY: i32 = -111;
+pub(super) const SESSION_EXPIRED: i32 = -112;
 pub(super) const AUTH_FAILED: i32 = -115;
 pub(super) const NEEDS_SASL: i32 = -124;
 pub(super) const OVER_QUOTA: i32 = -125;
 
 /// The version that matches every version of a node.
 pub(super) const ANY_VERSION: i32 = -1;
+/// A version that no node reaches.
+pub(super) const NO_VERSION: i32 = i32::MAX;
 /// The id of a watch event, in place of a request's.
 pub(super) const EVENT_XID: i32 = -1;
 
@@ -73,7 +76,8 @@ pub(super) enum Packet<'a> {
 pub(super) struct NodeStat {
     /// The transaction that created it.
     pub(super) czxid: u64,
-    /// When it was last written, by the leader's clock.
+    /// When it was created and last written, by the leader's clock.
+    pub(super) ctime_ms: u64,
     pub(super) mtime_ms: u64,
     pub(super) version: i32,
     /// The session that it ends with, or 0.
@@ -261,9 +265,9 @@ impl<'a> JuteReader<'a> {
     }
 
     fn stat(&mut self) -> Option<NodeStat> {
-        let (czxid, _mzxid, _ctime, mtime_ms) = (self.long()?, self.long()?, self.long()?, self.long()?);
+        let (czxid, _mzxid, ctime_ms, mtime_ms) = (self.long()?, self.long()?, self.long()?, self.long()?);
         let (version, _cversion, _aversion, owner) = (self.int()?, self.int()?, self.int()?, self.long()?);
-        Some(NodeStat { czxid, mtime_ms, version, owner })
+        Some(NodeStat { czxid, ctime_ms, mtime_ms, version, owner })
     }
 }
 

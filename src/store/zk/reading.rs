@@ -59,7 +59,7 @@ pub(super) fn entry(name: &LockNode, node: &Znode, holds: bool) -> Option<Entry>
         limit: name.limit,
         process: true,
         number,
-        since_ms: since_ms?,
+        since_ms: if holds { since_ms? } else { node.stat.ctime_ms },
         until_ms,
         ttl_ms,
         record,
@@ -77,13 +77,26 @@ fn described(name: &LockNode, node: &Znode) -> String {
 impl Zk {
     /// Lists the key's nodes right after the packets `first`, and returns their responses too.
     pub(super) fn lineup(&mut self, key: &Key, first: &[Packet<'_>], by: Boot) -> Reply<(Lineup, Vec<Returned>)> {
+        self.lineup_between(key, first, None, by)
+    }
+
+    /// Like [`Self::lineup`], with one more packet after the listing.
+    pub(super) fn lineup_between(
+        &mut self,
+        key: &Key,
+        first: &[Packet<'_>],
+        last: Option<Packet<'_>>,
+        by: Boot,
+    ) -> Reply<(Lineup, Vec<Returned>)> {
         let (recipe, path) = (self.session.site.recipe, self.session.site.path(key));
         // In this order, because Curator takes its lease before it leaves the queue.
         let parents = [Some(recipe.queue(&path)), (recipe == Recipe::Semaphore).then(|| format!("{path}/{LEASES}"))];
         let lists = parents.iter().flatten().map(|path| Packet::GetChildren { path, watch: false });
-        let mut responses = self.session.call_all(&first.iter().copied().chain(lists).collect::<Vec<_>>(), by)?;
+        let packets: Vec<_> = first.iter().copied().chain(lists).chain(last).collect();
+        let mut responses = self.session.call_all(&packets, by)?;
+        let listings = responses.drain(first.len()..packets.len() - usize::from(last.is_some()));
         let mut names = [Vec::new(), Vec::new()];
-        for (names, response) in names.iter_mut().zip(responses.split_off(first.len())) {
+        for (names, response) in names.iter_mut().zip(listings) {
             *names = self.session.found(response, &path)?.unwrap_or_default().children;
         }
         let lineup = Lineup::new(recipe, &path, &names[0], &names[1]);

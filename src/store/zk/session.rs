@@ -48,6 +48,8 @@ pub(super) struct ZkSession {
     /// `None` until a member has answered.
     is_standalone: Option<bool>,
     pub(super) round_trip: Option<Duration>,
+    /// How long the last connection took, from dialling to the session.
+    handshake: Option<Duration>,
 }
 
 impl ZkSession {
@@ -69,6 +71,7 @@ impl ZkSession {
             resumed: Boot::now(),
             is_standalone: None,
             round_trip: None,
+            handshake: None,
         }
     }
 
@@ -98,6 +101,16 @@ impl ZkSession {
         Ok(if self.is_standalone == Some(true) { now } else { self.resumed })
     }
 
+    /// Whether the instant from [`Self::extend`] is certain without a further write, once a request is answered.
+    pub(super) fn is_proven(&self) -> bool {
+        self.is_standalone == Some(true) || self.channel.as_ref().is_some_and(|channel| channel.has_written)
+    }
+
+    /// The round trip for timeouts to allow for. On an ensemble, any operation may begin with a new connection.
+    pub(super) fn slowest_step(&self) -> Option<Duration> {
+        self.round_trip.max(self.handshake.filter(|_| self.is_standalone == Some(false)))
+    }
+
     /// Connects unless connected, trying each member once. Only this changes the session's id to a new one.
     pub(super) fn connect(&mut self, by: Boot) -> Reply<()> {
         if self.cancel.is_fired() {
@@ -110,7 +123,7 @@ impl ZkSession {
         // The password file may be in the middle of being replaced.
         self.login = self.site.credentials(&self.options).or_else(|error| self.login.clone().map(Some).ok_or(error))?;
         let mut untried = self.members.len();
-        while let Err(cause) = self.greet(by) {
+        while let Err(cause) = self.greet(self.ticket, by) {
             untried -= 1;
             let error = self.failed(cause);
             if untried == 0 || error == Cancelled || by.left().is_zero() {
@@ -137,17 +150,23 @@ impl ZkSession {
         Ok(stream)
     }
 
-    fn greet(&mut self, by: Boot) -> io::Result<()> {
+    /// Resumes the session of `old`, or else creates one.
+    fn greet(&mut self, old: SessionTicket, by: Boot) -> io::Result<()> {
+        let dialed = Boot::now();
         let mut channel = ZkChannel::new(self.dial(by)?, self.login.is_some());
-        let (sent, is_resuming) = (Boot::now(), self.id() != 0);
-        let ticket = channel.greet(&self.ticket, self.asked_ms)?;
+        let (sent, is_resuming) = (Boot::now(), old.id != 0);
+        let ticket = channel.greet(&old, self.asked_ms)?;
+        (self.round_trip, self.handshake) = (Some(Boot::now().since(sent)), Some(Boot::now().since(dialed)));
         if ticket.id == 0 {
-            self.ticket.id = 0;
+            // A deposed leader calls every younger session expired. It cannot create one, so keep ours until that works.
             drop(channel);
-            return if is_resuming { self.greet(by) } else { Err(ErrorKind::UnexpectedEof.into()) };
+            return if is_resuming {
+                self.greet(SessionTicket::default(), by)
+            } else {
+                Err(ErrorKind::UnexpectedEof.into())
+            };
         }
         (self.ticket, self.resumed, self.abandoned) = (ticket, sent, None);
-        self.round_trip = Some(Boot::now().since(sent));
         // This member may not have seen what the session wrote through another.
         let first = self.login.as_deref().map(Packet::Auth).into_iter().chain(is_resuming.then_some(Packet::Sync));
         channel.send(&first.collect::<Vec<_>>(), by)?;
@@ -179,6 +198,16 @@ impl ZkSession {
             self.round_trip = Some(Boot::now().since(sent));
         }
         Ok(responses)
+    }
+
+    /// [`ZkChannel::post`] on the open connection.
+    pub(super) fn post(&mut self, path: &str, data: &[u8], version: i32, by: Boot) -> Reply<()> {
+        self.on_channel(|channel| channel.post(path, data, version, by)).inspect_err(|_| self.channel = None)
+    }
+
+    /// Takes the node as it was after [`Self::post`], if that response has arrived.
+    pub(super) fn read_back(&mut self, path: &str) -> Option<Returned> {
+        self.channel.as_mut()?.read_back.remove(path)
     }
 
     /// Does `work` on the open connection, which is given up if that fails for another reason than a cancel.
@@ -219,7 +248,11 @@ impl ZkSession {
                 Config(format!("{site}: {path} is in use for something other than a lock; choose another key"))
             }
             jute::OVER_QUOTA => Unavailable(format!("{site}: {path} is over its quota (see listquota)")),
-            // The session has expired or moved, or the member is overloaded. A new connection finds out which.
+            jute::SESSION_EXPIRED => {
+                self.channel = None;
+                Indeterminate(format!("{site} has let the session expire"))
+            }
+            // The session has moved, or the member is overloaded. A new connection finds out which.
             _ => {
                 self.channel = None;
                 Indeterminate(format!("{site} answered with error {code} for {path}"))
