@@ -50,6 +50,8 @@ build() {
     triple=''
     if [ -n "$static" ]; then
         choose_static_target
+        # build.rs does this for the usual build, but cannot choose a static program's start files.
+        [ "${RLOCK_PIE:-}" = 1 ] || export RUSTFLAGS="${RUSTFLAGS:-} -C relocation-model=static"
     fi
     say "building (a few minutes the first time)"
     target=${CARGO_TARGET_DIR:-target}

@@ -122,13 +122,35 @@ pub fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli
     Ok(cli)
 }
 
-/// The fast path for a valid `rlock run …`. Errors and help are left to the full parser.
+/// The fast path for a valid `rlock [OPTIONS] run …`. Errors and help are left to the full parser.
 fn parse_run(words: &[OsString]) -> Option<Cli> {
-    let words = words.get(1..).filter(|words| words.first().is_some_and(|word| word == "run"))?;
-    let matches = RunAlone::command().try_get_matches_from(words).ok()?;
+    let at = words.iter().skip(1).position(|word| word == "run")? + 1;
+    let (command, before, after) = (RunAlone::command(), &words[1..at], &words[at + 1..]);
+    let names_url = |words: &[OsString]| words.iter().any(|word| word.as_encoded_bytes().starts_with(b"--url"));
+    if !are_global(&command, before) || names_url(before) && names_url(after) {
+        return None;
+    }
+    let matches = command.try_get_matches_from(words[..at].iter().chain(after)).ok()?;
     let RunAlone { mut global, run } = RunAlone::from_arg_matches(&matches).ok()?;
     global.note_source(&matches).ok()?;
     Some(Cli { global, task: TaskArgs::Run(Box::new(run)) })
+}
+
+/// Whether `words` are global options with their values, which mean the same after the subcommand.
+fn are_global(command: &clap::Command, words: &[OsString]) -> bool {
+    let globals = || command.get_arguments().filter(|arg| arg.is_global_set());
+    let is_flag = |letter| globals().any(|arg| arg.get_short() == Some(letter) && !arg.get_action().takes_values());
+    let mut words = words.iter().map(|word| word.to_str().unwrap_or_default());
+    while let Some(word) = words.next() {
+        let is_global = match word.strip_prefix("--") {
+            Some(long) => globals().any(|arg| arg.get_long() == long.split('=').next()),
+            None => word.strip_prefix('-').is_some_and(|letters| !letters.is_empty() && letters.chars().all(is_flag)),
+        };
+        if !is_global || wants_value(command, word).is_some() && words.next().is_none() {
+            return false;
+        }
+    }
+    true
 }
 
 /// The short subcommand one typo away from the first word. clap's own similarity measure is too strict for these.
@@ -374,9 +396,18 @@ mod tests {
         full.build();
         alone.build();
         assert_eq!(ids(&alone), ids(full.find_subcommand("run").unwrap()));
-        for line in ["rlock run -k k -q --ttl 3 -- x", "rlock run --url u --json -kk -c x"] {
+        for line in [
+            "rlock run -k k -q --ttl 3 -- x",
+            "rlock run --url u --json -kk -c x",
+            "rlock --url u -qq --store-timeout=1 run -kk run",
+            "rlock --store-timeout 1 --json run --store-timeout 2 -kk x",
+        ] {
             let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
             assert_eq!(format!("{:?}", parse_run(&words)), format!("{:?}", Some(Cli::try_parse_from(&words).unwrap())));
+        }
+        for before in ["--config", "--ttl 3", "-n", "-qn", "--", "-", "list", "--url a list", "--json x"] {
+            let words: Vec<_> = format!("rlock {before} run x -kk y").split(' ').map(OsString::from).collect();
+            assert!(!are_global(&RunAlone::command(), &words[1..words.len() - 4]), "{before}");
         }
     }
 

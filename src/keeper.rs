@@ -9,13 +9,13 @@
 
 mod pause;
 mod serve;
+mod slot;
 
 use std::ffi::CStr;
 use std::fs;
 use std::io;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -29,8 +29,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use self::pause::{PAUSED_MODE, PauseEvent, PauseRule, PauseSpec, PauseStep};
+use self::slot::Slot;
 use crate::child::{Ending, Program, Survivor, Tree};
-use crate::clock::{self, Boot};
+use crate::clock::Boot;
 use crate::exit::{Code, Error};
 use crate::signal::AtEntry;
 use crate::sys;
@@ -47,7 +48,7 @@ pub struct Instants {
 /// The keeper's name in `ps`, by which a nested rlock recognises the runs around it.
 pub const NAME: &CStr = c"rlock-keeper";
 
-/// How long a new keeper may take to become ready, in milliseconds.
+/// How long a new keeper may take to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(5);
 
 /// The keeper's configuration, fixed at the fork.
@@ -147,7 +148,7 @@ impl Keeper {
             socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC).map_err(failed)?;
         let (our_pipe, their_pipe) = pipe2(OFlag::O_CLOEXEC).map_err(failed)?;
         let slot = Slot::new().map_err(failed)?;
-        let unrelated_children = crate::proc::children_of(getpid());
+        let unrelated_children = if sys::has_live_children() { crate::proc::children_of(getpid()) } else { Vec::new() };
         let Some(pid) = sys::fork().map_err(failed)? else {
             drop((ours, our_pipe));
             serve::serve(spec, theirs, their_pipe, slot);
@@ -198,7 +199,9 @@ impl Keeper {
     /// sent the first signal itself, `signal_at` must be `None`.
     pub fn set_instants(&self, instants: Option<Instants>, ends_at: Option<Boot>) {
         self.slot.set_end(ends_at);
-        if self.slot.set(instants) && transmit(&self.socket, &Instruction::Reload).is_err() {
+        // Without a command there is nothing to wake the keeper for: it reads the slot before it starts one.
+        let is_idle = !self.is_starting && self.first.is_none();
+        if self.slot.set(instants) && (is_idle || transmit(&self.socket, &Instruction::Reload).is_err()) {
             self.slot.clear_pending();
         }
     }
@@ -249,7 +252,7 @@ impl Keeper {
 
     /// Whether the keeper has paused the whole tree. Unlike an event, the answer cannot be stale.
     pub fn has_paused(&self) -> bool {
-        self.slot.0[3].load(Ordering::SeqCst) != 0
+        self.slot.is_paused()
     }
 
     /// Whether the keeper is known to be dead.
@@ -272,6 +275,9 @@ impl Keeper {
 
     /// The number of live processes in the command's tree.
     pub fn count(&self) -> usize {
+        if self.slot.is_empty() {
+            return 0;
+        }
         self.tree().count(self.first.filter(|_| self.has_ended && !self.is_gone))
     }
 
@@ -324,70 +330,6 @@ fn check_proc() -> Result<(), Error> {
     ))
 }
 
-/// The memory shared with the keeper: the packed instants, whether a reload is pending, the end of the lease, and whether
-/// the tree is paused.
-#[derive(Clone, Copy, Debug)]
-struct Slot(&'static [AtomicU64; 4]);
-
-impl Slot {
-    fn new() -> io::Result<Self> {
-        sys::shared_words().map(Self)
-    }
-
-    /// Returns whether the keeper needs a wake-up, which it does unless one is already pending.
-    fn set(self, instants: Option<Instants>) -> bool {
-        self.0[0].store(instants.map_or(0, pack), Ordering::SeqCst);
-        self.0[1].swap(1, Ordering::SeqCst) == 0
-    }
-
-    fn set_end(self, ends_at: Option<Boot>) {
-        self.0[2].store(ends_at.map_or(0, whole_ms), Ordering::SeqCst);
-    }
-
-    /// Whether the lease has expired, going by the last end that rlock published.
-    fn has_ended(self) -> bool {
-        whole_ms(Boot::now()) >= self.0[2].load(Ordering::SeqCst)
-    }
-
-    fn set_paused(self, is_paused: bool) {
-        self.0[3].store(is_paused.into(), Ordering::SeqCst);
-    }
-
-    fn clear_pending(self) {
-        self.0[1].store(0, Ordering::SeqCst);
-    }
-
-    fn get(self) -> Option<Instants> {
-        self.clear_pending();
-        unpack(self.0[0].load(Ordering::SeqCst))
-    }
-}
-
-/// Milliseconds between the two instants: 25 bits hold 9 hours, and `--kill-after` is at most 8.
-const GRACE_BITS: u32 = 25;
-const GRACE_MAX: u64 = (1 << GRACE_BITS) - 1;
-/// Milliseconds since boot: the other 39 bits hold 17 years.
-const KILL_MAX: u64 = (1 << (64 - GRACE_BITS)) - 1;
-
-/// Packs both instants into one word, so that updates are atomic. The result is never 0, which means no instants. A
-/// grace of 0 means no first signal.
-fn pack(instants: Instants) -> u64 {
-    let kill = whole_ms(instants.kill_at).clamp(1, KILL_MAX);
-    let grace = instants.signal_at.map_or(0, |at| kill.saturating_sub(whole_ms(at)).min(GRACE_MAX));
-    kill << GRACE_BITS | grace
-}
-
-fn whole_ms(at: Boot) -> u64 {
-    clock::ms(at.since_boot())
-}
-
-fn unpack(word: u64) -> Option<Instants> {
-    let (kill, grace) = (word >> GRACE_BITS, word & GRACE_MAX);
-    let kill_at = Boot::at(Duration::from_millis(kill));
-    let signal_at = (grace > 0).then(|| kill_at.before(Duration::from_millis(grace)));
-    (word != 0).then_some(Instants { signal_at, kill_at })
-}
-
 enum Incoming<T> {
     Message(T),
     Nothing,
@@ -423,37 +365,4 @@ fn transmit<T: Serialize>(socket: &OwnedFd, message: &T) -> io::Result<()> {
     let text = serde_json::to_vec(message)?;
     send(socket.as_raw_fd(), &text, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL)?;
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn both_instants_fit_one_word() {
-        let at = |ms| Boot::at(Duration::from_millis(ms));
-        for (signal, kill) in [(Some(1), 2), (None, 1), (Some(100_000), 105_000), (Some(0), 28_800_000)] {
-            let instants = Instants { signal_at: signal.map(at), kill_at: at(kill) };
-            assert_eq!(unpack(pack(instants)), Some(instants));
-        }
-        assert_eq!(unpack(0), None);
-        let past = Instants { signal_at: None, kill_at: at(0) };
-        assert_eq!(unpack(pack(past)).unwrap().kill_at, at(1), "instant 0 must not read as no instants");
-        let far = Instants { signal_at: Some(at(0)), kill_at: Boot::at(Duration::MAX) };
-        assert!(unpack(pack(far)).unwrap().kill_at > at(500_000_000_000));
-        let same = Instants { signal_at: Some(at(7)), kill_at: at(7) };
-        assert_eq!(unpack(pack(same)).unwrap().signal_at, None, "without a grace there is only KILL");
-    }
-
-    #[test]
-    fn at_most_one_wake_up_is_pending() {
-        let slot = Slot::new().unwrap();
-        let instants = Instants { signal_at: None, kill_at: Boot::at(Duration::from_secs(5)) };
-        assert!(slot.set(Some(instants)));
-        assert!(!slot.set(None));
-        assert!(!slot.set(Some(instants)));
-        assert_eq!(slot.get(), Some(instants));
-        assert!(slot.set(None));
-        assert_eq!(slot.get(), None);
-    }
 }

@@ -27,9 +27,9 @@
 //! | `settings.rs` | merges options, environment and config file: `settings/resolve.rs`, `settings/sources.rs`, `settings/duration.rs`, `settings/file.rs`, `settings/password.rs`, `settings/tls.rs` |
 //! | `cli.rs` | reads the command line, or says what is wrong with it; `cli/options.rs` (with `cli/lock.rs`, `cli/steps.rs`) declares the options, and its comments are the help and the man pages |
 //! | `stores.rs` | THE LIST of stores: which scheme names which, and how it is opened |
-//! | `hold.rs` | a claim, from its first ask to its release: `hold/claimant.rs` decides what is due (`hold/claimant/adopting.rs`, `hold/claimant/asking.rs` until the grant, `hold/claimant/holding.rs` from then on), `hold/party.rs` makes several look like one, `hold/pace.rs` schedules renewals, `hold/lease.rs` decides when the command must stop, `hold/store_clock.rs` detects a step of the store's clock; `hold/carrier.rs` is the thread of a store, `hold/gate.rs` the adopters' lock file, `hold/handle.rs` the main thread's side, `hold/words.rs` the messages |
+//! | `hold.rs` | a claim, from its first ask to its release: `hold/claimant.rs` decides what is due (`hold/claimant/adopting.rs`, `hold/claimant/asking.rs` until the grant, `hold/claimant/holding.rs` from then on), `hold/party.rs` makes several look like one, `hold/pace.rs` schedules renewals, `hold/lease.rs` decides when the command must stop, `hold/store_clock.rs` detects a step of the store's clock; `hold/carrier.rs` talks to a store, on the thread that `hold/berth.rs` chooses; `hold/gate.rs` is the adopters' lock file, `hold/handle.rs` the main thread's side, `hold/words.rs` the messages |
 //! | `nest.rs` | a run inside a run |
-//! | `keeper.rs` | the process between rlock and the command, which kills the tree when rlock cannot; `keeper/serve.rs` is its side |
+//! | `keeper.rs` | the process between rlock and the command, which kills the tree when rlock cannot; `keeper/serve.rs` is its side, `keeper/slot.rs` their shared memory; `keeper/serve/starting.rs` starts the command |
 //! | `keeper/pause.rs` | `--on-lost pause`: decides when the tree is stopped; `keeper/serve/pausing.rs` acts through `child/tree/halt.rs`; `run/supervisor/pause.rs` handles signals meanwhile, `run/account/pause.rs` and `report/pause.rs` report; `command/paused.rs` finds paused runs, `command/force_release/pause.rs` keeps them from resuming |
 //! | `child.rs` | the command's lookup and exit status; `child/tree.rs` is its process tree |
 //! | `signal.rs` | signals: naming them, reading them, dying of one |
@@ -51,7 +51,7 @@
 //! | `text.rs` | escaping, truncation and readable durations |
 //! | `file.rs` | reads config and password files without blocking |
 //! | `proc.rs` | process state from /proc |
-//! | `sys.rs` | the only `unsafe` |
+//! | `sys.rs` | the only `unsafe`; `sys/launch.rs` starts a program |
 
 pub mod child;
 pub mod claim;

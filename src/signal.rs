@@ -3,6 +3,7 @@
 //! They are plain numbers here because nix's type cannot represent real-time signals.
 
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
 use std::{io, thread};
 
 use nix::sys::prctl;
@@ -54,7 +55,7 @@ impl Received {
 /// This process's signals, as a descriptor that can be polled.
 #[derive(Debug)]
 pub struct Signals {
-    fd: SignalFd,
+    fd: Arc<SignalFd>,
     at_entry: AtEntry,
 }
 
@@ -72,7 +73,7 @@ impl Signals {
         set.thread_block().map_err(|error| failed("block signals", error))?;
         let fd = SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
             .map_err(|error| failed("open a descriptor for signals", error))?;
-        Ok(Self { fd, at_entry: AtEntry { mask, ignored } })
+        Ok(Self { fd: Arc::new(fd), at_entry: AtEntry { mask, ignored } })
     }
 
     /// The next pending signal, if any. Never blocks.
@@ -81,6 +82,11 @@ impl Signals {
         let sent = matches!(info.ssi_code, libc::SI_USER | libc::SI_QUEUE | libc::SI_TKILL) && info.ssi_pid != 0;
         let sender = sent.then(|| Pid::from_raw(info.ssi_pid.cast_signed()));
         Some(Received { signal: info.ssi_signo.cast_signed(), code: info.ssi_code, sender })
+    }
+
+    /// The descriptor, for a request that a signal should interrupt.
+    pub fn shared(&self) -> Arc<SignalFd> {
+        Arc::clone(&self.fd)
     }
 
     /// The signal state that rlock started with.

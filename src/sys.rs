@@ -1,19 +1,21 @@
-//! Safe wrappers for the system calls that std and nix lack. This is the only file with `unsafe`.
+//! Safe wrappers for the system calls that std and nix lack. This is the only module with `unsafe`.
 
 #![allow(unsafe_code, reason = "this is the one place for it")]
 
+mod launch;
+
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
-use std::os::unix::process::CommandExt;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::{fs, io, ptr};
 
 use libc::{c_int, c_uint, c_ulong};
 use nix::errno::Errno;
 use nix::sys::signal::SigSet;
-use nix::sys::wait::WaitPidFlag;
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
+
+pub use self::launch::{Launch, environment};
 
 /// The highest signal number.
 pub const LAST_SIGNAL: i32 = 64;
@@ -118,7 +120,7 @@ pub fn pin(thread: Pid) -> bool {
     let (thread, none) = (thread.as_raw(), ptr::null_mut::<libc::c_void>());
     // SAFETY: none of these requests reads or writes memory.
     unsafe {
-        libc::prctl(libc::PR_GET_SECCOMP) == 0
+        !is_filtered()
             && libc::ptrace(libc::PTRACE_SEIZE, thread, none, libc::c_long::from(libc::PTRACE_O_EXITKILL)) == 0
             && libc::ptrace(libc::PTRACE_INTERRUPT, thread, none, none) == 0
     }
@@ -140,7 +142,9 @@ pub fn raise(signal: i32) -> io::Result<()> {
 /// Forks, and returns the child's pid in the parent and `None` in the child, which must leave through [`exit_now`].
 /// Fails in a multi-threaded process, whose child could safely call almost nothing.
 pub fn fork() -> io::Result<Option<Pid>> {
-    if fs::read_dir("/proc/self/task")?.count() != 1 {
+    // SAFETY: unsharing the thread group changes nothing; it only fails if there are other threads.
+    let is_alone = !is_filtered() && unsafe { libc::unshare(libc::CLONE_THREAD) } == 0;
+    if !is_alone && fs::read_dir("/proc/self/task")?.count() != 1 {
         return Err(io::Error::other("there is more than one thread"));
     }
     // SAFETY: there is no other thread that could hold a lock at this moment.
@@ -151,14 +155,19 @@ pub fn fork() -> io::Result<Option<Pid>> {
     }
 }
 
+/// Whether a seccomp filter is in force, which may kill the caller of an unusual system call.
+fn is_filtered() -> bool {
+    // SAFETY: a read-only query.
+    unsafe { libc::prctl(libc::PR_GET_SECCOMP) != 0 }
+}
+
 /// Moves this thread to the lowest `SCHED_RR` priority, unless it already has a real-time policy. Fails without
 /// `CAP_SYS_NICE` or `RLIMIT_RTPRIO`. Does nothing under a seccomp filter, which may kill the caller (systemd's
 /// `SystemCallFilter=~@resources` does).
 pub fn raise_priority() -> io::Result<()> {
-    // SAFETY: both calls are read-only queries.
-    let (policy, filter) =
-        unsafe { (libc::syscall(libc::SYS_sched_getscheduler, 0), libc::prctl(libc::PR_GET_SECCOMP)) };
-    if filter != 0 || !matches!(policy.try_into(), Ok(libc::SCHED_OTHER | libc::SCHED_BATCH | libc::SCHED_IDLE)) {
+    // SAFETY: a read-only query.
+    let policy = unsafe { libc::syscall(libc::SYS_sched_getscheduler, 0) };
+    if is_filtered() || !matches!(policy.try_into(), Ok(libc::SCHED_OTHER | libc::SCHED_BATCH | libc::SCHED_IDLE)) {
         return Ok(());
     }
     set_scheduler(libc::SCHED_RR, 1)?;
@@ -205,25 +214,11 @@ pub fn exit_now(code: i32) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Makes the child of `command`, before the exec, set this signal mask, ignore the signals in `ignored`, and ask to be
-/// killed when `parent`, the spawning thread, exits.
-pub fn before_exec(command: &mut Command, mask: SigSet, ignored: u64, parent: Pid) {
-    let before = move || {
-        // SAFETY: these calls are async-signal-safe and touch no memory except the mask.
-        unsafe {
-            check(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))?;
-            if libc::getppid() != parent.as_raw() {
-                // The parent died before the prctl took effect.
-                return Err(io::Error::from_raw_os_error(libc::ESRCH));
-            }
-            for signal in (1..=LAST_SIGNAL).filter(|signal| ignored & bit(*signal) != 0) {
-                libc::signal(signal, libc::SIG_IGN);
-            }
-            check(libc::sigprocmask(libc::SIG_SETMASK, mask.as_ref(), ptr::null_mut()))
-        }
-    };
-    // SAFETY: `before` does not allocate or lock, and makes only async-signal-safe calls.
-    unsafe { command.pre_exec(before) };
+/// Whether this process may have a child that is not a zombie. Unlike a list in /proc, the answer is atomic: a wait
+/// without `WEXITED` fails with ECHILD if only zombies are left.
+pub fn has_live_children() -> bool {
+    let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT | WaitPidFlag::__WALL;
+    waitid(Id::All, flags) != Err(Errno::ECHILD)
 }
 
 /// A change in a child's state.
@@ -327,9 +322,9 @@ fn close_range(first: c_uint, last: c_uint) {
     }
 }
 
-/// Four zeroed words of memory, shared with all children forked from now on and never unmapped.
-pub fn shared_words() -> io::Result<&'static [AtomicU64; 4]> {
-    let size = size_of::<[AtomicU64; 4]>();
+/// Zeroed words of memory, shared with all children forked from now on and never unmapped.
+pub fn shared_words<const N: usize>() -> io::Result<&'static [AtomicU64; N]> {
+    let size = size_of::<[AtomicU64; N]>();
     let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_ANONYMOUS);
     // SAFETY: a new anonymous mapping touches no memory that is in use.
     let page = unsafe { libc::mmap(ptr::null_mut(), size, protection, flags, -1, 0) };
@@ -337,7 +332,7 @@ pub fn shared_words() -> io::Result<&'static [AtomicU64; 4]> {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: the page is zeroed, aligned, large enough and never unmapped, and is only used through atomics.
-    Ok(unsafe { &*page.cast::<[AtomicU64; 4]>() })
+    Ok(unsafe { &*page.cast::<[AtomicU64; N]>() })
 }
 
 /// `fcntl`'s `F_SETSIG`, which the libc crate does not have.

@@ -1,7 +1,5 @@
-//! The thread of one store. It sends, listens and sleeps for its claimants, so that the main thread, which owns the
-//! deadline, never waits for a store.
+//! Sends, listens and sleeps for the claimants of one store. `berth.rs` decides on which thread.
 
-use std::io;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, OnceLock};
 use std::thread;
@@ -23,8 +21,18 @@ const RECENT: usize = 64;
 /// A claim and its key.
 pub(crate) type Member = (Key, Claimant);
 
-/// The thread's state.
-struct Carrier {
+/// What a carrier has to do next.
+pub(super) enum Chore {
+    /// Send this member's request, and time out then.
+    Send(usize, Request, Boot),
+    /// Listen for these members until then.
+    Listen(Vec<usize>, Boot),
+    /// Sleep until then, or until an order arrives.
+    Rest(Boot),
+}
+
+/// A store and its claimants.
+pub(super) struct Carrier {
     store: Box<dyn Store>,
     members: Vec<Member>,
     /// The member that sent last.
@@ -60,22 +68,20 @@ impl Drop for Outbox {
     }
 }
 
-/// Starts the thread and returns the channel for its orders, which it reads when the store's `cancel` fires.
-pub(super) fn start(
-    store: Box<dyn Store>,
-    members: Vec<Member>,
-    cancel: Cancel,
-    outbox: Outbox,
-) -> io::Result<Sender<(usize, Order)>> {
-    let (sender, orders) = channel();
-    let mut carrier = Carrier { store, members, last: 0, cancel, orders, outbox };
-    thread::Builder::new().name("renewal".into()).spawn(move || while carrier.turn() {})?;
-    Ok(sender)
-}
-
 impl Carrier {
-    /// Performs one request or one wait, serving the members round-robin from the last. Returns false when all are finished.
-    fn turn(&mut self) -> bool {
+    /// Also returns the channel for its orders, which it reads when the store's `cancel` fires.
+    pub(super) fn new(
+        store: Box<dyn Store>,
+        members: Vec<Member>,
+        cancel: Cancel,
+        outbox: Outbox,
+    ) -> (Self, Sender<(usize, Order)>) {
+        let (sender, orders) = channel();
+        (Self { store, members, last: 0, cancel, orders, outbox }, sender)
+    }
+
+    /// The next request or wait, serving the members round-robin from the last. `None` when all are finished.
+    pub(super) fn chore(&mut self) -> Option<Chore> {
         let now = Boot::now();
         let line = self.store.line();
         let (mut send, mut listen, mut until, mut awaits) = (None, Vec::new(), None::<Boot>, false);
@@ -101,14 +107,21 @@ impl Carrier {
         }
         self.tell();
         match (send, until) {
-            (Some((at, request, by)), _) => self.send(at, &request, by),
-            (None, Some(until)) if !listen.is_empty() => self.listen(&listen, until),
-            (None, Some(until)) => self.rest(Some(until)),
-            (None, None) if awaits => self.rest(None),
-            (None, None) => return false,
+            (Some((at, request, by)), _) => Some(Chore::Send(at, request, by)),
+            (None, Some(until)) if !listen.is_empty() => Some(Chore::Listen(listen, until)),
+            (None, until) => until.or(awaits.then_some(Boot::at(Duration::MAX))).map(Chore::Rest),
+        }
+    }
+
+    /// Carries out `chore` and posts the news.
+    pub(super) fn perform(&mut self, chore: Chore) {
+        match chore {
+            Chore::Send(at, request, by) => self.send(at, &request, by),
+            Chore::Listen(listeners, until) => self.listen(&listeners, until),
+            Chore::Rest(until) if poll::wait(&[], &self.cancel, until) == Woken::Cancelled => self.interrupted(),
+            Chore::Rest(_) => {}
         }
         self.tell();
-        true
     }
 
     /// Sends one member's request. A silent store is silent for all, so the others' due requests fail with it.
@@ -162,15 +175,8 @@ impl Carrier {
         }
     }
 
-    /// Sleeps until then, or until an order arrives.
-    fn rest(&mut self, until: Option<Boot>) {
-        if poll::wait(&[], &self.cancel, until.unwrap_or(Boot::at(Duration::MAX))) == Woken::Cancelled {
-            self.interrupted();
-        }
-    }
-
     /// Clears the cancel and delivers the pending orders. If the main thread is gone, all members stop.
-    fn interrupted(&mut self) {
+    pub(super) fn interrupted(&mut self) {
         self.cancel.clear();
         let now = Boot::now();
         let mut order = self.orders.try_recv();
@@ -184,6 +190,7 @@ impl Carrier {
             self.last = 0;
             order = self.orders.try_recv();
         }
+        self.tell();
     }
 
     fn tell(&mut self) {
@@ -262,7 +269,10 @@ mod tests {
         let outbox = Outbox { first: 0, news, notifier: Cancel::new().unwrap(), summary: Arc::default() };
         let (store, members) = (Box::new(Deaf(error, Arc::clone(&sent))), (0..3).map(member).collect());
         let mut carrier = Carrier { store, members, last: 1, cancel: Cancel::new().unwrap(), orders, outbox };
-        assert!((0..turns).all(|_| carrier.turn()));
+        for _ in 0..turns {
+            let chore = carrier.chore().unwrap();
+            carrier.perform(chore);
+        }
         let mut silences = [0; 3];
         for (at, news) in heard.try_iter().flatten() {
             silences[at] += usize::from(matches!(news, News::Silent { .. }));

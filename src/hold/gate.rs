@@ -109,8 +109,9 @@ impl Gate {
 
     /// The charter; `None` if the gate is closed.
     pub fn charter(&self) -> Option<Charter> {
+        let length = usize::try_from(self.file.metadata().ok()?.len()).ok().filter(|length| *length > 0)?;
         // Room for a store whose name is a path of the greatest length, escaped.
-        let mut text = vec![0; 16 * 1024];
+        let mut text = vec![0; length.min(16 * 1024)];
         let length = self.file.read_at(&mut text, 0).ok()?;
         serde_json::from_slice(&text[..length]).ok()
     }

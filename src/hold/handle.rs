@@ -3,24 +3,23 @@
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, OnceLock};
 
-use super::carrier::{self, Member, Outbox};
+use super::berth::Route;
+use super::carrier::{Carrier, Member, Outbox};
 use super::party::{Party, Wants};
 use super::words::{News, Order};
 use crate::clock::Boot;
 use crate::log::LogEntry;
 use crate::net::cancel::Cancel;
+use crate::signal::Signals;
 use crate::store::Store;
 
 /// A store, the cancel that it was opened with, and the claims to make there.
 pub(crate) type Load = (Box<dyn Store>, Cancel, Vec<Member>);
 
-/// The link to one carrier: its first member, its orders and its cancel.
-type Route = (usize, Sender<(usize, Order)>, Cancel);
-
-/// A party and the threads that serve it.
+/// A party and the carriers that serve it.
 pub(crate) struct Handle {
     pub(crate) party: Party,
     carriers: Vec<Route>,
@@ -37,18 +36,31 @@ pub(crate) struct Handle {
 pub(crate) struct ThreadGone;
 
 impl Handle {
-    /// Starts one carrier for each load. Their members, in order, are those of `party`.
-    pub(crate) fn start(party: Party, loads: Vec<Load>) -> io::Result<Self> {
+    /// Makes one carrier for each load; their members, in order, are those of `party`.
+    pub(crate) fn new(party: Party, loads: Vec<Load>) -> io::Result<Self> {
         let ((news, inbox), notifier, summary) = (channel(), Cancel::new()?, Arc::default());
         let (mut carriers, mut first) = (Vec::new(), loads.iter().map(|(.., members)| members.len()).sum());
-        // The first level starts last, so that a failure here comes before its ask.
+        // The first level starts last, so that a thread that fails does so before its ask.
         for (store, cancel, members) in loads.into_iter().rev() {
             first -= members.len();
             let outbox =
                 Outbox { first, news: news.clone(), notifier: notifier.clone(), summary: Arc::clone(&summary) };
-            carriers.push((first, carrier::start(store, members, cancel.clone(), outbox)?, cancel));
+            carriers.push(Route::new(first, Carrier::new(store, members, cancel.clone(), outbox), cancel));
         }
         Ok(Self { party, carriers, inbox, notifier, summary, told: VecDeque::new(), is_over: false })
+    }
+
+    /// Has a single carrier ask on this thread. Returns with the reply, or when one of the `signals` is pending.
+    pub(crate) fn ask(&mut self, signals: &Signals) {
+        if let [only] = &mut self.carriers[..] {
+            only.ask(signals);
+        }
+    }
+
+    /// Starts the threads that are due, and returns when the next one is. Call it before every sleep.
+    pub(crate) fn start_threads(&mut self) -> io::Result<Option<Boot>> {
+        self.carriers.iter_mut().try_for_each(Route::start_thread)?;
+        Ok(self.carriers.iter().filter_map(|route| route.thread_at).min())
     }
 
     /// Sets the log entry that the members' last words carry. The first one stands.
@@ -56,8 +68,11 @@ impl Handle {
         self.summary.get_or_init(|| summary);
     }
 
-    /// Gives an order to every member.
+    /// Gives every member its last order. From now on, [`Handle::next`] may wait for the store.
     pub(crate) fn order(&mut self, order: Order) {
+        if let [only] = &mut self.carriers[..] {
+            only.take();
+        }
         let wants = self.party.order(order);
         self.carry_out(wants);
     }
@@ -84,8 +99,12 @@ impl Handle {
                 self.is_over = matches!(told.1, News::NotObtained(_) | News::Released(_));
                 return Some(Ok(told));
             }
-            let received = by.map_or_else(|| self.inbox.try_recv().ok(), |by| self.inbox.recv_timeout(by.left()).ok());
-            let Some((member, news)) = received? else {
+            let received = match self.inbox.try_recv() {
+                Ok(received) => received,
+                Err(_) if self.carriers.iter_mut().any(Route::turn) => continue,
+                Err(_) => self.inbox.recv_timeout(by?.left()).ok()?,
+            };
+            let Some((member, news)) = received else {
                 self.is_over = true;
                 return Some(Err(ThreadGone));
             };
@@ -102,17 +121,15 @@ impl Handle {
             match want {
                 Wants::Tell(member, news) => self.told.push_back((member, news)),
                 Wants::Order(member, order) => {
-                    let Some(at) = self.carriers.iter().position(|(first, ..)| *first <= member) else { continue };
-                    let (first, orders, _) = &self.carriers[at];
-                    // If the thread has panicked, `next` reports that.
-                    let _ = orders.send((member - first, order));
+                    let Some(at) = self.carriers.iter().position(|route| route.first <= member) else { continue };
+                    self.carriers[at].order(member, order);
                     ordered.push(at);
                 }
             }
         }
         ordered.dedup();
         for at in ordered {
-            self.carriers[at].2.fire();
+            self.carriers[at].interrupt();
         }
     }
 

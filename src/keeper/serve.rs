@@ -1,17 +1,14 @@
 //! The keeper process: a single-threaded event loop that runs from the fork until it exits.
 
 mod pausing;
+mod starting;
 
 use std::collections::VecDeque;
-use std::fs::OpenOptions;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::os::unix::process::CommandExt;
+use std::os::fd::{AsFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::process::Command;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
 use nix::sys::signal::{SigEvent, SigSet, SigevNotify, Signal};
@@ -20,7 +17,7 @@ use nix::sys::time::TimeSpec;
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use nix::sys::wait::WaitPidFlag;
 use nix::time::ClockId;
-use nix::unistd::{Pid, close, dup2_stderr, dup2_stdin, dup2_stdout, getpid, pipe2, read, setsid, write};
+use nix::unistd::{Pid, getpid};
 
 use super::{Environment, Incoming, Instruction, KeeperEvent, PauseRule, Slot, Spec, receive, transmit};
 use crate::child::{Ending, Halt, Survivor, Tree, Why};
@@ -165,82 +162,16 @@ impl Serve {
         }
         // Spawn only now: if we were stopped, rlock may since have finished or died, or an instant may have passed.
         let Some(environment) = self.to_spawn.take().filter(|_| !self.is_orphaned) else { return };
-        if self.slot.get().is_some_and(|instants| Boot::now() >= instants.signal_at.unwrap_or(instants.kill_at)) {
-            self.emit(KeeperEvent::NotStarted { errno: libc::ETIME });
-        } else if let Err(errno) = self.spawn(&environment) {
+        if let Err(errno) = self.spawn(&environment) {
             self.emit(KeeperEvent::NotStarted { errno: errno as i32 });
         }
-    }
-
-    /// Forks the command without waiting for the exec: the child could be stopped first, or its file be slow to read,
-    /// and the instants apply regardless.
-    fn spawn(&mut self, environment: &Environment) -> Result<(), Errno> {
-        // Arm the timer first: we could be stopped together with the command right after the fork.
-        self.arm();
-        let (reader, writer) = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
-        let keeper = getpid();
-        let Some(pid) = sys::fork().map_err(|error| error.raw_os_error().map_or(Errno::EAGAIN, Errno::from_raw))?
-        else {
-            self.become_command(environment, &writer, keeper);
-        };
-        drop(writer);
-        // The command stays in rlock's process group, which gets the terminal's signals; we must not die with that
-        // group. A new group is not enough: with a parent in the same session but another group, the kernel would
-        // assume that a shell is there to resume the command after Ctrl-Z.
-        let _ = setsid();
-        // With 20 busy processes on each of two CPUs, 600 sleepers woke up to 75 ms late, which is all the time that a
-        // killed tree has; at this priority, 0.1 ms. Without the privilege, our latency depends on the load.
-        let _ = sys::raise_priority();
-        self.close_inherited(&reader);
-        self.first = Some(First { pid, life: Life::Starting(reader) });
-        self.tree = Tree::below(keeper).keeping([pid]);
-        Ok(())
-    }
-
-    /// Runs in the forked child.
-    fn become_command(&self, environment: &Environment, writer: &OwnedFd, keeper: Pid) -> ! {
-        // rlock detects the keeper's death when these close, so the child must not hold them open.
-        for fd in [&self.socket, &self.lifeline] {
-            let _ = close(fd.as_raw_fd());
-        }
-        let (path, argv) = (self.spec.program.path(), self.spec.program.argv());
-        let exec = |command: &mut Command| {
-            command.args(&argv[1..]).envs(environment.set.iter().cloned());
-            for name in &environment.unset {
-                command.env_remove(name);
-            }
-            sys::before_exec(command, self.spec.at_entry.mask, self.spec.at_entry.ignored, keeper);
-            command.exec().raw_os_error().unwrap_or(libc::EINVAL)
-        };
-        let errno = match exec(Command::new(path).arg0(&argv[0])) {
-            // A script without `#!`. POSIX wants execvp to do this, but musl's does not.
-            libc::ENOEXEC => exec(Command::new("/bin/sh").arg(path)),
-            errno => errno,
-        };
-        // Fails only if the keeper is dead.
-        let _ = write(writer, &errno.to_ne_bytes());
-        sys::exit_now(Code::CannotRun.number().into())
-    }
-
-    /// Closes the descriptors that only the command needs: a pipe must close when the command exits, not when we do.
-    fn close_inherited(&self, reader: &OwnedFd) {
-        let own =
-            [self.socket.as_fd(), self.lifeline.as_fd(), self.signals.as_fd(), reader.as_fd()].map(|fd| fd.as_raw_fd());
-        sys::close_all_but(&[&own, &self.spec.keep[..]].concat());
-        let null = OpenOptions::new().read(true).write(true).open("/dev/null");
-        // Any descriptor that no other process waits on will do.
-        let quiet = null.as_ref().map_or(self.signals.as_fd(), AsFd::as_fd);
-        // These fail only for a closed descriptor.
-        let _ = dup2_stdin(quiet);
-        let _ = dup2_stdout(quiet);
-        let _ = dup2_stderr(quiet);
     }
 
     /// Reaps at normal priority: the kernel spins until the process's last thread has finished, and at real-time
     /// priority we would starve that thread. 1,000 processes of 9 threads took 900 ms to die then, and 150 ms now.
     fn reap_orphans(&self) {
         let is_near = self.armed.is_some_and(|at| at.left() < NEAR);
-        if is_near || !self.tree.has_dead() {
+        if is_near || self.slot.is_empty() || !self.tree.has_dead() {
             return;
         }
         sys::restore_priority();
@@ -265,26 +196,12 @@ impl Serve {
             // We would never see the exit, and the key would be held for ever. rlock kills the tree once we are gone.
             Err(_) => sys::exit_now(Code::Software.number().into()),
         };
+        // The usual end, for which rlock then needs no scan of /proc.
+        if matches!(ending, Ending::Code(_)) && !sys::has_live_children() {
+            self.slot.set_empty();
+        }
         self.first = Some(First { pid, life: Life::Ended });
         self.emit(KeeperEvent::Ended(ending));
-    }
-
-    fn check_exec(&mut self) {
-        let Some(First { pid, life: Life::Starting(reader) }) = &self.first else { return };
-        let mut errno = [0; size_of::<i32>()];
-        let pid = *pid;
-        match read(reader, &mut errno) {
-            Err(Errno::EAGAIN | Errno::EINTR) => {}
-            Ok(length) if length == errno.len() => {
-                self.first = None;
-                self.emit(KeeperEvent::NotStarted { errno: i32::from_ne_bytes(errno) });
-            }
-            // The exec succeeded, or the child was killed before it.
-            _ => {
-                self.first = Some(First { pid, life: Life::Running });
-                self.emit(KeeperEvent::Started { pid: pid.as_raw() });
-            }
-        }
     }
 
     fn act(&mut self) {

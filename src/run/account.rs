@@ -38,7 +38,7 @@ pub(super) struct Account<'a> {
     pub(super) began: Boot,
     pub(super) granted: Option<Boot>,
     /// The keeper was told to start the command, which may run from then on.
-    is_spawned: bool,
+    pub(super) is_spawned: bool,
     /// The keeper confirmed the start.
     pub(super) is_started: bool,
     is_closed: bool,
@@ -352,7 +352,7 @@ impl<'a> Account<'a> {
     }
 
     /// Holds further lines back until a full-screen program is gone, since it would wipe them.
-    fn before_kill(&mut self) {
+    pub(super) fn before_kill(&mut self) {
         let Some(terminal) = self.terminal.take() else { return };
         if terminal.is_changed() {
             self.voice.hold();

@@ -39,6 +39,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 /// The extra time that a killed process gets before it is reported as a survivor.
 const DYING: Duration = Duration::from_millis(200);
 
+pub(super) const NO_THREAD: &str = "cannot start a thread (see ulimit -u and -v)";
+
 /// The resources that the loop acts on.
 pub(super) struct Parts {
     pub(super) program: Program,
@@ -76,18 +78,6 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     /// Loops until the run is over.
     pub(super) fn run(mut self) -> anyhow::Result<Exit> {
         loop {
-            if let Some(exit) = self.exit {
-                self.reap_keeper();
-                self.account.exit(exit);
-                return Ok(exit);
-            }
-            let due = [self.supervisor.wake_at(), self.account.progress.next_at(&self.account.voice)];
-            let keeper = self.parts.keeper.as_ref().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
-            let fds = [Some(self.parts.signals.as_fd()), self.parts.carrier.fd(), keeper];
-            if let Err(errno) = sleep(&self.parts.timer, due.into_iter().flatten().min(), &fds) {
-                self.abort();
-                return Err(errno).context(Code::Os.error("cannot wait for events"));
-            }
             // The keeper first, because its events are ordered; then the deadline; then signals before the store, so
             // that nothing is spawned after a stop signal.
             self.hear_keeper();
@@ -100,11 +90,29 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 self.feed(Input::ParentDied(Parent::death_signal()));
             }
             self.hear_carrier();
+            if let Some(exit) = self.exit {
+                self.reap_keeper();
+                self.account.exit(exit);
+                return Ok(exit);
+            }
+            self.await_events().inspect_err(|_| self.abort())?;
         }
     }
 
-    /// The loop can no longer wait for events: kills the command, then releases the key.
+    fn await_events(&mut self) -> anyhow::Result<()> {
+        let prefix = if self.account.is_spawned { "the command is killed: " } else { "" };
+        let failed = |what: &str| Code::Os.error(format!("{prefix}{what}"));
+        let thread_at = self.parts.carrier.start_threads().with_context(|| failed(NO_THREAD))?;
+        let due = [thread_at, self.supervisor.wake_at(), self.account.progress.next_at(&self.account.voice)];
+        let keeper = self.parts.keeper.as_ref().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
+        let fds = [Some(self.parts.signals.as_fd()), self.parts.carrier.fd(), keeper];
+        sleep(&self.parts.timer, due.into_iter().flatten().min(), &fds)
+            .with_context(|| failed("cannot wait for events"))
+    }
+
+    /// The loop cannot go on: kills the command, then releases the key.
     fn abort(&mut self) {
+        self.account.before_kill();
         let now = Boot::now();
         let survivors = self.kill(self.deadline().unwrap_or(now + DYING).min(now + DYING));
         self.account.cannot_stop(&survivors);
@@ -212,7 +220,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Do::Spawn => return self.spawn(),
             Do::ArmKeeper(instants) => {
                 keeper?.set_instants(instants, self.supervisor.lease().map(Lease::ends_at));
-                keeper?.resume();
+                keeper.filter(|_| self.account.is_spawned)?.resume();
             }
             Do::CheckPause => return (!keeper?.has_paused()).then_some(Input::NotPaused),
             Do::SaySignalInPause(number) => self.account.say(Incident::Pause(PauseNotice::Signal(number))),

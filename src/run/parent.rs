@@ -5,7 +5,7 @@
 //! forwards it.
 
 use nix::sys::prctl;
-use nix::sys::signal::{Signal, raise};
+use nix::sys::signal::Signal;
 use nix::unistd::getppid;
 
 use crate::exit::{Code, Error};
@@ -20,8 +20,7 @@ pub(super) struct Parent {
 impl Parent {
     /// Call it on the main thread, with signals blocked.
     pub(super) fn watch() -> Result<Self, Error> {
-        // Wake the event loop once, in case the parent is dead already.
-        prctl::set_pdeathsig(Signal::SIGCHLD).and_then(|()| raise(Signal::SIGCHLD)).map_err(|errno| {
+        prctl::set_pdeathsig(Signal::SIGCHLD).map_err(|errno| {
             Code::Os.error(format!("cannot watch the parent process: {}; omit --die-with-parent", errno.desc()))
         })?;
         Ok(Self { has_lost_a_thread: false })

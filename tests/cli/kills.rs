@@ -187,6 +187,13 @@ fn a_wholly_stopped_tree_is_dead_before_the_lease() {
 /// Simulates a system suspend: until the result is dropped, these processes do not run, even for a signal.
 pub(super) fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed {
     let threads = |pid: &String| std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let pids: Vec<_> = pids.into_iter().collect();
+    // A thread that started after the listing would run on.
+    for pid in pids.iter().filter(|pid| std::fs::read(format!("/proc/{pid}/comm")).unwrap() == b"rlock\n") {
+        let renews =
+            |thread: std::fs::DirEntry| std::fs::read(thread.path().join("comm")).unwrap_or_default() == b"renewal\n";
+        until("rlock has its renewal thread", || threads(pid).any(renews));
+    }
     let threads = pids.into_iter().flat_map(threads).map(|thread| thread.path()).collect::<Vec<_>>();
     let ids = threads.iter().map(|thread| thread.file_name().unwrap());
     // `PTRACE_SEIZE`, then `PTRACE_INTERRUPT`. The threads resume when their tracer exits.

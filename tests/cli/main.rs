@@ -91,6 +91,8 @@ mod redis {
     mod sets;
     /// Signals to rlock, to the command and to both; leftover processes after a stop signal.
     mod signals;
+    /// An exec that hangs, and a kernel that refuses the fast start.
+    mod starting;
     /// `acquire`, `renew` and `release`.
     mod steps;
     /// Peers that are not Redis, or that deny access.
@@ -148,6 +150,7 @@ mod local {
     mod relatives;
     mod sets;
     mod signals;
+    mod starting;
     mod steps;
     mod streams;
     mod surroundings;

@@ -104,3 +104,49 @@ fn an_acquire_that_cannot_release_its_first_key_says_how() {
     stage.rlock(["release", said.split_once("run: rlock release ").unwrap().1.trim()]).done();
     assert_eq!(stage.keys(), ["job"]);
 }
+
+/// The main thread makes that ask, which would time out only after 0.6 s.
+#[test]
+fn a_signal_ends_the_first_ask_within_200_ms() {
+    let stage = Stage::single();
+    let is_prompt = |_| {
+        let proxy = Proxy::before(stage.server().port());
+        proxy.set(Way::Open, Way::Held);
+        let run = stage.run("job", &["--url", &proxy.url(), "echo"]).start();
+        until("it has connected", || proxy.made() > 0);
+        run.signal(Signal::SIGTERM);
+        // The drop takes a new connection.
+        let dropped = kit::within(std::time::Duration::from_millis(200), || proxy.made() > 1);
+        proxy.set(Way::Open, Way::Open);
+        assert_eq!(run.done().died(Signal::SIGTERM).stdout, "");
+        assert!(!stage.is_held("job"));
+        dropped.is_some()
+    };
+    assert!((0..3).any(is_prompt), "a busy host can delay one try, but not all");
+}
+
+#[test]
+fn a_run_that_is_refused_at_its_first_ask_starts_no_thread() {
+    let stage = Stage::single();
+    acquire(&stage, &[]);
+    stage.run("job", &["--skip", "echo"]).under(&["strace", "-fo", "trace"]).done().is(0, "");
+    assert!(!stage.lines("trace").iter().any(|line| line.contains("CLONE_SIGHAND")));
+}
+
+#[test]
+fn a_command_that_gets_no_renewal_thread_is_killed_and_its_key_released() {
+    let stage = Stage::single();
+    let is_killed = |call| {
+        let strace = ["strace", "-o/dev/null", &format!("--inject={call}:error=EAGAIN")];
+        let tag = stage.dir.path().to_str().unwrap();
+        let done = stage
+            .run("job", &["-c", &format!("RLOCK_TEST_TAG={tag} sleep 1000 & wait")])
+            .under(&strace)
+            .done()
+            .code(71);
+        assert!(!stage.is_held("job") && kit::tagged(tag).is_empty());
+        done.stderr.contains("the command is killed: cannot start a thread")
+    };
+    // musl starts a thread with the first, which glibc uses for the keeper.
+    assert!(["clone", "clone3"].into_iter().any(is_killed));
+}

@@ -157,10 +157,10 @@ fn is_comment(line: &str) -> bool {
 }
 
 #[test]
-fn nothing_is_unfinished_and_only_sys_rs_is_unsafe() {
+fn nothing_is_unfinished_and_only_sys_is_unsafe() {
     let banned = ["dbg!(", "todo!(", "unimplemented!(", "TODO", "FIXME", "XXX", "#[ignore]"];
     for (path, text) in sources() {
-        let must_be_safe = path.starts_with("src/") && path != "src/sys.rs";
+        let must_be_safe = path.starts_with("src/") && !path.starts_with("src/sys");
         let offenders = text.lines().zip(1..).filter(|(line, _)| {
             let is_unsafe = line.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word == "unsafe");
             banned.iter().any(|word| line.contains(word)) || must_be_safe && is_unsafe && !is_comment(line)

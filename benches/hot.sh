@@ -1,0 +1,66 @@
+#!/usr/bin/env bash
+# Writes packaging/hot.ld, the list of functions that a run executes, which the linker puts side by side. An outdated
+# list costs only time and memory. Renew it before a release and after an upgrade of Rust. Needs valgrind and Redis.
+#
+#   benches/hot.sh [BINARY]      a release build with symbols; without one, it builds it
+set -euo pipefail
+export LC_ALL=C
+checkout=$(realpath "$(dirname "$0")/..")
+
+if (($# == 0)); then
+    cargo rustc --manifest-path "$checkout/Cargo.toml" --release --bin rlock -- -C strip=none
+    set -- "${CARGO_TARGET_DIR:-$checkout/target}/release/rlock"
+fi
+binary=$(realpath "$1")
+work=$(mktemp -d)
+cd "$work"
+redis-server --port 0 --unixsocket "$work/socket" --save '' >/dev/null &
+server=$!
+trap 'kill $server; rm -r "$work"' EXIT
+
+# valgrind cannot run a process that shares its parent's memory.
+cc -shared -fPIC -o fork.so -xc - <<'END'
+#include <unistd.h>
+int clone(int (*run)(void *), void *stack, int flags, void *with) { int pid = fork(); if (!pid) _exit(run(with)); return pid; }
+END
+
+# trace NAME URL ARGUMENTS...
+trace() {
+    LD_PRELOAD=$work/fork.so RLOCK_URL=$2 valgrind -q --tool=callgrind --demangle=no --show-below-main=yes \
+        --compress-strings=no --dump-before=execve --callgrind-out-file="$1.%p" --log-file=log \
+        "$binary" run -q -k job "${@:3}"
+}
+
+for url in "local:$work/locks" "unix://$work/socket"; do
+    "$binary" run -q --url "$url" -k job true
+    trace "${url%%:*}" "$url" true
+    "$binary" run --url "$url" -k job --hold-at-least 5s true
+    trace long "$url" --ttl 6s sleep 3
+done
+
+# Hashes differ from build to build.
+patterns() {
+    sed -E 's/17h[0-9a-f]{16}E.*/17h*/; /^_R/ { s/Cs[0-9A-Za-z]+_/Cs*/g; s/B[0-9A-Za-z]{0,2}_/B*/g; }' | sort
+}
+nm "$binary" | awk '$2 ~ /[tT]/ { print $3 }' | patterns >all
+# A generic function's pattern also matches its unused instances, so those go last.
+uniq -d all >generic
+for name in local unix long; do
+    sed -n "s/^fn=\([^']*\).*/\1/p" "$name".* | patterns | uniq | grep -Fxf all >"$name"
+done
+
+group() {
+    echo '*('
+    sed 's/^/.text*./'
+    echo ')'
+}
+{
+    echo '/* Written by benches/hot.sh. */'
+    echo 'SECTIONS { .text.hot : {'
+    echo '*crt*.o(.text) *libc.a:*(.text .text.*) *(.text.*dlmalloc*)'
+    grep -Fxvf generic local | group
+    grep -Fxvf generic unix | group
+    cat local unix | group
+    group <long
+    echo '} } INSERT BEFORE .text;'
+} | awk '!/^\.text/ || !seen[$0]++' >"$checkout/packaging/hot.ld"

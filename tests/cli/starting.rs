@@ -1,0 +1,62 @@
+use std::process::{Command, Stdio};
+
+use kit::{Killed, Running, children, copied, is_alive, until};
+use nix::sys::signal::Signal;
+
+use super::Stage;
+
+/// A run and its first process, whose exec hangs as on a dead file server until the last result is dropped.
+fn hanging(stage: &Stage) -> (Running, String, Killed) {
+    copied("/bin/touch", &stage.path("touch"));
+    // `F_SETLEASE` with `F_WRLCK` holds up every open for 45 s.
+    let line = "$SIG{IO} = 'IGNORE'; open F, '<', 'touch'; fcntl F, 1024, 1 or die $!; mkdir 'leased'; <STDIN>";
+    let perl = Command::new("perl").args(["-e", line]).current_dir(stage.dir.path()).stdin(Stdio::piped()).spawn();
+    let lease = Killed(perl.unwrap());
+    until("the file is leased", || stage.path("leased").exists());
+    let run = stage.run("job", &["--ttl", "2s", "--", "./touch", "ran"]).start();
+    stage.held("job");
+    let keeper = run.keeper();
+    (run, until("it is starting", || children(&keeper).pop()), lease)
+}
+
+#[test]
+fn an_exec_may_outlast_a_lease_that_is_renewed() {
+    let stage = Stage::new();
+    let (run, _, lease) = hanging(&stage);
+    stage.run("job", &["-qq", "--wait", "2.5s", "true"]).done().code(75);
+    drop(lease);
+    run.done().code(0);
+    assert!(stage.path("ran").exists());
+}
+
+#[test]
+fn an_exec_that_hangs_is_killed_before_the_key_passes() {
+    for signal in [Signal::SIGSTOP, Signal::SIGKILL, Signal::SIGTERM] {
+        let stage = Stage::new();
+        let (run, first, _lease) = hanging(&stage);
+        run.signal(signal);
+        stage.freed("job");
+        assert!(!is_alive(&first), "{signal}");
+        run.signal(Signal::SIGCONT);
+        if signal == Signal::SIGSTOP {
+            run.done().tells(79, &["`job`", "lease"]);
+        } else {
+            run.done().died(signal);
+        }
+    }
+}
+
+#[test]
+fn the_command_starts_where_processes_cannot_share_memory() {
+    let stage = Stage::new();
+    let holder = stage.holder_until_go(&[]);
+    let run = stage.waiter("job", 1, &["echo", "ran"]);
+    let keeper = run.keeper();
+    let strace = stage.through("strace", &["-o", "trace", "--inject=clone:error=EINVAL:when=1", "-p", &keeper]).start();
+    until("it is traced", || std::fs::metadata(stage.path("trace")).is_ok_and(|trace| trace.len() > 0));
+    stage.go();
+    assert_eq!(run.done().code(0).stdout, "ran\n");
+    holder.done().code(0);
+    strace.done().code(0);
+    assert!(stage.lines("trace").iter().any(|line| line.contains("CLONE_VM") && line.contains("INJECTED")));
+}
