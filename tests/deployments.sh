@@ -14,10 +14,16 @@ unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
 # The tests mostly wait.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
 
+# Runs the current deployment's suites with these filters.
+run() {
+    RLOCK_DEPLOYMENT=$name env --default-signal=HUP,INT,QUIT \
+        cargo test --locked --no-fail-fast "${suites[@]}" -- --show-output "$@" >>"$logs/$name" 2>&1 || status=1
+}
+
 (($# > 0)) || set -- unix tls sentinel cluster quorum3 quorum5 group etcd zk consul
 status=0
 for name; do
-    suites=(--test cli)
+    suites=(--test cli) crowd=
     case $name in
     tcp | tls | sentinel | cluster | quorum[35]) filters=(redis::) ;;
     # The store suite has a line for each of those, but not for these two.
@@ -26,14 +32,17 @@ for name; do
     etcd | zk | consul)
         # The modules that Redis and the local store share.
         mapfile -t filters < <(sed -n 's/^    mod \(.*\);/redis::\1::/p' tests/cli/main.rs | sort | uniq -d)
+        # The crowd runs alone, afterwards: tests beside it would rightly be warned of a slow store.
+        crowd=redis::kinds::two_hundred
         ;;
     *)
         echo "tests/deployments.sh: no deployment is called '$name'" >&2
         exit 64
         ;;
     esac
-    RLOCK_DEPLOYMENT=$name env --default-signal=HUP,INT,QUIT \
-        cargo test --locked --no-fail-fast "${suites[@]}" -- --show-output "${filters[@]}" >"$logs/$name" 2>&1 || status=1
+    : >"$logs/$name"
+    run "${filters[@]}" ${crowd:+--skip "$crowd"}
+    [[ -z $crowd ]] || run "$crowd"
     sed -En "s/^(does not apply|test result|test .*FAILED|error)/$name: &/p" "$logs/$name"
 done
 exit $status

@@ -46,37 +46,34 @@ fn a_lease_holds_if_the_follower_is_cut_off_around_a_renewal_or_a_grant() {
     let leader = three.settled();
     let follower = (leader + 1) % 3;
     let [mut holder, mut next] = [follower, leader].map(|member| open(&three.url_from(member, 1)).0);
-    holder.ask(&key("job"), &Ask { ttl_ms: 4000, ..ask(1, false) }, ample()).unwrap();
-    next.enqueue("job", 2);
-    let [mut heir, mut removed] = runs(&three.url_from(follower, 1));
+    let line = kit::Proxy::before(three.ensemble.ports()[follower]);
+    let (mut heir, mut removed) =
+        (open(&three.ensemble.url_of(&[line.port()])).0, open(&three.url_from(follower, 1)).0);
     next.acquire("other", 3);
-    let brief = Ask { ttl_ms: 4000, ..ask(4, true) };
-    heir.ask(&key("other"), &brief, ample()).unwrap();
+    heir.enqueue("other", 4);
     removed.enqueue("other", 5);
     next.drop_claim(&key("other"), id(5), kit::TTL, ample()).unwrap();
     removed.wakes("other", 5);
-    next.enqueue("other", 6);
-    holder.hears(&key("job"), id(1), after(1300)).unwrap();
-    heir.ask(&key("other"), &brief, ample()).unwrap();
+    // A waiter proves its lease on each new connection.
+    line.cut();
+    heir.hears(&key("other"), id(4), ample()).unwrap_err();
+    heir.enqueue("other", 4);
+    let proven = Boot::now();
     next.release("other", 3);
     heir.wakes("other", 4);
+    holder.ask(&key("job"), &Ask { ttl_ms: 4000, ..ask(1, false) }, ample()).unwrap();
+    next.enqueue("job", 2);
+    holder.hears(&key("job"), id(1), after(1300)).unwrap();
     let sent = Boot::now();
     let left_ms = expect!(holder.try_renew("job", 1), Ok(Renewal::Renewed { left_ms, .. }) => left_ms);
     three.ensemble.isolate(follower, true);
-    // The follower still answers reads, which are enough for a grant but not to tell why a node is missing.
-    let asked = Boot::now();
-    let grant = heir.ask(&key("other"), &brief, ample());
-    let heir_ends = asked + expect!(grant, Ok(Answer::Granted { left_ms, .. }) => Duration::from_millis(left_ms));
+    // The follower still answers reads. They are enough for a grant, but extend nothing and prove no removal.
+    let (asked, grant) = (Boot::now(), heir.ask(&key("other"), &ask(4, true), ample()));
+    let left = expect!(grant, Ok(Answer::Granted { left_ms, .. }) => Duration::from_millis(left_ms));
+    assert!(asked + left <= proven + kit::TTL, "{left:?}");
     removed.ask(&key("other"), &ask(5, true), after(200)).unwrap_err();
-    let leases = [("job", sent + Duration::from_millis(left_ms)), ("other", heir_ends)];
-    until("both keys have passed", || {
-        let passed = leases.map(|(name, ends)| {
-            let has_passed = next.look(&key(name), ample()).unwrap().queue.is_empty();
-            assert!(!has_passed || ends.left().is_zero(), "{name} passed {:?} too early", ends.left());
-            has_passed
-        });
-        passed == [true; 2]
-    });
+    next.wakes("job", 2);
+    assert_eq!((sent + Duration::from_millis(left_ms)).left(), Duration::ZERO, "the key passed this much too early");
     let checkup = kit::rlock(["doctor", "--url", &three.url()]).done().code(1).stdout;
     assert!(["leader", "follower", "hung up"].iter().all(|part| checkup.contains(part)), "{checkup}");
 }
@@ -137,10 +134,10 @@ fn without_a_majority_the_command_ends_in_time_or_pauses_until_it_is_back() {
 }
 
 #[test]
-#[ignore = "long form: five elections"]
+#[ignore = "long form: ten elections"]
 fn a_deposed_leader_that_thaws_ends_no_claim() {
     let three = Three::start();
-    for round in 0..5 {
+    for round in 0..10 {
         let (leader, job) = (three.settled(), &format!("job{round}"));
         let (ports, pid) = (three.ensemble.ports(), three.ensemble.pid(leader).to_string());
         let line = kit::Proxy::before(ports[(leader + 1) % 3]);
@@ -151,9 +148,9 @@ fn a_deposed_leader_that_thaws_ends_no_claim() {
         for (store, claim) in [(&mut holder, 1), (&mut waiter, 2)] {
             until("a new leader answers", || store.ask(&key(job), &ask(claim, true), after(1000)).is_ok());
         }
-        line.set(kit::Way::Lost, kit::Way::Lost);
-        holder.look(&key(job), after(50)).unwrap_err();
-        waiter.look(&key(job), after(50)).unwrap_err();
+        line.set(kit::Way::Held, kit::Way::Open);
+        // Only one fails over to the old leader, which answers no read while the other's write is pending.
+        [&mut holder, &mut waiter][round % 2].look(&key(job), after(50)).unwrap_err();
         line.set(kit::Way::Open, kit::Way::Open);
         std::thread::scope(|scope| {
             let renewal = scope.spawn(|| until("an answer", || holder.try_renew(job, 1).ok()));
