@@ -29,10 +29,6 @@ use crate::log::{LogEntry, RunResult};
 use crate::net::cancel::Cancel;
 use crate::timing;
 
-/// The longest time between a waiter's asks. A dead waiter delays the next by this and one try, which must stay
-/// within the grant window: 2 + 0.6 < 3 s.
-const LONGEST_REST: Duration = Duration::from_secs(2);
-
 /// The store.
 struct Consul {
     agent: Agent,
@@ -136,7 +132,7 @@ impl Store for Consul {
     }
 
     fn rest(&self, _position: usize, lapse: Option<Duration>) -> Duration {
-        lapse.map_or(LONGEST_REST, |lapse| lapse.min(LONGEST_REST))
+        lapse.unwrap_or(lineup::REST)
     }
 
     fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {

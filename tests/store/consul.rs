@@ -247,6 +247,12 @@ fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
 }
 
 #[test]
+fn two_spellings_of_a_path_are_one_key() {
+    let line = "$R run -n -k a//b printenv RLOCK_KEY";
+    Stage::new().run("/a/b/", &["-n", "-k", "a/./b", "-c", line]).env("R", kit::binary()).done().is(0, "a/b\n");
+}
+
+#[test]
 fn what_consul_cannot_do_is_refused_with_the_way_out() {
     let stage = Stage::new();
     let _holder = stage.holder_until_go(&["--permits=3"]);
@@ -255,7 +261,6 @@ fn what_consul_cannot_do_is_refused_with_the_way_out() {
         ("run -k job -s true", 78, "omit --shared"),
         ("run -k job --max-queue=1 true", 78, "omit --max-queue"),
         ("run -k a/../.. true", 78, "omit the `..`"),
-        ("run -k a -k /a/ true", 78, "the same path"),
         ("history job", 78, "keeps no log"),
         ("run -k job --ttl=9s --url consul://h true", 78, "under 10s"),
         ("run -k job --ttl=61s --url consul://h true", 78, "?node="),

@@ -4,10 +4,21 @@
 //! the lock. Tickets decide who is woken, never who may hold: any ask takes a free key, so a dead waiter delays the
 //! others only until their next ask. They lie outside `KEY/`, all of which every user of a semaphore reads.
 
+use std::time::Duration;
+
 use super::api::{Agent, Commit};
 use super::layout::{KvOp, KvPair, MOST_OPS};
 use crate::clock::Boot;
 use crate::store::{Reply, StoreError};
+use crate::timing;
+
+/// The time between a waiter's asks. A dead waiter delays the next by this and one try, which must stay within the
+/// grant window: 2 + 0.6 < 3 s.
+pub(super) const REST: Duration = Duration::from_secs(2);
+/// From this position on, a waiter rests for at least [`ROUND_TRIPS`].
+const CROWD: usize = 16;
+/// Each hundred such waiters then have one request under way, however slow the server gets.
+const ROUND_TRIPS: u32 = 100;
 
 /// A waiter's place among the others.
 #[derive(Default)]
@@ -17,8 +28,10 @@ pub(super) struct Lineup {
     is_stored: bool,
     /// The token may not write tickets, so this waiter watches the lock.
     is_refused: bool,
-    /// Whether `ahead` can be trusted. A lost race shows that it cannot: two were watching the lock.
+    /// Whether a waiter with nobody `ahead` may take itself for the first. A lost race suggests that two did.
     pub(super) is_settled: bool,
+    /// How many tickets stood before its own in the last listing. Their number cannot grow.
+    position: Option<usize>,
     /// The ticket to watch and its index; `None` for the first waiter.
     pub(super) ahead: Option<(String, u64)>,
 }
@@ -38,7 +51,7 @@ impl Lineup {
                 commit => self.is_stored = matches!(commit?, Commit::Done(())),
             }
         }
-        if self.is_settled || !self.is_stored {
+        if self.is_settled || self.position == Some(0) || self.ahead.is_some() || !self.is_stored {
             return Ok(());
         }
         let mut all: Vec<KvPair> = agent.get(&format!("kv/{prefix}"), "recurse", by)?.unwrap_or_default();
@@ -46,7 +59,7 @@ impl Lineup {
         all.sort_by_key(|pair| pair.create_index);
         let (ended, live): (Vec<_>, Vec<_>) = all.iter().partition(|pair| pair.session.is_empty());
         self.ahead = live.windows(2).find(|two| two[1].key == own).map(|two| (two[0].key.clone(), two[0].modify_index));
-        self.is_settled = true;
+        (self.is_settled, self.position) = (true, live.iter().position(|pair| pair.key == own));
         for batch in ended.chunks(MOST_OPS) {
             agent.write(&batch.iter().map(|pair| KvOp::new("delete", &pair.key)).collect::<Vec<_>>(), by)?;
         }
@@ -57,8 +70,14 @@ impl Lineup {
     /// was most likely granted, which makes this waiter the first without another listing.
     pub(super) fn advance(&mut self, ahead: Option<&KvPair>) -> bool {
         self.ahead = ahead.filter(|pair| !pair.session.is_empty()).map(|pair| (pair.key.clone(), pair.modify_index));
-        self.is_settled &= self.ahead.is_some() || ahead.is_none();
+        self.is_settled = ahead.is_none();
         self.ahead.is_none()
+    }
+
+    /// The time until the next ask.
+    pub(super) fn rest(&self, round_trip: Option<Duration>) -> Duration {
+        let round_trip = round_trip.filter(|_| self.ahead.is_some() && self.position >= Some(CROWD));
+        (round_trip.unwrap_or_default() * ROUND_TRIPS).clamp(REST, timing::HEARTBEAT)
     }
 
     /// What a grant adds to its transaction. An unconfirmed ticket may be forbidden, and must not fail the grant.

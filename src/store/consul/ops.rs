@@ -18,17 +18,13 @@ use crate::timing;
 const WAITER_AGE: u32 = 6;
 const GRANT_AGE: u32 = 4;
 const DETACHED_AGE: u32 = 15;
+/// How often a waiter with nobody ahead tries again at once after a lost race.
+const RETRIES: u32 = 1;
 
 impl Consul {
     /// `is_release`: the operation is that of `rlock release`, which a script may repeat.
     pub(super) fn carry_out(&mut self, key: &Key, op: &Op, is_release: bool, by: Boot) -> Reply<Said> {
-        let (site, id) = (&self.agent.site, op.id());
-        let dir = site.dir(key)?;
-        let is_alias = |other: &Key| other != key && site.dir(other).is_ok_and(|same| same == dir);
-        if let (Op::Ask(_), Some((other, _))) = (op, self.claims.keys().find(|(other, _)| is_alias(other))) {
-            let [key, other] = [key, other].map(|key| shown(key.as_str(), 120));
-            return Err(Config(format!("{site} takes `{key}` and `{other}` as the same path; give only one of them")));
-        }
+        let (dir, id) = (self.agent.site.dir(key)?, op.id());
         let memory = self.claims.entry((key.clone(), id)).or_default();
         let mut turn = ConsulOp { agent: &mut self.agent, memory, dir, id, is_release, began: Boot::now(), by };
         let said = match op {
@@ -110,7 +106,7 @@ impl ConsulOp<'_> {
 
     fn ask(&mut self, ask: &Ask) -> Reply<Answer> {
         let mut delayed = Vec::new();
-        let mut current = None;
+        let (mut current, mut losses) = (None, 0);
         if self.memory.has_stray {
             // A grant whose reply came too late is confirmed without a write, or the retry would be slower still.
             let (fresh, tree) = (self.new_tenure(ask)?, self.read()?);
@@ -135,7 +131,10 @@ impl ConsulOp<'_> {
             }
             let others = match tree.admission(ask.limit, wall_ms(), &delayed) {
                 Admission::Beside(others) => others,
-                Admission::Full => return self.refuse(ask, &tree),
+                Admission::Full => {
+                    self.memory.lineup.is_settled &= losses == 0;
+                    return self.refuse(ask, &tree);
+                }
                 Admission::OtherLimit(permits) => {
                     let (name, path) = (&self.agent.site, shown(&tree.lock_key(), 120));
                     return Err(Config(format!(
@@ -156,7 +155,13 @@ impl ConsulOp<'_> {
                 Commit::Delayed(keys) if keys.iter().any(|key| !delayed.contains(key)) => delayed.extend(keys),
                 Commit::Delayed(_) => return self.refuse(ask, &tree),
                 Commit::NoSession => self.memory.session = None,
-                Commit::Conflict => self.memory.lineup.is_settled = false,
+                // A crowd that retried until it won would leave the server time for nothing else. The state is out of
+                // date, so the first waiter's next query returns at once.
+                Commit::Conflict if ask.wait && (losses == RETRIES || self.memory.lineup.ahead.is_some()) => {
+                    self.memory.lineup.is_settled = false;
+                    return self.refuse(ask, &tree);
+                }
+                Commit::Conflict => losses += 1,
             }
         }
     }
@@ -204,11 +209,12 @@ impl ConsulOp<'_> {
         self.session(ask, WAITER_AGE)?;
         self.memory.awaits = Some(ask.limit);
         // Nothing announces the end of a lock delay or of a finished claim, and the session must be renewed.
-        let is_delayed = tree.admission(ask.limit, now_ms, &[]) != Admission::Full;
+        let is_delayed =
+            self.memory.lineup.ahead.is_none() && tree.admission(ask.limit, now_ms, &[]) != Admission::Full;
         let renewal = timing::renew_every(Duration::from_millis(ask.ttl_ms));
-        let rest = if is_delayed { renewal.min(timing::REFRESH) } else { renewal };
+        let rest = if is_delayed { timing::REFRESH } else { self.memory.lineup.rest(self.agent.http.round_trip()) };
         let finished = tree.holders(now_ms).filter(|tenure| tenure.finished);
-        let lapse_ms = finished.map(|tenure| tenure.claim.until_ms - now_ms).chain([ms(rest)]).min();
+        let lapse_ms = finished.map(|tenure| tenure.claim.until_ms - now_ms).chain([ms(rest.min(renewal))]).min();
         Ok(Answer::Waiting { position: 0, lapse_ms, count, holders })
     }
 

@@ -109,6 +109,10 @@ impl Site for Datacenter {
         Box::new(Consul::new(self, options, cancel))
     }
 
+    fn canonical(&self, key: &Key) -> Option<Key> {
+        Key::parse(folder(key.as_str())?.strip_suffix('/').unwrap_or(".")).ok()
+    }
+
     fn login(&self) -> Option<String> {
         Some(self.members.to_string())
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use kit::{ConsulPrefix, Fate, Proxy, Running, consul_url, open, send, until};
+use kit::{ConsulPrefix, Fate, Place as _, Proxy, Running, consul_url, open, send, until};
 use nix::sys::signal::Signal;
 
 use super::{Stage, assert_nothing_is_left, destroy};
@@ -53,6 +53,22 @@ fn a_release_does_not_make_every_waiter_race() {
 #[ignore = "long form: tests/consul.sh"]
 fn a_release_does_not_make_two_hundred_waiters_race() {
     assert!(transactions_per_hand_over(200) < 10);
+}
+
+#[test]
+fn a_waiter_that_loses_every_race_waits_instead_of_timing_out() {
+    let place = ConsulPrefix::start();
+    let (agent, count) = (Arc::clone(&place.agent), AtomicUsize::new(0));
+    let free_lock = format!("kv/{}/job/.lock?flags=3304740253564472344", place.prefix);
+    let proxy = Proxy::on_requests(agent.port, move |_, chunk| {
+        if chunk.starts_with(b"PUT /v1/txn") {
+            agent.call("PUT", &free_lock, &count.fetch_add(1, Ordering::Relaxed).to_string());
+        }
+        Fate::Pass
+    });
+    let mut store = open(&consul_url(&[proxy.port()], &place.prefix)).0;
+    store.enqueue("job", 1);
+    store.wakes("job", 1);
 }
 
 #[test]
