@@ -23,6 +23,11 @@ const HEARTBEAT_MS: u64 = timing::HEARTBEAT.as_secs() * 1000;
 const TOMBSTONE_MS: u64 = timing::TOMBSTONE.as_secs() * 1000;
 const WINDOW_MS: u64 = timing::WINDOW.as_secs() * 1000;
 
+/// From this many traces on, a key keeps an owner's own tombstone for just a minute. A key therefore has at most this
+/// many, those of the last minute, and those of claims that were forced out or had a request go unanswered. Otherwise
+/// ten runs a second with a ttl of a day would leave 10 × 86,460 = 864,600.
+pub const MANY_TRACES: usize = 64;
+
 /// A tombstone or condemned mark, which keeps a delayed request from reviving a claim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trace {
@@ -178,7 +183,8 @@ impl Step<'_> {
         Renewal::Renewed { left_ms: renew.ttl_ms, restored: true }
     }
 
-    /// Removes a holder or waiter. `ttl_ms` is the lease that a delayed request of this claim could still obtain.
+    /// Removes a holder or waiter. `ttl_ms` is the lease that a delayed request of this claim could still obtain. An
+    /// owner that has none under way and will send no more passes 0, here, to a finish and to a condemnation.
     pub fn drop_claim(&mut self, id: ClaimId, ttl_ms: u64) -> Dropped {
         self.serve();
         let dropped = self.remove(id, ttl_ms);
@@ -203,14 +209,14 @@ impl Step<'_> {
         if repeated {
             end = end.min(held.until_ms);
         }
-        let trace_until = held.until_ms.max(end) + TOMBSTONE_MS;
+        let reach_ms = held.until_ms;
         held.until_ms = end;
         held.process = false;
         let held = held.clone();
         if !repeated {
             self.emit(What::Released, held);
         }
-        self.mark(id, trace_until, false);
+        self.bury(id, ttl_ms, end, reach_ms);
         self.serve();
         Renewal::Renewed { left_ms: end - self.now_ms(), restored: false }
     }
@@ -312,8 +318,15 @@ impl Step<'_> {
         } else {
             Dropped::Unknown
         };
-        self.mark(id, end + TOMBSTONE_MS, false);
+        self.bury(id, ttl_ms, self.now_ms(), end);
         dropped
+    }
+
+    /// Leaves the tombstone of a claim that ends at `end_ms` and could have held until `reach_ms`. A holder that was
+    /// forced out may renew until then; the tombstone of one that left by itself only tells a repeated `release` so.
+    fn bury(&mut self, id: ClaimId, ttl_ms: u64, end_ms: u64, reach_ms: u64) {
+        let is_brief = ttl_ms == 0 && self.state.traces.len() >= MANY_TRACES;
+        self.mark(id, if is_brief { end_ms } else { end_ms.max(reach_ms) } + TOMBSTONE_MS, false);
     }
 
     /// A tombstone replaces a condemned mark, never the reverse.

@@ -38,6 +38,40 @@ pub fn rest(position: usize, lapse: Option<Duration>) -> Duration {
     lapse.map_or(refresh, |lapse| refresh.min(lapse + each(1)))
 }
 
+/// The last position whose waiter refreshes within the window.
+pub const NEAR: usize = 100;
+
+/// The refresh interval at the back of a crowd: half a heartbeat. `tests/sim/measure.rs` has the alternatives.
+pub const CROWD_REFRESH: Duration = Duration::from_secs(5);
+
+/// [`rest`] for a waiter that gets wake-ups. Each position behind [`NEAR`] adds 10 ms, so only a queue that moves faster
+/// than that reaches a waiter during a rest longer than the window, where a lost wake-up costs it its place. The asks
+/// after a `lapse` are spread over one [`REFRESH`], which keeps the bound of [`HEARTBEAT`].
+pub fn rest_in_crowd(position: usize, lapse: Option<Duration>) -> Duration {
+    if position <= NEAR {
+        return rest(position, lapse);
+    }
+    let ms = |count: usize| Duration::from_millis(count as u64);
+    let refresh = (LONGEST_REFRESH + ms(position - NEAR) * 10).min(CROWD_REFRESH);
+    lapse.map_or(refresh, |lapse| refresh.min(lapse + ms((position - 1) % 1000)))
+}
+
+/// A waiter whose wait for a wake-up ends at least this long after its last ask refreshes at once. It would otherwise
+/// be deaf for the last 0.11 s of each 1.7 s, which adds 0.11/1.7 × 55 ms = 3.6 ms to the mean hand-over.
+pub const EARLY_REFRESH: Duration = Duration::from_millis(750);
+
+/// From this round trip on, a waiter sends its confirmation ahead. A shorter one costs no more than a command's start.
+pub const DISTANT: Duration = Duration::from_millis(4);
+
+/// The longest lease that a confirmation sent ahead obtains. Its sender may have gone silent up to 0.91 s before, and
+/// the next waiter asks at most a refresh after the lease: 0.91 + 12 + 1 s keeps the bound of [`HEARTBEAT`].
+pub const ADVANCE_LEASE: Duration = Duration::from_secs(12);
+
+/// The shortest lease that a command may start on: two tries to renew it fit before the first signal. 9.7 s at 30 s.
+pub fn least_lease(ttl: Duration, grace: Duration) -> Duration {
+    LISTEN_AFTER + try_limit(ttl, None, true) * 2 + grace + slack(ttl, 0) + margin(ttl)
+}
+
 /// How often the first waiter polls a key held by a program that sends no wake-ups: every 20 to 100 ms, 17 times a
 /// second. Lock libraries poll every 50 to 250 ms, mostly 100, and a slower client starves (0 of 73 grants against
 /// three of them when polling once a second). `dice` must be uniformly random.
@@ -217,6 +251,11 @@ mod tests {
         assert!(LONGEST_REFRESH + waiter_try_limit(None, true) * 2 < WINDOW && WINDOW < HEARTBEAT);
         assert_eq!(KEEPER_LATER + MS(75), slack(LEAST_TTL, 0));
         assert_eq!(HEARTBEAT + WINDOW + REFRESH, Duration::from_secs(14));
+        assert_eq!(
+            [100, 101, 200, 430, 9999].map(|at| rest_in_crowd(at, None)),
+            [1700, 1710, 2700, 5000, 5000].map(MS)
+        );
+        assert!((1..10_000).all(|at| rest_in_crowd(at, Some(WINDOW)) < WINDOW + REFRESH));
         assert_eq!(rest(1, None), REFRESH);
         assert_eq!(rest(1, Some(MS(5))), MS(5));
         assert_eq!(rest(11, Some(WINDOW)), MS(1200));

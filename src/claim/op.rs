@@ -120,7 +120,7 @@ pub enum Op {
     Drop {
         /// The claim.
         id: ClaimId,
-        /// The lease that a delayed request could still obtain.
+        /// The lease that a delayed request could still obtain; 0 from an owner that has none under way.
         ttl_ms: u64,
     },
     /// See [`crate::claim::Step::finish`].
@@ -129,14 +129,14 @@ pub enum Op {
         id: ClaimId,
         /// Time until the lease should expire.
         left_ms: u64,
-        /// The lease that a delayed request could still obtain.
+        /// The lease that a delayed request could still obtain; 0 from an owner that has none under way.
         ttl_ms: u64,
     },
     /// See [`crate::claim::Step::condemn`].
     Condemn {
         /// The claim.
         id: ClaimId,
-        /// Its lease as the caller saw it, plus the time that it may pause.
+        /// Its lease as the caller saw it, plus the time that it may pause; 0 from its owner.
         ttl_ms: u64,
     },
 }

@@ -54,11 +54,11 @@ fn has_room(look: &Look, limit: Limit) -> bool {
 impl Acquired<'_> {
     fn release(&self, client: &mut Client<'_>) -> anyhow::Result<Code> {
         let look = client.look(self.key)?;
-        let Some(held @ &Entry { id, ttl_ms, .. }) = self.entry(&look) else { return self.not_held(client, &look) };
+        let Some(held @ &Entry { id, .. }) = self.entry(&look) else { return self.not_held(client, &look) };
         let op = match &self.gate {
-            Some(_) => Some(Op::Drop { id, ttl_ms }),
+            Some(_) => Some(Op::Drop { id, ttl_ms: 0 }),
             // Without the gate an adopter could start at any moment. A condemnation drops the claim only if none has.
-            None => (!held.process).then_some(Op::Condemn { id, ttl_ms }),
+            None => (!held.process).then_some(Op::Condemn { id, ttl_ms: 0 }),
         };
         let (result, held_ms) = (Some(RunResult::Released), Some(look.now_ms.saturating_sub(held.since_ms)));
         let note =

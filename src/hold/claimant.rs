@@ -132,6 +132,8 @@ pub struct Claimant {
     has_asked: bool,
     /// The store may know this claim: it is queued there, or a request went unanswered.
     may_be_queued: bool,
+    /// A request has failed, and may yet reach the store.
+    has_failed: bool,
     pause: Duration,
     /// The timeout of a try until a round trip has been measured. It doubles, so that a slow store gets through.
     first_try_limit: Duration,
@@ -173,6 +175,7 @@ impl Claimant {
             answered: began,
             has_asked: false,
             may_be_queued: false,
+            has_failed: false,
             pause: timing::FIRST_PAUSE,
             first_try_limit: timing::waiter_try_limit(None, false),
             heard_busy: false,
@@ -211,7 +214,7 @@ impl Claimant {
         if now < self.not_before {
             return Due::Rest(self.not_before);
         }
-        let (id, ttl_ms) = (self.id(), self.terms.ask.ttl_ms);
+        let (id, ttl_ms) = (self.id(), if self.has_failed { self.terms.ask.ttl_ms } else { 0 });
         match &self.phase {
             Phase::Asking => {
                 if let Some(until) = self.listen.filter(|until| now < *until) {
@@ -269,6 +272,7 @@ impl Claimant {
         rest: impl Fn(usize, Option<Duration>) -> Duration,
         reply: Reply<Heard>,
     ) {
+        self.has_failed |= reply.is_err();
         match &mut self.phase {
             Phase::Asking => {
                 self.has_asked = true;
@@ -322,7 +326,7 @@ impl Claimant {
             Ok(false) if is_asking && now < listened_to => self.listen = Some(listened_to),
             Ok(_) | Err(StoreError::Cancelled) => {}
             Err(error) if is_asking && !error.is_transient() => self.leave(End::Failed(error), now),
-            Err(_) if is_asking => self.not_before = listened_to,
+            Err(_) if is_asking => self.not_before = listened_to.min(now + timing::LONGEST_REFRESH),
             // A wake-up is only a hint; the next renewal brings the same news.
             Err(error) if !error.is_transient() => self.not_before = self.pace.due(),
             // The server may have restarted without its data, and a wake-up may be lost.

@@ -171,7 +171,7 @@ impl Store for Etcd {
         // would keep a busy server from ever catching up.
         let round_trip = self.gateway.round_trip().map(|measured| measured.max(self.failed_after / 4));
         let is_up = self.gateway.http.is_up();
-        Line { round_trip, is_up, clock: None, now_ms: clock::wall_ms(), ttl: self.ttl }
+        Line { round_trip, is_up, clock: None, now_ms: clock::wall_ms(), ttl: self.ttl, is_advance: false }
     }
 
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {

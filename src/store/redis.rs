@@ -4,6 +4,7 @@
 //! uses a new connection.
 
 mod acl;
+mod advance;
 mod deployment;
 mod discovery;
 mod errors;
@@ -18,6 +19,7 @@ mod look;
 mod probe;
 mod reads;
 mod rights;
+mod round_trips;
 mod router;
 pub mod script;
 mod survey;
@@ -37,6 +39,7 @@ pub(crate) use self::deployment::Deployment;
 use self::login::Connector;
 use self::reads::ReadMode;
 use self::rights::Purpose;
+use self::round_trips::RoundTrips;
 use self::script::Call;
 use self::topology::Redirect;
 pub(crate) use self::url::Address;
@@ -70,6 +73,12 @@ pub(crate) struct Redis {
     listener: Option<Wire>,
     /// The last known state of each claim.
     standing: HashMap<ClaimId, ClaimState>,
+    /// The claim that is queued. Keys are acquired one by one, so there is at most one.
+    waiter: Option<wait::QueuedClaim>,
+    /// See [`Options::least_lease`].
+    least_lease: Option<Duration>,
+    /// See [`Line::is_advance`].
+    is_advance: bool,
     watch: Watch,
     fallback: wait::Fallback,
     /// Connections that owe a reply, newest first, each with its request's key. The server may still execute those
@@ -112,21 +121,6 @@ enum ClaimState {
     BehindForeign,
 }
 
-/// The last two round trips, newest first.
-#[derive(Clone, Copy, Default)]
-struct RoundTrips([Option<Duration>; 2]);
-
-impl RoundTrips {
-    fn add(&mut self, one: Duration) {
-        self.0 = [Some(one), self.0[0]];
-    }
-
-    /// The shorter of the two: one slow reply must not lengthen every later timeout.
-    fn shorter(self) -> Option<Duration> {
-        self.0.into_iter().flatten().min()
-    }
-}
-
 impl Redis {
     /// A store that connects at its first request.
     pub(crate) fn new(address: Address, options: &Options, cancel: Cancel) -> Self {
@@ -136,6 +130,9 @@ impl Redis {
             wire: None,
             listener: None,
             standing: HashMap::new(),
+            waiter: None,
+            least_lease: options.least_lease.filter(|_| options.replicas == 0),
+            is_advance: false,
             watch: Watch::Unset,
             fallback: wait::Fallback::default(),
             unanswered: Vec::new(),
@@ -411,6 +408,7 @@ impl Store for Redis {
             is_up: self.wire.as_ref().is_some_and(|wire| !wire.is_stale()),
             clock: self.clock,
             now_ms: self.clock.map_or_else(clock::wall_ms, advanced),
+            is_advance: self.is_advance,
         }
     }
 
@@ -420,7 +418,10 @@ impl Store for Redis {
 
     fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
         let call = Call::of(key, op).logging(self.retention, note);
-        let said = self.call(key, op, &call, by);
+        let confirmed = self.confirmed(op);
+        self.is_advance = confirmed.is_some();
+        let said = confirmed.map_or_else(|| self.call(key, op, &call, by), Ok);
+        self.note_waiter(op, &said);
         self.note(key, op, &call, &said);
         // A finish is answered like a renewal, but needs no replica.
         let is_leased = matches!(said, Ok(Said::Ask(Answer::Granted { .. }) | Said::Renew(Renewal::Renewed { .. })));
@@ -472,23 +473,12 @@ impl Store for Redis {
         self.await_wake_up(claims, until)
     }
 
+    fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
+        let polls = self.is_old || self.fallback.is_on(Boot::now());
+        if polls { timing::rest(position, lapse) } else { timing::rest_in_crowd(position, lapse) }
+    }
+
     fn warning(&mut self) -> Option<String> {
         self.warning.take()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_slow_reply_does_not_raise_the_round_trip() {
-        let ms = Duration::from_millis;
-        let mut round_trips = RoundTrips::default();
-        assert_eq!(round_trips.shorter(), None);
-        for (one, shorter) in [(900, 900), (2, 2), (3, 2), (900, 3), (4, 4), (900, 4), (800, 800), (850, 800)] {
-            round_trips.add(ms(one));
-            assert_eq!(round_trips.shorter(), Some(ms(shorter)));
-        }
     }
 }

@@ -1,5 +1,8 @@
 use std::time::Duration;
 
+use kit::{Fate, Proxy, Way, until};
+use rlock::timing;
+
 use crate::Stage;
 
 /// Counts all of rlock's requests.
@@ -26,7 +29,7 @@ fn requests_per_hand_over(waiters: usize) -> f64 {
         .iter()
         .map(|up| Duration::from_secs_f64(up.parse().unwrap()).saturating_sub(freed).as_secs_f64())
         .sum();
-    let refreshes = 2.0 * waited / rlock::timing::LONGEST_REFRESH.as_secs_f64();
+    let refreshes = 2.0 * waited / timing::LONGEST_REFRESH.as_secs_f64();
     (f64::from(u32::try_from(all).unwrap()) - refreshes) / f64::from(u32::try_from(waiters).unwrap())
 }
 
@@ -37,4 +40,45 @@ fn a_hand_over_costs_two_requests_or_three_however_many_wait() {
         println!("{waiters} waiters: {cost:.2} requests a hand-over");
         assert!(cost < 3.0, "{waiters} waiters: {cost:.2} requests a hand-over");
     }
+}
+
+#[test]
+fn a_distant_waiter_soon_has_its_whole_lease() {
+    let stage = Stage::single();
+    let proxy = Proxy::before(stage.server().port());
+    proxy.set(Way::Slow(timing::DISTANT), Way::Slow(timing::DISTANT));
+    let holder = stage.holder_until_go(&[]);
+    // A renewal at ttl/3 would come after the first lease has ended.
+    let _waiter = stage.waiter("job", 1, &["--url", &proxy.url(), "--ttl=1m", "-c", "echo in > in; sleep 100"]);
+    until("both listen", || stage.server().calls("blpop") >= 2);
+    stage.go();
+    holder.done().code(0);
+    stage.written("in");
+    until("it has renewed", || stage.left("job") > timing::ADVANCE_LEASE);
+}
+
+#[test]
+fn on_a_busy_key_only_a_claim_that_may_come_back_gets_a_long_tombstone() {
+    let (stage, gone) = (Stage::single(), "job:rlock1:gone:{job}");
+    for other in 0..rlock::claim::MANY_TRACES {
+        stage.redis::<()>(&["ZADD", gone, "9000000000000", &other.to_string()]);
+    }
+    let in_an_hour = (rlock::clock::wall_ms() + 3_600_000).to_string();
+    let long = || stage.redis::<usize>(&["ZCOUNT", gone, &in_an_hour, "(9000000000000"]);
+    // A server that is slow to answer makes a run unsure, so one quick try is enough.
+    until("owners leave brief tombstones", || {
+        let before = long();
+        stage.run("job", &["--ttl=24h", "true"]).done().code(0);
+        let claim = stage.rlock(["acquire", "-kjob", "--ttl=24h"]).done().code(0).stdout;
+        stage.rlock(["release", claim.trim()]).done().code(0);
+        long() == before
+    });
+    let (before, holder) = (long(), stage.holder("job", &["--ttl=24h", "-c", "echo in > in; sleep 100"]));
+    stage.written("in");
+    stage.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
+    holder.done().code(79);
+    assert_eq!(long(), before + 1);
+    let proxy = Proxy::on_requests(stage.server().port(), |nth, _| if nth == 1 { Fate::Drop } else { Fate::Pass });
+    stage.run("job", &["--url", &proxy.url(), "--ttl=24h", "true"]).done().code(0);
+    assert_eq!(long(), before + 2);
 }

@@ -5,7 +5,7 @@
 
 type Stage = kit::Stage<kit::Redis>;
 
-/// Requests per hand-over, as counted by the server.
+/// Requests per hand-over and tombstones, as counted by the server.
 mod costs;
 /// Cut off from the server: both ways or one, for longer and for less than the tolerance.
 mod cut;

@@ -86,6 +86,8 @@ pub(crate) struct Counts {
     pub(crate) excused: u64,
     pub(crate) held_ns: u64,
     pub(crate) requests: u64,
+    /// The requests before the first hand-over was complete.
+    pub(crate) early_requests: u64,
     pub(crate) events: u64,
 }
 
@@ -107,6 +109,7 @@ impl Counts {
         self.excused += other.excused;
         self.held_ns += other.held_ns;
         self.requests += other.requests;
+        self.early_requests += other.early_requests;
         self.events += other.events;
     }
 }
@@ -205,7 +208,10 @@ impl Checker {
             }
         }
         let removes = removes || matches!(op, Op::Ask(ask) if !ask.wait);
-        for waiter in old.queue.iter().filter(|old| lacks(&state.holders, old) && lacks(&state.queue, old)) {
+        // Waiters keep their order, which saves a search for each of them.
+        let mut kept = state.queue.iter().peekable();
+        let moved = old.queue.iter().filter(|old| kept.next_if(|new| new.id == old.id).is_none());
+        for waiter in moved.filter(|old| lacks(&state.holders, old) && lacks(&state.queue, old)) {
             let at = server::claim(waiter.id);
             if waiter.until_ms <= now_ms {
                 self.count_if_missed(at);
@@ -296,6 +302,9 @@ impl Checker {
         self.counts.commands += 1;
         self.claims[at].running_since = Some(self.now);
         if let Some(since) = self.keys[key].released_at.take() {
+            if self.counts.hand_overs == 0 {
+                self.counts.early_requests = self.counts.requests;
+            }
             self.counts.hand_overs += 1;
             self.counts.hand_over_ns += self.now - since;
         }

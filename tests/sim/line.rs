@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rlock::claim::{Op, Said};
-use rlock::clock::Boot;
+use rlock::claim::{Answer, Op, Said};
+use rlock::clock::{Boot, ms};
 use rlock::hold::claimant::Heard;
 use rlock::store::{self, Look, StoreError};
 use rlock::timing;
@@ -13,14 +13,16 @@ use crate::owner::Owner;
 /// As in the Redis store: how late a BLPOP may time out, and the shortest wait that is worth a BLPOP.
 const TICK: Duration = Duration::from_millis(110);
 const LEAST_WAIT: Duration = Duration::from_millis(50);
+/// As there: the longest BLPOP of a waiter near the head.
+const LONGEST_BLOCK: Duration = Duration::from_millis(800);
 
 /// A request to the server.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Op(Op),
     Look,
-    /// BLPOP on the claim's wake list.
-    Listen(Duration),
+    /// BLPOP on the claim's wake list, and whether a confirmation follows it.
+    Listen(Duration, bool),
 }
 
 /// The server's reply.
@@ -29,6 +31,11 @@ pub(crate) enum Response {
     Said(Said),
     Looked,
     WakeUp(bool),
+    /// The confirmation behind a BLPOP found the claim holding.
+    Confirmed {
+        number: u64,
+        lease: Duration,
+    },
 }
 
 /// How a wait ended.
@@ -45,7 +52,7 @@ pub(crate) enum Waits {
     /// The reply to a request.
     Answer { sent: Boot },
     /// A wake-up, in BLPOP.
-    WakeUp { until: Boot },
+    WakeUp { sent: Boot, until: Boot },
     /// The remainder of such a wait, too short for a BLPOP.
     Remainder { until: Boot },
     /// An instant, or an order.
@@ -57,18 +64,30 @@ pub(crate) enum Waits {
 pub(crate) struct Line {
     pub(crate) is_up: bool,
     round_trips: [Option<Duration>; 2],
+    /// The position that the last ask found, and when it was answered.
+    queued: Option<(usize, Boot)>,
+    /// The shortest lease that the command may start on.
+    least_lease: Duration,
 }
 
 impl Line {
+    pub(crate) fn new(least_lease: Duration) -> Self {
+        Self { least_lease, ..Self::default() }
+    }
+
     pub(crate) fn shown(&self) -> store::Line {
         let round_trip = self.round_trips.into_iter().flatten().min();
         store::Line { round_trip, is_up: self.is_up, ..store::Line::default() }
     }
 
-    /// The BLPOP timeout that fits into `left`, unless it would be too short.
-    pub(crate) fn listens_for(&self, left: Duration) -> Option<Duration> {
-        let spare = TICK + self.shown().round_trip.unwrap_or_default() * 3;
-        (left > spare + LEAST_WAIT).then(|| left.saturating_sub(spare))
+    /// The BLPOP that fits into `left`, unless it would be too short.
+    pub(crate) fn listen(&self, left: Duration) -> Option<Call> {
+        let round_trip = self.shown().round_trip.unwrap_or_default();
+        let rest = left.checked_sub(TICK + round_trip * 3).filter(|rest| *rest > LEAST_WAIT)?;
+        let is_near = self.queued.is_some_and(|(position, _)| position <= timing::NEAR);
+        let parts = if is_near { rest.as_micros().div_ceil(LONGEST_BLOCK.as_micros()) } else { 1 };
+        let confirms = is_near && round_trip >= timing::DISTANT && self.least_lease < timing::ADVANCE_LEASE;
+        Some(Call::Listen(rest / u32::try_from(parts).expect("a few"), confirms))
     }
 }
 
@@ -80,25 +99,42 @@ impl Owner {
         if !matches!(self.waits, Waits::Rest | Waits::Remainder { .. }) {
             self.line.is_up = !matches!(woken, Woken::Failed(_));
         }
-        let rest = if is_blind { |_, _| Duration::from_secs(24 * 3600) } else { timing::rest };
+        let rest = if is_blind { |_, _| Duration::from_secs(24 * 3600) } else { timing::rest_in_crowd };
         match (self.waits, woken) {
             (Waits::Answer { sent }, Woken::Response(response, round_trip)) => {
                 self.line.round_trips = [Some(round_trip), self.line.round_trips[0]];
+                self.line.queued = match response {
+                    Response::Said(Said::Ask(Answer::Waiting { position, .. })) => Some((position, now)),
+                    _ => None,
+                };
                 let heard = match response {
                     Response::Said(said) => Heard::Said(said),
-                    Response::Looked | Response::WakeUp(_) => Heard::Look(Look::default()),
+                    _ => Heard::Look(Look::default()),
                 };
                 claimant.heard((sent, now), &self.line.shown(), rest, Ok(heard));
             }
             (Waits::Answer { sent }, Woken::Failed(error)) => {
                 claimant.heard((sent, now), &self.line.shown(), rest, Err(error));
             }
-            (Waits::WakeUp { until }, Woken::Response(Response::WakeUp(false), _)) => {
-                self.waits = Waits::Remainder { until };
-                return Some(until);
+            (Waits::WakeUp { until, .. }, Woken::Response(Response::WakeUp(false), _)) => {
+                let is_due = self.line.queued.is_some_and(|(_, answered)| now >= answered + timing::EARLY_REFRESH);
+                if !is_due || self.line.listen(until.since(now)).is_some() {
+                    return Some(until);
+                }
+                claimant.listened(now, until, Ok(true));
             }
-            (Waits::WakeUp { until }, Woken::Response(..)) => claimant.listened(now, until, Ok(true)),
-            (Waits::WakeUp { until } | Waits::Remainder { until }, Woken::Failed(error)) => {
+            (Waits::WakeUp { sent, until }, Woken::Response(Response::Confirmed { number, lease }, _)) => {
+                claimant.listened(now, until, Ok(true));
+                let left = (sent + lease).since(now);
+                if left >= self.line.least_lease && now.since(sent) < timing::renew_every(lease) {
+                    self.line.queued = None;
+                    let granted = Said::Ask(Answer::Granted { number, left_ms: ms(left) });
+                    let line = store::Line { is_advance: true, ..self.line.shown() };
+                    claimant.heard((now, now), &line, rest, Ok(Heard::Said(granted)));
+                }
+            }
+            (Waits::WakeUp { until, .. }, Woken::Response(..)) => claimant.listened(now, until, Ok(true)),
+            (Waits::WakeUp { until, .. } | Waits::Remainder { until }, Woken::Failed(error)) => {
                 claimant.listened(now, until, Err(error));
             }
             (Waits::Remainder { until }, _) => claimant.listened(now, until, Ok(false)),

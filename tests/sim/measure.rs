@@ -55,11 +55,28 @@
 //! s evicts paused waiters; one of 20 s keeps dead ones longer, so the next waits up to 24 s instead of 14. A waiter's
 //! try of window/2 uses up the window. Window/10 does better here, but would break every waiter's connection whenever a
 //! server stalls for a third of a second, as it does when saving its data.
+//!
+//! # A thousand waiters
+//!
+//! Six seeds of `measure_a_thousand` for each `CROWD_REFRESH`. A simulated hand-over takes 5.6 ms; a faster one leaves
+//! less time for refreshes. Places lost are of 18,000 at 0.1 to 1 % of messages lost.
+//!
+//! | refresh far back | requests per hand-over | places lost | idle after 999 deaths |
+//! |---|---|---|---|
+//! | 1.7 s in two BLPOPs, as near the head | 7.6 | 0 | 12.6 s |
+//! | 1.7 s | 5.7 | 0 | 10.6 s |
+//! | 3 s | 4.1 | 0 | 10.9 s |
+//! | 5 s (current) | 3.4 | 0 | 12.5 s |
+//! | 7 s | 3.3 | 0 | 13.5 s |
+//! | 9 s | 3.1 | 0 | 12.8 s |
+//!
+//! More than 5 s saves little, and leaves no room for an outage within the heartbeat. No refresh at all would break the
+//! bound of 14 s: only a heartbeat tells dead waiters from live ones, and each dead one would cost a window.
 
 use kit::env_number;
 
 use crate::checker::Counts;
-use crate::clock::seconds;
+use crate::clock::{MS, seconds};
 use crate::plan::Plan;
 use crate::seeds::play;
 
@@ -119,6 +136,29 @@ fn measure_hand_over() {
             float(counts.requests) / float(counts.commands),
         );
         assert!(counts.passed * 1000 <= counts.commands && counts.missed * 100 <= counts.commands, "{counts:?}");
+    }
+}
+
+/// A queue of a thousand drains on few requests, and its last waiter is served in time if all others die.
+#[test]
+fn measure_a_thousand() {
+    let more = env_number("RLOCK_MEASURE");
+    let rows = [(0, 0, 0), (0, 0, 999), (1_000, 0, 0), (10_000, 0, 0), (10_000, 20, 0)];
+    println!("lost messages, work, dead waiters: mean hand-over, longest idle, places lost, requests per hand-over");
+    for (lost_ppm, work_ms, dead) in rows.into_iter().take(if more.is_some() { rows.len() } else { 2 }) {
+        let counts = of(more.unwrap_or(1), |seed| Plan::thousand(seed, lost_ppm, work_ms * MS, dead));
+        let requests = float(counts.requests - counts.early_requests) / float(counts.hand_overs);
+        println!(
+            "{lost_ppm} ppm, {work_ms} ms, {dead}: {:.1} ms, {:.2} s, {} of {}, {requests:.2}",
+            seconds(counts.hand_over_ns) * 1000.0 / float(counts.hand_overs),
+            seconds(counts.longest_idle),
+            counts.missed,
+            counts.commands,
+        );
+        // Beside its drop and its confirmation, a waiter may send 0.6 requests a second while half of the queue drains:
+        // three in all if a hand-over takes 3.3 ms.
+        let most = 2.0 + 0.6 * seconds(counts.hand_over_ns) / float(more.unwrap_or(1)) / 2.0;
+        assert!(lost_ppm > 0 || counts.missed == 0 && requests <= most, "{counts:?}");
     }
 }
 

@@ -184,6 +184,19 @@ impl Plan {
         plan
     }
 
+    /// A thousand waiters queue up behind a holder, and then hold for `work` each. The first `dead` die just before.
+    pub(crate) fn thousand(seed: u64, lost_ppm: u64, work: Time, dead: usize) -> Self {
+        let mut plan = Self::steady(seed, 30, lost_ppm);
+        let spec = Spec { key: 0, store_timeout: Duration::from_secs(30), ..plan.owners[0].clone() };
+        let random = &mut Random::new(seed);
+        let release = 6 * S + random.below(5 * S);
+        (plan.keys, plan.leg) = (1, MS / 20);
+        plan.owners = vec![Spec { born: 0, work: release, ..spec.clone() }];
+        plan.owners.extend((0..1000).map(|at| Spec { born: 2 * S + at * 3 * MS, work, ..spec.clone() }));
+        plan.acts = (1..=dead).map(|owner| (release - random.below(S), Act::KillRlock { owner })).collect();
+        plan
+    }
+
     fn owner(random: &mut Random, kind: Kind, key: usize, limit: u32, ttl: u64, span: Time) -> Spec {
         let ttl = Duration::from_secs(ttl);
         let grace = match random.below(4) {

@@ -15,5 +15,6 @@ mod same;
 mod script;
 mod suite;
 mod tokens;
+mod tombstones;
 mod wire;
 mod zk;

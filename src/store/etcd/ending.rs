@@ -85,6 +85,9 @@ impl Etcd {
 
     /// Leaves a tombstone, unless the claim has one.
     fn bury(&mut self, key: &Key, id: ClaimId, cause: &[u8], ttl_ms: u64, by: Boot) -> Reply<()> {
+        // An owner names no ttl, but a repeated `release` looks for the tombstone.
+        let ticket = if ttl_ms == 0 { self.ticket(key, id, by)?.0 } else { None };
+        let ttl_ms = ticket.map_or(ttl_ms, |ticket| ticket.entry(wall_ms()).ttl_ms);
         let name = layout::tombstone_name(key, id);
         let lease = match self.gateway.grant(0, ttl_ms.saturating_add(ms(timing::TOMBSTONE)), by) {
             // A full database takes no ticket either, and must not prevent a release.

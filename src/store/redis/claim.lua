@@ -1,67 +1,10 @@
--- The rule of claim.rs, applied to the keys of one lock. script.rs describes the keys and their formats.
---
--- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2], and two
--- more for log.lua.
--- ARGV: the operation, the claim, its ttl_ms; then
---   ask:    limit, process (0 or 1), record, wait (0 or 1)
---   renew:  limit, process, record, number (empty: none)
---   finish: left_ms
---   drop, condemn: nothing
--- The reply is a status word, the server's time in milliseconds, and that status's fields.
---
--- Decisions use the times stored in the entries. Key expiries are set to match: other programs see those, and they
--- clean up after an abandoned lock.
 
-local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, _, INDEX, WAKE = unpack(KEYS)
-local HEARTBEAT, WINDOW, TOMBSTONE, WEEK = 10000, 3000, 60000, 604800000
-local SECOND = 1000
-local MARKER = '{"rlock":1,"holders":"aside"}'
-local LONGEST_VALUE, MOST_SHOWN = 4096, 8
-local GREATEST = 9007199254740991
-local ENTRY = '^{"rlock":1,"id":"(%x+)","limit":(%d+),"process":([01]),"token":(%d+),'
-  .. '"since_ms":(%d+),"until_ms":(%d+),"ttl_ms":(%d+)(.*)}$'
+-- The rule of claim.rs, applied to the keys of one lock. It covers every case; short.lua only gets there sooner.
 
--- Start with a write that needs no memory: Redis then runs the rest even when out of memory; a replica says READONLY.
-redis.call('PEXPIRE', QUEUE, HEARTBEAT)
-local clock = redis.call('TIME')
-local now_us = tonumber(clock[1]) * 1000000 + tonumber(clock[2])
-local now = math.floor(now_us / 1000)
-
-local id, ttl = ARGV[2], tonumber(ARGV[3])
-
-local function int(n)
-  return string.format('%.0f', n)
-end
-
--- `tail` is the record with its leading comma, or empty. It is passed through unread.
-local function parse(text)
-  local who, limit, process, token, since, ends, lease, tail = string.match(text, ENTRY)
-  if not who or #who ~= 32 or who ~= string.lower(who) or (tail ~= '' and string.sub(tail, 1, 1) ~= ',') then
-    return nil
-  end
-  local e = {
-    id = who, limit = tonumber(limit), process = process == '1', token = tonumber(token),
-    since = tonumber(since), ends = tonumber(ends), ttl = tonumber(lease), tail = tail,
-  }
-  local greatest = math.max(e.token, e.since, e.ends, e.ttl)
-  return e.limit < 4294967296 and greatest <= GREATEST and e or nil
-end
-
-local function text(e)
-  return string.format(
-    '{"rlock":1,"id":"%s","limit":%.0f,"process":%d,"token":%.0f,"since_ms":%.0f,"until_ms":%.0f,"ttl_ms":%.0f',
-    e.id, e.limit, e.process and 1 or 0, e.token, e.since, e.ends, e.ttl
-  ) .. e.tail .. '}'
-end
-
--- `sole`: an exclusive holder, stored in the key itself; any others are in the side hash. `count`: how many hold.
+-- `count`: how many hold; all but a `sole` holder are in the side hash.
 -- `foreign`: the key holds another program's value or an unreadable one, and is never modified.
-local sole, count, foreign, changed = nil, 0, false, false
-local number = tonumber(redis.call('GET', TOKEN) or 0) or 0
--- rlock never writes such a number. The next grant falls back on the clock.
-if not (number >= 0 and number < GREATEST) then
-  number = 0
-end
+local count, foreign, changed = 0, false, false
+local number = stored_number()
 
 -- The index lists the side hash in four orders, one after the other, so that no operation reads every holder. All
 -- scores are 0, which sorts the members as text: one digit for the order, 16 for the value, then the claim.
@@ -126,6 +69,7 @@ end
 -- Stores a new or changed holder.
 local function put(e)
   changed = true
+  encode(e)
   if sole or (count == 0 and e.limit == 1) then
     sole, count = e, 1
     return
@@ -136,7 +80,7 @@ local function put(e)
     redis.call('ZREM', INDEX, unpack(e.indexed))
   end
   index(e)
-  count = count + redis.call('HSET', HOLDERS, e.id, text(e))
+  count = count + redis.call('HSET', HOLDERS, e.id, e.text)
 end
 
 local function leave(e)
@@ -148,9 +92,6 @@ local function leave(e)
 end
 
 local function load()
-  local kind = redis.call('TYPE', KEY).ok
-  local value = kind == 'string' and redis.call('STRLEN', KEY) <= LONGEST_VALUE and redis.call('GET', KEY) or ''
-  sole = parse(value)
   count = sole and 1 or value == MARKER and redis.call('HLEN', HOLDERS) or 0
   -- A marker whose hash is lost is foreign too: it blocks the key until it expires.
   foreign = kind ~= 'none' and count == 0
@@ -162,7 +103,7 @@ end
 local function save()
   local last = changed and nth(BY_END, count)
   if last then
-    redis.call('SET', KEY, sole and text(sole) or MARKER)
+    redis.call('SET', KEY, sole and sole.text or MARKER)
     for _, key in ipairs(sole and { KEY } or { KEY, HOLDERS, INDEX }) do
       redis.call('PEXPIREAT', key, int(last.ends))
     end
@@ -173,58 +114,18 @@ end
 
 -- The number outlives the lock by a week. `list` scans for this key, so it must exist while any claim does.
 local function keep_number(given)
-  if given then
-    number = given
-  end
   if given or redis.call('PEXPIRE', TOKEN, WEEK) == 0 then
+    number = given or number
     redis.call('SET', TOKEN, int(number), 'PX', WEEK)
   end
 end
 
--- Wake-ups are best effort: a failure neither undoes nor blocks the operation.
--- Builds the same name as wake_key in script.rs. A valid key with a brace has a hash tag already.
-local function wake(who, why)
-  local tag = string.find(KEY, '{', 1, true) and '' or ':{' .. KEY .. '}'
-  local list = KEY .. ':rlock1:wake:' .. who .. tag
-  redis.pcall('RPUSH', list, why)
-  redis.pcall('PEXPIRE', list, WINDOW)
-end
-
-local function waiter(who)
-  return parse(redis.call('HGET', WAITERS, who) or '')
-end
-
-local function unqueue(who)
-  redis.call('ZREM', QUEUE, who)
-  redis.call('HDEL', WAITERS, who)
-end
-
 local function beat(e)
   e.ends = now + HEARTBEAT
-  redis.call('HSET', WAITERS, e.id, text(e))
-  redis.call('PEXPIREAT', WAITERS, int(e.ends))
-  redis.call('PEXPIREAT', QUEUE, int(e.ends))
-end
-
-local function trace(who)
-  if redis.call('ZSCORE', GONE, who) then
-    return 'dropped'
-  end
-  return redis.call('ZSCORE', GONE, 'c:' .. who) and 'condemned' or nil
-end
-
--- A tombstone replaces a condemned mark, never the reverse; neither is ever shortened.
-local function mark(who, ends, condemned)
-  local tombstone, doomed = redis.call('ZSCORE', GONE, who), redis.call('ZSCORE', GONE, 'c:' .. who)
-  ends = math.max(ends, tonumber(tombstone or 0), tonumber(doomed or 0))
-  if condemned and not tombstone then
-    redis.call('ZADD', GONE, int(ends), 'c:' .. who)
-  else
-    redis.call('ZREM', GONE, 'c:' .. who)
-    redis.call('ZADD', GONE, int(ends), who)
-  end
-  local last = redis.call('ZREVRANGE', GONE, 0, 0, 'WITHSCORES')[2]
-  redis.call('PEXPIREAT', GONE, int(math.min(tonumber(last), GREATEST)))
+  redis.call('HSET', WAITERS, e.id, encode(e))
+  local ends = int(e.ends)
+  redis.call('PEXPIREAT', WAITERS, ends)
+  redis.call('PEXPIREAT', QUEUE, ends)
 end
 
 local function may_hold(limit)
@@ -241,8 +142,7 @@ local function grant(e, lease)
   put(e)
 end
 
--- After the clock is set back, expiries lie further ahead than their owners expect. The waiters' hash expires with its
--- last waiter, so its TTL shows whether any of them is affected.
+-- After the clock is set back, expiries lie further ahead than their owners expect.
 local function shorten()
   local held = nth(BY_RENEWAL, count)
   while held and held.process and held.ends > now + held.ttl do
@@ -250,37 +150,35 @@ local function shorten()
     put(held)
     held = nth(BY_RENEWAL, count)
   end
-  if redis.call('PTTL', WAITERS) <= HEARTBEAT + SECOND then
+  if not waiters_outlast_heartbeat() then
     return
   end
   for _, one in ipairs(redis.call('HVALS', WAITERS)) do
     local e = parse(one)
     if e and e.ends > now + HEARTBEAT then
       e.ends = now + HEARTBEAT
-      redis.call('HSET', WAITERS, e.id, text(e))
+      redis.call('HSET', WAITERS, e.id, encode(e))
     end
   end
   redis.call('PEXPIREAT', WAITERS, int(now + HEARTBEAT))
 end
 
 local function serve()
-  redis.call('ZREMRANGEBYSCORE', GONE, '-inf', int(now))
-  shorten()
   local held = nth(BY_END, 1)
   while held and held.ends <= now do
     leave(held)
     -- A finished claim was logged when it finished.
-    if trace(held.id) ~= 'dropped' then
+    if not redis.call('ZSCORE', GONE, held.id) then
       log.event(now, 'lost', held, 'held_ms', held.ends - held.since)
     end
     held = nth(BY_END, 1)
   end
-  while true do
-    local who = redis.call('ZRANGE', QUEUE, 0, 0)[1]
+  while has_queue do
+    local who = redis.call('ZRANGE', QUEUE, '0', '0')[1]
     local head = who and waiter(who)
     if not who then
+      has_queue = false
       redis.call('DEL', WAITERS)
-      return
     elseif not head or head.ends <= now then
       unqueue(who)
     elseif may_hold(head.limit) then
@@ -300,13 +198,13 @@ local function remove()
     leave(held)
     ends = math.max(ends, held.ends)
     log.event(now, 'released', held, 'held_ms', now - held.since)
-    reply = { 'held', now, text(held) }
+    reply = { 'held', now, held.text }
   elseif redis.call('ZSCORE', QUEUE, id) then
     local waited = waiter(id)
-    reply = waited and { 'waited', now, text(waited) } or reply
+    reply = waited and { 'waited', now, waited.text } or reply
     unqueue(id)
   end
-  mark(id, ends + TOMBSTONE, false)
+  bury(now, ends)
   return reply
 end
 
@@ -314,7 +212,7 @@ local function with_holders(reply)
   reply[#reply + 1] = count
   for at = 1, math.min(count, MOST_SHOWN) do
     local held = nth(BY_AGE, at)
-    reply[#reply + 1] = held and text(held)
+    reply[#reply + 1] = held and held.text
   end
   return reply
 end
@@ -324,18 +222,10 @@ local function lapse()
   return first and math.max(first.ends - now, 0) or math.max(redis.call('PTTL', KEY), -1)
 end
 
-local function new_entry()
-  local record = ARGV[6]
-  return {
-    id = id, limit = tonumber(ARGV[4]), process = ARGV[5] == '1', token = 0,
-    since = now, ends = now, ttl = ttl, tail = record == '' and '' or ',' .. record,
-  }
-end
-
 local operations = {}
 
 function operations.ask()
-  if trace(id) then
+  if trace then
     return { 'gone', now }
   end
   local held = find(id)
@@ -345,8 +235,8 @@ function operations.ask()
     keep_number()
     return { 'granted', now, int(held.token), held.ends - now }
   end
-  local place, entry = redis.call('ZRANK', QUEUE, id), new_entry()
-  if not place and redis.call('ZCARD', QUEUE) == 0 and may_hold(entry.limit) then
+  local place, entry = has_queue and redis.call('ZRANK', QUEUE, id), new_entry()
+  if not has_queue and may_hold(entry.limit) then
     grant(entry, ttl)
     return { 'granted', now, int(entry.token), ttl }
   end
@@ -363,7 +253,7 @@ function operations.ask()
   else
     -- Discard any wake-up left from an earlier place in the queue.
     redis.call('DEL', WAKE)
-    local last = redis.call('ZREVRANGE', QUEUE, 0, 0, 'WITHSCORES')[2]
+    local last = redis.call('ZREVRANGE', QUEUE, '0', '0', 'WITHSCORES')[2]
     redis.call('ZADD', QUEUE, int(tonumber(last or 0) + 1), id)
     beat(entry)
     place = redis.call('ZRANK', QUEUE, id)
@@ -372,9 +262,8 @@ function operations.ask()
 end
 
 function operations.renew()
-  local seen = trace(id)
-  if seen then
-    return { seen == 'condemned' and 'condemned' or 'gone', now }
+  if trace then
+    return { trace == 'condemned' and 'condemned' or 'gone', now }
   end
   local held, given = find(id), tonumber(ARGV[7])
   if held then
@@ -383,10 +272,10 @@ function operations.renew()
     held.token = math.max(held.token, given or 0)
     put(held)
     keep_number(held.token > number and held.token or nil)
-    return { 'renewed', now, held.ends - now, 0 }
+    return { 'renewed', now, held.ends - now, 0, int(held.token) }
   end
   local entry = new_entry()
-  if not given or given < number or redis.call('ZCARD', QUEUE) > 0 or not may_hold(entry.limit) then
+  if not given or given < number or has_queue or not may_hold(entry.limit) then
     return { 'gone', now }
   end
   keep_number(given)
@@ -398,7 +287,7 @@ end
 
 function operations.drop()
   -- Discard a grant's unread wake-up, but keep a condemnation's: the holder still needs it.
-  if trace(id) ~= 'condemned' then
+  if trace ~= 'condemned' then
     redis.call('DEL', WAKE)
   end
   local reply = remove()
@@ -407,20 +296,20 @@ function operations.drop()
 end
 
 function operations.finish()
-  local seen, held = trace(id), find(id)
-  if not held or seen == 'condemned' then
+  local held = find(id)
+  if not held or trace == 'condemned' then
     remove()
     serve()
-    return { seen == 'condemned' and 'condemned' or 'gone', now }
+    return { trace == 'condemned' and 'condemned' or 'gone', now }
   end
   local ends = now + tonumber(ARGV[4])
-  if seen then
+  if trace then
     -- A repeated finish: the first reply was lost, or this request was delayed.
     ends = math.min(ends, held.ends)
   else
     log.event(now, 'released', held, 'held_ms', ends - held.since)
   end
-  mark(id, math.max(held.ends, ends) + TOMBSTONE, false)
+  bury(ends, held.ends)
   held.ends, held.process = ends, false
   put(held)
   serve()
@@ -431,14 +320,14 @@ function operations.condemn()
   local held, reply = find(id), nil
   if held and held.process then
     reply = { 'marked', now, held.ends - now }
-    mark(id, held.ends + math.max(ttl - held.ttl, 0) + TOMBSTONE, true)
+    mark(held.ends + math.max(ttl - held.ttl, 0) + TOMBSTONE, true)
     log.event(now, 'condemned', held, 'held_ms', now - held.since)
     wake(id, 'condemned')
   elseif held or redis.call('ZSCORE', QUEUE, id) then
     remove()
     reply = { 'dropped', now }
   else
-    mark(id, now + ttl + TOMBSTONE, true)
+    mark(now + ttl + TOMBSTONE, true)
     reply = { 'unknown', now }
   end
   serve()
@@ -450,6 +339,7 @@ local function apply(name, operation)
   if count == 0 then
     log.expired(now, parse)
   end
+  shorten()
   serve()
   if name ~= 'ask' then
     log.note(now)
@@ -458,7 +348,7 @@ local function apply(name, operation)
   save()
   local leased = (reply[1] == 'granted' or (reply[1] == 'renewed' and name == 'renew')) and find(id)
   if leased and leased.ttl > 0 then
-    log.holder(id, text(leased))
+    log.holder(id, leased.text)
   elseif reply[1] == 'busy' then
     log.note(now)
   end

@@ -1,6 +1,6 @@
--- The log of a lock, as log.rs describes it. This text is sent in front of claim.lua.
+-- The log of a lock, as log.rs describes it. The script starts here.
 --
--- It takes the first four arguments and leaves the others to claim.lua: the most entries, their greatest age in
+-- It takes the first four arguments and leaves the others to keys.lua: the most entries, their greatest age in
 -- milliseconds, that of the totals, and the note (JSON that starts with its result), which may be empty.
 --
 -- LOG is a stream whose entries have one field of JSON. TOTALS is JSON. OPEN has a copy of each holder whose run is not
@@ -14,10 +14,11 @@ do
   local RENEWING = OPERATION == 'renew' and CLAIM
   local BUCKETS = { 100, 1000, 10000, 60000, 300000, 900000, 3600000, 14400000, 86400000 }
   local REMEMBERED = 32 * 13
+  local has_expiry = false
 
   local function append(json)
     redis.call('XADD', LOG, 'MAXLEN', MOST, '*', 'entry', json)
-    redis.call('PEXPIRE', LOG, AGE)
+    has_expiry = has_expiry or redis.call('PEXPIRE', LOG, AGE)
   end
 
   local function observe(histogram, ms)

@@ -285,6 +285,10 @@ impl Store for Router {
         self.route(key, by, |node| node.remove_foreign(key, shown, by))
     }
 
+    fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
+        self.nodes.first().map_or(crate::timing::REFRESH, |node| node.rest(position, lapse))
+    }
+
     fn warning(&mut self) -> Option<String> {
         self.nodes.iter_mut().find_map(Redis::warning)
     }

@@ -18,10 +18,16 @@ use crate::log::{LogEntry, Retention, word};
 use crate::store::Ballot;
 use crate::text::cut;
 
-/// The script.
-pub const SOURCE: &str = concat!(include_str!("log.lua"), include_str!("claim.lua"), include_str!("vote.lua"));
+/// The script. Each part uses those before it.
+pub const SOURCE: &str = concat!(
+    include_str!("log.lua"),
+    include_str!("keys.lua"),
+    include_str!("short.lua"),
+    include_str!("claim.lua"),
+    include_str!("vote.lua")
+);
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "bf281211cfbba3e82d48209139a09de321398602";
+pub const SHA1: &str = "e2b5e77eea2a5897aed56b03a7343bf93fae02f7";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
@@ -172,6 +178,12 @@ pub fn read(op: &Op, value: &Value) -> Result<ScriptReply, String> {
         |all: &[Value]| Some(ScriptReply { said: said(op, &text(all.first()?)?, all)?, now_ms: number(all, 1)? });
     let quoted = || format!("{value:?}").escape_debug().to_string();
     decode(items(value)).ok_or_else(|| format!("unexpected reply from the server: {}", cut(&quoted(), MOST_SHOWN)))
+}
+
+/// The number and the milliseconds left, if `value` says that a holder's lease was renewed.
+pub(super) fn renewed(value: &Value) -> Option<(u64, u64)> {
+    let all = items(value);
+    number(all, 4).zip(number(all, 2)).filter(|_| all.first().and_then(text).as_deref() == Some("renewed"))
 }
 
 fn said(op: &Op, word: &str, all: &[Value]) -> Option<Said> {
@@ -431,6 +443,7 @@ mod tests {
         let [beat, window, tomb] = [timing::HEARTBEAT, timing::WINDOW, timing::TOMBSTONE].map(crate::clock::ms);
         let constants = format!("HEARTBEAT, WINDOW, TOMBSTONE, WEEK = {beat}, {window}, {tomb}, {}", 7 * 86_400_000);
         assert!(SOURCE.contains(&constants));
+        assert!(SOURCE.contains(&format!("MANY_TRACES = 1000, {}", crate::claim::MANY_TRACES)));
         assert!(SOURCE.contains(&crate::log::BUCKETS_MS.map(|bound| bound.to_string()).join(", ")));
         assert!(SOURCE.contains(&format!("MARKER = '{MARKER}'")));
         assert!(SOURCE.contains(&format!("LONGEST_VALUE, MOST_SHOWN = {LONGEST_VALUE}, 8")));

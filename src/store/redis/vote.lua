@@ -45,7 +45,7 @@ local function evict_votes(limit)
 end
 
 local function has_room(limit)
-  return redis.call('ZCARD', QUEUE) == 0 and may_hold(limit)
+  return not has_queue and may_hold(limit)
 end
 
 local of_try = {}
@@ -53,7 +53,7 @@ local of_try = {}
 -- Votes, and proposes a number. The key's number stays, or a failed try would keep the holder from being restored here.
 function of_try.ask(held)
   local e = new_entry()
-  if trace(id) then
+  if trace then
     return { 'gone', now }
   elseif held then
     return { 'granted', now, int(held.token), ttl }
@@ -69,7 +69,7 @@ end
 function of_try.renew(held)
   local e, given = held or new_entry(), tonumber(ARGV[7])
   local is_overtaken = e.limit == 1 and given < (held and number or number + 1)
-  if trace(id) or step > 2 * try or is_overtaken then
+  if trace or step > 2 * try or is_overtaken then
     return { 'gone', now }
   end
   evict_votes(e.limit)
@@ -90,7 +90,7 @@ end
 
 -- The undo. It leaves no tombstone, since the claim tries again. A holder without a step is beyond its reach.
 function of_try.drop(held)
-  if step <= 2 * try and (step > 0 or not held) and not trace(id) then
+  if step <= 2 * try and (step > 0 or not held) and not trace then
     redis.call('SET', STEP, int(2 * try + 1), 'PX', TOMBSTONE)
     if held then
       leave(held)

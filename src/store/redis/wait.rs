@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use redis::{RedisError, RedisResult, Value, cmd};
+use redis::{Cmd, RedisError, RedisResult, Value, cmd};
 
+use super::advance::Confirmation;
 use super::rights::Purpose;
 use super::script::{self, wake_key};
 use super::wire::Wire;
 use super::{ClaimState, Redis, errors};
-use crate::claim::{ClaimId, Op};
+use crate::claim::{Answer, Ask, ClaimId, Op, Said};
 use crate::clock::Boot;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
@@ -18,7 +19,10 @@ use crate::timing;
 
 /// A waiter's longest BLPOP. It blocks the waiter's only connection, which the final drop needs within
 /// [`timing::LAST_WORD`] if a new one is refused. With the tick that is 0.91 s, leaving 0.09 s for the refusal and the
-/// drop. The longest rest, 1.7 s, takes two BLPOPs.
+/// drop. A rest of 1.7 s takes two BLPOPs.
+///
+/// Behind [`timing::NEAR`] one BLPOP lasts the whole rest, or a crowd would send little else. If such a waiter gets a
+/// signal while the server refuses new connections, its place lapses like that of a waiter that was killed.
 const LONGEST_BLOCK: Duration = Duration::from_millis(800);
 /// Shorter waits just sleep instead of listening for a wake-up.
 pub(super) const LEAST_WAIT: Duration = Duration::from_millis(50);
@@ -26,6 +30,15 @@ pub(super) const LEAST_WAIT: Duration = Duration::from_millis(50);
 const MOST_CUT: u32 = 3;
 /// How long polling lasts before BLPOP gets another try: a wrong guess must not slow down a wait of hours.
 const POLL_FOR: Duration = Duration::from_secs(60);
+
+/// A claim whose last ask was answered with its place in the queue.
+pub(super) struct QueuedClaim {
+    pub(super) ask: Ask,
+    /// It is behind [`timing::NEAR`].
+    pub(super) is_far: bool,
+    answered: Boot,
+    pub(super) confirmation: Option<Confirmation>,
+}
 
 /// Decides when to poll instead of sending BLPOP.
 #[derive(Default)]
@@ -38,7 +51,7 @@ pub(super) struct Fallback {
 }
 
 impl Fallback {
-    fn is_on(&self, now: Boot) -> bool {
+    pub(super) fn is_on(&self, now: Boot) -> bool {
         self.polls_until.is_some_and(|until| now < until)
     }
 
@@ -67,46 +80,85 @@ impl Redis {
         }
         // A waiter's only connection must come free in time for its drop; a holder has a second one.
         let holds = standing(self, ClaimState::Holds);
-        let lists: Vec<String> = claims.iter().map(|(key, id)| wake_key(key, *id)).collect();
-        let key = claims.first().map(|(key, _)| *key);
+        let waiter = self.waiter_among(claims);
+        let is_far = waiter.is_some_and(|waiter| waiter.is_far);
+        let refresh = waiter.map(|waiter| (waiter.ask.id, waiter.answered + timing::EARLY_REFRESH));
+        let mut due = None;
         while !self.fallback.is_on(Boot::now()) {
             let rest = until.left().saturating_sub(self.spare());
             if rest <= LEAST_WAIT {
-                return sleep(&self.cancel, until).map(|()| None);
+                return if due.is_some() { Ok(due) } else { sleep(&self.cancel, until).map(|()| None) };
             }
-            let block = if holds { rest } else { rest / parts(rest) };
-            // During an outage, a closed connection says nothing about BLPOP.
-            let (was_up, mut failure) = (self.wire.is_some(), None);
-            let pop = |wire: &mut Wire| {
-                let popped = cmd("BLPOP").arg(&lists).arg(format!("{:.3}", block.as_secs_f64())).query(wire);
-                popped.inspect_err(|err| failure = Some(err.clone()))
+            let block = if holds || is_far { rest } else { rest / parts(rest) };
+            let woken = match self.advance(claims) {
+                Some(renewal) if self.round_trips.is_distant().is_none() => self.sound(claims[0].0, &renewal, until)?,
+                renewal => self.pop(claims, holds, renewal.as_ref(), (block, until))?,
             };
-            let woken =
-                if holds { self.listen(key, until, pop) } else { self.request((Purpose::Wait, key), until, pop) };
-            if failure.as_ref().is_some_and(errors::is_from_old_server) {
-                self.note_old(until);
+            if woken.is_some() {
+                return Ok(woken);
             }
-            self.is_pop_overdue = !holds && failure.is_some() && until.left().is_zero();
-            if was_up || woken.is_ok() {
-                self.fallback.note(failure.as_ref(), Boot::now());
-            }
-            if failure.as_ref().is_some_and(is_unsupported) {
-                break;
-            }
-            if let Value::Array(popped) = woken? {
-                let list = popped.first().and_then(script::text);
-                let at = lists.iter().position(|one| list.as_deref() == Some(one));
-                return Ok(Some(claims[at.unwrap_or_default()].1));
-            }
+            due = refresh.filter(|(_, from)| Boot::now() >= *from).map(|(id, _)| id);
         }
         self.poll(claims, until)
     }
 
-    /// Lets a waiter's ask spend half of its time on the late reply to its BLPOP, to keep the TLS connection. Otherwise a
-    /// server that is a little behind gets a handshake from each waiter every second, and never catches up.
+    /// Sends one BLPOP that lasts for `block`, and `renewal` behind it. Returns the claim that was woken.
+    fn pop(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        holds: bool,
+        renewal: Option<&Cmd>,
+        (block, until): (Duration, Boot),
+    ) -> Reply<Option<ClaimId>> {
+        let lists: Vec<String> = claims.iter().map(|(key, id)| wake_key(key, *id)).collect();
+        let (key, mut blpop) = (claims.first().map(|(key, _)| *key), cmd("BLPOP"));
+        blpop.arg(&lists).arg(format!("{:.3}", block.as_secs_f64()));
+        // During an outage, a closed connection says nothing about BLPOP.
+        let (was_up, mut failure) = (self.wire.is_some(), None);
+        let (sent, mut renewed) = (Boot::now(), None);
+        let pop = |wire: &mut Wire| {
+            let popped = wire.pipeline([&blpop].into_iter().chain(renewal)).and_then(|mut replies| {
+                renewed = renewal.and_then(|_| replies.pop());
+                replies.remove(0).extract_error()
+            });
+            popped.inspect_err(|err| failure = Some(err.clone()))
+        };
+        let woken = if holds { self.listen(key, until, pop) } else { self.request((Purpose::Wait, key), until, pop) };
+        if failure.as_ref().is_some_and(errors::is_from_old_server) {
+            self.note_old(until);
+        }
+        self.is_pop_overdue = !holds && failure.is_some() && until.left().is_zero();
+        if was_up || woken.is_ok() || failure.as_ref().is_some_and(is_unsupported) {
+            self.fallback.note(failure.as_ref(), Boot::now());
+        }
+        let confirmed = renewed.and_then(|reply| self.note_confirmation(sent, &reply));
+        if confirmed.is_some() || failure.as_ref().is_some_and(is_unsupported) {
+            return Ok(confirmed);
+        }
+        let Value::Array(popped) = woken? else { return Ok(None) };
+        let list = popped.first().and_then(script::text);
+        let at = lists.iter().position(|one| list.as_deref() == Some(one));
+        Ok(Some(claims[at.unwrap_or_default()].1))
+    }
+
+    pub(super) fn waiter_among(&self, claims: &[(&Key, ClaimId)]) -> Option<&QueuedClaim> {
+        self.waiter.as_ref().filter(|waiter| claims.iter().any(|(_, id)| *id == waiter.ask.id))
+    }
+
+    /// Remembers the claim of `op` if `said` leaves it queued, and forgets it otherwise.
+    pub(super) fn note_waiter(&mut self, op: &Op, said: &Reply<Said>) {
+        self.waiter.take_if(|waiter| waiter.ask.id == op.id());
+        if let (Op::Ask(ask), Ok(Said::Ask(Answer::Waiting { position, .. }))) = (op, said) {
+            let (ask, is_far) = (ask.clone(), *position > timing::NEAR);
+            self.waiter = Some(QueuedClaim { ask, is_far, answered: Boot::now(), confirmation: None });
+        }
+    }
+
+    /// Lets a waiter's ask spend half of its time on the late reply to its BLPOP, to keep its connection. Otherwise a
+    /// server that is a little behind gets a new one from each waiter every second, and never catches up.
     pub(super) fn await_overdue_pop(&mut self, op: &Op, by: Boot) -> Reply<()> {
         let is_overdue = std::mem::take(&mut self.is_pop_overdue);
-        if is_overdue && matches!(op, Op::Ask(_)) && self.wire.is_none() && self.connector.address.tls.is_some() {
+        if is_overdue && matches!(op, Op::Ask(_)) && self.wire.is_none() {
             self.wire = self.recover(Boot::now() + by.left() / 2)?;
         }
         Ok(())
@@ -116,6 +168,12 @@ impl Redis {
     /// renews and learns whether it was condemned.
     fn poll(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
         self.listener = None;
+        // A longer rest was meant for a waiter that gets wake-ups.
+        if let Some(waiter) = self.waiter_among(claims).filter(|waiter| waiter.is_far)
+            && until.left() > timing::LONGEST_REFRESH + LEAST_WAIT
+        {
+            return Ok(Some(waiter.ask.id));
+        }
         let holds = |id: &ClaimId| self.standing.get(id) == Some(&ClaimState::Holds);
         let mut holders: Vec<_> = claims.iter().map(|(_, id)| *id).filter(holds).collect();
         // The caller lists them in a different order each time.
@@ -182,6 +240,7 @@ mod tests {
     #[test]
     fn a_waiters_connection_is_free_in_time_for_its_drop() {
         assert!(LONGEST_BLOCK + TICK < timing::LAST_WORD);
+        assert!(LONGEST_BLOCK + TICK + timing::ADVANCE_LEASE < timing::HEARTBEAT + timing::WINDOW);
         let ms = Duration::from_millis;
         for (rest, count) in [(1, 1), (800, 1), (801, 2), (891, 2), (1600, 2), (1601, 3), (60_000, 75)] {
             assert_eq!(parts(ms(rest)), count, "{rest} ms");

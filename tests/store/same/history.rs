@@ -122,6 +122,7 @@ impl Place {
         let process = rng.percent(75);
         let record = rng.pick(&["", r#""host":"db1","pid":4121"#, r#""host":"a, \"b\"}","label":"ü""#]).to_owned();
         let last = self.state.number;
+        let reach_ms = if rng.percent(50) { 0 } else { ttl_ms };
         let op = match rng.below(if self.calm { 78 } else { 100 }) {
             0..50 => Op::Ask(Ask { id, limit, ttl_ms, process, wait: rng.percent(75), record }),
             50..75 => {
@@ -129,9 +130,9 @@ impl Place {
                 let number = if rng.percent(60) { number } else { any };
                 Op::Renew(Renew { id, limit, ttl_ms, process, number, record })
             }
-            75..87 => Op::Drop { id, ttl_ms },
-            87..94 => Op::Finish { id, left_ms: rng.pick(&[0, 1, 500, 4000, 40_000]), ttl_ms },
-            _ => Op::Condemn { id, ttl_ms },
+            75..87 => Op::Drop { id, ttl_ms: reach_ms },
+            87..94 => Op::Finish { id, left_ms: rng.pick(&[0, 1, 500, 4000, 40_000]), ttl_ms: reach_ms },
+            _ => Op::Condemn { id, ttl_ms: reach_ms },
         };
         let mut step = self.state.at(now_us);
         let (said, events) = (step.obey(&op), step.events);

@@ -2,7 +2,7 @@
 
 use kit::Random;
 use redis::Cmd;
-use rlock::claim::{ClaimId, Entry, Limit, State};
+use rlock::claim::{ClaimId, Entry, Limit, MANY_TRACES, State, Trace};
 use rlock::key::Key;
 use rlock::store::redis::script;
 
@@ -20,6 +20,8 @@ pub(crate) enum Interference {
     Set(u64),
     /// Replaces the key with a hash.
     Hash,
+    /// Other claims leave nearly [`MANY_TRACES`] tombstones, with this expiry.
+    Tombstones(u64),
     /// Deletes the side key of this name.
     Evict(&'static str),
 }
@@ -28,7 +30,8 @@ impl Interference {
     pub(crate) fn random(now: u64, rng: &mut Random) -> Self {
         let end = now + rng.pick(&[700, 3000, 20_000]);
         match rng.below(100) {
-            0..30 => Self::Delete,
+            0..3 => Self::Tombstones(end),
+            3..30 => Self::Delete,
             30..50 => Self::SetIfFree(end),
             50..58 => Self::Set(end),
             58..62 => Self::Set(NEVER),
@@ -46,6 +49,12 @@ impl Interference {
             Self::Set(NEVER) => vec![set],
             Self::Set(end) => vec![set.arg("PXAT").arg(end).clone()],
             Self::Hash => vec![del, Cmd::hset(key.as_str(), "field", 1)],
+            Self::Tombstones(end) => {
+                let gone = script::side_key(key, "gone");
+                let members: Vec<_> = strangers().map(|id| (end, id.to_string())).collect();
+                let expire = redis::cmd("PEXPIREAT").arg(&gone).arg(end).clone();
+                vec![Cmd::del(&gone), Cmd::zadd_multiple(&gone, &members), expire]
+            }
             Self::Evict(name) => vec![Cmd::del(script::side_key(key, name))],
         }
     }
@@ -56,6 +65,9 @@ impl Interference {
             Self::SetIfFree(_) if !holders.is_empty() => {}
             Self::SetIfFree(end) | Self::Set(end) => *holders = vec![foreign(end)],
             Self::Hash => *holders = vec![foreign(NEVER)],
+            Self::Tombstones(until_ms) => {
+                *traces = strangers().map(|id| Trace { id, until_ms, condemned: false }).collect();
+            }
             // An exclusive holder is stored in the key itself; others leave only a marker there, which is now foreign.
             Self::Evict("holders") if holders.iter().any(|held| held.limit.is_exclusive()) => {}
             Self::Evict("holders") => {
@@ -67,6 +79,10 @@ impl Interference {
             Self::Evict(_) => queue.clear(),
         }
     }
+}
+
+fn strangers() -> impl Iterator<Item = ClaimId> {
+    (1..MANY_TRACES as u128).map(ClaimId::from_bits)
 }
 
 fn foreign(until_ms: u64) -> Entry {

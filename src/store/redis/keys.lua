@@ -1,0 +1,127 @@
+-- What every operation reads first, and access to the keys of one lock. script.rs describes the keys and their formats.
+--
+-- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2], and two
+-- more for log.lua.
+-- ARGV: the operation, the claim, its ttl_ms; then
+--   ask:    limit, process (0 or 1), record, wait (0 or 1)
+--   renew:  limit, process, record, number (empty: none)
+--   finish: left_ms
+--   drop, condemn: nothing
+-- The reply is a status word, the server's time in milliseconds, and that status's fields.
+--
+-- Decisions use the times stored in the entries. Key expiries are set to match: other programs see those, and they
+-- clean up after an abandoned lock.
+
+local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, _, INDEX, WAKE = unpack(KEYS)
+local HEARTBEAT, WINDOW, TOMBSTONE, WEEK = 10000, 3000, 60000, 604800000
+local SECOND, MANY_TRACES = 1000, 64
+local MARKER = '{"rlock":1,"holders":"aside"}'
+local LONGEST_VALUE, MOST_SHOWN = 4096, 8
+local GREATEST = 9007199254740991
+local ENTRY = '^{"rlock":1,"id":"(%x+)","limit":(%d+),"process":([01]),"token":(%d+),'
+  .. '"since_ms":(%d+),"until_ms":(%d+),"ttl_ms":(%d+)(.*)}$'
+
+-- Start with a write that needs no memory: Redis then runs the rest even when out of memory; a replica says READONLY.
+local has_queue = redis.call('PEXPIRE', QUEUE, HEARTBEAT) == 1
+local clock = redis.call('TIME')
+local now_us = tonumber(clock[1]) * 1000000 + tonumber(clock[2])
+local now = math.floor(now_us / 1000)
+
+local id, ttl = ARGV[2], tonumber(ARGV[3])
+
+local function int(n)
+  return string.format('%.0f', n)
+end
+
+-- `tail` is the record with its leading comma, or empty. It is passed through unread. `text` is the entry as it is
+-- stored; whatever stores a changed entry encodes it anew.
+local function parse(text)
+  local who, limit, process, token, since, ends, lease, tail = string.match(text, ENTRY)
+  if not who or #who ~= 32 or who ~= string.lower(who) or (tail ~= '' and string.sub(tail, 1, 1) ~= ',') then
+    return nil
+  end
+  local e = {
+    id = who, limit = tonumber(limit), process = process == '1', token = tonumber(token),
+    since = tonumber(since), ends = tonumber(ends), ttl = tonumber(lease), tail = tail, text = text,
+  }
+  local greatest = math.max(e.token, e.since, e.ends, e.ttl)
+  return e.limit < 4294967296 and greatest <= GREATEST and e or nil
+end
+
+local function encode(e)
+  e.text = string.format(
+    '{"rlock":1,"id":"%s","limit":%.0f,"process":%d,"token":%.0f,"since_ms":%.0f,"until_ms":%.0f,"ttl_ms":%.0f',
+    e.id, e.limit, e.process and 1 or 0, e.token, e.since, e.ends, e.ttl
+  ) .. e.tail .. '}'
+  return e.text
+end
+
+local function new_entry()
+  local record = ARGV[6]
+  return {
+    id = id, limit = tonumber(ARGV[4]), process = ARGV[5] == '1', token = 0,
+    since = now, ends = now, ttl = ttl, tail = record == '' and '' or ',' .. record,
+  }
+end
+
+local kind = redis.call('TYPE', KEY).ok
+local value = kind == 'string' and redis.call('STRLEN', KEY) <= LONGEST_VALUE and redis.call('GET', KEY)
+-- An exclusive holder is stored in the key itself.
+local sole = value and parse(value) or nil
+
+local function stored_number()
+  local number = tonumber(redis.call('GET', TOKEN) or 0) or 0
+  -- rlock writes no number outside this range. The next grant falls back on the clock.
+  return number >= 0 and number < GREATEST and number or 0
+end
+
+-- Entries that outlived their queue are stale.
+if not has_queue then
+  redis.call('DEL', WAITERS)
+end
+
+-- Wake-ups are best effort: a failure neither undoes nor blocks the operation.
+-- Builds the same name as wake_key in script.rs. A valid key with a brace has a hash tag already.
+local function wake(who, why)
+  local tag = string.find(KEY, '{', 1, true) and '' or ':{' .. KEY .. '}'
+  local list = KEY .. ':rlock1:wake:' .. who .. tag
+  redis.pcall('RPUSH', list, why)
+  redis.pcall('PEXPIRE', list, WINDOW)
+end
+
+local function waiter(who)
+  local e = parse(redis.call('HGET', WAITERS, who) or '')
+  return e and e.id == who and e or nil
+end
+
+local function unqueue(who)
+  redis.call('ZREM', QUEUE, who)
+  redis.call('HDEL', WAITERS, who)
+end
+
+-- True after the clock was set back. The hash expires with its last waiter, so its TTL speaks for all.
+local function waiters_outlast_heartbeat()
+  return has_queue and redis.call('PTTL', WAITERS) > HEARTBEAT + SECOND
+end
+
+redis.call('ZREMRANGEBYSCORE', GONE, '-inf', int(now))
+-- When the claim's tombstone and its condemned mark expire, as they were before this operation.
+local tombstone, doomed = redis.call('ZSCORE', GONE, id), redis.call('ZSCORE', GONE, 'c:' .. id)
+local trace = tombstone and 'dropped' or doomed and 'condemned'
+
+-- A tombstone replaces a condemned mark, never the reverse; neither is ever shortened.
+local function mark(ends, condemned)
+  ends = math.max(ends, tonumber(tombstone or 0), tonumber(doomed or 0))
+  if doomed then
+    redis.call('ZREM', GONE, 'c:' .. id)
+  end
+  redis.call('ZADD', GONE, int(ends), condemned and not tombstone and 'c:' .. id or id)
+  local last = redis.call('ZREVRANGE', GONE, '0', '0', 'WITHSCORES')[2]
+  redis.call('PEXPIREAT', GONE, int(math.min(tonumber(last), GREATEST)))
+end
+
+-- Step::bury in claim.rs: the tombstone of a claim that `ends`, and could have held until `reach`.
+local function bury(ends, reach)
+  local is_brief = ttl == 0 and redis.call('ZCARD', GONE) >= MANY_TRACES
+  mark((is_brief and ends or math.max(ends, reach)) + TOMBSTONE, false)
+end

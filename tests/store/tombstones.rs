@@ -1,0 +1,64 @@
+//! A busy key's tombstones take bounded memory, and still keep out whoever may come back.
+
+use std::time::Duration;
+
+use kit::{Calls as _, Directory, Place as _, Server, ample, id, key, record};
+use rlock::claim::{Answer, Ask, MANY_TRACES, Op, Renew, Renewal};
+use rlock::store::Store;
+
+use crate::steps::Steps as _;
+
+const DAY_MS: u64 = 86_400_000;
+
+/// Runs `jobs` with a ttl of a day, evenly over the `minutes` that `skip` moves the store's clock by, ten seconds at a
+/// time. Claim 0 is forced out when the key has many tombstones already.
+fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMut()) {
+    let (job, ask) = (key("job"), |claim| Ask { ttl_ms: DAY_MS, ..kit::ask(claim, false) });
+    for nth in 1..=jobs {
+        let claim = if nth == MANY_TRACES + 2 { 0 } else { nth as u128 };
+        expect!(store.ask(&job, &ask(claim), ample()), Ok(Answer::Granted { .. }));
+        if claim == 0 {
+            store.drop_claim(&job, id(0), Duration::from_millis(DAY_MS), ample()).unwrap();
+        }
+        let (id, ttl_ms) = (id(claim), 0);
+        let last_word = if nth % 2 == 0 { Op::Drop { id, ttl_ms } } else { Op::Finish { id, left_ms: 0, ttl_ms } };
+        store.obey(&job, &last_word, ample()).unwrap();
+        if nth % (jobs / minutes / 6) == 0 {
+            skip();
+        }
+    }
+    let number = Some(store.see("job").number);
+    for claim in [0, jobs as u128] {
+        assert_eq!(store.ask(&job, &ask(claim), ample()), Ok(Answer::Gone));
+        assert_eq!(store.renew(&job, &Renew { number, ..kit::renew(claim) }, ample()), Ok(Renewal::Gone));
+    }
+}
+
+#[test]
+fn ten_jobs_a_second_on_redis() {
+    let (server, mut ahead_ms) = (Server::with_own_clock(&[]), 0);
+    churn(kit::open(&server.url()).0.as_mut(), 1800, 3, || {
+        ahead_ms += 10_000;
+        server.set_clock(ahead_ms);
+    });
+    let gone = "job:rlock1:gone:{job}";
+    let [count, bytes]: [usize; 2] =
+        [server.query(&["ZCARD", gone]), server.query(&["MEMORY", "USAGE", gone, "SAMPLES", "0"])];
+    println!("{count} tombstones, {bytes} bytes");
+    assert!(count <= MANY_TRACES + 1 + 600 && bytes < 128 << 10, "{count} tombstones, {bytes} bytes");
+}
+
+/// As with `acquire` and `release`: a run leaves no tombstone here at all.
+#[test]
+fn a_job_a_second_on_the_local_store() {
+    let directory = Directory::start();
+    let folder = directory.path().join("keys/job");
+    churn(kit::open(&directory.url()).0.as_mut(), 180, 3, || {
+        record::change(&folder, |saved| {
+            saved["origin_us"] = (saved["origin_us"].as_u64().unwrap() + 10_000_000).into();
+        });
+    });
+    let (count, bytes) = (record::state(&folder).traces.len(), record::read(&folder).unwrap().to_string().len());
+    println!("{count} tombstones, {bytes} bytes");
+    assert!(count <= MANY_TRACES + 1 + 60 && bytes < 16 << 10, "{count} tombstones, {bytes} bytes");
+}
