@@ -56,6 +56,8 @@ impl Received {
 #[derive(Debug)]
 pub struct Signals {
     fd: Arc<SignalFd>,
+    /// The signals that it shows, one [`sys::bit`] each.
+    blocked: u64,
     at_entry: AtEntry,
 }
 
@@ -73,7 +75,7 @@ impl Signals {
         set.thread_block().map_err(|error| failed("block signals", error))?;
         let fd = SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
             .map_err(|error| failed("open a descriptor for signals", error))?;
-        Ok(Self { fd: Arc::new(fd), at_entry: AtEntry { mask, ignored } })
+        Ok(Self { fd: Arc::new(fd), blocked, at_entry: AtEntry { mask, ignored } })
     }
 
     /// The next pending signal, if any. Never blocks.
@@ -84,9 +86,14 @@ impl Signals {
         Some(Received { signal: info.ssi_signo.cast_signed(), code: info.ssi_code, sender })
     }
 
-    /// The descriptor, for a request that a signal should interrupt.
-    pub fn shared(&self) -> Arc<SignalFd> {
-        Arc::clone(&self.fd)
+    /// Lends `work` the descriptor, which meanwhile shows only the signals that end or suspend a wait.
+    pub fn lend(&self, work: impl FnOnce(Arc<SignalFd>)) {
+        let urgent = (1..=sys::LAST_SIGNAL).filter(|signal| is_deadly(*signal) || *signal == libc::SIGTSTP);
+        // Cannot fail on an open descriptor.
+        let show = |bits: u64| _ = self.fd.set_mask(&sys::signal_set(bits & self.blocked));
+        show(urgent.map(sys::bit).sum());
+        work(Arc::clone(&self.fd));
+        show(u64::MAX);
     }
 
     /// The signal state that rlock started with.

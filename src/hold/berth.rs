@@ -1,6 +1,6 @@
 //! Which thread drives a carrier.
 //!
-//! The main thread must not wait for a store while it owns a deadline. Before the grant and after the command it owns
+//! The main thread should not wait for a store while it owns a deadline. Before the grant and after the command it owns
 //! none, so it sends the first ask and the last word itself, and a short run needs no other thread. A carrier that has
 //! nothing to do lies in its berth, from which either thread can take it.
 
@@ -69,15 +69,27 @@ impl Route {
     /// Sends the first request, if it is due, and waits for the reply or a signal.
     pub(super) fn ask(&mut self, signals: &Signals) {
         let cancel = self.cancel.clone();
+        signals.lend(|signals| self.thread_at = cancel.on_signals(signals, || self.send_due()));
+    }
+
+    /// Sends a due request in place of a thread that cannot start, and returns when to try that again.
+    pub(super) fn stand_in(&mut self) -> Option<Boot> {
+        self.thread_at = self.send_due().and(Some(Boot::now() + THREAD_AFTER));
+        self.thread_at
+    }
+
+    /// Returns when the carrier needs its thread; `None` if it has finished.
+    fn send_due(&mut self) -> Option<Boot> {
         self.take();
-        self.thread_at = self.drive(|carrier| {
+        let thread_at = self.drive(|carrier| {
             if let chore @ Chore::Send(..) = carrier.chore()? {
-                cancel.on_signals(signals.shared(), || carrier.perform(chore));
+                carrier.perform(chore);
             }
             let now = Boot::now();
             Some(if let Chore::Rest(until) = carrier.chore()? { until.min(now + THREAD_AFTER) } else { now })
         });
         self.berth.swap(self.taken.take());
+        thread_at
     }
 
     /// Starts the thread if it is due.

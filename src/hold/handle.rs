@@ -63,6 +63,12 @@ impl Handle {
         Ok(self.carriers.iter().filter_map(|route| route.thread_at).min())
     }
 
+    /// Renews on this thread, if that is due, after [`Handle::start_threads`] has failed beside a running command. Only a
+    /// single carrier starts that late. Returns when to try again.
+    pub(crate) fn stand_in(&mut self) -> Option<Boot> {
+        self.carriers[0].stand_in()
+    }
+
     /// Sets the log entry that the members' last words carry. The first one stands.
     pub(crate) fn summarise(&self, summary: LogEntry) {
         self.summary.get_or_init(|| summary);

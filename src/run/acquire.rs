@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 
 use super::account::Account;
-use super::event_loop::{NO_THREAD, sleep};
+use super::event_loop::sleep;
 use super::events::Input;
 use super::{FLUSH_TIMEOUT, setup};
 use crate::cli::Format;
@@ -57,7 +57,7 @@ pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow
 fn obtain(account: &mut Account<'_>, format: Format) -> anyhow::Result<Exit> {
     let (signals, store) = (Signals::block_all()?, &account.settings.store);
     let (levels, _) = setup::enrol(account, |cancel| store.open(cancel))?;
-    let mut carrier = setup::ask(account, levels, &signals)?;
+    let mut carrier = setup::ask(account, levels, None)?;
     let failure = wait(account, &mut carrier, &signals).transpose().or_else(|| print(account, format).err().map(Err));
     let Some(failure) = failure else {
         carrier.order(Order::Leave);
@@ -76,6 +76,8 @@ fn obtain(account: &mut Account<'_>, format: Format) -> anyhow::Result<Exit> {
 fn wait(account: &mut Account<'_>, carrier: &mut Handle, signals: &Signals) -> anyhow::Result<Option<Exit>> {
     let (timer, count) = (setup::timer()?, account.claims.all.len());
     loop {
+        sleep(&timer, account.progress.next_at(&account.voice), &[Some(signals.as_fd()), carrier.fd()])
+            .context(Code::Os.error("cannot wait for events"))?;
         account.progress.show(&account.voice);
         while let Some(received) = signals.read() {
             if received.signal == libc::SIGTSTP {
@@ -111,10 +113,6 @@ fn wait(account: &mut Account<'_>, carrier: &mut Handle, signals: &Signals) -> a
         if account.granted.is_some_and(|at| Boot::now().since(at) > account.settings.store.timeout) {
             return Ok(Some(account.lost(Loss::Late)));
         }
-        let thread_at = carrier.start_threads().context(Code::Os.error(NO_THREAD))?;
-        let due = [thread_at, account.progress.next_at(&account.voice)];
-        sleep(&timer, due.into_iter().flatten().min(), &[Some(signals.as_fd()), carrier.fd()])
-            .context(Code::Os.error("cannot wait for events"))?;
     }
 }
 

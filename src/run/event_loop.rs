@@ -100,14 +100,17 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn await_events(&mut self) -> anyhow::Result<()> {
-        let prefix = if self.account.is_spawned { "the command is killed: " } else { "" };
-        let failed = |what: &str| Code::Os.error(format!("{prefix}{what}"));
-        let thread_at = self.parts.carrier.start_threads().with_context(|| failed(NO_THREAD))?;
+        let thread_at = match self.parts.carrier.start_threads() {
+            // The command may have used up a cgroup's tasks, and may be one that we cannot kill. While we wait for the
+            // store, the keeper guards the deadline.
+            Err(_) if self.account.is_spawned => self.parts.carrier.stand_in(),
+            started => started.context(Code::Os.error(NO_THREAD))?,
+        };
         let due = [thread_at, self.supervisor.wake_at(), self.account.progress.next_at(&self.account.voice)];
         let keeper = self.parts.keeper.as_ref().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
         let fds = [Some(self.parts.signals.as_fd()), self.parts.carrier.fd(), keeper];
         sleep(&self.parts.timer, due.into_iter().flatten().min(), &fds)
-            .with_context(|| failed("cannot wait for events"))
+            .context(Code::Os.error("cannot wait for events"))
     }
 
     /// The loop cannot go on: kills the command, then releases the key.

@@ -49,7 +49,7 @@ pub(super) fn start(account: &mut Account<'_>, open: impl FnOnce(&Cancel) -> Box
         account.run.on_lost.pause_at_most().map(|at_most| PauseSpec { at_most, gates: account.claims.shown_gates() });
     let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: account.run.signal, keep, pause };
     let (keeper, timer) = (Keeper::fork(spec)?, timer()?);
-    let mut carrier = ask(account, levels, &signals)?;
+    let mut carrier = ask(account, levels, (!are_threads_scarce()).then_some(&signals))?;
     // The keeper got ready while the first request was in flight.
     keeper.wait_ready().inspect_err(|_| carrier.give_up(Boot::now() + DROP_TIMEOUT))?;
     Ok(Parts { program, signals, timer, keeper: Some(keeper), carrier, parent })
@@ -115,8 +115,8 @@ fn new_claim(key: &Key, store: &mut dyn Store, keep: &mut Vec<RawFd>) -> Result<
     Ok(RunClaim { key: key.clone(), id, gate: None, outer: None, number: None })
 }
 
-/// Makes a carrier for each store, and asks for the first key.
-pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>, signals: &Signals) -> anyhow::Result<Handle> {
+/// Makes a carrier for each store, and asks for the first key: with `signals` on this thread, if that is possible.
+pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>, signals: Option<&Signals>) -> anyhow::Result<Handle> {
     account.begin(random_delay(account.run.jitter)?);
     let (count, first_level) = (account.claims.all.len(), account.claims.first_level);
     let party = Party::of(count, account.settings.store.timeout).with_first_level(first_level);
@@ -129,15 +129,14 @@ pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>, signals: &Sign
     });
     let mut carrier =
         Handle::new(party, loads.collect()).context(Code::Os.error("cannot open a descriptor (see ulimit -n)"))?;
-    if are_threads_scarce() {
-        carrier.start_threads().context(Code::Os.error(NO_THREAD))?;
-    } else {
-        carrier.ask(signals);
+    match signals {
+        Some(signals) => carrier.ask(signals),
+        None => _ = carrier.start_threads().context(Code::Os.error(NO_THREAD))?,
     }
     Ok(carrier)
 }
 
-/// Whether a limit could deny the renewal thread. That should fail a run before its command starts, not 20 ms into it.
+/// Whether a limit could deny the renewal thread. That should fail a run before its command starts.
 fn are_threads_scarce() -> bool {
     [
         (Resource::RLIMIT_NPROC, FEW_PROCESSES),

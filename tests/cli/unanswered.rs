@@ -134,19 +134,21 @@ fn a_run_that_is_refused_at_its_first_ask_starts_no_thread() {
 }
 
 #[test]
-fn a_command_that_gets_no_renewal_thread_is_killed_and_its_key_released() {
+fn a_run_that_is_denied_its_thread_renews_all_the_same() {
     let stage = Stage::single();
-    let is_killed = |call| {
-        let strace = ["strace", "-o/dev/null", &format!("--inject={call}:error=EAGAIN")];
-        let tag = stage.dir.path().to_str().unwrap();
-        let done = stage
-            .run("job", &["-c", &format!("RLOCK_TEST_TAG={tag} sleep 1000 & wait")])
-            .under(&strace)
-            .done()
-            .code(71);
-        assert!(!stage.is_held("job") && kit::tagged(tag).is_empty());
-        done.stderr.contains("the command is killed: cannot start a thread")
-    };
-    // musl starts a thread with the first, which glibc uses for the keeper.
-    assert!(["clone", "clone3"].into_iter().any(is_killed));
+    // musl starts a thread with the first call, which glibc uses for the keeper.
+    let ran = ["clone", "clone3"].into_iter().find_map(|call| {
+        let strace = ["strace", "-otrace", &format!("--inject={call}:error=EAGAIN")];
+        let done = stage.run("job", &["--ttl", "2s", "-c", "sleep 2.5; echo ran"]).under(&strace).done();
+        (!done.stderr.contains("guards the command")).then_some(done)
+    });
+    assert_eq!(ran.unwrap().code(0).stdout, "ran\n");
+    assert!(stage.lines("trace").iter().any(|line| line.contains("INJECTED")) && !stage.is_held("job"));
+}
+
+#[test]
+fn a_harmless_signal_does_not_cost_a_short_wait_its_only_try() {
+    let stage = Stage::single();
+    let strace = ["strace", "-o/dev/null", "--inject=connect:signal=WINCH"];
+    stage.run("job", &["--wait", "1ms", "echo"]).under(&strace).done().is(0, "\n");
 }
