@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -20,6 +21,9 @@ use crate::timing;
 
 /// Each watch takes a connection, so holders get none beyond this many. A run waits for only one key at a time.
 const MOST_WATCHES: usize = 3;
+/// A waiter sleeps at most this long at a time, and takes twice as long for a sign that it was stopped. So a receipt
+/// that it trusts has lain unread for less than the 600 ms that the reply to an ask may take.
+const NAP: Duration = Duration::from_millis(250);
 
 /// How one claim learns of changes.
 #[derive(Default)]
@@ -94,7 +98,7 @@ impl Etcd {
         }
     }
 
-    /// After a failed request: the member that has the watches may be frozen.
+    /// After a failed request the member that has the watches may be frozen, and after a stop their events are old.
     pub(super) fn close_watches(&mut self) {
         for Vigil { watch, next_poll, .. } in self.claims.values_mut().map(|memo| &mut memo.vigil) {
             (*watch, *next_poll) = (None, None);
@@ -109,14 +113,18 @@ impl Etcd {
                 .filter_map(|&(key, id)| Some(((key, id), &self.claims.get(&layout::ticket_name(key, id))?.vigil)));
             let (listeners, watches): (Vec<_>, Vec<_>) =
                 vigils.clone().filter_map(|(claim, vigil)| Some((claim, vigil.watch.as_ref()?))).unzip();
+            let nap = vigils.clone().any(|(_, vigil)| !vigil.blockers.is_empty()).then(|| Boot::now() + NAP);
             let polled = vigils.filter(|(_, vigil)| vigil.watch.is_none()).min_by_key(|(_, vigil)| vigil.next_poll);
             let due = polled.map_or(until, |(_, vigil)| vigil.next_poll.unwrap_or_else(Boot::now));
             let called = if let Some(((key, id), _)) = polled.filter(|_| due.left().is_zero()) {
                 self.poll(key, id, watches.len(), by).inspect_err(|_| self.close_watches())?.then_some((key, id))
             } else {
-                let ready = http::first_ready(&watches, &self.gateway.cancel, due.min(until));
+                let ready = http::first_ready(&watches, &self.gateway.cancel, due.min(until).min(nap.unwrap_or(until)));
                 let ready = ready.map_err(|_| StoreError::Cancelled)?;
                 let Some((key, id)) = ready.map(|at| listeners[at]) else { continue };
+                if nap.is_some_and(|nap| Boot::now() > nap + NAP) {
+                    self.close_watches();
+                }
                 self.hear(key, id, until)?.then_some((key, id))
             };
             if called.is_some() {

@@ -4,10 +4,11 @@ use std::thread;
 use std::time::Duration;
 
 use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, after, ample, ask, etcd_url, id, key, open, until};
+use nix::sys::signal::Signal;
 use rlock::claim::{Answer, Ask, Condemnation, Limit, Renewal};
 use rlock::store::Store;
 
-use super::ticket;
+use super::{Stage, ticket};
 use crate::steps::Steps as _;
 
 fn metric(etcd: &Etcd, name: &str) -> u64 {
@@ -95,6 +96,27 @@ fn a_receipt_lengthens_no_lease_and_outlasts_none() {
     all[3].wakes("job", 3);
     all[2].wakes("job", 2);
     expect!(all[2].ask(&key("job"), &asks[2], ample()), Ok(Answer::Waiting { .. }));
+}
+
+#[test]
+fn a_waiter_that_was_stopped_does_not_trust_its_receipt() {
+    let stage = Stage::new();
+    let mut store = open(&stage.place.url()).0;
+    // This far back it asks only every 4 s.
+    (0..60).for_each(|claim| drop(store.ask(&key("job"), &ask(claim, true), ample()).unwrap()));
+    let waiter = stage.waiter("job", 60, &["-q", "touch", "ran"]);
+    until("it watches", || metric(&stage.place, "etcd_debugging_mvcc_watcher_total") == 1);
+    stage.place.tell(&format!("del job/0 {}", ticket("job", 59)));
+    store.acquire("job", 59);
+    waiter.signal(Signal::SIGSTOP);
+    thread::sleep(Duration::from_millis(600));
+    store.release("job", 59);
+    assert_ne!(stage.held("job").number, 0);
+    stage.place.tell("del --prefix job/");
+    store.acquire("job", 99);
+    waiter.signal(Signal::SIGCONT);
+    until("it queues again", || stage.path("ran").exists() || stage.look("job").queue.len() == 1);
+    assert!(!stage.path("ran").exists());
 }
 
 #[test]
