@@ -30,6 +30,7 @@ use super::{Aftermath, Can, Find, Foreign, Limits, Line, Look, Options, Reply, S
 use crate::claim::{ClaimId, Limit, Op, Said};
 use crate::clock::{self, Boot};
 use crate::key::Key;
+use crate::log::{LogEntry, LogEvent};
 use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::timing;
@@ -102,6 +103,8 @@ struct Memo {
     has_leased: bool,
     /// The last revision at which it is known to have held.
     held_at: i64,
+    /// What its tombstone is to say, whichever operation leaves it.
+    epitaph: Option<&'static [u8]>,
     /// The entry right behind it, as last seen.
     successor: Option<api::KeyValue>,
     gap: Option<reading::Gap>,
@@ -192,6 +195,13 @@ impl Store for Etcd {
         said
     }
 
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+        // `release` and `force-release` send the same operations. Only the note tells them apart.
+        self.memo(key, op.id()).epitaph =
+            note.filter(|note| note.event == LogEvent::Finished).map(|_| layout::RELEASED);
+        self.obey(key, op, by)
+    }
+
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
         self.listen(claims, until)
     }
@@ -215,9 +225,9 @@ impl Store for Etcd {
 
     fn retrace(&mut self, key: &Key, id: ClaimId, grant: Option<(Limit, u64)>, by: Boot) -> Reply<Option<Aftermath>> {
         match self.trace_lapse(key, id, grant, by) {
-            // A full database takes no mark, and must not prevent a release.
-            Err(StoreError::Unavailable(_)) => Ok(None),
-            verdict => Ok(verdict?.map(|was_overtaken| Aftermath::Expired { was_overtaken })),
+            // A full database takes no mark, and waiting would not help.
+            Err(StoreError::Unavailable(_)) => Ok(grant.map(|_| Aftermath::Untraced)),
+            verdict => verdict,
         }
     }
 

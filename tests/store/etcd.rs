@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 
 use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, ample, etcd_url, id, key, open, until};
 use rlock::claim::{Answer, Renew, Renewal};
+use rlock::store::Aftermath;
 
 use crate::steps::{Steps as _, runs};
 
@@ -223,19 +224,24 @@ fn a_late_release_finds_its_rivals_in_the_revisions() {
 }
 
 #[test]
-fn another_host_tells_an_expiry_from_a_release() {
-    let etcd = Etcd::start();
-    let [mut owner, mut other] = runs(&etcd.url());
-    owner.acquire("job", 1);
-    other.release("job", 1);
-    etcd.tell("del --prefix job:rlock1:");
-    for claim in [2, 3] {
-        owner.acquire("job", claim);
-        etcd.tell("del --prefix job/");
-    }
-    let verdicts = [1, 2, 3, 4].map(|claim| other.retrace(&key("job"), id(claim), None, ample()).unwrap());
-    let expired = |was_overtaken| rlock::store::Aftermath::Expired { was_overtaken };
-    assert_eq!(verdicts, [None, Some(true), Some(false), None].map(|verdict| verdict.map(expired)));
+fn another_host_tells_a_release_from_any_other_end() {
+    let stage = Stage::new();
+    let acquire = || stage.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
+    let released = acquire();
+    stage.rlock(["release", released.trim()]).done().is(0, "");
+    let revoked = acquire();
+    stage.rlock(["force-release", "--yes", "job"]).done().code(0);
+    let expired = acquire();
+    // The tombstones end too.
+    stage.place.tell("del --prefix job");
+    let mut store = open(&stage.place.url()).0;
+    let verdicts = [&released, &revoked, &expired].map(|claim| {
+        store.retrace(&key("job"), id(u128::from_str_radix(&claim[..32], 16).unwrap()), None, ample()).unwrap().unwrap()
+    });
+    let [overtaken, alone] = [true, false].map(|was_overtaken| Aftermath::Expired { was_overtaken });
+    assert_eq!(verdicts, [Aftermath::Released, overtaken, alone]);
+    stage.place.tell(&format!("compact {}", revision(&stage.place)));
+    stage.rlock(["release", expired.trim()]).done().says(79, &["no longer shows how"]);
 }
 
 #[test]

@@ -94,6 +94,7 @@ impl Etcd {
             Err(StoreError::Unavailable(_)) if cause != CONDEMNED => return Ok(()),
             lease => lease?,
         };
+        let cause = self.memo(key, id).epitaph.unwrap_or(cause);
         self.gateway.txn(&api::txn(&[api::is_at(&name, 0)], &[api::put(&name, cause, lease.id)], &[]), by).map(drop)
     }
 }

@@ -14,6 +14,8 @@ use crate::key::Key;
 pub(super) const LAYOUT: u32 = 1;
 /// The value of a tombstone if the claim was condemned.
 pub(super) const CONDEMNED: &[u8] = b"condemned";
+/// The value of a tombstone if the claim was given up by its owner.
+pub(super) const RELEASED: &[u8] = b"released";
 /// Begins the value that replaces a ticket in a hand-over.
 const RECEIPT: &[u8] = b"rlock1:passed:";
 

@@ -8,7 +8,7 @@ use super::layout::{self, EtcdTicket, Listing};
 use crate::claim::{ClaimId, Limit, order};
 use crate::clock::{Boot, ms};
 use crate::key::Key;
-use crate::store::{Reply, StoreError};
+use crate::store::{Aftermath, Reply, StoreError};
 use crate::timing;
 
 /// How far a late release looks back. The server loads these revisions of all keys at once: 50 MB at 5 kB each.
@@ -33,9 +33,9 @@ impl Etcd {
         id: ClaimId,
         grant: Option<(Limit, u64)>,
         by: Boot,
-    ) -> Reply<Option<bool>> {
-        if grant.is_none() && self.was_buried(key, id, 0, by)? {
-            return Ok(None);
+    ) -> Reply<Option<Aftermath>> {
+        if self.was_released(key, id, 0, by)? {
+            return Ok(Some(Aftermath::Released));
         }
         let end = self.mark_present(key, by)?;
         let mut start = grant.map_or(1, |(_, number)| number.cast_signed()).max(end - MOST_REVISIONS).min(end);
@@ -43,13 +43,14 @@ impl Etcd {
             match self.replay(key, start..end, by)? {
                 Ok(events) => break events,
                 Err(compacted) if start < compacted && compacted < end => start = compacted,
-                Err(_) => return Ok(None),
+                Err(_) => return Ok(grant.map(|_| Aftermath::Untraced)),
             }
         };
         let then = self.gateway.range(&api::as_of(layout::tickets(key), start), by)?;
         let (mut list, name) = (Listing::new(key, then.kvs, then.header).all, layout::ticket_name(key, id));
         let (mut limit, mut lapsed_at, mut was_overtaken) = (grant.map(|(limit, _)| limit), None, false);
         let changes = events.into_iter().map(|event| event.kv).filter(|kv| kv.mod_revision > start);
+        // An empty change at revision 0 has the first list judged too.
         for kv in [api::KeyValue::default()].into_iter().chain(changes) {
             let revision = kv.mod_revision;
             match layout::limit_on(key, &kv).filter(|_| kv.create_revision != 0) {
@@ -65,14 +66,19 @@ impl Etcd {
                 was_overtaken |= order::holding([limit].into_iter().chain(limits())) <= order::holding(limits());
             }
         }
-        // A release leaves its tombstone before it deletes the ticket.
-        let Some(lapsed_at) = lapsed_at else { return Ok(None) };
-        Ok((grant.is_some() || !self.was_buried(key, id, lapsed_at, by)?).then_some(was_overtaken))
+        Ok(match lapsed_at {
+            None => None,
+            // It had ended before the oldest revision.
+            Some(0) if !was_overtaken => Some(Aftermath::Untraced),
+            // A release leaves its tombstone before it deletes the ticket.
+            Some(revision) if self.was_released(key, id, revision, by)? => Some(Aftermath::Released),
+            Some(_) => Some(Aftermath::Expired { was_overtaken }),
+        })
     }
 
-    fn was_buried(&mut self, key: &Key, id: ClaimId, revision: i64, by: Boot) -> Reply<bool> {
+    fn was_released(&mut self, key: &Key, id: ClaimId, revision: i64, by: Boot) -> Reply<bool> {
         let tombstone = api::as_of(api::single(&layout::tombstone_name(key, id)), revision);
-        Ok(!self.gateway.range(&tombstone, by)?.kvs.is_empty())
+        Ok(self.gateway.range(&tombstone, by)?.kvs.iter().any(|kv| kv.value == layout::RELEASED))
     }
 
     /// A watch does not say when it has caught up, so this causes an event under the key and returns its revision.
