@@ -21,8 +21,8 @@ use crate::timing;
 
 /// Each watch takes a connection, so holders get none beyond this many. A run waits for only one key at a time.
 const MOST_WATCHES: usize = 3;
-/// A waiter sleeps at most this long at a time, and takes twice as long for a sign that it was stopped. So a receipt
-/// that it trusts has lain unread for less than the 600 ms that the reply to an ask may take.
+/// How often a waiter notes that its watch is quiet. An event more than two of these later may have lain unread while
+/// rlock was stopped, and is only a hint. 2 × 250 ms is within the 600 ms that the reply to an ask may take.
 const NAP: Duration = Duration::from_millis(250);
 
 /// How one claim learns of changes.
@@ -34,7 +34,7 @@ pub(super) struct Vigil {
     /// Without a watch: when to try for one, and to read. `None` for at once.
     next_poll: Option<Boot>,
     is_called: bool,
-    /// The event that has woken it.
+    /// The event that has woken it, if that is fresh.
     event: Option<KeyValue>,
 }
 
@@ -98,7 +98,7 @@ impl Etcd {
         }
     }
 
-    /// After a failed request the member that has the watches may be frozen, and after a stop their events are old.
+    /// After a failed request: the member that has the watches may be frozen.
     pub(super) fn close_watches(&mut self) {
         for Vigil { watch, next_poll, .. } in self.claims.values_mut().map(|memo| &mut memo.vigil) {
             (*watch, *next_poll) = (None, None);
@@ -106,6 +106,7 @@ impl Etcd {
     }
 
     fn next_call<'a>(&mut self, claims: &[(&'a Key, ClaimId)], until: Boot) -> Reply<Option<(&'a Key, ClaimId)>> {
+        let mut quiet_at = Boot::now();
         while !until.left().is_zero() {
             let by = self.try_ends(until);
             let vigils = claims
@@ -119,13 +120,15 @@ impl Etcd {
             let called = if let Some(((key, id), _)) = polled.filter(|_| due.left().is_zero()) {
                 self.poll(key, id, watches.len(), by).inspect_err(|_| self.close_watches())?.then_some((key, id))
             } else {
-                let ready = http::first_ready(&watches, &self.gateway.cancel, due.min(until).min(nap.unwrap_or(until)));
-                let ready = ready.map_err(|_| StoreError::Cancelled)?;
-                let Some((key, id)) = ready.map(|at| listeners[at]) else { continue };
-                if nap.is_some_and(|nap| Boot::now() > nap + NAP) {
-                    self.close_watches();
-                }
-                self.hear(key, id, until)?.then_some((key, id))
+                let wake_at = due.min(until).min(nap.unwrap_or(until));
+                let ready = http::first_ready(&watches, &self.gateway.cancel, wake_at);
+                let Some((key, id)) = ready.map_err(|_| StoreError::Cancelled)?.map(|at| listeners[at]) else {
+                    quiet_at = wake_at;
+                    continue;
+                };
+                let is_woken = self.hear(key, id, until)?;
+                self.memo(key, id).vigil.event.take_if(|_| Boot::now() > quiet_at + NAP * 2);
+                is_woken.then_some((key, id))
             };
             if called.is_some() {
                 return Ok(called);
