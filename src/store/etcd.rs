@@ -27,7 +27,7 @@ use self::watching::Vigil;
 use super::exam::{Checkup, Exam};
 use super::members::Members;
 use super::{Aftermath, Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store, StoreError};
-use crate::claim::{ClaimId, Limit, Op, Said};
+use crate::claim::{Answer, ClaimId, Limit, Op, Said};
 use crate::clock::{self, Boot};
 use crate::key::Key;
 use crate::log::{LogEntry, LogEvent};
@@ -69,6 +69,8 @@ impl Site for EtcdUrl {
             ttl: None,
             heartbeat: timing::LEAST_TTL,
             failed_after: Duration::ZERO,
+            queued_after: Duration::ZERO,
+            spent: Vec::new(),
         })
     }
 
@@ -121,6 +123,10 @@ struct Etcd {
     heartbeat: Duration,
     /// How long the last operation took, if it was an ask that failed.
     failed_after: Duration,
+    /// The same for an ask that was told to wait, which takes up to six requests.
+    queued_after: Duration,
+    /// The leases of dropped claims that are yet to be revoked.
+    spent: Vec<i64>,
 }
 
 impl Etcd {
@@ -172,7 +178,8 @@ impl Store for Etcd {
     fn line(&self) -> Line {
         // A retry gets 8 round trips, so this doubles its time. Otherwise waiters that give up on a long list too soon
         // would keep a busy server from ever catching up.
-        let round_trip = self.gateway.round_trip().map(|measured| measured.max(self.failed_after / 4));
+        let round_trip =
+            self.gateway.round_trip().map(|measured| measured.max(self.failed_after / 4).max(self.queued_after));
         let is_up = self.gateway.http.is_up();
         Line { round_trip, is_up, clock: None, now_ms: clock::wall_ms(), ttl: self.ttl, is_advance: false }
     }
@@ -188,6 +195,8 @@ impl Store for Etcd {
         };
         let is_failed_ask = matches!((op, &said), (Op::Ask(_), Err(_)));
         self.failed_after = if is_failed_ask { Boot::now().since(began) } else { Duration::ZERO };
+        let is_queued = matches!(said, Ok(Said::Ask(Answer::Waiting { .. })));
+        self.queued_after = if is_queued { Boot::now().since(began) } else { Duration::ZERO };
         if said.is_err() {
             self.memo(key, op.id()).is_unsure = true;
             self.close_watches();
@@ -238,6 +247,8 @@ impl Store for Etcd {
     /// A waiter's asks renew its lease. An expiry wakes it like a release.
     fn rest(&self, position: usize, _lapse: Option<Duration>) -> Duration {
         let ahead = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
-        (timing::REFRESH + REST_PER_POSITION * ahead).min(timing::renew_every(self.heartbeat))
+        // A slow server is asked less often: 1/4 + 1/8 + … + 1/800 = 1.5 asks of 200 waiters are under way at a time.
+        (timing::REFRESH + REST_PER_POSITION.max(self.queued_after * 4) * ahead)
+            .min(timing::renew_every(self.heartbeat))
     }
 }

@@ -30,7 +30,7 @@ fn ticket(name: &str, claim: u64) -> String {
 #[test]
 fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
     let stage = Stage::new();
-    let holder = stage.holder_until_go(&[]);
+    let holder = stage.holder_until_go(&["-kj"]);
     let before = revision(&stage.place);
     assert_eq!(stage.held("job").number, before);
     for kind in ["-x", "-s", "--permits=2"] {
@@ -120,6 +120,7 @@ fn late_requests_revive_nothing() {
     let mut store = open(&etcd_url(&[proxy.port()])).0;
     store.try_acquire("job", 1).unwrap_err();
     store.acquire("job", 1);
+    assert!(etcd.tell("lease list").starts_with("found 1 leases"), "the retry uses the first try's lease");
     store.renew(&key("job"), &Renew { ttl_ms: 60_000, ..kit::renew(1) }, ample()).unwrap();
     let late = sent.lock().unwrap().clone();
     store.release("job", 1);

@@ -163,6 +163,12 @@ impl Etcd {
     fn new_ticket(&mut self, key: &Key, ask: &Ask, number: u64, by: Boot) -> Reply<EtcdTicket> {
         let Ask { id, limit, ttl_ms, process, record, .. } = ask.clone();
         let sent = Boot::now();
+        // A retry goes on where the last try was cut short, rather than burden a slow server with another lease.
+        if let Some((unstored @ EtcdTicket { created: 0, .. }, leased)) = &self.memo(key, id).seen
+            && sent.since(*leased) < timing::renew_every(unstored.ttl())
+        {
+            return Ok(unstored.clone());
+        }
         let is_first = !mem::replace(&mut self.memo(key, id).has_leased, true);
         let lease = self.gateway.grant(if is_first { layout::first_lease(id) } else { 0 }, ttl_ms, by)?;
         let (ttl_ms, term, unknown) = (api::lease_ms(lease.ttl), lease.header.raft_term, BTreeMap::new());

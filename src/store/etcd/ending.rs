@@ -30,7 +30,11 @@ impl Etcd {
         // A lease that only bears the claim's name may be holding another key.
         let lease = last.map(|last| last.lease).or((memo.has_leased && is_owner).then(|| layout::first_lease(id)));
         // The key has passed on. If the rest fails, a late ask can cost others a ttl of waiting, but never safety.
-        let tidied = lease.map_or(Ok(()), |lease| self.gateway.revoke(lease, by));
+        self.spent.extend(lease);
+        // A set frees all its keys first.
+        let is_due = is_unsure || self.claims.values().all(|other| other.seen.is_none());
+        let due = if is_due { std::mem::take(&mut self.spent) } else { Vec::new() };
+        let tidied = due.into_iter().rev().try_for_each(|lease| self.gateway.revoke(lease, by));
         if tidied.is_ok() && is_owner && is_unsure {
             let _ = self.bury(key, id, b"dropped", ttl_ms, by);
         }
