@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use self::api::Agent;
 use self::layout::Subtree;
-use self::lineup::Lineup;
+use self::lineup::LineupPlace;
 pub use self::site::Datacenter;
 use self::wait::BlockingQuery;
 use super::exam::{Checkup, Exam};
@@ -53,7 +53,7 @@ struct ClaimMemory {
     seen: Option<(String, u64)>,
     /// The index of `.lock` in the last known state, which moves when holders come and go.
     lock_index: Option<u64>,
-    lineup: Lineup,
+    lineup: LineupPlace,
     query: Option<BlockingQuery>,
 }
 
@@ -128,7 +128,7 @@ impl Store for Consul {
     }
 
     fn retrace(&mut self, key: &Key, id: ClaimId, grant: Option<(Limit, u64)>, by: Boot) -> Reply<Option<Aftermath>> {
-        looking::retrace(&mut self.agent, key, id, grant.map(|(_, number)| number), by).map(Some)
+        looking::retrace(&mut self.agent, key, id, grant, by)
     }
 
     fn rest(&self, _position: usize, lapse: Option<Duration>) -> Duration {

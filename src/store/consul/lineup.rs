@@ -22,7 +22,7 @@ const ROUND_TRIPS: u32 = 100;
 
 /// A waiter's place among the others.
 #[derive(Default)]
-pub(super) struct Lineup {
+pub(super) struct LineupPlace {
     /// Its ticket, which may exist.
     ticket: Option<String>,
     is_stored: bool,
@@ -36,7 +36,7 @@ pub(super) struct Lineup {
     pub(super) ahead: Option<(String, u64)>,
 }
 
-impl Lineup {
+impl LineupPlace {
     /// Takes a ticket if `session` has none, finds the one before it, and removes those of ended sessions.
     pub(super) fn settle(&mut self, agent: &mut Agent, dir: &str, session: &str, by: Boot) -> Reply<()> {
         let stem = if dir == agent.site.prefix { dir } else { dir.trim_end_matches('/') };

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::api::{Agent, Commit, TTLS_TO_EXPIRY};
 use super::layout::{KvPair, LOCK, Subtree, tombstone_key};
 use super::site::LONGEST_DELAY;
-use crate::claim::ClaimId;
+use crate::claim::{ClaimId, Limit};
 use crate::clock::{Boot, wall_ms};
 use crate::key::Key;
 use crate::store::{Aftermath, Find, Foreign, Listed, Look, Reply, StoreError, glob};
@@ -102,15 +102,27 @@ fn lock_delay(agent: &mut Agent, tree: &Subtree, by: Boot) -> Reply<Option<Forei
     }
 }
 
-/// `number` is that of the claim's grant, if known. Every later grant, of any program, rewrites `.lock`.
-pub(super) fn retrace(agent: &mut Agent, key: &Key, id: ClaimId, number: Option<u64>, by: Boot) -> Reply<Aftermath> {
+/// `grant` is the claim's limit and number, if known. Every later grant, of any program, rewrites `.lock`.
+pub(super) fn retrace(
+    agent: &mut Agent,
+    key: &Key,
+    id: ClaimId,
+    grant: Option<(Limit, u64)>,
+    by: Boot,
+) -> Reply<Option<Aftermath>> {
     let dir = agent.site.dir(key)?;
     if agent.get::<Vec<KvPair>>(&format!("kv/{}", tombstone_key(&dir, id)), "consistent", by)?.is_some() {
-        return Ok(Aftermath::Released);
+        return Ok(Some(Aftermath::Released));
     }
     let tree = agent.read(&dir, None, by)?;
+    let (limit, number) = grant.unzip();
     let was_last = tree.lapsed() == Some(id) || tree.lock().is_some_and(|lock| Some(lock.modify_index) == number);
-    Ok(if was_last { Aftermath::Expired { was_overtaken: false } } else { Aftermath::Untraced })
+    if was_last {
+        return Ok(Some(Aftermath::Expired { was_overtaken: false }));
+    }
+    // Other permits are no rivals as such, so a look decides by the room that they leave.
+    let has_peers = limit.is_some_and(|limit| tree.permits == Some(limit.into()));
+    Ok((!has_peers).then_some(Aftermath::Untraced))
 }
 
 /// Leaves the session alone, which may hold other locks.
