@@ -46,7 +46,7 @@ fn a_hand_over_costs_two_requests_or_three_however_many_wait() {
 fn a_distant_waiter_soon_has_its_whole_lease() {
     let stage = Stage::single();
     let proxy = Proxy::before(stage.server().port());
-    proxy.set(Way::Slow(timing::DISTANT), Way::Slow(timing::DISTANT));
+    proxy.set(Way::Open, Way::Slow(Duration::from_millis(50)));
     let holder = stage.holder_until_go(&[]);
     // A renewal at ttl/3 would come after the first lease has ended.
     let _waiter = stage.waiter("job", 1, &["--url", &proxy.url(), "--ttl=1m", "-c", "echo in > in; sleep 100"]);

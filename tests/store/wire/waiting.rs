@@ -51,7 +51,8 @@ fn a_waiter_far_back_blocks_once_and_then_asks_without_a_gap() {
 fn distant_hand_over(least_lease: Duration) -> (u64, u64) {
     let (server, mut holder) = held();
     let proxy = Proxy::before(server.port());
-    proxy.set(Way::Slow(timing::DISTANT), Way::Slow(timing::DISTANT));
+    // So far away that the load of this host makes little difference.
+    proxy.set(Way::Open, Way::Slow(Duration::from_millis(700)));
     let options = Options { least_lease: Some(least_lease), ..Options::default() };
     let mut store = Url::parse(&proxy.url()).unwrap().open(&options, &Cancel::new().unwrap());
     store.enqueue("k", 2);
