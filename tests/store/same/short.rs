@@ -10,7 +10,7 @@ use rlock::exit::Code;
 use rlock::log::{LogEntry, Retention};
 use rlock::store::redis::script::{self, Call};
 
-use super::BEGINNING_US;
+use super::{BEGINNING_US, with_short_ways};
 
 /// The content of every key, and whether it expires. Consumes wake-ups and the log, and keeps the queue from expiring in
 /// real time.
@@ -33,11 +33,12 @@ fn the_short_ways_are_taken_and_change_nothing() {
     let (seed, server, key) = (kit::seed(), Server::start(), kit::key("job"));
     let (mut rng, mut redis) = (Random::new(seed), server.connect());
     let short = include_str!("../../../src/store/redis/short.lua");
-    // A short way adds a word to its reply.
-    let scripts = [short.replace("return { '", "return { 'short', '"), String::new()].map(|part| {
-        let source = script::SOURCE.replace(short, &part).replace("redis.call('TIME')", "{ 0, ARGV[#ARGV] }");
-        redis::cmd("SCRIPT").arg("LOAD").arg(source).query::<String>(&mut redis).unwrap()
-    });
+    // A short way starts its reply with the case that it is.
+    let scripts = [short.replace("return { '", "return { { name, holds or false, head ~= false }, '"), String::new()]
+        .map(|part| {
+            let source = script::SOURCE.replace(short, &part).replace("redis.call('TIME')", "{ 0, ARGV[#ARGV] }");
+            redis::cmd("SCRIPT").arg("LOAD").arg(with_short_ways(&source)).query::<String>(&mut redis).unwrap()
+        });
     let forever = Retention { age: Duration::from_micros(BEGINNING_US), ..Retention::default() };
     let (mut now_us, mut claims, mut taken) = (BEGINNING_US, [1, 2, 3], BTreeMap::new());
     for step in 0..3000 {
@@ -58,11 +59,11 @@ fn the_short_ways_are_taken_and_change_nothing() {
             pipe.add_command(call.command("EVALSHA", &scripts[db])).cmd("EVAL").arg(DUMP).arg(0);
             pipe.query::<(Vec<Value>, Value)>(&mut redis).unwrap()
         });
-        if with.0[0] == Value::BulkString("short".into()) {
-            with.0.remove(0);
-            *taken.entry(format!("{:?}", with.0[0])).or_insert(0) += 1;
+        if matches!(with.0[0], Value::Array(_)) {
+            *taken.entry(format!("{:?}", with.0.remove(0))).or_insert(0) += 1;
         }
         assert_eq!(with, without, "RLOCK_SEED={seed}, step {step}: {call}");
     }
-    assert!(taken.len() == 2 && taken.values().all(|count| *count > 50), "RLOCK_SEED={seed}: {taken:?}");
+    // A free key is taken; a confirmation and a drop each come with waiters and without.
+    assert!(taken.len() == 5, "RLOCK_SEED={seed}: {taken:?}");
 }
