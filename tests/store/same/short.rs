@@ -40,15 +40,17 @@ fn the_short_ways_are_taken_and_change_nothing() {
             redis::cmd("SCRIPT").arg("LOAD").arg(with_short_ways(&source)).query::<String>(&mut redis).unwrap()
         });
     let forever = Retention { age: Duration::from_micros(BEGINNING_US), ..Retention::default() };
-    let (mut now_us, mut claims, mut taken) = (BEGINNING_US, [1, 2, 3], BTreeMap::new());
+    let (mut now_us, mut claims, mut taken) = (BEGINNING_US, [1, 2, 3, 4, 5], BTreeMap::new());
     for step in 0..3000 {
-        now_us += if rng.percent(25) { rng.pick(&[1_000_000, 3_000_000, 9_000_000]) } else { rng.pick(&[0, 1000]) };
-        let claim = &mut claims[rng.index(3)];
+        now_us += if rng.percent(40) { rng.pick(&[1_000_000, 3_000_000, 9_000_000]) } else { rng.pick(&[0, 1000]) };
+        // The last three ask seldom, so that they expire behind a live waiter.
+        let among = if rng.percent(20) { 5 } else { 2 };
+        let claim = &mut claims[rng.index(among)];
         let (id, limit, is_deleted) = (kit::id(*claim), Limit::of(rng.percent(90).into()), rng.percent(3));
         let (op, note) = if rng.percent(75) {
-            (Op::Ask(Ask { limit, ttl_ms: rng.pick(&[2000, 30_000]), ..kit::ask(*claim, true) }), None)
+            (Op::Ask(Ask { limit, ttl_ms: rng.pick(&[2000, 30_000, 30_000]), ..kit::ask(*claim, true) }), None)
         } else {
-            *claim += if rng.percent(90) { 3 } else { 0 };
+            *claim += if rng.percent(90) { 5 } else { 0 };
             let note = LogEntry { id: Some(id), held_ms: Some(step), ..LogEntry::finished(Code::Ok, 0) };
             (Op::Drop { id, ttl_ms: rng.pick(&[0, 5000]) }, rng.percent(80).then_some(note))
         };
