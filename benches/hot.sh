@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes packaging/hot.ld, the list of functions that a run executes, which the linker puts side by side. An outdated
+# Writes packaging/hot.txt, the list of functions that a run executes, which the linker puts side by side. An outdated
 # list costs only time and memory. Renew it before a release and after an upgrade of Rust. Needs valgrind and Redis.
 #
 #   benches/hot.sh [BINARY]      a release build with symbols; without one, it builds it
@@ -49,18 +49,7 @@ for name in local unix long; do
     sed -n "s/^fn=\([^']*\).*/\1/p" "$name".* | patterns | uniq | grep -Fxf all >"$name"
 done
 
-group() {
-    echo '*('
-    sed 's/^/.text*./'
-    echo ')'
-}
 {
-    echo '/* Written by benches/hot.sh. */'
-    echo 'SECTIONS { .text.hot : {'
-    echo '*crt*.o(.text) *libc.a:*(.text .text.*) *(.text.*dlmalloc*)'
-    grep -Fxvf generic local | group
-    grep -Fxvf generic unix | group
-    cat local unix | group
-    group <long
-    echo '} } INSERT BEFORE .text;'
-} | awk '!/^\.text/ || !seen[$0]++' >"$checkout/packaging/hot.ld"
+    grep -hFxvf generic local unix
+    cat local unix long
+} | awk '!seen[$0]++' >"$checkout/packaging/hot.txt"
