@@ -31,8 +31,9 @@ trace() {
         "$binary" run -q -k job "${@:3}"
 }
 
+echo 'ttl = "30s"' >config
 for url in "local:$work/locks" "unix://$work/socket"; do
-    "$binary" run -q --url "$url" -k job true
+    trace long "$url" --config config true
     trace "${url%%:*}" "$url" true
     "$binary" run --url "$url" -k job --hold-at-least 5s true
     trace long "$url" --ttl 6s sleep 3

@@ -237,8 +237,6 @@ pub struct Options {
     pub login_hint: Option<String>,
     /// How many replicas must have a grant or a renewal; fewer is [`StoreError::NotReplicated`].
     pub replicas: u32,
-    /// A waiter may be granted a lease as short as this if that saves a round trip. `None`: it needs its whole ttl.
-    pub least_lease: Option<Duration>,
 }
 
 /// What goes with an operation to one server of a quorum.
@@ -268,8 +266,6 @@ pub struct Line {
     pub now_ms: u64,
     /// The length of the lease in the last answer to an ask, if the server has a say in it.
     pub ttl: Option<Duration>,
-    /// Whether the last answer was a grant that is short of its ttl by leave of [`Options::least_lease`].
-    pub is_advance: bool,
 }
 
 /// A parsed URL of one kind of store. `Display` names the store for messages; neither it nor `Debug` shows a secret.

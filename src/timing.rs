@@ -60,18 +60,6 @@ pub fn rest_in_crowd(position: usize, lapse: Option<Duration>) -> Duration {
 /// be deaf for the last 0.11 s of each 1.7 s, which adds 0.11/1.7 × 55 ms = 3.6 ms to the mean hand-over.
 pub const EARLY_REFRESH: Duration = Duration::from_millis(750);
 
-/// From this round trip on, a waiter sends its confirmation ahead. A shorter one costs no more than a command's start.
-pub const DISTANT: Duration = Duration::from_millis(4);
-
-/// The longest lease that a confirmation sent ahead obtains. Its sender may have gone silent up to 0.91 s before, and
-/// the next waiter asks at most a refresh after the lease: 0.91 + 12 + 1 s keeps the bound of [`HEARTBEAT`].
-pub const ADVANCE_LEASE: Duration = Duration::from_secs(12);
-
-/// The shortest lease that a command may start on: two tries to renew it fit before the first signal. 9.7 s at 30 s.
-pub fn least_lease(ttl: Duration, grace: Duration) -> Duration {
-    LISTEN_AFTER + try_limit(ttl, None, true) * 2 + grace + slack(ttl, 0) + margin(ttl)
-}
-
 /// How often the first waiter polls a key held by a program that sends no wake-ups: every 20 to 100 ms, 17 times a
 /// second. Lock libraries poll every 50 to 250 ms, mostly 100, and a slower client starves (0 of 73 grants against
 /// three of them when polling once a second). `dice` must be uniformly random.

@@ -65,18 +65,12 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
             return Err(Code::Software.error("this subcommand has no settings"));
         }
     };
-    let mut store = store(cli, Sources { file })?;
+    let store = store(cli, Sources { file })?;
     // Under two spellings of a key a run would wait for itself, or take its keys in another order than others do.
     if let Task::Run(run) | Task::Acquire(run, _) = &mut task {
         run.keys = run.keys.drain(..).map(|key| store.url.canonical(&key).unwrap_or(key)).collect();
         run.keys.sort();
         run.keys.dedup();
-    }
-    // A short first lease is renewed while the command runs. Of several keys, it might end before the last is granted.
-    if let Task::Run(run) = &task
-        && run.keys.len() == 1
-    {
-        store.options.least_lease = Some(timing::least_lease(run.ttl, run.grace));
     }
     Ok((Settings { store, output, warning: None }, task))
 }

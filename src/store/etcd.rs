@@ -181,7 +181,7 @@ impl Store for Etcd {
         let round_trip =
             self.gateway.round_trip().map(|measured| measured.max(self.failed_after / 4).max(self.queued_after));
         let is_up = self.gateway.http.is_up();
-        Line { round_trip, is_up, clock: None, now_ms: clock::wall_ms(), ttl: self.ttl, is_advance: false }
+        Line { round_trip, is_up, clock: None, now_ms: clock::wall_ms(), ttl: self.ttl }
     }
 
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {

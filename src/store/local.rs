@@ -357,7 +357,7 @@ impl Store for Local {
     }
 
     fn line(&self) -> Line {
-        Line { round_trip: None, is_up: true, clock: None, now_ms: clock::wall_ms(), ttl: None, is_advance: false }
+        Line { round_trip: None, is_up: true, clock: None, now_ms: clock::wall_ms(), ttl: None }
     }
 
     fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {

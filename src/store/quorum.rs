@@ -215,7 +215,6 @@ impl Store for Quorum {
             is_up: up.count() >= tally::majority(&self.site.servers),
             clock: None,
             now_ms: clock::wall_ms(),
-            is_advance: false,
         }
     }
 

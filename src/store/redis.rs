@@ -4,7 +4,6 @@
 //! uses a new connection.
 
 mod acl;
-mod advance;
 mod deployment;
 mod discovery;
 mod errors;
@@ -75,10 +74,6 @@ pub(crate) struct Redis {
     standing: HashMap<ClaimId, ClaimState>,
     /// The claim that is queued. Keys are acquired one by one, so there is at most one.
     waiter: Option<wait::QueuedClaim>,
-    /// See [`Options::least_lease`].
-    least_lease: Option<Duration>,
-    /// See [`Line::is_advance`].
-    is_advance: bool,
     watch: Watch,
     fallback: wait::Fallback,
     /// Connections that owe a reply, newest first, each with its request's key. The server may still execute those
@@ -131,8 +126,6 @@ impl Redis {
             listener: None,
             standing: HashMap::new(),
             waiter: None,
-            least_lease: options.least_lease.filter(|_| options.replicas == 0),
-            is_advance: false,
             watch: Watch::Unset,
             fallback: wait::Fallback::default(),
             unanswered: Vec::new(),
@@ -408,7 +401,6 @@ impl Store for Redis {
             is_up: self.wire.as_ref().is_some_and(|wire| !wire.is_stale()),
             clock: self.clock,
             now_ms: self.clock.map_or_else(clock::wall_ms, advanced),
-            is_advance: self.is_advance,
         }
     }
 
@@ -418,9 +410,7 @@ impl Store for Redis {
 
     fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
         let call = Call::of(key, op).logging(self.retention, note);
-        let confirmed = self.confirmed(op);
-        self.is_advance = confirmed.is_some();
-        let said = confirmed.map_or_else(|| self.call(key, op, &call, by), Ok);
+        let said = self.call(key, op, &call, by);
         self.note_waiter(op, &said);
         self.note(key, op, &call, &said);
         // A finish is answered like a renewal, but needs no replica.

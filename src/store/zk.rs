@@ -158,7 +158,6 @@ impl Store for Zk {
             clock: None,
             now_ms: wall_ms(),
             ttl: Some(self.session.timeout()).filter(|timeout| !timeout.is_zero()),
-            is_advance: false,
         }
     }
 

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use kit::{Fate, Proxy, Way, until};
+use kit::{Fate, Proxy, until};
 use rlock::timing;
 
 use crate::Stage;
@@ -40,21 +40,6 @@ fn a_hand_over_costs_two_requests_or_three_however_many_wait() {
         println!("{waiters} waiters: {cost:.2} requests a hand-over");
         assert!(cost < 3.0, "{waiters} waiters: {cost:.2} requests a hand-over");
     }
-}
-
-#[test]
-fn a_distant_waiter_soon_has_its_whole_lease() {
-    let stage = Stage::single();
-    let proxy = Proxy::before(stage.server().port());
-    proxy.set(Way::Open, Way::Slow(Duration::from_millis(50)));
-    let holder = stage.holder_until_go(&[]);
-    // A renewal at ttl/3 would come after the first lease has ended.
-    let _waiter = stage.waiter("job", 1, &["--url", &proxy.url(), "--ttl=1m", "-c", "echo in > in; sleep 100"]);
-    until("both listen", || stage.server().calls("blpop") >= 2);
-    stage.go();
-    holder.done().code(0);
-    stage.written("in");
-    until("it has renewed", || stage.left("job") > timing::ADVANCE_LEASE);
 }
 
 #[test]

@@ -29,7 +29,7 @@ pub enum Fate {
     Drop,
     Close,
     PassAndClose,
-    /// Sends this back instead of forwarding the chunk; for a Redis pipeline, once for each command.
+    /// Sends this back instead of forwarding the chunk.
     Reply(&'static str),
 }
 
@@ -217,10 +217,7 @@ impl Pipe {
         match (self.filter)(self.number, self.to_server, chunk) {
             Fate::Pass => return self.send(chunk),
             Fate::Drop => return Some(()),
-            Fate::Reply(reply) => {
-                let further = chunk.windows(4).filter(|part| matches!(part, [b'\r', b'\n', b'*', b'1'..=b'9'])).count();
-                return from.write_all(reply.repeat(1 + further).as_bytes()).ok();
-            }
+            Fate::Reply(reply) => return from.write_all(reply.as_bytes()).ok(),
             Fate::PassAndClose => self.send(chunk)?,
             Fate::Close => {}
         }

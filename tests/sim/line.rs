@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rlock::claim::{Answer, Op, Said};
-use rlock::clock::{Boot, ms};
+use rlock::clock::Boot;
 use rlock::hold::claimant::Heard;
 use rlock::store::{self, Look, StoreError};
 use rlock::timing;
@@ -21,8 +21,8 @@ const LONGEST_BLOCK: Duration = Duration::from_millis(800);
 pub(crate) enum Call {
     Op(Op),
     Look,
-    /// BLPOP on the claim's wake list, and whether a confirmation follows it.
-    Listen(Duration, bool),
+    /// BLPOP on the claim's wake list.
+    Listen(Duration),
 }
 
 /// The server's reply.
@@ -31,11 +31,6 @@ pub(crate) enum Response {
     Said(Said),
     Looked,
     WakeUp(bool),
-    /// The confirmation behind a BLPOP found the claim holding.
-    Confirmed {
-        number: u64,
-        lease: Duration,
-    },
 }
 
 /// How a wait ended.
@@ -52,7 +47,7 @@ pub(crate) enum Waits {
     /// The reply to a request.
     Answer { sent: Boot },
     /// A wake-up, in BLPOP.
-    WakeUp { sent: Boot, until: Boot },
+    WakeUp { until: Boot },
     /// The remainder of such a wait, too short for a BLPOP.
     Remainder { until: Boot },
     /// An instant, or an order.
@@ -66,15 +61,9 @@ pub(crate) struct Line {
     round_trips: [Option<Duration>; 2],
     /// The position that the last ask found, and when it was answered.
     queued: Option<(usize, Boot)>,
-    /// The shortest lease that the command may start on.
-    least_lease: Duration,
 }
 
 impl Line {
-    pub(crate) fn new(least_lease: Duration) -> Self {
-        Self { least_lease, ..Self::default() }
-    }
-
     pub(crate) fn shown(&self) -> store::Line {
         let round_trip = self.round_trips.into_iter().flatten().min();
         store::Line { round_trip, is_up: self.is_up, ..store::Line::default() }
@@ -86,8 +75,7 @@ impl Line {
         let rest = left.checked_sub(TICK + round_trip * 3).filter(|rest| *rest > LEAST_WAIT)?;
         let is_near = self.queued.is_some_and(|(position, _)| position <= timing::NEAR);
         let parts = if is_near { rest.as_micros().div_ceil(LONGEST_BLOCK.as_micros()) } else { 1 };
-        let confirms = is_near && round_trip >= timing::DISTANT && self.least_lease < timing::ADVANCE_LEASE;
-        Some(Call::Listen(rest / u32::try_from(parts).expect("a few"), confirms))
+        Some(Call::Listen(rest / u32::try_from(parts).expect("a few")))
     }
 }
 
@@ -116,25 +104,15 @@ impl Owner {
             (Waits::Answer { sent }, Woken::Failed(error)) => {
                 claimant.heard((sent, now), &self.line.shown(), rest, Err(error));
             }
-            (Waits::WakeUp { until, .. }, Woken::Response(Response::WakeUp(false), _)) => {
+            (Waits::WakeUp { until }, Woken::Response(Response::WakeUp(false), _)) => {
                 let is_due = self.line.queued.is_some_and(|(_, answered)| now >= answered + timing::EARLY_REFRESH);
                 if !is_due || self.line.listen(until.since(now)).is_some() {
                     return Some(until);
                 }
                 claimant.listened(now, until, Ok(true));
             }
-            (Waits::WakeUp { sent, until }, Woken::Response(Response::Confirmed { number, lease }, _)) => {
-                claimant.listened(now, until, Ok(true));
-                let left = (sent + lease).since(now);
-                if left >= self.line.least_lease && now.since(sent) < timing::renew_every(lease) {
-                    self.line.queued = None;
-                    let granted = Said::Ask(Answer::Granted { number, left_ms: ms(left) });
-                    let line = store::Line { is_advance: true, ..self.line.shown() };
-                    claimant.heard((now, now), &line, rest, Ok(Heard::Said(granted)));
-                }
-            }
-            (Waits::WakeUp { until, .. }, Woken::Response(..)) => claimant.listened(now, until, Ok(true)),
-            (Waits::WakeUp { until, .. } | Waits::Remainder { until }, Woken::Failed(error)) => {
+            (Waits::WakeUp { until }, Woken::Response(..)) => claimant.listened(now, until, Ok(true)),
+            (Waits::WakeUp { until } | Waits::Remainder { until }, Woken::Failed(error)) => {
                 claimant.listened(now, until, Err(error));
             }
             (Waits::Remainder { until }, _) => claimant.listened(now, until, Ok(false)),

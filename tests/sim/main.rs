@@ -15,9 +15,8 @@
 //! (`run/supervisor.rs`, `hold/lease.rs`). All are pure, so a seed runs on one thread in one fixed order.
 //!
 //! The rest is modelled: the network; the server's clock, health and wake lists; the connections of `store/redis`
-//! (dialling, round trips, the confirmation behind a BLPOP, the drop that follows unanswered requests); the event loop;
-//! the keeper; the command and its descendants. The local store, which learns of deaths from the kernel, is not
-//! simulated.
+//! (dialling, round trips, the drop that follows unanswered requests); the event loop; the keeper; the command and its
+//! descendants. The local store, which learns of deaths from the kernel, is not simulated.
 //!
 //! # Faults
 //!

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use rlock::claim::{Answer, Ask, Op, Renew, Renewal, Said};
-use rlock::clock::ms;
+use rlock::claim::{Answer, Op, Said};
 use rlock::store::StoreError;
-use rlock::timing;
 
 use crate::clock::{MS, S, Time, nanos};
 use crate::line::{Call, Response, Woken};
@@ -118,7 +116,7 @@ impl World {
             return;
         };
         match call {
-            Call::Listen(..) => {
+            Call::Listen(_) => {
                 if let Some(at) = self.arrivals(owner, true).first() {
                     let after_it = arrives.iter().max().map_or(*at, |came| (came + 1).max(*at));
                     self.at(after_it, Happening::Unlisten(owner, turn, false));
@@ -154,42 +152,18 @@ impl World {
     fn serve(&mut self, message: Message) {
         let Message { claim, turn, call, sent } = message;
         self.checker.counts.requests += 1;
-        if let Call::Listen(time, confirms) = call {
+        if let Call::Listen(time) = call {
             let Some(turn) = turn else { return };
-            self.owners[claim].confirming.extend(confirms.then_some(turn));
             if self.server.listen(self.now, claim, turn) {
-                self.end_pop(claim, turn, true);
+                self.answer(claim, Some(turn), &Response::WakeUp(true), sent);
             } else {
                 let time = nanos(time) + self.random.below(TICK);
                 self.after(time, Happening::Unlisten(claim, turn, true));
             }
             return;
         }
-        let response = self.run_call(claim, &call);
-        self.answer(claim, turn, &response, sent);
-    }
-
-    /// Answers a BLPOP, after running the confirmation that may be behind it.
-    fn end_pop(&mut self, claim: usize, turn: u64, is_woken: bool) {
-        let mut response = Response::WakeUp(is_woken);
-        if self.owners[claim].confirming.extract_if(.., |one| *one == turn).count() > 0 {
-            self.checker.counts.requests += 1;
-            let Ask { id, limit, ttl_ms, process, record, .. } = self.ask(claim);
-            let ttl_ms = ttl_ms.min(ms(timing::ADVANCE_LEASE));
-            let renew = Call::Op(Op::Renew(Renew { id, limit, ttl_ms, process, number: None, record }));
-            if let Response::Said(Said::Renew(Renewal::Renewed { left_ms, .. })) = self.run_call(claim, &renew) {
-                let holders = &self.server.keys[self.plan.owners[claim].key].holders;
-                let number = holders.iter().find(|held| held.id == id).expect("a holder").number;
-                response = Response::Confirmed { number, lease: Duration::from_millis(left_ms) };
-            }
-        }
-        self.answer(claim, Some(turn), &response, self.now);
-    }
-
-    /// Runs an operation or a look, and wakes the claims that it serves.
-    fn run_call(&mut self, claim: usize, call: &Call) -> Response {
         let key = self.plan.owners[claim].key;
-        let (response, events) = if let Call::Op(op) = call {
+        let (response, events) = if let Call::Op(op) = &call {
             let old = self.server.keys[key].clone();
             let (said, events) = self.server.operate(self.now, key, op.clone());
             self.checker.on_op(&self.server, claim, op, &old, &events);
@@ -207,15 +181,15 @@ impl World {
         }
         for event in &events {
             if let Some((who, turn)) = self.server.wake(self.now, event) {
-                self.end_pop(who, turn, true);
+                self.answer(who, Some(turn), &Response::WakeUp(true), self.now);
             }
         }
-        response
+        self.answer(claim, turn, &response, sent);
     }
 
     pub(crate) fn unlisten(&mut self, owner: usize, turn: u64, answers: bool) {
         if self.server.unlisten(owner, turn) && answers && self.server.health == Health::Up {
-            self.end_pop(owner, turn, false);
+            self.answer(owner, Some(turn), &Response::WakeUp(false), self.now);
         }
     }
 

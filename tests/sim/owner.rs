@@ -36,8 +36,6 @@ pub(crate) struct Owner {
     /// Counts the carrier's waits, so that a wake-up for an earlier one is ignored.
     pub(crate) turn: u64,
     pub(crate) asked: Option<Asked>,
-    /// The turns whose BLPOP has a confirmation behind it.
-    pub(crate) confirming: Vec<u64>,
     /// When the unanswered requests reach the server.
     pub(crate) unanswered: Vec<Time>,
     /// Until when messages to the server, and from it, are cut off.
@@ -60,13 +58,12 @@ impl Owner {
         Self {
             claimant: None,
             waits: Waits::Rest,
-            line: Line::new(timing::least_lease(spec.lease.ttl, spec.lease.grace)),
+            line: Line::default(),
             is_fired: false,
             orders: VecDeque::new(),
             news: Vec::new(),
             turn: 0,
             asked: None,
-            confirming: Vec::new(),
             unanswered: Vec::new(),
             cut: (0, 0),
             run: Supervisor::new(Policy {
@@ -119,7 +116,7 @@ impl World {
         (until > self.now).then_some(until)
     }
 
-    pub(crate) fn ask(&self, owner: usize) -> Ask {
+    fn ask(&self, owner: usize) -> Ask {
         let spec = &self.plan.owners[owner];
         let (ttl_ms, wait) = (nanos(spec.lease.ttl) / MS, spec.wait != Some(Duration::ZERO));
         Ask { id: server::id(owner), limit: Limit::of(spec.limit), ttl_ms, process: true, wait, record: String::new() }
@@ -159,12 +156,7 @@ impl World {
             let rests = woken.take().and_then(|woken| one.hear(now, woken, is_blind));
             let Some(claimant) = &mut one.claimant else { return };
             let due = rests.map_or_else(|| claimant.next(now, &one.line.shown()), Due::Listen);
-            let news = claimant.news();
-            // A confirmation that was sent ahead ends the key's idle time only if its sender is there to use it.
-            if matches!(one.waits, Waits::WakeUp { .. }) && news.iter().any(|it| matches!(it, News::Granted { .. })) {
-                self.checker.on_confirm(&self.server.keys[self.plan.owners[owner].key], owner);
-            }
-            one.news.extend(news);
+            one.news.extend(claimant.news());
             let (turn, is_up, is_fired) = (one.turn, one.line.is_up, one.is_fired);
             match due {
                 Due::Send(Request::Op(Op::Drop { .. }), _) if self.bug == Some(Bug::NoDrop) && one.number == 0 => {
@@ -179,7 +171,7 @@ impl World {
                 }
                 Due::Listen(until) => {
                     if let Some(call) = one.line.listen(until.since(now)) {
-                        one.waits = Waits::WakeUp { sent: now, until };
+                        one.waits = Waits::WakeUp { until };
                         self.send(owner, call, until, is_up);
                         break;
                     }

@@ -102,7 +102,7 @@ impl Claimant {
         // A lease that began while the claim waited is renewed that much sooner.
         let leased = sent.before(self.ttl().saturating_sub(Duration::from_millis(left_ms)));
         // The reply took so long that the first renewal is due: ask again for a fresh lease.
-        if now.since(if line.is_advance { sent } else { leased }) >= timing::renew_every(self.ttl()) {
+        if now.since(leased) >= timing::renew_every(self.ttl()) {
             self.may_be_queued = true;
             self.late += 1;
             if self.late == MOST_LATE {
@@ -118,9 +118,7 @@ impl Claimant {
         self.pace = Pace::new(self.ttl(), leased);
         self.round_trips = vec![line.round_trip];
         self.check_clock(line);
-        // A short command releases before the renewal of an advance could get in its way.
-        let listens = now + timing::LISTEN_AFTER;
-        self.not_before = if line.is_advance { listens } else { self.pace.due().min(listens) };
+        self.not_before = self.pace.due().min(now + timing::LISTEN_AFTER);
     }
 
     /// Records the holders. The reply to an ask does not describe a foreign holder, and its position may count dead

@@ -272,7 +272,7 @@ function operations.renew()
     held.token = math.max(held.token, given or 0)
     put(held)
     keep_number(held.token > number and held.token or nil)
-    return { 'renewed', now, held.ends - now, 0, int(held.token) }
+    return { 'renewed', now, held.ends - now, 0 }
   end
   local entry = new_entry()
   if not given or given < number or has_queue or not may_hold(entry.limit) then

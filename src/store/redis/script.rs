@@ -27,7 +27,7 @@ pub const SOURCE: &str = concat!(
     include_str!("vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "e2b5e77eea2a5897aed56b03a7343bf93fae02f7";
+pub const SHA1: &str = "06fad27c2171e8ed4bc0570bd62e6d6918c00170";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
@@ -178,12 +178,6 @@ pub fn read(op: &Op, value: &Value) -> Result<ScriptReply, String> {
         |all: &[Value]| Some(ScriptReply { said: said(op, &text(all.first()?)?, all)?, now_ms: number(all, 1)? });
     let quoted = || format!("{value:?}").escape_debug().to_string();
     decode(items(value)).ok_or_else(|| format!("unexpected reply from the server: {}", cut(&quoted(), MOST_SHOWN)))
-}
-
-/// The number and the milliseconds left, if `value` says that a holder's lease was renewed.
-pub(super) fn renewed(value: &Value) -> Option<(u64, u64)> {
-    let all = items(value);
-    number(all, 4).zip(number(all, 2)).filter(|_| all.first().and_then(text).as_deref() == Some("renewed"))
 }
 
 fn said(op: &Op, word: &str, all: &[Value]) -> Option<Said> {

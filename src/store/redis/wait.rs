@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use redis::{Cmd, RedisError, RedisResult, Value, cmd};
+use redis::{RedisError, RedisResult, Value, cmd};
 
-use super::advance::Confirmation;
 use super::rights::Purpose;
 use super::script::{self, wake_key};
 use super::wire::Wire;
 use super::{ClaimState, Redis, errors};
-use crate::claim::{Answer, Ask, ClaimId, Op, Said};
+use crate::claim::{Answer, ClaimId, Op, Said};
 use crate::clock::Boot;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
@@ -33,11 +32,10 @@ const POLL_FOR: Duration = Duration::from_secs(60);
 
 /// A claim whose last ask was answered with its place in the queue.
 pub(super) struct QueuedClaim {
-    pub(super) ask: Ask,
+    id: ClaimId,
     /// It is behind [`timing::NEAR`].
-    pub(super) is_far: bool,
+    is_far: bool,
     answered: Boot,
-    pub(super) confirmation: Option<Confirmation>,
 }
 
 /// Decides when to poll instead of sending BLPOP.
@@ -82,7 +80,7 @@ impl Redis {
         let holds = standing(self, ClaimState::Holds);
         let waiter = self.waiter_among(claims);
         let is_far = waiter.is_some_and(|waiter| waiter.is_far);
-        let refresh = waiter.map(|waiter| (waiter.ask.id, waiter.answered + timing::EARLY_REFRESH));
+        let refresh = waiter.map(|waiter| (waiter.id, waiter.answered + timing::EARLY_REFRESH));
         let mut due = None;
         while !self.fallback.is_on(Boot::now()) {
             let rest = until.left().saturating_sub(self.spare());
@@ -90,10 +88,7 @@ impl Redis {
                 return if due.is_some() { Ok(due) } else { sleep(&self.cancel, until).map(|()| None) };
             }
             let block = if holds || is_far { rest } else { rest / parts(rest) };
-            let woken = match self.advance(claims) {
-                Some(renewal) if self.round_trips.is_distant().is_none() => self.sound(claims[0].0, &renewal, until)?,
-                renewal => self.pop(claims, holds, renewal.as_ref(), (block, until))?,
-            };
+            let woken = self.pop(claims, holds, block, until)?;
             if woken.is_some() {
                 return Ok(woken);
             }
@@ -102,27 +97,14 @@ impl Redis {
         self.poll(claims, until)
     }
 
-    /// Sends one BLPOP that lasts for `block`, and `renewal` behind it. Returns the claim that was woken.
-    fn pop(
-        &mut self,
-        claims: &[(&Key, ClaimId)],
-        holds: bool,
-        renewal: Option<&Cmd>,
-        (block, until): (Duration, Boot),
-    ) -> Reply<Option<ClaimId>> {
+    /// Sends one BLPOP that lasts for `block`. Returns the claim that was woken.
+    fn pop(&mut self, claims: &[(&Key, ClaimId)], holds: bool, block: Duration, until: Boot) -> Reply<Option<ClaimId>> {
         let lists: Vec<String> = claims.iter().map(|(key, id)| wake_key(key, *id)).collect();
         let (key, mut blpop) = (claims.first().map(|(key, _)| *key), cmd("BLPOP"));
         blpop.arg(&lists).arg(format!("{:.3}", block.as_secs_f64()));
         // During an outage, a closed connection says nothing about BLPOP.
         let (was_up, mut failure) = (self.wire.is_some(), None);
-        let (sent, mut renewed) = (Boot::now(), None);
-        let pop = |wire: &mut Wire| {
-            let popped = wire.pipeline([&blpop].into_iter().chain(renewal)).and_then(|mut replies| {
-                renewed = renewal.and_then(|_| replies.pop());
-                replies.remove(0).extract_error()
-            });
-            popped.inspect_err(|err| failure = Some(err.clone()))
-        };
+        let pop = |wire: &mut Wire| blpop.query(wire).inspect_err(|err| failure = Some(err.clone()));
         let woken = if holds { self.listen(key, until, pop) } else { self.request((Purpose::Wait, key), until, pop) };
         if failure.as_ref().is_some_and(errors::is_from_old_server) {
             self.note_old(until);
@@ -131,9 +113,8 @@ impl Redis {
         if was_up || woken.is_ok() || failure.as_ref().is_some_and(is_unsupported) {
             self.fallback.note(failure.as_ref(), Boot::now());
         }
-        let confirmed = renewed.and_then(|reply| self.note_confirmation(sent, &reply));
-        if confirmed.is_some() || failure.as_ref().is_some_and(is_unsupported) {
-            return Ok(confirmed);
+        if failure.as_ref().is_some_and(is_unsupported) {
+            return Ok(None);
         }
         let Value::Array(popped) = woken? else { return Ok(None) };
         let list = popped.first().and_then(script::text);
@@ -141,16 +122,15 @@ impl Redis {
         Ok(Some(claims[at.unwrap_or_default()].1))
     }
 
-    pub(super) fn waiter_among(&self, claims: &[(&Key, ClaimId)]) -> Option<&QueuedClaim> {
-        self.waiter.as_ref().filter(|waiter| claims.iter().any(|(_, id)| *id == waiter.ask.id))
+    fn waiter_among(&self, claims: &[(&Key, ClaimId)]) -> Option<&QueuedClaim> {
+        self.waiter.as_ref().filter(|waiter| claims.iter().any(|(_, id)| *id == waiter.id))
     }
 
     /// Remembers the claim of `op` if `said` leaves it queued, and forgets it otherwise.
     pub(super) fn note_waiter(&mut self, op: &Op, said: &Reply<Said>) {
-        self.waiter.take_if(|waiter| waiter.ask.id == op.id());
+        self.waiter.take_if(|waiter| waiter.id == op.id());
         if let (Op::Ask(ask), Ok(Said::Ask(Answer::Waiting { position, .. }))) = (op, said) {
-            let (ask, is_far) = (ask.clone(), *position > timing::NEAR);
-            self.waiter = Some(QueuedClaim { ask, is_far, answered: Boot::now(), confirmation: None });
+            self.waiter = Some(QueuedClaim { id: ask.id, is_far: *position > timing::NEAR, answered: Boot::now() });
         }
     }
 
@@ -172,7 +152,7 @@ impl Redis {
         if let Some(waiter) = self.waiter_among(claims).filter(|waiter| waiter.is_far)
             && until.left() > timing::LONGEST_REFRESH + LEAST_WAIT
         {
-            return Ok(Some(waiter.ask.id));
+            return Ok(Some(waiter.id));
         }
         let holds = |id: &ClaimId| self.standing.get(id) == Some(&ClaimState::Holds);
         let mut holders: Vec<_> = claims.iter().map(|(_, id)| *id).filter(holds).collect();
@@ -240,7 +220,6 @@ mod tests {
     #[test]
     fn a_waiters_connection_is_free_in_time_for_its_drop() {
         assert!(LONGEST_BLOCK + TICK < timing::LAST_WORD);
-        assert!(LONGEST_BLOCK + TICK + timing::ADVANCE_LEASE < timing::HEARTBEAT + timing::WINDOW);
         let ms = Duration::from_millis;
         for (rest, count) in [(1, 1), (800, 1), (801, 2), (891, 2), (1600, 2), (1601, 3), (60_000, 75)] {
             assert_eq!(parts(ms(rest)), count, "{rest} ms");
