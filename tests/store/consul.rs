@@ -280,3 +280,25 @@ fn what_consul_cannot_do_is_refused_with_the_way_out() {
     let proxy = Proxy::on_requests(stage.place.agent.port, move |_, _| Fate::Reply(refusal));
     stage.run("job:backup", &["--url", &consul_url(&[proxy.port()], ""), "true"]).done().says(78, &["job/backup"]);
 }
+
+#[test]
+fn the_last_permit_removes_the_semaphore_unless_a_lock_delay_runs() {
+    for (first, last, dies) in [(1, 2, false), (2, 1, false), (1, 2, true)] {
+        let place = ConsulPrefix::start();
+        let mut store = open(place.url().split('?').next().unwrap()).0;
+        let mut take = |bits| {
+            let claim = Ask { limit: Limit::of(2), ..ask(bits, false) };
+            expect!(store.ask(&key("job"), &claim, ample()), Ok(Answer::Granted { .. }));
+        };
+        take(1);
+        let session = place.sessions("job").remove(0).0;
+        take(2);
+        if dies {
+            destroy(&place, &session);
+        } else {
+            store.release("job", first);
+        }
+        store.release("job", last);
+        assert_eq!(!place.stored().is_null(), dies, "{}", place.stored());
+    }
+}

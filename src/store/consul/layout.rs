@@ -317,6 +317,12 @@ impl Subtree {
         ]
     }
 
+    /// Deletes a semaphore that lists no live session. The caller must have ruled out a lock delay.
+    pub(super) fn dissolve(&self) -> Option<[KvOp; 2]> {
+        let is_deserted = self.permits.is_some() && !self.listed.iter().any(|session| self.is_alive(session));
+        is_deserted.then(|| [self.guard(), KvOp::new("delete", &self.lock_key())])
+    }
+
     /// Stores the changed `tenure` of a holder.
     pub(super) fn update(&self, tenure: &Tenure) -> Vec<KvOp> {
         let own = self.tenure_key(tenure.claim.id);

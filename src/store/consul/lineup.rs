@@ -19,6 +19,10 @@ pub(super) const REST: Duration = Duration::from_secs(2);
 const CROWD: usize = 16;
 /// Each hundred such waiters then have one request under way, however slow the server gets.
 const ROUND_TRIPS: u32 = 100;
+/// The time allowed for the last ask of a wait on a fast server.
+const LEAST_LEAD: Duration = Duration::from_millis(250);
+/// A grant takes up to two reads, a renewal and a transaction.
+const GRANT_REQUESTS: u32 = 4;
 
 /// A waiter's place among the others.
 #[derive(Default)]
@@ -60,6 +64,10 @@ impl LineupPlace {
         let (ended, live): (Vec<_>, Vec<_>) = all.iter().partition(|pair| pair.session.is_empty());
         self.ahead = live.windows(2).find(|two| two[1].key == own).map(|two| (two[0].key.clone(), two[0].modify_index));
         (self.is_settled, self.position) = (true, live.iter().position(|pair| pair.key == own));
+        if self.position.is_none() {
+            // Somebody was granted past its ticket and removed it. The next call takes a new one.
+            (self.is_stored, self.is_settled) = (false, false);
+        }
         for batch in ended.chunks(MOST_OPS) {
             agent.write(&batch.iter().map(|pair| KvOp::new("delete", &pair.key)).collect::<Vec<_>>(), by)?;
         }
@@ -80,9 +88,18 @@ impl LineupPlace {
         (round_trip.unwrap_or_default() * ROUND_TRIPS).clamp(REST, timing::HEARTBEAT)
     }
 
+    /// When to ask in a wait from `now` to `until`, if before its end. A dead waiter ahead wakes nobody, and `until`
+    /// may be the end of `--wait`, which no ask follows.
+    pub(super) fn early_ask(&self, now: Boot, until: Boot, round_trip: Option<Duration>) -> Option<Boot> {
+        let (left, lead) = (until.since(now), LEAST_LEAD.max(round_trip.unwrap_or_default() * GRANT_REQUESTS));
+        (self.ahead.is_some() && left > lead).then(|| until.before(lead.min(left / 2)))
+    }
+
     /// What a grant adds to its transaction. An unconfirmed ticket may be forbidden, and must not fail the grant.
-    pub(super) fn removal(&self) -> Option<KvOp> {
-        self.ticket.as_ref().filter(|_| self.is_stored).map(|ticket| KvOp::new("delete", ticket))
+    /// The ticket ahead goes too: its owner has left a free key alone, and may be dead.
+    pub(super) fn removal(&self) -> impl Iterator<Item = KvOp> {
+        let ahead = self.ahead.iter().map(|(ticket, _)| ticket);
+        self.ticket.iter().chain(ahead).filter(|_| self.is_stored).map(|ticket| KvOp::new("delete", ticket))
     }
 
     /// Notes a grant, whose transaction had [`Self::removal`].

@@ -115,14 +115,9 @@ pub(super) fn retrace(
         return Ok(Some(Aftermath::Released));
     }
     let tree = agent.read(&dir, None, by)?;
-    let (limit, number) = grant.unzip();
+    let number = grant.map(|(_, number)| number);
     let was_last = tree.lapsed() == Some(id) || tree.lock().is_some_and(|lock| Some(lock.modify_index) == number);
-    if was_last {
-        return Ok(Some(Aftermath::Expired { was_overtaken: false }));
-    }
-    // Other permits are no rivals as such, so a look decides by the room that they leave.
-    let has_peers = limit.is_some_and(|limit| tree.permits == Some(limit.into()));
-    Ok((!has_peers).then_some(Aftermath::Untraced))
+    Ok(Some(if was_last { Aftermath::Expired { was_overtaken: false } } else { Aftermath::Untraced }))
 }
 
 /// Leaves the session alone, which may hold other locks.

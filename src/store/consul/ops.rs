@@ -294,11 +294,27 @@ impl ConsulOp<'_> {
         // If the reply is lost, the repeated drop still has a session to end.
         self.memory.session = Some((tenure.session.clone(), Boot::at(Duration::ZERO)));
         let is_done = self.commits(tree, &ops)?;
-        match is_done.then(|| self.end_session()) {
+        let ended = is_done.then(|| self.end_session());
+        if tree.permits.is_some() && ended == Some(Ok(())) {
+            // The permit is released either way, and the next holder tries again.
+            let _ = self.clear_semaphore();
+        }
+        match ended {
             // Without a stray request to disarm, the key is released, and an idle session may as well expire.
             Some(Err(error)) if self.memory.has_stray => Err(error),
             _ => Ok(is_done),
         }
+    }
+
+    /// Holders that withdrew or died stay listed in `.lock`, and while that exists `consul lock KEY` fails.
+    fn clear_semaphore(&mut self) -> Reply<()> {
+        let tree = self.memory.guess.take().map_or_else(|| self.read(), Ok)?;
+        if let Some(ops) = tree.dissolve()
+            && self.agent.delayed(&tree.abandoned(), self.by)?.is_empty()
+        {
+            self.agent.write(&ops, self.by)?;
+        }
+        Ok(())
     }
 
     /// Writes a tombstone, which ends with a session of its own. A token that may create none can still release.

@@ -40,7 +40,10 @@ impl Consul {
         let waiter =
             watched.first().filter(|claim| self.claims.get(claim).is_some_and(|memory| memory.awaits.is_some()));
         let settled = waiter.map_or(Ok(()), |claim| self.line_up(claim, until));
-        match (settled.and_then(|()| self.listen(&watched, until)), waiter) {
+        let round_trip = self.agent.http.round_trip();
+        let early = waiter.and_then(|claim| self.claims.get(claim)?.lineup.early_ask(Boot::now(), until, round_trip));
+        match (settled.and_then(|()| self.listen(&watched, early.unwrap_or(until))), waiter) {
+            (Ok(None), Some((_, id))) if early.is_some() => Ok(Some(*id)),
             // Without wake-ups, a waiter polls.
             (Err(error), Some((_, id))) if error.is_transient() => {
                 self.listen(&[], until.min(Boot::now() + timing::REFRESH)).map(|_| Some(*id))

@@ -53,3 +53,16 @@ fn a_late_release_is_79_if_any_program_has_had_the_key() {
         release(&stage, &claim, false).says(code, &[if code == 0 { "expired" } else { "may have overlapped" }]);
     }
 }
+
+#[test]
+fn a_late_release_of_a_permit_that_another_has_had_is_79_while_a_peer_holds() {
+    let stage = Stage::new();
+    let claim = acquire(&stage, "--permits=2");
+    let session = stage.place.sessions("job").remove(0).0;
+    let _peer = stage.holder_until_go(&["--permits=2"]);
+    destroy(&stage.place, &session);
+    stage.run("job", &["--permits=2", "true"]).done().is(0, "");
+    release(&stage, &claim, false).says(79, &["may have overlapped"]);
+    release(&stage, &claim, true).code(79);
+    release(&stage, &claim, false).is(0, "");
+}

@@ -91,3 +91,17 @@ fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
     frozen.done().is(0, "");
     assert_nothing_is_left(&stage.place);
 }
+
+#[test]
+fn a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket() {
+    let stage = Stage::new();
+    let mut holder = open(&stage.url()).0;
+    holder.acquire("job", 1);
+    let dead = line_up(&stage, &stage.url(), 1);
+    send(&dead[0].pid().to_string(), Signal::SIGKILL);
+    let waiter = stage.run("job", &["-q", "--wait=2s", "true"]).start();
+    until("it has a ticket", || tickets(&stage.place) == 2);
+    holder.release("job", 1);
+    waiter.done().is(0, "");
+    assert_eq!(tickets(&stage.place), 0);
+}
