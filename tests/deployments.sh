@@ -32,6 +32,8 @@ for name; do
     etcd | zk | consul)
         # The modules that Redis and the local store share.
         mapfile -t filters < <(sed -n 's/^    mod \(.*\);/redis::\1::/p' tests/cli/main.rs | sort | uniq -d)
+        # And those that need a server, but neither Redis's protocol nor its keys.
+        filters+=(redis::{chance,local_first,lost,risen}::)
         # The crowd runs alone, afterwards: tests beside it would rightly be warned of a slow store.
         crowd=redis::kinds::two_hundred
         ;;

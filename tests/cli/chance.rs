@@ -125,7 +125,7 @@ impl Case {
         let mut is_swept = false;
         until("everything has ended", || {
             keeper.extend(children(&run.pid().to_string()).into_iter().take(usize::from(keeper.is_empty())));
-            let (before, value) = (self.tree(), stage.redis::<Option<String>>(&["GET", key]));
+            let (before, value) = (self.tree(), holder(stage, key));
             for (pid, claim) in &before {
                 let is_held = value.as_ref().is_some_and(|value| value.contains(claim));
                 if !is_held && is_alive(pid) {
@@ -158,10 +158,18 @@ impl Case {
         let code = done.status.code();
         // 3 is the command's own; 71 a keeper that was killed or stopped before it was ready.
         assert!(matches!(code, None | Some(3 | 70 | 71 | 79)), "{done:?}");
-        let left: Option<String> = stage.redis(&["GET", key]);
+        let left = holder(stage, key);
         assert!(left.is_none() || code != Some(3), "it ended by itself, and the key is {left:?}");
         assert!(!done.stderr.contains("internal error"), "{done:?}");
     }
+}
+
+/// Text that contains the holder's claim id.
+fn holder(stage: &Stage, key: &str) -> Option<String> {
+    if stage.speaks_redis() {
+        return stage.redis(&["GET", key]);
+    }
+    stage.look(key).holders.first().map(|holder| holder.id.to_string())
 }
 
 fn is_keeper(pid: &str) -> bool {

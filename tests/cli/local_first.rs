@@ -74,7 +74,9 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
         // The advice must lead to the store that is busy.
         start(&stage, &host, &[wait, "true"]).done().says(75, &[&format!("pid {}", holder.pid()), "--url local:"]);
     }
-    assert_eq!(stage.server().calls("evalsha"), 0);
+    if stage.speaks_redis() {
+        assert_eq!(stage.server().calls("evalsha"), 0);
+    }
     host.go();
     holder.done().code(0);
     let holder = stage.holder_until_go(&[]);
@@ -86,12 +88,13 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
 
 #[test]
 fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
-    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    let (stage, Some(host)) = (Stage::alone(), Host::boot()) else { return };
     stage.freeze();
     let done = start(&stage, &host, &["--store-timeout=1s", "touch", "ran"]).done();
     // Of several servers, the silent one is named.
     let silent = if stage.name().contains([' ', ',']) { format!(":{}", stage.server().port()) } else { stage.name() };
-    done.says(69, &[&silent]);
+    // A chroot or a key prefix is not part of a server's name.
+    done.says(69, &[if stage.speaks_redis() { &silent } else { silent.split('/').nth(2).unwrap() }]);
     assert!(host.keys().is_empty() && !stage.path("ran").exists());
 }
 

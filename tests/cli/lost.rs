@@ -14,19 +14,30 @@ const BEATS: &str = "echo $$ > pid; while :; do sleep 0.1; done";
 /// Logs TERM and keeps running.
 const IGNORES: &str = "trap 'echo TERM >> got' TERM; echo $$ > pid; while :; do sleep 0.1; done";
 
+/// Only on Redis can another program overwrite a holder.
+fn take_away(stage: &Stage) {
+    if stage.speaks_redis() {
+        stage.redis::<()>(&["SET", "job", "theirs"]);
+    } else {
+        stage.rlock(["force-release", "job", "--yes", "--now"]).done().code(0);
+    }
+}
+
 #[test]
 fn a_key_that_another_took_stops_the_tree_and_is_left_alone() {
     for (line, args) in [(OBEYS, &[][..]), (IGNORES, &["--kill-after", "300ms"])] {
-        let stage = Stage::new();
+        let stage = Stage::alone();
         let args = [&["--ttl", "2s", "--report", "report"], args, &["--", "sh", "-c", line]].concat();
         let run = stage.run("job", &args).start();
         let pid = stage.written("pid");
-        stage.redis::<()>(&["SET", "job", "theirs"]);
+        take_away(&stage);
         assert_eq!(stage.written("got"), "TERM");
         run.done().tells(79, &["`job`", "lease"]);
         assert!(!is_alive(&pid));
-        assert_eq!(stage.redis::<String>(&["GET", "job"]), "theirs");
-        assert_eq!(stage.redis::<i64>(&["PTTL", "job"]), -1);
+        if stage.speaks_redis() {
+            assert_eq!(stage.redis::<String>(&["GET", "job"]), "theirs");
+            assert_eq!(stage.redis::<i64>(&["PTTL", "job"]), -1);
+        }
         let report = stage.report();
         assert_eq!((&report["outcome"], &report["code"]), (&"lost".into(), &79.into()), "{report}");
     }
@@ -34,19 +45,19 @@ fn a_key_that_another_took_stops_the_tree_and_is_left_alone() {
 
 #[test]
 fn on_lost_kill_skips_the_signal_and_warn_lets_it_run() {
-    let stage = Stage::new();
+    let stage = Stage::alone();
     let run = stage.run("job", &["--ttl", "2s", "--on-lost", "kill", "--", "sh", "-c", IGNORES]).start();
     stage.written("pid");
-    stage.redis::<()>(&["SET", "job", "theirs"]);
+    take_away(&stage);
     run.done().code(79);
     assert!(!stage.path("got").exists());
 
-    let stage = Stage::new();
+    let stage = Stage::alone();
     let line = "echo $$ > pid; while ! [ -e stop ]; do sleep 0.01; done; exit 7";
     let run =
         stage.run("job", &["--ttl", "2s", "--on-lost", "warn", "--report", "report", "--", "sh", "-c", line]).start();
     stage.written("pid");
-    stage.redis::<()>(&["SET", "job", "theirs"]);
+    take_away(&stage);
     sleep(Duration::from_secs(3)); // More than a ttl.
     stage.write("stop", "");
     run.done().says(7, &["`job`", "lease"]);
@@ -56,10 +67,16 @@ fn on_lost_kill_skips_the_signal_and_warn_lets_it_run() {
 
 /// Freezes the server, and checks that the tree dies before the lease expires on the server's clock.
 fn frozen(args: &[&str], line: &str) -> Stage {
-    let stage = Stage::new();
+    let stage = Stage::alone();
     let args = [&["--ttl", "3s"], args, &["--", "sh", "-c", line]].concat();
     let run = stage.run("job", &args).start();
     let pid = stage.written("pid");
+    if !stage.speaks_redis() {
+        stage.freeze();
+        assert!(within(Duration::from_secs(3), || !is_alive(&pid)).is_some(), "the lease was over");
+        run.done().code(79);
+        return stage;
+    }
     // Holds the latest expiry on the server's clock, in milliseconds since 1970.
     let value = stage.value("job");
     stage.freeze();
@@ -91,7 +108,7 @@ fn a_command_that_ignores_the_signal_is_killed_in_time() {
 
 #[test]
 fn a_command_that_ignores_the_signal_is_killed_although_renewing_works_again() {
-    let stage = Stage::new();
+    let stage = Stage::alone();
     let args = ["--ttl", "3s", "--kill-after", "1s", "--", "sh", "-c", IGNORES];
     let run = stage.run("job", &args).start();
     let pid = stage.written("pid");
@@ -109,7 +126,7 @@ fn a_command_that_ignores_the_signal_is_killed_although_renewing_works_again() {
 #[test]
 fn an_outage_below_the_tolerance_is_not_noticed() {
     // At 12 s: 2/3 of 12 s, less 2 s of grace, 0.12 s of slack, 0.122 s of margin and a try of 0.8 s leave 4.9 s.
-    let stage = Stage::new();
+    let stage = Stage::alone();
     let run = stage.run("job", &["--ttl", "12s", "--", "sh", "-c", "echo $$ > pid; exec sleep 11"]).start();
     stage.written("pid");
     stage.freeze();
@@ -120,7 +137,7 @@ fn an_outage_below_the_tolerance_is_not_noticed() {
 
 #[test]
 fn a_server_that_died_ends_the_command_in_time() {
-    let mut stage = Stage::new();
+    let mut stage = Stage::alone();
     let run = stage.run("job", &["--ttl", "2s", "--", "sh", "-c", BEATS]).start();
     let pid = stage.written("pid");
     stage.stop();
@@ -132,7 +149,7 @@ fn a_server_that_died_ends_the_command_in_time() {
 
 #[test]
 fn a_blocked_stderr_does_not_delay_the_stop() {
-    let stage = Stage::new();
+    let stage = Stage::alone();
     let (_reader, writer) = full_pipe();
     let mut command = stage.run("job", &["-v", "--ttl", "2s", "--", "sh", "-c", BEATS]);
     let mut child = command.0.stdout(std::process::Stdio::null()).stderr(writer).spawn().unwrap();
@@ -148,7 +165,7 @@ fn a_blocked_stderr_does_not_delay_the_stop() {
 
 #[test]
 fn a_frozen_acquire_leaves_no_ghost() {
-    let stage = Stage::new();
+    let stage = Stage::alone();
     stage.freeze();
     stage.run("job", &["-n", "--store-timeout", "700ms", "--", "touch", "ran"]).done().code(69);
     let waiter = stage.run("job", &["--", "touch", "ran"]).start();
@@ -164,7 +181,7 @@ fn a_frozen_acquire_leaves_no_ghost() {
 
 #[test]
 fn force_release_now_passes_the_key_at_once_and_removes_foreign_ones() {
-    let stage = Stage::new();
+    let stage = Stage::alone();
     let holder = stage.run("job", &["--ttl", "3s", "--", "sh", "-c", OBEYS]).start();
     stage.written("pid");
     let done = stage.rlock(["force-release", "job", "--yes", "--now"]).done().code(0);
@@ -172,6 +189,7 @@ fn force_release_now_passes_the_key_at_once_and_removes_foreign_ones() {
     stage.run("job", &["-n", "--", "true"]).done().is(0, "");
     holder.done().code(79);
 
+    kit::needs!(stage.speaks_redis());
     stage.redis::<()>(&["SET", "job", "theirs"]);
     stage.rlock(["force-release", "job", "--yes"]).done().code(1);
     assert_eq!(stage.redis::<String>(&["GET", "job"]), "theirs");
@@ -182,7 +200,7 @@ fn force_release_now_passes_the_key_at_once_and_removes_foreign_ones() {
 /// Like `rlock run -- sudo cmd`: the command becomes a user whom rlock may not signal.
 #[test]
 fn a_privileged_process_is_named_and_rlock_exits_anyway() {
-    let stage = Stage::new();
+    let stage = Stage::alone();
     install_rise(&stage);
     for (line, how) in [(format!("exec {RISE}"), "first"), (format!("{RISE} & echo $$ > below; wait"), "child")] {
         let own =

@@ -157,6 +157,10 @@ impl ConsulPrefix {
 impl Place for ConsulPrefix {
     const DETECTS_DEATH: bool = false;
 
+    fn own_server(&self) -> Option<u32> {
+        (Arc::weak_count(&self.agent) == 0).then(|| self.agent.pid())
+    }
+
     fn start() -> Self {
         static SHARED: Mutex<Weak<ConsulAgent>> = Mutex::new(Weak::new());
         static COUNT: AtomicUsize = AtomicUsize::new(0);

@@ -7,6 +7,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use rlock::clock::Boot;
 
 use crate::{Cluster, PATIENCE, Place, Quorum, Sentinel, Server, Stage, Tls, until};
@@ -17,11 +18,16 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(1500);
 /// A [`Place`] of any type.
 trait AnyPlace {
     fn any_url(&self) -> String;
+    fn signal_any(&self, signal: Signal);
     fn await_any(&self, key: &str, count: usize);
     fn hold_any(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>>;
 }
 
 impl<P: Place> AnyPlace for P {
+    fn signal_any(&self, signal: Signal) {
+        crate::send(&self.own_server().expect("Stage::alone").to_string(), signal);
+    }
+
     fn any_url(&self) -> String {
         self.url()
     }
@@ -175,6 +181,25 @@ impl Stage<Redis> {
         Self::on(Server::start())
     }
 
+    /// A stage whose servers may be frozen or killed.
+    pub fn alone() -> Self {
+        match std::env::var("RLOCK_DEPLOYMENT").as_deref() {
+            Ok("zk") => Self::at(Redis::new(Deployment::Other(Box::new(crate::ZooKeeper::alone())))),
+            _ => Self::new(),
+        }
+    }
+
+    /// Whether [`Stage::redis`] works.
+    pub fn speaks_redis(&self) -> bool {
+        !self.place.deployment.masters().is_empty()
+    }
+
+    fn signal_other(&self, signal: Signal) {
+        if let Deployment::Other(place) = &self.place.deployment {
+            place.signal_any(signal);
+        }
+    }
+
     /// A stage on a server with its own configuration.
     pub fn on(server: Server) -> Self {
         Self::at(Redis::new(Deployment::Tcp([server])))
@@ -192,15 +217,18 @@ impl Stage<Redis> {
     /// Freezes every master.
     pub fn freeze(&self) {
         self.place.deployment.masters().iter().for_each(Server::freeze);
+        self.signal_other(Signal::SIGSTOP);
     }
 
     pub fn thaw(&self) {
         self.place.deployment.masters().iter().for_each(Server::thaw);
+        self.signal_other(Signal::SIGCONT);
     }
 
     /// Kills every data server.
     pub fn stop(&mut self) {
         self.place.deployment.servers_mut().iter_mut().for_each(Server::stop);
+        self.signal_other(Signal::SIGKILL);
     }
 
     /// Kills every data server and restarts it with its persisted data.

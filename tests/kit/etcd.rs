@@ -111,6 +111,10 @@ impl Etcd {
 impl Place for Etcd {
     const DETECTS_DEATH: bool = false;
 
+    fn own_server(&self) -> Option<u32> {
+        self.process.as_ref().map(|process| process.0.id())
+    }
+
     fn start() -> Self {
         Self::with(|_| Vec::new())
     }

@@ -36,6 +36,11 @@ pub trait Place {
     fn start() -> Self;
     fn url(&self) -> String;
 
+    /// The process of the place's only server, if no other test uses it.
+    fn own_server(&self) -> Option<u32> {
+        None
+    }
+
     /// A client for each Redis server that keeps the key `job`.
     fn redis_clients(&self) -> Vec<redis::Client> {
         Vec::new()

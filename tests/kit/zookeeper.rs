@@ -101,9 +101,17 @@ impl ZkServer {
 pub struct ZooKeeper {
     pub port: u16,
     pub chroot: String,
+    own: Option<(ZkServer, tempfile::TempDir)>,
 }
 
 impl ZooKeeper {
+    /// On a server of its own.
+    pub fn alone() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let server = ZkServer::with(dir.path(), "");
+        Self { port: server.port, chroot: "/t".into(), own: Some((server, dir)) }
+    }
+
     /// Compiles `tests/store/zk/Locker.java` into `dir`, and returns the arguments with which `java` runs it.
     pub fn curator(dir: &Path) -> Vec<String> {
         let jars = class_path(&["curator-client", "curator-framework", "curator-recipes", "guava"]);
@@ -124,6 +132,10 @@ impl ZooKeeper {
 impl Place for ZooKeeper {
     const DETECTS_DEATH: bool = false;
 
+    fn own_server(&self) -> Option<u32> {
+        self.own.as_ref().map(|(server, _)| server.pid())
+    }
+
     fn start() -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         static SERVER: LazyLock<ZkServer> = LazyLock::new(|| {
@@ -131,7 +143,7 @@ impl Place for ZooKeeper {
             fs::write(dir.join("shared"), "").unwrap();
             ZkServer::with(&dir, "")
         });
-        Self { port: SERVER.port, chroot: format!("/t{}", COUNT.fetch_add(1, Ordering::Relaxed)) }
+        Self { port: SERVER.port, chroot: format!("/t{}", COUNT.fetch_add(1, Ordering::Relaxed)), own: None }
     }
 
     fn url(&self) -> String {

@@ -134,7 +134,9 @@ fn a_kill_before_any_change_to_a_file_costs_no_other_claim_its_place() {
                 (1..holder).for_each(|holder| hand_over(store.as_mut(), holder));
                 let inject = format!("--inject={call}:signal=KILL:when={nth}");
                 let victim = kit::rlock(args).env("RLOCK_URL", place.url());
-                let done = victim.under(&["strace", "-fqqq", "-o/dev/null", &inject]).done();
+                // strace counts for each thread. Under a memory limit, one thread does all operations.
+                let done =
+                    victim.under(&["prlimit", "--data=9999999999", "strace", "-fqqq", "-o/dev/null", &inject]).done();
 
                 join(store.as_mut(), last + 1..=last + 1);
                 let found = order(store.as_mut());

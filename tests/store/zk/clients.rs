@@ -51,6 +51,8 @@ impl OtherClient {
             let shown = self.stage.rlock(words).done().code(0).stdout;
             assert!(shown.contains(called), "{shown}");
         }
+        let shown = self.stage.rlock(["inspect", "-v", kind, &url]).done().code(0).stdout;
+        assert!(shown.contains(", session 0x"), "{shown}");
         self.release();
         let sections = std::env::var("RLOCK_SECTIONS").map_or(20, |count| count.parse().unwrap());
         let (starter, mut theirs) = (self.stage.starter(), 0);
