@@ -151,7 +151,7 @@ impl Step<'_> {
     }
 
     /// Extends the lease and raises the claim's number; neither ever decreases. An unknown claim is restored with its
-    /// number if it may hold at once, nobody waits, and no later number was issued.
+    /// number if it may hold at once, nobody waits, and no later number was issued. One that has a later number is gone.
     pub fn renew(&mut self, renew: &Renew) -> Renewal {
         self.serve();
         match self.trace(renew.id) {
@@ -162,6 +162,10 @@ impl Step<'_> {
         let now = self.now_ms();
         if let Some(at) = self.holding(renew.id) {
             let held = &mut self.state.holders[at];
+            // The lease lapsed, and a delayed ask got a new one. Others may have held the key in between.
+            if renew.number.is_some_and(|number| number < held.number) {
+                return Renewal::Gone;
+            }
             held.until_ms = held.until_ms.max(now + renew.ttl_ms);
             held.ttl_ms = held.ttl_ms.max(renew.ttl_ms);
             held.process |= renew.process;
@@ -314,6 +318,7 @@ impl Step<'_> {
             self.emit(What::Released, held.clone());
             Dropped::Held(Box::new(held))
         } else if let Some(at) = self.waiting(id) {
+            end = end.max(self.now_ms() + self.state.queue[at].ttl_ms);
             Dropped::Waited(Box::new(self.state.queue.remove(at)))
         } else {
             Dropped::Unknown

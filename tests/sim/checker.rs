@@ -37,6 +37,8 @@ pub(crate) struct Claim {
     exited: bool,
     drop_sent: bool,
     drop_arrived: bool,
+    /// The number of a claim that was restored while this one held. It dates from before a loss of data.
+    joined_by: u64,
     /// One of its messages arrives twice, which TCP would never allow.
     pub(crate) duplicated: bool,
 }
@@ -165,7 +167,12 @@ impl Checker {
             let at = server::claim(event.entry.id);
             match event.what {
                 What::Acquired | What::Served => self.check_grant(at, &event.entry),
-                What::Restored => self.check_restore(at, event.entry.number, state.queue.len()),
+                What::Restored => {
+                    self.check_restore(at, event.entry.number, state.queue.len());
+                    for held in state.holders.iter().filter(|held| held.id != event.entry.id) {
+                        self.claims[server::claim(held.id)].joined_by = event.entry.number;
+                    }
+                }
                 What::Lost => self.count_if_missed(at),
                 _ => {}
             }
@@ -340,7 +347,8 @@ impl Checker {
         (self.claims[at].paused, self.claims[at].running_since) = (false, Some(self.now));
         self.require_lease(at, server, "resumed");
         let last = self.keys[key].stored_token;
-        self.require(token >= last || exempt, format_args!("{at} resumed with token {token} after {last}"));
+        let is_latest = token >= last || self.claims[at].joined_by == last;
+        self.require(is_latest || exempt, format_args!("{at} resumed with token {token} after {last}"));
     }
 
     /// The command has just `done` something for which it needs its lease.

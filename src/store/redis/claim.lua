@@ -201,6 +201,7 @@ local function remove()
     reply = { 'held', now, held.text }
   elseif redis.call('ZSCORE', QUEUE, id) then
     local waited = waiter(id)
+    ends = math.max(ends, now + (waited and waited.ttl or 0))
     reply = waited and { 'waited', now, waited.text } or reply
     unqueue(id)
   end
@@ -266,7 +267,10 @@ function operations.renew()
     return { trace == 'condemned' and 'condemned' or 'gone', now }
   end
   local held, given = find(id), tonumber(ARGV[7])
-  if held then
+  if held and given and given < held.token then
+    -- The lease lapsed, and a delayed ask got a new one.
+    return { 'gone', now }
+  elseif held then
     held.ends, held.ttl = math.max(held.ends, now + ttl), math.max(held.ttl, ttl)
     held.process = held.process or ARGV[5] == '1'
     held.token = math.max(held.token, given or 0)

@@ -27,7 +27,7 @@ pub const SOURCE: &str = concat!(
     include_str!("vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "06fad27c2171e8ed4bc0570bd62e6d6918c00170";
+pub const SHA1: &str = "e6b54bb53c664ae85f615e3d90f5a6b37b05e9b4";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.

@@ -330,3 +330,24 @@ fn the_log_records_each_end_once() {
     let events: Vec<(What, Entry)> = step.events.drain(..).map(|event| (event.what, event.entry)).collect();
     assert!(matches!(&events[..], [(What::Lost, held)] if held.id == B), "{events:?}");
 }
+
+#[test]
+fn a_delayed_ask_does_not_let_a_paused_holder_resume_after_another() {
+    let mut store = Store::exclusive();
+    let number = store.granted(A);
+    store.pass(TTL);
+    store.granted(B);
+    store.drops(B);
+    store.granted(A);
+    assert_eq!(store.renews(A, number), Renewal::Gone);
+}
+
+#[test]
+fn a_waiter_that_left_a_quiet_key_is_remembered_for_its_ttl_and_a_minute() {
+    let mut store = Store::exclusive();
+    store.granted(A);
+    store.waits(B, 1);
+    store.state.at(store.now_ms * 1000).drop_claim(B, 0);
+    store.pass(TTL + 59_000);
+    assert_eq!(store.asks(B, true), Answer::Gone);
+}

@@ -45,7 +45,11 @@ fn shows(state: &State, now_ms: u64, op: &Op, said: &Said) -> bool {
     let id = op.id();
     let held = state.holders.iter().find(|held| held.id == id);
     let holds_for = |left_ms| held.is_some_and(|held| held.until_ms == now_ms + left_ms);
+    let is_overtaken = |renew: &Renew| renew.number.zip(held).is_some_and(|(number, held)| number < held.number);
     match (op, said) {
+        (Op::Renew(renew), Said::Renew(renewal)) if is_overtaken(renew) && *renewal != Renewal::Condemned => {
+            *renewal == Renewal::Gone
+        }
         (Op::Ask(ask), Said::Ask(Answer::Granted { left_ms, .. })) => holds_for(*left_ms) && *left_ms >= ask.ttl_ms,
         (Op::Ask(ask), Said::Ask(Answer::Waiting { position, lapse_ms, count, holders })) => {
             ask.wait
