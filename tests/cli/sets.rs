@@ -101,9 +101,21 @@ fn keys_are_released_in_reverse_after_a_run_and_after_a_failed_wait() {
         let set = stage.holder("d", &["-kb", "-kz", "-ka", "-kc", "-c", "echo > ran; exec sleep 600"]);
         until("it runs or waits", || stage.path("ran").exists() || !stage.look("z").queue.is_empty());
         let next = ["d", "c", "b", "a"].map(|key| stage.waiter(key, 1, &["-c", "echo $RLOCK_TOKEN"]));
+        let claims = ["d", "c", "b", "a"].map(|key| (key, stage.held(key).id.to_string()));
         stop(set);
-        let tokens = next.map(|run| run.done().code(0).stdout);
-        assert!(tokens.is_sorted(), "blocked: {is_blocked}, {tokens:?}");
+        let mut order = next.map(|run| run.done().code(0).stdout.trim().parse::<u64>().unwrap());
+        // There a token may date from the waiter's confirmation, but the history shows each claim's last revision.
+        if let Some(endpoint) = stage.url().strip_prefix("etcd://") {
+            order = claims.map(|(key, id)| {
+                let was_held = |revision: &u64| {
+                    let get =
+                        ["--endpoints", endpoint, "get", "--prefix", &format!("{key}/"), &format!("--rev={revision}")];
+                    stage.through("etcdctl", &get).env("ETCDCTL_API", "3").done().stdout.contains(&id)
+                };
+                (1..=order.into_iter().max().unwrap()).rfind(was_held).unwrap()
+            });
+        }
+        assert!(order.is_sorted_by(|one, next| one < next), "blocked: {is_blocked}, {order:?}");
     }
 }
 
