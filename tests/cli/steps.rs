@@ -325,7 +325,9 @@ fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
     kit::needs!(stage.has_permits());
     let [one, two] = [(); 2].map(|()| acquire(&stage, &["--permits=2", "--ttl=2s"]));
     stage.freed("job");
-    for (claim, code) in [(one, 0), (two, 79)] {
+    // Consul keeps no history that could show that there was room all along, so it must warn.
+    let with_room = if stage.url().starts_with("consul:") { 79 } else { 0 };
+    for (claim, code) in [(one, with_room), (two, 79)] {
         acquire(&stage, &["--permits=2"]);
         release(&stage, &claim).notes(code, "`job`");
     }
