@@ -134,8 +134,9 @@ impl Server {
     }
 
     pub fn is_master(&self) -> bool {
-        // A promotion closes every connection.
-        let info = redis::cmd("INFO").arg("replication").query::<String>(&mut self.connect());
-        info.is_ok_and(|info| info.contains("role:master"))
+        let mut client = redis::Client::open(self.unix_url()).unwrap();
+        // Sentinel disconnects all clients of a server whose role it changes.
+        let info: String = until("it answers", || redis::cmd("INFO").arg("replication").query(&mut client).ok());
+        info.contains("role:master")
     }
 }
