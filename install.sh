@@ -48,11 +48,7 @@ choose_static_target() {
 build() {
     command -v cargo >/dev/null || fail "cargo is not in PATH; install Rust (https://rustup.rs), or give --binary FILE"
     triple=''
-    if [ -n "$static" ]; then
-        choose_static_target
-        # build.rs does this for the usual build, but cannot choose a static program's start files.
-        [ "${RLOCK_PIE:-}" = 1 ] || export RUSTFLAGS="${RUSTFLAGS:-} -C relocation-model=static"
-    fi
+    [ -z "$static" ] || choose_static_target
     say "building (a few minutes the first time)"
     target=${CARGO_TARGET_DIR:-target}
     cargo build --release --locked --bin rlock --target-dir "$target" ${triple:+--target "$triple"} ||

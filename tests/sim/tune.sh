@@ -11,7 +11,7 @@ RLOCK_MEASURE=${1:-10}
 export RLOCK_MEASURE
 copy=$(mktemp -d)
 trap 'rm -rf "$copy"' EXIT
-cp -r Cargo.toml Cargo.lock build.rs src tests benches README.md "$copy"
+cp -r Cargo.toml Cargo.lock src tests benches README.md "$copy"
 timing=$copy/src/timing.rs
 cp "$timing" "$copy/as-it-is"
 export CARGO_TARGET_DIR="$PWD/target/tune"
