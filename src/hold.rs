@@ -1,7 +1,6 @@
 //! A claim from its first ask to its release. The decisions are pure state machines; `carrier.rs` and `handle.rs`
 //! carry them out on the stores, and `gate.rs` is the lock file that adopters share with an owner.
 
-mod berth;
 mod carrier;
 pub mod claimant;
 pub mod gate;

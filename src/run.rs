@@ -1,7 +1,7 @@
 //! `rlock run`: ask, spawn, supervise, release.
 //!
 //! `supervisor` decides what happens next, without I/O. `event_loop` carries that out on the main thread, which owns the
-//! deadline. While there is one, it leaves the store, name look-ups and pipes that could be full to other threads.
+//! deadline. It leaves the store, name look-ups and pipes that could be full to other threads.
 
 mod account;
 mod acquire;

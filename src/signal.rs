@@ -87,6 +87,8 @@ impl Signals {
     }
 
     /// Lends `work` the descriptor, which meanwhile shows only the signals that end or suspend a wait.
+    #[doc(hidden)]
+    #[deprecated(note = "poll `Signals` itself, which is a descriptor")]
     pub fn lend(&self, work: impl FnOnce(Arc<SignalFd>)) {
         let urgent = (1..=sys::LAST_SIGNAL).filter(|signal| is_deadly(*signal) || *signal == libc::SIGTSTP);
         // Cannot fail on an open descriptor.

@@ -1,4 +1,4 @@
-//! Sends, listens and sleeps for the claimants of one store. `berth.rs` decides on which thread.
+//! Sends, listens and sleeps for the claimants of one store, on a thread of its own.
 
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, OnceLock};
@@ -22,7 +22,7 @@ const RECENT: usize = 64;
 pub(crate) type Member = (Key, Claimant);
 
 /// What a carrier has to do next.
-pub(super) enum Chore {
+enum Chore {
     /// Send this member's request, and time out then.
     Send(usize, Request, Boot),
     /// Listen for these members until then.
@@ -80,8 +80,15 @@ impl Carrier {
         (Self { store, members, last: 0, cancel, orders, outbox }, sender)
     }
 
+    /// Serves the claims until all are finished.
+    pub(super) fn run(mut self) {
+        while let Some(chore) = self.chore() {
+            self.perform(chore);
+        }
+    }
+
     /// The next request or wait, serving the members round-robin from the last. `None` when all are finished.
-    pub(super) fn chore(&mut self) -> Option<Chore> {
+    fn chore(&mut self) -> Option<Chore> {
         let now = Boot::now();
         let line = self.store.line();
         let (mut send, mut listen, mut until, mut awaits) = (None, Vec::new(), None::<Boot>, false);
@@ -114,7 +121,7 @@ impl Carrier {
     }
 
     /// Carries out `chore` and posts the news.
-    pub(super) fn perform(&mut self, chore: Chore) {
+    fn perform(&mut self, chore: Chore) {
         match chore {
             Chore::Send(at, request, by) => self.send(at, &request, by),
             Chore::Listen(listeners, until) => self.listen(&listeners, until),
@@ -176,7 +183,7 @@ impl Carrier {
     }
 
     /// Clears the cancel and delivers the pending orders. If the main thread is gone, all members stop.
-    pub(super) fn interrupted(&mut self) {
+    fn interrupted(&mut self) {
         self.cancel.clear();
         let now = Boot::now();
         let mut order = self.orders.try_recv();

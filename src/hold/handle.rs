@@ -1,19 +1,17 @@
 //! The main thread's side of the carriers: feeds their news to the party, and delivers its orders.
 
 use std::collections::VecDeque;
-use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
+use std::{io, thread};
 
-use super::berth::Route;
 use super::carrier::{Carrier, Member, Outbox};
 use super::party::{Party, Wants};
 use super::words::{News, Order};
 use crate::clock::Boot;
 use crate::log::LogEntry;
 use crate::net::cancel::Cancel;
-use crate::signal::Signals;
 use crate::store::Store;
 
 /// A store, the cancel that it was opened with, and the claims to make there.
@@ -31,42 +29,36 @@ pub(crate) struct Handle {
     is_over: bool,
 }
 
+/// The link to one carrier's thread.
+struct Route {
+    /// The party's number for the carrier's first member.
+    first: usize,
+    orders: Sender<(usize, Order)>,
+    /// Makes the carrier read its orders.
+    cancel: Cancel,
+}
+
 /// A carrier has panicked.
 #[derive(Debug)]
 pub(crate) struct ThreadGone;
 
 impl Handle {
-    /// Makes one carrier for each load; their members, in order, are those of `party`.
-    pub(crate) fn new(party: Party, loads: Vec<Load>) -> io::Result<Self> {
-        let ((news, inbox), notifier, summary) = (channel(), Cancel::new()?, Arc::default());
-        let (mut carriers, mut first) = (Vec::new(), loads.iter().map(|(.., members)| members.len()).sum());
+    /// Starts one carrier for each load; their members, in order, are those of `party`. `notifier` fires on news.
+    pub(crate) fn start(party: Party, loads: Vec<Load>, notifier: Cancel) -> io::Result<Self> {
+        let (news, inbox) = channel();
+        let summary = Arc::default();
+        let mut carriers = Vec::new();
+        let mut first = loads.iter().map(|(.., members)| members.len()).sum();
         // The first level starts last, so that a thread that fails does so before its ask.
         for (store, cancel, members) in loads.into_iter().rev() {
             first -= members.len();
             let outbox =
                 Outbox { first, news: news.clone(), notifier: notifier.clone(), summary: Arc::clone(&summary) };
-            carriers.push(Route::new(first, Carrier::new(store, members, cancel.clone(), outbox), cancel));
+            let (carrier, orders) = Carrier::new(store, members, cancel.clone(), outbox);
+            thread::Builder::new().name("renewal".into()).spawn(move || carrier.run())?;
+            carriers.push(Route { first, orders, cancel });
         }
         Ok(Self { party, carriers, inbox, notifier, summary, told: VecDeque::new(), is_over: false })
-    }
-
-    /// Has a single carrier ask on this thread. Returns with the reply, or when one of the `signals` is pending.
-    pub(crate) fn ask(&mut self, signals: &Signals) {
-        if let [only] = &mut self.carriers[..] {
-            only.ask(signals);
-        }
-    }
-
-    /// Starts the threads that are due, and returns when the next one is. Call it before every sleep.
-    pub(crate) fn start_threads(&mut self) -> io::Result<Option<Boot>> {
-        self.carriers.iter_mut().try_for_each(Route::start_thread)?;
-        Ok(self.carriers.iter().filter_map(|route| route.thread_at).min())
-    }
-
-    /// Renews on this thread, if that is due, after [`Handle::start_threads`] has failed beside a running command. Only a
-    /// single carrier starts that late. Returns when to try again.
-    pub(crate) fn stand_in(&mut self) -> Option<Boot> {
-        self.carriers[0].stand_in()
     }
 
     /// Sets the log entry that the members' last words carry. The first one stands.
@@ -74,11 +66,8 @@ impl Handle {
         self.summary.get_or_init(|| summary);
     }
 
-    /// Gives every member its last order. From now on, [`Handle::next`] may wait for the store.
+    /// Gives every member its last order.
     pub(crate) fn order(&mut self, order: Order) {
-        if let [only] = &mut self.carriers[..] {
-            only.take();
-        }
         let wants = self.party.order(order);
         self.carry_out(wants);
     }
@@ -107,7 +96,6 @@ impl Handle {
             }
             let received = match self.inbox.try_recv() {
                 Ok(received) => received,
-                Err(_) if self.carriers.iter_mut().any(Route::turn) => continue,
                 Err(_) => self.inbox.recv_timeout(by?.left()).ok()?,
             };
             let Some((member, news)) = received else {
@@ -128,14 +116,16 @@ impl Handle {
                 Wants::Tell(member, news) => self.told.push_back((member, news)),
                 Wants::Order(member, order) => {
                     let Some(at) = self.carriers.iter().position(|route| route.first <= member) else { continue };
-                    self.carriers[at].order(member, order);
+                    let route = &self.carriers[at];
+                    // A carrier that is gone has finished, or has reported its panic.
+                    let _ = route.orders.send((member - route.first, order));
                     ordered.push(at);
                 }
             }
         }
         ordered.dedup();
         for at in ordered {
-            self.carriers[at].interrupt();
+            self.carriers[at].cancel.fire();
         }
     }
 

@@ -1,8 +1,9 @@
 //! Interrupts another thread's wait.
 
-use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::mpsc::{TryRecvError, channel};
+use std::{io, thread};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -10,61 +11,59 @@ use nix::sys::signalfd::SignalFd;
 
 /// Interrupts another thread's current request or wait, and every later one until it is cleared. Clones share state.
 #[derive(Clone, Debug)]
-pub struct Cancel(Arc<Triggers>);
-
-#[derive(Debug)]
-struct Triggers {
-    event: EventFd,
-    signals: Mutex<Option<Arc<SignalFd>>>,
-}
+pub struct Cancel(Arc<EventFd>);
 
 impl Cancel {
     /// A cancel that has not fired.
     pub fn new() -> io::Result<Self> {
         let event = EventFd::from_value_and_flags(0, EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?;
-        Ok(Self(Arc::new(Triggers { event, signals: Mutex::default() })))
+        Ok(Self(Arc::new(event)))
     }
 
     /// Fires. Never blocks.
     pub fn fire(&self) {
         // Fails only if the counter is full, which means it has already fired.
-        let _ = self.0.event.write(1);
+        let _ = self.0.write(1);
     }
 
     /// Whether it has fired.
     pub fn is_fired(&self) -> bool {
-        self.polling(Vec::new(), |fds| matches!(poll(fds, PollTimeout::ZERO), Ok(1..)))
-    }
-
-    /// Runs `work`, during which a pending signal counts as a firing. For the thread that would otherwise read them.
-    pub fn on_signals<T>(&self, signals: Arc<SignalFd>, work: impl FnOnce() -> T) -> T {
-        *self.signals() = Some(signals);
-        let result = work();
-        *self.signals() = None;
-        result
-    }
-
-    /// Calls `poll` with `fds`, followed by the descriptors that mean a firing.
-    pub(super) fn polling<T>(&self, fds: Vec<PollFd<'_>>, poll: impl FnOnce(&mut [PollFd<'_>]) -> T) -> T {
-        let signals = self.signals().clone();
-        let (mut fds, own) = (fds, [Some(self.as_fd()), signals.as_ref().map(AsFd::as_fd)]);
-        fds.extend(own.into_iter().flatten().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
-        poll(&mut fds)
-    }
-
-    fn signals(&self) -> MutexGuard<'_, Option<Arc<SignalFd>>> {
-        self.0.signals.lock().unwrap_or_else(PoisonError::into_inner)
+        is_readable(self.as_fd(), PollTimeout::ZERO)
     }
 
     /// Resets the cancel, so that new requests can run.
     pub fn clear(&self) {
         // Fails only if it had not fired.
-        let _ = self.0.event.read();
+        let _ = self.0.read();
+    }
+
+    /// Runs `work`, during which a pending signal fires the cancel.
+    #[doc(hidden)]
+    #[deprecated(note = "read the signals on another thread, and call `fire`")]
+    pub fn on_signals<T>(&self, signals: Arc<SignalFd>, work: impl FnOnce() -> T) -> T {
+        let cancel = self.clone();
+        let (working, work_ended) = channel::<()>();
+        let watcher = thread::spawn(move || {
+            while work_ended.try_recv() == Err(TryRecvError::Empty) {
+                if is_readable(signals.as_fd(), PollTimeout::from(10_u8)) {
+                    return cancel.fire();
+                }
+            }
+        });
+        let result = work();
+        drop(working);
+        // The watcher cannot panic.
+        let _ = watcher.join();
+        result
     }
 }
 
 impl AsFd for Cancel {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.event.as_fd()
+        self.0.as_fd()
     }
+}
+
+fn is_readable(fd: BorrowedFd<'_>, timeout: PollTimeout) -> bool {
+    matches!(poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], timeout), Ok(1..))
 }

@@ -26,20 +26,16 @@ pub enum Woken {
 /// Waits until one of `fds` is ready, the cancel fires or the deadline passes. The cancel takes precedence, then the
 /// deadline: otherwise a peer that always has one more byte could extend the wait forever.
 pub fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: Boot) -> Woken {
-    let polled = fds.iter().map(|(fd, events)| PollFd::new(fd.as_fd(), *events)).collect();
-    cancel.polling(polled, |polled| wait_on(polled, fds.len(), deadline))
-}
-
-/// The first `count` descriptors are the caller's, the rest the cancel's.
-fn wait_on(polled: &mut [PollFd<'_>], count: usize, deadline: Boot) -> Woken {
+    let mut polled: Vec<_> = fds.iter().map(|(fd, events)| PollFd::new(fd.as_fd(), *events)).collect();
+    polled.push(PollFd::new(cancel.as_fd(), PollFlags::POLLIN));
     loop {
         let left = deadline.left();
         // A `ppoll` that keeps failing must not hide the cancel, so fall back on the coarser `poll`. If that fails too,
         // so does the main thread's, which ends the run.
-        let ready = ppoll(polled, Some(TimeSpec::from_duration(left.min(SLICE))), None)
-            .or_else(|_| poll(polled, poll_timeout(deadline.left().min(SLICE))))
+        let ready = ppoll(&mut polled, Some(TimeSpec::from_duration(left.min(SLICE))), None)
+            .or_else(|_| poll(&mut polled, poll_timeout(deadline.left().min(SLICE))))
             .unwrap_or(0);
-        if ready > 0 && polled[count..].iter().any(|fd| fd.any().unwrap_or(true)) {
+        if ready > 0 && polled[fds.len()].any().unwrap_or(true) {
             return Woken::Cancelled;
         }
         if left.is_zero() {

@@ -57,7 +57,7 @@ pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow
 fn obtain(account: &mut Account<'_>, format: Format) -> anyhow::Result<Exit> {
     let (signals, store) = (Signals::block_all()?, &account.settings.store);
     let (levels, _) = setup::enrol(account, |cancel| store.open(cancel))?;
-    let mut carrier = setup::ask(account, levels, None)?;
+    let mut carrier = setup::ask(account, levels)?;
     let failure = wait(account, &mut carrier, &signals).transpose().or_else(|| print(account, format).err().map(Err));
     let Some(failure) = failure else {
         carrier.order(Order::Leave);

@@ -39,8 +39,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 /// The extra time that a killed process gets before it is reported as a survivor.
 const DYING: Duration = Duration::from_millis(200);
 
-pub(super) const NO_THREAD: &str = "cannot start a thread (see ulimit -u and -v)";
-
 /// The resources that the loop acts on.
 pub(super) struct Parts {
     pub(super) program: Program,
@@ -99,14 +97,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
     }
 
-    fn await_events(&mut self) -> anyhow::Result<()> {
-        let thread_at = match self.parts.carrier.start_threads() {
-            // The command may have used up a cgroup's tasks, and may be one that we cannot kill. While we wait for the
-            // store, the keeper guards the deadline.
-            Err(_) if self.account.is_spawned => self.parts.carrier.stand_in(),
-            started => started.context(Code::Os.error(NO_THREAD))?,
-        };
-        let due = [thread_at, self.supervisor.wake_at(), self.account.progress.next_at(&self.account.voice)];
+    fn await_events(&self) -> anyhow::Result<()> {
+        let due = [self.supervisor.wake_at(), self.account.progress.next_at(&self.account.voice)];
         let keeper = self.parts.keeper.as_ref().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
         let fds = [Some(self.parts.signals.as_fd()), self.parts.carrier.fd(), keeper];
         sleep(&self.parts.timer, due.into_iter().flatten().min(), &fds)

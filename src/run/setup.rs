@@ -4,12 +4,11 @@ use std::os::fd::{AsRawFd as _, RawFd};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, rlim_t};
 use nix::sys::timerfd::{ClockId, TimerFd, TimerFlags};
 
 use super::account::Account;
 use super::claims::{Outer, RunClaim};
-use super::event_loop::{NO_THREAD, Parts};
+use super::event_loop::Parts;
 use super::parent::Parent;
 use crate::child::Program;
 use crate::claim::{Ask, ClaimId};
@@ -29,8 +28,6 @@ use crate::{stores, sys};
 
 /// How long a run that cannot begin waits for the store to drop its claim.
 const DROP_TIMEOUT: Duration = Duration::from_millis(500);
-/// A lower `ulimit -u` may be reached: the kernel's default is about 4,000 for each GiB of memory.
-const FEW_PROCESSES: rlim_t = 5000;
 
 /// A store and its cancel.
 type Opened = (Box<dyn Store>, Cancel);
@@ -49,7 +46,7 @@ pub(super) fn start(account: &mut Account<'_>, open: impl FnOnce(&Cancel) -> Box
         account.run.on_lost.pause_at_most().map(|at_most| PauseSpec { at_most, gates: account.claims.shown_gates() });
     let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: account.run.signal, keep, pause };
     let (keeper, timer) = (Keeper::fork(spec)?, timer()?);
-    let mut carrier = ask(account, levels, (!are_threads_scarce()).then_some(&signals))?;
+    let mut carrier = ask(account, levels)?;
     // The keeper got ready while the first request was in flight.
     keeper.wait_ready().inspect_err(|_| carrier.give_up(Boot::now() + DROP_TIMEOUT))?;
     Ok(Parts { program, signals, timer, keeper: Some(keeper), carrier, parent })
@@ -105,8 +102,12 @@ pub(super) fn enrol(
 }
 
 fn with_cancel(open: impl FnOnce(&Cancel) -> Box<dyn Store>) -> anyhow::Result<Opened> {
-    let cancel = Cancel::new().context(Code::Os.error("cannot open a descriptor (see ulimit -n)"))?;
+    let cancel = new_cancel()?;
     Ok((open(&cancel), cancel))
+}
+
+fn new_cancel() -> anyhow::Result<Cancel> {
+    Cancel::new().context(Code::Os.error("cannot open a descriptor (see ulimit -n)"))
 }
 
 fn new_claim(key: &Key, store: &mut dyn Store, keep: &mut Vec<RawFd>) -> Result<RunClaim, Error> {
@@ -115,8 +116,8 @@ fn new_claim(key: &Key, store: &mut dyn Store, keep: &mut Vec<RawFd>) -> Result<
     Ok(RunClaim { key: key.clone(), id, gate: None, outer: None, number: None })
 }
 
-/// Makes a carrier for each store, and asks for the first key: with `signals` on this thread, if that is possible.
-pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>, signals: Option<&Signals>) -> anyhow::Result<Handle> {
+/// Starts a carrier for each store, which asks for the first key.
+pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>) -> anyhow::Result<Handle> {
     account.begin(random_delay(account.run.jitter)?);
     let (count, first_level) = (account.claims.all.len(), account.claims.first_level);
     let party = Party::of(count, account.settings.store.timeout).with_first_level(first_level);
@@ -127,24 +128,8 @@ pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>, signals: Optio
         let members = range.map(|at| member(account, at, at == first, store.name())).collect();
         (store, cancel, members)
     });
-    let mut carrier =
-        Handle::new(party, loads.collect()).context(Code::Os.error("cannot open a descriptor (see ulimit -n)"))?;
-    match signals {
-        Some(signals) => carrier.ask(signals),
-        None => _ = carrier.start_threads().context(Code::Os.error(NO_THREAD))?,
-    }
-    Ok(carrier)
-}
-
-/// Whether a limit could deny the renewal thread. That should fail a run before its command starts.
-fn are_threads_scarce() -> bool {
-    [
-        (Resource::RLIMIT_NPROC, FEW_PROCESSES),
-        (Resource::RLIMIT_AS, RLIM_INFINITY),
-        (Resource::RLIMIT_DATA, RLIM_INFINITY),
-    ]
-    .into_iter()
-    .any(|(resource, plenty)| !getrlimit(resource).is_ok_and(|(soft, _)| soft >= plenty))
+    Handle::start(party, loads.collect(), new_cancel()?)
+        .context(Code::Os.error("cannot start a thread (see ulimit -u and -v)"))
 }
 
 fn member(account: &Account<'_>, at: usize, is_first: bool, store: String) -> (Key, Claimant) {
