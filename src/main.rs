@@ -4,6 +4,11 @@ use std::process::ExitCode;
 
 use rlock::exit::Exit;
 
+/// musl's allocator maps and unmaps memory all the time, which is slow and can fail in the middle of a run.
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: dlmalloc::GlobalDlmalloc = dlmalloc::GlobalDlmalloc;
+
 fn main() -> ExitCode {
     let exit = rlock::main(std::env::args_os());
     if let Exit::Signal(number) = exit {

@@ -15,13 +15,17 @@ use nix::sys::signal::SigSet;
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
-pub use self::launch::{Launch, environment};
+pub use self::launch::Launch;
+#[expect(deprecated, reason = "a released path")]
+pub use self::launch::environment;
 
 /// The highest signal number.
 pub const LAST_SIGNAL: i32 = 64;
 
 static IGNORED_AT_ENTRY: AtomicU64 = AtomicU64::new(0);
 static PARENT_AT_ENTRY: AtomicI32 = AtomicI32::new(0);
+/// This process is the child of a [`fork`].
+static IS_FORKED: AtomicBool = AtomicBool::new(false);
 
 /// Runs before `main`, and so before Rust's runtime ignores SIGPIPE.
 extern "C" fn note_entry() {
@@ -41,11 +45,6 @@ extern "C" fn note_entry() {
 #[used]
 #[unsafe(link_section = ".init_array")]
 static NOTE_ENTRY: extern "C" fn() = note_entry;
-
-/// musl's allocator maps and unmaps memory all the time, which is slow and can fail in the middle of a run.
-#[cfg(target_env = "musl")]
-#[global_allocator]
-static ALLOCATOR: dlmalloc::GlobalDlmalloc = dlmalloc::GlobalDlmalloc;
 
 /// Makes all threads share one malloc arena. glibc reserves 64 MiB of address space per thread to avoid contention,
 /// which the few small allocations of two threads never cause. With musl, grows the heap ahead of need, as glibc does,
@@ -150,7 +149,10 @@ pub fn fork() -> io::Result<Option<Pid>> {
     // SAFETY: there is no other thread that could hold a lock at this moment.
     match unsafe { libc::fork() } {
         -1 => Err(io::Error::last_os_error()),
-        0 => Ok(None),
+        0 => {
+            IS_FORKED.store(true, Ordering::Relaxed);
+            Ok(None)
+        }
         pid => Ok(Some(Pid::from_raw(pid))),
     }
 }
@@ -292,23 +294,46 @@ pub fn try_flock(fd: BorrowedFd<'_>) -> io::Result<bool> {
     }
 }
 
-/// Closes every descriptor except the standard streams and those in `keep`. For a forked child: values that own a
-/// closed descriptor must never be used or dropped afterwards.
+/// Closes every descriptor except the standard streams and those in `keep`.
+#[doc(hidden)]
+#[deprecated(note = "it closes descriptors that other values own; mark them close-on-exec instead")]
 pub fn close_all_but(keep: &[RawFd]) {
+    // SAFETY: none is checked. The released signature is safe, and leaves the condition to the caller.
+    unsafe { close_unlisted(keep) }
+}
+
+/// In the child of [`fork`], closes what it has inherited except the standard streams and `keep`, which must list all
+/// that the child uses. Does nothing in any other process, where the owners of those descriptors are still at work.
+pub(crate) fn close_inherited(keep: &[RawFd]) {
+    if IS_FORKED.load(Ordering::Relaxed) {
+        // SAFETY: the child leaves through `exit_now`, so the inherited owners never run again.
+        unsafe { close_unlisted(keep) }
+    }
+}
+
+/// # Safety
+///
+/// Values that own a descriptor above 2 which is not in `keep` must never be used or dropped afterwards.
+unsafe fn close_unlisted(keep: &[RawFd]) {
     let mut kept: Vec<c_uint> = keep.iter().filter_map(|fd| c_uint::try_from(*fd).ok()).collect();
     kept.sort_unstable();
     let mut first: c_uint = 3;
     for fd in kept.into_iter().filter(|fd| *fd >= 3) {
         if fd > first {
-            close_range(first, fd - 1);
+            // SAFETY: the caller's promise.
+            unsafe { close_range(first, fd - 1) };
         }
         first = fd + 1;
     }
-    close_range(first, c_uint::MAX);
+    // SAFETY: the caller's promise.
+    unsafe { close_range(first, c_uint::MAX) };
 }
 
-fn close_range(first: c_uint, last: c_uint) {
-    // SAFETY: the caller of `close_all_but` promises that these descriptors are no longer used.
+/// # Safety
+///
+/// Values that own one of these descriptors must never be used or dropped afterwards.
+unsafe fn close_range(first: c_uint, last: c_uint) {
+    // SAFETY: the caller's promise.
     if unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } == 0 {
         return;
     }

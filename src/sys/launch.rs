@@ -1,10 +1,7 @@
-//! Starts a program without copying the caller's memory, and without vfork's wait, which nothing can interrupt.
-//!
-//! Until its exec, the child runs in the parent's memory on a stack of its own. It writes only that stack and `errno`,
-//! and the parent does nothing meanwhile but wait.
+//! Starts a program, with a wait for its exec that can be cut short.
 
-use std::ffi::{CStr, c_char, c_int, c_void};
-use std::mem::MaybeUninit;
+use std::env;
+use std::ffi::{CStr, CString, c_char, c_int};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::ptr;
 
@@ -13,10 +10,8 @@ use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::SigSet;
 use nix::unistd::{Pid, getpid, setsid};
 
-use super::{bit, kill};
+use super::{bit, exit_now, kill};
 
-/// The child's stack, in bytes. It calls only system call wrappers, and needs less than a page.
-const STACK: usize = 32 << 10;
 /// How often the parent checks whether it is too late for the exec, in milliseconds: a twentieth of the least slack.
 const CHECK_EVERY: u8 = 5;
 const SHELL: &CStr = c"/bin/sh";
@@ -37,27 +32,24 @@ pub struct Launch {
     pub private: [RawFd; 2],
 }
 
-/// All that the child reads.
-struct Prepared {
-    launch: Launch,
+/// The arrays for exec, built before the fork so that the child need not allocate.
+struct ExecArrays {
     argv: Vec<*const c_char>,
     shell_argv: Vec<*const c_char>,
     environment: Vec<*const c_char>,
-    parent: Pid,
-    writer: RawFd,
 }
 
 impl Launch {
     /// Starts the child, which dies with the caller, and moves the caller to a new session. Waits until the close-on-exec
     /// pipe closes or delivers the child's errno. If `peer` hangs up or `is_late` holds first, kills the child, and
-    /// returns true with its pid. The caller must have all signals blocked, and `is_late` must leave `errno` alone.
+    /// returns true with its pid. The caller must have all signals blocked.
     pub fn start(
         self,
         (reader, writer): (&OwnedFd, OwnedFd),
         peer: BorrowedFd<'_>,
         is_late: impl Fn() -> bool,
     ) -> Result<(Pid, bool), Errno> {
-        let pid = self.clone_child(writer.as_raw_fd())?;
+        let pid = self.fork_child(writer.as_raw_fd())?;
         drop(writer);
         // The child stays in the process group that gets the terminal's signals; we must not die with that group. A new
         // group is not enough: with a parent in the same session but another group, the kernel would assume that a
@@ -78,17 +70,22 @@ impl Launch {
         }
     }
 
-    fn clone_child(self, writer: RawFd) -> Result<Pid, Errno> {
-        let (argv, environment) = (pointers(&self.argv), pointers(&self.environment));
-        let shell_argv = pointers([SHELL, self.path].iter().chain(self.argv.iter().skip(1)));
-        let prepared = Prepared { launch: self, argv, shell_argv, environment, parent: getpid(), writer };
-        let prepared = Box::into_raw(Box::new(prepared));
-        let stack: &mut [MaybeUninit<u128>] = Box::leak(Box::new_uninit_slice(STACK / size_of::<u128>()));
-        let top = stack.as_mut_ptr_range().end;
-        // SAFETY: the stack and all that `child` reads are leaked, so they outlive it and nothing else touches them.
-        let clone = |flags| Errno::result(unsafe { libc::clone(child, top.cast(), flags, prepared.cast()) });
-        // Emulators, and old kernels in a new time namespace, share memory only between threads.
-        clone(libc::SIGCHLD | libc::CLONE_VM).or_else(|_| clone(libc::SIGCHLD)).map(Pid::from_raw)
+    fn fork_child(&self, writer: RawFd) -> Result<Pid, Errno> {
+        let arrays = ExecArrays {
+            argv: pointers(&self.argv),
+            shell_argv: pointers([SHELL, self.path].iter().chain(self.argv.iter().skip(1))),
+            environment: pointers(&self.environment),
+        };
+        let parent = getpid();
+        // SAFETY: the child makes only async-signal-safe calls, and never returns.
+        let pid = Errno::result(unsafe { libc::fork() })?;
+        if pid != 0 {
+            return Ok(Pid::from_raw(pid));
+        }
+        let errno = exec(self, &arrays, parent);
+        // SAFETY: the call only reads `errno`. It fails only if the parent is dead.
+        unsafe { libc::write(writer, (&raw const errno).cast(), size_of_val(&errno)) };
+        exit_now(libc::EXIT_FAILURE)
     }
 }
 
@@ -97,19 +94,9 @@ fn pointers<'a>(words: impl IntoIterator<Item = &'a &'static CStr>) -> Vec<*cons
     words.into_iter().map(|word| word.as_ptr()).chain([ptr::null()]).collect()
 }
 
-/// Returns the exit code, if the exec fails.
-extern "C" fn child(prepared: *mut c_void) -> c_int {
-    // SAFETY: `clone_child` passes a `Prepared` that is never changed or freed.
-    let prepared = unsafe { &*prepared.cast::<Prepared>() };
-    let errno = exec(prepared);
-    // SAFETY: the call only reads `errno`. It fails only if the parent is dead.
-    unsafe { libc::write(prepared.writer, (&raw const errno).cast(), size_of_val(&errno)) };
-    libc::EXIT_FAILURE
-}
-
-/// Must not allocate, lock or panic. Returns the errno of a failure.
-fn exec(Prepared { launch, argv, shell_argv, environment, parent, .. }: &Prepared) -> c_int {
-    // SAFETY: these calls are async-signal-safe, and read only the mask and null-terminated arrays of leaked strings.
+/// Runs in the child, and must not allocate, lock or panic. Returns the errno of a failure.
+fn exec(launch: &Launch, ExecArrays { argv, shell_argv, environment }: &ExecArrays, parent: Pid) -> c_int {
+    // SAFETY: these calls are async-signal-safe, and read only the mask and null-terminated arrays of static strings.
     unsafe {
         for fd in launch.private {
             libc::close(fd);
@@ -133,11 +120,12 @@ fn exec(Prepared { launch, argv, shell_argv, environment, parent, .. }: &Prepare
     Errno::last_raw()
 }
 
-/// The process's variables, as `NAME=VALUE`. Unlike std's, they are not copied.
+/// The process's variables, as `NAME=VALUE`. Each call leaks a copy.
+#[doc(hidden)]
+#[deprecated(note = "use `std::env::vars_os`")]
 pub fn environment() -> impl Iterator<Item = &'static CStr> {
-    unsafe extern "C" {
-        static environ: *const *const c_char;
-    }
-    // SAFETY: `environ` is an array of strings that ends with a null pointer, and rlock never changes its environment.
-    (0..).map_while(|at| unsafe { (!(*environ.add(at)).is_null()).then(|| CStr::from_ptr(*environ.add(at))) }).fuse()
+    env::vars_os().filter_map(|(name, value)| {
+        let variable = CString::new([name.as_encoded_bytes(), b"=", value.as_encoded_bytes()].concat()).ok()?;
+        Some(&*Box::leak(variable.into_boxed_c_str()))
+    })
 }

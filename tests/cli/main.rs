@@ -91,7 +91,7 @@ mod redis {
     mod sets;
     /// Signals to rlock, to the command and to both; leftover processes after a stop signal.
     mod signals;
-    /// An exec that hangs, and a kernel that refuses the fast start.
+    /// How the command starts, and an exec that hangs.
     mod starting;
     /// `acquire`, `renew` and `release`.
     mod steps;

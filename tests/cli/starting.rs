@@ -47,16 +47,14 @@ fn an_exec_that_hangs_is_killed_before_the_key_passes() {
 }
 
 #[test]
-fn the_command_starts_where_processes_cannot_share_memory() {
+fn the_command_starts_in_memory_of_its_own_and_after_the_renewal_thread() {
     let stage = Stage::new();
-    let holder = stage.holder_until_go(&[]);
-    let run = stage.waiter("job", 1, &["echo", "ran"]);
-    let keeper = run.keeper();
-    let strace = stage.through("strace", &["-o", "trace", "--inject=clone:error=EINVAL:when=1", "-p", &keeper]).start();
-    until("it is traced", || std::fs::metadata(stage.path("trace")).is_ok_and(|trace| trace.len() > 0));
-    stage.go();
-    assert_eq!(run.done().code(0).stdout, "ran\n");
-    holder.done().code(0);
-    strace.done().code(0);
-    assert!(stage.lines("trace").iter().any(|line| line.contains("CLONE_VM") && line.contains("INJECTED")));
+    let strace = ["strace", "-f", "-o", "trace", "-e", "trace=clone,clone3,fork,vfork"];
+    stage.run("job", &["true"]).under(&strace).done().is(0, "");
+    let trace = stage.lines("trace");
+    let calls: Vec<_> = trace.iter().filter(|line| line.contains("fork(") || line.contains("flags=")).collect();
+    let is_thread = |call: &&String| call.contains("CLONE_THREAD");
+    let command_at = calls.iter().rposition(|call| !is_thread(call)).unwrap();
+    assert!(calls[..command_at].iter().any(is_thread), "{calls:#?}");
+    assert!(!calls[command_at].contains("CLONE_VM"), "{calls:#?}");
 }

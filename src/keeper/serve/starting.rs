@@ -1,6 +1,7 @@
 //! Starts the command.
 
-use std::ffi::{CStr, CString};
+use std::env;
+use std::ffi::{CStr, CString, OsStr};
 use std::fs::OpenOptions;
 use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
 
@@ -51,7 +52,7 @@ impl Serve {
     fn close_inherited(&self, reader: &OwnedFd) {
         let own =
             [self.socket.as_fd(), self.lifeline.as_fd(), self.signals.as_fd(), reader.as_fd()].map(|fd| fd.as_raw_fd());
-        sys::close_all_but(&[&own, &self.spec.keep[..]].concat());
+        sys::close_inherited(&[&own, &self.spec.keep[..]].concat());
         let null = OpenOptions::new().read(true).write(true).open("/dev/null");
         // Any descriptor that no other process waits on will do.
         let quiet = null.as_ref().map_or(self.signals.as_fd(), AsFd::as_fd);
@@ -82,12 +83,12 @@ impl Serve {
 
 /// This process's variables with the changes applied, as `NAME=VALUE`.
 fn variables(Environment { set, unset }: &Environment) -> Result<Vec<&'static CStr>, Errno> {
-    let is_kept = |variable: &&CStr| {
-        let name = variable.to_bytes().split(|byte| *byte == b'=').next();
-        set.iter().map(|(changed, _)| changed).chain(unset).all(|changed| name != Some(changed.as_bytes()))
-    };
-    let new = set.iter().map(|(name, value)| leaked([name, "=", value].concat().as_bytes()));
-    sys::environment().filter(is_kept).map(Ok).chain(new).collect()
+    let is_changed = |name: &OsStr| set.iter().map(|(name, _)| name).chain(unset).any(|changed| name == &**changed);
+    let kept = env::vars_os().filter(|(name, _)| !is_changed(name));
+    let new = set.iter().map(|(name, value)| (name.into(), value.into()));
+    kept.chain(new)
+        .map(|(name, value)| leaked(&[name.as_encoded_bytes(), b"=", value.as_encoded_bytes()].concat()))
+        .collect()
 }
 
 /// A keeper starts only one command.
