@@ -16,6 +16,7 @@ use std::fs;
 use std::io;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -34,7 +35,7 @@ use crate::child::{Ending, Program, Survivor, Tree};
 use crate::clock::Boot;
 use crate::exit::{Code, Error};
 use crate::signal::AtEntry;
-use crate::sys;
+use crate::{proc, sys};
 
 /// When the command's tree must be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +47,7 @@ pub struct Instants {
 }
 
 /// The keeper's name in `ps`, by which a nested rlock recognises the runs around it.
-pub const NAME: &CStr = c"rlock-keeper";
+pub const NAME: &CStr = proc::KEEPER_NAME;
 
 /// How long a new keeper may take to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(5);
@@ -131,8 +132,8 @@ pub struct Keeper {
     first: Option<Pid>,
     /// The first process is dead.
     has_ended: bool,
-    /// The children that this process had before the keeper.
-    unrelated_children: Vec<Pid>,
+    /// This process's other children when the keeper was last seen alive: those it was started with, and their orphans.
+    unrelated_children: Mutex<Vec<Pid>>,
     /// The keeper was asked to start the command and has not replied yet.
     is_starting: bool,
     is_gone: bool,
@@ -148,7 +149,7 @@ impl Keeper {
             socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC).map_err(failed)?;
         let (our_pipe, their_pipe) = pipe2(OFlag::O_CLOEXEC).map_err(failed)?;
         let slot = Slot::new().map_err(failed)?;
-        let unrelated_children = if sys::has_live_children() { crate::proc::children_of(getpid()) } else { Vec::new() };
+        let unrelated_children = if sys::has_live_children() { proc::children_of(getpid()) } else { Vec::new() };
         let Some(pid) = sys::fork().map_err(failed)? else {
             drop((ours, our_pipe));
             serve::serve(spec, theirs, their_pipe, slot);
@@ -162,7 +163,7 @@ impl Keeper {
             slot,
             first: None,
             has_ended: false,
-            unrelated_children,
+            unrelated_children: Mutex::new(unrelated_children),
             is_starting: false,
             is_gone: false,
         })
@@ -265,11 +266,16 @@ impl Keeper {
         self.pid
     }
 
-    /// The command's tree: the descendants of the keeper and of rlock, which inherits them if the keeper dies, possibly
-    /// in the middle of a kill. While the command is starting, the tree includes the keeper: a stopped keeper would
-    /// start the command later.
+    /// Tells the keeper whether rlock has stopped itself along with the command. If so, it resumes rlock along with it.
+    pub(crate) fn set_suspended(&self, is_suspended: bool) {
+        self.slot.set_suspended(is_suspended);
+    }
+
+    /// The command's tree: the descendants of the keeper, which rlock inherits if the keeper dies, possibly in the
+    /// middle of a kill. While the command is starting, the tree includes the keeper: a stopped keeper would start the
+    /// command later.
     pub fn tree(&self) -> Tree {
-        let tree = self.own_children().without(&self.unrelated_children);
+        let tree = self.own_children().without(&self.note_unrelated_children());
         if self.is_gone || self.is_starting { tree } else { tree.through(self.pid) }
     }
 
@@ -283,13 +289,26 @@ impl Keeper {
 
     /// Whether `pid` is the command's first process.
     pub fn is_first(&self, pid: Pid) -> bool {
-        self.first.map_or_else(|| crate::proc::parent_of(pid) == Some(self.pid), |first| pid == first)
+        self.first.map_or_else(|| proc::parent_of(pid) == Some(self.pid), |first| pid == first)
     }
 
     /// Reaps inherited orphans and unrelated children that have exited. Call it on SIGCHLD.
     pub fn reap(&mut self) {
         let reaped = self.own_children().reap();
-        self.unrelated_children.retain(|child| !reaped.contains(child));
+        let unrelated = self.unrelated_children.get_mut().unwrap_or_else(PoisonError::into_inner);
+        unrelated.retain(|child| !reaped.contains(child));
+        self.note_unrelated_children();
+    }
+
+    /// While the keeper lives, the command's orphans are its children, so any other child of ours is unrelated.
+    fn note_unrelated_children(&self) -> Vec<Pid> {
+        let mut unrelated = self.unrelated_children.lock().unwrap_or_else(PoisonError::into_inner);
+        let children = proc::children_of(getpid());
+        // The check comes after the list: a keeper that is alive now has left nothing in it.
+        if children.contains(&self.pid) && !proc::is_exiting(self.pid) {
+            *unrelated = children.into_iter().filter(|child| *child != self.pid).collect();
+        }
+        unrelated.clone()
     }
 
     fn own_children(&self) -> Tree {

@@ -31,7 +31,7 @@
 //! | `nest.rs` | a run inside a run |
 //! | `keeper.rs` | the process between rlock and the command, which kills the tree when rlock cannot; `keeper/serve.rs` is its side, `keeper/slot.rs` their shared memory; `keeper/serve/starting.rs` starts the command |
 //! | `keeper/pause.rs` | `--on-lost pause`: decides when the tree is stopped; `keeper/serve/pausing.rs` acts through `child/tree/halt.rs`; `run/supervisor/pause.rs` handles signals meanwhile, `run/account/pause.rs` and `report/pause.rs` report; `command/paused.rs` finds paused runs, `command/force_release/pause.rs` keeps them from resuming |
-//! | `child.rs` | the command's lookup and exit status; `child/tree.rs` is its process tree |
+//! | `child.rs` | the command's lookup and exit status; `child/tree.rs` is its process tree, `child/tree/listed.rs` guards against reused pids |
 //! | `signal.rs` | signals: naming them, reading them, dying of one |
 //! | `store/redis.rs` | one Redis server: `store/redis/url.rs` and `store/redis/login.rs` reach it, `store/redis/wire.rs` is the protocol, `store/redis/script.rs` and `store/redis/claim.lua` are the rule there, over `store/redis/keys.lua` and with short ways in `store/redis/short.lua`, `store/redis/reads.rs` reads keys, `store/redis/look.rs`, `store/redis/list.rs` and `store/redis/foreign.rs` look, `store/redis/wait.rs` waits for wake-ups, `store/redis/round_trips.rs` times the server, `store/redis/watch.rs` watches what other programs hold, `store/redis/errors.rs` classifies errors, `store/redis/rights.rs` names missing permissions |
 //! | `store/zk.rs` | ZooKeeper: `store/zk/site.rs` names the ensemble and the paths, `store/zk/recipe.rs` the nodes; `store/zk/asking.rs` and `store/zk/holding.rs` are the operations, `store/zk/reading.rs` looks, `store/zk/examine.rs` serves `doctor`; `store/zk/session.rs` keeps the session, over a `store/zk/channel.rs` in the format of `store/zk/jute.rs` |
@@ -51,7 +51,7 @@
 //! | `text.rs` | escaping, truncation and readable durations |
 //! | `file.rs` | reads config and password files without blocking |
 //! | `proc.rs` | process state from /proc |
-//! | `sys.rs` | the only `unsafe`; `sys/launch.rs` starts a program |
+//! | `sys.rs` | the only `unsafe`; `sys/launch.rs` starts a program, `sys/handle.rs` is a pidfd |
 
 pub mod child;
 pub mod claim;

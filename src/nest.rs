@@ -8,7 +8,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use crate::claim::ClaimId;
 use crate::key::Key;
 use crate::proc::{self, Stat};
-use crate::{keeper, text};
+use crate::text;
 
 /// The environment variable that names the claims.
 pub const CLAIM: &str = "RLOCK_CLAIM";
@@ -63,7 +63,7 @@ fn claim(word: &str) -> Option<(ClaimId, Key)> {
 
 /// The pids of the runs whose commands this process descends from, whatever the environment says.
 pub fn enclosing_runs() -> Vec<Pid> {
-    let is_keeper = |pid: &Pid| Stat::of(*pid).is_some_and(|stat| stat.comm.as_bytes() == keeper::NAME.to_bytes());
+    let is_keeper = |pid: &Pid| Stat::of(*pid).is_some_and(|stat| proc::is_keeper_name(&stat.comm));
     iter::successors(Some(getppid()), |pid| proc::parent_of(*pid))
         .filter(is_keeper)
         .filter_map(proc::parent_of)

@@ -1,7 +1,9 @@
 //! The state, parent and children of processes, from Linux's /proc.
 
 use std::collections::HashMap;
+use std::ffi::CStr;
 use std::io::Read as _;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::{fs, io};
@@ -10,6 +12,34 @@ use nix::unistd::{Pid, getpid};
 
 /// The file with a random id for this boot of this host.
 pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// The keeper's process name. It must not contain `rlock`, or `pkill rlock` would kill the keeper too.
+pub(crate) const KEEPER_NAME: &CStr = c"lease-keeper";
+
+/// Whether this is the name of a keeper, which may be one of version 0.1.
+pub(crate) fn is_keeper_name(name: &str) -> bool {
+    name.as_bytes() == KEEPER_NAME.to_bytes() || name == "rlock-keeper"
+}
+
+/// Replaces this process's command line, which `pkill -f` and `pidof` match, with as much of `title` as fits.
+pub(crate) fn set_command_line(title: &CStr) -> io::Result<()> {
+    let stat = fs::read("/proc/self/stat")?;
+    let (start, length) = command_line_span(&stat).ok_or(io::ErrorKind::InvalidData)?;
+    let mut line = title.to_bytes().to_vec();
+    // Without a null in the last byte, the kernel would show the environment as well.
+    line.truncate(length.saturating_sub(1));
+    line.resize(length, 0);
+    fs::File::options().write(true).open("/proc/self/mem")?.write_all_at(&line, start)
+}
+
+/// The address and length of the command line, from fields 48 and 49 of /proc/PID/stat.
+fn command_line_span(stat: &[u8]) -> Option<(u64, usize)> {
+    let after_name = stat.rsplit(|byte| *byte == b')').next()?;
+    let mut fields = str::from_utf8(after_name).ok()?.split_ascii_whitespace().skip(45);
+    let start: u64 = fields.next()?.parse().ok()?;
+    let end: u64 = fields.next()?.parse().ok()?;
+    Some((start, end.checked_sub(start)?.try_into().ok()?))
+}
 
 /// The content of [`BOOT_ID`], which is read once. An error is not remembered.
 pub(crate) fn boot_id() -> io::Result<&'static str> {
@@ -66,6 +96,11 @@ impl Stat {
 /// The parent of `pid`, which may be a zombie.
 pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
     Stat::of(pid).map(|stat| stat.parent)
+}
+
+/// Whether `pid` is dead, or so nearly that orphans no longer pass to it.
+pub(crate) fn is_exiting(pid: Pid) -> bool {
+    Stat::of(pid).is_none_or(|stat| stat.flags & libc::PF_EXITING.unsigned_abs() != 0)
 }
 
 /// Whether `pid` is stopped.

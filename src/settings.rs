@@ -140,6 +140,8 @@ pub struct RunSettings {
     pub signal: i32,
     /// The time between that signal and KILL.
     pub grace: Duration,
+    /// Whether the user chose the grace, which then also applies under an adopted claim of another ttl.
+    pub is_grace_chosen: bool,
     /// How long the command may run.
     pub max_runtime: Option<Duration>,
     /// How long after the command's start the lock is kept, if the command ends sooner.

@@ -303,6 +303,11 @@ pub trait Site: fmt::Debug + fmt::Display + Send + Sync {
         None
     }
 
+    /// If an outage restarts the store's leases: how long one of `ttl` can block its key once the store has recovered.
+    fn blocks_after_outage(&self, _ttl: Duration) -> Option<Duration> {
+        None
+    }
+
     /// The server's command that grants what `subcommands` (all, if empty) need on the keys that match the glob.
     fn acl(&self, _pattern: &str, _subcommands: &[String], _options: &Options) -> Result<String, Error> {
         Err(Code::Config.error(format!("{self} has no ACL; name a Redis server with --url")))

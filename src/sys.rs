@@ -2,6 +2,7 @@
 
 #![allow(unsafe_code, reason = "this is the one place for it")]
 
+mod handle;
 mod launch;
 
 use std::mem::MaybeUninit;
@@ -15,6 +16,7 @@ use nix::sys::signal::SigSet;
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
+pub(crate) use self::handle::ProcessHandle;
 pub use self::launch::Launch;
 #[expect(deprecated, reason = "a released path")]
 pub use self::launch::environment;

@@ -19,6 +19,9 @@ pub const WINDOW: Duration = Duration::from_secs(3);
 /// The timeout of the `drop` that ends a wait, over all connections: a signal or time limit must not seem ignored.
 pub const LAST_WORD: Duration = Duration::from_secs(1);
 
+/// How long a release is retried if rlock was asked to stop, or has no lease.
+pub(crate) const BRIEF_RELEASE: Duration = Duration::from_secs(3);
+
 /// How often a waiter asks again. Shorter than the window, or a lost wake-up would cost the waiter its place (at 10 %
 /// message loss, 8,807 of 614,956 grants were missed with a longer refresh, and none with a shorter one).
 pub const REFRESH: Duration = Duration::from_secs(1);
@@ -112,8 +115,19 @@ pub fn margin(ttl: Duration) -> Duration {
 /// at 100 ms, none. Each of the tree's `tasks` (processes and threads) adds [`DYING`], up to ttl/[`MOST_SLACK`] in all.
 pub fn slack(ttl: Duration, tasks: usize) -> Duration {
     let least = (ttl / 100).max(Duration::from_millis(100));
-    let needed = DYING.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
-    least + needed.min((ttl / MOST_SLACK).saturating_sub(least))
+    least + time_to_die(tasks).min((ttl / MOST_SLACK).saturating_sub(least))
+}
+
+/// The time to kill this many processes and threads.
+pub(crate) fn time_to_die(tasks: usize) -> Duration {
+    DYING.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX))
+}
+
+/// How long after one count of the tree the next is due, with this much `left` of the lease. A fork takes longer than
+/// [`DYING`], so what grows in a quarter of the time can die in the rest. On a lease that is renewed in time, that makes
+/// two counts for each renewal.
+pub(crate) fn count_every(left: Duration) -> Duration {
+    (left / 4).max(COUNTING * 2)
 }
 
 /// The time to kill one process or thread of a large tree and confirm that it is dead.
@@ -123,7 +137,7 @@ pub const DYING: Duration = Duration::from_micros(50);
 /// margin + slack = 1/3 + 1/3 + 1/15 + 1/100 + 1/6 < 1.
 pub const MOST_SLACK: u32 = 6;
 
-/// Counting the tree's processes and threads at a renewal stops here: 100,000 × [`DYING`] = 5 s of slack.
+/// Counting the tree's processes and threads stops here: 100,000 × [`DYING`] = 5 s of slack.
 pub const MOST_TASKS: usize = 100_000;
 
 /// The time limit for that count: 3 % of the shortest renewal interval.
@@ -141,6 +155,11 @@ pub fn grace(ttl: Duration) -> Duration {
 /// The maximum `--kill-after`: above ttl/3, a single late renewal would trigger the first signal.
 pub fn greatest_grace(ttl: Duration) -> Duration {
     ttl / 3
+}
+
+/// The grace in force on a lease of `ttl`, which may be an adopted claim's: the `chosen` one, as far as that ttl allows.
+pub(crate) fn grace_within(ttl: Duration, chosen: Option<Duration>) -> Duration {
+    chosen.map_or(grace(ttl), |chosen| chosen.min(greatest_grace(ttl)))
 }
 
 /// The maximum `--pause-at-most`. Stores remember a key's last number for longer, so a paused claim still finds out

@@ -4,17 +4,21 @@
 //! orphans. The tree is therefore exactly the root's descendants in /proc.
 
 pub(super) mod halt;
+mod listed;
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
-use std::{io, thread};
+use std::{io, iter, thread};
 
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, getpid};
 use serde::{Deserialize, Serialize};
 
+use self::listed::Listed;
 use crate::clock::Boot;
-use crate::proc::{Stat, all_by_parent, children_of, children_of_first_thread, has_children_files, listed_children};
+use crate::proc::{
+    Stat, all_by_parent, children_of, children_of_first_thread, has_children_files, is_exiting, listed_children,
+};
 use crate::sys;
 
 /// The pause between two scans of a dying tree.
@@ -55,6 +59,16 @@ pub enum Why {
     NotDead,
 }
 
+impl Why {
+    /// Why a process may still be there after a signal was `sent`; `None` if it is gone.
+    fn after(sent: &io::Result<()>) -> Option<Self> {
+        match sent {
+            Ok(()) => Some(Self::NotDead),
+            Err(error) => (error.raw_os_error() == Some(libc::EPERM)).then_some(Self::NotPermitted),
+        }
+    }
+}
+
 /// The result of the latest scan, compared with the scan before.
 #[derive(Default)]
 struct ScanHistory {
@@ -83,7 +97,8 @@ impl Tree {
         Self { root, through: None, except: Vec::new(), kept: Vec::new() }
     }
 
-    /// Excludes this child of the root but not its descendants, which the root inherits if the child dies.
+    /// Narrows the tree to the descendants of this child of the root, a subreaper. The root's other children count only
+    /// once that child is dead, since the root then inherits the tree.
     #[must_use]
     pub fn through(self, child: Pid) -> Self {
         Self { through: Some(child), ..self }
@@ -114,11 +129,14 @@ impl Tree {
     pub fn signal(&self, signal: i32) -> Vec<Survivor> {
         let mut left = Vec::new();
         // List them all first: a parent that dies of the signal would hide its children.
-        for pid in self.members() {
-            match self::signal(pid, signal) {
-                Some(forbidden) => left.push(forbidden),
+        let members = self.members();
+        let listed = self.listed(members.iter().copied());
+        for pid in members {
+            match listed.send(pid, signal) {
+                Some(Why::NotPermitted) => left.push(Survivor::of(pid, Why::NotPermitted)),
                 // The process may have exited meanwhile.
-                None => drop(sys::kill(pid, libc::SIGCONT)),
+                Some(Why::NotDead) => _ = listed.send(pid, libc::SIGCONT),
+                None => {}
             }
         }
         left
@@ -236,9 +254,10 @@ impl Tree {
         let _ = sys::raise_priority();
         let (found, _) = self.walk(0, children_of_first_thread, MOST_PASSES);
         let found: Vec<_> = found.into_iter().map(|(pid, _)| pid).collect();
+        let listed = self.listed(found.iter().copied());
         for pid in &found {
             // The full scan that follows deals with failures.
-            let _ = sys::kill(*pid, libc::SIGKILL);
+            listed.send(*pid, libc::SIGKILL);
         }
         // From here on we only watch, and must not starve the dying processes.
         sys::restore_priority();
@@ -251,20 +270,23 @@ impl Tree {
         let (mut signalled, mut is_listed) = (Vec::new(), true);
         let by_parent = if has_children_files() { None } else { Some(all_by_parent()) };
         let by_parent = by_parent.map(|map| map.inspect_err(|_| is_listed = false).unwrap_or_default());
-        let mut known: HashSet<Pid> = self.roots().chain(self.except.iter().copied()).collect();
-        let mut parents = VecDeque::new();
+        let mut listed = self.listed([]);
         // A process whose parent died during one pass is a child of the root in the next.
         for _ in 0..passes {
             let before = signalled.len();
-            parents.extend(self.roots());
-            while let Some(parent) = parents.pop_front() {
-                let children = match &by_parent {
-                    None => list(parent).inspect_err(|_| is_listed = false).unwrap_or_default(),
-                    Some(map) => map.get(&parent).cloned().unwrap_or_default(),
-                };
-                for pid in children.into_iter().filter(|child| known.insert(*child)) {
-                    signalled.push((pid, send(pid, signal)));
-                    parents.push_back(pid);
+            for root in self.roots() {
+                let mut parents = VecDeque::from([root]);
+                while let Some(parent) = parents.pop_front() {
+                    let children = match &by_parent {
+                        None => list(parent).inspect_err(|_| is_listed = false).unwrap_or_default(),
+                        Some(map) => map.get(&parent).cloned().unwrap_or_default(),
+                    };
+                    for pid in children {
+                        if !self.except.contains(&pid) && listed.add(pid) {
+                            signalled.push((pid, listed.send(pid, signal)));
+                            parents.push_back(pid);
+                        }
+                    }
                 }
             }
             if signalled.len() == before {
@@ -274,24 +296,33 @@ impl Tree {
         (signalled, is_listed)
     }
 
-    /// Where a walk starts. The root comes last, so that orphans it inherits meanwhile are not missed.
+    /// Where a walk starts. The root is decided on last, so that a tree which it inherits meanwhile is not missed.
     fn roots(&self) -> impl Iterator<Item = Pid> {
-        self.through.into_iter().chain([self.root])
+        let root = iter::once_with(|| self.through.is_none_or(is_exiting).then_some(self.root));
+        self.through.into_iter().chain(root.flatten())
+    }
+
+    /// `members`, and the processes above them.
+    fn listed(&self, members: impl IntoIterator<Item = Pid>) -> Listed {
+        Listed::of(members.into_iter().chain(self.through).chain([self.root]))
     }
 
     /// A quick count of processes and threads: the kernel's workload if the tree is killed. Returns `most` if there are
-    /// more, or if counting has not finished by `until`.
+    /// more, or if a tree of more than a few has not been counted by `until`.
     pub fn tasks(&self, most: usize, until: Boot) -> usize {
-        let mut known: HashSet<Pid> = self.roots().chain(self.except.iter().copied()).collect();
-        let (mut tasks, mut parents) = (0, self.roots().collect::<VecDeque<_>>());
+        let mut listed = self.listed([]);
+        let mut tasks = 0;
+        let mut parents: VecDeque<_> = self.roots().collect();
         let list = if has_children_files() { children_of_first_thread } else { |pid| Ok(children_of(pid)) };
         while let Some(parent) = parents.pop_front() {
-            for pid in list(parent).unwrap_or_default().into_iter().filter(|child| known.insert(*child)) {
-                if tasks >= most || Boot::now() >= until {
+            for pid in list(parent).unwrap_or_default() {
+                if tasks >= most || tasks > FEW && Boot::now() >= until {
                     return most;
                 }
-                tasks += Stat::of(pid).map_or(0, |stat| stat.threads as usize);
-                parents.push_back(pid);
+                if !self.except.contains(&pid) && listed.add(pid) {
+                    tasks += Stat::of(pid).map_or(0, |stat| stat.threads as usize);
+                    parents.push_back(pid);
+                }
             }
         }
         tasks
@@ -322,10 +353,7 @@ fn let_die(signalled: &[Pid], until: Boot) {
 
 /// Sends `signal` to `pid`. Returns why the process may still be there, or `None` if it is gone.
 fn send(pid: Pid, signal: i32) -> Option<Why> {
-    match sys::kill(pid, signal) {
-        Ok(()) => Some(Why::NotDead),
-        Err(error) => (error.raw_os_error() == Some(libc::EPERM)).then_some(Why::NotPermitted),
-    }
+    Why::after(&sys::kill(pid, signal))
 }
 
 fn is_dead(pid: Pid) -> bool {

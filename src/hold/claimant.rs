@@ -347,7 +347,7 @@ impl Claimant {
             return;
         };
         self.not_before = now;
-        match (&self.phase, order) {
+        match (&mut self.phase, order) {
             (_, Order::Renew) => self.pace.hurry(now),
             (_, Order::ListHolders) => (self.lists_holders, self.listen) = (true, None),
             (Phase::Ahead, Order::Ask) => (self.phase, self.answered) = (Phase::Asking, now),
@@ -368,6 +368,7 @@ impl Claimant {
                 self.pace = Pace::new(self.ttl(), now);
                 self.phase = Phase::Releasing { by, keep_until, may_be_done: false };
             }
+            (Phase::Releasing { by, .. }, Order::Release { by: sooner, .. }) => *by = sooner.min(*by),
             (Phase::Leaving { .. } | Phase::Releasing { .. } | Phase::Over, _) | (_, Order::Ask) => {}
         }
     }

@@ -155,6 +155,10 @@ impl Lease {
     /// Records the number of processes and threads in the tree. A larger tree must be killed earlier.
     pub fn counted(&mut self, tasks: usize) {
         self.tasks = tasks;
+        let latest = self.kill_by_deadline();
+        if let LeaseState::Signalled { kill_at, .. } = &mut self.state {
+            *kill_at = latest.min(*kill_at);
+        }
     }
 
     /// The store confirmed that the lease is lost.
@@ -262,11 +266,11 @@ impl Lease {
 }
 
 impl Plan {
-    /// The plan for an adopted claim of another `ttl`. A grace that the user chose stays, as far as that ttl allows.
+    /// The plan for an adopted claim of another `ttl`. It takes a grace that equals the default for one that nobody chose.
     #[must_use]
     pub fn with_ttl(self, ttl: Duration) -> Self {
-        let grace = if self.grace == timing::grace(self.ttl) { timing::grace(ttl) } else { self.grace };
-        Self { ttl, grace: grace.min(timing::greatest_grace(ttl)), ..self }
+        let chosen = Some(self.grace).filter(|grace| *grace != timing::grace(self.ttl));
+        Self { ttl, grace: timing::grace_within(ttl, chosen), ..self }
     }
 
     fn deadline(&self, sent: Boot, left: Duration) -> Boot {

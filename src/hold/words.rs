@@ -7,9 +7,8 @@ use std::time::Duration;
 use super::lease::Loss;
 use crate::clock::Boot;
 use crate::store::{Look, StoreError};
+use crate::timing;
 
-/// How long a release is retried: briefly, since the lease expires anyway.
-const RELEASE: Duration = Duration::from_secs(3);
 /// How long a release may take after the deadline.
 const LATE_RELEASE: Duration = Duration::from_millis(500);
 
@@ -17,6 +16,7 @@ const LATE_RELEASE: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// Leave the queue or release, retrying until `by`. If `keep_until` is in the future, the lease ends then instead.
+    /// A release that is under way only takes an earlier `by` from it.
     Release { by: Boot, keep_until: Option<Boot> },
     /// Stop and leave the key as it is.
     Leave,
@@ -31,12 +31,12 @@ pub enum Order {
 impl Order {
     /// Leave the queue, or release a grant that arrived meanwhile.
     pub fn give_up(now: Boot) -> Self {
-        Self::Release { by: now + RELEASE, keep_until: None }
+        Self::Release { by: now + timing::BRIEF_RELEASE, keep_until: None }
     }
 
     /// Release. Retries end at the deadline, but there is always one try: after a stop the claim may have been restored.
     pub fn release(deadline: Boot, now: Boot, keep_until: Option<Boot>) -> Self {
-        Self::Release { by: deadline.max(now + LATE_RELEASE).min(now + RELEASE), keep_until }
+        Self::Release { by: deadline.max(now + LATE_RELEASE), keep_until }
     }
 }
 

@@ -17,14 +17,14 @@ use nix::sys::time::TimeSpec;
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use nix::sys::wait::WaitPidFlag;
 use nix::time::ClockId;
-use nix::unistd::{Pid, getpid};
+use nix::unistd::{Pid, getpid, getppid};
 
-use super::{Environment, Incoming, Instruction, KeeperEvent, PauseRule, Slot, Spec, receive, transmit};
+use super::{Environment, Incoming, Instants, Instruction, KeeperEvent, PauseRule, Slot, Spec, receive, transmit};
 use crate::child::{Ending, Halt, Survivor, Tree, Why};
 use crate::clock::{Boot, poll_timeout};
 use crate::exit::Code;
 use crate::sys::{self, Change};
-use crate::timing;
+use crate::{proc, timing};
 
 /// How long one round of killing lasts before messages are read again, and the pause between rounds.
 const ROUND: Duration = Duration::from_millis(200);
@@ -64,8 +64,10 @@ enum Life {
     Ended,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Serve {
     spec: Spec,
+    rlock: Pid,
     socket: OwnedFd,
     /// Stays open until we exit.
     lifeline: OwnedFd,
@@ -77,10 +79,13 @@ struct Serve {
     /// A pending request to start the command.
     to_spawn: Option<Environment>,
     first: Option<First>,
+    is_first_stopped: bool,
     tree: Tree,
     /// rlock is dead.
     is_orphaned: bool,
     has_signalled: bool,
+    /// How long the tree needs to die, as counted at our first signal.
+    dying: Duration,
     kill: Kill,
     /// Set with `--on-lost pause`.
     rule: Option<PauseRule>,
@@ -111,6 +116,7 @@ impl Serve {
             halt: Halt::default(),
             is_paused: false,
             spec,
+            rlock: getppid(),
             socket,
             lifeline,
             slot,
@@ -119,9 +125,11 @@ impl Serve {
             armed: None,
             to_spawn: None,
             first: None,
+            is_first_stopped: false,
             tree: Tree::below(getpid()),
             is_orphaned: false,
             has_signalled: false,
+            dying: Duration::ZERO,
             kill: Kill::NotDue,
             reported: Vec::new(),
             unsent: VecDeque::new(),
@@ -136,6 +144,10 @@ impl Serve {
             self.halt.reap(&self.tree);
             self.check_exec();
             self.check_first();
+            if self.must_resume_rlock() {
+                // Fails only if rlock is dead.
+                let _ = sys::kill(self.rlock, libc::SIGCONT);
+            }
             self.reap_orphans();
             self.act();
             self.send_unsent();
@@ -183,6 +195,7 @@ impl Serve {
     fn check_first(&mut self) {
         let Some(First { pid, life: Life::Running }) = self.first else { return };
         while let Ok(Some((_, change))) = sys::wait_child(Some(pid), WaitPidFlag::WSTOPPED | WaitPidFlag::WCONTINUED) {
+            self.is_first_stopped = matches!(change, Change::Stopped(_));
             self.emit(match change {
                 Change::Stopped(signal) => KeeperEvent::Stopped { signal },
                 _ => KeeperEvent::Continued,
@@ -201,11 +214,26 @@ impl Serve {
             self.slot.set_empty();
         }
         self.first = Some(First { pid, life: Life::Ended });
+        self.is_first_stopped = false;
         self.emit(KeeperEvent::Ended(ending));
     }
 
+    /// Whether rlock has stopped along with a command that somebody has since resumed or killed. If that was we, the
+    /// lease is lost, and the job stays stopped until its shell resumes it.
+    fn must_resume_rlock(&self) -> bool {
+        let has_acted = self.has_signalled || self.kill != Kill::NotDue;
+        self.slot.is_suspended() && !self.is_first_stopped && !has_acted && !self.is_orphaned
+    }
+
+    /// An rlock that has not sent the first signal is not counting the tree either, which may have grown.
+    fn instants(&self) -> Option<Instants> {
+        let instants = self.slot.get()?;
+        let earlier = if instants.signal_at.is_some() { self.dying } else { Duration::ZERO };
+        Some(Instants { kill_at: instants.kill_at.before(earlier), ..instants })
+    }
+
     fn act(&mut self) {
-        let instants = self.slot.get();
+        let instants = self.instants();
         if self.first.is_none() {
             if self.is_orphaned {
                 sys::exit_now(Code::Ok.number().into());
@@ -230,6 +258,8 @@ impl Serve {
             self.kill_tree(previous.as_deref());
         } else if !self.has_signalled && instants.and_then(|instants| instants.signal_at).is_some_and(is_due) {
             self.has_signalled = true;
+            let tasks = self.tree.tasks(timing::MOST_TASKS, Boot::now() + timing::COUNTING);
+            self.dying = timing::time_to_die(tasks);
             let left = capped(self.tree.signal(self.spec.signal));
             self.emit(KeeperEvent::Signalled { left });
         }
@@ -275,7 +305,7 @@ impl Serve {
     }
 
     fn next_instant(&self) -> Option<Boot> {
-        let instants = self.slot.get()?;
+        let instants = self.instants()?;
         if let Some(rule) = self.rule {
             return Some(rule.next_at(instants));
         }
@@ -299,6 +329,8 @@ impl Serve {
     fn wait(&self) {
         let until_next = self.armed.filter(|_| self.first.is_some()).map(Boot::left);
         let timeout = if matches!(self.kill, Kill::InProgress(_)) { Some(PAUSE) } else { until_next };
+        // A SIGCONT that reached rlock just before it stopped must be repeated.
+        let timeout = timeout.into_iter().chain(self.must_resume_rlock().then_some(REPEAT)).min();
         let timeout = timeout.map_or(PollTimeout::NONE, poll_timeout);
         let out = if self.unsent.is_empty() { PollFlags::empty() } else { PollFlags::POLLOUT };
         let mut fds = vec![PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)];
@@ -318,8 +350,9 @@ impl Serve {
 /// Becomes a subreaper, blocks all signals and reads the two that wake us. rlock's death and the timer both send
 /// SIGCONT: otherwise nothing would kill the tree if the keeper were stopped together with rlock.
 fn prepare() -> Result<(SignalFd, Timer), Errno> {
-    // For `ps`, which would otherwise show rlock's name.
+    // Whoever kills rlock by name must miss us. If either call fails, we still guard against everything else.
     let _ = prctl::set_name(super::NAME);
+    let _ = proc::set_command_line(super::NAME);
     prctl::set_child_subreaper(true)?;
     prctl::set_pdeathsig(Signal::SIGCONT)?;
     // Blocked signals stay pending for us to read even if they were ignored at entry.

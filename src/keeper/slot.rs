@@ -14,9 +14,10 @@ const IS_RELOAD_PENDING: usize = 1;
 const LEASE_END: usize = 2;
 const IS_PAUSED: usize = 3;
 const IS_EMPTY: usize = 4;
+const IS_SUSPENDED: usize = 5;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Slot(&'static [AtomicU64; 5]);
+pub(super) struct Slot(&'static [AtomicU64; 6]);
 
 impl Slot {
     pub(super) fn new() -> io::Result<Self> {
@@ -53,6 +54,15 @@ impl Slot {
 
     pub(super) fn is_empty(self) -> bool {
         self.0[IS_EMPTY].load(Ordering::SeqCst) != 0
+    }
+
+    /// Records whether rlock has stopped itself, or is about to, because the command is stopped.
+    pub(super) fn set_suspended(self, is_suspended: bool) {
+        self.0[IS_SUSPENDED].store(is_suspended.into(), Ordering::SeqCst);
+    }
+
+    pub(super) fn is_suspended(self) -> bool {
+        self.0[IS_SUSPENDED].load(Ordering::SeqCst) != 0
     }
 
     pub(super) fn clear_pending(self) {

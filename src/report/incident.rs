@@ -42,6 +42,7 @@ pub enum Incident<'a> {
     Kept { until_ms: u64 },
     WasNotHeld { keep: bool },
     NotReleased { keep: bool, error: &'a str, left: Duration },
+    NotReleasedInOutage { keep: bool, error: &'a str, blocks: Duration },
 }
 
 impl Incident<'_> {
@@ -99,11 +100,26 @@ impl Incident<'_> {
                 format!("when the command ended the lock was no longer held; another may have run{also} ({hint})")
             }
             Self::NotReleased { keep, error, left } => {
-                let what = if keep { NOT_KEPT } else { "not released" };
-                format!("{what} ({error}); the lease expires within {}", short(left))
+                format!("{} the lease expires within {}", not_released(keep, error), rounded_up(left))
+            }
+            Self::NotReleasedInOutage { keep, error, blocks } => {
+                let what = not_released(keep, error);
+                format!(
+                    "{what} the key stays blocked for up to {} after the store recovers ({hint})",
+                    rounded_up(blocks)
+                )
             }
         }
     }
+}
+
+/// A bound in whole seconds: [`short`] would round it down.
+fn rounded_up(bound: Duration) -> humantime::FormattedDuration {
+    humantime::format_duration(Duration::from_secs(bound.as_secs() + u64::from(bound.subsec_nanos() > 0)))
+}
+
+fn not_released(keep: bool, error: &str) -> String {
+    if keep { format!("probably {NOT_KEPT} ({error}); if not,") } else { format!("not released ({error});") }
 }
 
 fn cause(loss: Loss, error: Option<&str>, look: &Look) -> String {

@@ -12,13 +12,14 @@ use crate::clock::{Boot, ms};
 use crate::exit::{Code, Exit};
 use crate::hold::gate::Charter;
 use crate::hold::handle::Handle;
-use crate::hold::lease::{Lease, Loss, OnLost};
+use crate::hold::lease::{Loss, OnLost};
 use crate::hold::words::{End, News, Order, Release};
 use crate::log::{LogEntry, RunResult};
 use crate::report::{Deadlock, HolderView, Incident, Notice, PauseNotice, Report, Terminal, Voice, WaitProgress, Who};
 use crate::settings::{RunSettings, Settings};
 use crate::store::Look;
 use crate::text::instant;
+use crate::timing;
 
 /// The account of one run.
 pub(super) struct Account<'a> {
@@ -41,7 +42,8 @@ pub(super) struct Account<'a> {
     pub(super) is_spawned: bool,
     /// The keeper confirmed the start.
     pub(super) is_started: bool,
-    is_closed: bool,
+    /// When the command, if there was one, was over.
+    closed: Option<Boot>,
     /// When the current pause began.
     paused: Option<Boot>,
     /// The members whose last renewal failed, and why.
@@ -72,7 +74,7 @@ impl<'a> Account<'a> {
             granted: None,
             is_spawned: false,
             is_started: false,
-            is_closed: false,
+            closed: None,
             paused: None,
             renewal_errors: BTreeMap::new(),
             look_at_loss: None,
@@ -115,17 +117,17 @@ impl<'a> Account<'a> {
     }
 
     /// Reads the carriers' news up to the next that concerns the supervisor.
-    pub(super) fn next_input(&mut self, carrier: &mut Handle, lease: Option<&Lease>) -> Option<Input> {
+    pub(super) fn next_input(&mut self, carrier: &mut Handle) -> Option<Input> {
         loop {
             let Ok((member, news)) = carrier.next()? else { return Some(self.thread_gone()) };
             self.subject = member;
-            if let Some(input) = self.hear(news, carrier, lease) {
+            if let Some(input) = self.hear(news, carrier) {
                 return Some(input);
             }
         }
     }
 
-    fn hear(&mut self, news: News, carrier: &mut Handle, lease: Option<&Lease>) -> Option<Input> {
+    fn hear(&mut self, news: News, carrier: &mut Handle) -> Option<Input> {
         if self.granted.is_none() {
             self.report.waited_ms = ms(Boot::now().since(self.began));
         }
@@ -137,6 +139,8 @@ impl<'a> Account<'a> {
                 }
                 self.progress.queued(self.key(), self.began, position, held);
             }
+            // A release that succeeds in the end leaves nothing in a log.
+            News::Silent { .. } if self.closed.is_some() && !self.voice.can_be_live() => {}
             News::Silent { error, since, until } => self.progress.silent(error, since, until),
             News::NotAdopted => {
                 self.claims.all[self.subject].outer.take()?.gate.leave();
@@ -173,7 +177,8 @@ impl<'a> Account<'a> {
             }
             News::Released(release) => {
                 self.claims.may_still_hold = matches!(release, Release::Unanswered(_));
-                self.released(&release, lease.map(|lease| lease.deadline().left()).unwrap_or_default());
+                self.progress.end();
+                self.released(&release);
                 return Some(Input::Released);
             }
         }
@@ -272,7 +277,7 @@ impl<'a> Account<'a> {
     }
 
     /// A failed release is only a warning: the command's status stands. After a loss there is nothing to add.
-    fn released(&mut self, release: &Release, left: Duration) {
+    fn released(&mut self, release: &Release) {
         if self.report.outcome == Code::Lost || !self.is_started {
             return;
         }
@@ -284,9 +289,26 @@ impl<'a> Account<'a> {
                 return self.say(Incident::Kept { until_ms: *until_ms });
             }
             Release::NotOurs => Incident::WasNotHeld { keep },
-            Release::Unanswered(error) => Incident::NotReleased { keep, error, left },
+            Release::Unanswered(error) => match self.blocks_after_outage() {
+                Some(blocks) => Incident::NotReleasedInOutage { keep, error, blocks },
+                None => {
+                    // A renewal may have reached the store just before the release, and gone unanswered.
+                    let left = (self.closed.unwrap_or_else(Boot::now) + self.ttl).left();
+                    Incident::NotReleased { keep, error, left }
+                }
+            },
         };
         self.remark(incident);
+    }
+
+    /// How long the lease can outlast an outage of the store, if the outage restarts it.
+    pub(super) fn blocks_after_outage(&self) -> Option<Duration> {
+        self.settings.store.url.blocks_after_outage(self.ttl)
+    }
+
+    /// The time between the first signal and KILL under the ttl in force.
+    pub(super) fn grace(&self) -> Duration {
+        timing::grace_within(self.ttl, self.run.is_grace_chosen.then_some(self.run.grace))
     }
 
     /// Makes a member whose renewal failed the subject, and returns its error.
@@ -324,7 +346,8 @@ impl<'a> Account<'a> {
 
     pub(super) fn overran(&mut self) {
         self.before_kill();
-        let incident = self.paused.map_or(Incident::Overran(self.run), |_| Incident::Pause(PauseNotice::Overran));
+        let in_force = RunSettings { grace: self.grace(), ..self.run.clone() };
+        let incident = self.paused.map_or(Incident::Overran(&in_force), |_| Incident::Pause(PauseNotice::Overran));
         self.conclude(Code::MaxRuntime, &Notice::Run(self.key(), incident));
     }
 
@@ -341,7 +364,7 @@ impl<'a> Account<'a> {
 
     /// Once the account is closed, the carrier is expected to end.
     fn thread_gone(&mut self) -> Input {
-        if !self.is_closed {
+        if self.closed.is_none() {
             self.remark(Incident::ThreadGone { is_held: self.granted.is_some() });
         }
         Input::ThreadGone
@@ -394,7 +417,7 @@ impl<'a> Account<'a> {
 
     /// The command, if there was one, is over.
     pub(super) fn close(&mut self) {
-        self.is_closed = true;
+        self.closed = Some(Boot::now());
         self.end_pause(Boot::now());
         if let Some(terminal) = self.to_restore.take() {
             self.voice.resume(Some(terminal));

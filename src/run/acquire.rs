@@ -89,7 +89,7 @@ fn wait(account: &mut Account<'_>, carrier: &mut Handle, signals: &Signals) -> a
             }
         }
         carrier.clear();
-        while let Some(input) = account.next_input(carrier, None) {
+        while let Some(input) = account.next_input(carrier) {
             return Ok(match input {
                 // No renewal follows that would reveal an earlier key's removal, so confirm them all now.
                 Input::Granted { .. } if count > 1 => {

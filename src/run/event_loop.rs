@@ -62,6 +62,11 @@ pub(super) struct EventLoop<'a, 'b> {
     exit: Option<Exit>,
     /// rlock was stopped with the command and has yet to read the SIGCONT that resumed it.
     has_resumed: bool,
+    /// A stop signal has arrived, so its sender is waiting for rlock to end.
+    is_asked_to_stop: bool,
+    is_releasing: bool,
+    /// When the running command's tree is counted next.
+    count_at: Option<Boot>,
 }
 
 impl<'a, 'b> EventLoop<'a, 'b> {
@@ -70,7 +75,18 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             *account.run;
         let plan = Plan { ttl, grace, on_lost };
         let supervisor = Supervisor::new(Policy { plan, signal, forward, max_runtime, hold_at_least, hold_tree });
-        Self { account, parts, supervisor, exiting_keeper: None, first: None, exit: None, has_resumed: false }
+        Self {
+            account,
+            parts,
+            supervisor,
+            exiting_keeper: None,
+            first: None,
+            exit: None,
+            has_resumed: false,
+            is_asked_to_stop: false,
+            is_releasing: false,
+            count_at: None,
+        }
     }
 
     /// Loops until the run is over.
@@ -79,12 +95,17 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             // The keeper first, because its events are ordered; then the deadline; then signals before the store, so
             // that nothing is spawned after a stop signal.
             self.hear_keeper();
+            if self.count_at.is_some_and(|at| Boot::now() >= at) {
+                self.count_tree();
+                self.hear_keeper();
+            }
             self.feed(Input::Tick);
             self.account.progress.show(&self.account.voice);
             self.hear_signals();
             if self.parts.parent.take_if(|parent| parent.is_dead()).is_some() {
                 // A signal to the whole group may have killed it just now.
                 self.hear_signals();
+                self.hurry();
                 self.feed(Input::ParentDied(Parent::death_signal()));
             }
             self.hear_carrier();
@@ -98,7 +119,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn await_events(&self) -> anyhow::Result<()> {
-        let due = [self.supervisor.wake_at(), self.account.progress.next_at(&self.account.voice)];
+        let due = [self.supervisor.wake_at(), self.count_at, self.account.progress.next_at(&self.account.voice)];
         let keeper = self.parts.keeper.as_ref().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
         let fds = [Some(self.parts.signals.as_fd()), self.parts.carrier.fd(), keeper];
         sleep(&self.parts.timer, due.into_iter().flatten().min(), &fds)
@@ -143,9 +164,16 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             {
                 continue;
             }
-            // The SIGCONT that resumed rlock reached the command too.
-            if received.signal == libc::SIGCONT && take(&mut self.has_resumed) && !self.is_first_stopped() {
-                continue;
+            if received.signal == libc::SIGCONT {
+                let has_resumed = take(&mut self.has_resumed);
+                let is_from_keeper = self.parts.keeper.as_ref().is_some_and(|it| received.sender == Some(it.pid()));
+                // The command was resumed first, or by the same signal.
+                if is_from_keeper || has_resumed && !self.is_first_stopped() {
+                    continue;
+                }
+            }
+            if signal::is_stop(received.signal) {
+                self.hurry();
             }
             let (keeper, from_terminal) = (self.parts.keeper.as_ref(), received.is_from_terminal());
             let from_command = keeper.zip(received.sender).is_some_and(|(keeper, sender)| keeper.is_first(sender));
@@ -158,6 +186,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             let input = match event {
                 KeeperEvent::Started { pid } => {
                     (self.first, self.account.is_started) = (Some(Pid::from_raw(pid)), true);
+                    self.plan_count();
                     Input::Started
                 }
                 KeeperEvent::NotStarted { errno } => self.not_started(errno),
@@ -186,16 +215,30 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn hear_carrier(&mut self) {
         self.parts.carrier.clear();
-        while let Some(input) = self.account.next_input(&mut self.parts.carrier, self.supervisor.lease()) {
-            match (input, &self.parts.keeper) {
-                (Input::Granted { .. }, _) => self.feed(Input::Ttl(self.account.ttl)),
-                (Input::Renewed { .. }, Some(keeper)) => {
-                    self.feed(Input::TreeSize(keeper.tree().tasks(timing::MOST_TASKS, Boot::now() + timing::COUNTING)));
-                }
-                _ => {}
+        while let Some(input) = self.account.next_input(&mut self.parts.carrier) {
+            if matches!(input, Input::Granted { .. }) {
+                self.feed(Input::Ttl(self.account.ttl));
+                self.supervisor.set_grace(self.account.grace());
             }
             self.feed(input);
+            if matches!(input, Input::Renewed { .. }) && self.count_at.is_none() {
+                self.plan_count();
+            }
         }
+    }
+
+    /// A larger tree must be killed earlier, and it may grow while no renewal succeeds.
+    fn count_tree(&mut self) {
+        if let Some(keeper) = &self.parts.keeper {
+            self.feed(Input::TreeSize(keeper.tree().tasks(timing::MOST_TASKS, Boot::now() + timing::COUNTING)));
+        }
+        self.plan_count();
+    }
+
+    /// Past the deadline a command lives on only paused or with `--on-lost warn`, and a renewal plans the next count.
+    fn plan_count(&mut self) {
+        let left = self.deadline().map(Boot::left).filter(|left| !left.is_zero() && self.parts.keeper.is_some());
+        self.count_at = left.map(|left| Boot::now() + timing::count_every(left));
     }
 
     fn feed(&mut self, input: Input) {
@@ -240,11 +283,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Do::SayAtRisk { since, ends } => self.account.at_risk(since, ends),
             Do::SayOverrun => self.account.overran(),
             Do::SayOutlived => self.account.outlived(),
-            // The command was resumed in the meantime.
-            Do::StopSelf(_) if self.first.is_some() && !self.is_first_stopped() => {}
-            Do::StopSelf(number) => return Some(self.stop(number)),
+            Do::StopSelf(number) => return self.suspend(number),
             Do::Release { .. } if !self.account.claims.close() => return Some(Input::Adopted),
-            Do::Release { keep_until } => self.dismiss(Order::release(self.deadline().unwrap_or(now), now, keep_until)),
+            Do::Release { keep_until } => self.release(keep_until, now),
             Do::Abandon => self.dismiss(Order::Leave),
             Do::LeaveToKeeper => {
                 // Closing the socket tells the keeper that it is on its own.
@@ -276,7 +317,27 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         })
     }
 
-    fn stop(&mut self, number: i32) -> Input {
+    /// Stops rlock along with the command, unless that was resumed in the meantime.
+    fn suspend(&mut self, number: i32) -> Option<Input> {
+        // The mark comes before the check, so that the keeper sees it if the command is resumed after the check.
+        self.mark_suspended(self.first.is_some());
+        let is_due = self.first.is_none() || self.is_first_stopped();
+        if is_due {
+            self.stop(number);
+        }
+        self.mark_suspended(false);
+        // The keeper before the deadline, as in `run`: the command may have ended in time.
+        self.hear_keeper();
+        is_due.then_some(Input::Tick)
+    }
+
+    fn mark_suspended(&self, is_suspended: bool) {
+        if let Some(keeper) = &self.parts.keeper {
+            keeper.set_suspended(is_suspended);
+        }
+    }
+
+    fn stop(&mut self, number: i32) {
         match self.deadline() {
             Some(deadline) if self.account.run.on_lost.pause_at_most().is_some() => {
                 self.account.say(Incident::Pause(PauseNotice::Suspended(deadline.left())));
@@ -287,7 +348,26 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.account.voice.finish(FLUSH_TIMEOUT);
         signal::stop_self(number);
         self.has_resumed = self.first.is_some();
-        Input::Tick
+    }
+
+    /// Retries for as long as the lease lasts, within `--store-timeout`: until then a failure blocks the key.
+    fn release(&mut self, keep_until: Option<Boot>, now: Boot) {
+        let timeout = self.account.settings.store.timeout;
+        let mut by = now + if self.is_asked_to_stop { timeout.min(timing::BRIEF_RELEASE) } else { timeout };
+        if self.account.blocks_after_outage().is_none() || self.account.report.outcome == Code::Lost {
+            by = by.min(self.deadline().unwrap_or(now));
+        }
+        self.is_releasing = true;
+        self.dismiss(Order::release(by, now, keep_until));
+    }
+
+    /// Notes that rlock should end soon, and leaves a release that is under way only one more try.
+    fn hurry(&mut self) {
+        self.is_asked_to_stop = true;
+        if self.is_releasing {
+            let now = Boot::now();
+            self.parts.carrier.order(Order::release(now, now, None));
+        }
     }
 
     /// Gives the carrier its last order first, because others wait for the key; the keeper has nothing left to guard.

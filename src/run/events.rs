@@ -50,7 +50,7 @@ pub enum Input {
     NotObtained(Exit),
     /// The lease was renewed.
     Renewed { sent: Boot, left: Duration },
-    /// The number of processes and threads in the command's tree, counted at a renewal.
+    /// The number of processes and threads in the command's tree.
     TreeSize(usize),
     /// The store confirmed that the lease is lost.
     Lost(Loss),

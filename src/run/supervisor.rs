@@ -60,6 +60,11 @@ impl Supervisor {
         }
     }
 
+    /// Sets the time between the first signal and KILL. Call it after [`Input::Ttl`], before the grant.
+    pub(super) fn set_grace(&mut self, grace: Duration) {
+        self.policy.plan.grace = grace;
+    }
+
     /// The lease, once granted.
     pub fn lease(&self) -> Option<&Lease> {
         self.lease.as_ref()
@@ -143,8 +148,7 @@ impl Supervisor {
                 self.finish(Some(Do::Abandon));
             }
             Input::Renewed { sent, left } => self.renewed(sent, left, now),
-            // The renewal that follows passes the new instants to the keeper.
-            Input::TreeSize(tasks) => self.lease.iter_mut().for_each(|lease| lease.counted(tasks)),
+            Input::TreeSize(tasks) => self.sized(tasks, now),
             Input::Lost(loss) => self.lost(loss, now),
             Input::Released => self.finish(None),
             Input::ThreadGone => self.thread_gone(),
@@ -213,6 +217,16 @@ impl Supervisor {
         }
         if matches!(self.stage, Stage::Late { .. }) && lease.is_held(now) {
             self.spawn(now);
+        }
+    }
+
+    fn sized(&mut self, tasks: usize, now: Boot) {
+        // Later instants would make the keeper resume a paused tree.
+        let Some(lease) = self.lease.as_mut().filter(|lease| !lease.is_paused(now)) else { return };
+        let before = lease.instants();
+        lease.counted(tasks);
+        if lease.instants() != before {
+            self.todo.push(Do::ArmKeeper(lease.instants()));
         }
     }
 

@@ -74,6 +74,11 @@ impl Site for EtcdUrl {
         })
     }
 
+    /// A new leader adds its election timeout, 1 s by default, and looks for expired leases twice a second.
+    fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
+        Some(ttl + Duration::from_secs(2))
+    }
+
     fn login(&self) -> Option<String> {
         Some(format!("{self} {:?}", self.0.user))
     }

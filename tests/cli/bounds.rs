@@ -163,3 +163,15 @@ fn bounds_that_make_no_sense_are_refused() {
         stage.run("job", &[option, value, "--", "true"]).done().says(64, &[option]);
     }
 }
+
+#[test]
+fn under_an_adopted_claim_a_chosen_grace_stays_and_the_message_has_the_one_in_force() {
+    for (outer, inner, in_force) in [("30m", "--ttl=6s --kill-after=1s", "1s"), ("12s", "--ttl=30s", "2s")] {
+        let stage = Stage::new();
+        let command = "trap \"\" TERM; sleep 5; touch late";
+        let line = format!("exec \"$R\" run -k job {inner} --max-runtime 0.3s -c '{command}'");
+        let run = stage.run("job", &["--ttl", outer, "-c", &line]).env("R", kit::binary());
+        run.done().says(124, &[&format!("KILL after {in_force}")]);
+        assert!(!stage.path("late").exists());
+    }
+}

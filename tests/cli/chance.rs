@@ -173,7 +173,7 @@ fn holder(stage: &Stage, key: &str) -> Option<String> {
 }
 
 fn is_keeper(pid: &str) -> bool {
-    fs::read(format!("/proc/{pid}/comm")).is_ok_and(|comm| comm == b"rlock-keeper\n")
+    fs::read(format!("/proc/{pid}/comm")).is_ok_and(|comm| comm == b"lease-keeper\n")
 }
 
 #[test]

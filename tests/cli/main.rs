@@ -27,6 +27,8 @@ mod redis {
 
     /// Time bounds: `--max-runtime`, `--hold-at-least`, `--jitter`.
     mod bounds;
+    /// Processes that the command did not start, and the keeper when rlock is killed by name.
+    mod bystanders;
     /// SIGKILL, SIGSTOP and signals to anybody at random instants.
     mod chance;
     /// Codes and signals of the command, rlock's own codes, and `--report`.
@@ -83,6 +85,8 @@ mod redis {
     mod refused;
     /// `--hold-tree` and `--die-with-parent`.
     mod relatives;
+    /// The release while the server is out of reach.
+    mod releasing;
     /// A command that rlock may not signal.
     mod risen;
     /// Behaviour specific to a server: other programs' keys, ACLs, logins, timeouts.
@@ -101,6 +105,8 @@ mod redis {
     mod streams;
     /// Descriptors, environment, dispositions, secrets.
     mod surroundings;
+    /// Job control that is aimed at the command alone.
+    mod suspending;
     /// Randomly injected system call errors.
     mod syscalls;
     /// Job control, the keyboard's signals and pagers on a real terminal.
@@ -117,6 +123,7 @@ mod local {
     pub(crate) type Stage = kit::Stage<kit::Directory>;
 
     mod bounds;
+    mod bystanders;
     /// Shell completion.
     mod completing;
     /// Damage to the directory: a full disk, limits, removal, corrupt records.
@@ -154,6 +161,7 @@ mod local {
     mod steps;
     mod streams;
     mod surroundings;
+    mod suspending;
     mod syscalls;
     mod terminal;
     /// Ownership and default location of the directory.

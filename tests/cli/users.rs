@@ -151,7 +151,7 @@ fn a_keeper_that_cannot_kill_the_command_stays_until_the_lease_expires() {
         held() { as_tom ./rlock inspect job > seen; [ $? -eq 0 ]; }; \
         start() { setpriv --reuid=54321 --regid=54321 --clear-groups ./rlock run -k job --ttl $1 -- ./rise --reuid=0 --regid=0 --clear-groups \
             sh -c 'cat /proc/$PPID/status > keeper; exec sleep 100 > /dev/null 2>&1' & rlock=$!; \
-            until grep -q rlock-keeper keeper 2> /dev/null; do :; done; \
+            until grep -q lease-keeper keeper 2> /dev/null; do :; done; \
             keeper=$(sed -n 's/^Pid:[[:space:]]*//p' keeper); rm keeper; \
             until risen=$(pgrep -x -P $keeper sleep); do :; done; kill -9 $rlock; wait $rlock; }; \
         start 60s; n=0; while [ $n -lt 100 ]; do held || echo WRONG: free; n=$((n + 1)); done; \

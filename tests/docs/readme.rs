@@ -103,3 +103,20 @@ fn planted_mistakes_are_caught() {
         assert!(found.len() == 1 && found[0].contains(part) && found[0].starts_with("line "), "{slip}: {found:?}");
     }
 }
+
+#[test]
+fn a_process_that_the_self_locking_script_left_behind_does_not_run_it_unlocked() {
+    let page = file("README.md");
+    let row = page.lines().find(|line| line.starts_with("| `exec 9>")).unwrap();
+    let pattern = row.split('`').nth(3).unwrap().replace(r"\|", "|");
+    let stage = kit::Stage::<kit::Directory>::new();
+    stage.fifo("again");
+    let body = r#"[ "$1" = first ] || exit 0; (read x < again; ./script second; echo $? > code) > /dev/null 2>&1 &"#;
+    stage.write("text", format!("#!/bin/sh\n{}\n", pattern.replace("rlock", "\"$R\"").replace("cmd", body)));
+    stage.through("sh", &["-c", "install text script && ./script first"]).done().is(0, "");
+    let holder = stage.holder_until_go(&[]);
+    stage.write("again", "x\n");
+    assert_eq!(stage.written("code"), "75");
+    stage.go();
+    holder.done().code(0);
+}

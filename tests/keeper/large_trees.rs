@@ -19,7 +19,8 @@ use nix::sys::stat::Mode;
 use nix::unistd::Pid;
 use rlock::clock::{Boot, wall_ms};
 
-pub(crate) const TESTS: &[(&str, fn())] = named![large_trees_are_dead_before_their_lease_ends];
+pub(crate) const TESTS: &[(&str, fn())] =
+    named![large_trees_are_dead_before_their_lease_ends, so_are_trees_that_grew_after_the_last_renewal];
 
 type Stage = kit::Stage<Redis>;
 
@@ -87,9 +88,7 @@ fn before_the_end(stage: &Stage, tree: &[&str; 3]) -> i64 {
     ready(child.stdout.take().unwrap());
     // Freeze just after a renewal, so that no other renewal moves the expiry that was read.
     let first = stage.held("job").until_ms;
-    let second = until("it is renewed", || Some(stage.held("job").until_ms).filter(|end| *end != first));
-    let end =
-        until("it is renewed with its tree counted", || Some(stage.held("job").until_ms).filter(|end| *end != second));
+    let end = until("it is renewed", || Some(stage.held("job").until_ms).filter(|end| *end != first));
     stage.server().freeze();
     watch.await_end();
     let dead = wall_ms();
@@ -103,18 +102,54 @@ fn before_the_end(stage: &Stage, tree: &[&str; 3]) -> i64 {
     spare
 }
 
-fn large_trees_are_dead_before_their_lease_ends() {
-    let runs = kit::env_number("RLOCK_TREES").unwrap_or(1);
+fn stage_with_tree() -> Stage {
     let stage = Stage::new();
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/keeper/tree.c");
     let built = Command::new("cc").args(["-O1", "-pthread", "-o"]).arg(stage.path("tree")).arg(source).status();
     assert!(built.unwrap().success());
+    stage
+}
+
+fn large_trees_are_dead_before_their_lease_ends() {
+    let runs = kit::env_number("RLOCK_TREES").unwrap_or(1);
+    let stage = stage_with_tree();
     for tree in TREES {
         for _ in 0..runs {
             let group = time_to_die(&stage, without_rlock(&stage, tree), killpg);
             let keeper = time_to_die(&stage, run(&stage, tree), kill);
             let spare = before_the_end(&stage, tree);
             println!("{tree:?}: killpg {group:?}, the keeper {keeper:?}, {spare} ms before the end of the lease");
+            assert!(spare >= 0, "{tree:?} was dead {} ms after its lease had ended", -spare);
+        }
+    }
+}
+
+/// Freezes the server after a renewal that found one process, and only then lets the tree grow. Returns the same as
+/// [`before_the_end`].
+fn grown_in_an_outage(stage: &Stage, tree: &[&str; 3]) -> i64 {
+    let watch = Watch::new(&stage.path("fifo"));
+    stage.fifo("go");
+    let line = format!("read x < go; exec ./tree {} fifo", tree.join(" "));
+    let mut run = stage.run("job", &["--ttl", "3s", "-c", &line]).0;
+    let mut child = run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let first = stage.held("job").until_ms;
+    let end = until("it is renewed", || Some(stage.held("job").until_ms).filter(|end| *end != first));
+    stage.server().freeze();
+    stage.go();
+    watch.await_end();
+    let dead = wall_ms();
+    stage.server().thaw();
+    assert_eq!(child.wait().unwrap().code(), Some(79));
+    stage.freed("job");
+    i64::try_from(end).unwrap() - i64::try_from(dead).unwrap()
+}
+
+fn so_are_trees_that_grew_after_the_last_renewal() {
+    let stage = stage_with_tree();
+    for tree in TREES {
+        for _ in 0..kit::env_number("RLOCK_TREES").unwrap_or(1) {
+            let spare = grown_in_an_outage(&stage, tree);
+            println!("{tree:?}: {spare} ms before the end of the lease");
             assert!(spare >= 0, "{tree:?} was dead {} ms after its lease had ended", -spare);
         }
     }

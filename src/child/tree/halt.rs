@@ -88,8 +88,13 @@ impl Halt {
             }
             self.threads.clear();
             let mut running = HashSet::new();
+            let listed = tree.listed(members.iter().map(|(pid, _)| *pid));
             for (pid, _) in &members {
-                if is_late() || self.waits_for_parent(*pid, &running) || self.stop_process(*pid) {
+                if is_late()
+                    || !listed.is_member(*pid)
+                    || self.waits_for_parent(*pid, &running)
+                    || self.stop_process(*pid)
+                {
                     running.insert(*pid);
                 }
             }
@@ -188,7 +193,10 @@ impl Halt {
 fn unfit(pid: Pid, why: Why, guard: &CStr) -> Option<Holdout> {
     match why {
         Why::NotPermitted => Some(Holdout::of(pid, Hindrance::NotPermitted)),
-        Why::NotDead => Some(Holdout::of(pid, Hindrance::Guards)).filter(|it| it.comm.as_bytes() == guard.to_bytes()),
+        Why::NotDead => {
+            let holdout = Holdout::of(pid, Hindrance::Guards);
+            (holdout.comm.as_bytes() == guard.to_bytes() || proc::is_keeper_name(&holdout.comm)).then_some(holdout)
+        }
     }
 }
 

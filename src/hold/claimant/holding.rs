@@ -78,7 +78,8 @@ impl Claimant {
                 self.pace.failed(sent, now, self.limit);
                 self.not_before = self.pace.due();
                 if self.pace.due() < *by {
-                    return;
+                    let silent = News::Silent { error: error.to_string(), since: self.pace.sent(), until: *by };
+                    return self.news.push(silent);
                 }
                 Release::Unanswered(error.to_string())
             }

@@ -113,6 +113,11 @@ impl Site for Datacenter {
         Key::parse(folder(key.as_str())?.strip_suffix('/').unwrap_or(".")).ok()
     }
 
+    /// Consul lets a session live for twice its ttl.
+    fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
+        Some(ttl * 2 + self.lock_delay(ttl))
+    }
+
     fn login(&self) -> Option<String> {
         Some(self.members.to_string())
     }

@@ -1,6 +1,7 @@
 //! The URL `zk://[user[:password]@]host[:port],…[/chroot][?layout=…]`, and the paths of keys below it.
 
 use std::fmt;
+use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -99,6 +100,11 @@ impl Site for ZkSite {
 
     fn canonical(&self, key: &Key) -> Option<Key> {
         Key::parse(&self.key_at(&self.path(key))).ok()
+    }
+
+    /// Sessions expire on a tick, which is 2 s by default.
+    fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
+        Some(ttl + Duration::from_secs(2))
     }
 
     fn login(&self) -> Option<String> {

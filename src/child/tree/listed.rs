@@ -1,0 +1,62 @@
+//! Signals a process that was listed a moment ago, without hitting a later owner of its pid.
+
+use std::collections::HashSet;
+
+use nix::unistd::Pid;
+
+use super::Why;
+use crate::proc;
+use crate::sys::ProcessHandle;
+
+/// The pids that a scan of a tree has found, and those where it began.
+pub(super) struct Listed(HashSet<Pid>);
+
+impl Listed {
+    pub(super) fn of(pids: impl IntoIterator<Item = Pid>) -> Self {
+        Self(pids.into_iter().collect())
+    }
+
+    /// Returns whether `pid` is new.
+    pub(super) fn add(&mut self, pid: Pid) -> bool {
+        self.0.insert(pid)
+    }
+
+    /// Whether the present owner of `pid` is in the tree. In doubt it is: a survivor would run without the lock.
+    pub(super) fn is_member(&self, pid: Pid) -> bool {
+        proc::parent_of(pid).is_none_or(|parent| self.0.contains(&parent))
+    }
+
+    /// Sends `signal` to a member. Returns why the process may still be there, or `None` if it is gone.
+    pub(super) fn send(&self, pid: Pid, signal: i32) -> Option<Why> {
+        if signal == 0 {
+            return super::send(pid, signal);
+        }
+        // The handle comes first: if the pid is reused after the check, the signal reaches nobody.
+        let handle = ProcessHandle::open(pid);
+        if !self.is_member(pid) {
+            return None;
+        }
+        Why::after(&handle.kill(signal))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+    use std::process::Command;
+
+    use nix::unistd::getpid;
+
+    use super::*;
+
+    #[test]
+    fn a_listed_pid_that_a_stranger_now_has_is_not_signalled() {
+        let mut sleep = Command::new("sleep").arg("100").spawn().unwrap();
+        let pid = Pid::from_raw(sleep.id().try_into().unwrap());
+        let another_tree = Listed::of([pid]);
+        assert_eq!(another_tree.send(pid, libc::SIGKILL), None);
+        let its_tree = Listed::of([getpid(), pid]);
+        assert_eq!(its_tree.send(pid, libc::SIGTERM), Some(Why::NotDead));
+        assert_eq!(sleep.wait().unwrap().signal(), Some(libc::SIGTERM));
+    }
+}
