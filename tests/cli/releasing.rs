@@ -55,6 +55,7 @@ fn a_stop_signal_cuts_the_retries_short() {
 #[test]
 fn where_an_outage_restarts_the_lease_the_message_says_so() {
     let stage = kit::Stage::at(kit::ConsulPrefix::alone());
+    // Twice the ttl: the URL of the tests asks for no lock delay.
     let run = stage.holder_until_go(&["--ttl=30s", "--store-timeout=3s"]);
     let server = kit::Place::own_server(&stage.place).unwrap().to_string();
     until("the command runs", || !kit::children(&run.keeper()).is_empty());
@@ -62,5 +63,5 @@ fn where_an_outage_restarts_the_lease_the_message_says_so() {
     stage.go();
     let done = run.done();
     kit::send(&server, Signal::SIGCONT);
-    done.says(0, &["not released", "blocked for up to 1m 30s after the store recovers"]);
+    done.says(0, &["not released", "blocked for up to 1m after the store recovers"]);
 }
