@@ -8,7 +8,6 @@
 mod history;
 mod interference;
 mod look;
-mod short;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,11 +53,6 @@ fn the_rule_and_the_script_agree() {
     assert!(operations < OPERATIONS || player.counts.len() == KINDS, "some kind of reply never came");
 }
 
-/// By the server's own clock every waiter outlasts its heartbeat, which would close the short ways whenever one waits.
-fn with_short_ways(source: &str) -> String {
-    with_expiry(&source.replace("or waiters_outlast_heartbeat()", "or expiry(WAITERS) > now + HEARTBEAT"))
-}
-
 /// An operation that was sent, and the claims whose wake lists are read after it.
 struct Sent {
     place: usize,
@@ -91,7 +85,7 @@ impl Player {
         assert_eq!(script::SOURCE.matches(clock).count(), 1, "the script reads its clock in one line");
         let source = script::SOURCE.replace(clock, "local clock = { ARGV[#ARGV - 1], ARGV[#ARGV] }");
         let load = |text: String| redis::cmd("SCRIPT").arg("LOAD").arg(text).query(&mut connection).unwrap();
-        let scripts = [with_short_ways(&source), with_expiry(look::LOOK), with_expiry(look::EXPIRE)].map(load);
+        let scripts = [with_expiry(&source), with_expiry(look::LOOK), with_expiry(look::EXPIRE)].map(load);
         let (rng, counts) = (Random::new(seed), BTreeMap::new());
         Self { seed, rng, connection, scripts, now_us: BEGINNING_US, calm: false, places: vec![], done: vec![], counts }
     }

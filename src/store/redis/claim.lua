@@ -1,5 +1,5 @@
 
--- The rule of claim.rs, applied to the keys of one lock. It covers every case; short.lua only gets there sooner.
+-- The rule of claim.rs, applied to the keys of one lock.
 
 -- `count`: how many hold; all but a `sole` holder are in the side hash.
 -- `foreign`: the key holds another program's value or an unreadable one, and is never modified.

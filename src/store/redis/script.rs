@@ -22,12 +22,11 @@ use crate::text::cut;
 pub const SOURCE: &str = concat!(
     include_str!("log.lua"),
     include_str!("keys.lua"),
-    include_str!("short.lua"),
     include_str!("claim.lua"),
     include_str!("vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "e6b54bb53c664ae85f615e3d90f5a6b37b05e9b4";
+pub const SHA1: &str = "4d281c0661a53873903b69ccdb4cb405197b2273";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
