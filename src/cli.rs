@@ -53,6 +53,7 @@ impl Global {
         let from_environment = |name| matches.value_source(name) == Some(ValueSource::EnvVariable);
         self.url_from_environment = from_environment("url");
         self.config_from_environment = from_environment("config");
+        self.recovery_grace_from_environment = from_environment("recovery_grace");
         Ok(())
     }
 

@@ -127,6 +127,9 @@ pub struct LogEntry {
     /// The reason that they gave.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The claim was restored although somebody else may have held the key meanwhile.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unproven: bool,
     /// The fields of a newer rlock.
     #[serde(flatten)]
     pub unknown: BTreeMap<String, serde_json::Value>,
@@ -202,6 +205,9 @@ pub struct Totals {
     pub held: Histogram,
     /// How long they waited.
     pub waited: Histogram,
+    /// How many entries were [`LogEntry::unproven`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub unproven_reclaims: u64,
     /// The latest claims that finished, to recognise a repeated note.
     finished: String,
     /// The latest claims that expired or were revoked, and have not finished since.

@@ -237,6 +237,20 @@ pub struct Options {
     pub login_hint: Option<String>,
     /// How many replicas must have a grant or a renewal; fewer is [`StoreError::NotReplicated`].
     pub replicas: u32,
+    /// How long a Redis server that has just started or been promoted grants nothing new.
+    pub recovery_grace: Duration,
+}
+
+/// What an operation has shown of a store's recovery from a loss of data.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recovery {
+    /// It failed because holders get to reclaim their locks first. That time belongs to `--store-timeout`.
+    Grace,
+    /// It failed because restarted servers of a quorum have no vote yet. That time belongs to `--wait`.
+    SitOut,
+    /// It put back a claim that was lost, and somebody else may have held the key meanwhile.
+    UnprovenReclaim,
 }
 
 /// What goes with an operation to one server of a quorum.
@@ -417,6 +431,12 @@ pub trait Store: Send {
 
     /// Takes a pending warning that the store works, but less well than it could.
     fn warning(&mut self) -> Option<String> {
+        None
+    }
+
+    /// Takes what the last operation has shown of a recovery.
+    #[doc(hidden)]
+    fn recovery(&mut self) -> Option<Recovery> {
         None
     }
 }

@@ -97,6 +97,12 @@ pub const LONGEST_WAITERS_TRY: Duration = WINDOW;
 /// The pause after a failed try. It doubles up to the timeout of a try.
 pub const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
+/// The longest pause between failed renewals: a holder must reach a restarted server well within [`RECOVERY_GRACE`].
+pub(crate) const LONGEST_RENEWAL_PAUSE: Duration = Duration::from_millis(500);
+
+/// The default `--recovery-grace`: a holder notices a new master within 1 s and renews within another, which leaves 1 s.
+pub(crate) const RECOVERY_GRACE: Duration = Duration::from_secs(3);
+
 /// How often an owner checks whether its adopters have ended: one system call per key, and at most this much idle time.
 pub const LINGER: Duration = Duration::from_millis(25);
 

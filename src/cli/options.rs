@@ -62,7 +62,7 @@ pub struct Global {
     /// die-with-parent, hold-at-least, hold-tree, jitter, json, kill-after, label, local-first,
     /// log-entries, log-max-age, max-queue, max-runtime, metrics, no-forward, no-reenter,
     /// nonblock, on-lost, password-file, pause-at-most, quiet,
-    /// report, signal, store-timeout, tls-ca, tls-cert, tls-key,
+    /// recovery-grace, report, signal, store-timeout, tls-ca, tls-cert, tls-key,
     /// ttl, url, verbose, wait, wait-log, wait-replicas, warn-held. Options of `run` apply only to `run`, but
     /// `acquire` takes label, no-reenter, nonblock, ttl, wait, wait-log and wait-replicas too. The
     /// command line overrides the environment, which overrides the file. There is no per-user file, so a manual run uses
@@ -75,6 +75,16 @@ pub struct Global {
     /// Exit 69 if the store does not respond for this long [default: 30s]
     #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub store_timeout: Option<String>,
+    /// How long a Redis server that has just started or been promoted grants nothing new [default: 3s]
+    ///
+    /// The server may have lost locks, and their holders get this long to reclaim them. The time counts against
+    /// --store-timeout, not --wait. From 0 to 24h; with the longest ttl in use, even a holder that cannot reach the
+    /// server is safe. See rlock-redis(7).
+    #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, env = "RLOCK_RECOVERY_GRACE", hide_env_values = true)]
+    pub recovery_grace: Option<String>,
+    /// Whether the grace came from the environment.
+    #[arg(skip)]
+    pub recovery_grace_from_environment: bool,
     /// Read the store's password from this file on every connect
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub password_file: Option<PathBuf>,

@@ -46,6 +46,8 @@ struct EntryView<'a> {
     by: Option<Who>,
     /// The text of their --reason.
     reason: Option<&'a str>,
+    /// Whether the claim was restored although another run may have held the key meanwhile.
+    unproven: bool,
     /// The fields that a newer rlock has added.
     unknown: &'a BTreeMap<String, serde_json::Value>,
     /// The claim's owner.
@@ -82,7 +84,7 @@ fn select(History { mut entries, now_ms, .. }: History, selection: Selection) ->
     let from_ms = selection.since.map_or(0, |since| now_ms.saturating_sub(ms(since)));
     entries.into_iter().filter(move |entry| {
         let has_failed = matches!(entry.result, Some(RunResult::Failed | RunResult::Lost | RunResult::ForceReleased));
-        entry.at_ms >= from_ms && (has_failed || !selection.failed)
+        entry.at_ms >= from_ms && (has_failed || entry.unproven || !selection.failed)
     })
 }
 
@@ -107,6 +109,7 @@ fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
         renewals: entry.renewals,
         by: entry.by.as_deref().map(Who::from_members),
         reason: entry.reason.as_deref(),
+        unproven: entry.unproven,
         unknown: &entry.unknown,
         who: Who::from_members(&entry.record),
     }
@@ -121,7 +124,9 @@ fn row(key: &str, entry: &LogEntry) -> Vec<String> {
     let code = entry.code.filter(|code| *code != 0).map(|code| format!("exit {code}"));
     let token = token(entry).filter(|_| entry.event == LogEvent::Acquired).map(|token| format!("token {token}"));
     let unknown = entry.unknown.iter().map(|(name, value)| format!("{name}={value}"));
-    let details: Vec<String> = [outcome, code, token, revoked_by(entry)].into_iter().flatten().chain(unknown).collect();
+    let unproven = entry.unproven.then(|| "another run may have held it meanwhile".into());
+    let details: Vec<String> =
+        [outcome, code, token, unproven, revoked_by(entry)].into_iter().flatten().chain(unknown).collect();
     let [waited, held] = [entry.waited_ms, entry.held_ms].map(|ms| ms.map_or("-".into(), short_ms));
     let (event, who) = (shown(&word(&entry.event), 20), Who::from_members(&entry.record).shown());
     vec![local_time(entry.at_ms), shown(key, 120), event, waited, held, who, shown(&details.join(", "), 500)]

@@ -1,5 +1,6 @@
 //! Sends, listens and sleeps for the claimants of one store, on a thread of its own.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, OnceLock};
 use std::thread;
@@ -13,7 +14,7 @@ use crate::key::Key;
 use crate::log::LogEntry;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::store::{Look, Store, StoreError};
+use crate::store::{Look, Recovery, Store, StoreError};
 
 /// How many of the latest log entries are searched for who condemned a claim.
 const RECENT: usize = 64;
@@ -50,6 +51,8 @@ pub(super) struct Outbox {
     pub(super) notifier: Cancel,
     /// How the run ended. The main thread sets it before its last order.
     pub(super) summary: Arc<OnceLock<LogEntry>>,
+    /// How often a claim was reclaimed although somebody else may have held its key meanwhile.
+    pub(super) unproven_reclaims: Arc<AtomicU64>,
 }
 
 impl Outbox {
@@ -149,6 +152,11 @@ impl Carrier {
         let (times, line) = ((sent, Boot::now()), self.store.line());
         let failed = reply.as_ref().err().filter(|error| matches!(error, StoreError::Indeterminate(_))).cloned();
         let is_interrupted = matches!(reply, Err(StoreError::Cancelled));
+        let recovery = self.store.recovery();
+        if recovery == Some(Recovery::UnprovenReclaim) {
+            self.report_unproven(at);
+        }
+        self.members[at].1.recovering(recovery);
         let store = &self.store;
         let rest = |position, lapse| store.rest(position, lapse);
         self.members[at].1.heard(times, &line, rest, reply);
@@ -161,6 +169,13 @@ impl Carrier {
         if is_interrupted {
             self.interrupted();
         }
+    }
+
+    fn report_unproven(&self, at: usize) {
+        self.outbox.unproven_reclaims.fetch_add(1, Ordering::SeqCst);
+        let what = format!("`{}`: {} had lost the lock, and it was taken again", self.members[at].0, self.store.name());
+        let warning = format!("{what}; another run may have held it meanwhile (see: rlock doctor)");
+        self.outbox.post(Some((at, News::Warning(warning))));
     }
 
     /// Waits for a wake-up for any of these members. A store finds out here whether it can deliver wake-ups.
@@ -273,7 +288,13 @@ mod tests {
         };
         let (_orders, orders) = channel();
         let (news, heard) = channel();
-        let outbox = Outbox { first: 0, news, notifier: Cancel::new().unwrap(), summary: Arc::default() };
+        let outbox = Outbox {
+            first: 0,
+            news,
+            notifier: Cancel::new().unwrap(),
+            summary: Arc::default(),
+            unproven_reclaims: Arc::default(),
+        };
         let (store, members) = (Box::new(Deaf(error, Arc::clone(&sent))), (0..3).map(member).collect());
         let mut carrier = Carrier { store, members, last: 1, cancel: Cancel::new().unwrap(), orders, outbox };
         for _ in 0..turns {

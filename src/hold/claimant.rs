@@ -19,7 +19,7 @@ use super::words::{End, News, Order, Release};
 use crate::claim::{Ask, ClaimId, Op, Said};
 use crate::clock::{Boot, ms};
 use crate::exit::Code;
-use crate::store::{Line, Look, Reply, StoreError};
+use crate::store::{Line, Look, Recovery, Reply, StoreError};
 use crate::timing;
 
 /// What a claim asks for, and its timeouts.
@@ -139,6 +139,10 @@ pub struct Claimant {
     first_try_limit: Duration,
     /// The store has said that the key is held.
     heard_busy: bool,
+    /// The last ask was put off for a grace, during which `--wait` does not run out.
+    is_in_grace: bool,
+    /// What the store said of a recovery, along with the reply that is passed next.
+    recovery: Option<Recovery>,
     /// How many grants arrived too late to be used.
     late: u32,
     last: StoreError,
@@ -179,6 +183,8 @@ impl Claimant {
             pause: timing::FIRST_PAUSE,
             first_try_limit: timing::waiter_try_limit(None, false),
             heard_busy: false,
+            is_in_grace: false,
+            recovery: None,
             late: 0,
             last,
             held: Look::default(),
@@ -264,6 +270,12 @@ impl Claimant {
         }
     }
 
+    /// Takes [`Store::recovery`](crate::store::Store::recovery). Call it just before [`Claimant::heard`].
+    #[doc(hidden)]
+    pub fn recovering(&mut self, recovery: Option<Recovery>) {
+        self.recovery = recovery;
+    }
+
     /// Takes the reply to the request sent at `sent`. `rest` is [`Store::rest`](crate::store::Store::rest).
     pub fn heard(
         &mut self,
@@ -273,9 +285,11 @@ impl Claimant {
         reply: Reply<Heard>,
     ) {
         self.has_failed |= reply.is_err();
+        let recovery = self.recovery.take();
         match &mut self.phase {
             Phase::Asking => {
                 self.has_asked = true;
+                self.note_recovery(recovery, now);
                 match reply {
                     Ok(Heard::Said(Said::Ask(answer))) => self.answered(sent, now, line, rest, answer),
                     Ok(Heard::Said(Said::Renew(renewal))) => self.adopted((sent, now), line, renewal),
@@ -297,7 +311,7 @@ impl Claimant {
                 Ok(_) | Err(StoreError::Cancelled) => {}
                 // An error is not a loss: even a refused login may be a password rotation. The deadline decides.
                 Err(error) => {
-                    self.pace.failed(sent, now, self.limit);
+                    self.pace.failed(sent, now, self.limit.min(timing::LONGEST_RENEWAL_PAUSE));
                     self.news.push(News::NotRenewed(error.to_string()));
                     self.check_round_trips(line);
                     self.check_clock(line);

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::{io, thread};
@@ -24,6 +25,7 @@ pub(crate) struct Handle {
     inbox: Receiver<Option<(usize, News)>>,
     notifier: Cancel,
     summary: Arc<OnceLock<LogEntry>>,
+    unproven_reclaims: Arc<AtomicU64>,
     /// The party's unread news.
     told: VecDeque<(usize, News)>,
     is_over: bool,
@@ -47,23 +49,34 @@ impl Handle {
     pub(crate) fn start(party: Party, loads: Vec<Load>, notifier: Cancel) -> io::Result<Self> {
         let (news, inbox) = channel();
         let summary = Arc::default();
+        let unproven_reclaims = Arc::default();
         let mut carriers = Vec::new();
         let mut first = loads.iter().map(|(.., members)| members.len()).sum();
         // The first level starts last, so that a thread that fails does so before its ask.
         for (store, cancel, members) in loads.into_iter().rev() {
             first -= members.len();
-            let outbox =
-                Outbox { first, news: news.clone(), notifier: notifier.clone(), summary: Arc::clone(&summary) };
+            let outbox = Outbox {
+                first,
+                news: news.clone(),
+                notifier: notifier.clone(),
+                summary: Arc::clone(&summary),
+                unproven_reclaims: Arc::clone(&unproven_reclaims),
+            };
             let (carrier, orders) = Carrier::new(store, members, cancel.clone(), outbox);
             thread::Builder::new().name("renewal".into()).spawn(move || carrier.run())?;
             carriers.push(Route { first, orders, cancel });
         }
-        Ok(Self { party, carriers, inbox, notifier, summary, told: VecDeque::new(), is_over: false })
+        Ok(Self { party, carriers, inbox, notifier, summary, unproven_reclaims, told: VecDeque::new(), is_over: false })
     }
 
     /// Sets the log entry that the members' last words carry. The first one stands.
     pub(crate) fn summarise(&self, summary: LogEntry) {
         self.summary.get_or_init(|| summary);
+    }
+
+    /// How often a claim was reclaimed although somebody else may have held its key meanwhile.
+    pub(crate) fn unproven_reclaims(&self) -> u64 {
+        self.unproven_reclaims.load(Ordering::SeqCst)
     }
 
     /// Gives every member its last order.

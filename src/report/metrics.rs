@@ -11,6 +11,8 @@ use crate::clock::{self, wall_ms};
 use crate::key::Key;
 use crate::log::{BUCKETS_MS, Histogram, RunResult, Totals, word};
 
+const UNPROVEN_HELP: &str = "How often a lost lock was taken again although another run may have held it meanwhile.";
+
 /// The text so far, and the name of the metric that is being written.
 #[derive(Default)]
 struct Exposition {
@@ -87,6 +89,10 @@ pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
     }
     out.histogram("held_seconds", "How long runs held the key.", totals().map(|(key, all)| (key, &all.held)));
     out.histogram("waited_seconds", "How long runs waited for the key.", totals().map(|(key, all)| (key, &all.waited)));
+    out.begin("unproven_reclaims_total", "counter", UNPROVEN_HELP);
+    for (key, totals) in totals() {
+        out.sample("", key, "", totals.unproven_reclaims);
+    }
     out.text
 }
 
@@ -99,6 +105,7 @@ pub fn of_run(keys: &[Key], report: &Report, result: Option<RunResult>) -> Strin
         ("run_held_seconds", "How long the run held the key.", seconds(report.held_ms.unwrap_or(0))),
         ("run_waited_seconds", "How long the run waited for the key.", seconds(report.waited_ms)),
         ("run_renewals", "How often the run renewed its lease.", report.renewals.to_string()),
+        ("run_unproven_reclaims", UNPROVEN_HELP, report.unproven_reclaims.to_string()),
     ] {
         out.gauge(name, help, keys.iter().map(|key| (key.as_str(), Some(value.clone()))));
     }

@@ -53,6 +53,8 @@ pub struct Report {
     pub kept_until_at: Option<String>,
     /// How often the lease was renewed.
     pub renewals: u64,
+    /// How often the store had lost the lock and it was taken again, with no proof that nobody held it meanwhile.
+    pub unproven_reclaims: u64,
     /// How often the command was paused (--on-lost pause).
     pub pauses: u64,
     /// How long it was paused in all.
@@ -105,6 +107,7 @@ impl Report {
             held_ms: None,
             kept_until_at: None,
             renewals: 0,
+            unproven_reclaims: 0,
             pauses: 0,
             paused_ms: 0,
             left_running: 0,

@@ -121,6 +121,7 @@ impl<'a> Account<'a> {
         loop {
             let Ok((member, news)) = carrier.next()? else { return Some(self.thread_gone()) };
             self.subject = member;
+            self.report.unproven_reclaims = carrier.unproven_reclaims();
             if let Some(input) = self.hear(news, carrier) {
                 return Some(input);
             }

@@ -52,6 +52,7 @@ const KEYS: &[(&str, Kind, &str)] = &[
     ("password-file", Kind::Text, "\"/etc/rlock/password\""),
     ("pause-at-most", Kind::Duration, "\"1h\""),
     ("quiet", Kind::Switch, "true"),
+    ("recovery-grace", Kind::Duration, "\"10s\""),
     ("report", Kind::Text, "\"/var/log/rlock\""),
     ("signal", Kind::Text, "\"TERM\""),
     ("store-timeout", Kind::Duration, "\"30s\""),

@@ -15,7 +15,7 @@ use super::{
     Watched, monitoring,
 };
 use crate::claim::{ClaimId, Limit};
-use crate::cli::{AcquireArgs, Cli, DoctorArgs, ForceRelease, Format, LockArgs, OnLostArg, RunArgs, TaskArgs};
+use crate::cli::{AcquireArgs, Cli, DoctorArgs, ForceRelease, Format, Global, LockArgs, OnLostArg, RunArgs, TaskArgs};
 use crate::exit::{Code, Error};
 use crate::hold::lease::OnLost;
 use crate::key::Key;
@@ -103,6 +103,7 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
         _ => {}
     }
     options.log = monitoring::retention(global, sources)?;
+    options.recovery_grace = recovery_grace(global, sources)?;
     let replicas = match task {
         TaskArgs::Run(run) => sources.get("wait-replicas", run.wait_replicas.as_ref()),
         TaskArgs::Doctor(doctor) => sources.get("wait-replicas", doctor.wait_replicas.as_ref()),
@@ -113,6 +114,13 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
         options.replicas = replicas.parse(|text| text.parse().ok(), "is not a number of replicas; give 0, 1, 2, …")?;
     }
     Ok(StoreSettings { url, unconfigured, options, timeout: timeout.unwrap_or(DEFAULT_STORE_TIMEOUT) })
+}
+
+fn recovery_grace(global: &Global, sources: Sources<'_>) -> Result<Duration, Error> {
+    let from_environment = global.recovery_grace_from_environment;
+    let given = global.recovery_grace.as_ref().map(|text| Setting::global("recovery-grace", text, from_environment));
+    let given = given.or_else(|| sources.in_file("recovery-grace"));
+    given.map_or(Ok(timing::RECOVERY_GRACE), |given| given.duration(&HOLD))
 }
 
 fn url(given: &Setting<'_>, from_environment: bool) -> Result<Url, Error> {

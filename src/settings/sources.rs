@@ -27,7 +27,11 @@ impl<'a> Setting<'a> {
     /// The value of `--name`, which clap may have taken from `RLOCK_NAME`.
     pub(super) fn global(name: &str, text: &'a impl AsRef<OsStr>, from_environment: bool) -> Self {
         if from_environment {
-            return Self { text: text.as_ref(), name: format!("RLOCK_{}", name.to_uppercase()), code: Code::Config };
+            return Self {
+                text: text.as_ref(),
+                name: format!("RLOCK_{}", name.to_uppercase().replace('-', "_")),
+                code: Code::Config,
+            };
         }
         Self::typed(&format!("--{name}"), text)
     }

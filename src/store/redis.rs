@@ -4,6 +4,7 @@
 //! uses a new connection.
 
 mod acl;
+mod call;
 mod deployment;
 mod discovery;
 mod errors;
@@ -12,16 +13,21 @@ mod failover;
 mod findings;
 mod foreign;
 mod history;
+mod holders;
 mod list;
 mod login;
 mod look;
 mod probe;
 mod reads;
+// Public for the simulator.
+#[doc(hidden)]
+pub mod recovery;
 mod rights;
 mod round_trips;
 mod router;
 pub mod script;
 mod survey;
+mod sweep;
 mod topology;
 mod url;
 mod vote;
@@ -32,11 +38,12 @@ mod wire;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redis::{ConnectionLike, RedisError, RedisResult, cmd};
+use redis::{ConnectionLike, RedisError, RedisResult};
 
 pub(crate) use self::deployment::Deployment;
 use self::login::Connector;
 use self::reads::ReadMode;
+use self::recovery::Witnesses;
 use self::rights::Purpose;
 use self::round_trips::RoundTrips;
 use self::script::Call;
@@ -45,8 +52,8 @@ pub(crate) use self::url::Address;
 use self::watch::Watch;
 use self::wire::Wire;
 use super::exam::{Checkup, Exam};
-use super::{Ballot, Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store, StoreError};
-use crate::claim::{Answer, ClaimId, Op, Renewal, Said};
+use super::{Ballot, Can, Find, Foreign, Limits, Line, Look, Options, Recovery, Reply, Site, Store, StoreError};
+use crate::claim::{ClaimId, Op, Said};
 use crate::clock::{self, Boot, ms};
 use crate::exit::Error;
 use crate::key::Key;
@@ -75,6 +82,15 @@ pub(crate) struct Redis {
     /// The claim that is queued. Keys are acquired one by one, so there is at most one.
     waiter: Option<wait::QueuedClaim>,
     watch: Watch,
+    /// Where it is available, a holder's second connection is this one.
+    tracker: Watch,
+    witnesses: Witnesses,
+    /// How long a server that has just started or been promoted grants nothing new.
+    grace: Duration,
+    /// When the server was last found loading its data, which its uptime does not tell.
+    loading_at: Option<Boot>,
+    /// What the last operation has shown of a recovery.
+    recovery: Option<Recovery>,
     fallback: wait::Fallback,
     /// Connections that owe a reply, newest first, each with its request's key. The server may still execute those
     /// requests, so a drop is sent behind them.
@@ -127,6 +143,11 @@ impl Redis {
             standing: HashMap::new(),
             waiter: None,
             watch: Watch::Unset,
+            tracker: Watch::Unset,
+            witnesses: Witnesses::default(),
+            grace: options.recovery_grace,
+            loading_at: None,
+            recovery: None,
             fallback: wait::Fallback::default(),
             unanswered: Vec::new(),
             mode: ReadMode::default(),
@@ -198,6 +219,9 @@ impl Redis {
         wire.is_asking = self.membership == Membership::Importing;
         let result = send(wire.until(by));
         let (purpose, key) = if wire.is_login_refused() { (Purpose::Login, None) } else { (purpose, key) };
+        if result.as_ref().is_err_and(|err| err.code() == Some("LOADING")) {
+            self.loading_at = Some(Boot::now());
+        }
         self.redirect = result.as_ref().err().and_then(|err| self.redirect_in(err));
         if wire.is_open() && !matches!(purpose, Purpose::Wait | Purpose::Replicate) {
             wire.round_trip.into_iter().for_each(|one| self.round_trips.add(one));
@@ -225,83 +249,6 @@ impl Redis {
     /// The redirect in `err`, if there is a router to follow it.
     fn redirect_in(&self, err: &RedisError) -> Option<Redirect> {
         Redirect::of(err, &self.connector.address.endpoint).filter(|_| self.membership != Membership::Alone)
-    }
-
-    /// Runs the script.
-    fn call(&mut self, key: &Key, op: &Op, call: &Call, by: Boot) -> Reply<Said> {
-        self.await_overdue_pop(op, by)?;
-        let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
-        let undo = if let Op::Ask(ask) = op { Some(Op::Drop { id: ask.id, ttl_ms: ask.ttl_ms }) } else { None };
-        let retention = self.retention;
-        self.connector.can_undo = undo.is_some() && self.membership == Membership::Alone;
-        let value = self.request((Purpose::Change, Some(key)), by, |wire| {
-            let reply = match first.query(wire) {
-                Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(wire),
-                cached => cached,
-            };
-            if let Some(undo) = undo.as_ref().filter(|_| wire.is_login_refused()) {
-                wire.undo(&Call::of(key, undo).logging(retention, None).by_text());
-                return reply;
-            }
-            reply.map_err(|err| probe::name_missing(wire, key, err))
-        });
-        self.connector.can_undo = false;
-        let value = value?;
-        vote::abstention(&self.connector.address, &value).map_or(Ok(()), Err)?;
-        let reply = script::read(op, &value).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
-        self.clock = Some((reply.now_ms, Boot::now()));
-        Ok(reply.said)
-    }
-
-    /// Records the claim's state after `said`. A failed drop is sent again behind every request still in flight.
-    fn note(&mut self, key: &Key, op: &Op, call: &Call, said: &Reply<Said>) {
-        let standing = match (op, said) {
-            (Op::Ask(_), Ok(Said::Ask(Answer::Granted { .. })))
-            | (Op::Renew(_), Ok(Said::Renew(Renewal::Renewed { .. }))) => Some(ClaimState::Holds),
-            (Op::Ask(_), Ok(Said::Ask(Answer::Waiting { position: 1, count: 0, .. }))) => {
-                Some(ClaimState::BehindForeign)
-            }
-            (Op::Ask(_), Ok(_)) | (Op::Drop { .. }, _) => None,
-            _ => return,
-        };
-        match standing {
-            Some(standing) => self.standing.insert(op.id(), standing),
-            None => self.standing.remove(&op.id()),
-        };
-        if !self.standing.values().any(|standing| *standing == ClaimState::BehindForeign) {
-            self.watch = Watch::Unset;
-        }
-        if matches!(op, Op::Drop { .. }) && said.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
-            // A request in flight then either runs before the drop or finds its tombstone.
-            for (_, wire) in
-                self.unanswered.extract_if(.., |(about, _)| about.as_ref().is_none_or(|about| about == key))
-            {
-                // Send the full script: nobody will be there to handle NOSCRIPT.
-                wire.post_and_close(&call.by_text().get_packed_command());
-            }
-        }
-    }
-
-    /// Waits until enough replicas have acknowledged this connection's writes.
-    fn replicate(&mut self, key: &Key, by: Boot) -> Reply<()> {
-        if self.replicas == 0 {
-            return Ok(());
-        }
-        // WAIT covers only its own connection's writes: on a new connection it would succeed at once.
-        let Some(wire) = self.wire.take().filter(|wire| !wire.is_stale()) else {
-            let what = "closed the connection before its replicas acknowledged the lock";
-            return Err(StoreError::Indeterminate(format!("{} {what}", self.name())));
-        };
-        let (needed, spare) = (self.replicas, self.spare());
-        let have: u32 = self.request_on(wire, (Purpose::Replicate, Some(key)), by, &mut |wire| {
-            // A timeout of zero would block forever.
-            cmd("WAIT").arg(needed).arg(ms(by.left().saturating_sub(spare)).max(1)).query(wire)
-        })?;
-        if have >= needed {
-            return Ok(());
-        }
-        let what = format!("{have} of the {needed} replicas of --wait-replicas acknowledged the lock in time");
-        Err(StoreError::NotReplicated(format!("{}: {what}; check the replicas", self.name())))
     }
 
     /// Looks at keys, of which `what` names the first. A closed connection may mean that a proxy rejects the read mode, or
@@ -409,21 +356,12 @@ impl Store for Redis {
     }
 
     fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
-        let call = Call::of(key, op).logging(self.retention, note);
-        let said = self.call(key, op, &call, by);
-        self.note_waiter(op, &said);
-        self.note(key, op, &call, &said);
-        // A finish is answered like a renewal, but needs no replica.
-        let is_leased = matches!(said, Ok(Said::Ask(Answer::Granted { .. }) | Said::Renew(Renewal::Renewed { .. })));
-        if is_leased && !matches!(op, Op::Finish { .. }) {
-            self.replicate(key, by)?;
-        }
-        said
+        self.operate(key, op, note, by)
     }
 
     fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, by: Boot) -> Reply<Said> {
         let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
-        let said = self.call(key, op, &call, by);
+        let said = self.call(key, op, &call, by).map(|(_, reply)| reply.said);
         self.note(key, op, &call, &said);
         self.thin_unanswered(key);
         said
@@ -470,5 +408,9 @@ impl Store for Redis {
 
     fn warning(&mut self) -> Option<String> {
         self.warning.take()
+    }
+
+    fn recovery(&mut self) -> Option<Recovery> {
+        self.recovery.take()
     }
 }

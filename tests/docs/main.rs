@@ -26,9 +26,10 @@ const COMPLETIONS: [(Shell, &str, &str); 3] = [
     (Shell::Fish, "completions/rlock.fish", "fish"),
 ];
 
-const ENVIRONMENT: [(&str, &str); 9] = [
+const ENVIRONMENT: [(&str, &str); 10] = [
     ("RLOCK_URL", "The store, unless --url is given. May contain a password."),
     ("RLOCK_CONFIG", "The config file, unless --config is given."),
+    ("RLOCK_RECOVERY_GRACE", "The grace after a restart or failover of Redis, unless --recovery-grace is given."),
     ("RLOCK_KEY", "Set for the command: the locked key."),
     (
         "RLOCK_TOKEN",

@@ -17,11 +17,10 @@ const MAX_LINES: usize = 500;
 
 /// Public items that src does not use, each with the reason to keep it.
 const KEPT_UNUSED: &[&str] = &[
-    "cli/lock: .exclusive",           // names the default; clap only checks it for conflicts
-    "store/redis/script: entry_text", // the reference for the format that claim.lua writes
-    "store: .grant_window",           // the suites ask a store what to expect of it
-    "store: .remembers",              // likewise
-    "store: Limits::Exclusive",       // part of the port; every present store can do more
+    "cli/lock: .exclusive",     // names the default; clap only checks it for conflicts
+    "store: .grant_window",     // the suites ask a store what to expect of it
+    "store: .remembers",        // likewise
+    "store: Limits::Exclusive", // part of the port; every present store can do more
 ];
 
 /// The path (relative to the package) and text of every file at or below these paths.

@@ -58,6 +58,8 @@ pub fn rlock<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Cmd {
     }
     // The host's configuration must not affect a test.
     command.env("RLOCK_CONFIG", "/dev/null");
+    // Nearly every test has a server that has only just started, and has lost nothing.
+    command.env("RLOCK_RECOVERY_GRACE", "0");
     Cmd(command)
 }
 

@@ -9,7 +9,7 @@ use crate::clock::{Boot, ms};
 use crate::hold::lease::Loss;
 use crate::hold::pace::Pace;
 use crate::hold::words::{End, News};
-use crate::store::{Line, Look, Reply, StoreError};
+use crate::store::{Line, Look, Recovery, Reply, StoreError};
 use crate::timing;
 
 /// How many grants in a row may arrive too late. A stall of this host explains one or two; more mean a slow network.
@@ -20,7 +20,16 @@ const LOOK_AGAIN: Duration = Duration::from_secs(10);
 impl Claimant {
     /// When the wait ends.
     pub(super) fn until(&self) -> Option<Boot> {
-        self.terms.wait.map(|wait| self.began + wait)
+        if self.is_in_grace { None } else { self.terms.wait.map(|wait| self.began + wait) }
+    }
+
+    /// Decides which of the two timeouts the time of a recovery counts against.
+    pub(super) fn note_recovery(&mut self, recovery: Option<Recovery>, now: Boot) {
+        self.is_in_grace = recovery == Some(Recovery::Grace);
+        self.may_be_queued |= self.is_in_grace;
+        if recovery == Some(Recovery::SitOut) && self.terms.ask.wait {
+            self.answered = now;
+        }
     }
 
     /// When `--store-timeout` expires.

@@ -53,7 +53,7 @@ impl Discovery {
         if views.len() < needed {
             views.retain(|view| view.epoch >= self.epoch);
         }
-        let newest = views.into_iter().max_by_key(|view| view.epoch);
+        let newest = views.into_iter().max_by_key(|view| (view.epoch, view.is_being_replaced));
         // Sentinels that answered are asked again soon. A cluster is asked again only after a failure, so the node
         // that answered may be the one that is cut off: it goes last, and its connection is not worth keeping.
         self.peers.sort_by_key(|peer| peer.wire.is_some() == is_cluster);

@@ -1,18 +1,26 @@
 -- What every operation reads first, and access to the keys of one lock. script.rs describes the keys and their formats.
 --
 -- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2], and two
--- more for log.lua.
+-- more for log.lua. A call that takes part in recovery adds awaited, pins and promoted.
 -- ARGV: the operation, the claim, its ttl_ms; then
 --   ask:    limit, process (0 or 1), record, wait (0 or 1)
 --   renew:  limit, process, record, number (empty: none)
 --   finish: left_ms
 --   drop, condemn: nothing
+-- For recovery, from ARGV[8]: grace_ms, the least of it that is left, and the witness: its kind, seen_ms, the number
+-- of holders, the number of entries, and those.
 -- The reply is a status word, the server's time in milliseconds, and that status's fields.
 --
 -- Decisions use the times stored in the entries. Key expiries are set to match: other programs see those, and they
 -- clean up after an abandoned lock.
 
 local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, _, INDEX, WAKE = unpack(KEYS)
+local AWAITED, PINS, PROMOTED
+local GRACE, LEAST_GRACE_LEFT = 0, 0
+if #KEYS == 14 then
+  AWAITED, PINS, PROMOTED = unpack(KEYS, 12)
+  GRACE, LEAST_GRACE_LEFT = tonumber(ARGV[8]), tonumber(ARGV[9])
+end
 local HEARTBEAT, WINDOW, TOMBSTONE, WEEK = 10000, 3000, 60000, 604800000
 local SECOND, MANY_TRACES = 1000, 64
 local MARKER = '{"rlock":1,"holders":"aside"}'
@@ -92,11 +100,6 @@ end
 local function waiter(who)
   local e = parse(redis.call('HGET', WAITERS, who) or '')
   return e and e.id == who and e or nil
-end
-
-local function unqueue(who)
-  redis.call('ZREM', QUEUE, who)
-  redis.call('HDEL', WAITERS, who)
 end
 
 -- True after the clock was set back. The hash expires with its last waiter, so its TTL speaks for all.

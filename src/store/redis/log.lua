@@ -67,10 +67,14 @@ do
     redis.pcall('XTRIM', LOG, 'MINID', string.format('%.0f', math.max(now - AGE, 0)))
   end
 
+  local function members_of(event, e, field, ms)
+    return string.format('"event":"%s","id":"%s","limit":%.0f,"token":%.0f,"%s":%.0f,"record":',
+      event, e.id, e.limit, e.token, field, math.max(ms, 0)) .. cjson.encode(string.sub(e.tail, 2)) .. '}'
+  end
+
   -- An event of the rule about the holder `e`.
   function log.event(now, event, e, field, ms)
-    local members = string.format('"event":"%s","id":"%s","limit":%.0f,"token":%.0f,"%s":%.0f,"record":',
-      event, e.id, e.limit, e.token, field, math.max(ms, 0)) .. cjson.encode(string.sub(e.tail, 2)) .. '}'
+    local members = members_of(event, e, field, ms)
     if event == 'lost' and e.id ~= RENEWING then
       return conclude('{"result":"lost",' .. members, now)
     elseif event == 'released' and NOTE == '' then
@@ -80,6 +84,14 @@ do
     if event ~= 'condemned' or NOTE == '' then
       append('{' .. members)
     end
+  end
+
+  -- The holder `e` has reclaimed its lock, and somebody else may have held it meanwhile.
+  function log.unproven(e)
+    local totals = read_totals()
+    totals.unproven_reclaims = (totals.unproven_reclaims or 0) + 1
+    redis.call('SET', TOTALS, cjson.encode(totals), 'PX', TOTALS_AGE)
+    append('{"unproven":true,' .. members_of('restored', e, 'held_ms', 0))
   end
 
   function log.note(now)

@@ -36,7 +36,7 @@ pub(super) fn look(wire: &mut Wire, mode: &mut ReadMode, keys: &[Key]) -> RedisR
 }
 
 /// The reads of one key.
-fn reads(key: &Key) -> [Cmd; 9] {
+fn reads(key: &Key) -> [Cmd; 10] {
     let side = |name| side_key(key, name);
     [
         cmd("TIME"),
@@ -49,6 +49,7 @@ fn reads(key: &Key) -> [Cmd; 9] {
         cmd("HVALS").arg(side("holders")).clone(),
         cmd("ZRANGE").arg(side("queue")).arg(0).arg(-1).clone(),
         cmd("HVALS").arg(side("waiters")).clone(),
+        cmd("HVALS").arg(side("pins")).clone(),
     ]
 }
 
@@ -96,7 +97,9 @@ fn decode_multi(answers: &[Value]) -> RedisResult<Look> {
 }
 
 fn decode(values: &[Value]) -> RedisResult<Look> {
-    let [time, kind, pttl, length, value, token, holders, queue, waiters] = values else { return Err(malformed()) };
+    let [time, kind, pttl, length, value, token, holders, queue, waiters, pins] = values else {
+        return Err(malformed());
+    };
     let (Some((now_ms, kind)), &Value::Int(pttl)) = (now(time).zip(text(kind)), pttl) else { return Err(malformed()) };
     let left = u64::try_from(pttl).ok().map(Duration::from_millis);
     let mut look =
@@ -107,7 +110,7 @@ fn decode(values: &[Value]) -> RedisResult<Look> {
     let places = items(queue).iter().filter_map(|id| text(id).and_then(|id| ClaimId::parse(&id)));
     look.queue = places.filter_map(|id| waiting.remove(&id)).filter(|entry| entry.until_ms > now_ms).collect();
     match (&*kind, value, length) {
-        ("none", ..) => {}
+        ("none", ..) => look.holders = pinned(pins, look.number),
         ("string", Value::BulkString(_), &Value::Int(length))
             if !usize::try_from(length).is_ok_and(|n| n <= LONGEST_VALUE) =>
         {
@@ -119,6 +122,7 @@ fn decode(values: &[Value]) -> RedisResult<Look> {
                 Stored::Holder(entry) => look.holders.push(*entry),
                 Stored::Aside => match entries(holders).collect::<Option<Vec<_>>>() {
                     Some(all) if !all.is_empty() => look.holders = all,
+                    Some(_) if !items(pins).is_empty() => look.holders = pinned(pins, look.number),
                     Some(_) => look.foreign = Some(foreign("the marker of an rlock lock whose holders were lost")),
                     None => look.foreign = Some(foreign("an rlock lock with a holder that cannot be read")),
                 },
@@ -155,6 +159,12 @@ fn add_details(wire: &mut Wire, mode: ReadMode, keys: &[Key], looks: &mut [Redis
         }
     }
     Ok(())
+}
+
+/// The holders that `pins.lua` has kept of a key that was evicted.
+fn pinned(pins: &Value, number: u64) -> Vec<Entry> {
+    let holder = |pin: &Value| script::parse_entry(text(pin)?.strip_prefix(['h', 'k'])?);
+    items(pins).iter().filter_map(holder).filter(|entry| entry.number >= number).collect()
 }
 
 fn entries(value: &Value) -> impl Iterator<Item = Option<Entry>> {

@@ -12,6 +12,7 @@ use super::discovery::Discovery;
 use super::list::Tally;
 use super::topology::{Redirect, Topology, slot};
 use super::wait::sleep;
+use super::watch::Watch;
 use super::{Membership, Redis, acl, list};
 use crate::claim::{ClaimId, Op, Said};
 use crate::clock::{self, Boot};
@@ -22,7 +23,7 @@ use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
 use crate::store::exam::{Checkup, Exam};
-use crate::store::{Can, Find, Foreign, Line, Listed, Look, Options, Reply, Site, Store, StoreError};
+use crate::store::{Can, Find, Foreign, Line, Listed, Look, Options, Recovery, Reply, Site, Store, StoreError};
 use crate::text::quoted;
 
 /// How long the sentinels' answer is trusted: a replaced master takes writes until they get round to demoting it. Less
@@ -48,6 +49,8 @@ struct Router {
     /// When the topology was last asked for.
     checked: Boot,
     trust: Trust,
+    /// The last operation was an ask, and was held back from a master that is being replaced.
+    is_failing_over: bool,
     /// When the masters last changed.
     switched: Option<Boot>,
     /// The masters that were used, the most recent first.
@@ -72,6 +75,8 @@ impl Router {
 
     /// The store of the master at `endpoint`, which becomes the most recent.
     fn node(&mut self, endpoint: &Endpoint) -> &mut Redis {
+        // What the claims have seen goes with them to a new master.
+        let witnesses = self.nodes.first_mut().map(|node| mem::take(&mut node.witnesses));
         if let Some(at) = self.nodes.iter().position(|node| node.connector.address.endpoint == *endpoint) {
             self.nodes[..=at].rotate_right(1);
         } else {
@@ -84,6 +89,7 @@ impl Router {
             self.nodes.insert(0, node);
         }
         self.nodes[0].redirect = None;
+        self.nodes[0].witnesses = witnesses.unwrap_or_default();
         &mut self.nodes[0]
     }
 
@@ -106,6 +112,7 @@ impl Router {
                 let is_master = new.contains(&node.connector.address.endpoint);
                 if !is_master {
                     (node.wire, node.listener, node.unanswered) = (None, None, Vec::new());
+                    node.tracker = Watch::Unset;
                 }
                 mem::take(&mut is_first) || is_master
             });
@@ -217,6 +224,17 @@ impl Store for Router {
     }
 
     fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+        self.is_failing_over = false;
+        if matches!(op, Op::Ask(_)) && !self.is_cluster() {
+            self.locate(slot(key), by)?;
+            self.is_failing_over = self.topology.is_being_replaced;
+        }
+        if self.is_failing_over {
+            return Err(StoreError::Unavailable(format!(
+                "the sentinels of {} are replacing its master",
+                self.deployment
+            )));
+        }
         match self.route(key, by, |node| node.obey_noted(key, op, note, by)) {
             // Worth a retry, or every failover would turn waiters away.
             Err(StoreError::NotReplicated(text)) if self.switched.is_some_and(|at| Boot::now() < at + SETTLING) => {
@@ -227,7 +245,7 @@ impl Store for Router {
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
-        match self.listen(claims, until) {
+        match self.listen_and_follow(claims, until) {
             Err(StoreError::HostExhausted(_)) if self.free_descriptor() => self.wait(claims, until),
             Err(error) if error.is_transient() => {
                 self.trust = Trust::Suspect;
@@ -292,6 +310,11 @@ impl Store for Router {
     fn warning(&mut self) -> Option<String> {
         self.nodes.iter_mut().find_map(Redis::warning)
     }
+
+    fn recovery(&mut self) -> Option<Recovery> {
+        let of_nodes = self.nodes.iter_mut().find_map(Redis::recovery);
+        of_nodes.or(mem::take(&mut self.is_failing_over).then_some(Recovery::Grace))
+    }
 }
 
 impl Site for Deployment {
@@ -304,6 +327,7 @@ impl Site for Deployment {
             topology: Topology::default(),
             checked: Boot::now(),
             trust: Trust::Usual,
+            is_failing_over: false,
             switched: None,
             nodes: Vec::new(),
         })

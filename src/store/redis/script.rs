@@ -4,13 +4,16 @@
 //! entries in the hash `holders`, which is valid only while the marker exists. The sorted set `queue` has the waiters'
 //! ids and the hash `waiters` their entries. The sorted set `gone` has traces scored by expiry: a plain id is a
 //! tombstone, and one prefixed with `c:` is a condemned mark. The sorted set `index` orders the entries of `holders`;
-//! only the script reads it, and rebuilds it if it is lost.
+//! only the script reads it, and rebuilds it if it is lost. `recovery.lua`, `pins.lua` and `server.lua` describe
+//! the side keys `awaited`, `pins` and `promoted`, which version 0.1 ignores.
 
 use std::borrow::Cow;
 use std::fmt;
+use std::time::Duration;
 
 use redis::{Arg, Cmd, Value};
 
+use super::recovery::{Witness, WitnessKind};
 use crate::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Limit, Op, Renew, Renewal, Said};
 use crate::clock::ms;
 use crate::key::Key;
@@ -22,17 +25,23 @@ use crate::text::cut;
 pub const SOURCE: &str = concat!(
     include_str!("log.lua"),
     include_str!("keys.lua"),
+    include_str!("server.lua"),
+    include_str!("pins.lua"),
+    include_str!("holders.lua"),
+    include_str!("recovery.lua"),
     include_str!("claim.lua"),
     include_str!("vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "4d281c0661a53873903b69ccdb4cb405197b2273";
+pub const SHA1: &str = "6f57ca47d6bbe23a8541cef33e15ce8ed868b6b5";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
 pub const LONGEST_VALUE: usize = 4096;
 /// The largest integer that both Lua and Rust represent exactly.
 const GREATEST: u64 = (1 << 53) - 1;
+/// The most arguments of an operation, its name included.
+const MOST_ARGS: usize = 7;
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -52,7 +61,8 @@ pub fn wake_key(key: &Key, id: ClaimId) -> String {
 /// The key and all its side keys, except the claims' wake lists.
 pub(super) fn lock_keys(key: &Key) -> impl Iterator<Item = String> {
     let id = ClaimId::from_bits(0);
-    Call::of(key, &Op::Drop { id, ttl_ms: 0 }).keys.into_iter().filter(move |name| *name != wake_key(key, id))
+    let call = Call::of(key, &Op::Drop { id, ttl_ms: 0 }).recovering(key, Duration::ZERO, Duration::ZERO, None);
+    call.keys.into_iter().filter(move |name| *name != wake_key(key, id))
 }
 
 /// The inverse of [`side_key`].
@@ -100,6 +110,26 @@ impl Call {
         call.keys.push(side_key(key, &format!("step:{}", op.id())));
         call.args[0] = format!("{} {} {} {}", call.args[0], ballot.attempt, ms(ballot.sit_out), ms(ballot.waited));
         call
+    }
+
+    /// Makes a call from [`Call::of`] take part in recovery; its reply then comes in an
+    /// [`Envelope`](super::recovery::Envelope). At least `least_left` of the server's `grace` remains.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recovering(mut self, key: &Key, grace: Duration, least_left: Duration, witness: Option<&Witness>) -> Self {
+        self.keys.extend(["awaited", "pins", "promoted"].map(|name| side_key(key, name)));
+        self.args.resize(MOST_ARGS, String::new());
+        let call = self.with(&ms(grace)).with(&ms(least_left));
+        let Some(Witness { kind, seen_ms, count, holders }) = witness else {
+            return call.with(&"").with(&0).with(&0).with(&0);
+        };
+        let kind = match kind {
+            WitnessKind::Own => "own",
+            WitnessKind::Seen => "seen",
+            WitnessKind::Recovering => "recovering",
+        };
+        let call = call.with(&kind).with(seen_ms).with(count).with(&holders.len());
+        holders.iter().fold(call, |call, holder| call.with(&entry_text(holder)))
     }
 
     /// Sets the bounds of the log, and the note to add to it.

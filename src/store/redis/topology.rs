@@ -28,6 +28,8 @@ pub(super) struct Topology {
     pub(super) nodes: Vec<Endpoint>,
     /// The sentinel's configuration epoch, which grows with each failover; 0 in a cluster.
     pub(super) epoch: u64,
+    /// A sentinel is replacing the master, and has not promoted its successor yet.
+    pub(super) is_being_replaced: bool,
 }
 
 impl Topology {
@@ -35,7 +37,10 @@ impl Topology {
     /// but keeps the old one until a failover is complete.
     pub(super) fn of_sentinel(state: &HashMap<String, String>, (host, port): (String, u16)) -> Option<Self> {
         let ranges = vec![(0..=SLOTS - 1, endpoint(&host, port, None)?)];
-        Some(Self { ranges, nodes: Vec::new(), epoch: state.get("config-epoch")?.parse().ok()? })
+        let is_old_address = state.get("ip") == Some(&host) && state.get("port") == Some(&port.to_string());
+        let is_failing_over = state.get("flags").is_some_and(|flags| flags.contains("failover_in_progress"));
+        let epoch = state.get("config-epoch")?.parse().ok()?;
+        Some(Self { ranges, nodes: Vec::new(), epoch, is_being_replaced: is_failing_over && is_old_address })
     }
 
     /// Decodes the reply of `sender` to `CLUSTER SLOTS`. Slots whose master has no usable address are left out.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use redis::{RedisError, RedisResult, Value, cmd};
 
+use super::holders::CHECK_EVERY;
 use super::rights::Purpose;
 use super::script::{self, wake_key};
 use super::wire::Wire;
@@ -76,6 +77,9 @@ impl Redis {
         if standing(self, ClaimState::BehindForeign) {
             return self.watch(claims, until);
         }
+        if let Some(woken) = self.track_holders(claims, until)? {
+            return Ok(woken);
+        }
         // A waiter's only connection must come free in time for its drop; a holder has a second one.
         let holds = standing(self, ClaimState::Holds);
         let waiter = self.waiter_among(claims);
@@ -87,10 +91,18 @@ impl Redis {
             if rest <= LEAST_WAIT {
                 return if due.is_some() { Ok(due) } else { sleep(&self.cancel, until).map(|()| None) };
             }
-            let block = if holds || is_far { rest } else { rest / parts(rest) };
-            let woken = self.pop(claims, holds, block, until)?;
-            if woken.is_some() {
-                return Ok(woken);
+            let block = match (holds, is_far) {
+                (true, _) => rest.min(CHECK_EVERY),
+                (false, true) => rest,
+                (false, false) => rest / parts(rest),
+            };
+            // A silent server must be noticed while there is time to reclaim on its successor.
+            let by = if holds { until.min(self.check_ends()) } else { until };
+            if let Some(woken) = self.pop(claims, holds, block, by)? {
+                return Ok(Some(woken));
+            }
+            if let Some(missing) = self.missing_holder(claims, until)? {
+                return Ok(Some(missing));
             }
             due = refresh.filter(|(_, from)| Boot::now() >= *from).map(|(id, _)| id);
         }

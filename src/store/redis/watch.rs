@@ -95,7 +95,7 @@ impl Redis {
     }
 
     /// Opens a tracking connection. Falls back to polling on any error, including too many connections.
-    fn tracking(&mut self, until: Boot) -> Reply<Watch> {
+    pub(super) fn tracking(&mut self, until: Boot) -> Reply<Watch> {
         let mut wire = match self.connector.connect(until) {
             Ok(wire) => wire,
             Err(StoreError::Cancelled) => return Err(StoreError::Cancelled),

@@ -10,6 +10,7 @@ use crate::claim::ClaimId;
 use crate::clock::Boot;
 use crate::key::Key;
 use crate::store::redis::ClaimState;
+use crate::store::redis::holders::CHECK_EVERY;
 use crate::store::redis::rights::Purpose;
 use crate::store::redis::script::wake_key;
 use crate::store::redis::topology::{Redirect, slot};
@@ -22,8 +23,28 @@ const POLL: Duration = Duration::from_millis(500);
 const MIGRATING: Duration = Duration::from_millis(200);
 
 impl Router {
-    /// [`Store::wait`](crate::store::Store::wait), for claims on any masters.
-    pub(super) fn listen(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    /// [`Store::wait`](crate::store::Store::wait). A master that the sentinels have replaced goes on answering for
+    /// seconds, so holders ask them every second, and renew at once on its successor.
+    pub(super) fn listen_and_follow(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+        let holds = |id| self.nodes.iter().any(|node| node.standing.get(id) == Some(&ClaimState::Holds));
+        if self.is_cluster() || !claims.iter().any(|(_, id)| holds(id)) {
+            return self.listen(claims, until);
+        }
+        let master = self.topology.master(0).cloned();
+        loop {
+            let end = until.min(Boot::now() + CHECK_EVERY);
+            let woken = self.listen(claims, end)?;
+            if woken.is_some() || end == until {
+                return Ok(woken);
+            }
+            if Some(self.locate(0, until.min(Boot::now() + CHECK_EVERY))?) != master {
+                return Err(StoreError::Unavailable(format!("{} has a new master", self.deployment)));
+            }
+        }
+    }
+
+    /// Waits for claims on any masters.
+    fn listen(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
         let holds = |id| self.nodes.iter().any(|node| node.standing.get(id) == Some(&ClaimState::Holds));
         let Some((key, _)) = claims.iter().min_by_key(|(_, id)| holds(id)) else {
             return sleep(&self.cancel, until).map(|()| None);
@@ -61,25 +82,28 @@ impl Router {
         }
     }
 
-    /// Takes one pending wake-up, with one round trip per master to find it.
+    /// Takes one pending wake-up, or finds a holder that is not stored any more.
     fn poll(&mut self, claims: &[(&Key, ClaimId)], by: Boot) -> Reply<Option<ClaimId>> {
         for master in self.topology.masters() {
             let here: Vec<_> =
-                claims.iter().filter(|(key, _)| self.topology.master(slot(key)) == Some(&master)).collect();
-            let Some((key, _)) = here.first() else { continue };
+                claims.iter().copied().filter(|(key, _)| self.topology.master(slot(key)) == Some(&master)).collect();
+            let Some(&(key, _)) = here.first() else { continue };
             let probes: Vec<_> = here.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
             let node = self.node(&master);
+            if let Some(missing) = node.missing_holder(&here, by)? {
+                return Ok(Some(missing));
+            }
             let replies = node.request((Purpose::Watch, Some(key)), by, |wire| wire.pipeline(&probes))?;
             for ((key, id), reply) in here.into_iter().zip(replies) {
                 match reply {
                     // A missing key is -2.
                     Value::Int(-1..) => {
-                        let take = cmd("DEL").arg(wake_key(key, *id)).clone();
+                        let take = cmd("DEL").arg(wake_key(key, id)).clone();
                         return node
                             .request((Purpose::Watch, Some(key)), by, |wire| take.exec(wire))
-                            .map(|()| Some(*id));
+                            .map(|()| Some(id));
                     }
-                    Value::ServerError(err) if err.code() == "MOVED" => return Ok(Some(*id)),
+                    Value::ServerError(err) if err.code() == "MOVED" => return Ok(Some(id)),
                     _ => {}
                 }
             }

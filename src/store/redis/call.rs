@@ -1,0 +1,142 @@
+//! Carries out an operation with the script, and acts on what its reply says of a recovery.
+
+use std::time::Duration;
+
+use redis::cmd;
+
+use super::recovery::{Envelope, Reclaim, WitnessKind};
+use super::rights::Purpose;
+use super::script::{self, Call, ScriptReply};
+use super::watch::Watch;
+use super::{ClaimState, Membership, Redis, probe, vote};
+use crate::claim::{Answer, Op, Renewal, Said};
+use crate::clock::{Boot, ms};
+use crate::key::Key;
+use crate::log::LogEntry;
+use crate::store::{Recovery, Reply, Store as _, StoreError};
+use crate::text::short_ms;
+
+impl Redis {
+    /// [`Store::obey_noted`](crate::store::Store::obey_noted).
+    pub(super) fn operate(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+        let sent = Boot::now();
+        let least_left = self.loading_at.map_or(Duration::ZERO, |at| (at + self.grace).since(sent));
+        let call = Call::of(key, op).logging(self.retention, note);
+        let call = call.recovering(key, self.grace, least_left, self.witnesses.of(op.id(), sent));
+        let reply = self.call(key, op, &call, by);
+        let envelope = reply.as_ref().map(|(envelope, _)| envelope.clone()).unwrap_or_default();
+        let said = reply.and_then(|(_, reply)| self.take_reply(key, op, sent, &envelope, reply));
+        self.note_waiter(op, &said);
+        self.note(key, op, &call, &said);
+        if envelope.awaited_ms > 0 {
+            // A key without holders is not another program's.
+            self.standing.remove(&op.id());
+        }
+        // A finish is answered like a renewal, but needs no replica.
+        let is_leased = matches!(said, Ok(Said::Ask(Answer::Granted { .. }) | Said::Renew(Renewal::Renewed { .. })));
+        if is_leased && !matches!(op, Op::Finish { .. }) {
+            self.replicate(key, by)?;
+        }
+        if envelope.has_pins && matches!(op, Op::Drop { .. }) {
+            self.sweep_sometimes(op.id(), by);
+        }
+        said
+    }
+
+    fn take_reply(&mut self, key: &Key, op: &Op, sent: Boot, envelope: &Envelope, reply: ScriptReply) -> Reply<Said> {
+        let name = self.name();
+        if envelope.put_off_ms > 0 {
+            self.recovery = Some(Recovery::Grace);
+            let left = short_ms(envelope.put_off_ms);
+            let why = "has just started, been promoted or lost data, so holders get to reclaim their locks first";
+            return Err(StoreError::Unavailable(format!("{name} {why}, for another {left} (see --recovery-grace)")));
+        }
+        if envelope.reclaim == Reclaim::Unproven {
+            self.recovery = Some(Recovery::UnprovenReclaim);
+        }
+        let was_recovering = self.witnesses.of(op.id(), sent).is_some_and(|it| it.kind == WitnessKind::Recovering);
+        if envelope.awaited_ms > 0 && !was_recovering {
+            let left = short_ms(envelope.awaited_ms);
+            self.warning = Some(format!("{name} has lost the lock `{key}`; its holders have {left} to reclaim it"));
+        }
+        Ok(self.witnesses.heard(op, sent, reply.now_ms, envelope, reply.said))
+    }
+
+    /// Runs the script.
+    pub(super) fn call(&mut self, key: &Key, op: &Op, call: &Call, by: Boot) -> Reply<(Envelope, ScriptReply)> {
+        self.await_overdue_pop(op, by)?;
+        let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
+        let undo = if let Op::Ask(ask) = op { Some(Op::Drop { id: ask.id, ttl_ms: ask.ttl_ms }) } else { None };
+        let retention = self.retention;
+        self.connector.can_undo = undo.is_some() && self.membership == Membership::Alone;
+        let value = self.request((Purpose::Change, Some(key)), by, |wire| {
+            let reply = match first.query(wire) {
+                Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(wire),
+                cached => cached,
+            };
+            if let Some(undo) = undo.as_ref().filter(|_| wire.is_login_refused()) {
+                wire.undo(&Call::of(key, undo).logging(retention, None).by_text());
+                return reply;
+            }
+            reply.map_err(|err| probe::name_missing(wire, key, err))
+        });
+        self.connector.can_undo = false;
+        let value = value?;
+        vote::abstention(&self.connector.address, &value).map_or(Ok(()), Err)?;
+        let (envelope, inner) = Envelope::open(&value);
+        let reply = script::read(op, inner).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
+        self.clock = Some((reply.now_ms, Boot::now()));
+        Ok((envelope, reply))
+    }
+
+    /// Records the claim's state after `said`. A failed drop is sent again behind every request still in flight.
+    pub(super) fn note(&mut self, key: &Key, op: &Op, call: &Call, said: &Reply<Said>) {
+        let standing = match (op, said) {
+            (Op::Ask(_), Ok(Said::Ask(Answer::Granted { .. })))
+            | (Op::Renew(_), Ok(Said::Renew(Renewal::Renewed { .. }))) => Some(ClaimState::Holds),
+            (Op::Ask(_), Ok(Said::Ask(Answer::Waiting { position: 1, count: 0, .. }))) => {
+                Some(ClaimState::BehindForeign)
+            }
+            (Op::Ask(_), Ok(_)) | (Op::Drop { .. }, _) => None,
+            _ => return,
+        };
+        match standing {
+            Some(standing) => self.standing.insert(op.id(), standing),
+            None => self.standing.remove(&op.id()),
+        };
+        if !self.standing.values().any(|standing| *standing == ClaimState::BehindForeign) {
+            self.watch = Watch::Unset;
+        }
+        if matches!(op, Op::Drop { .. }) && said.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
+            // A request in flight then either runs before the drop or finds its tombstone.
+            for (_, wire) in
+                self.unanswered.extract_if(.., |(about, _)| about.as_ref().is_none_or(|about| about == key))
+            {
+                // Send the full script: nobody will be there to handle NOSCRIPT.
+                wire.post_and_close(&call.by_text().get_packed_command());
+            }
+        }
+    }
+
+    /// Waits until enough replicas have acknowledged this connection's writes.
+    fn replicate(&mut self, key: &Key, by: Boot) -> Reply<()> {
+        if self.replicas == 0 {
+            return Ok(());
+        }
+        // WAIT covers only its own connection's writes: on a new connection it would succeed at once.
+        let Some(wire) = self.wire.take().filter(|wire| !wire.is_stale()) else {
+            let what = "closed the connection before its replicas acknowledged the lock";
+            return Err(StoreError::Indeterminate(format!("{} {what}", self.name())));
+        };
+        let (needed, spare) = (self.replicas, self.spare());
+        let have: u32 = self.request_on(wire, (Purpose::Replicate, Some(key)), by, &mut |wire| {
+            // A timeout of zero would block forever.
+            cmd("WAIT").arg(needed).arg(ms(by.left().saturating_sub(spare)).max(1)).query(wire)
+        })?;
+        if have >= needed {
+            return Ok(());
+        }
+        let what = format!("{have} of the {needed} replicas of --wait-replicas acknowledged the lock in time");
+        Err(StoreError::NotReplicated(format!("{}: {what}; check the replicas", self.name())))
+    }
+}

@@ -1,0 +1,136 @@
+
+-- How the holders of one lock are stored.
+
+-- `count`: how many hold; all but a `sole` holder are in the side hash.
+-- `foreign`: the key holds another program's value or an unreadable one, and is never modified.
+local count, foreign, changed = 0, false, false
+local number = stored_number()
+
+-- The index lists the side hash in four orders, one after the other, so that no operation reads every holder. All
+-- scores are 0, which sorts the members as text: one digit for the order, 16 for the value, then the claim.
+local BY_END, BY_LIMIT, BY_AGE, BY_RENEWAL, ORDERS = 1, 2, 3, 4, 4
+
+local function index_members(e)
+  local all = { e.ends, e.limit == 0 and GREATEST or e.limit, e.since, e.process and math.max(e.ends - e.ttl, 0) or 0 }
+  for order, value in ipairs(all) do
+    all[order] = string.format('%d%016.0f%s', order, value, e.id)
+  end
+  return all
+end
+
+local function index(e)
+  e.indexed = index_members(e)
+  redis.call('ZADD', INDEX, 0, e.indexed[1], 0, e.indexed[2], 0, e.indexed[3], 0, e.indexed[4])
+end
+
+-- The hash is the truth: an index that was evicted, or disagrees with it, is rebuilt.
+local function reindex()
+  redis.call('DEL', INDEX)
+  for _, one in ipairs(redis.call('HVALS', HOLDERS)) do
+    local e = parse(one)
+    if not e or redis.call('HGET', HOLDERS, e.id) ~= one then
+      break
+    end
+    index(e)
+  end
+  changed = true
+  if redis.call('ZCARD', INDEX) ~= ORDERS * count then
+    redis.call('DEL', INDEX)
+    count, foreign = 0, true
+  end
+end
+
+local function find(who)
+  if sole or count == 0 then
+    return sole and sole.id == who and sole or nil
+  end
+  local e = parse(redis.call('HGET', HOLDERS, who) or '')
+  if e and e.id == who then
+    e.indexed = index_members(e)
+    return e
+  end
+end
+
+-- The holder at position `at` (1 to `count`) of `order`; nil if nobody holds, or the key turns out to be foreign.
+local function nth(order, at)
+  if sole or count == 0 then
+    return sole
+  end
+  local rank = (order - 1) * count + at - 1
+  local member = redis.call('ZRANGE', INDEX, rank, rank)[1] or ''
+  local e = find(string.sub(member, -32))
+  if e and e.indexed[order] == member then
+    return e
+  end
+  reindex()
+  return nth(order, at)
+end
+
+-- Stores a new or changed holder.
+local function put(e)
+  changed = true
+  encode(e)
+  pins.add(e.is_kept and pins.KEPT or pins.HOLDS, e)
+  if sole or (count == 0 and e.limit == 1) then
+    sole, count = e, 1
+    return
+  elseif count == 0 then
+    -- Side keys that outlived their marker are stale.
+    redis.call('DEL', HOLDERS, INDEX)
+  elseif e.indexed then
+    redis.call('ZREM', INDEX, unpack(e.indexed))
+  end
+  index(e)
+  count = count + redis.call('HSET', HOLDERS, e.id, e.text)
+end
+
+local function leave(e)
+  pins.remove(e.id)
+  if not sole then
+    redis.call('ZREM', INDEX, unpack(e.indexed))
+    redis.call('HDEL', HOLDERS, e.id)
+  end
+  sole, count, changed = nil, count - 1, true
+end
+
+local function load()
+  count = sole and 1 or value == MARKER and redis.call('HLEN', HOLDERS) or 0
+  -- A marker whose hash is lost is foreign too: it blocks the key until it expires.
+  foreign = kind ~= 'none' and count == 0
+  if value == MARKER and redis.call('ZCARD', INDEX) ~= ORDERS * count then
+    reindex()
+  end
+end
+
+local function save()
+  local last = changed and nth(BY_END, count)
+  if last then
+    redis.call('SET', KEY, sole and sole.text or MARKER)
+    for _, key in ipairs(sole and { KEY } or { KEY, HOLDERS, INDEX }) do
+      redis.call('PEXPIREAT', key, int(last.ends))
+    end
+  elseif changed and not foreign then
+    redis.call('DEL', KEY, HOLDERS, INDEX)
+  end
+end
+
+-- The number outlives the lock by a week. `list` scans for this key, so it must exist while any claim does.
+local function keep_number(given)
+  if given or redis.call('PEXPIRE', TOKEN, WEEK) == 0 then
+    number = given or number
+    redis.call('SET', TOKEN, int(number), 'PX', WEEK)
+  end
+end
+
+local function unqueue(who)
+  redis.call('ZREM', QUEUE, who)
+  redis.call('HDEL', WAITERS, who)
+  pins.remove(who)
+end
+
+-- Whether one more holder stays within `limit` and within every holder's limit.
+local function fits(limit)
+  local strictest = nth(BY_LIMIT, 1)
+  local in_force = strictest and strictest.limit or 0
+  return not foreign and not sole and (limit == 0 or count < limit) and (in_force == 0 or count < in_force)
+end

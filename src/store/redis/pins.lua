@@ -1,0 +1,55 @@
+
+-- A volatile-* policy evicts only keys that have a TTL. On such a server, PINS has none, and a copy of every claim: its
+-- role, then its entry. The field `since` has the time of its creation. It is deleted with the last claim.
+
+local pins = { HOLDS = 'h', KEPT = 'k', WAITS = 'w' }
+do
+  local since = PINS and tonumber(redis.call('HGET', PINS, 'since') or '')
+
+  function pins.exist()
+    return since ~= nil
+  end
+
+  -- Whether they were there at `time` already, so that no flush has happened since.
+  function pins.date_from(time)
+    return since ~= nil and since <= time
+  end
+
+  function pins.add(role, e)
+    if since then
+      redis.call('HSET', PINS, e.id, role .. e.text)
+    elseif PINS and server.evicts_keys_with_ttl() then
+      since = now
+      redis.call('HSET', PINS, e.id, role .. e.text, 'since', int(now))
+    end
+  end
+
+  function pins.remove(who)
+    if since then
+      redis.call('HDEL', PINS, who)
+    end
+  end
+
+  -- Removes the expired claims, and returns the holders among the others.
+  function pins.prune()
+    local holders = {}
+    for _, text in ipairs(since and redis.call('HVALS', PINS) or {}) do
+      local role = string.sub(text, 1, 1)
+      local e = parse(string.sub(text, 2))
+      if e and e.ends <= now then
+        pins.remove(e.id)
+      elseif e and role ~= pins.WAITS then
+        e.is_kept = role == pins.KEPT
+        holders[#holders + 1] = e
+      end
+    end
+    return holders
+  end
+
+  function pins.delete_if_empty()
+    pins.prune()
+    if since and redis.call('HLEN', PINS) == 1 then
+      redis.call('DEL', PINS)
+    end
+  end
+end

@@ -1,0 +1,155 @@
+//! Recovery from a server that has lost data, by a restart, a failover, a flush or eviction. No I/O.
+//!
+//! Every request carries a [`Witness`]: the holders that the client last saw. Before the operation, `recovery.lua` puts
+//! back those that are missing although they neither left a tombstone nor expired.
+//!
+//! * A holder's witness is its own entry, for as long as its lease lasts by its own clock. It comes before the queue,
+//!   and displaces holders that were granted earlier. A later grant beats it.
+//! * A waiter's witness is the holders in its way. Those that are put back are *awaited*: nothing new is granted until
+//!   they have been heard from, or their ttl has passed.
+//! * A server that has just started or been promoted grants nothing new for a *grace*, which protects holders that
+//!   nobody waits behind.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use redis::Value;
+
+use super::script::{entry, items, text};
+use crate::claim::{Answer, ClaimId, Entry, Op, Renewal, Said};
+use crate::clock::Boot;
+
+/// A claim that has to be reclaimed without proof this many times in a row is given up: two holders may be taking turns.
+const MOST_UNPROVEN: u32 = 5;
+/// A holder checks its key every second. So if a claim stays stored for this long, any rival has met it.
+const SETTLED: Duration = Duration::from_millis(2500);
+
+/// Whose view a [`Witness`] is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WitnessKind {
+    /// A holder's, of itself.
+    Own,
+    /// A waiter's.
+    Seen,
+    /// A waiter's, while holders were awaited.
+    Recovering,
+}
+
+/// What a client knows of a key's holders.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Witness {
+    /// Whose view it is.
+    pub kind: WitnessKind,
+    /// When it was taken, on the server's clock.
+    pub seen_ms: u64,
+    /// The number of holders.
+    pub count: usize,
+    /// The holders, or the first few of many.
+    pub holders: Vec<Entry>,
+}
+
+/// Whether an operation found its claim lost, and put it back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Reclaim {
+    /// It did not.
+    #[default]
+    None,
+    /// It did, during a grace.
+    Proven,
+    /// It did, and somebody else may have held the key meanwhile.
+    Unproven,
+}
+
+/// What the script adds to the reply of an operation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Envelope {
+    /// If not zero, the refusal in the reply is not final: it is due to a recovery that lasts this long at most.
+    pub put_off_ms: u64,
+    /// For an ask that was refused: how much longer holders are awaited, at most.
+    pub awaited_ms: u64,
+    /// What became of the client's claim.
+    pub reclaim: Reclaim,
+    /// Whether the key's claims are pinned against eviction.
+    pub has_pins: bool,
+    /// The client's entry, if the operation gave it a lease.
+    pub own: Option<Entry>,
+}
+
+impl Envelope {
+    /// Splits a reply into its envelope and the operation's reply. Any other value is passed on as it is.
+    pub fn open(reply: &Value) -> (Self, &Value) {
+        let [word, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own, inner] = items(reply)
+        else {
+            return (Self::default(), reply);
+        };
+        if text(word).as_deref() != Some("recovery") {
+            return (Self::default(), reply);
+        }
+        let reclaim = match reclaim {
+            0 => Reclaim::None,
+            1 => Reclaim::Proven,
+            _ => Reclaim::Unproven,
+        };
+        let envelope = Self {
+            put_off_ms: put_off.unsigned_abs(),
+            awaited_ms: awaited.unsigned_abs(),
+            reclaim,
+            has_pins: *pins == Value::Int(1),
+            own: entry(own),
+        };
+        (envelope, inner)
+    }
+}
+
+/// What a client remembers of its claims, whichever server it talks to.
+#[derive(Debug, Default)]
+pub struct Witnesses(HashMap<ClaimId, ClaimWitness>);
+
+#[derive(Debug)]
+struct ClaimWitness {
+    witness: Witness,
+    /// For a holder: the end of its lease.
+    ends: Option<Boot>,
+    /// When it was last reclaimed without proof, and how many times in a row.
+    unproven: Option<(Boot, u32)>,
+}
+
+impl Witnesses {
+    /// The witness for a request of claim `id` that is sent at `now`.
+    pub fn of(&self, id: ClaimId, now: Boot) -> Option<&Witness> {
+        self.0.get(&id).filter(|known| known.ends.is_none_or(|ends| now < ends)).map(|known| &known.witness)
+    }
+
+    /// Takes the reply to `op`, which was sent at `sent` and run at the server's `now_ms`. Returns the answer for the
+    /// caller. A reply that puts the operation off must not be passed here.
+    pub fn heard(&mut self, op: &Op, sent: Boot, now_ms: u64, envelope: &Envelope, said: Said) -> Said {
+        let before = self.0.remove(&op.id());
+        let mut unproven = before.and_then(|known| known.unproven);
+        if envelope.reclaim == Reclaim::Unproven {
+            let earlier = unproven.filter(|(last, _)| sent.since(*last) < SETTLED).map_or(0, |(_, count)| count);
+            unproven = Some((sent, earlier + 1));
+        }
+        let mut remember = |kind, count, holders, ends| {
+            let witness = Witness { kind, seen_ms: now_ms, count, holders };
+            self.0.insert(op.id(), ClaimWitness { witness, ends, unproven });
+        };
+        if let Some(own) = &envelope.own {
+            let left = Duration::from_millis(own.until_ms.saturating_sub(now_ms));
+            remember(WitnessKind::Own, 1, vec![own.clone()], Some(sent + left));
+        } else if let Said::Ask(Answer::Waiting { count, holders, .. }) = &said {
+            let kind = if envelope.awaited_ms > 0 { WitnessKind::Recovering } else { WitnessKind::Seen };
+            remember(kind, *count, holders.clone(), None);
+        }
+        match (op, said) {
+            (Op::Renew(_), Said::Renew(Renewal::Renewed { .. }))
+                if unproven.is_some_and(|(_, count)| count >= MOST_UNPROVEN) =>
+            {
+                Said::Renew(Renewal::Gone)
+            }
+            (Op::Renew(_), Said::Renew(Renewal::Renewed { left_ms, restored })) => {
+                Said::Renew(Renewal::Renewed { left_ms, restored: restored || envelope.reclaim != Reclaim::None })
+            }
+            (_, said) => said,
+        }
+    }
+}

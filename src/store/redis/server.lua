@@ -1,0 +1,58 @@
+
+-- What INFO says about this server. If the user may not call it, there is no grace and nothing is pinned.
+
+local server = {}
+do
+  -- The least rate of writes that is assumed, in bytes a second, and by how much the real one may have fallen since.
+  local LEAST_RATE, RATE_MARGIN = 100000, 4
+  local sections, began = {}, nil
+
+  local function info(section, name)
+    sections[section] = sections[section] or redis.pcall('INFO', section)
+    local text = sections[section]
+    local _, colon = string.find(type(text) == 'string' and text or '', '\n' .. name .. ':', 1, true)
+    return colon and string.match(text, '^[^\r]*', colon + 1)
+  end
+
+  -- The uptime is a difference of whole seconds, so this may be up to one second too late.
+  local function started()
+    local uptime = tonumber(info('server', 'uptime_in_seconds') or -1)
+    return uptime >= 0 and (math.floor(now / SECOND) - uptime + 1) * SECOND or 0
+  end
+
+  -- A server does not tell when it was promoted, only how much was written since. Unless that rules out a recent
+  -- promotion, it counts from this key's first request.
+  local function promoted()
+    local offset = tonumber(info('replication', 'second_repl_offset') or -1)
+    if offset < 0 then
+      return 0
+    end
+    local history = info('replication', 'master_replid')
+    local seen, at = string.match(redis.call('GET', PROMOTED) or '', '^(%x+) (%d+)$')
+    if seen == history and tonumber(at) <= now then
+      return tonumber(at)
+    end
+    local written = tonumber(info('replication', 'master_repl_offset') or 0) - offset
+    local rate = tonumber(info('stats', 'instantaneous_input_kbps') or 0) * 1024
+    if written > math.max(rate * RATE_MARGIN, LEAST_RATE) * GRACE / SECOND then
+      return 0
+    end
+    redis.call('SET', PROMOTED, history .. ' ' .. int(now), 'PX', WEEK)
+    return now
+  end
+
+  -- When this server became the master; 0 if that is unknown or long ago.
+  function server.began()
+    began = began or GRACE > 0 and math.max(started(), promoted()) or 0
+    return began
+  end
+
+  -- How much longer nothing new is granted, because writes may have been lost.
+  function server.grace_left()
+    return math.max(server.began() + GRACE - now, LEAST_GRACE_LEFT)
+  end
+
+  function server.evicts_keys_with_ttl()
+    return string.find(info('memory', 'maxmemory_policy') or '', '^volatile') ~= nil
+  end
+end
