@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::{Code, Error};
 
+#[doc(hidden)]
+pub use tree::Survivor as Left;
 pub use tree::halt::{Halt, Hindrance, Holdout, Sighting};
 pub(crate) use tree::signal;
 pub use tree::{Survivor, Tree, Why};

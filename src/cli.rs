@@ -18,6 +18,8 @@ pub use self::doctor::DoctorArgs;
 pub use self::fence::FenceArgs;
 pub use self::lock::LockArgs;
 pub use self::monitoring::MonitorArgs;
+#[doc(hidden)]
+pub use self::options::OnLostArg as OnLost;
 pub use self::options::{Cli, ForceRelease, Global, OnLostArg, RunArgs, Shell, TaskArgs};
 pub use self::steps::{AcquireArgs, Format};
 use crate::stores;

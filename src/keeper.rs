@@ -36,6 +36,9 @@ use crate::exit::{Code, Error};
 use crate::signal::AtEntry;
 use crate::sys;
 
+#[doc(hidden)]
+pub use self::{KeeperEvent as Event, reap_exited as bury};
+
 /// When the command's tree must be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Instants {

@@ -17,6 +17,7 @@
 //! |---|---|
 //! | `main.rs` | the entry point |
 //! | `lib.rs` | this map; from the command line to an exit |
+//! | `compat.rs` | the paths that public modules had in earlier releases; `run/compat.rs` has those below `run` |
 //! | `command.rs` | the other subcommands: `command/renew.rs` and `command/release.rs` with `command/acquired.rs`, `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
 //! | `command/fence.rs` | checks a token at the resource: `command/fence/state.rs` is its file, `command/fence/guard.rs` runs its command, `cli/fence.rs` has its options |
 //! | `command/history.rs` | reads the log, as do `command/stats.rs`, `command/check.rs`, `command/metrics.rs` (with `report/metrics.rs`) and `command/release/lapse.rs`; `cli/monitoring.rs` and `settings/monitoring.rs` have their options, `command/search.rs` finds their keys; `command/watch.rs` is `--watch`, on `report/screen.rs` |
@@ -58,6 +59,7 @@ pub mod claim;
 pub mod cli;
 pub mod clock;
 pub mod command;
+mod compat;
 pub mod exit;
 mod file;
 pub mod hold;
@@ -82,6 +84,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use cli::{Cli, Stop};
+#[doc(hidden)]
+pub use compat::{error, lease};
 use exit::{Code, Exit};
 use report::{Notice, Voice};
 use settings::{Monitor, Output, Settings, Task};

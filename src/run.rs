@@ -6,6 +6,7 @@
 mod account;
 mod acquire;
 mod claims;
+mod compat;
 mod event_loop;
 mod parent;
 mod setup;
@@ -25,6 +26,8 @@ use crate::store::Store;
 
 use account::Account;
 pub use acquire::acquire;
+#[doc(hidden)]
+pub use compat::{hold, next, worker};
 use event_loop::EventLoop;
 
 /// How long a blocked stderr may delay the exit.

@@ -27,9 +27,11 @@ pub use self::look::{Aftermath, Foreign, Look};
 use crate::claim::{ClaimId, Limit, Op, Said};
 use crate::clock::Boot;
 use crate::exit::{Code, Error};
-use crate::key::Key;
+#[doc(hidden)]
+pub use crate::key::Key;
 use crate::log::{History, LogEntry, Retention};
-use crate::net::cancel::Cancel;
+#[doc(hidden)]
+pub use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::text::short;
 use crate::timing;

@@ -16,6 +16,8 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
 pub use self::launch::{Launch, environment};
+#[doc(hidden)]
+pub use self::{prepare_heap as share_heap, raise_priority as run_before_others};
 
 /// The highest signal number.
 pub const LAST_SIGNAL: i32 = 64;

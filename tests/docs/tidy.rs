@@ -9,7 +9,7 @@ use std::path::Path;
 use items::Items;
 
 /// The layers, highest first. A file may use its own layer and those after it, so `net` cannot use any store.
-const LAYERS: &str = "main lib command run report settings cli stores hold nest keeper child signal \
+const LAYERS: &str = "main lib compat command run report settings cli stores hold nest keeper child signal \
                       store/* store log claim key net exit clock timing text file proc sys";
 
 /// For a file of src, including comments and tests. The limit for a function is in `clippy.toml`.
