@@ -1,0 +1,200 @@
+//! The ACL rules that the releases gave out still suffice. An administrator does not revisit them at an upgrade.
+
+use kit::{Cluster, Cmd, Place, Quorum, Redis, Sentinel, Server, Stage, pasted, until};
+
+use crate::facts::{Facts, fixture};
+use crate::{output, started, typed};
+
+const SUBCOMMANDS: &str = "run acquire renew release force-release inspect ttl list history stats check metrics doctor";
+
+/// A store that has a user for each subcommand, of the same name.
+struct Limited<'a, P>(&'a Stage<P>);
+
+impl<'a, P: Place> Limited<'a, P> {
+    /// Gives each user the release's rule `name`, or without a name the rule for its own subcommand.
+    fn new(stage: &'a Stage<P>, servers: &[Server], release: &str, name: Option<&str>) -> Self {
+        let rules = Facts::parse(&fixture(release, "acl.txt"));
+        for user in SUBCOMMANDS.split(' ') {
+            let rule = pasted(&rules.words(name.unwrap_or(user)).join(" "));
+            for server in servers {
+                let mut command = redis::cmd("ACL");
+                command.arg(&["SETUSER", user, "reset", "on", ">pw"]).arg(&rule).exec(&mut server.connect()).unwrap();
+            }
+        }
+        let limited = Self(stage);
+        // The rule is in force, and searches must pass over the keys of others.
+        limited.rlock("run -k other true").done().code(77);
+        output(stage, "acquire -k other --ttl 1h");
+        limited
+    }
+
+    fn rlock(&self, line: &str) -> Cmd {
+        let user = line.split(' ').next().unwrap();
+        typed(self.0, line).env("RLOCK_URL", self.0.url().replace("://", &format!("://{user}:pw@")))
+    }
+
+    #[track_caller]
+    fn works(&self, line: &str) -> String {
+        let done = self.rlock(line).done().code(0);
+        assert!(!done.stderr.contains("ACL"), "{line}: {done:?}");
+        done.stdout
+    }
+
+    /// Everything but `doctor`.
+    fn locks_and_looks(&self) {
+        self.contends();
+        self.takes_steps();
+        self.force_releases();
+        let history = self.works("history job:a");
+        for part in ["acquired", "succeeded", "busy", "released", "stuck"] {
+            assert!(history.contains(part), "no {part} in {history}");
+        }
+        for line in ["stats", "check job:a --max-age 1h", "metrics"] {
+            assert!(self.works(line).contains("job:a"), "{line}");
+        }
+        assert!(self.works("metrics").contains("rlock_runs_total{"));
+    }
+
+    fn contends(&self) {
+        let holder = started(self.0, self.rlock("run -k job:a --ttl 1h"));
+        self.rlock("run -k job:a -n true").done().code(75);
+        self.rlock("run -k job:a -w 0.3 true").done().code(75);
+        let waiter = self.rlock("run -k job:a true").start();
+        // A quorum stores nothing of a waiter.
+        if self.0.can().ordered {
+            self.0.waiting("job:a", 1);
+        }
+        for line in ["inspect job:a", "ttl --json job:a", "list"] {
+            assert!(self.works(line).contains("job:a"), "{line}");
+        }
+        self.0.go();
+        holder.done().code(0);
+        waiter.done().code(0);
+        self.works("run -k job:a -k job:b -s true");
+        if self.0.has_permits() {
+            self.works("run -k job:a --permits 2 true");
+        }
+        self.works("run -k job:c --hold-at-least 1h true");
+        assert!(self.0.is_held("job:c"));
+    }
+
+    fn takes_steps(&self) {
+        let claim = self.works("acquire -k job:a --ttl 1h");
+        self.rlock("acquire -k job:a -w 0.3").done().code(75);
+        self.works(&format!("renew {claim}"));
+        self.rlock("run -k job:a -n true").env("RLOCK_CLAIM", claim.trim_end()).done().code(0);
+        self.works(&format!("release {claim}"));
+        assert!(!self.0.is_held("job:a"));
+    }
+
+    fn force_releases(&self) {
+        let holder = started(self.0, self.rlock("run -k job:a --ttl 1m"));
+        self.works("force-release --yes --reason stuck job:a");
+        holder.done().code(79);
+        let claim = self.works("acquire -k job:a --ttl 1h");
+        self.works("force-release --yes --now job:a");
+        output(self.0, "acquire -k job:a --ttl 1h");
+        self.rlock(&format!("renew {claim}")).done().code(79);
+        self.rlock(&format!("release {claim}")).done().code(79);
+    }
+
+    /// `doctor` sees enough to judge, and asks for no further permission.
+    fn satisfies_doctor(&self) {
+        let report = self.rlock("doctor --json -k job:a").done().json().remove(0);
+        assert!(report["complete"] == true && !report.to_string().contains("ACL SETUSER"), "{report}");
+    }
+}
+
+impl Limited<'_, Redis> {
+    fn removes_foreign_locks(&self) {
+        for lock in [["SET", "job:f", "value"].as_slice(), &["HSET", "job:f", "field", "value"]] {
+            self.0.redis::<()>(lock);
+            self.rlock("run -k job:f -w 0.3 true").done().code(75);
+            self.works("force-release --yes --now job:f");
+            self.works("run -k job:f -n true");
+        }
+    }
+}
+
+fn suffices_on_one_server<'a>(stage: &'a Stage<Redis>, release: &str, name: Option<&str>) -> Limited<'a, Redis> {
+    let limited = Limited::new(stage, std::slice::from_ref(stage.server()), release, name);
+    limited.locks_and_looks();
+    limited.removes_foreign_locks();
+    limited
+}
+
+#[test]
+fn the_rule_in_the_first_readme_suffices() {
+    // That release had no `doctor`.
+    suffices_on_one_server(&Stage::single(), "3073d74", Some("readme"));
+}
+
+#[test]
+fn the_rule_in_the_second_readme_suffices() {
+    suffices_on_one_server(&Stage::single(), "2b857de", Some("readme")).satisfies_doctor();
+}
+
+#[test]
+fn doctors_rule_suffices() {
+    for name in ["all", "no-star"] {
+        suffices_on_one_server(&Stage::single(), "2b857de", Some(name)).satisfies_doctor();
+    }
+}
+
+#[test]
+fn doctors_rule_for_each_subcommand_suffices() {
+    let stage = Stage::single();
+    let limited = suffices_on_one_server(&stage, "2b857de", None);
+    assert_eq!(limited.rlock("doctor --json").done().json()[0]["nodes"][0]["facts"]["role"], "master");
+    let holder = started(&stage, limited.rlock("run -k job:r --ttl 20s"));
+    let first = stage.held("job:r").until_ms;
+    until("the lease is renewed", || stage.held("job:r").until_ms > first);
+    stage.go();
+    holder.done().code(0);
+}
+
+fn suffices<'a, P: Place>(stage: &'a Stage<P>, servers: &[Server], name: &str) -> Limited<'a, P> {
+    let limited = Limited::new(stage, servers, "2b857de", Some(name));
+    limited.locks_and_looks();
+    limited.satisfies_doctor();
+    limited
+}
+
+struct ThirdDatabase(Server);
+
+impl Place for ThirdDatabase {
+    const DETECTS_DEATH: bool = false;
+
+    fn start() -> Self {
+        Self(Server::start())
+    }
+
+    fn url(&self) -> String {
+        self.0.url() + "/3"
+    }
+}
+
+#[test]
+fn doctors_rule_suffices_in_another_database() {
+    let stage = Stage::<ThirdDatabase>::new();
+    suffices(&stage, std::slice::from_ref(&stage.place.0), "database");
+}
+
+#[test]
+fn doctors_rule_suffices_under_sentinel() {
+    let stage = Stage::<Sentinel>::new();
+    stage.place.servers()[0].await_replicas(2);
+    suffices(&stage, stage.place.servers(), "sentinel").works("run -k job:w --wait-replicas 1 true");
+}
+
+#[test]
+fn doctors_rule_suffices_in_a_cluster() {
+    let stage = Stage::<Cluster>::new();
+    suffices(&stage, stage.place.servers(), "cluster");
+}
+
+#[test]
+fn doctors_rule_suffices_on_a_quorum() {
+    let stage = Stage::<Quorum<3>>::new();
+    suffices(&stage, stage.place.servers(), "quorum");
+}

@@ -1,0 +1,141 @@
+//! The exit code in each situation, and what `--report` calls it.
+
+use std::os::unix::process::ExitStatusExt as _;
+
+use kit::{Done, Place, Redis, Stage};
+use nix::sys::signal::Signal;
+
+use crate::facts::Facts;
+use crate::{output, started, typed};
+
+/// The key `held` is held, `free` is free, and the file `fence` has seen token 5.
+const LINES: &[&str] = &[
+    "run -k free true",
+    "run -k free -e true",
+    "run -k free false",
+    "run -k free ./plain",
+    "run -k free ./missing",
+    "run -k free --max-runtime 0.1 sleep 600",
+    "run -k free --ttl never true",
+    "run -k free --no-such-option true",
+    "run -k free --config missing true",
+    "run -k free --report missing/report true",
+    "run -k held -n true",
+    "run -k held -w 0.5 true",
+    "run -k held -n -E 9 true",
+    "run -k held --skip true",
+    "acquire -k held -n",
+    "acquire -k held -n -E 9",
+    "renew nonsense",
+    "release nonsense",
+    "inspect held",
+    "inspect held free",
+    "ttl held",
+    "ttl free",
+    "list",
+    "list none",
+    "history none",
+    "stats none",
+    "check free --max-age 1h",
+    "check none --max-age 1h",
+    "check none* --max-age 1h",
+    "metrics",
+    "metrics --output missing/file",
+    "force-release held",
+    "force-release --yes free",
+    "force-release --yes held --claim 0123456789abcdef0123456789abcdef",
+    "force-release --yes held -w 0.5",
+    "fence --state fence --token 5 false",
+    "fence --state fence --token 4 true",
+    "fence --state fence --token x true",
+    "fence --state fence --token 5 ./plain",
+    "fence --state fence --token 5 ./missing",
+    "fence --state missing/fence --token 5 true",
+    "fence --state plain --token 5 true",
+    "doctor",
+    "completions no-such-shell",
+    "help run",
+    "no-such-subcommand",
+];
+
+/// One use of each subcommand that needs a store, but for those that take a claim.
+const ON_A_STORE: &[&str] = &[
+    "run -k free true",
+    "acquire -k free",
+    "inspect free",
+    "list",
+    "ttl free",
+    "force-release --yes free",
+    "history free",
+    "stats",
+    "check free --max-age 1h",
+    "metrics",
+    "doctor",
+];
+
+/// How the process ended, and the outcome in its report. Empties the report for the next one.
+fn ending<P: Place>(stage: &Stage<P>, done: &Done) -> Vec<String> {
+    let signal = || format!("signal={}", done.status.signal().unwrap());
+    let mut words = vec![done.status.code().map_or_else(signal, |code| code.to_string())];
+    for report in stage.reports("report") {
+        words.push(format!("report={},{}", report["outcome"].as_str().unwrap(), report["code"]));
+    }
+    stage.write("report", "");
+    words
+}
+
+fn reported(line: &str) -> String {
+    line.strip_prefix("run ").map_or(line.into(), |rest| format!("run --report report {rest}"))
+}
+
+#[test]
+fn exit_codes_remain() {
+    let stage = Stage::single();
+    let mut facts = Facts::default();
+    let mut note = |subject: &str, done: Done| facts.add(subject, ending(&stage, &done));
+    stage.write("plain", "text");
+    output(&stage, "fence --state fence --token 5 true");
+    // Its stopped holder cannot answer force-release.
+    let holder = started(&stage, typed(&stage, "run -k held --ttl 1h"));
+    holder.signal(Signal::SIGSTOP);
+    for line in LINES {
+        note(line, typed(&stage, &reported(line)).done());
+    }
+    holder.signal(Signal::SIGCONT);
+    holder.done().code(79);
+
+    let holder = started(&stage, typed(&stage, &reported("run -k job --ttl 1h")));
+    let waiter = stage.waiter("job", 1, &["--report", "report", "true"]);
+    waiter.signal(Signal::SIGTERM);
+    note("run, terminated while it waits", waiter.done());
+    let forced = typed(&stage, "force-release --yes job").done();
+    note("run, force-released", holder.done());
+    note("force-release of a run", forced);
+    note("run, its command terminated", stage.run("job", &["--report", "report", "-c", "kill $$"]).done());
+    let orphan = ["fence", "--state", "fence", "--token", "5", "-c", "kill -9 $PPID; sleep 600"];
+    note("fence, its guard killed", stage.rlock(orphan).done());
+
+    claims(&stage, &mut note);
+    let absent = format!("unix://{}", stage.path("missing").display());
+    let stranger = stage.url().replace("://", "://stranger:wrong@");
+    for line in ON_A_STORE {
+        let hasty = format!("--store-timeout 0.1 {}", reported(line));
+        note(&format!("{line}, no server"), typed(&stage, &hasty).env("RLOCK_URL", &absent).done());
+        note(&format!("{line}, wrong login"), typed(&stage, &reported(line)).env("RLOCK_URL", &stranger).done());
+    }
+    facts.include("exit-codes.txt");
+}
+
+fn claims(stage: &Stage<Redis>, note: &mut impl FnMut(&str, Done)) {
+    let claim = output(stage, "acquire -k job --ttl 1h");
+    note("renew", typed(stage, &format!("renew {claim}")).done());
+    note("release", typed(stage, &format!("release {claim}")).done());
+    note("release, again", typed(stage, &format!("release {claim}")).done());
+    note("release, an empty word", stage.rlock(["release", ""]).done());
+    note("renew, after the release", typed(stage, &format!("renew {claim}")).done());
+    let claim = output(stage, "acquire -k job --ttl 1h");
+    output(stage, "force-release --yes --now job");
+    output(stage, "acquire -k job --ttl 1h");
+    note("renew, held by another", typed(stage, &format!("renew {claim}")).done());
+    note("release, held by another", typed(stage, &format!("release {claim}")).done());
+}

@@ -1,0 +1,186 @@
+//! The fields of `--json` and `--report`, with their types.
+
+use kit::{ConsulPrefix, Directory, Etcd, Place, Quorum, Redis, Server, Stage, ZooKeeper, json_lines, until};
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use crate::facts::Facts;
+use crate::{output, started, typed};
+
+/// Fields whose values are a fixed set, which scripts compare with.
+const ENUMERATED: [&str; 7] = ["v", "outcome", "event", "result", "status", "kind", "state"];
+
+/// Adds `PATH:TYPE`, and `PATH=VALUE` if the field is enumerated. A field that was null must be able to be null again.
+fn describe(path: &str, value: &Value, words: &mut Vec<String>) {
+    let kind = match value {
+        Value::Null => return words.push(format!("{path}:null")),
+        Value::Bool(_) => "boolean",
+        Value::Number(number) if number.is_f64() => "float",
+        Value::Number(_) => "integer",
+        Value::String(text) if humantime::parse_rfc3339(text).is_ok() => "time",
+        Value::String(_) => "string",
+        Value::Array(_) => "list",
+        Value::Object(_) => "object",
+    };
+    words.push(format!("{path}:{kind}"));
+    if ENUMERATED.contains(&path.rsplit('.').next().unwrap()) {
+        words.push(format!("{path}={value}"));
+    }
+    for item in value.as_array().into_iter().flatten() {
+        describe(&format!("{path}[]"), item, words);
+    }
+    for (name, field) in value.as_object().into_iter().flatten() {
+        describe(&format!("{path}.{name}"), field, words);
+    }
+}
+
+impl Facts {
+    fn add_json(&mut self, subject: &str, lines: &[Value]) {
+        assert!(!lines.is_empty(), "{subject} printed nothing");
+        let mut words = Vec::new();
+        for line in lines {
+            describe("", line, &mut words);
+        }
+        words.sort();
+        self.add(subject, words);
+    }
+
+    /// Runs `line` with `--json`, and adds its output to the facts of its subcommand.
+    fn add_output<P: Place>(&mut self, stage: &Stage<P>, line: &str) {
+        let done = typed(stage, &format!("--json {line}")).done();
+        assert_ne!(done.stdout, "", "{line}: {done:?}");
+        self.add_json(line.split(' ').next().unwrap(), &done.json());
+    }
+
+    /// Leaves out the findings, which on most stores depend on the host.
+    fn add_doctor<P: Place>(&mut self, stage: &Stage<P>) {
+        let mut report = typed(stage, "doctor --json").done().json().remove(0);
+        report["findings"].as_array_mut().unwrap().clear();
+        self.add_json("doctor", &[report]);
+    }
+}
+
+/// Every optional field of an owner has a value.
+const OWNER: &str = "-k job -k other --ttl 1h --label note --on-lost pause --report report";
+
+fn a_holder_and_a_waiter<P: Place>(stage: &Stage<P>, facts: &mut Facts) {
+    output(stage, &format!("run {OWNER} true"));
+    let holder = started(stage, typed(stage, &format!("run {OWNER}")));
+    let waiter = typed(stage, &format!("run {OWNER} true")).start();
+    stage.waiting("job", 1);
+    typed(stage, &format!("run {OWNER} -n true")).done().code(75);
+    for line in ["inspect job free", "list", "ttl job free", "check job free --max-age 1h"] {
+        facts.add_output(stage, line);
+    }
+    for line in ["inspect job", "list"] {
+        stage.write("changes", "");
+        let _watch = stage.through("sh", &["-c", &format!("exec \"$R\" {line} --watch --json > changes")]).start();
+        facts.add_json(&format!("{line} --watch"), &json_lines(&stage.written("changes"))[..1]);
+    }
+    waiter.signal(Signal::SIGTERM);
+    waiter.ended();
+    facts.add_output(stage, "force-release --yes --reason why --label note job free");
+    holder.done().code(79);
+}
+
+fn json_of<P: Place>(stage: &Stage<P>) -> Facts {
+    let mut facts = Facts::default();
+    a_holder_and_a_waiter(stage, &mut facts);
+    output(stage, "run -k kept --hold-at-least 1h --report report true");
+    typed(stage, "run -k job --report report false").done().code(1);
+    for line in ["acquire -k a -k b --ttl 1h", "acquire -k c -s --ttl 1h", "acquire -k d --permits 2 --ttl 1h"] {
+        facts.add_json("acquire", &json_lines(&output(stage, &format!("{line} --format json"))));
+    }
+    for line in ["acquire -k e", "inspect c d", "force-release --yes --now a", "history job a", "stats job"] {
+        facts.add_output(stage, line);
+    }
+    facts.add_doctor(stage);
+    facts.add_json("--report", &stage.reports("report"));
+    facts
+}
+
+#[test]
+fn fields_remain_in_a_directory() {
+    json_of(&Stage::<Directory>::new()).include("json-local.txt");
+}
+
+#[test]
+fn fields_remain_on_redis() {
+    let stage = Stage::single();
+    let mut facts = json_of(&stage);
+    stage.redis::<()>(&["SET", "foreign", "value", "EX", "3600"]);
+    for line in
+        ["inspect foreign", "force-release --yes foreign", "force-release --yes --now foreign", "doctor --acl *"]
+    {
+        facts.add_output(&stage, line);
+    }
+    // A server that keeps nothing on disk always has a finding.
+    facts.add_output(&stage, "doctor");
+    facts.include("json-redis.txt");
+}
+
+#[test]
+fn the_fields_of_a_quorum_remain() {
+    let mut stage = Stage::<Quorum<3>>::new();
+    stage.place.servers_mut()[2].stop();
+    let mut facts = Facts::default();
+    output(&stage, "acquire -k job --ttl 1h");
+    for line in ["inspect job", "list", "ttl job", "force-release --yes --now job"] {
+        facts.add_output(&stage, line);
+    }
+    facts.include("json-quorum.txt");
+}
+
+#[test]
+fn the_fields_of_etcd_remain() {
+    let stage = Stage::<Etcd>::new();
+    let mut facts = Facts::default();
+    facts.add_doctor(&stage);
+    output(&stage, "acquire -k job --ttl 1h");
+    let _waiter = stage.place.client(&["lock", "job"]).start();
+    until("etcdctl waits", || stage.look("job").foreign_queue.len() == 1);
+    facts.add_output(&stage, "inspect -v job");
+    facts.include("json-etcd.txt");
+}
+
+fn doctor_of<P: Place>() -> Facts {
+    let mut facts = Facts::default();
+    facts.add_doctor(&Stage::<P>::new());
+    facts
+}
+
+#[test]
+fn the_fields_of_zookeeper_remain() {
+    doctor_of::<ZooKeeper>().include("json-zk.txt");
+}
+
+#[test]
+fn the_fields_of_consul_remain() {
+    doctor_of::<ConsulPrefix>().include("json-consul.txt");
+}
+
+#[test]
+fn the_fields_of_a_run_in_trouble_remain() {
+    let stage = Stage::<Redis>::on(Server::with_own_clock(&["user app on >pw ~* +@all"]));
+    let mut facts = Facts::default();
+    let app = stage.url().replace("://", "://app:pw@");
+    let _paused =
+        started(&stage, typed(&stage, "run -k job --ttl 5s --on-lost pause --label note").env("RLOCK_URL", app));
+    stage.redis::<()>(&["ACL", "SETUSER", "app", "-eval", "-evalsha"]);
+    let paused = until("the run is paused", || {
+        let view = typed(&stage, "inspect --json job").done().json().remove(0);
+        view["paused"][0]["paused_ms"].is_number().then(|| view["paused"].clone())
+    });
+    facts.add_json("inspect, paused", &[paused]);
+
+    let late = started(&stage, typed(&stage, "run -k late --ttl 1h"));
+    late.signal(Signal::SIGSTOP);
+    until("rlock is stopped", || kit::state(&late.pid().to_string()) == Some('T'));
+    stage.server().set_clock(40 * 60 * 1000);
+    let overdue = until("a renewal is overdue", || {
+        let view = typed(&stage, "inspect --json late").done().json().remove(0);
+        Some(view["holders"][0]["not_renewed_ms"].clone()).filter(|value| !value.is_null())
+    });
+    facts.add_json("inspect, not_renewed_ms", &[overdue]);
+    facts.include("json-trouble.txt");
+}

@@ -1,0 +1,57 @@
+//! What scripts, dashboards and ACLs that were written for a release rely on. Each release has a folder of fixtures,
+//! which never change.
+//!
+//! To record a new release, create its folder and run these tests with `RLOCK_TEST_BINARY` set to its binary and
+//! `RLOCK_RECORD` to the folder's name. Add the output of `--version` and its ACL rules, and list it in `facts.rs`.
+
+#![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
+
+mod acl;
+mod exit_codes;
+mod facts;
+mod json;
+mod options;
+mod text;
+
+use kit::{Cmd, Place, Running, Stage, rlock};
+
+/// rlock with the arguments in `line`.
+fn typed<P: Place>(stage: &Stage<P>, line: &str) -> Cmd {
+    stage.rlock(line.split_whitespace())
+}
+
+/// The output of a command line that must succeed.
+#[track_caller]
+fn output<P: Place>(stage: &Stage<P>, line: &str) -> String {
+    typed(stage, line).done().code(0).stdout
+}
+
+/// Starts `run` and waits until its command runs. The command ends on [`Stage::go`].
+fn started<P: Place>(stage: &Stage<P>, mut run: Cmd) -> Running {
+    stage.fifo("go");
+    stage.write("started", "");
+    run.0.args(["-c", "echo yes > started; read x < go"]);
+    let running = run.start();
+    stage.written("started");
+    running
+}
+
+/// The numbers in the output of `--version`.
+fn version(text: &str) -> Vec<u64> {
+    text.trim_end().strip_prefix("rlock ").unwrap().split('.').map(|part| part.parse().unwrap()).collect()
+}
+
+#[test]
+fn the_version_is_above_that_of_every_release() {
+    let ours = rlock(["--version"]).done().code(0).stdout;
+    for release in facts::RELEASES {
+        let released = facts::fixture(release, "version.txt");
+        assert!(version(&ours) > version(&released), "{release} printed {released:?}; raise the version in Cargo.toml");
+    }
+}
+
+#[test]
+fn the_debian_changelog_begins_with_this_version() {
+    let changelog = include_str!("../../packaging/changelog");
+    assert!(changelog.starts_with(concat!("rlock (", env!("CARGO_PKG_VERSION"), "-")), "{changelog}");
+}

@@ -1,0 +1,140 @@
+//! Subcommands, options, config keys and environment variables.
+
+use kit::{Directory, Stage, rlock};
+
+use crate::facts::Facts;
+use crate::{output, typed};
+
+/// The long help, with one line for each paragraph.
+fn help(subcommand: Option<&str>) -> String {
+    rlock(subcommand.into_iter().chain(["--help"])).env("COLUMNS", "10000").done().code(0).stdout
+}
+
+/// The lines below a heading, up to the next one.
+fn section<'a>(help: &'a str, heading: &str) -> impl Iterator<Item = &'a str> {
+    let below = help.lines().skip_while(move |line| *line != heading).skip(1);
+    below.take_while(|line| line.is_empty() || line.starts_with(' '))
+}
+
+/// `--wait=` takes a value and `--json` does not, `--wait/-w` is another way to give it, `--format=sh` a possible value.
+fn options(help: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut name = "";
+    for line in section(help, "Options:").chain(section(help, "Global options:")) {
+        let text = line.trim_start();
+        if let Some(list) = ["[alias: ", "[aliases: ", "[env: "].iter().find_map(|start| text.strip_prefix(start)) {
+            words.extend(list.trim_end_matches(']').split(", ").map(|other| format!("{name}/{other}")));
+        } else if let Some(value) = possible_value(line) {
+            words.push(format!("{name}={value}"));
+        } else if line.starts_with("  -") || line.starts_with("      --") {
+            let names = text.split(" <").next().unwrap().trim_end_matches('.');
+            name = names.rsplit(", ").next().unwrap();
+            words.push(format!("{name}{}", if text.contains(" <") { "=" } else { "" }));
+            words.extend(names.split_once(", ").map(|(short, _)| format!("{name}/{short}")));
+        }
+    }
+    words
+}
+
+/// `operand1` and so on; `operand1...` can be repeated, and `operand1=zsh` is a possible value.
+fn operands(help: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut at = 0;
+    for line in section(help, "Arguments:") {
+        if let Some(value) = possible_value(line) {
+            words.push(format!("operand{at}={value}"));
+        } else if line.starts_with("  <") || line.starts_with("  [") {
+            at += 1;
+            words.push(format!("operand{at}"));
+            words.extend(line.ends_with("...").then(|| format!("operand{at}...")));
+        }
+    }
+    words
+}
+
+fn possible_value(line: &str) -> Option<&str> {
+    line.trim_start().strip_prefix("- ")?.split(':').next()
+}
+
+#[test]
+fn subcommands_and_options_remain() {
+    let mut facts = Facts::default();
+    let top = help(None);
+    facts.add("rlock", options(&top));
+    for name in section(&top, "Commands:").filter_map(|line| line.split_whitespace().next()) {
+        let help = help(Some(name));
+        facts.add(name, operands(&help));
+        facts.add(name, options(&help));
+    }
+    facts.include("options.txt");
+}
+
+#[test]
+fn config_keys_take_the_same_types() {
+    let stage = Stage::<Directory>::new();
+    let list_with = |line: String| {
+        stage.secret("config", &line);
+        typed(&stage, "list --config config").done()
+    };
+    let samples = [
+        ("boolean", "true".to_owned()),
+        ("integer", "3".to_owned()),
+        ("float", "2.5".to_owned()),
+        ("string", "'3s'".to_owned()),
+        ("list", format!("['{}']", stage.url())),
+    ];
+    let mut facts = Facts::default();
+    let refusal = list_with("no-such-key = 1".into()).code(78).stderr;
+    for key in refusal.trim_end().rsplit(": ").next().unwrap().split(", ") {
+        facts.add(key, ["known"]);
+        for (kind, value) in &samples {
+            let is_taken = list_with(format!("{key} = {value}")).status.success();
+            facts.add(key, is_taken.then_some(kind));
+        }
+    }
+    facts.include("config.txt");
+}
+
+/// The `RLOCK_` assignments in `text`, with a placeholder for a claim's id and for a token.
+fn assignments(text: &str) -> Vec<String> {
+    let general = |word: &str| match word.len() {
+        32 if word.bytes().all(|byte| byte.is_ascii_hexdigit()) => "ID".to_owned(),
+        _ if word.parse::<u64>().is_ok() => "NUMBER".to_owned(),
+        _ => word.to_owned(),
+    };
+    let is_mark = |c: char| !c.is_alphanumeric();
+    let piece = |piece: &str| {
+        let word = piece.trim_end_matches(is_mark);
+        general(word) + &piece[word.len()..]
+    };
+    let lines = text.split_terminator(['\0', '\n']).filter(|line| line.contains("RLOCK_"));
+    lines.map(|line| line.split_inclusive(is_mark).map(piece).collect()).collect()
+}
+
+#[test]
+fn variables_are_set_as_before() {
+    let stage = Stage::<Directory>::new();
+    let mut facts = Facts::default();
+    let print = r#"for name in KEY TOKEN CLAIM; do echo "RLOCK_$name=$(printenv RLOCK_$name | paste -sd '|')"; done"#;
+    for line in ["run -k a", "run -k b -k a", "run -k a -s"] {
+        let done = stage.rlock(line.split(' ').chain(["-c", print])).done().code(0);
+        facts.add(line, assignments(&done.stdout));
+    }
+    for line in ["acquire -k c --format env", "acquire -k d --format sh", "acquire -k e -k f --format env"] {
+        facts.add(line, assignments(&output(&stage, line)));
+    }
+    facts.include("variables.txt");
+}
+
+#[test]
+fn variables_are_read_as_before() {
+    let stage = Stage::<Directory>::new();
+    let other = Stage::<Directory>::new();
+    stage.secret("config", &format!("url = '{}'\nttl = '1h'", other.url()));
+    // RLOCK_CONFIG gives the ttl, and RLOCK_URL overrides the file.
+    let claim = typed(&stage, "acquire -k job").env("RLOCK_CONFIG", "config").done().code(0).stdout;
+    assert_eq!(stage.held("job").ttl_ms, 3_600_000);
+    assert!(!other.is_held("job"));
+    typed(&stage, "run -k job -n true").done().code(75);
+    typed(&stage, "run -k job -n true").env("RLOCK_CLAIM", claim.trim_end()).done().code(0);
+}

@@ -1,0 +1,60 @@
+//! The columns of tables, the lines that monitoring reads, and the metrics.
+
+use kit::{Quorum, Stage};
+
+use crate::facts::Facts;
+use crate::{output, typed};
+
+/// The cells of a table's first line.
+fn cells(table: &str) -> Vec<&str> {
+    table.lines().next().unwrap().split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect()
+}
+
+#[test]
+fn columns_keep_their_order() {
+    let stage = Stage::single();
+    let mut facts = Facts::default();
+    output(&stage, "run -k job true");
+    output(&stage, "acquire -k job --ttl 1h");
+    for line in ["list", "history job", "stats"] {
+        facts.add(line, cells(&output(&stage, line)));
+    }
+    stage.redis::<()>(&["SET", "endless", "value"]);
+    for line in ["ttl idle job", "ttl --ms idle job", "ttl endless job", "ttl --ms endless job", "ttl --ms idle"] {
+        facts.add(line, cells(&typed(&stage, line).done().stdout));
+    }
+    let plugin = output(&stage, "check job --max-age 1h");
+    facts.add("check", plugin.split(' ').take(4));
+    let data = plugin.split_once(" | ").unwrap().1;
+    facts.add("check, performance data", data.split(' ').map(|datum| datum.split('=').next().unwrap()));
+    facts.add("check, a problem", typed(&stage, "check free --max-age 1h").done().stdout.split(' ').take(4));
+
+    let quorum = Stage::<Quorum<3>>::new();
+    output(&quorum, "acquire -k job --ttl 1h");
+    facts.add("list, on a quorum", cells(&output(&quorum, "list")));
+    facts.begin_with("columns.txt");
+}
+
+/// Adds each metric's type, and each series' labels with their values.
+fn add_metrics(facts: &mut Facts, source: &str, text: &str) {
+    for line in text.lines().filter(|line| !line.starts_with("# HELP ")) {
+        if let Some(declared) = line.strip_prefix("# TYPE ") {
+            let (name, kind) = declared.split_once(' ').unwrap();
+            facts.add(&format!("{source} {name}"), [kind]);
+        } else {
+            let (name, rest) = line.split_once('{').unwrap();
+            facts.add(&format!("{source} {name}"), rest.split_once('}').unwrap().0.split(','));
+        }
+    }
+}
+
+#[test]
+fn metrics_keep_their_names_and_labels() {
+    let stage = Stage::single();
+    let mut facts = Facts::default();
+    output(&stage, "run -k job --metrics run.prom true");
+    add_metrics(&mut facts, "run", &stage.written("run.prom"));
+    output(&stage, "acquire -k job --ttl 1h");
+    add_metrics(&mut facts, "metrics", &output(&stage, "metrics"));
+    facts.include("metrics.txt");
+}
