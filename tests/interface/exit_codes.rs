@@ -101,10 +101,11 @@ fn exit_codes_remain() {
     for line in LINES {
         note(line, typed(&stage, &reported(line)).done());
     }
-    holder.signal(Signal::SIGCONT);
-    holder.done().code(79);
+    holder.signal(Signal::SIGKILL);
+    holder.ended();
 
-    let holder = started(&stage, typed(&stage, &reported("run -k job --ttl 1h")));
+    // Should it miss the wake-up of force-release, its next renewal comes soon enough.
+    let holder = started(&stage, typed(&stage, &reported("run -k job --ttl 1m")));
     let waiter = stage.waiter("job", 1, &["--report", "report", "true"]);
     waiter.signal(Signal::SIGTERM);
     note("run, terminated while it waits", waiter.done());

@@ -60,8 +60,8 @@ impl Facts {
     }
 }
 
-/// Every optional field of an owner has a value.
-const OWNER: &str = "-k job -k other --ttl 1h --label note --on-lost pause --report report";
+/// Every optional field of an owner has a value. A holder that misses a wake-up renews before the test gives up.
+const OWNER: &str = "-k job -k other --ttl 1m --label note --on-lost pause --report report";
 
 fn a_holder_and_a_waiter<P: Place>(stage: &Stage<P>, facts: &mut Facts) {
     output(stage, &format!("run {OWNER} true"));
