@@ -16,8 +16,6 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
 pub use self::launch::{Launch, environment};
-#[doc(hidden)]
-pub use self::{prepare_heap as share_heap, raise_priority as run_before_others};
 
 /// The highest signal number.
 pub const LAST_SIGNAL: i32 = 64;
@@ -61,6 +59,9 @@ pub fn prepare_heap() {
         libc::mallopt(libc::M_ARENA_MAX, 1);
     }
 }
+
+#[doc(hidden)]
+pub use self::{prepare_heap as share_heap, raise_priority as run_before_others};
 
 /// The bit of `signal` in a set of signals.
 pub const fn bit(signal: i32) -> u64 {
