@@ -1,13 +1,21 @@
 //! The glob patterns of `list`, the same for every store.
 
-/// Whether `text` matches `glob` in Redis syntax: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape. Unlike in Redis, `?`
-/// matches a whole character rather than a byte.
-pub(super) fn matches(mut glob: &[u8], mut text: &[u8]) -> bool {
+/// Whether `text` matches `glob` in Redis syntax: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape. Unlike in Redis, the
+/// unit is a character rather than a byte, so no store may leave the matching to its server.
+pub(super) fn matches(glob: &[u8], text: &[u8]) -> bool {
+    matches_characters(&characters(glob), &characters(text))
+}
+
+fn characters(bytes: &[u8]) -> Vec<char> {
+    String::from_utf8_lossy(bytes).chars().collect()
+}
+
+fn matches_characters(mut glob: &[char], mut text: &[char]) -> bool {
     // The glob and text after the last star: only that star ever needs backtracking.
-    let mut star: Option<(&[u8], &[u8])> = None;
+    let mut star: Option<(&[char], &[char])> = None;
     loop {
         let step = match glob.split_first() {
-            Some((b'*', rest)) => {
+            Some(('*', rest)) => {
                 star = Some((rest, text));
                 glob = rest;
                 continue;
@@ -28,41 +36,34 @@ pub(super) fn matches(mut glob: &[u8], mut text: &[u8]) -> bool {
 }
 
 /// Matches the glob's first element against the start of the text, and returns the rest of both.
-fn one<'a, 'b>(glob: &'a [u8], text: &'b [u8]) -> Option<(&'a [u8], &'b [u8])> {
-    let width = 1 + text[1..].iter().take_while(|byte| **byte & 0xc0 == 0x80).count();
-    let (first, after) = text.split_at(width);
+fn one<'a, 'b>(glob: &'a [char], text: &'b [char]) -> Option<(&'a [char], &'b [char])> {
+    let (first, after) = text.split_first()?;
     match glob {
-        [b'?', rest @ ..] => Some((rest, after)),
-        [b'[', class @ ..] => {
-            let (negated, class) = class.strip_prefix(b"^").map_or((false, class), |class| (true, class));
-            let (hit, rest) = in_class(class, first);
+        ['?', rest @ ..] => Some((rest, after)),
+        ['[', class @ ..] => {
+            let (negated, class) = class.strip_prefix(&['^']).map_or((false, class), |class| (true, class));
+            let (hit, rest) = in_class(class, *first);
             (hit != negated).then_some((rest, after))
         }
-        [b'\\', plain, rest @ ..] | [plain, rest @ ..] => (*plain == text[0]).then_some((rest, &text[1..])),
+        ['\\', plain, rest @ ..] | [plain, rest @ ..] => (plain == first).then_some((rest, after)),
         [] => None,
     }
 }
 
 /// Whether the class contains `character`, and the glob after the class. An unclosed class runs to the end.
-fn in_class<'a>(mut rest: &'a [u8], character: &[u8]) -> (bool, &'a [u8]) {
+fn in_class(mut rest: &[char], character: char) -> (bool, &[char]) {
     let mut hit = false;
     loop {
         rest = match rest {
             [] => return (hit, rest),
-            [b']', after @ ..] => return (hit, after),
-            [b'\\', plain, after @ ..] => {
-                hit |= character == [*plain];
+            [']', after @ ..] => return (hit, after),
+            [low, '-', high, after @ ..] if *low != '\\' && *high != ']' => {
+                hit |= (low.min(high)..=low.max(high)).contains(&&character);
                 after
             }
-            [low, b'-', high, after @ ..] if *high != b']' => {
-                let (low, high) = (low.min(high), low.max(high));
-                hit |= matches!(character, [byte] if (low..=high).contains(&byte));
+            ['\\', plain, after @ ..] | [plain, after @ ..] => {
+                hit |= *plain == character;
                 after
-            }
-            _ => {
-                let width = 1 + rest[1..].iter().take_while(|byte| **byte & 0xc0 == 0x80).count();
-                hit |= rest[..width] == *character;
-                &rest[width..]
             }
         };
     }
@@ -75,20 +76,21 @@ mod tests {
     use super::*;
 
     /// A brute-force reference implementation.
-    fn slowly(glob: &[u8], text: &[u8]) -> bool {
+    fn slowly(glob: &[char], text: &[char]) -> bool {
         match glob {
             [] => text.is_empty(),
-            [b'*', rest @ ..] => (0..=text.len()).any(|taken| slowly(rest, &text[taken..])),
+            ['*', rest @ ..] => (0..=text.len()).any(|taken| slowly(rest, &text[taken..])),
             _ => !text.is_empty() && one(glob, text).is_some_and(|(glob, text)| slowly(glob, text)),
         }
     }
 
     proptest! {
         #[test]
-        fn any_glob_agrees_with_brute_force(glob in r"[ab*?\[\]\\^-]{0,9}", text in "[ab^-]{0,7}", noise: Vec<u8>) {
-            prop_assert_eq!(matches(glob.as_bytes(), text.as_bytes()), slowly(glob.as_bytes(), text.as_bytes()));
-            let escaped: Vec<u8> = noise.iter().flat_map(|byte| [b'\\', *byte]).collect();
-            prop_assert!(matches(&escaped, &noise) && matches(b"*", &noise));
+        fn any_glob_agrees_with_brute_force(glob in r"[abé鍵*?\[\]\\^-]{0,9}", text in "[abé鍵^-]{0,7}", plain: String, noise: Vec<u8>) {
+            let wanted = slowly(&characters(glob.as_bytes()), &characters(text.as_bytes()));
+            prop_assert_eq!(matches(glob.as_bytes(), text.as_bytes()), wanted);
+            let escaped: String = plain.chars().flat_map(|character| ['\\', character]).collect();
+            prop_assert!(matches(escaped.as_bytes(), plain.as_bytes()) && matches(b"*", &noise));
             // Arbitrary bytes on either side must not panic.
             let _ = (matches(&noise, text.as_bytes()), matches(&noise, &noise));
         }
@@ -118,6 +120,15 @@ mod tests {
             ("j[^o]b", "job", false),
             ("j[^a]b", "job", true),
             ("j[ü]b", "jüb", true),
+            ("[à-ü]", "é", true),
+            ("[ü-à]", "é", true),
+            ("[^à-ü]", "é", false),
+            ("[à-ü]", "-", false),
+            ("[a-ü]", "é", true),
+            ("[\\é]", "é", true),
+            ("[a\\-z]", "b", false),
+            ("*[^é]", "é", false),
+            ("*??", "鍵", false),
             ("[\\]]", "]", true),
             ("[abc", "b", true),
             ("\\*", "*", true),
