@@ -4,6 +4,7 @@ pub mod cancel;
 pub(crate) mod dial;
 pub mod http;
 pub mod poll;
+pub(crate) mod reread;
 pub(crate) mod stream;
 pub mod tls;
 pub(crate) mod url;

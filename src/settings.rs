@@ -27,7 +27,11 @@ use file::File;
 pub use file::{DEFAULT_PATH, file_keys};
 pub use monitoring::{Monitor, Selection, Thresholds};
 use resolve::resolve;
+pub(crate) use resolve::typed_wait;
 use sources::Setting;
+
+/// A file gets `--store-timeout` at startup, but at least this long: that may be too short for a busy disk.
+const LEAST_FILE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Settings shared by all subcommands.
 #[derive(Clone, Debug)]
@@ -222,10 +226,11 @@ impl Settings {
         if let Some(path) = &cli.global.config {
             Setting::global("config", path, cli.global.config_from_environment).checked()?;
         }
-        let file = File::read(cli.global.config.as_deref())?;
+        let limit = resolve::store_timeout(&cli.global, &File::default())?;
+        let file = File::load(cli.global.config.as_deref(), limit.max(LEAST_FILE_TIMEOUT))?;
         let (mut settings, task) = resolve(cli, &file)?;
         if let Some(path) = &settings.store.options.password_file {
-            settings.warning = password::check(path)?;
+            settings.warning = password::check(path, settings.store.timeout.max(LEAST_FILE_TIMEOUT))?;
         }
         Ok((settings, task))
     }

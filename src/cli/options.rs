@@ -73,6 +73,9 @@ pub struct Global {
     #[arg(skip)]
     pub config_from_environment: bool,
     /// Exit 69 if the store does not respond for this long [default: 30s]
+    ///
+    /// It also bounds the reading of TLS and password files. At startup, a config or password file that cannot be read
+    /// within this time (at least 2s) is exit 78.
     #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub store_timeout: Option<String>,
     /// Read the store's password from this file on every connect

@@ -74,7 +74,7 @@ impl HttpClient {
         };
         Self {
             members: members.iter().map(origin).collect(),
-            tls: tls.map(TlsClient::new),
+            tls: tls.map(|files| TlsClient::new(files, cancel)),
             idle: None,
             round_trip: None,
         }
@@ -141,8 +141,7 @@ impl HttpClient {
 
     fn dial(&mut self, by: Boot) -> io::Result<Stream> {
         let Origin { host, dialer, .. } = &mut self.members[0];
-        let session = self.tls.as_mut().map(|tls| tls.session(host)).transpose();
-        let session = session.map_err(|why| io::Error::new(io::ErrorKind::InvalidInput, why))?;
+        let session = self.tls.as_mut().map(|tls| tls.session(host, by)).transpose()?;
         let mut stream = dialer.dial(by)?;
         if let Some(session) = session {
             stream.start_tls(session);

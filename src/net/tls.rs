@@ -3,7 +3,7 @@
 mod failure;
 mod session;
 
-use std::io::Read as _;
+use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -16,6 +16,9 @@ use rustls::{ClientConfig, ClientConnection, InconsistentKeys, RootCertStore};
 
 pub(crate) use self::failure::TlsFailure;
 pub(crate) use self::session::TlsSession;
+use super::cancel::Cancel;
+use super::reread::Rereader;
+use crate::clock::Boot;
 use crate::file::open_regular;
 use crate::text::decode_path;
 
@@ -63,6 +66,14 @@ impl TlsFiles {
         Self { ca: own.ca.or(defaults.ca), cert: own.cert.or(defaults.cert), key: own.key.or(defaults.key) }
     }
 
+    /// The files for a message that cannot tell which of them is at fault.
+    fn names(&self) -> String {
+        let named = |option, path: &Option<PathBuf>| Some(format!("{option} {}", path.as_ref()?.display()));
+        let ca = named("tls-ca", &self.ca).unwrap_or_else(|| "this host's root certificates".into());
+        let all = [Some(ca), named("tls-cert", &self.cert), named("tls-key", &self.key)];
+        all.into_iter().flatten().collect::<Vec<_>>().join(" or ")
+    }
+
     fn load(&self) -> Result<ClientConfig, String> {
         #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is small and quick to build")]
         let mut provider = ring::default_provider();
@@ -86,23 +97,30 @@ impl TlsFiles {
 /// Starts TLS sessions with one set of files.
 pub(crate) struct TlsClient {
     files: TlsFiles,
-    last_good: Option<Arc<ClientConfig>>,
+    reader: Rereader<Arc<ClientConfig>>,
 }
 
 impl TlsClient {
-    pub(crate) fn new(files: TlsFiles) -> Self {
-        Self { files, last_good: None }
+    pub(crate) fn new(files: TlsFiles, cancel: &Cancel) -> Self {
+        Self { files, reader: Rereader::new(cancel) }
     }
 
     /// A session that accepts only a certificate for `host`. The files are read each time, since a run may outlive its
-    /// certificate; while they are being replaced, the last good ones serve. The error says what to fix.
-    pub(crate) fn session(&mut self, host: &str) -> Result<TlsSession, String> {
-        let config = self.files.load().map(Arc::new).or_else(|why| self.last_good.take().ok_or(why))?;
-        self.last_good = Some(Arc::clone(&config));
+    /// certificate; while they are being replaced or hang, the last good ones serve. The error is as for
+    /// [`Rereader::read`], and says what to fix.
+    pub(crate) fn session(&mut self, host: &str, by: Boot) -> io::Result<TlsSession> {
+        let files = self.files.clone();
+        let config = match self.reader.read(&self.files.names(), by, move || files.load().map(Arc::new)) {
+            Err(err) if err.kind() == ErrorKind::InvalidInput => self.reader.last_good().ok_or(err)?,
+            config => config?,
+        };
+        let unusable = |why: String| io::Error::new(ErrorKind::InvalidInput, why);
         // The zone of an IPv6 address means something only on this host.
-        let name = ServerName::try_from(host.split('%').next().unwrap_or(host).to_owned())
-            .map_err(|_| format!("no certificate can have the name `{host}`; use the server's DNS name or address"))?;
-        let connection = ClientConnection::new(config, name).map_err(|err| format!("cannot set up TLS: {err}"))?;
+        let name = ServerName::try_from(host.split('%').next().unwrap_or(host).to_owned()).map_err(|_| {
+            unusable(format!("no certificate can have the name `{host}`; use the server's DNS name or address"))
+        })?;
+        let connection =
+            ClientConnection::new(config, name).map_err(|err| unusable(format!("cannot set up TLS: {err}")))?;
         Ok(TlsSession::new(connection, self.files.clone()))
     }
 }

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use toml::de::{DeTable, DeValue};
 
 use crate::exit::{Code, Error};
-use crate::file::open_regular;
+use crate::file::{HUNG, open_regular, read_within};
 use crate::stores;
+use crate::text::short;
 
 /// The device number of `/dev/null` on Linux. `--config /dev/null` disables the config file.
 const NULL_DEVICE: u64 = nix::sys::stat::makedev(1, 3);
@@ -84,8 +86,21 @@ pub(super) struct File {
 }
 
 impl File {
-    /// Reads the file. The default file may be absent; a `chosen` one must exist.
-    pub(super) fn read(chosen: Option<&Path>) -> Result<Self, Error> {
+    /// Reads the file within `limit`. The default file may be absent; a `chosen` one must exist.
+    pub(super) fn load(chosen: Option<&Path>, limit: Duration) -> Result<Self, Error> {
+        let path = chosen.unwrap_or(Path::new(DEFAULT_PATH));
+        // Without a file no thread is needed. Unlike `stat`, `readlink` does not ask a file system that is mounted there.
+        let is_missing = |folder: &Path| folder.read_link().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        if path == Path::new("/dev/null") || chosen.is_none() && path.parent().is_some_and(is_missing) {
+            return Self::read(chosen);
+        }
+        let chosen = chosen.map(Path::to_owned);
+        read_within(limit, move || Self::read(chosen.as_deref())).ok_or_else(|| {
+            Code::Config.error(format!("cannot read {} within {}; {HUNG}", path.display(), short(limit)))
+        })?
+    }
+
+    fn read(chosen: Option<&Path>) -> Result<Self, Error> {
         let path = chosen.unwrap_or(Path::new(DEFAULT_PATH));
         let error = match read(path) {
             Ok(text) if chosen.is_none() && text.is_empty() => {

@@ -2,12 +2,21 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use crate::exit::{Code, Error};
-use crate::file::{open_regular, unreadable_password};
+use crate::file::{HUNG, open_regular, read_within, unreadable_password};
+use crate::text::short;
 
 /// Rejects an unreadable or empty file (78), and returns a warning if the file is world-readable.
-pub(super) fn check(path: &Path) -> Result<Option<String>, Error> {
+pub(super) fn check(path: &Path, limit: Duration) -> Result<Option<String>, Error> {
+    let owned = path.to_owned();
+    read_within(limit, move || examine(&owned)).ok_or_else(|| {
+        Code::Config.error(format!("cannot read the password file {} within {}; {HUNG}", path.display(), short(limit)))
+    })?
+}
+
+fn examine(path: &Path) -> Result<Option<String>, Error> {
     let unreadable = |error| Code::Config.error(unreadable_password(path, &error) + "; correct --password-file");
     let metadata = open_regular(path).and_then(|file| file.metadata()).map_err(unreadable)?;
     let (file, mode) = (format!("the password file {}", path.display()), metadata.mode() & 0o7777);

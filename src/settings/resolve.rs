@@ -15,7 +15,7 @@ use super::{
     Watched, monitoring,
 };
 use crate::claim::{ClaimId, Limit};
-use crate::cli::{AcquireArgs, Cli, DoctorArgs, ForceRelease, Format, LockArgs, OnLostArg, RunArgs, TaskArgs};
+use crate::cli::{AcquireArgs, Cli, DoctorArgs, ForceRelease, Format, Global, LockArgs, OnLostArg, RunArgs, TaskArgs};
 use crate::exit::{Code, Error};
 use crate::hold::lease::OnLost;
 use crate::key::Key;
@@ -75,8 +75,13 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
     Ok((Settings { store, output, warning: None }, task))
 }
 
+pub(super) fn store_timeout(global: &Global, file: &File) -> Result<Duration, Error> {
+    let given = Sources { file }.duration("store-timeout", global.store_timeout.as_ref(), &STORE_TIMEOUT)?;
+    Ok(given.unwrap_or(DEFAULT_STORE_TIMEOUT))
+}
+
 fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettings, Error> {
-    let timeout = sources.duration("store-timeout", global.store_timeout.as_ref(), &STORE_TIMEOUT)?;
+    let timeout = store_timeout(global, sources.file)?;
     let given = global.url.as_ref().map(|url| Setting::global("url", url, global.url_from_environment));
     let given = given.or_else(|| sources.in_file("url"));
     let url = given.as_ref().map(|given| url(given, global.url_from_environment)).transpose()?;
@@ -112,7 +117,7 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
     if let Some(replicas) = replicas {
         options.replicas = replicas.parse(|text| text.parse().ok(), "is not a number of replicas; give 0, 1, 2, …")?;
     }
-    Ok(StoreSettings { url, unconfigured, options, timeout: timeout.unwrap_or(DEFAULT_STORE_TIMEOUT) })
+    Ok(StoreSettings { url, unconfigured, options, timeout })
 }
 
 fn url(given: &Setting<'_>, from_environment: bool) -> Result<Url, Error> {

@@ -1,15 +1,17 @@
 //! The URL of a cluster whose members all take every request: `scheme://[user[:password]@]host[:port],…[/path][?…]`.
 
 use std::fmt;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 
 use nix::errno::Errno;
 
 use super::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
 use super::{Options, Reply};
+use crate::clock::Boot;
 use crate::file::read_password;
 use crate::net::cancel::Cancel;
 use crate::net::http::{HttpClient, HttpError, authority};
+use crate::net::reread::Rereader;
 use crate::net::stream::Abort;
 use crate::net::tls::{TlsFailure, TlsFiles};
 use crate::net::url::{UrlParts, pairs, parse_host, unknown};
@@ -68,6 +70,20 @@ impl Members {
         }
     }
 
+    /// Like [`Self::password`], but gives up on the file at `by`.
+    pub(super) fn password_by(
+        &self,
+        reader: &mut Rereader<String>,
+        options: &Options,
+        has_answered: bool,
+        by: Boot,
+    ) -> Reply<Option<String>> {
+        match (&self.password, &options.password_file) {
+            (None, Some(path)) => reader.password(path, by).map(Some).map_err(|error| unread(&error, has_answered)),
+            _ => self.password(options, has_answered),
+        }
+    }
+
     /// Classifies and words `error`. If the store `has_answered`, what looks like misconfiguration is transient.
     pub fn explain(&self, HttpError { member, is_sent, cause }: &HttpError, has_answered: bool) -> StoreError {
         let name = if self.hosts.len() > 1 { format!("{self} (last tried: {member})") } else { self.to_string() };
@@ -93,6 +109,15 @@ impl Members {
             Refused(text) | Config(text) if has_answered => Indeterminate(text),
             error => error,
         }
+    }
+}
+
+/// Classifies an error of a [`Rereader`]. If the store `has_answered`, an unusable file is being rewritten.
+pub(super) fn unread(error: &io::Error, has_answered: bool) -> StoreError {
+    match error.kind() {
+        _ if Abort::of(error) == Some(Abort::Cancelled) => Cancelled,
+        ErrorKind::InvalidInput if !has_answered => Config(error.to_string()),
+        _ => Unavailable(error.to_string()),
     }
 }
 

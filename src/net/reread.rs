@@ -1,0 +1,98 @@
+//! Reads a password or TLS file for each new connection, within the request's deadline.
+
+use std::io::{self, ErrorKind};
+use std::panic::resume_unwind;
+use std::path::Path;
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+use nix::poll::PollFlags;
+
+use super::cancel::Cancel;
+use super::stream::ready;
+use crate::clock::Boot;
+use crate::file::{HUNG, read_password};
+
+/// How long a file is waited for if its last good content can serve instead.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+/// Reads the same files again and again, on a thread, since a file system can block for ever.
+pub(crate) struct Rereader<T> {
+    cancel: Cancel,
+    /// A read that outlived its deadline. The next call resumes it, so a hung file system costs only one thread.
+    pending: Option<FileRead<T>>,
+    last_good: Option<T>,
+}
+
+impl<T: Clone + Send + 'static> Rereader<T> {
+    pub(crate) fn new(cancel: &Cancel) -> Self {
+        Self { cancel: cancel.clone(), pending: None, last_good: None }
+    }
+
+    /// The result of the last read that succeeded.
+    pub(super) fn last_good(&self) -> Option<T> {
+        self.last_good.clone()
+    }
+
+    /// The result of `load`, or the last good one if that takes long. The error is `InvalidInput` if `load` fails and
+    /// `TimedOut` at `by`, or carries a cancel. `what` names the files.
+    pub(super) fn read(
+        &mut self,
+        what: &str,
+        by: Boot,
+        load: impl FnOnce() -> Result<T, String> + Clone + Send + 'static,
+    ) -> io::Result<T> {
+        // A result that came late may be hours old by now, so it serves only as a fallback.
+        if let Some(Ok(late)) = self.pending.take_if(|read| read.done.is_fired()).map(FileRead::finish) {
+            self.last_good = Some(late);
+        }
+        let Ok(read) = self.pending.take().map_or_else(|| FileRead::start(load.clone()), Ok) else {
+            // A holder that is out of threads must still be able to reconnect.
+            return self.keep(load());
+        };
+        let by = if self.last_good.is_some() { Boot::now() + PATIENCE.min(by.left() / 4) } else { by };
+        let is_done = ready(&[(&self.pending.insert(read).done, PollFlags::POLLIN)], &self.cancel, by)?;
+        match self.pending.take_if(|_| is_done) {
+            Some(read) => self.keep(read.finish()),
+            None => self
+                .last_good()
+                .ok_or_else(|| io::Error::new(ErrorKind::TimedOut, format!("cannot read {what} in time; {HUNG}"))),
+        }
+    }
+
+    fn keep(&mut self, result: Result<T, String>) -> io::Result<T> {
+        let value = result.map_err(|why| io::Error::new(ErrorKind::InvalidInput, why))?;
+        Ok(self.last_good.insert(value).clone())
+    }
+}
+
+impl Rereader<String> {
+    /// The password in the file at `path`.
+    pub(crate) fn password(&mut self, path: &Path, by: Boot) -> io::Result<String> {
+        let owned = path.to_owned();
+        self.read(&format!("the password file {}", path.display()), by, move || read_password(&owned))
+    }
+}
+
+struct FileRead<T> {
+    thread: JoinHandle<Result<T, String>>,
+    done: Cancel,
+}
+
+impl<T: Send + 'static> FileRead<T> {
+    fn start(load: impl FnOnce() -> Result<T, String> + Send + 'static) -> io::Result<Self> {
+        let done = Cancel::new()?;
+        let signal = done.clone();
+        let thread = Builder::new().name("file".into()).spawn(move || {
+            let result = load();
+            signal.fire();
+            result
+        })?;
+        Ok(Self { thread, done })
+    }
+
+    /// Call it once `done` has fired.
+    fn finish(self) -> Result<T, String> {
+        self.thread.join().unwrap_or_else(|panic| resume_unwind(panic))
+    }
+}

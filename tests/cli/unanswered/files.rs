@@ -1,0 +1,121 @@
+//! Config, password and TLS files on a file system that hangs.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use kit::{Cmd, Place, Running, Server, Stage, Tls, until};
+use nix::sys::signal::Signal;
+
+/// A wrapper under which every access below `hung/` blocks: it is a FUSE mount that no program serves.
+const HUNG: [&str; 6] = [
+    "unshare",
+    "--mount",
+    "sh",
+    "-c",
+    "mkdir -p hung && exec 9<> /dev/fuse && \
+     mount -i -t fuse -o fd=9,rootmode=40000,user_id=0,group_id=0 none hung && exec \"$@\"",
+    "sh",
+];
+
+fn hung<P: Place>(stage: &Stage<P>, line: &str) -> Cmd {
+    stage.rlock(line.split(' ')).under(&HUNG)
+}
+
+/// How many threads of `run` are reading a file.
+fn readers(run: &Running) -> usize {
+    let threads = fs::read_dir(format!("/proc/{}/task", run.pid())).unwrap().flatten();
+    threads.filter(|thread| fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "file\n")).count()
+}
+
+#[test]
+fn a_file_that_hangs_at_startup_is_78() {
+    let stage = super::Stage::single();
+    let cases = [("--config", "cannot read hung/file"), ("--password-file", "cannot read the password file hung/file")];
+    let runs =
+        cases.map(|(option, _)| hung(&stage, &format!("run -kjob --store-timeout=1 {option} hung/file echo")).start());
+    for (run, (_, what)) in runs.into_iter().zip(cases) {
+        run.done().notes(78, &format!("{what} within 2s; check whether its file system hangs"));
+    }
+}
+
+#[test]
+fn a_tls_file_that_hangs_is_69_on_every_store() {
+    let stage = Stage::<Tls>::new();
+    stage.fifo("roots");
+    for scheme in ["rediss", "etcds", "consuls", "zks"] {
+        let run = |options: &str| {
+            let url = format!("{scheme}://127.0.0.1:{}", stage.place.port());
+            hung(&stage, &format!("run -qkjob --store-timeout=0.5 --url={url} {options}echo"))
+        };
+        run("--tls-ca=hung/ca ").done().tells(69, &["cannot read tls-ca hung/ca in time", "file system hangs"]);
+        run("").env("SSL_CERT_FILE", "roots").done().tells(69, &["cannot read this host's root certificates in time"]);
+    }
+}
+
+#[test]
+fn a_signal_ends_the_wait_for_a_file() {
+    let stage = Stage::<Tls>::new();
+    let url = format!("rediss://127.0.0.1:{}", stage.place.port());
+    for option in ["--config", "--password-file", "--tls-ca"] {
+        for task in ["run -kjob echo", "acquire -kjob", "list"] {
+            let run = hung(&stage, &format!("--store-timeout=1h --url={url} {option}=hung/file {task}")).start();
+            until("it reads the file", || readers(&run) > 0);
+            run.signal(Signal::SIGTERM);
+            assert_eq!(run.done().died(Signal::SIGTERM).stdout, "");
+        }
+    }
+}
+
+/// Makes `file` hang under a holder, which must then renew on new connections, and release.
+fn reconnects_without<P: Place>(stage: &Stage<P>, server: &Server, options: &str, file: &std::path::Path) {
+    stage.fifo("go");
+    stage.write("job", "echo > started; read x < go");
+    let holder = hung(stage, &format!("run -kjob {options} sh job")).start();
+    stage.written("started");
+    fs::remove_file(file).unwrap();
+    symlink(stage.path("hung/file"), file).unwrap();
+    for _ in 0..3 {
+        redis::cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut server.connect()).unwrap();
+        let before = server.calls("evalsha");
+        until("it renews on a new connection", || server.calls("evalsha") > before);
+    }
+    assert_eq!(readers(&holder), 1);
+    stage.go();
+    holder.done().is(0, "");
+    assert_eq!(redis::cmd("EXISTS").arg("job").query(&mut server.connect()), Ok(false));
+}
+
+#[test]
+fn a_holder_outlives_a_password_file_that_hangs() {
+    let stage = super::Stage::on(Server::with(&["user app on >secret ~* +@all"]));
+    stage.secret("password", "secret");
+    let options = format!("--url={} --password-file=password", stage.server().url().replace("//", "//app@"));
+    reconnects_without(&stage, stage.server(), &options, &stage.path("password"));
+}
+
+#[test]
+fn a_holder_outlives_a_tls_file_that_hangs() {
+    let stage = Stage::<Tls>::new();
+    reconnects_without(&stage, &stage.place.servers()[0], "-q", stage.place.certificates.path("client.key").as_ref());
+}
+
+#[test]
+fn a_pipe_is_refused_at_once() {
+    let stage = super::Stage::single();
+    stage.fifo("fifo");
+    for words in ["--config fifo", "--password-file fifo", "--config <(echo)", "--password-file <(echo secret)"] {
+        let line = format!("exec $R {words} run -kjob echo");
+        stage.through("bash", &["-c", &line]).done().notes(78, "it is not a regular file");
+    }
+}
+
+/// The keeper can be forked only once the thread that read the file has gone.
+#[test]
+fn runs_with_a_config_file_start_their_keepers() {
+    let stage = super::Stage::single();
+    stage.write("config", "ttl = '1m'\n");
+    let runs: Vec<_> = (0..40).map(|at| stage.run(&at.to_string(), &["--config=config", "echo"]).start()).collect();
+    for run in runs {
+        run.done().is(0, "\n");
+    }
+}
