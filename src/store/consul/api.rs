@@ -12,6 +12,7 @@ use super::layout::{KvOp, KvPair, LOCK, MOST_OPS, Subtree};
 use crate::clock::{Boot, ms};
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
+use crate::net::reread::Rereader;
 use crate::store::StoreError::{self, Config, Indeterminate, Refused};
 use crate::store::{Options, Reply};
 use crate::text::shown;
@@ -60,6 +61,7 @@ pub(super) struct Agent {
     pub(super) cancel: Cancel,
     pub(super) http: HttpClient,
     token: Option<String>,
+    token_file: Rereader<String>,
     has_answered: bool,
 }
 
@@ -71,7 +73,15 @@ fn target(path: &str, query: &str) -> String {
 impl Agent {
     pub(super) fn new(site: Datacenter, options: &Options, cancel: &Cancel) -> Self {
         let http = site.members.client(options, cancel);
-        Self { site, options: options.clone(), cancel: cancel.clone(), http, token: None, has_answered: false }
+        Self {
+            site,
+            options: options.clone(),
+            cancel: cancel.clone(),
+            http,
+            token: None,
+            token_file: Rereader::new(cancel),
+            has_answered: false,
+        }
     }
 
     pub(super) fn explain(&self, error: &HttpError) -> StoreError {
@@ -87,22 +97,22 @@ impl Agent {
         by: Boot,
     ) -> Reply<HttpResponse> {
         if self.token.is_none() {
-            self.reload_token()?;
+            self.reload_token(by)?;
         }
         let path = &target(path, query);
         loop {
             let header = self.token.as_deref().map(|token| ("X-Consul-Token", token));
             let request = HttpRequest { method, path, headers: header.as_slice(), body: body.as_bytes() };
             let response = self.http.call(&request, by).map_err(|error| self.explain(&error))?;
-            if response.status != 403 || !self.reload_token()? {
+            if response.status != 403 || !self.reload_token(by)? {
                 return Ok(response);
             }
         }
     }
 
     /// Returns whether the token has changed.
-    fn reload_token(&mut self) -> Reply<bool> {
-        let token = self.site.members.password(&self.options, self.has_answered)?;
+    fn reload_token(&mut self, by: Boot) -> Reply<bool> {
+        let token = self.site.members.password_by(&mut self.token_file, &self.options, self.has_answered, by)?;
         Ok(std::mem::replace(&mut self.token, token) != self.token)
     }
 

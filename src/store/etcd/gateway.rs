@@ -9,6 +9,7 @@ use super::api::{LeaseResponse, RangeResponse, TxnResponse, lease_ms};
 use crate::clock::Boot;
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
+use crate::net::reread::Rereader;
 use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
 use crate::store::members::Members;
 use crate::store::{Options, Reply};
@@ -53,6 +54,7 @@ pub(super) struct Gateway {
     pub(super) http: HttpClient,
     pub(super) cancel: Cancel,
     options: Options,
+    password_file: Rereader<String>,
     /// `v3`, or `v3beta` for etcd 3.3.
     version: &'static str,
     /// `None` if a login is due; empty if none is needed.
@@ -65,7 +67,18 @@ pub(super) struct Gateway {
 impl Gateway {
     pub(super) fn new(members: Members, options: &Options, cancel: &Cancel) -> Self {
         let (http, cancel, options) = (members.client(options, cancel), cancel.clone(), options.clone());
-        Self { members, http, cancel, options, version: "v3", token: None, login_time: None, has_answered: false }
+        let password_file = Rereader::new(&cancel);
+        Self {
+            members,
+            http,
+            cancel,
+            options,
+            password_file,
+            version: "v3",
+            token: None,
+            login_time: None,
+            has_answered: false,
+        }
     }
 
     /// A client of one member.
@@ -151,7 +164,7 @@ impl Gateway {
     }
 
     fn log_in(&mut self, by: Boot) -> Reply<String> {
-        let password = self.members.password(&self.options, self.has_answered)?;
+        let password = self.members.password_by(&mut self.password_file, &self.options, self.has_answered, by)?;
         // Whether it works without a login is for the server to say.
         let Some((user, password)) = self.members.user.clone().zip(password) else { return Ok(String::new()) };
         let result = self.exchange("auth/authenticate", &json!({"name": user, "password": password}), by)?;

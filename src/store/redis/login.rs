@@ -12,12 +12,13 @@ use super::script::{items, text};
 use super::url::Address;
 use super::wire::Wire;
 use crate::clock::Boot;
-use crate::file::read_password;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::{Dialer, Endpoint};
+use crate::net::reread::Rereader;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::{TlsClient, TlsFailure};
+use crate::store::members::unread;
 use crate::store::{Options, Reply, StoreError};
 
 /// An empty TLS client hello. A TLS server replies with an alert; plain Redis waits for the end of the line.
@@ -44,12 +45,14 @@ pub(super) struct Connector {
     probed: Option<bool>,
     /// The password sent at the last login.
     password: Option<String>,
+    password_file: Rereader<String>,
 }
 
 impl Connector {
     pub(super) fn new(address: Address, options: Options, cancel: Cancel) -> Self {
+        let tls = address.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls), &cancel));
+        let password_file = Rereader::new(&cancel);
         let dialer = Dialer::new(address.endpoint.clone(), cancel);
-        let tls = address.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls)));
         Self {
             address,
             answered: false,
@@ -60,6 +63,7 @@ impl Connector {
             tls,
             probed: None,
             password: None,
+            password_file,
         }
     }
 
@@ -75,10 +79,10 @@ impl Connector {
     }
 
     pub(super) fn connect(&mut self, by: Boot) -> Reply<Wire> {
-        // A password file that worked before is probably being rewritten.
-        let unreadable = if self.answered { StoreError::Unavailable } else { StoreError::Config };
         self.password = match (&self.address.password, &self.options.password_file) {
-            (None, Some(path)) => Some(read_password(path).map_err(unreadable)?),
+            (None, Some(path)) => {
+                Some(self.password_file.password(path, by).map_err(|err| unread(&err, self.answered))?)
+            }
             (password, _) => password.clone(),
         };
         let mut wire = Wire::new(self.dial(by)?);
@@ -94,7 +98,7 @@ impl Connector {
     /// Connects, with TLS if the address asks for it.
     fn dial(&mut self, by: Boot) -> Reply<Stream> {
         let session = match (&mut self.tls, &self.address.endpoint) {
-            (Some(tls), Endpoint::Tcp { host, .. }) => Some(tls.session(host).map_err(StoreError::Config)?),
+            (Some(tls), Endpoint::Tcp { host, .. }) => Some(tls.session(host, by).map_err(|err| unread(&err, false))?),
             _ => None,
         };
         let mut stream = self.dialer.dial(by).map_err(|err| self.unreachable(&err))?;

@@ -16,6 +16,7 @@ use crate::clock::Boot;
 use crate::net::cancel::Cancel;
 use crate::net::dial::{Dialer, Endpoint};
 use crate::net::http::{HttpError, authority};
+use crate::net::reread::Rereader;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::TlsClient;
 use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
@@ -37,6 +38,7 @@ pub(super) struct ZkSession {
     members: Vec<(String, u16, Dialer)>,
     tls: Option<TlsClient>,
     login: Option<String>,
+    password_file: Rereader<String>,
     pub(super) channel: Option<ZkChannel>,
     /// The last connection that timed out. Its member may yet carry out what it was sent.
     abandoned: Option<ZkChannel>,
@@ -59,11 +61,12 @@ impl ZkSession {
         };
         Self {
             members: site.members.hosts.iter().cloned().map(member).collect(),
-            tls: site.members.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls))),
+            tls: site.members.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls), cancel)),
             site: site.clone(),
             options: options.clone(),
             cancel: cancel.clone(),
             login: None,
+            password_file: Rereader::new(cancel),
             channel: None,
             abandoned: None,
             ticket: SessionTicket::default(),
@@ -121,7 +124,8 @@ impl ZkSession {
             return Ok(());
         }
         // The password file may be in the middle of being replaced.
-        self.login = self.site.credentials(&self.options).or_else(|error| self.login.clone().map(Some).ok_or(error))?;
+        let login = self.site.credentials(&mut self.password_file, &self.options, by);
+        self.login = login.or_else(|error| self.login.clone().map(Some).ok_or(error))?;
         let mut untried = self.members.len();
         while let Err(cause) = self.greet(self.ticket, by) {
             untried -= 1;
@@ -140,8 +144,7 @@ impl ZkSession {
     /// Opens a connection to the member in use.
     pub(super) fn dial(&mut self, by: Boot) -> io::Result<Stream> {
         let (host, _, dialer) = &mut self.members[0];
-        let tls = self.tls.as_mut().map(|tls| tls.session(host)).transpose();
-        let tls = tls.map_err(|why| io::Error::new(ErrorKind::InvalidInput, why))?;
+        let tls = self.tls.as_mut().map(|tls| tls.session(host, by)).transpose()?;
         let mut stream = dialer.dial(by)?;
         if let Some(tls) = tls {
             stream.start_tls(tls);

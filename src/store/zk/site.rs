@@ -6,8 +6,10 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::Zk;
 use super::recipe::{LockNode, Recipe};
+use crate::clock::Boot;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::reread::Rereader;
 use crate::net::tls::TlsFiles;
 use crate::store::members::Members;
 use crate::store::{Options, Reply, Site, Store, StoreError};
@@ -45,8 +47,13 @@ impl ZkSite {
     }
 
     /// `user:password`, if there is a login.
-    pub(super) fn credentials(&self, options: &Options) -> Reply<Option<String>> {
-        match (&self.members.user, self.members.password(options, false)?) {
+    pub(super) fn credentials(
+        &self,
+        reader: &mut Rereader<String>,
+        options: &Options,
+        by: Boot,
+    ) -> Reply<Option<String>> {
+        match (&self.members.user, self.members.password_by(reader, options, false, by)?) {
             (None, None) => Ok(None),
             (Some(user), Some(password)) => Ok(Some(format!("{user}:{password}"))),
             _ => Err(StoreError::Config(format!(
