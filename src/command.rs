@@ -13,6 +13,7 @@ pub mod force_release;
 pub mod history;
 pub mod inspect;
 pub mod list;
+mod lockers;
 pub mod metrics;
 mod paused;
 pub mod release;

@@ -26,6 +26,12 @@ pub struct FenceArgs {
     /// The lock holder's RLOCK_TOKEN
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub token: String,
+    /// Exit 75 at once if the state file is locked
+    #[arg(short, long, conflicts_with = "wait")]
+    pub nonblock: bool,
+    /// Wait at most this long for the state file, then exit 75 [default: forever]
+    #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub wait: Option<String>,
     /// Run this string with /bin/sh
     #[arg(short = 'c', value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
     pub shell: Option<OsString>,
@@ -44,6 +50,7 @@ Exit codes:
   64   usage
   70   the process that guards the command died; the command was killed
   71   the state file cannot be opened, locked or written, or another system error
+  75   the state file is still locked after --wait; the command was not run, and the token not recorded
   76   the token is too old; the command was not run
   78   the state file is damaged, or was replaced during the wait
   126  the command cannot be run

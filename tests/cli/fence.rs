@@ -1,7 +1,7 @@
 use std::fs::{self, File};
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{OpenOptionsExt as _, symlink};
 
-use kit::{Cmd, Running, children, dies, is_alive, send, state, until};
+use kit::{Cmd, Running, children, copied, dies, is_alive, send, state, until};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 
@@ -197,6 +197,66 @@ fn a_process_that_outlives_rlock_and_the_keeper_keeps_the_file_locked() {
     assert!(is_alive(&stage.written("pid")) && is_locked(&stage));
     stage.go();
     fence(&stage, 2, "true").done().is(0, "");
+}
+
+#[test]
+fn a_wait_can_be_limited_and_names_what_an_earlier_command_left_behind() {
+    let stage = Stage::new();
+    fence(&stage, 5, &format!("sh -c '{UNTIL_GO}' &")).done().is(0, "");
+    let daemon = format!("locked by pid {} (sh)", stage.written("pid"));
+    let next = |options: &[&str]| stage.rlock([&["fence", "--state=state"], options, &["echo", "ran"]].concat()).done();
+    for option in ["-n", "-w0", "-qw0.1"] {
+        next(&["--token=7", option]).notes(75, &format!("state is {daemon}; not run"));
+    }
+    next(&["--token=7", "-nqq"]).is(75, "");
+    next(&["--token=4", "-n"]).code(76);
+    next(&["--token=7", "-w", "soon"]).notes(64, "--wait");
+    next(&["--token=7", "-n", "-w1"]).notes(64, "--wait");
+    let waiting = ["", "-w1h"].map(|option| {
+        let run =
+            stage.through("sh", &["-c", "exec $R fence --state state --token 6 $0 true 2> said$0", option]).start();
+        assert_eq!(stage.written(&format!("said{option}")), format!("rlock: waiting for state: it is {daemon}"));
+        run
+    });
+    stage.go();
+    for run in waiting {
+        run.done().code(0);
+    }
+    next(&["--token=6", "-n"]).is(0, "ran\n");
+}
+
+/// A fence and its first process, whose exec hangs as on a dead file server until [`Stage::go`].
+fn hanging(stage: &Stage) -> (Running, String, Running) {
+    copied("/bin/sleep", &stage.path("sleep"));
+    stage.fifo("go");
+    // `F_SETLEASE` with `F_WRLCK` holds up every open for 45 s.
+    let line =
+        "$SIG{IO} = 'IGNORE'; open F, '<', 'sleep'; fcntl F, 1024, 1 or die $!; mkdir 'leased'; open G, '<', 'go'; <G>";
+    let lease = stage.through("perl", &["-e", line]).start();
+    until("the file is leased", || stage.path("leased").exists());
+    let run = opened(stage.rlock(["fence", "--state=state", "--token=1", "./sleep", "1000"]));
+    let first = until("it is starting", || children(&run.keeper()).pop());
+    (run, first, lease)
+}
+
+#[test]
+fn a_stop_signal_ends_an_exec_that_hangs() {
+    let stage = Stage::new();
+    let (run, first, _lease) = hanging(&stage);
+    run.signal(Signal::SIGTERM);
+    assert_eq!(run.done().died(Signal::SIGTERM).stderr, "");
+    assert!(!is_alive(&first) && !is_locked(&stage));
+    // Had the lease timed out first, the kernel would have removed it.
+    assert!(File::options().read(true).custom_flags(libc::O_NONBLOCK).open(stage.path("sleep")).is_err());
+}
+
+#[test]
+fn a_signal_during_a_slow_exec_reaches_the_command() {
+    let stage = Stage::new();
+    let (run, _, _lease) = hanging(&stage);
+    run.signal(Signal::SIGUSR1);
+    stage.go();
+    run.done().died(Signal::SIGUSR1);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::signal::{self, Signals};
 
 /// The interval between checks of the lock, or of a dying tree.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long the leftovers of a stopped command have before KILL: the default of `run --kill-after`.
+/// How long a stopped command's leftovers, or a start that hangs, have before KILL: the default of `run --kill-after`.
 const GRACE: Duration = Duration::from_secs(5);
 /// How long the keeper may take to exit.
 const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
@@ -32,6 +32,8 @@ pub(super) struct Guard<'a> {
     voice: &'a Voice,
     /// The first stop signal that rlock received.
     stop_signal: Option<i32>,
+    /// Signals to forward once the command has started.
+    early_signals: Vec<i32>,
     /// Job control has just resumed rlock.
     has_resumed: bool,
 }
@@ -51,7 +53,7 @@ impl<'a> Guard<'a> {
         keeper.wait_ready()?;
         // With a lease that never ends, an orphaned keeper outlasts even processes that it may not kill.
         keeper.set_instants(None, Some(Boot::at(Duration::MAX)));
-        Ok(Self { program, signals, keeper, voice, stop_signal: None, has_resumed: false })
+        Ok(Self { program, signals, keeper, voice, stop_signal: None, early_signals: Vec::new(), has_resumed: false })
     }
 
     /// Sleeps briefly, or until a signal arrives.
@@ -97,15 +99,19 @@ impl<'a> Guard<'a> {
         self.keeper.spawn(Environment::default()).map_err(|_| died("not run"))?;
         self.keeper.resume();
         let mut first = None;
+        let mut kill_at = None;
         loop {
             let event = self.keeper.try_recv();
-            // Signals stay pending until there is a process to forward them to. Read them before acting on the event: a
-            // signal to the whole group may be what ended the command.
-            if let Some(first) = first {
-                self.forward_signals(first, true);
-            }
+            // Read signals before acting on the event: a signal to the whole group may be what ended the command.
+            self.forward_signals(first);
             match event {
-                Some(KeeperEvent::Started { pid }) => self.forward_signals(*first.insert(Pid::from_raw(pid)), false),
+                Some(KeeperEvent::Started { pid }) => {
+                    let pid = Pid::from_raw(pid);
+                    first = Some(pid);
+                    for number in take(&mut self.early_signals) {
+                        self.forward(pid, number);
+                    }
+                }
                 Some(KeeperEvent::NotStarted { errno }) => return Err(self.program.not_started(errno)),
                 Some(KeeperEvent::Ended(ending)) => return Ok(ending),
                 Some(KeeperEvent::Gone) => return Err(died("the command was killed")),
@@ -116,22 +122,33 @@ impl<'a> Guard<'a> {
                     self.has_resumed = true;
                 }
                 Some(_) => {}
-                None => self.wait(first.is_some())?,
+                None => match self.stop_signal.filter(|_| first.is_none()) {
+                    // A start can hang: the program may be on a dead file server, or the child may be stopped.
+                    Some(number) => {
+                        let left = kill_at.get_or_insert(Boot::now() + GRACE).left();
+                        if left.is_zero() {
+                            self.end_tree(libc::SIGKILL, Duration::ZERO);
+                            return Ok(Ending::Signal(number));
+                        }
+                        self.wait(poll_timeout(left))?;
+                    }
+                    None => self.wait(PollTimeout::NONE)?,
+                },
             }
         }
     }
 
-    /// Waits for an event from the keeper or, optionally, for a signal.
-    fn wait(&self, for_signals: bool) -> Result<(), Error> {
-        let fds = [self.keeper.as_fd()].into_iter().chain(for_signals.then(|| self.signals.as_fd()));
-        match poll(&mut fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect::<Vec<_>>(), PollTimeout::NONE) {
+    /// Waits for an event from the keeper, or for a signal.
+    fn wait(&self, timeout: PollTimeout) -> Result<(), Error> {
+        let mut fds = [self.keeper.as_fd(), self.signals.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+        match poll(&mut fds, timeout) {
             Ok(_) | Err(Errno::EINTR) => Ok(()),
             Err(errno) => Err(Code::Os.error(format!("cannot wait for events: {errno}; the command was killed"))),
         }
     }
 
-    /// Forwards the pending signals that the command lacks. It has the terminal's only if it `was_running` by then.
-    fn forward_signals(&mut self, first: Pid, was_running: bool) {
+    /// Forwards the pending signals that the command lacks, or keeps them until it has a `first` process.
+    fn forward_signals(&mut self, first: Option<Pid>) {
         while let Some(received) = self.signals.read() {
             let number = received.signal;
             if number == libc::SIGCHLD {
@@ -140,16 +157,23 @@ impl<'a> Guard<'a> {
             } else if signal::is_stop(number) {
                 self.stop_signal.get_or_insert(number);
             }
-            let has_it = was_running && received.is_from_terminal()
-                || number == libc::SIGCONT && take(&mut self.has_resumed) && !is_stopped(first);
-            let is_ours =
-                !signal::is_forwardable(number) || received.is_from_descriptor() || received.sender == Some(first);
-            if !has_it
-                && !is_ours
-                && let Some(survivor) = child::signal(first, number)
-            {
-                self.voice.say(&Notice::NotForwarded(number, &survivor));
+            let has_resumed = number == libc::SIGCONT && take(&mut self.has_resumed);
+            let is_ours = !signal::is_forwardable(number)
+                || received.is_from_descriptor()
+                || received.sender.is_some_and(|sender| self.keeper.is_first(sender));
+            match first {
+                _ if is_ours => {}
+                // Even a signal from the terminal may have come before the command existed.
+                None => self.early_signals.push(number),
+                Some(first) if received.is_from_terminal() || has_resumed && !is_stopped(first) => {}
+                Some(first) => self.forward(first, number),
             }
+        }
+    }
+
+    fn forward(&self, first: Pid, number: i32) {
+        if let Some(survivor) = child::signal(first, number) {
+            self.voice.say(&Notice::NotForwarded(number, &survivor));
         }
     }
 
