@@ -86,6 +86,8 @@ pub enum Task {
     Renew(Nest, Option<Duration>),
     /// Release these claims.
     Release(Nest),
+    /// Release these claims, unless their adopters run for longer than this.
+    ReleaseWithin(Nest, Duration),
     /// Examine the store.
     Doctor(DoctorSettings),
     /// Print the ACL rule for the keys that match this glob, and for these subcommands (all, if empty).

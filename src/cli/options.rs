@@ -134,10 +134,13 @@ pub enum TaskArgs {
     /// claim in RLOCK_CLAIM and wrap each step in `rlock run` on the same key, which adopts and renews it.
     Acquire(AcquireArgs),
     /// Extend the lease of an acquired lock.
+    ///
+    /// With several keys, it tries all, names those that failed, and the highest exit code wins.
     Renew(RenewArgs),
     /// Release an acquired lock.
     ///
-    /// Waits until every run that has adopted the claim has ended. Releasing twice is harmless.
+    /// Waits until every run that has adopted the claim has ended. Releasing twice is harmless, and a release that failed
+    /// can be repeated. With several keys, it tries all, names those that are left, and the highest exit code wins.
     Release(ReleaseArgs),
     /// Show who holds a key and who is waiting for it.
     ///
@@ -179,7 +182,7 @@ pub enum TaskArgs {
     ///
     /// Shows the holder, asks for confirmation, tells the holder's rlock to stop its command, and waits. The key is
     /// released once the command is dead or, if the holder does not respond, when its lease expires. With several keys,
-    /// all prompts come first, the keys are then released in order, and the highest exit code wins.
+    /// all prompts come first, the keys are then released in order even if one fails, and the highest exit code wins.
     ForceRelease(ForceRelease),
     /// The subcommands that read the log.
     #[command(flatten)]

@@ -60,6 +60,12 @@ pub struct ReleaseArgs {
     /// Every acquired claim in the word is released. RLOCK_CLAIM also names those of a script's caller.
     #[arg(value_hint = ValueHint::Other)]
     pub claim: OsString,
+    /// Exit 75 at once if a run has adopted the claim, and leave it held
+    #[arg(short, long, conflicts_with = "wait")]
+    pub nonblock: bool,
+    /// Wait at most this long for such runs to end, then exit 75 [default: forever]
+    #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub wait: Option<String>,
 }
 
 const AFTER_ACQUIRE: &str = "\
@@ -91,7 +97,7 @@ Exit codes:
   0    released now or before, or the word is empty
   64   the claim belongs to a run, or a run around this command has adopted it
   69   the store is unreachable or failing
-  75   not released: a run on another host has adopted the claim
+  75   not released: a run has adopted the claim, on another host or beyond --wait
   78   the claim was acquired in another store
   79   the lease had expired, and someone else got the key
 

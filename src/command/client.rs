@@ -11,7 +11,7 @@ use crate::key::Key;
 use crate::log::{History, LogEntry};
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::report::{self, KeyView, Notice, Voice};
+use crate::report::{self, Detached, KeyView, Notice, Voice};
 use crate::settings::{Settings, StoreSettings};
 use crate::store::StoreError::Cancelled;
 use crate::store::{Look, Reply, Store};
@@ -36,6 +36,8 @@ pub(super) struct Client<'a> {
     pub(super) settings: &'a StoreSettings,
     pub(super) cancel: Cancel,
     pub(super) voice: Voice,
+    /// `--store-timeout`, until [`Client::failed`] shortens it.
+    timeout: Duration,
 }
 
 impl<'a> Client<'a> {
@@ -47,11 +49,26 @@ impl<'a> Client<'a> {
         if let Some(warning) = &settings.warning {
             voice.say(&Notice::Warning(warning));
         }
-        Ok(Self { store: settings.store.open(&cancel), settings: &settings.store, cancel, voice })
+        let store = settings.store.open(&cancel);
+        Ok(Self { store, settings: &settings.store, cancel, voice, timeout: settings.store.timeout })
     }
 
     pub(super) fn request<T>(&mut self, send: impl FnMut(&mut dyn Store, Boot) -> Reply<T>) -> anyhow::Result<T> {
-        self.request_within(self.settings.timeout, send)
+        self.request_within(self.timeout, send)
+    }
+
+    /// Says that `subcommand` failed for `key` and returns the code, so that the caller can go on with its other keys.
+    /// Passes on an error that is not about the key: an interrupt, or a usage error.
+    pub(super) fn failed(&mut self, subcommand: &str, key: &Key, error: anyhow::Error) -> anyhow::Result<Code> {
+        let code = Code::of(&error);
+        match code {
+            Code::Interrupted | Code::Usage => return Err(error),
+            // The other keys may be on other servers, but a store that is down must not cost the timeout for each.
+            Code::Unavailable | Code::Os => self.timeout = self.timeout.min(timing::LONGEST_TRY),
+            _ => {}
+        }
+        self.voice.say(&Notice::Claim(key.as_str(), Detached::Failed { subcommand, why: &format!("{error:#}") }));
+        Ok(code)
     }
 
     /// Retries transient errors until `timeout`. Each attempt gets more time than the last, for slow links.

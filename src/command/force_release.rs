@@ -87,20 +87,33 @@ struct ReleaseView<'a> {
 }
 
 /// Confirms all keys first, so that the user need not stay, then releases them in order. Exits with the highest code of
-/// any key: 0 if released or not held, 1 if left alone, 75 if the wait timed out.
+/// any key: 0 if released or not held, 1 if left alone, 75 if the wait timed out. An error for one key does not stop
+/// the others.
 pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     if !force.now {
         stores::check(client.store.as_ref(), Wanted::Condemn)?;
     }
-    let cases = force.keys.iter().map(|key| Case::open(&mut client, force, key)).collect::<anyhow::Result<Vec<_>>>()?;
+    let mut worst = Code::Ok.number();
+    let mut cases = Vec::new();
+    for key in &force.keys {
+        match Case::open(&mut client, force, key) {
+            Ok(case) => cases.push(case),
+            Err(error) => worst = worst.max(client.failed("force-release", key, error)?.number()),
+        }
+    }
     // An interrupted wait must report whether the holder was told to stop.
     if !force.now && cases.iter().any(|case| matches!(case.target, Target::Holders(_)) && !case.is_declined) {
         catch_sigint(&client.cancel)?;
     }
-    let mut worst = Code::Ok.number();
     for case in &cases {
-        let (outcome, why) = case.carry_out(&mut client)?;
+        let (outcome, why) = match case.carry_out(&mut client) {
+            Ok(explained) => explained,
+            Err(error) => {
+                worst = worst.max(client.failed("force-release", case.key, error)?.number());
+                continue;
+            }
+        };
         let code = match outcome {
             Verdict::LeftAlone => Code::No.number(),
             Verdict::NotPassed => Code::Busy.number(),

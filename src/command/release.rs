@@ -2,11 +2,13 @@
 
 mod lapse;
 
+use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
 use self::lapse::{Lapse, lapse};
 use super::acquired::Acquired;
 use super::client::Client;
+use super::lockers::lockers;
 use crate::claim::{Answer, Ask, Condemnation, Entry, Limit, Op, Said};
 use crate::clock::{Boot, ms};
 use crate::exit::{Code, Exit};
@@ -15,34 +17,57 @@ use crate::log::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
 use crate::nest::{self, Nest};
 use crate::report::{Detached, Who};
 use crate::settings::Settings;
-use crate::store::{Aftermath, Look};
+use crate::store::{Aftermath, Look, StoreError};
 use crate::timing;
 
 /// Releases in reverse order. Exits with the highest code of any claim: 79 if another got the key after it expired.
 pub fn release(settings: &Settings, claims: &Nest) -> anyhow::Result<Exit> {
+    release_within(settings, claims, None)
+}
+
+/// Like [`release`], but exits 75 and releases nothing if an adopter is still running after `wait`.
+pub(crate) fn release_within(settings: &Settings, claims: &Nest, wait: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let mut acquired = Acquired::among(claims, &mut client)?;
+    let (mut acquired, mut worst) = Acquired::among(claims, "release", &mut client)?;
     acquired.reverse();
     let runs = nest::enclosing_runs();
     if let Some(claim) = acquired.iter().find(|claim| runs.iter().any(|run| Gate::is_used_by(claim.id, *run))) {
         return Ok(claim.say(&client, Detached::InsideAdopter, Code::Usage).exit());
     }
-    outwait_adopters(&mut client, &acquired)?;
-    let codes = acquired.iter().map(|claim| Ok(claim.release(&mut client)?.number()));
-    Ok(Exit::Code(codes.collect::<anyhow::Result<Vec<_>>>()?.into_iter().max().unwrap_or_default()))
+    let is_vacant = outwait_adopters(&client, &acquired, wait)?;
+    for claim in &acquired {
+        let code = if is_vacant {
+            claim.release(&mut client).or_else(|error| client.failed("release", claim.key, error))?
+        } else {
+            let by = claim.gate.as_ref().and_then(|gate| lockers(gate.as_raw_fd()));
+            claim.say(&client, Detached::InUse { by: by.as_deref() }, Code::Busy)
+        };
+        worst = worst.max(code.number());
+    }
+    Ok(Exit::Code(worst))
 }
 
-/// Closes the gates. Until that succeeds the adopters renew their claims themselves.
-fn outwait_adopters(client: &mut Client<'_>, claims: &[Acquired<'_>]) -> anyhow::Result<()> {
+/// Locks the gates; false if `wait` ends first. Until then the adopters renew their claims themselves.
+fn outwait_adopters(client: &Client<'_>, claims: &[Acquired<'_>], wait: Option<Duration>) -> anyhow::Result<bool> {
     let gates: Vec<&Gate> = claims.iter().filter_map(|claim| claim.gate.as_ref()).collect();
+    let end = wait.map(|wait| Boot::now() + wait);
     let mut say_at = Some(Boot::now() + Duration::from_secs(1));
-    while !Gate::close_all(&gates) {
-        if say_at.take_if(|at| Boot::now() >= *at).is_some() {
+    while !Gate::lock_all(&gates) {
+        let now = Boot::now();
+        if end.is_some_and(|end| now >= end) {
+            return Ok(false);
+        }
+        if say_at.take_if(|at| now >= *at).is_some() {
             claims[0].say(client, Detached::Waiting, Code::Ok);
         }
         client.sleep(timing::LINGER)?;
     }
-    Ok(())
+    Ok(true)
+}
+
+/// Whether a request that failed with `error` may yet take effect.
+fn may_arrive(error: &StoreError) -> bool {
+    matches!(error, StoreError::Indeterminate(_) | StoreError::NotReplicated(_) | StoreError::Cancelled)
 }
 
 /// Whether a claim with `limit` could hold beside the present holders.
@@ -54,7 +79,22 @@ fn has_room(look: &Look, limit: Limit) -> bool {
 impl Acquired<'_> {
     fn release(&self, client: &mut Client<'_>) -> anyhow::Result<Code> {
         let look = client.look(self.key)?;
-        let Some(held @ &Entry { id, .. }) = self.entry(&look) else { return self.not_held(client, &look) };
+        // Otherwise an earlier release has sent a drop, which may have arrived or may yet arrive.
+        let was_open = self.gate.as_ref().and_then(Gate::charter).is_some();
+        if let Some(Err(error)) = self.gate.as_ref().map(Gate::begin_closing) {
+            return Err(Code::Os.error(format!("cannot close the claim's file in /dev/shm or /tmp: {error}")).into());
+        }
+        let code = match self.entry(&look) {
+            Some(held) => self.held(client, &look, held, was_open)?,
+            None => self.not_held(client, &look, was_open)?,
+        };
+        self.gate.iter().for_each(Gate::finish_closing);
+        Ok(code)
+    }
+
+    /// Drops the claim. If the store refuses for certain, adopters may enter again.
+    fn held(&self, client: &mut Client<'_>, look: &Look, held: &Entry, was_open: bool) -> anyhow::Result<Code> {
+        let id = self.id;
         let op = match &self.gate {
             Some(_) => Some(Op::Drop { id, ttl_ms: 0 }),
             // Without the gate an adopter could start at any moment. A condemnation drops the claim only if none has.
@@ -63,7 +103,19 @@ impl Acquired<'_> {
         let (result, held_ms) = (Some(RunResult::Released), Some(look.now_ms.saturating_sub(held.since_ms)));
         let note =
             LogEntry { result, held_ms, outcome: Some("released".into()), ..LogEntry::about(LogEvent::Finished, held) };
-        Ok(match op.map(|op| client.obey_noted(self.key, &op, &note)).transpose()? {
+        // A quorum's refusal is that of a majority; another of its servers may not have answered.
+        let mut can_reopen = was_open && look.servers.is_empty();
+        let said = op.map(|op| {
+            client.request(|store, by| {
+                let reply = store.obey_noted(self.key, &op, Some(&note), by);
+                can_reopen &= !reply.as_ref().is_err_and(may_arrive);
+                reply
+            })
+        });
+        if can_reopen && matches!(said, Some(Err(_))) {
+            self.gate.iter().for_each(Gate::reopen);
+        }
+        Ok(match said.transpose()? {
             None | Some(Said::Condemn(Condemnation::Marked { .. })) => {
                 let (who, left_ms) = (&Who::from_members(&held.record), held.until_ms.saturating_sub(look.now_ms));
                 self.say(client, Detached::AdoptedElsewhere { who, left_ms }, Code::Busy)
@@ -73,23 +125,34 @@ impl Acquired<'_> {
     }
 
     /// Tells a claim that was released before from one that expired, and finds out whether anyone got the key since.
-    fn not_held(&self, client: &mut Client<'_>, look: &Look) -> anyhow::Result<Code> {
-        if self.gate.is_some() && self.charter.is_none() {
+    fn not_held(&self, client: &mut Client<'_>, look: &Look, was_open: bool) -> anyhow::Result<Code> {
+        let charter = self.charter();
+        if self.gate.is_some() && charter.is_none() {
             return Ok(Code::Ok);
         }
         let log = match client.history(self.key, MOST_ENTRIES) {
             Err(error) if matches!(Code::of(&error), Code::Refused | Code::Config) => History::default(),
             log => log?,
         };
-        let has_newer_token = self.charter.as_ref().is_some_and(|charter| look.number > charter.number);
-        let grant = self.charter.as_ref().map(|charter| (charter.limit, charter.number));
+        let has_newer_token = charter.as_ref().is_some_and(|charter| look.number > charter.number);
+        let grant = charter.as_ref().map(|charter| (charter.limit, charter.number));
         let retraced = client.request(|store, by| store.retrace(self.key, self.id, grant, by))?;
-        let was_overtaken = match (retraced, lapse(&log, self.id, grant.map(|(limit, _)| limit))) {
+        // After an unanswered drop only the store knows whether that released the claim. If it says it cannot tell, warn.
+        let unreleased = grant.filter(|_| was_open || retraced.is_some()).map(|(limit, _)| limit);
+        let was_overtaken = match (retraced, lapse(&log, self.id, unreleased)) {
             (Some(Aftermath::Released), _) => return Ok(Code::Ok),
             (Some(Aftermath::Expired { was_overtaken }), _) => was_overtaken,
             (_, Lapse::Expired { limit, was_overtaken }) => was_overtaken || has_newer_token || !has_room(look, limit),
             (Some(Aftermath::Untraced), _) if !look.is_free() => false,
-            (_, Lapse::Unknown) if !look.is_free() && !self.has_tombstone(client)? => true,
+            (_, Lapse::Unknown) if has_newer_token || !look.is_free() => {
+                if self.has_tombstone(client)? {
+                    return Ok(Code::Ok);
+                }
+                true
+            }
+            (_, Lapse::Unknown) if self.gate.is_none() => {
+                return Ok(self.say(client, Detached::NoRecord { store: &client.store.name() }, Code::Ok));
+            }
             (_, Lapse::Unknown | Lapse::Released) => return Ok(Code::Ok),
         };
         let revocation = log.revocation(self.id);

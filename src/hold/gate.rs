@@ -5,10 +5,15 @@
 //! only then drops. In any other order a drop can overtake an adopter's start. An adopter never creates a gate: on
 //! another host it would exclude nobody.
 //!
+//! `release` needs the charter until the store has answered, so it closes the gate in two steps: it replaces the first
+//! byte with `!` before it drops, and empties the file afterwards. Earlier versions cannot parse such a charter,
+//! and take the gate for closed.
+//!
 //! These are open file description locks: a keeper shares them across the fork, and unlike `flock`, a failed upgrade
 //! keeps the shared lock.
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -32,6 +37,10 @@ const SWEEP_EVERY: u128 = 256;
 const ABANDONED: Duration = timing::GREATEST_TTL.saturating_mul(2);
 /// How long an adopter waits for an owner that is trying to close its gates, which takes microseconds.
 const ENTER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The first byte of an open gate, and of one whose claim a `release` may have dropped.
+const OPEN: u8 = b'{';
+const CLOSING: u8 = b'!';
 
 /// The terms of a claim that holds, for its adopters.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -109,11 +118,44 @@ impl Gate {
 
     /// The charter; `None` if the gate is closed.
     pub fn charter(&self) -> Option<Charter> {
+        serde_json::from_slice(&self.text()?).ok()
+    }
+
+    /// The charter of a gate that is open or closing.
+    pub(crate) fn kept_charter(&self) -> Option<Charter> {
+        let mut text = self.text()?;
+        *text.first_mut()? = OPEN;
+        serde_json::from_slice(&text).ok()
+    }
+
+    fn text(&self) -> Option<Vec<u8>> {
         let length = usize::try_from(self.file.metadata().ok()?.len()).ok().filter(|length| *length > 0)?;
         // Room for a store whose name is a path of the greatest length, escaped.
         let mut text = vec![0; length.min(16 * 1024)];
         let length = self.file.read_at(&mut text, 0).ok()?;
-        serde_json::from_slice(&text[..length]).ok()
+        text.truncate(length);
+        Some(text)
+    }
+
+    /// Keeps adopters out even if this process dies, but keeps the charter. Call it after [`Self::lock_all`].
+    pub(crate) fn begin_closing(&self) -> io::Result<()> {
+        if self.charter().is_none() {
+            return Ok(());
+        }
+        // `ulimit -f 0` forbids the write.
+        self.file.write_all_at(&[CLOSING], 0).or_else(|_| self.file.set_len(0))
+    }
+
+    /// Undoes [`Self::begin_closing`]; no drop may be on its way. Best effort: a closing gate only prevents adoption.
+    pub(crate) fn reopen(&self) {
+        if self.kept_charter().is_some() {
+            let _ = self.file.write_all_at(&[OPEN], 0);
+        }
+    }
+
+    /// Records that the store has answered. Best effort: the next `release` would only ask it again.
+    pub(crate) fn finish_closing(&self) {
+        let _ = self.file.set_len(0);
     }
 
     /// Locks the gate as an adopter and returns the charter. If the gate is closed, drop it.
@@ -138,9 +180,14 @@ impl Gate {
 
     /// Closes all of `gates`, or none if one has an adopter: that adopter may yet nest a run on another of the keys.
     pub fn close_all(gates: &[&Self]) -> bool {
+        Self::lock_all(gates) && gates.iter().all(|gate| gate.file.set_len(0).is_ok())
+    }
+
+    /// Locks all of `gates` exclusively, or none.
+    pub(crate) fn lock_all(gates: &[&Self]) -> bool {
         let locked = gates.iter().take_while(|gate| gate.lock(libc::F_WRLCK)).count();
         if locked == gates.len() {
-            return gates.iter().all(|gate| gate.file.set_len(0).is_ok());
+            return true;
         }
         for gate in &gates[..locked] {
             // An owner stays inside; `release` must not keep a second `release` out.
@@ -236,6 +283,24 @@ mod tests {
         assert!(Gate::close_all(&[&a, &b]));
         a.leave();
         assert!(gate(folder.path(), "a").enter().is_none() && gate(folder.path(), "b").enter().is_none());
+    }
+
+    #[test]
+    fn a_closing_gate_admits_nobody_but_keeps_its_charter() {
+        let folder = tempfile::tempdir().unwrap();
+        let closing = opened(folder.path(), "a");
+        let before = fs::read(&closing.path).unwrap();
+        closing.begin_closing().unwrap();
+        assert!(gate(folder.path(), "a").enter().is_none());
+        assert_eq!(closing.kept_charter().unwrap().number, 7);
+        // This is how every version decides whether a gate is open.
+        assert!(serde_json::from_slice::<Charter>(&fs::read(&closing.path).unwrap()).is_err());
+        closing.reopen();
+        assert_eq!(fs::read(&closing.path).unwrap(), before);
+        closing.finish_closing();
+        closing.begin_closing().unwrap();
+        closing.reopen();
+        assert_eq!(fs::read(&closing.path).unwrap(), b"");
     }
 
     #[test]

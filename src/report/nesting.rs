@@ -47,7 +47,7 @@ impl Deadlock {
     }
 }
 
-/// What `renew` or `release` found.
+/// What `renew` or `release` found, or why they or `force-release` failed for a key.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum Detached<'a> {
@@ -63,6 +63,9 @@ pub enum Detached<'a> {
     Expired(Option<&'a LogEntry>),
     Untraced,
     Overtaken(&'a Look, Option<&'a LogEntry>),
+    InUse { by: Option<&'a str> },
+    NoRecord { store: &'a str },
+    Failed { subcommand: &'a str, why: &'a str },
 }
 
 impl Detached<'_> {
@@ -95,6 +98,18 @@ impl Detached<'_> {
                 who.shown(),
                 short_ms(left_ms)
             ),
+            Self::InUse { by: Some(by) } => {
+                format!("not released: the claim is in use by {by}; release it later, or give a longer --wait")
+            }
+            Self::InUse { by: None } => {
+                "not released: this claim or another in the word is in use; release it later, or give a longer --wait"
+                    .into()
+            }
+            Self::NoRecord { store } => format!(
+                "nothing to release: {store} has no record of the claim; if it was acquired in another store or \
+                 database, give that as --url"
+            ),
+            Self::Failed { subcommand, why } => format!("{subcommand} failed: {why}"),
             Self::Expired(None) => {
                 format!("the claim had expired or was force-released, but no conflicting grant is on record; {LONGER}")
             }

@@ -53,7 +53,10 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
             let ttl = args.ttl.as_ref().map(|ttl| Setting::typed("--ttl", ttl).duration(&TTL));
             Task::Renew(claims(&args.claim, false)?, ttl.transpose()?)
         }
-        TaskArgs::Release(args) => Task::Release(claims(&args.claim, true)?),
+        TaskArgs::Release(args) => match typed_wait(args.nonblock, args.wait.as_ref())? {
+            Some(wait) => Task::ReleaseWithin(claims(&args.claim, true)?, wait),
+            None => Task::Release(claims(&args.claim, true)?),
+        },
         TaskArgs::Inspect { keys: words, watch: false } => Task::Inspect(keys(words)?),
         TaskArgs::Inspect { keys: words, watch: true } => Task::Watch(Watched::Keys(keys(words)?)),
         TaskArgs::List { pattern, watch: false } => Task::List(monitoring::glob(pattern.as_ref())?),
@@ -238,6 +241,12 @@ fn wait(args: &LockArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error
         Some(wait) => wait.duration(&WAIT).map(Some),
         None => Ok(nonblock.then_some(Duration::ZERO)),
     }
+}
+
+/// `-n` or `-w` of `release` and `fence`. The config file's `wait` is about taking a key, so it does not apply.
+pub(crate) fn typed_wait(nonblock: bool, wait: Option<&String>) -> Result<Option<Duration>, Error> {
+    let wait = wait.map(|wait| Setting::typed("--wait", wait).duration(&WAIT)).transpose()?;
+    Ok(wait.or(nonblock.then_some(Duration::ZERO)))
 }
 
 fn on_lost(args: &RunArgs, sources: Sources<'_>) -> Result<OnLost, Error> {

@@ -128,7 +128,8 @@ fn losing_one_key_of_a_set_fails_renew_but_release_frees_the_others() {
     kit::needs!(stage.can().detached);
     let claims = acquire(&stage, &["-k", "a", "-k", "z"]);
     stage.rlock(["force-release", "--yes", "-w", "5s", "job"]).done().code(0);
-    stage.rlock(["renew", &claims]).done().notes(79, "`job`");
+    stage.rlock(["renew", &claims, "--ttl=1h"]).done().notes(79, "`job`");
+    assert!(stage.left("z") > Duration::from_secs(3_000));
     release(&stage, &claims);
     assert_eq!(stage.keys(), [""; 0]);
 }
@@ -239,6 +240,56 @@ fn release_waits_for_adopters() {
         run.done().code(0);
     }
     assert!(!stage.is_held("job"));
+}
+
+#[test]
+fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact() {
+    let stage = Stage::new();
+    kit::needs!(stage.can().detached);
+    let inner = Job::new(&stage, "inner");
+    let claims = acquire(&stage, &["-ka", "--ttl=1h"]);
+    let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claims).start();
+    inner.inside();
+    for option in ["-n", "-w0", "-w0.1"] {
+        let done = stage.rlock(["release", "-q", option, &claims]).done().code(75);
+        let [job, a] = done.stderr.lines().collect::<Vec<_>>()[..] else { panic!("{done:?}") };
+        assert!(job.contains("`job`: not released") && job.contains(&format!("pid {} (", adopter.pid())), "{job}");
+        assert!(a.contains("`a`: not released"), "{a}");
+    }
+    stage.run("a", &["-n", "-kjob", "true"]).env("RLOCK_CLAIM", &claims).done().is(0, "");
+    stage.rlock(["release", "-w", "soon", &claims]).done().notes(64, "--wait");
+    stage.rlock(["release", "-n", "-w1", &claims]).done().notes(64, "--wait");
+    // The config file's `nonblock` is about taking keys.
+    stage.write("config", "nonblock = true");
+    let waiting = ["--config=config", "-w1h"].map(|option| {
+        let release = stage.through("sh", &["-c", "exec $R release \"$0\" $1 2> said$0", option, &claims]).start();
+        assert!(stage.written(&format!("said{option}")).contains("waiting for the runs"));
+        release
+    });
+    inner.exit(0);
+    for run in waiting.into_iter().chain([adopter]) {
+        run.done().code(0);
+    }
+    assert_eq!(stage.keys(), [""; 0]);
+    stage.rlock(["release", "-n", &claims]).done().is(0, "");
+}
+
+#[test]
+fn a_claim_of_another_store_does_not_keep_the_others_held() {
+    let [stage, other] = [(); 2].map(|()| Stage::new());
+    kit::needs!(stage.can().detached);
+    let claims = format!("{},{}", acquire(&other, &[]), acquire(&stage, &[]));
+    release(&stage, &claims).notes(78, "--url");
+    assert!(!stage.is_held("job") && other.is_held("job"));
+}
+
+#[test]
+fn patterns_match_characters() {
+    let stage = Stage::new();
+    let _holder = stage.holder("é", &["sleep", "100"]);
+    for (pattern, count) in [("[à-ü]", 1), ("[^à-ü]", 0), ("*[^é]", 0), ("?", 1)] {
+        assert_eq!(stage.rlock(["list", "--json", pattern]).done().code(0).json().len(), count, "{pattern}");
+    }
 }
 
 #[test]

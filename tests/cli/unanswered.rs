@@ -1,3 +1,6 @@
+mod files;
+mod releases;
+
 use kit::{Proxy, Way, until};
 use nix::sys::signal::Signal;
 
