@@ -121,6 +121,7 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::Acl(pattern, subcommands) => command::doctor::acl(&settings, &pattern, &subcommands),
         Task::Renew(claims, ttl) => command::renew::renew(&settings, &claims, ttl),
         Task::Release(claims) => command::release::release(&settings, &claims),
+        Task::ReleaseWithin(claims, wait) => command::release::release_within(&settings, &claims, Some(wait)),
         Task::Inspect(keys) => command::inspect::inspect(&settings, &keys),
         Task::List(pattern) => command::list::list(&settings, pattern.as_deref()),
         Task::Watch(watched) => command::watch::watch(&settings, &watched),
