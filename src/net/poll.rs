@@ -2,6 +2,7 @@
 
 use std::os::fd::AsFd;
 use std::time::Duration;
+use std::{fmt, io};
 
 use nix::poll::{PollFd, PollFlags, poll, ppoll};
 use nix::sys::time::TimeSpec;
@@ -21,6 +22,33 @@ pub enum Woken {
     Cancelled,
     /// The deadline has passed.
     Late,
+}
+
+/// Why we stopped waiting for the peer. It travels inside an [`io::Error`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Abort {
+    Late,
+    Cancelled,
+}
+
+impl Abort {
+    pub(crate) fn of(err: &io::Error) -> Option<Self> {
+        err.get_ref()?.downcast_ref().copied()
+    }
+}
+
+impl fmt::Display for Abort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Self::Late { "timed out" } else { "cancelled" })
+    }
+}
+
+impl std::error::Error for Abort {}
+
+impl From<Abort> for io::Error {
+    fn from(abort: Abort) -> Self {
+        Self::other(abort)
+    }
 }
 
 /// Waits until one of `fds` is ready, the cancel fires or the deadline passes. The cancel takes precedence, then the

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::poll::PollFlags;
 
 use super::cancel::Cancel;
-use super::stream::ready;
+use super::poll::{self, Abort, Woken};
 use crate::clock::Boot;
 use crate::file::{HUNG, read_password};
 
@@ -51,8 +51,11 @@ impl<T: Clone + Send + 'static> Rereader<T> {
             return self.keep(load());
         };
         let by = if self.last_good.is_some() { Boot::now() + PATIENCE.min(by.left() / 4) } else { by };
-        let is_done = ready(&[(&self.pending.insert(read).done, PollFlags::POLLIN)], &self.cancel, by)?;
-        match self.pending.take_if(|_| is_done) {
+        let woken = poll::wait(&[(&self.pending.insert(read).done, PollFlags::POLLIN)], &self.cancel, by);
+        if woken == Woken::Cancelled {
+            return Err(Abort::Cancelled.into());
+        }
+        match self.pending.take_if(|_| woken == Woken::Ready) {
             Some(read) => self.keep(read.finish()),
             None => self
                 .last_good()

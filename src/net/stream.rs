@@ -2,7 +2,6 @@
 //! per read would not do: a peer that sends one byte at a time never trips it.
 
 use std::cell::RefCell;
-use std::fmt;
 use std::io::ErrorKind::{Interrupted, WouldBlock};
 use std::io::{self, IoSlice, Read, Write};
 use std::mem::MaybeUninit;
@@ -13,36 +12,10 @@ use nix::poll::PollFlags;
 use socket2::Socket;
 
 use super::cancel::Cancel;
+pub(crate) use super::poll::Abort;
 use super::poll::{self, Woken};
 use super::tls::{TlsFailure, TlsSession};
 use crate::clock::Boot;
-
-/// Why we stopped waiting for the peer. It travels inside an [`io::Error`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Abort {
-    Late,
-    Cancelled,
-}
-
-impl Abort {
-    pub(crate) fn of(err: &io::Error) -> Option<Self> {
-        err.get_ref()?.downcast_ref().copied()
-    }
-}
-
-impl fmt::Display for Abort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if *self == Self::Late { "timed out" } else { "cancelled" })
-    }
-}
-
-impl std::error::Error for Abort {}
-
-impl From<Abort> for io::Error {
-    fn from(abort: Abort) -> Self {
-        Self::other(abort)
-    }
-}
 
 /// Waits until one of `fds` is ready (true) or `by` has passed (false). Fails only with [`Abort::Cancelled`].
 pub(crate) fn ready(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, by: Boot) -> Result<bool, Abort> {
