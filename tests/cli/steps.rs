@@ -332,6 +332,10 @@ fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
     let force = stage.rlock(["force-release", "--yes", "job"]).start();
     adopter.done().says(79, &["force-release"]);
     stage.rlock(["renew", &claim]).done().notes(79, "`job`");
+    // Without a queue, the next run could rightly win the free key with a claim of its own.
+    if !stage.can().ordered {
+        stranger.inside();
+    }
     let late = stage.run("job", &["-n", "echo"]).env("RLOCK_CLAIM", &claim).done();
     assert!(!late.status.success() && late.stdout.is_empty(), "{late:?}");
     until("the key passes", || stranger.has_started());
