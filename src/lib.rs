@@ -17,6 +17,7 @@
 //! |---|---|
 //! | `main.rs` | the entry point |
 //! | `lib.rs` | this map; from the command line to an exit |
+//! | `compat.rs` | the paths that public modules had in earlier releases; `run/compat.rs` has those below `run` |
 //! | `command.rs` | the other subcommands: `command/renew.rs` and `command/release.rs` with `command/acquired.rs`, `command/inspect.rs`, `command/list.rs`, `command/ttl.rs`, `command/force_release.rs` with `command/force_release/stop.rs`, and `command/completions.rs`; `command/client.rs` retries their requests |
 //! | `command/fence.rs` | checks a token at the resource: `command/fence/state.rs` is its file, `command/fence/guard.rs` runs its command, `cli/fence.rs` has its options |
 //! | `command/history.rs` | reads the log, as do `command/stats.rs`, `command/check.rs`, `command/metrics.rs` (with `report/metrics.rs`) and `command/release/lapse.rs`; `cli/monitoring.rs` and `settings/monitoring.rs` have their options, `command/search.rs` finds their keys; `command/watch.rs` is `--watch`, on `report/screen.rs` |
@@ -59,6 +60,7 @@ pub mod claim;
 pub mod cli;
 pub mod clock;
 pub mod command;
+mod compat;
 pub mod exit;
 mod file;
 pub mod hold;
@@ -83,6 +85,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use cli::{Cli, Stop};
+#[doc(hidden)]
+pub use compat::{error, lease};
 use exit::{Code, Exit};
 use report::{Notice, Voice};
 use settings::{Monitor, Output, Settings, Task};
@@ -122,6 +126,7 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::Acl(pattern, subcommands) => command::doctor::acl(&settings, &pattern, &subcommands),
         Task::Renew(claims, ttl) => command::renew::renew(&settings, &claims, ttl),
         Task::Release(claims) => command::release::release(&settings, &claims),
+        Task::ReleaseWithin(claims, wait) => command::release::release_within(&settings, &claims, Some(wait)),
         Task::Inspect(keys) => command::inspect::inspect(&settings, &keys),
         Task::List(pattern) => command::list::list(&settings, pattern.as_deref()),
         Task::Watch(watched) => command::watch::watch(&settings, &watched),

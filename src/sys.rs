@@ -61,6 +61,9 @@ pub fn prepare_heap() {
     }
 }
 
+#[doc(hidden)]
+pub use self::{prepare_heap as share_heap, raise_priority as run_before_others};
+
 /// The bit of `signal` in a set of signals.
 pub const fn bit(signal: i32) -> u64 {
     1 << (signal - 1)
