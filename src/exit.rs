@@ -42,7 +42,7 @@ pub const TABLE: &[(Code, &str, &str)] = &[
     (
         Code::Busy,
         "busy",
-        "busy: not obtained at once or within --wait (-E changes it); `force-release`: still held after -w",
+        "busy: not obtained at once or within --wait (-E changes it); `force-release`, `release`, `fence`: still in use after -w",
     ),
     (Code::Stale, "stale", "`fence`: the token is too old"),
     (Code::Refused, "refused", "refused by the store: login or permission"),

@@ -270,6 +270,7 @@ impl Keeper {
     }
 
     /// Tells the keeper whether rlock has stopped itself along with the command. If so, it resumes rlock along with it.
+    /// Set it before checking that the command is stopped, so that the keeper sees it after any later SIGCONT.
     pub(crate) fn set_suspended(&self, is_suspended: bool) {
         self.slot.set_suspended(is_suspended);
     }

@@ -319,7 +319,6 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// Stops rlock along with the command, unless that was resumed in the meantime.
     fn suspend(&mut self, number: i32) -> Option<Input> {
-        // The mark comes before the check, so that the keeper sees it if the command is resumed after the check.
         self.mark_suspended(self.first.is_some());
         let is_due = self.first.is_none() || self.is_first_stopped();
         if is_due {

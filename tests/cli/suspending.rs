@@ -55,3 +55,16 @@ fn a_command_that_ended_in_time_is_a_success_however_late_rlock_resumes() {
     run.done().code(0);
     assert_eq!(stage.report()["outcome"], "ran");
 }
+
+#[test]
+fn fence_resumes_with_its_command_too() {
+    let stage = Stage::new();
+    let command = "echo $$ > pid; kill -TSTP $$; exit 3";
+    let mut fence = stage.rlock(["fence", "--state", "state", "--token", "1", "-c", command]);
+    fence.0.process_group(0);
+    let fence = fence.start();
+    let pid = stage.written("pid");
+    until("rlock has stopped", || state(&fence.pid().to_string()) == Some('T'));
+    send(&pid, Signal::SIGCONT);
+    fence.done().code(3);
+}

@@ -115,12 +115,7 @@ impl<'a> Guard<'a> {
                 Some(KeeperEvent::NotStarted { errno }) => return Err(self.program.not_started(errno)),
                 Some(KeeperEvent::Ended(ending)) => return Ok(ending),
                 Some(KeeperEvent::Gone) => return Err(died("the command was killed")),
-                Some(KeeperEvent::Stopped { signal })
-                    if signal::is_job_control(signal) && first.is_some_and(is_stopped) =>
-                {
-                    signal::stop_self(signal);
-                    self.has_resumed = true;
-                }
+                Some(KeeperEvent::Stopped { signal }) if signal::is_job_control(signal) => self.suspend(first, signal),
                 Some(_) => {}
                 None => match self.stop_signal.filter(|_| first.is_none()) {
                     // A start can hang: the program may be on a dead file server, or the child may be stopped.
@@ -136,6 +131,16 @@ impl<'a> Guard<'a> {
                 },
             }
         }
+    }
+
+    /// Stops along with the command, unless that was resumed in the meantime.
+    fn suspend(&mut self, first: Option<Pid>, signal: i32) {
+        self.keeper.set_suspended(true);
+        if first.is_some_and(is_stopped) {
+            signal::stop_self(signal);
+            self.has_resumed = true;
+        }
+        self.keeper.set_suspended(false);
     }
 
     /// Waits for an event from the keeper, or for a signal.
@@ -160,7 +165,7 @@ impl<'a> Guard<'a> {
             let has_resumed = number == libc::SIGCONT && take(&mut self.has_resumed);
             let is_ours = !signal::is_forwardable(number)
                 || received.is_from_descriptor()
-                || received.sender.is_some_and(|sender| self.keeper.is_first(sender));
+                || received.sender.is_some_and(|sender| sender == self.keeper.pid() || self.keeper.is_first(sender));
             match first {
                 _ if is_ours => {}
                 // Even a signal from the terminal may have come before the command existed.

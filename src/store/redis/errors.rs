@@ -62,11 +62,15 @@ fn meaning(code: &str, detail: &str, is_scan: bool) -> Meaning {
         Some((meaning, ..)) if code != "ERR" => *meaning,
         // No proxy supports SCAN, and each phrases its refusal differently.
         _ if is_scan && says(&["unknown", "unsupported", "not supported", "is not allowed"]) => Meaning::NoScan,
-        // Some proxies send no error code, and so does Redis 6 inside a script.
-        None if (code == "ERR" || code.contains(char::is_lowercase)) && says(&NO_COMMAND) => Meaning::NoCommand,
+        None if is_unspecific(code) && says(&NO_COMMAND) => Meaning::NoCommand,
         // An unknown error most likely comes from a proxy and may be transient.
         row => row.map_or(Meaning::Retry, |(meaning, ..)| *meaning),
     }
+}
+
+/// Some proxies send no error code, and so does Redis 6 inside a script.
+fn is_unspecific(code: &str) -> bool {
+    code == "ERR" || code.contains(char::is_lowercase)
 }
 
 /// Whether the connection should be replaced after `err`.
@@ -154,6 +158,10 @@ impl Context<'_> {
         match meaning {
             Meaning::Reconnect if code == "MOVED" => {
                 Unavailable(format!("{address} redirects: {said} (a cluster is named redis+cluster://HOSTS)"))
+            }
+            // A proxy may report its own timeout, while the server goes on to run the request.
+            Meaning::Retry if self.purpose == Purpose::Change && is_unspecific(code) => {
+                Indeterminate(format!("{address} is temporarily unavailable: {said}"))
             }
             Meaning::Retry | Meaning::Reconnect => Unavailable(format!("{address} is temporarily unavailable: {said}")),
             Meaning::NoRight if self.doubtful_user().is_some() => {

@@ -19,12 +19,8 @@ use crate::store::Ballot;
 use crate::text::cut;
 
 /// The script. Each part uses those before it.
-pub const SOURCE: &str = concat!(
-    include_str!("log.lua"),
-    include_str!("keys.lua"),
-    include_str!("claim.lua"),
-    include_str!("vote.lua")
-);
+pub const SOURCE: &str =
+    concat!(include_str!("log.lua"), include_str!("keys.lua"), include_str!("claim.lua"), include_str!("vote.lua"));
 /// The script's digest for `EVALSHA`. A test checks it against a server.
 pub const SHA1: &str = "4d281c0661a53873903b69ccdb4cb405197b2273";
 /// The key's value while its holders are in the side key `holders`.
