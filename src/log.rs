@@ -127,9 +127,6 @@ pub struct LogEntry {
     /// The reason that they gave.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The claim was restored although somebody else may have held the key meanwhile.
-    #[serde(skip_serializing_if = "is_default")]
-    pub unproven: bool,
     /// The fields of a newer rlock.
     #[serde(flatten)]
     pub unknown: BTreeMap<String, serde_json::Value>,
@@ -151,6 +148,11 @@ impl LogEntry {
             _ => RunResult::Failed,
         };
         Self { result: Some(result), outcome: Some(word(outcome)), code: Some(code), ..Self::default() }
+    }
+
+    /// Whether a claim was restored although somebody else may have held the key meanwhile.
+    pub(crate) fn is_unproven(&self) -> bool {
+        self.event == LogEvent::Restored && self.outcome.as_deref() == Some("unproven")
     }
 
     /// Compact JSON, without the fields that are not set.
@@ -205,7 +207,7 @@ pub struct Totals {
     pub held: Histogram,
     /// How long they waited.
     pub waited: Histogram,
-    /// How many entries were [`LogEntry::unproven`].
+    /// How often a claim was restored although somebody else may have held the key meanwhile.
     #[serde(skip_serializing_if = "is_default")]
     pub unproven_reclaims: u64,
     /// The latest claims that finished, to recognise a repeated note.

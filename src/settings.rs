@@ -55,12 +55,16 @@ pub struct StoreSettings {
     pub options: Options,
     /// How long the store may fail to respond.
     pub timeout: Duration,
+    /// How long a Redis server that has just started or been promoted grants nothing new.
+    pub recovery_grace: Duration,
 }
 
 impl StoreSettings {
     /// Opens the store. It connects on the first request.
     pub fn open(&self, cancel: &Cancel) -> Box<dyn Store> {
-        self.url.open(&self.options, cancel)
+        let mut store = self.url.open(&self.options, cancel);
+        store.set_recovery_grace(self.recovery_grace);
+        store
     }
 }
 

@@ -239,8 +239,6 @@ pub struct Options {
     pub login_hint: Option<String>,
     /// How many replicas must have a grant or a renewal; fewer is [`StoreError::NotReplicated`].
     pub replicas: u32,
-    /// How long a Redis server that has just started or been promoted grants nothing new.
-    pub recovery_grace: Duration,
 }
 
 /// What an operation has shown of a store's recovery from a loss of data.
@@ -435,6 +433,9 @@ pub trait Store: Send {
     fn warning(&mut self) -> Option<String> {
         None
     }
+
+    /// Sets how long a server that has just started or been promoted grants nothing new. Until then it is zero.
+    fn set_recovery_grace(&mut self, _grace: Duration) {}
 
     /// Takes what the last operation has shown of a recovery.
     #[doc(hidden)]

@@ -26,7 +26,8 @@ struct EntryView<'a> {
     event: &'a LogEvent,
     /// What the run counts as; set in one entry per run.
     result: Option<RunResult>,
-    /// The outcome of a finished run, as in its report.
+    /// The outcome of a finished run, as in its report; unproven if a claim was restored although another run may have
+    /// held the key meanwhile.
     outcome: Option<&'a str>,
     /// Its exit code.
     code: Option<u8>,
@@ -46,8 +47,6 @@ struct EntryView<'a> {
     by: Option<Who>,
     /// The text of their --reason.
     reason: Option<&'a str>,
-    /// Whether the claim was restored although another run may have held the key meanwhile.
-    unproven: bool,
     /// The fields that a newer rlock has added.
     unknown: &'a BTreeMap<String, serde_json::Value>,
     /// The claim's owner.
@@ -84,7 +83,7 @@ fn select(History { mut entries, now_ms, .. }: History, selection: Selection) ->
     let from_ms = selection.since.map_or(0, |since| now_ms.saturating_sub(ms(since)));
     entries.into_iter().filter(move |entry| {
         let has_failed = matches!(entry.result, Some(RunResult::Failed | RunResult::Lost | RunResult::ForceReleased));
-        entry.at_ms >= from_ms && (has_failed || entry.unproven || !selection.failed)
+        entry.at_ms >= from_ms && (has_failed || entry.is_unproven() || !selection.failed)
     })
 }
 
@@ -109,7 +108,6 @@ fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
         renewals: entry.renewals,
         by: entry.by.as_deref().map(Who::from_members),
         reason: entry.reason.as_deref(),
-        unproven: entry.unproven,
         unknown: &entry.unknown,
         who: Who::from_members(&entry.record),
     }
@@ -124,7 +122,7 @@ fn row(key: &str, entry: &LogEntry) -> Vec<String> {
     let code = entry.code.filter(|code| *code != 0).map(|code| format!("exit {code}"));
     let token = token(entry).filter(|_| entry.event == LogEvent::Acquired).map(|token| format!("token {token}"));
     let unknown = entry.unknown.iter().map(|(name, value)| format!("{name}={value}"));
-    let unproven = entry.unproven.then(|| "another run may have held it meanwhile".into());
+    let unproven = entry.is_unproven().then(|| "another run may have held it meanwhile".into());
     let details: Vec<String> =
         [outcome, code, token, unproven, revoked_by(entry)].into_iter().flatten().chain(unknown).collect();
     let [waited, held] = [entry.waited_ms, entry.held_ms].map(|ms| ms.map_or("-".into(), short_ms));

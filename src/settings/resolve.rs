@@ -111,7 +111,6 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
         _ => {}
     }
     options.log = monitoring::retention(global, sources)?;
-    options.recovery_grace = recovery_grace(global, sources)?;
     let replicas = match task {
         TaskArgs::Run(run) => sources.get("wait-replicas", run.wait_replicas.as_ref()),
         TaskArgs::Doctor(doctor) => sources.get("wait-replicas", doctor.wait_replicas.as_ref()),
@@ -121,7 +120,7 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
     if let Some(replicas) = replicas {
         options.replicas = replicas.parse(|text| text.parse().ok(), "is not a number of replicas; give 0, 1, 2, …")?;
     }
-    Ok(StoreSettings { url, unconfigured, options, timeout })
+    Ok(StoreSettings { url, unconfigured, options, timeout, recovery_grace: recovery_grace(global, sources)? })
 }
 
 fn recovery_grace(global: &Global, sources: Sources<'_>) -> Result<Duration, Error> {

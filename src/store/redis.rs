@@ -145,7 +145,7 @@ impl Redis {
             watch: Watch::Unset,
             tracker: Watch::Unset,
             witnesses: Witnesses::default(),
-            grace: options.recovery_grace,
+            grace: Duration::ZERO,
             loading_at: None,
             recovery: None,
             fallback: wait::Fallback::default(),
@@ -408,6 +408,10 @@ impl Store for Redis {
 
     fn warning(&mut self) -> Option<String> {
         self.warning.take()
+    }
+
+    fn set_recovery_grace(&mut self, grace: Duration) {
+        self.grace = grace;
     }
 
     fn recovery(&mut self) -> Option<Recovery> {

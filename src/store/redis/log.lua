@@ -91,7 +91,7 @@ do
     local totals = read_totals()
     totals.unproven_reclaims = (totals.unproven_reclaims or 0) + 1
     redis.call('SET', TOTALS, cjson.encode(totals), 'PX', TOTALS_AGE)
-    append('{"unproven":true,' .. members_of('restored', e, 'held_ms', 0))
+    append('{"outcome":"unproven",' .. members_of('restored', e, 'held_ms', 0))
   end
 
   function log.note(now)

@@ -42,6 +42,7 @@ const PAUSES_MS: [u64; 6] = [0, 0, 10, 20, 40, 80];
 struct Router {
     deployment: Deployment,
     options: Options,
+    grace: Duration,
     cancel: Cancel,
     /// Created at the first request, because that can fail.
     discovery: Option<Discovery>,
@@ -89,6 +90,7 @@ impl Router {
             self.nodes.insert(0, node);
         }
         self.nodes[0].redirect = None;
+        self.nodes[0].grace = self.grace;
         self.nodes[0].witnesses = witnesses.unwrap_or_default();
         &mut self.nodes[0]
     }
@@ -311,6 +313,10 @@ impl Store for Router {
         self.nodes.iter_mut().find_map(Redis::warning)
     }
 
+    fn set_recovery_grace(&mut self, grace: Duration) {
+        self.grace = grace;
+    }
+
     fn recovery(&mut self) -> Option<Recovery> {
         let of_nodes = self.nodes.iter_mut().find_map(Redis::recovery);
         of_nodes.or(mem::take(&mut self.is_failing_over).then_some(Recovery::Grace))
@@ -322,6 +328,7 @@ impl Site for Deployment {
         Box::new(Router {
             deployment: self.clone(),
             options: options.clone(),
+            grace: Duration::ZERO,
             cancel: cancel.clone(),
             discovery: None,
             topology: Topology::default(),

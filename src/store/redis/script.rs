@@ -33,7 +33,7 @@ pub const SOURCE: &str = concat!(
     include_str!("vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "6f57ca47d6bbe23a8541cef33e15ce8ed868b6b5";
+pub const SHA1: &str = "fcd6f1297f6fe751bd31e954a4acde8471e7a230";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
