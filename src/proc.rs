@@ -2,8 +2,7 @@
 
 use std::collections::HashMap;
 use std::ffi::CStr;
-use std::io::Read as _;
-use std::os::unix::fs::FileExt as _;
+use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
 use std::sync::OnceLock;
 use std::{fs, io};
@@ -29,7 +28,9 @@ pub(crate) fn set_command_line(title: &CStr) -> io::Result<()> {
     // Without a null in the last byte, the kernel would show the environment as well.
     line.truncate(length.saturating_sub(1));
     line.resize(length, 0);
-    fs::File::options().write(true).open("/proc/self/mem")?.write_all_at(&line, start)
+    let mut memory = fs::File::options().write(true).open("/proc/self/mem")?;
+    memory.seek(SeekFrom::Start(start))?;
+    memory.write_all(&line)
 }
 
 /// The address and length of the command line, from fields 48 and 49 of /proc/PID/stat.

@@ -4,7 +4,7 @@
 //! orphans. The tree is therefore exactly the root's descendants in /proc.
 
 pub(super) mod halt;
-mod listed;
+mod listing;
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, getpid};
 use serde::{Deserialize, Serialize};
 
-use self::listed::Listed;
+use self::listing::TreeListing;
 use crate::clock::Boot;
 use crate::proc::{
     Stat, all_by_parent, children_of, children_of_first_thread, has_children_files, is_exiting, listed_children,
@@ -303,8 +303,8 @@ impl Tree {
     }
 
     /// `members`, and the processes above them.
-    fn listed(&self, members: impl IntoIterator<Item = Pid>) -> Listed {
-        Listed::of(members.into_iter().chain(self.through).chain([self.root]))
+    fn listed(&self, members: impl IntoIterator<Item = Pid>) -> TreeListing {
+        TreeListing::of(members.into_iter().chain(self.through).chain([self.root]))
     }
 
     /// A quick count of processes and threads: the kernel's workload if the tree is killed. Returns `most` if there are

@@ -124,7 +124,10 @@ pub enum TaskArgs {
     /// A run inside another run's command, on the same key, adopts the outer claim with its ttl and starts at once. The
     /// key stays held until the last adopter has ended. An adopter never releases, so --hold-at-least has no effect on it.
     ///
-    /// If rlock is killed, a helper process, the keeper, kills the command. If both are killed, the kernel kills the
+    /// If the store is out of reach when the command ends, the release is retried while the lease lasts, within
+    /// --store-timeout. A stop signal cuts that short. The exit code remains the command's.
+    ///
+    /// If rlock is killed, a helper process named lease-keeper kills the command. If both are killed, the kernel kills the
     /// command's first process (unless it has changed user) but none of its descendants. They all die with rlock if it is
     /// the main process of a systemd service, or PID 1: in a container, or under `unshare --pid --fork --mount-proc rlock run`.
     Run(Box<RunArgs>),

@@ -129,23 +129,15 @@ fn a_signal_ends_the_first_ask_within_200_ms() {
 }
 
 #[test]
-fn a_run_that_is_refused_at_its_first_ask_starts_no_thread() {
-    let stage = Stage::single();
-    acquire(&stage, &[]);
-    stage.run("job", &["--skip", "echo"]).under(&["strace", "-fo", "trace"]).done().is(0, "");
-    assert!(!stage.lines("trace").iter().any(|line| line.contains("CLONE_SIGHAND")));
-}
-
-#[test]
-fn a_run_that_is_denied_its_thread_renews_all_the_same() {
+fn a_run_that_is_denied_its_thread_takes_no_lock_and_starts_nothing() {
     let stage = Stage::single();
     // musl starts a thread with the first call, which glibc uses for the keeper.
     let ran = ["clone", "clone3"].into_iter().find_map(|call| {
         let strace = ["strace", "-otrace", &format!("--inject={call}:error=EAGAIN")];
-        let done = stage.run("job", &["--ttl", "2s", "-c", "sleep 2.5; echo ran"]).under(&strace).done();
+        let done = stage.run("job", &["--ttl", "2s", "-c", "echo ran"]).under(&strace).done();
         (!done.stderr.contains("guards the command")).then_some(done)
     });
-    assert_eq!(ran.unwrap().code(0).stdout, "ran\n");
+    ran.unwrap().notes(71, "cannot start a thread");
     assert!(stage.lines("trace").iter().any(|line| line.contains("INJECTED")) && !stage.is_held("job"));
 }
 

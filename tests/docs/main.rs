@@ -101,8 +101,8 @@ fn the_man_pages_are_current() {
         .collect();
     let mut made: Vec<String> = pages.iter().map(|(name, _)| format!("{name}.1")).collect();
     made.extend(
-        ["rlock-fencing.7", "rlock-hosts.7", "rlock-monitoring.7", "rlock-redis.7", "rlock-steps.7", "rlock-stores.7"]
-            .map(String::from),
+        ["fencing", "hosts", "monitoring", "redis", "steps", "stores", "upgrading"]
+            .map(|topic| format!("rlock-{topic}.7")),
     );
     there.sort();
     made.sort();
@@ -147,7 +147,7 @@ fn page(command: &clap::Command) -> String {
     let others = if command.get_name() == "rlock" {
         ".BR rlock\\-run (1),\n.BR rlock\\-inspect (1),\n.BR rlock\\-list (1),\n.BR rlock\\-ttl (1),\n\
          .BR rlock\\-force\\-release (1),\n.BR rlock\\-fence (1),\n.BR rlock\\-fencing (7),\n.BR rlock\\-steps (7),\n\
-         .BR rlock\\-hosts (7),\n.BR rlock\\-monitoring (7),\n.BR flock (1)"
+         .BR rlock\\-hosts (7),\n.BR rlock\\-monitoring (7),\n.BR rlock\\-upgrading (7),\n.BR flock (1)"
     } else if matches!(command.get_name(), "history" | "stats" | "check" | "metrics") {
         ".BR rlock (1),\n.BR rlock\\-monitoring (7)"
     } else if command.get_name() == "doctor" {

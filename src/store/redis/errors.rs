@@ -303,7 +303,6 @@ mod tests {
             ("ERR max number of clients reached", true),
             ("ERR Error running script (call to f_78): @user_script:1: -OOM command not allowed", false),
             ("ERR Error running script (call to f_78): @user_script:1: -READONLY You can't", true),
-            ("ERR upstream failure", false),
             ("NEWCODE what may this be", false),
         ] {
             assert!(matches!(explain(Purpose::Change, answer), Unavailable(_)), "{answer}");
@@ -311,6 +310,7 @@ mod tests {
         }
         let error = explain(Purpose::Change, "OOM command not allowed. script: 7, on @user_script:3.");
         assert_eq!(error, Unavailable("redis://db1:6379 is temporarily unavailable: OOM command not allowed".into()));
+        assert!(matches!(explain(Purpose::Change, "ERR upstream failure"), Indeterminate(_)), "it may yet be run");
     }
 
     #[test]

@@ -9,9 +9,9 @@ use crate::proc;
 use crate::sys::ProcessHandle;
 
 /// The pids that a scan of a tree has found, and those where it began.
-pub(super) struct Listed(HashSet<Pid>);
+pub(super) struct TreeListing(HashSet<Pid>);
 
-impl Listed {
+impl TreeListing {
     pub(super) fn of(pids: impl IntoIterator<Item = Pid>) -> Self {
         Self(pids.into_iter().collect())
     }
@@ -53,9 +53,9 @@ mod tests {
     fn a_listed_pid_that_a_stranger_now_has_is_not_signalled() {
         let mut sleep = Command::new("sleep").arg("100").spawn().unwrap();
         let pid = Pid::from_raw(sleep.id().try_into().unwrap());
-        let another_tree = Listed::of([pid]);
+        let another_tree = TreeListing::of([pid]);
         assert_eq!(another_tree.send(pid, libc::SIGKILL), None);
-        let its_tree = Listed::of([getpid(), pid]);
+        let its_tree = TreeListing::of([getpid(), pid]);
         assert_eq!(its_tree.send(pid, libc::SIGTERM), Some(Why::NotDead));
         assert_eq!(sleep.wait().unwrap().signal(), Some(libc::SIGTERM));
     }
