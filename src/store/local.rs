@@ -32,7 +32,7 @@ mod saved;
 mod sharing;
 mod tracked;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,6 @@ use self::host::Host;
 use self::journal::FullLog;
 pub(crate) use self::location::Location;
 use self::newer::Newer;
-use self::path::FileId;
 use self::reading::Decoded;
 use self::root::Root;
 use self::saved::Saved;
@@ -85,8 +84,8 @@ pub(crate) struct Local {
     claims: Vec<(ClaimId, Tracked)>,
     /// Wake-ups that [`Store::wait`], which returns one at a time, has yet to report.
     pending: VecDeque<ClaimId>,
-    /// When each directory's record was first found broken.
-    broken: BTreeMap<FileId, Boot>,
+    /// The last operation failed because its key's directory had no record at all.
+    found_empty: bool,
 }
 
 impl Local {
@@ -99,7 +98,7 @@ impl Local {
             root: None,
             claims: Vec::new(),
             pending: VecDeque::new(),
-            broken: BTreeMap::new(),
+            found_empty: false,
         }
     }
 
@@ -129,7 +128,8 @@ impl Local {
             return Err(self.location.unavailable(format!("the directory of `{key}` was removed while in use")));
         }
         claim.replaced_at = None;
-        if queue::is_long(&saved) {
+        let was_long = queue::is_long(&saved);
+        if was_long {
             // A run must fit in 16 descriptors.
             record.close_one();
         }
@@ -148,16 +148,16 @@ impl Local {
         if matches!((op, &said), (Op::Ask(ask), Said::Ask(Answer::Granted { .. })) if !ask.process) {
             ended.push(id);
         }
+        saved.upgrade_if_alone(claim.fifo.as_ref().map(|_| id));
         self.write(&folder, record, &saved, place.is_some())?;
+        if was_long {
+            queue::discard_if_unused(&folder, &saved);
+        }
         let full = self.log(&folder, key, journal::entries(op, &said, note, &events, saved.now_us(&host) / 1000));
 
         // Unlock first: a woken claim needs the directory at once.
         drop(folder);
-        for Event { what, entry } in events {
-            if what == What::Condemned || what == What::Served && entry.id != id {
-                fifos.wake(entry.id);
-            }
-        }
+        wake_affected(&fifos, events, id);
         fifos.remove(ended);
         drop(fifos);
         self.compact(key, full, by);
@@ -369,7 +369,7 @@ impl Store for Local {
             self.root = None;
         }
         let mut claim = std::mem::take(self.track(op.id()));
-        let said = self.change(key, by, op, note, &mut claim);
+        let said = self.retry_if_empty(by, |store| store.change(key, by, op, note, &mut claim));
         *self.track(op.id()) = claim;
         if said.is_ok() && matches!(op, Op::Drop { id, .. } if id.bits() % SWEEP_EVERY == 0) {
             self.sweep(&name_of(key));
@@ -379,7 +379,7 @@ impl Store for Local {
 
     fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
         self.root = None;
-        let found = self.look_in(&name_of(key), Some(key), by)?;
+        let found = self.retry_if_empty(by, |store| store.look_in(&name_of(key), Some(key), by))?;
         let look = found.map_or_else(|| Look { now_ms: clock::wall_ms(), ..Look::default() }, |(_, look)| look);
         Ok(Look { whose: Some(self.location.whose()), ..look })
     }
@@ -395,7 +395,9 @@ impl Store for Local {
             if !each(Find::Searched(searched, Some(all))) {
                 break;
             }
-            let Some((key, look)) = self.look_in(&name, None, Boot::now() + step)? else { continue };
+            let by = Boot::now() + step;
+            let found = self.retry_if_empty(by, |store| store.look_in(&name, None, by))?;
+            let Some((key, look)) = found else { continue };
             if let (true, Ok(key)) = (is_wanted(&key) && !look.is_unknown(), Key::parse(&key))
                 && !each(Find::Key(Box::new(Listed { key, look })))
             {
@@ -449,6 +451,15 @@ impl Store for Local {
         let behind = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
         let refresh = (timing::REFRESH + REFRESH_PER_PLACE.saturating_mul(behind)).min(LONGEST_REFRESH);
         lapse.filter(|_| behind == 0).map_or(refresh, |lapse| lapse.min(refresh))
+    }
+}
+
+/// Wakes the claims that an operation for claim `id` has condemned, and the others that it has served.
+fn wake_affected(fifos: &Fifos, events: Vec<Event>, id: ClaimId) {
+    for Event { what, entry } in events {
+        if what == What::Condemned || what == What::Served && entry.id != id {
+            fifos.wake(entry.id);
+        }
     }
 }
 

@@ -153,6 +153,57 @@ fn a_corrupt_record_is_not_a_free_key() {
 }
 
 #[test]
+fn a_corrupt_record_is_78_however_short_the_timeouts() {
+    for how in CORRUPTIONS {
+        let stage = Stage::new();
+        let claim = stage.rlock(["acquire", "-k", "job", "--ttl", "1h", "--json"]).done().code(0).json().remove(0);
+        let claim = claim["claim"].as_str().unwrap();
+        corrupt(&stage.place.path().join("keys/job"), how);
+        let lines = [
+            "run -k job -w 1 -- touch ran",
+            "run -k job -w 10ms -- touch ran",
+            "run -k free -k job -w 1 -- touch ran",
+            "run -k job --store-timeout 900ms -- touch ran",
+            "run -k job --store-timeout 900ms -n -- touch ran",
+            "acquire -k job -w 1",
+            "inspect job --store-timeout 900ms",
+            "ttl job --store-timeout 900ms",
+            "list --store-timeout 900ms",
+            "force-release job --now --yes --store-timeout 900ms",
+            &format!("renew {claim} --store-timeout 900ms"),
+            &format!("release {claim} --store-timeout 900ms"),
+        ];
+        for line in lines {
+            stage.rlock(line.split(' ')).done().says(78, &["is gone or broken"]);
+        }
+        assert!(!stage.path("ran").exists(), "{how}");
+    }
+}
+
+#[test]
+fn a_record_that_is_found_corrupt_as_the_wait_ends_is_78() {
+    // A busy machine may let a short wait end before the record is damaged.
+    for seconds in [1, 4, 16, 50] {
+        let stage = Stage::new();
+        let _holder = stage.holder_until_go(&["--ttl", "1h"]);
+        let mut waiter = stage.run("job", &["-q", "-w", &seconds.to_string(), "--", "true"]).start();
+        until("it waits or has given up", || stage.look("job").queue.len() == 1 || waiter.is_over());
+        let folder = stage.place.path().join("keys/job");
+        let between_operations = Flock::lock(File::open(&folder).unwrap(), FlockArg::LockExclusive).unwrap();
+        if kit::record::state(&folder).queue.is_empty() {
+            continue;
+        }
+        waiter.signal(Signal::SIGSTOP);
+        corrupt(&folder, "zeros");
+        sleep(Duration::from_secs(seconds));
+        drop(between_operations);
+        waiter.signal(Signal::SIGCONT);
+        return waiter.done().says(78, &["is gone or broken"]);
+    }
+    panic!("every wait ended too soon");
+}
+
+#[test]
 fn a_record_survives_one_corrupt_copy() {
     for how in CORRUPTIONS {
         for name in ["a", "b"] {

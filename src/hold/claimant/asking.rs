@@ -218,6 +218,7 @@ impl Claimant {
         let Phase::Leaving { end, .. } = mem::replace(&mut self.phase, Phase::Over) else { return };
         let silence = now.since(self.answered);
         self.end(match (end, error) {
+            (End::Busy { waited: Some(_), .. }, Some(error @ StoreError::Config(_))) => End::Failed(error),
             (End::Busy { waited: Some(_), .. }, Some(last)) => End::Silent { after: silence, last },
             (End::Silent { after, last }, Some(_)) => End::Silent { after: after.max(silence), last },
             (end, _) => end,

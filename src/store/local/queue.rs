@@ -106,8 +106,10 @@ pub(super) fn load_all(folder: &Folder, saved: &mut Saved) -> nix::Result<()> {
 }
 
 /// Deletes the file once the record no longer refers to it. On error it is reused later.
-pub(super) fn discard(folder: &Folder) {
-    let _ = unlinkat(&*folder.fd, QUEUE, UnlinkatFlags::NoRemoveDir);
+pub(super) fn discard_if_unused(folder: &Folder, saved: &Saved) {
+    if saved.backlog.as_ref().is_none_or(Backlog::is_empty) {
+        let _ = unlinkat(&*folder.fd, QUEUE, UnlinkatFlags::NoRemoveDir);
+    }
 }
 
 /// Appends the waiters at `indices` to `saved`'s queue. The file does not stay open: descriptors may be scarce.

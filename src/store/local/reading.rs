@@ -1,7 +1,10 @@
 //! Reading, validating and writing a key's record. An unreadable record is an error, never a free key.
 
+use std::time::Duration;
+
+use super::backlog::Backlog;
 use super::fifo::Fifos;
-use super::folder::{Access, Folder};
+use super::folder::{self, Access, Folder};
 use super::newer::Newer;
 use super::path::{CLAIMS, KEYS};
 use super::record::{Record, SELF_CONTAINED, WITH_QUEUE};
@@ -11,6 +14,9 @@ use crate::clock::Boot;
 use crate::key::Key;
 use crate::store::Reply;
 use crate::text::shown;
+
+/// The pause before an empty directory is read again.
+const EMPTY_PAUSE: Duration = Duration::from_millis(20);
 
 /// What a valid record holds.
 pub(super) enum Decoded {
@@ -29,17 +35,27 @@ impl Local {
     /// Replaces `record` by `saved`, unless they are equal. If `may_grow`, also reserves the room to grant all waiters,
     /// so that a release needs no disk space.
     pub(super) fn write(&self, folder: &Folder, mut record: Record, saved: &Saved, may_grow: bool) -> Reply<()> {
-        let (text, backlog) = (saved.encode(), saved.backlog.as_ref().filter(|backlog| !backlog.is_empty()));
-        if text == record.frame.text {
+        let text = saved.encode();
+        let layout = if saved.backlog.is_some() { WITH_QUEUE } else { SELF_CONTAINED };
+        if text == record.frame.text && layout == record.frame.layout {
             return Ok(());
         }
-        let (layout, spare) = backlog.map_or((SELF_CONTAINED, 0), |backlog| (WITH_QUEUE, backlog.bytes()));
-        let written = record.write(&folder.fd, layout, &text, if may_grow { spare } else { 0 });
-        written.map_err(self.location.cannot("write a record"))?;
-        if (record.frame.layout, layout) == (WITH_QUEUE, SELF_CONTAINED) {
-            queue::discard(folder);
+        let spare = saved.backlog.as_ref().filter(|_| may_grow).map_or(0, Backlog::bytes);
+        record.write(&folder.fd, layout, &text, spare).map_err(self.location.cannot("write a record"))
+    }
+
+    /// Repeats `operation` for a while if it fails on a key's directory without a record: somebody may be removing it,
+    /// or the first release creating it. The error comes before `by`, so that no caller takes it for a timeout.
+    pub(super) fn retry_if_empty<T>(&mut self, by: Boot, mut operation: impl FnMut(&mut Self) -> Reply<T>) -> Reply<T> {
+        let end = by.min(Boot::now() + RECHECK);
+        loop {
+            self.found_empty = false;
+            let reply = operation(self);
+            if !self.found_empty || end.left() < 2 * EMPTY_PAUSE {
+                return reply;
+            }
+            folder::wait(&[], &self.cancel, Boot::now() + EMPTY_PAUSE)?;
         }
-        Ok(())
     }
 
     /// Parses and validates a record. Of a record from an earlier boot, and of an expired one in a later layout,
@@ -52,12 +68,9 @@ impl Local {
             format!("the record in {path} {why}, so its key may be held; {advice}")
         };
         if record.is_broken() {
-            // At first, allow a retry: the directory may be halfway through being removed.
-            let since = *self.broken.entry(dir.identity).or_insert_with(Boot::now);
-            let why = unreadable("is gone or broken");
-            return Err(if Boot::now() < since + RECHECK { at.unavailable(why) } else { at.config(why) });
+            self.found_empty = record.is_absent();
+            return Err(at.config(unreadable("is gone or broken")));
         }
-        self.broken.remove(&dir.identity);
         let mut saved = match record.frame.is_newer().then(|| Newer::read(&record.frame, &host)) {
             Some(newer) if newer.has_expired() => Saved::new(&host, &newer.key.unwrap_or_default(), newer.number),
             Some(newer) => return Ok(Decoded::Foreign(newer)),
@@ -66,6 +79,12 @@ impl Local {
         };
         if !saved.is_sane() {
             return Err(at.config(unreadable("has numbers that are out of range")));
+        }
+        saved.backlog = (!record.frame.has_first_checksum).then(|| saved.backlog.take().unwrap_or_default());
+        let ignored = record.ignored.as_ref().and_then(|frame| Saved::parse(&frame.text).ok());
+        if let Some(ignored) = ignored.filter(Saved::is_sane) {
+            // A claim of ours has been overtaken, and must find that out.
+            saved.merge(ignored, |id| self.tracked(id).is_none());
         }
         let stored = shown(&saved.key, 40);
         if let Some(key) = key.filter(|key| saved.key != key.as_str()) {

@@ -3,6 +3,10 @@
 //! If a writer is killed during the first write, the older copy applies: the operation was never answered. After an
 //! answer the copies are equal, so damage to one loses nothing. Both are preallocated and overwritten in place, so that
 //! a running command's lease can be renewed and released on a full disk.
+//!
+//! Layout 1 was released with two checksums. The first release (3073d74) takes a record with the second for a free key,
+//! and refuses layout 2; the second release (2b857de) takes one with the first for damage, and reads layout 2. So this
+//! version reads all three, and writes layout 2 unless the first release is using the key.
 
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
@@ -19,9 +23,9 @@ use crate::sys;
 const NAMES: [&str; 2] = ["a", "b"];
 /// The name of the queue file.
 pub(super) const QUEUE: &str = "queue";
-/// The layout of a record that contains all its waiters. Every version can share such a key.
+/// The layout of a record that contains all its waiters. This version writes it with the first checksum.
 pub(super) const SELF_CONTAINED: u8 = 1;
-/// The layout of a record with waiters in the queue file, and the latest that this version knows.
+/// The layout of a record that may have waiters in the queue file, and the latest that this version knows.
 pub(super) const WITH_QUEUE: u8 = 2;
 /// The length of the header line: `rlock` and the layout, generation, length, checksum.
 const HEAD: usize = 7 + 17 + 9 + 17;
@@ -38,11 +42,14 @@ pub(super) struct Frame {
     /// How many times the record has been written; 0 if the frame is not intact.
     pub(super) generation: u64,
     pub(super) text: Vec<u8>,
+    /// Only the first release and this one can read such a frame.
+    pub(super) has_first_checksum: bool,
 }
 
 impl Frame {
     pub(super) fn encode(layout: u8, generation: u64, text: &[u8]) -> Vec<u8> {
-        let head = format!("rlock{layout} {generation:016x} {:08x} {:016x}\n", text.len(), checksum(generation, text));
+        let sum = if layout == SELF_CONTAINED { first_checksum(generation, text) } else { checksum(generation, text) };
+        let head = format!("rlock{layout} {generation:016x} {:08x} {sum:016x}\n", text.len());
         [head.as_bytes(), text].concat()
     }
 
@@ -67,11 +74,16 @@ impl Frame {
             if end > BLOCK {
                 bytes = read(end)?;
             }
-            if let Some(text) = bytes.get(HEAD..end).filter(|text| checksum(generation, text) == sum) {
-                return Ok(Self { layout, generation, text: text.to_vec() });
+            if let Some(text) = bytes.get(HEAD..end) {
+                // That checksum misses a length that takes in the zeros behind the text.
+                let has_first_checksum =
+                    layout == SELF_CONTAINED && !text.ends_with(&[0]) && first_checksum(generation, text) == sum;
+                if has_first_checksum || checksum(generation, text) == sum {
+                    return Ok(Self { layout, generation, text: text.to_vec(), has_first_checksum });
+                }
             }
         }
-        Ok(Some(Self { layout, generation: 0, text: bytes }).filter(Self::is_newer).unwrap_or_default())
+        Ok(Some(Self { layout, text: bytes, ..Self::default() }).filter(Self::is_newer).unwrap_or_default())
     }
 
     pub(super) fn is_intact(&self) -> bool {
@@ -86,6 +98,12 @@ impl Frame {
     fn rank(&self) -> (bool, u64) {
         (self.is_newer() && !self.is_intact(), self.generation)
     }
+
+    /// Whether the first release wrote this copy without being able to read `other`. It then started again at
+    /// generation 1, so the generations say nothing.
+    fn ignores(&self, other: &Self) -> bool {
+        self.has_first_checksum && other.layout == SELF_CONTAINED && !other.has_first_checksum
+    }
 }
 
 /// A record as it was read.
@@ -94,6 +112,8 @@ pub(super) struct Record {
     /// The copy that applies, and its index.
     pub(super) frame: Frame,
     at: usize,
+    /// The other copy, if the first release has taken it for a free key. Its holders may still be running.
+    pub(super) ignored: Option<Frame>,
     /// The copies that exist, and their sizes in bytes.
     files: [Option<(File, u64)>; 2],
     sharing: Sharing,
@@ -102,7 +122,7 @@ pub(super) struct Record {
 impl Record {
     /// Writes the first record into a directory that nobody uses yet, one copy at a time: descriptors may be scarce.
     pub(super) fn create(folder: &OwnedFd, sharing: Sharing, text: &[u8]) -> nix::Result<()> {
-        let bytes = Frame::encode(SELF_CONTAINED, 1, text);
+        let bytes = Frame::encode(WITH_QUEUE, 1, text);
         NAMES.iter().try_for_each(|name| {
             let (file, size) = sharing.open_file(folder, name, OFlag::O_RDWR | OFlag::O_CREAT)?;
             preallocate(&file, size, bytes.len())?;
@@ -121,7 +141,12 @@ impl Record {
                 };
             // A read error is damage like any other.
             let frame = Frame::read(&file, 0, LONGEST).unwrap_or_default();
-            if frame.rank() > record.frame.rank() {
+            if record.frame.ignores(&frame) {
+                record.ignored = Some(frame);
+            } else if frame.ignores(&record.frame) {
+                record.ignored = Some(std::mem::replace(&mut record.frame, frame));
+                record.at = at;
+            } else if frame.rank() > record.frame.rank() {
                 (record.frame, record.at) = (frame, at);
             }
             record.files[at] = Some((file, size));
@@ -132,6 +157,11 @@ impl Record {
     /// Whether neither copy is usable. No writer can cause that: a key's directory is created with its first record.
     pub(super) fn is_broken(&self) -> bool {
         self.frame.layout == 0
+    }
+
+    /// Whether neither copy exists.
+    pub(super) fn is_absent(&self) -> bool {
+        self.files.iter().all(Option::is_none)
     }
 
     /// Frees a descriptor until the record is written.
@@ -178,9 +208,17 @@ fn preallocate(file: impl AsFd, size: u64, length: usize) -> nix::Result<()> {
 
 /// Hashes eight bytes at a time. It only has to detect torn writes, not tampering.
 fn checksum(generation: u64, text: &[u8]) -> u64 {
-    let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
     // Include the length: the last word is padded with zeros, and zeros also follow the text in the file.
-    fnv1a([generation, text.len() as u64].into_iter().chain(text.chunks(8).map(word)))
+    fnv1a([generation, text.len() as u64].into_iter().chain(words(text)))
+}
+
+/// The checksum of the first release.
+fn first_checksum(generation: u64, text: &[u8]) -> u64 {
+    fnv1a([generation].into_iter().chain(words(text)))
+}
+
+fn words(text: &[u8]) -> impl Iterator<Item = u64> {
+    text.chunks(8).map(|bytes| bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)))
 }
 
 /// The 64-bit FNV-1a hash.
@@ -209,14 +247,14 @@ mod tests {
         let (dir, fd) = folder();
         assert!(read(&fd).is_broken());
         for text in ["one", "two", "three", &"long".repeat(5000), "", "before"] {
-            read(&fd).write(&fd, SELF_CONTAINED, text.as_bytes(), 0).unwrap();
+            read(&fd).write(&fd, WITH_QUEUE, text.as_bytes(), 0).unwrap();
             assert_eq!(read(&fd).frame.text, text.as_bytes());
         }
         // A write that is cut off at any byte leaves an intact copy.
         let mut before = read(&fd);
         let [path, other] = [1 - before.at, before.at].map(|at| dir.path().join(NAMES[at]));
         let [old, others] = [&path, &other].map(|path| std::fs::read(path).unwrap());
-        before.write(&fd, SELF_CONTAINED, b"last", 0).unwrap();
+        before.write(&fd, WITH_QUEUE, b"last", 0).unwrap();
         let whole = std::fs::read(&path).unwrap();
         assert_eq!(whole, std::fs::read(&other).unwrap());
         for torn in 0..HEAD + 4 {
@@ -252,7 +290,7 @@ mod tests {
         assert_eq!(read(&fd).frame.text, text);
         assert!(resident() < began + (1 << 30));
         std::fs::write(dir.path().join("b"), [head(u64::MAX, 5).as_bytes(), text].concat()).unwrap();
-        read(&fd).write(&fd, SELF_CONTAINED, b"next", 0).unwrap();
+        read(&fd).write(&fd, WITH_QUEUE, b"next", 0).unwrap();
         assert_eq!(read(&fd).frame.text, b"next");
     }
 
@@ -265,10 +303,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn corruption_never_yields_a_text_that_was_not_written(at in 0..HEAD + 13, byte: u8, both: bool) {
+        fn corruption_never_yields_a_text_that_was_not_written(
+            layout in SELF_CONTAINED..=WITH_QUEUE,
+            at in 0..HEAD + 13,
+            byte: u8,
+            both: bool,
+        ) {
             let (dir, fd) = folder();
             for text in ["the first one", "the second one"] {
-                read(&fd).write(&fd, SELF_CONTAINED, text.as_bytes(), 0).unwrap();
+                read(&fd).write(&fd, layout, text.as_bytes(), 0).unwrap();
             }
             for name in NAMES.iter().take(1 + usize::from(both)) {
                 let path = dir.path().join(name);
@@ -283,20 +326,22 @@ mod tests {
 
     #[test]
     fn a_corrupt_length_is_detected() {
-        let (dir, fd) = folder();
-        read(&fd).write(&fd, SELF_CONTAINED, b"fourteen bytes", 0).unwrap();
-        for name in NAMES {
-            let path = dir.path().join(name);
-            let text = String::from_utf8(std::fs::read(&path).unwrap()).unwrap();
-            std::fs::write(&path, text.replace(" 0000000e ", " 0000000f ")).unwrap();
+        for layout in [SELF_CONTAINED, WITH_QUEUE] {
+            let (dir, fd) = folder();
+            read(&fd).write(&fd, layout, b"fourteen bytes", 0).unwrap();
+            for name in NAMES {
+                let path = dir.path().join(name);
+                let text = String::from_utf8(std::fs::read(&path).unwrap()).unwrap();
+                std::fs::write(&path, text.replace(" 0000000e ", " 0000000f ")).unwrap();
+            }
+            assert!(read(&fd).is_broken(), "layout {layout}");
         }
-        assert!(read(&fd).is_broken());
     }
 
     #[test]
     fn both_copies_are_preallocated() {
         let (dir, fd) = folder();
-        read(&fd).write(&fd, SELF_CONTAINED, &[b'x'; 5000], 0).unwrap();
+        read(&fd).write(&fd, WITH_QUEUE, &[b'x'; 5000], 0).unwrap();
         for name in NAMES {
             assert_eq!(std::fs::metadata(dir.path().join(name)).unwrap().len(), 2 * BLOCK as u64);
         }

@@ -24,8 +24,8 @@ pub(super) struct Saved {
     pub(super) origin_us: u64,
     /// Its queue continues in the queue file.
     pub(super) state: State,
-    /// `None` if the key is shared with a version that has no queue file, and so drops this member. All waiters then
-    /// stay in the record until the key has been idle: that version could not renew its lease in the later layout.
+    /// `None` while the key is shared with the first release, which has no queue file and could not renew its lease in
+    /// the later layout. All waiters then stay in the record.
     pub(super) backlog: Option<Backlog>,
     #[serde(skip)]
     pub(super) extras: Extras,
@@ -51,10 +51,7 @@ impl Saved {
 
     pub(super) fn parse(text: &[u8]) -> serde_json::Result<Self> {
         let mut extras = Extras::default();
-        let mut saved: Self = extras.parse(text)?;
-        if saved.state.holders.is_empty() && saved.state.queue.is_empty() {
-            saved.backlog.get_or_insert_default();
-        }
+        let saved: Self = extras.parse(text)?;
         Ok(Self { extras, ..saved })
     }
 
@@ -65,8 +62,32 @@ impl Saved {
     /// If claim `id` holds exclusively: the part of the record that no other claim can change.
     pub(super) fn into_backup(mut self, id: ClaimId) -> Option<Self> {
         (self.state.queue, self.state.traces) = (Vec::new(), Vec::new());
-        self.backlog = self.backlog.map(|_| Backlog::default());
+        self.backlog = Some(Backlog::default());
         matches!(&self.state.holders[..], [held] if held.id == id && held.limit.is_exclusive()).then_some(self)
+    }
+
+    /// Stops sharing the key with the first release once no claim but `own` holds it or has yet to learn that it was
+    /// revoked. Waiters of that release are refused from then on; those that came before `own` have had their turn.
+    pub(super) fn upgrade_if_alone(&mut self, own: Option<ClaimId>) {
+        let holders = self.state.holders.iter().map(|held| held.id);
+        let revoked = self.state.traces.iter().map(|trace| trace.id);
+        if holders.chain(revoked).all(|id| Some(id) == own) {
+            self.backlog.get_or_insert_default();
+        }
+    }
+
+    /// Adds the last token of a record that the first release ignored, and those of its holders that `is_kept`.
+    pub(super) fn merge(&mut self, ignored: Self, is_kept: impl Fn(ClaimId) -> bool) {
+        self.state.number = self.state.number.max(ignored.state.number);
+        if ignored.boot != self.boot {
+            return;
+        }
+        let on_our_clock = |ms: u64| (ms + self.origin_us / 1000).saturating_sub(ignored.origin_us / 1000);
+        let holders = ignored.state.holders.into_iter().filter(|held| is_kept(held.id) && !self.has_holder(held.id));
+        let holders: Vec<_> = holders
+            .map(|held| Entry { since_ms: on_our_clock(held.since_ms), until_ms: on_our_clock(held.until_ms), ..held })
+            .collect();
+        self.state.holders.splice(..0, holders);
     }
 
     /// Whether claim `id` is listed as a holder. Its lease may have expired.

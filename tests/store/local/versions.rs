@@ -13,33 +13,20 @@ fn text(place: &Place, name: &str) -> String {
     fs::read_to_string(place.folder("job").join(name)).unwrap()
 }
 
-/// A version without the queue file refuses every layout but 1.
+/// The first release takes layout 1 with today's checksum for a free key. `tests/upgrade` has its records.
 #[test]
-fn the_layout_is_raised_only_while_the_queue_file_is_in_use() {
+fn the_layout_is_2_with_and_without_the_queue_file() {
     let place = Place::new();
-    let is = |layout| ["a", "b"].iter().all(|name| text(&place, name).starts_with(layout));
+    let is_2 = || ["a", "b"].iter().all(|name| text(&place, name).starts_with("rlock2 "));
+    let has_queue_file = || place.folder("job").join("queue").exists();
     let mut store = crowd(&place, 5);
-    assert!(is("rlock1 "));
+    assert!(is_2() && !has_queue_file());
     store.enqueue("job", 6);
     for holder in 1..=5 {
-        assert!(is("rlock2 "));
+        assert!(is_2() && has_queue_file());
         hand_over(store.as_mut(), holder);
     }
-    assert!(is("rlock1 "));
-}
-
-#[test]
-fn an_earlier_versions_record_keeps_its_layout_until_the_key_is_idle() {
-    let place = Place::new();
-    let mut store = crowd(&place, 3);
-    record::change(&place.folder("job"), |record| drop(record.as_object_mut().unwrap().remove("backlog").unwrap()));
-    assert!((2..=20).map(|claim| store.enqueue("job", claim)).eq(1..20));
-    assert!(text(&place, "a").starts_with("rlock1 "));
-    (1..20).for_each(|holder| hand_over(store.as_mut(), holder));
-    store.release("job", 20);
-    store.acquire("job", 21);
-    assert!((22..=30).map(|claim| store.enqueue("job", claim)).eq(1..10));
-    assert!(text(&place, "a").starts_with("rlock2 "));
+    assert!(is_2() && !has_queue_file());
 }
 
 /// Records outlive an upgrade, so these bytes must never be edited: a new checksum or member needs a new layout.
