@@ -1,0 +1,220 @@
+//! A release and the present build use the same keys at once, on every store that the release has.
+
+use std::thread;
+
+use kit::{Cluster, ConsulPrefix, Directory, Etcd, Place, Quorum, Redis, Sentinel, Stage, ZooKeeper};
+
+use crate::Build::{self, First, Present, Second};
+
+const ROUNDS: usize = 10;
+/// Together more than a local record has room for, so that the queue file is used.
+const WORKERS: usize = 4;
+const RUNS: usize = 5;
+
+const WRITER: &str = "mkdir inside || echo writer >> overlaps; [ -z \"$(ls readers)\" ] || echo reader >> overlaps; \
+    echo $BUILD $RLOCK_TOKEN >> $RLOCK_KEY; sleep 0.01; rmdir inside";
+const READER: &str = "touch readers/$$; sleep 0.01; [ ! -d inside ] || echo writer >> overlaps; rm readers/$$";
+const HOLDER: &str = "echo $RLOCK_TOKEN > $RLOCK_KEY; read -r _ < go";
+/// What the first release says about layout 2.
+const REFUSAL: &str = "a newer rlock keeps its locks here";
+
+/// The first release waits in a directory only until the present build has held the key.
+fn refuses<P: Place>(build: Build) -> bool {
+    build == First && P::DETECTS_DEATH
+}
+
+fn upgrade<P: Place>(release: Build, store: &str) {
+    let stage = Stage::<P>::new();
+    stage.fifo("go");
+    contend(&stage, release, store);
+    for (one, other) in [(release, Present), (Present, release)] {
+        hand_over(&stage, one, other);
+        if !refuses::<P>(other) {
+            force_release(&stage, one, other);
+        }
+        if release != First && stage.can().detached {
+            steps(&stage, one, other);
+        }
+    }
+}
+
+/// Every round has a new key, so that the builds also race to create it.
+fn contend<P: Place>(stage: &Stage<P>, release: Build, store: &str) {
+    std::fs::create_dir(stage.path("readers")).unwrap();
+    let mut refused = 0;
+    let mut builds = Vec::new();
+    for round in 0..ROUNDS {
+        let key = format!("round{round}");
+        if round % 2 == 1 {
+            release.token(stage, &key);
+        }
+        let worker = |build: Build, kind: &str, script| {
+            let run = |_| build.run(stage, &format!("-q {kind} -k {key}"), script).env("BUILD", build.name());
+            (build, (0..RUNS).map(run).collect::<Vec<_>>())
+        };
+        let both = [release, Present];
+        let writers = both.repeat(WORKERS).into_iter().map(|build| worker(build, "-x", WRITER));
+        let readers = both.into_iter().filter(|build| *build != First && stage.takes("-s"));
+        let workers = writers.chain(readers.map(|build| worker(build, "-s", READER)));
+        let threads: Vec<_> = workers
+            .map(|(build, runs)| (build, thread::spawn(|| runs.into_iter().map(kit::Cmd::done).collect::<Vec<_>>())))
+            .collect();
+        for (build, thread) in threads {
+            for done in thread.join().unwrap().into_iter().filter(|done| !done.status.success()) {
+                assert!(refuses::<P>(build), "{build:?}: {done:?}");
+                done.says(78, &[REFUSAL]);
+                refused += 1;
+            }
+        }
+        let lines = stage.lines(&key);
+        let grants: Vec<_> = lines.iter().map(|line| line.split_once(' ').unwrap()).collect();
+        assert!(grants.iter().map(|(_, token)| token.parse::<u64>().unwrap()).is_sorted_by(|a, b| a < b), "{lines:?}");
+        builds.extend(grants.iter().map(|(build, _)| *build == release.name()));
+    }
+    assert_eq!(stage.lines("overlaps"), [""; 0]);
+    assert_eq!(builds.len() + refused, ROUNDS * 2 * WORKERS * RUNS);
+    let old = builds.iter().filter(|is_old| **is_old).count();
+    let changes = builds.windows(2).filter(|two| two[0] != two[1]).count();
+    assert!(changes > 0);
+    let new = builds.len() - old;
+    println!(
+        "{store}, {}: {old} old runs, {new} new, {refused} refused, {changes} changes, 0 overlaps",
+        release.name()
+    );
+}
+
+/// `one` holds and renews while `other` waits.
+fn hand_over<P: Place>(stage: &Stage<P>, one: Build, other: Build) {
+    let key = format!("held-by-{}", one.name());
+    let holder = one.run(stage, &format!("-k {key} --ttl 6s"), HOLDER).start();
+    let token: u64 = stage.written(&key).parse().unwrap();
+    let busy = other.on(stage, &format!("run -n -k {key} touch ran")).done();
+    let mut waiter = None;
+    if refuses::<P>(other) {
+        busy.says(78, &[REFUSAL]);
+    } else {
+        busy.code(75);
+        assert_eq!(other.on(stage, &format!("inspect --json {key}")).done().code(0).json()[0]["token"], token);
+        waiter = Some(other.run(stage, &format!("-q -k {key}"), "echo $RLOCK_TOKEN; touch ran").start());
+        if stage.can().ordered {
+            stage.waiting(&key, 1);
+        }
+    }
+    // Longer than a lease.
+    thread::sleep(std::time::Duration::from_secs(7));
+    assert!(!stage.path("ran").exists());
+    stage.go();
+    holder.done().code(0);
+    if let Some(waiter) = waiter {
+        assert!(waiter.done().code(0).stdout.trim().parse::<u64>().unwrap() > token);
+        std::fs::remove_file(stage.path("ran")).unwrap();
+    }
+}
+
+/// `other` ends a run of `one`, politely and at once.
+fn force_release(stage: &Stage<impl Place>, one: Build, other: Build) {
+    for option in ["--yes", "--now"] {
+        let key = format!("forced-{}{option}", one.name());
+        let holder = one.run(stage, &format!("-k {key} --ttl 6s"), HOLDER).start();
+        let token: u64 = stage.written(&key).parse().unwrap();
+        let options = if option == "--now" { "--yes --now" } else { option };
+        let done = other.on(stage, &format!("force-release {options} {key}")).done();
+        assert!(done.status.success(), "{done:?}");
+        holder.done().code(79);
+        assert!(other.token(stage, &key) > token);
+    }
+}
+
+/// `one` acquires, and `other` does the rest.
+fn steps(stage: &Stage<impl Place>, one: Build, other: Build) {
+    let key = format!("steps-{}", one.name());
+    let acquire = || {
+        let acquired = one.on(stage, &format!("acquire --json -k {key} --ttl 1m")).done().code(0).json().remove(0);
+        (acquired["claim"].as_str().unwrap().to_owned(), acquired["token"].as_u64().unwrap())
+    };
+    let (claim, first) = acquire();
+    other.on(stage, &format!("run -n -k {key} true")).done().code(75);
+    other.with(stage, &["renew", &claim]).done().code(0);
+    let step = other.run(stage, &format!("-n -k {key}"), "echo $RLOCK_TOKEN").env("RLOCK_CLAIM", &claim).done();
+    assert_eq!(step.code(0).stdout, format!("{first}\n"));
+    for build in [other, one] {
+        build.with(stage, &["release", &claim]).done().code(0);
+        assert!(!stage.is_held(&key));
+    }
+    let (claim, second) = acquire();
+    assert!(second > first);
+    other.on(stage, &format!("force-release --yes --now {key}")).done().code(0);
+    one.with(stage, &["renew", &claim]).done().code(79);
+    if stage.keeps_log() {
+        let [own, others] = [one, other].map(|build| {
+            let entries = build.on(stage, &format!("history --json {key}")).done().code(0).json();
+            entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect::<Vec<_>>()
+        });
+        assert_eq!(own, others);
+        for (event, token) in [("acquired", first), ("finished", first), ("acquired", second), ("condemned", second)] {
+            assert!(others.contains(&format!("\"{event}\" {token}")), "no {event} {token} in {others:?}");
+        }
+    }
+}
+
+macro_rules! on {
+    ($($name:ident: $place:ty, $releases:expr;)*) => {$(
+        #[test]
+        #[ignore = "needs the released binaries: tests/upgrades.sh"]
+        fn $name() {
+            for release in $releases {
+                upgrade::<$place>(release, stringify!($name));
+            }
+        }
+    )*};
+}
+
+on! {
+    local: Directory, [First, Second];
+    redis: Redis, [First, Second];
+    sentinel: Sentinel, [Second];
+    cluster: Cluster, [Second];
+    quorum: Quorum<3>, [Second];
+    etcd: Etcd, [Second];
+    zookeeper: ZooKeeper, [Second];
+    consul: ConsulPrefix, [Second];
+}
+
+#[test]
+#[ignore = "needs the released binaries: tests/upgrades.sh"]
+fn all_three_builds_take_turns_in_one_directory() {
+    let stage = Stage::<Directory>::new();
+    stage.fifo("go");
+    // The first release overwrites only one copy of the second's record.
+    let mut tokens = vec![Second.token(&stage, "job")];
+    let holder = First.run(&stage, "-k job --ttl 1h", HOLDER).start();
+    tokens.push(stage.written("job").parse().unwrap());
+    let waiters = [First, Present].into_iter().zip(1..).map(|(build, position)| {
+        let waiter = build.run(&stage, "-q -k job", "echo $RLOCK_TOKEN").start();
+        stage.waiting("job", position);
+        waiter
+    });
+    Present.on(&stage, "run -n -k job true").done().code(75);
+    let waiters: Vec<_> = waiters.collect();
+    Second.on(&stage, "run -n -k job true").done().code(78);
+    stage.go();
+    holder.done().is(0, "");
+    tokens.extend(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse::<u64>().unwrap()));
+    tokens.extend([Second, Present].map(|build| build.token(&stage, "job")));
+    First.on(&stage, "run -k job true").done().says(78, &[REFUSAL]);
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+}
+
+/// Nothing can keep the first release from running beside a record that the second wrote last.
+#[test]
+#[ignore = "needs the released binaries: tests/upgrades.sh"]
+fn a_holder_that_the_first_release_has_overtaken_says_so() {
+    let stage = Stage::<Directory>::new();
+    let holder = stage.holder_until_go(&["--ttl", "1h"]);
+    Second.on(&stage, "run -w 100ms -k job true").done().code(75);
+    let _beside = First.run(&stage, "-n -k job --ttl 1h", "echo in > in; exec sleep 1000").start();
+    stage.written("in");
+    assert_eq!(stage.look("job").holders.len(), 2);
+    stage.go();
+    holder.done().says(0, &["another may have run"]);
+}

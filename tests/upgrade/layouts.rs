@@ -1,0 +1,129 @@
+//! The first release takes layout 1 with the second checksum for a free key, and refuses layout 2. The second release
+//! refuses the first checksum. So the present build writes layout 2, except where the first release holds the key.
+
+use std::fs;
+
+use kit::{Directory, Stage};
+use nix::fcntl::{Flock, FlockArg};
+use serde_json::Value;
+
+use crate::Build::Present;
+use crate::fixture::{Fixture, renumbered};
+use crate::stored::Stored as _;
+use crate::stored::local::{Checksum, FIRST, RecordCopy, SECOND, edited, write_files};
+
+const OF_FIRST_RELEASE: (&str, Checksum) = ("rlock1", Checksum::First);
+const LAYOUT_2: (&str, Checksum) = ("rlock2", Checksum::Second);
+
+fn loaded(text: &str) -> Stage<Directory> {
+    let stage = Stage::<Directory>::new();
+    stage.place.load(&Fixture::parse(text));
+    stage
+}
+
+fn copy(stage: &Stage<Directory>, key: &str, name: &str) -> String {
+    fs::read_to_string(stage.place.path().join("keys").join(key).join(name)).unwrap()
+}
+
+#[track_caller]
+fn assert_format(stage: &Stage<Directory>, key: &str, format: (&str, Checksum)) {
+    for name in ["a", "b"] {
+        let text = copy(stage, key, name);
+        let copy = RecordCopy::parse(&text);
+        assert_eq!((copy.layout, copy.checksum), format, "{text}");
+    }
+}
+
+#[test]
+fn a_new_key_has_layout_2_while_it_is_held_and_afterwards() {
+    let stage = Stage::<Directory>::new();
+    let holder = stage.holder_until_go(&["--ttl", "1h"]);
+    assert_format(&stage, "job", LAYOUT_2);
+    stage.go();
+    holder.done().is(0, "");
+    assert_format(&stage, "job", LAYOUT_2);
+}
+
+#[test]
+fn any_ask_gives_a_record_of_the_second_release_layout_2() {
+    let stage = loaded(SECOND);
+    assert_format(&stage, "step", ("rlock1", Checksum::Second));
+    Present.on(&stage, "run -n -k step true").done().code(75);
+    assert_format(&stage, "step", LAYOUT_2);
+}
+
+#[test]
+fn a_key_keeps_the_first_format_while_the_first_release_holds_it() {
+    let stage = loaded(FIRST);
+    let waiters: Vec<_> = (1..=6).map(|position| stage.waiter("kept", position, &["-q", "true"])).collect();
+    let folder = stage.place.path().join("keys/kept");
+    assert!(!folder.join("queue").exists());
+    let between_operations = Flock::lock(fs::File::open(&folder).unwrap(), FlockArg::LockExclusive);
+    assert_format(&stage, "kept", OF_FIRST_RELEASE);
+    // Let the lease expire.
+    for name in ["a", "b"] {
+        let later = |json: &str| renumbered(json, "origin_us", |us| us + 7_200_000_000);
+        fs::write(folder.join(name), edited(&copy(&stage, "kept", name), later)).unwrap();
+    }
+    drop(between_operations);
+    for waiter in waiters {
+        waiter.done().code(0);
+    }
+    assert_format(&stage, "kept", LAYOUT_2);
+}
+
+/// In layout 2 it could not read that its claim is gone, and would run on until its lease ends.
+#[test]
+fn a_revoked_holder_of_the_first_release_can_still_read_the_record() {
+    let stage = loaded(FIRST);
+    Present.on(&stage, "force-release --now --yes kept").done().code(0);
+    Present.token(&stage, "kept");
+    assert_format(&stage, "kept", OF_FIRST_RELEASE);
+}
+
+#[test]
+fn after_a_reboot_the_unchanged_bytes_of_each_release_give_their_last_token() {
+    for text in [FIRST, SECOND] {
+        let fixture = Fixture::parse(text);
+        let stage = Stage::<Directory>::new();
+        write_files(&stage.place, &fixture, |_, text| text.to_owned());
+        let then: Value = serde_json::from_str(&fixture.get(&["inspect", "kept"]).text).unwrap();
+        assert_eq!(then["holders"][0]["token"], stage.look("kept").number);
+    }
+}
+
+/// The first release writes generation 1 into copy `a` of a record that it cannot read, and leaves `b` alone.
+#[test]
+fn both_holders_count_where_the_first_release_has_ignored_the_second() {
+    let first = loaded(FIRST);
+    let overwritten = edited(&copy(&first, "kept", "a"), |json| json.replace(r#""key":"kept""#, r#""key":"step""#));
+    assert!(overwritten.starts_with("rlock1 0000000000000001 "));
+    let stage = loaded(SECOND);
+    let second = stage.held("step");
+    fs::write(stage.place.path().join("keys/step/a"), overwritten).unwrap();
+    let look = stage.look("step");
+    assert_eq!(look.holders.iter().map(|held| held.id).collect::<Vec<_>>(), [second.id, first.held("kept").id]);
+    assert_eq!(look.number, second.number.max(first.look("kept").number));
+    Present.on(&stage, "run -n -k step true").done().code(75);
+    assert_eq!(stage.look("step").holders.len(), 2);
+    assert_format(&stage, "step", OF_FIRST_RELEASE);
+}
+
+/// The first release creates a key's directory first, and its record afterwards.
+#[test]
+fn an_empty_directory_is_read_again() {
+    let first = loaded(FIRST);
+    let folder = first.place.path().join("keys/kept");
+    let aside = first.path("kept");
+    // A busy machine may not let the record appear in time.
+    kit::until("a run has waited for the record", || {
+        fs::rename(&folder, &aside).unwrap();
+        fs::create_dir(&folder).unwrap();
+        let run = Present.on(&first, "run -n -k kept true").start();
+        std::thread::sleep(std::time::Duration::from_millis(300));
+        fs::rename(&aside, &folder).unwrap();
+        let code = run.done().status.code();
+        assert!(matches!(code, Some(75 | 78)));
+        code == Some(75)
+    });
+}

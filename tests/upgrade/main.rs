@@ -1,0 +1,64 @@
+//! Upgrades never break a lock. The default tests load what each release stored into real stores; the ignored ones run
+//! the releases themselves, and `tests/upgrades.sh` builds those.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+#![allow(clippy::print_stdout, reason = "the figures of the long tests")]
+
+/// The releases and the present build on one store at the same time.
+mod contend;
+/// Fence state and config files.
+mod files;
+/// The text format of the fixtures.
+mod fixture;
+/// The layouts and checksums of a local record.
+mod layouts;
+/// What the releases stored on each kind of store.
+mod stored;
+
+use kit::{Cmd, Place, Stage};
+
+/// A build of rlock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Build {
+    First,
+    Second,
+    Present,
+}
+
+impl Build {
+    fn name(self) -> &'static str {
+        match self {
+            Self::First => "3073d74",
+            Self::Second => "2b857de",
+            Self::Present => "present",
+        }
+    }
+
+    /// This build with these arguments, on the stage's store.
+    fn with(self, stage: &Stage<impl Place>, words: &[&str]) -> Cmd {
+        if self == Self::Present {
+            return stage.rlock(words);
+        }
+        let variable = format!("RLOCK_RELEASE_{}", self.name().to_uppercase());
+        let program = std::env::var(&variable).unwrap_or_else(|_| panic!("tests/upgrades.sh sets {variable}"));
+        stage.through(&program, words)
+    }
+
+    /// Like [`Self::with`], for arguments that blanks separate.
+    fn on(self, stage: &Stage<impl Place>, line: &str) -> Cmd {
+        self.with(stage, &line.split(' ').collect::<Vec<_>>())
+    }
+
+    /// `run` with these options and a shell command.
+    fn run(self, stage: &Stage<impl Place>, options: &str, script: &str) -> Cmd {
+        let words: Vec<_> = ["run"].into_iter().chain(options.split(' ')).chain(["-c", script]).collect();
+        self.with(stage, &words)
+    }
+
+    /// Runs a command under `key`, and returns its token.
+    #[track_caller]
+    fn token(self, stage: &Stage<impl Place>, key: &str) -> u64 {
+        let done = self.run(stage, &format!("-k {key}"), "echo $RLOCK_TOKEN").done().code(0);
+        done.stdout.trim().parse().unwrap()
+    }
+}

@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# Lets each release and the present build contend on every store. It builds the releases from the git history.
+#
+#   tests/upgrades.sh                 all stores, a few minutes
+#   tests/upgrades.sh local etcd      those named
+#   tests/upgrades.sh --capture       replaces tests/upgrade/fixtures by what the releases store
+#
+# RLOCK_RELEASE_3073D74 and RLOCK_RELEASE_2B857DE may name binaries that are already built, by absolute path.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+releases=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases")
+for commit in 3073d74 2b857de; do
+    variable=RLOCK_RELEASE_${commit^^}
+    [[ -z ${!variable-} ]] || continue
+    source=$releases/$commit
+    if [[ ! -x $source/rlock ]]; then
+        if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+            echo "tests/upgrades.sh: the history lacks $commit; run git fetch --unshallow, or set $variable" >&2
+            exit 66
+        fi
+        mkdir -p "$source"
+        git archive "$commit" | tar -x -C "$source"
+        # Otherwise cargo takes it for a member of the workspace around it.
+        grep -qx '\[workspace]' "$source/Cargo.toml" || printf '\n[workspace]\n' >>"$source/Cargo.toml"
+        cargo build --locked --bin rlock --manifest-path "$source/Cargo.toml" --target-dir "$releases/build"
+        cp "$releases/build/debug/rlock" "$source/rlock"
+    fi
+    export "$variable=$source/rlock"
+done
+
+if [[ ${1-} == --capture ]]; then
+    filters=(::capture_)
+else
+    filters=("${@/#/contend::}")
+fi
+unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
+# Each test runs ten workers.
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-2}
+exec env --default-signal=HUP,INT,QUIT cargo test --locked --test upgrade -- --ignored --show-output "${filters[@]:-contend::}"
