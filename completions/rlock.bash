@@ -804,7 +804,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__fence)
-            opts="-c -q -v -h --state --token --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-n -w -c -q -v -h --state --token --nonblock --wait --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -826,6 +826,20 @@ _rlock() {
                     return 0
                     ;;
                 --token)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --wait)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                -w)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -1603,12 +1617,26 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__release)
-            opts="-q -v -h --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-n -w -q -v -h --nonblock --wait --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --wait)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                -w)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
                 --url)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then

@@ -140,6 +140,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand release" -s w -l wait -d 'Wait at most this long for such runs to end, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -149,6 +150,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-cert -d 'For
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -s n -l nonblock -d 'Exit 75 at once if a run has adopted the claim, and leave it held'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
@@ -276,6 +278,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s v -l verbose -d 
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__rlock_in_options fence" -l state -d 'The file that records the highest token seen, one per key; created if missing' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l token -d 'The lock holder\'s RLOCK_TOKEN' -r -f
+complete -c rlock -n "__rlock_in_options fence" -s w -l wait -d 'Wait at most this long for the state file, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__rlock_in_options fence" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options fence" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__rlock_in_options fence" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -286,6 +289,7 @@ complete -c rlock -n "__rlock_in_options fence" -l tls-cert -d 'For rediss://, p
 complete -c rlock -n "__rlock_in_options fence" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__rlock_in_options fence" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__rlock_in_options fence" -s n -l nonblock -d 'Exit 75 at once if the state file is locked'
 complete -c rlock -n "__rlock_in_options fence" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__rlock_in_options fence" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__rlock_in_options fence" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
