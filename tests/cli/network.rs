@@ -9,6 +9,15 @@ use kit::{Fate, Killed, Proxy, Running, Server, Way, free_port, promptly, until}
 
 type Stage = kit::Stage<kit::Redis>;
 
+const NO_BLPOP: &str = "rename-command BLPOP \"\"";
+/// No proxy that lacks BLPOP lets a client track keys.
+const NO_TRACKING: &str = "rename-command CLIENT \"\"";
+
+/// Waits until a holder has opened the connection on which it listens.
+fn await_listener(stage: &Stage) {
+    until("it listens", || stage.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t"));
+}
+
 /// Waits until the holder of `job` has renewed `count` times.
 fn renewals(stage: &Stage, count: usize) {
     for _ in 0..count {
@@ -32,13 +41,13 @@ fn the_key_passes(stage: &Stage, url: &str, meanwhile: impl Fn()) {
 
 #[test]
 fn without_blpop_everybody_polls() {
-    let stage = Stage::on(Server::with(&["rename-command BLPOP \"\""]));
+    let stage = Stage::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
     the_key_passes(&stage, &stage.url(), || renewals(&stage, 1));
 }
 
 #[test]
 fn without_blpop_a_holder_polls_for_each_of_its_keys() {
-    let stage = Stage::on(Server::with(&["rename-command BLPOP \"\""]));
+    let stage = Stage::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
     let _holder = stage.holder("job", &["-ka", "-kb", "--ttl", "1h", "--", "sleep", "100"]);
     for key in ["a", "b", "job"] {
         let before = stage.held(key).until_ms;
@@ -50,7 +59,7 @@ fn without_blpop_a_holder_polls_for_each_of_its_keys() {
 #[test]
 fn a_proxy_that_rejects_blpop_is_not_asked_again_and_again() {
     for (reply, tries) in [(Some("-unsupported command 'blpop'\r\n"), 1), (None, 3)] {
-        let (stage, pops) = (Stage::on(Server::start()), Arc::new(AtomicUsize::new(0)));
+        let (stage, pops) = (Stage::on(Server::with(&[NO_TRACKING])), Arc::new(AtomicUsize::new(0)));
         let counter = Arc::clone(&pops);
         let proxy = Proxy::on_requests(stage.server().port(), move |_, request| {
             if !request.windows(7).any(|word| word == b"\nBLPOP\r") {
@@ -87,7 +96,7 @@ fn a_release_gets_past_connections_that_died_silently() {
         if connection <= last.load(Ordering::SeqCst) { Fate::Drop } else { Fate::Pass }
     });
     let holder = stage.holder_until_go(&["--url", &proxy.url()]);
-    until("it listens", || stage.server().calls("blpop") > 0);
+    await_listener(&stage);
     forgotten.store(proxy.made(), Ordering::SeqCst);
     stage.go();
     holder.done().is(0, "");
@@ -106,7 +115,7 @@ fn holder_by_name(stage: &Stage, port: u16) -> Running {
         .env("RESOLV_MULTI", "on")
         .under(&["unshare", "--mount", "--propagation", "private", "sh", "-c", mount, "sh"])
         .start();
-    until("it listens", || stage.server().calls("blpop") > 0);
+    await_listener(stage);
     stage.held("job");
     run
 }

@@ -33,12 +33,16 @@ fn clients(stage: &Stage) -> Vec<String> {
     stage.redis::<String>(&["CLIENT", "LIST"]).lines().map(Into::into).collect()
 }
 
-/// Waits until a client blocks waiting for a wake-up; returns its connection id.
+/// Whether a client waits for a wake-up: blocked in BLPOP, or tracking its keys.
+fn listens(client: &str) -> bool {
+    client.contains(" flags=b") && client.contains(" cmd=blpop ") || client.contains(" flags=t")
+}
+
+/// Waits until a client listens; returns its connection id.
 fn listener(stage: &Stage) -> String {
     until("somebody listens", || {
-        let clients = clients(stage);
-        let listens = clients.iter().find(|client| client.contains(" flags=b") && client.contains(" cmd=blpop "))?;
-        Some(listens.split([' ', '=']).nth(1)?.to_owned())
+        let client = clients(stage).into_iter().find(|client| listens(client))?;
+        Some(client.split([' ', '=']).nth(1)?.to_owned())
     })
 }
 
@@ -48,9 +52,9 @@ fn holder(stage: &Stage, words: &[&str]) -> Running {
     run
 }
 
-/// Waits until `count` clients block waiting for a wake-up.
+/// Waits until `count` clients listen.
 pub(super) fn listening(stage: &Stage, count: usize) {
-    until("they listen", || clients(stage).iter().filter(|client| client.contains(" flags=b")).count() == count);
+    until("they listen", || clients(stage).iter().filter(|client| listens(client)).count() == count);
 }
 
 #[test]

@@ -175,6 +175,9 @@ fn a_server_older_than_redis_6_works_with_one_warning() {
                 *counts.lock().unwrap().entry(list).or_default() += 1;
                 return Fate::Reply("-ERR timeout is not an integer or out of range\r\n");
             }
+            if has(request, "HELLO") {
+                return Fate::Reply("-ERR unknown command\r\n-ERR unknown subcommand\r\n");
+            }
             if has(request, "INFO") { Fate::Reply(about) } else { Fate::Pass }
         });
         let url = proxy.url();
