@@ -300,7 +300,7 @@ fn a_claim_in_another_store_is_not_adopted_and_not_forgotten() {
 #[test]
 fn waiting_for_an_ancestor_is_refused_at_once() {
     let stage = Stage::new();
-    let bare = "env -i RLOCK_URL=\"$RLOCK_URL\" RLOCK_CONFIG=/dev/null $R";
+    let bare = "env -i RLOCK_URL=\"$RLOCK_URL\" RLOCK_CONFIG=/dev/null RLOCK_RECOVERY_GRACE=0 $R";
     for (outer, inner) in [
         ("-x", "run -k job /bin/echo"),
         ("-x", "run -s -k job /bin/echo"),

@@ -67,7 +67,9 @@ fn an_empty_environment_is_enough() {
     let stage = Stage::new();
     // Cron's environment, then an empty one.
     for given in ["HOME=/ LOGNAME=root SHELL=/bin/sh PATH=/usr/bin:/bin", ""] {
-        let line = format!("exec env -i {given} \"$R\" --url \"$RLOCK_URL\" run -k job -- sh -c 'echo ran; exit 3'");
+        let line = format!(
+            "exec env -i {given} \"$R\" --recovery-grace 0 --url \"$RLOCK_URL\" run -k job -- sh -c 'echo ran; exit 3'"
+        );
         let done = stage.through("sh", &["-c", &line]).done().code(3);
         assert_eq!((done.stdout.as_str(), done.stderr.as_str()), ("ran\n", ""), "{given}");
     }

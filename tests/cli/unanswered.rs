@@ -62,19 +62,25 @@ fn a_release_that_failed_can_be_repeated() {
     assert!(!stage.is_held("job"));
 }
 
+/// On a quorum only the owner puts a claim back.
 #[test]
-fn an_adopter_does_not_restore_a_claim_that_the_server_lost() {
+fn an_adopter_reclaims_an_acquired_claim_that_the_server_lost() {
     let stage = Stage::new();
     let inner = Job::new(&stage, "inner");
-    let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", acquire(&stage, &["--ttl=3s"])).start();
-    inner.inside();
+    let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", acquire(&stage, &["--ttl=9s"])).start();
+    let token = inner.inside().token;
     stage.redis::<()>(&["FLUSHALL"]);
-    adopter.done().code(79);
-    assert!(!stage.is_held("job"));
+    if stage.quorum_size() > 0 {
+        adopter.done().code(79);
+        return assert!(!stage.is_held("job"));
+    }
+    assert_eq!(stage.held("job").number.to_string(), token);
+    inner.exit(5);
+    adopter.done().says(5, &["had lost the lock"]);
 }
 
 #[test]
-fn an_adopter_waits_for_its_owner_to_restore_the_claim() {
+fn an_adopter_outlasts_a_loss_while_its_owner_is_stopped() {
     let stage = Stage::new();
     let [outer, inner] = ["outer", "inner"].map(|name| Job::new(&stage, name));
     let owner = outer.run("job", &["--ttl=9s"]).start();
@@ -82,14 +88,20 @@ fn an_adopter_waits_for_its_owner_to_restore_the_claim() {
     inner.inside();
     owner.signal(Signal::SIGSTOP);
     stage.redis::<()>(&["FLUSHALL"]);
-    let before = stage.server().calls("evalsha");
-    kit::promptly("the adopter has tried again", || stage.server().calls("evalsha") >= before + 3);
-    assert!(!stage.is_held("job"), "an adopter restores nothing");
+    let reclaims = stage.quorum_size() == 0;
+    if reclaims {
+        stage.held("job");
+    } else {
+        let before = stage.server().calls("evalsha");
+        kit::promptly("the adopter has tried again", || stage.server().calls("evalsha") >= before + 3);
+        assert!(!stage.is_held("job"), "on a quorum an adopter restores nothing");
+    }
     owner.signal(Signal::SIGCONT);
     stage.held("job");
     inner.exit(5);
     outer.exit(6);
-    adopter.done().says(5, &["its owner has not restored it"]);
+    let said = adopter.done().code(5).stderr;
+    assert!(said.contains(if reclaims { "had lost the lock" } else { "its owner has not restored it" }), "{said}");
     owner.done().code(6);
 }
 

@@ -98,12 +98,14 @@ fn a_policy_is_found_exactly_if_it_evicts_a_held_lock() {
         run(&server, &["CONFIG", "SET", "maxmemory", "1"]);
         assert_eq!(found(&server.url(), "eviction").ends_with(policy), evicts, "{policy}");
         assert!(found(&server.url(), "memory").starts_with("0 B of"), "{policy}");
-        assert_eq!(store.see(policy).is_free(), evicts, "{policy}");
+        // Under the other policies, the lock is pinned.
+        let is_lost = policy.starts_with("allkeys");
+        assert_eq!(store.see(policy).is_free(), is_lost, "{policy}");
         run(&server, &["CONFIG", "SET", "maxmemory", "100mb"]);
         // Unless another has taken the key meanwhile, the next renewal repairs the damage.
         let renewal =
             store.renew(&key(policy), &rlock::claim::Renew { number: Some(number), ..kit::renew(1) }, ample());
-        assert_eq!(expect!(renewal, Ok(Renewal::Renewed { restored, .. }) => restored), evicts, "{policy}");
+        assert_eq!(expect!(renewal, Ok(Renewal::Renewed { restored, .. }) => restored), is_lost, "{policy}");
         store.release(policy, 1);
     }
 }
