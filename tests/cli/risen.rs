@@ -1,11 +1,11 @@
 //! A command that becomes a user whom rlock may not signal, like `rlock run -- sudo cmd`.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _, chown};
 
 use kit::{Running, copied, is_alive, send, until};
 use nix::sys::signal::Signal;
-use nix::unistd::geteuid;
+use nix::unistd::{Uid, User, geteuid};
 
 use super::Stage;
 use crate::RLOCK;
@@ -13,10 +13,16 @@ use crate::RLOCK;
 /// Becomes root, writes its pid to `risen` and sleeps.
 pub(super) const RISE: &str = "./rise --reuid=0 --regid=0 --clear-groups sh -c 'echo $$ > risen; exec sleep 100'";
 
-/// Opens the stage's directory to all users, and puts rlock and the setuid-root program `rise` into it.
+/// The user id that runs rlock in these tests.
+const USER: u32 = 64340;
+
+/// Puts rlock and the setuid-root program `rise` into the stage's directory. Only [`USER`], which is nobody's account,
+/// may enter it, so a `rise` that a killed test leaves behind gives root to nobody.
 pub(super) fn install_rise(stage: &Stage) {
     assert!(geteuid().is_root(), "this test must run as root: it creates a setuid program");
-    fs::set_permissions(stage.dir.path(), Permissions::from_mode(0o777)).unwrap();
+    assert_eq!(User::from_uid(Uid::from_raw(USER)).unwrap(), None, "this test would give root to that user");
+    fs::set_permissions(stage.dir.path(), Permissions::from_mode(0o700)).unwrap();
+    chown(stage.dir.path(), Some(USER), None).unwrap();
     copied(RLOCK, &stage.path("rlock"));
     copied("/usr/bin/setpriv", &stage.path("rise"));
     fs::set_permissions(stage.path("rise"), Permissions::from_mode(0o4755)).unwrap();
@@ -25,7 +31,8 @@ pub(super) fn install_rise(stage: &Stage) {
 /// Runs a shell line under rlock as an unprivileged user, with stderr in the file `said`.
 fn run(stage: &Stage, args: &[&str], line: &str) -> Running {
     install_rise(stage);
-    let shell = ["--reuid=64340", "--clear-groups", "sh", "-c", "exec ./rlock \"$@\" 2> said", "sh"];
+    let user = format!("--reuid={USER}");
+    let shell = [&user, "--clear-groups", "sh", "-c", "exec ./rlock \"$@\" 2> said", "sh"];
     stage.through("setpriv", &[&shell[..], &["run", "-kjob"], args, &["-c", line]].concat()).start()
 }
 
@@ -60,6 +67,19 @@ fn said(stage: &Stage, parts: &[&str]) {
 }
 
 const KEPT: &str = "`job`: the key stays held, and its lease renewed, until these processes have ended";
+
+#[test]
+fn no_other_user_can_run_the_setuid_program() {
+    let stage = Stage::new();
+    install_rise(&stage);
+    // Through a shell, because setpriv still has root's capabilities when it starts its program.
+    let line = format!("{} --reuid=0 id -u", stage.path("rise").display());
+    let run_as =
+        |user: u32| stage.through("setpriv", &[&format!("--reuid={user}"), "--clear-groups", "sh", "-c", &line]).done();
+    run_as(USER).is(0, "0\n");
+    let other = run_as(USER + 1);
+    assert!(other.stdout.is_empty() && other.stderr.contains("Permission denied"), "{other:?}");
+}
 
 #[test]
 fn a_signal_that_cannot_be_forwarded_is_reported_once_with_advice() {
