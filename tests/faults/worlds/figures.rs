@@ -13,8 +13,9 @@ pub(crate) struct Figures {
     pub(crate) faults: BTreeMap<String, usize>,
     pub(crate) codes: BTreeMap<String, usize>,
     pub(crate) lost: usize,
-    /// Lost leases that only a busy machine explains.
-    pub(crate) lost_when_busy: usize,
+    /// Lost leases that only the measured delays of the machine or the store explain.
+    pub(crate) lost_when_busy: Vec<String>,
+    /// Lost leases that nothing explains.
     pub(crate) needless: Vec<String>,
     /// Violations after a FLUSHALL, in which the store loses acknowledged writes.
     pub(crate) not_promised: usize,
@@ -36,7 +37,7 @@ impl Figures {
             }
         }
         self.lost += other.lost;
-        self.lost_when_busy += other.lost_when_busy;
+        self.lost_when_busy.extend(other.lost_when_busy);
         self.needless.extend(other.needless);
         self.not_promised += other.not_promised;
         self.overlaps.extend(other.overlaps);
@@ -46,12 +47,18 @@ impl Figures {
     }
 
     pub(crate) fn is_clean(&self) -> bool {
-        self.overlaps.is_empty() && self.regressions.is_empty() && self.wrong.is_empty()
+        self.overlaps.is_empty() && self.regressions.is_empty() && self.wrong.is_empty() && self.needless.is_empty()
     }
 
-    /// A shared machine loses a few leases; more than this is rlock's fault.
-    pub(crate) fn loses_too_many(&self) -> bool {
-        self.needless.len() > 2 + self.grants / 500
+    /// Whether enough commands ran, and delays excused few enough lost leases, for a clean result to mean something.
+    pub(crate) fn is_conclusive(&self) -> bool {
+        self.grants > 10 && self.lost_when_busy.len() <= self.grants / 20
+    }
+
+    /// Whether every planned fault was injected, and the checks found an overlap and a command without its claim.
+    pub(crate) fn shows_broken_exclusion(&self) -> bool {
+        let is_unheld = self.wrong.iter().any(|line| line.contains("ran without its claim"));
+        self.left_out.is_empty() && is_unheld && !self.overlaps.is_empty()
     }
 }
 
@@ -63,7 +70,7 @@ impl fmt::Display for Figures {
         writeln!(f, "{} worlds, {} runs, {} grants: {}", self.worlds, self.runs, self.grants, list(&self.kinds))?;
         writeln!(f, "{} faults: {}", self.faults.values().sum::<usize>(), list(&self.faults))?;
         writeln!(f, "ended with: {}", list(&self.codes))?;
-        let (busy, needless) = (self.lost_when_busy, self.needless.len());
+        let (busy, needless) = (self.lost_when_busy.len(), self.needless.len());
         writeln!(f, "{} leases lost, {busy} of them on a busy machine, {needless} needlessly", self.lost)?;
         let (overlaps, excused, regressions) = (self.overlaps.len(), self.not_promised, self.regressions.len());
         writeln!(f, "{overlaps} overlaps ({excused} after FLUSHALL not counted), {regressions} token regressions")?;
@@ -71,8 +78,8 @@ impl fmt::Display for Figures {
         if !self.left_out.is_empty() {
             write!(f, "\nleft out: {}", self.left_out.iter().cloned().collect::<Vec<_>>().join(", "))?;
         }
-        let lists = [&self.needless, &self.overlaps, &self.regressions, &self.wrong];
-        for (what, lines) in ["needless", "OVERLAP", "TOKEN", "WRONG"].into_iter().zip(lists) {
+        let lists = [&self.lost_when_busy, &self.needless, &self.overlaps, &self.regressions, &self.wrong];
+        for (what, lines) in ["busy", "NEEDLESS", "OVERLAP", "TOKEN", "WRONG"].into_iter().zip(lists) {
             lines.iter().try_for_each(|line| write!(f, "\n{what}: {line}"))?;
         }
         Ok(())

@@ -1,15 +1,18 @@
 //! Checks a recorded world against rlock's promises. Each check is one method, which names the faults that excuse it.
 
+mod causes;
+
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use rlock::clock::Boot;
 use rlock::timing;
 
+use self::causes::Outage;
 use crate::command::Family;
 use crate::figures::Figures;
 use crate::history::{self, Life, Overlap};
-use crate::plan::{Backend, HOSTS, Jobs, NESTED, RunPlan, ServerFault, Sig, Target, Wait, What};
+use crate::plan::{Backend, HOSTS, NESTED, RunPlan, ServerFault, What};
 use crate::world::{Applied, EndedRun, Recording, Sample};
 
 /// How long a fault has effects after it ends: a reconnect, a late reply.
@@ -57,7 +60,8 @@ pub(crate) fn judge(past: &Recording) -> Figures {
     }
     let mut figures = judge.figures;
     let name = format!("seed {} world {} {:?}: ", past.plan.seed, past.plan.world, past.plan.backend);
-    let lists = [&mut figures.needless, &mut figures.overlaps, &mut figures.regressions, &mut figures.wrong];
+    let Figures { lost_when_busy, needless, overlaps, regressions, wrong, .. } = &mut figures;
+    let lists = [lost_when_busy, needless, overlaps, regressions, wrong];
     lists.into_iter().flatten().for_each(|line| line.insert_str(0, &name));
     figures
 }
@@ -218,6 +222,7 @@ impl<'a> Judge<'a> {
             (must_adopt && (report["code"] == 75 || life.is_some_and(|life| !life.is_adopted)), "did not adopt"),
             (must_adopt && faults.is_empty() && report["code"] != 0, "failed without a fault"),
             (report["code"] == 0 && !life.is_some_and(|life| life.has_ended), "did not complete"),
+            (!self.is_nested_end_explained(outer, nested), "ended without a cause"),
         ] {
             self.figures
                 .wrong
@@ -230,7 +235,7 @@ impl<'a> Judge<'a> {
         let (status, life, faults) = (run.done.status, self.life(run.number), self.faults(run, run.from, run.to));
         let code = status.code().map_or_else(|| status.to_string(), |code| code.to_string());
         *self.figures.codes.entry(code).or_default() += 1;
-        let (has_report, outcome) = (!run.report.is_null(), run.report["outcome"].as_str().unwrap_or_default());
+        let outcome = run.report["outcome"].as_str().unwrap_or_default();
         let not_run = matches!(outcome, "busy" | "unavailable" | "refused" | "interrupted" | "config" | "cannot_run");
         let succeeded = outcome == "ran" && run.report["code"] == 0;
         for (is_wrong, what) in [
@@ -238,30 +243,12 @@ impl<'a> Judge<'a> {
             (status.code().is_some_and(|code| run.report["code"] != code), "no report with this exit code"),
             (not_run && life.is_some(), "the command ran anyway"),
             (succeeded && !life.is_some_and(|life| life.has_ended), "the command did not complete"),
-            (has_report && !self.is_exit_explained(run, &faults), "no fault explains the exit status"),
+            (!self.is_exit_explained(run), "no fault explains the exit status"),
         ] {
             self.figures.wrong.extend(is_wrong.then(|| format!("{what}: {run:?}, {life:?}, {faults:?}")));
         }
         if outcome == "lost" {
             self.loss_has_a_cause(run);
-        }
-    }
-
-    fn is_exit_explained(&self, run: &EndedRun, faults: &[&Applied]) -> bool {
-        let mut faults = faults.iter().map(|fault| fault.what);
-        match run.done.status.code() {
-            Some(0) => true,
-            Some(69) => faults.next().is_some(),
-            Some(70) => faults.any(|what| matches!(what, What::Process { target: Target::Keeper, how: Sig::Kill, .. })),
-            Some(71) => faults.any(|what| matches!(what, What::Process { .. })),
-            Some(75) => run.plan.wait != Wait::Forever,
-            Some(77) => faults.any(|what| what == What::Server(ServerFault::RightsTaken)),
-            Some(79) => run.report["outcome"] == "lost",
-            Some(124) => run.plan.max_runtime.is_some(),
-            Some(_) => false,
-            // Such a world ends by sending TERM to every run.
-            None if self.past.plan.jobs != Jobs::Any => true,
-            None => faults.any(|what| matches!(what, What::Process { how: Sig::Kill | Sig::Term, .. })),
         }
     }
 
@@ -272,11 +259,10 @@ impl<'a> Judge<'a> {
         for (line, kind) in [(": paused: ", "paused"), (": resumed after ", "resumed")] {
             *self.figures.kinds.entry(kind.into()).or_default() += said.matches(line).count();
         }
+        // What rlock prints may accuse it, but never excuse it.
         let is_late = run.plan.may_pause() && said.contains("lost: not renewed") && self.life(run.number).is_some();
-        let is_excused = run.plan.nested.is_some() && said.contains("a nested rlock")
-            || said.contains("SIGTERM ends the run")
-            || self.faults(run, run.to.before(LEAVING), run.to).iter().any(|fault| fault.what == What::Busy);
-        self.figures.wrong.extend((is_late && !is_excused).then(|| format!("killed instead of paused: {run:?}")));
+        let is_wrong = is_late && !self.could_not_pause(run);
+        self.figures.wrong.extend(is_wrong.then(|| format!("killed instead of paused: {run:?}")));
     }
 
     /// A lease is lost only to a FLUSHALL, or to an outage longer than `timing.rs` tolerates.
@@ -297,21 +283,13 @@ impl<'a> Judge<'a> {
         let paused = last_beat.filter(|_| run.report["pauses"] != 0);
         let from = paused.map_or(from, |at| at.before(ttl + timing::grace(ttl)));
         let faults = self.faults(run, from, run.to);
-        let outage = |counts: fn(&What) -> bool| {
-            let counted = faults.iter().filter(|fault| counts(&fault.what));
-            // After each fault the next try must start and be answered.
-            covered(counted.map(|fault| (fault.from.max(from), (fault.to + one_try * 2).min(run.to))).collect())
-        };
-        let injected = outage(|what| what.keeps_from_renewing() && !matches!(what, What::Busy | What::Stalled));
+        let Outage { injected, with_delays } = self.outage(run, from, run.to);
         if injected >= tolerance || faults.iter().any(|fault| fault.what == FLUSH) {
             return;
         }
-        if outage(What::keeps_from_renewing) >= tolerance {
-            self.figures.lost_when_busy += 1;
-        } else {
-            let line = format!("run {number}, ttl {ttl:?}, outage {injected:?} < {tolerance:?}, {why}, {faults:?}");
-            self.figures.needless.push(line);
-        }
+        let outage = format!("outage {injected:?} < {tolerance:?}, {with_delays:?} with delays");
+        let line = format!("run {number}, ttl {ttl:?}, {outage}, {why}, {faults:?}");
+        if with_delays >= tolerance { &mut self.figures.lost_when_busy } else { &mut self.figures.needless }.push(line);
     }
 
     /// Except with `--hold-at-least`, after a lost lease, or if a fault may have lost or delayed the drop.
@@ -333,16 +311,4 @@ impl<'a> Judge<'a> {
         let late = ghost.map(|sample| sample.from.since(run.to));
         self.figures.wrong.extend(late.map(|late| format!("a claim outlived its run by {late:?}: {run:?}")));
     }
-}
-
-/// The length of the union of these spans.
-fn covered(mut spans: Vec<(Boot, Boot)>) -> Duration {
-    spans.retain(|(from, to)| from < to);
-    spans.sort();
-    let (mut sum, mut end) = (Duration::ZERO, Boot::at(Duration::ZERO));
-    for (from, to) in spans {
-        sum += to.since(from.max(end));
-        end = end.max(to);
-    }
-    sum
 }

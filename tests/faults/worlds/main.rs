@@ -13,8 +13,8 @@
 //! A third use `--on-lost pause`; their commands count while they log, and the others as long as they are alive.
 //!
 //! `plan.rs` is the schedule, `place.rs` the store, `world.rs` runs the schedule, `command.rs` is the command,
-//! `history.rs` checks its log, `judge.rs` decides whether the faults explain the rest, and `table.rs` compares other
-//! wrappers.
+//! `history.rs` checks its log, `stalls.rs` measures the machine, `judge.rs` decides whether the faults explain the
+//! rest, `planted.rs` tests the judge, and `table.rs` compares other wrappers.
 //!
 //! ```sh
 //! cargo test --test worlds                                        # what CI does
@@ -31,8 +31,10 @@
 //! command that ran although rlock says otherwise; an overtaken waiter; a run that reaches the server before its turn on
 //! its host; a nested run that is refused or fails to adopt; a claim that outlives its run; a run that hangs.
 //!
-//! A lost lease is needless if the faults in its last ttl add up to less than `timing.rs` tolerates and the machine
-//! and the cluster never stalled; a few are allowed.
+//! An exit status needs a cause that the harness recorded for that run at that time (`judge/causes.rs`); what rlock
+//! prints excuses nothing. A lost lease is a violation if the faults and the measured delays in its last ttl add up to
+//! less than `timing.rs` tolerates. If the delays are needed to explain more than one loss in 20 grants, further worlds
+//! are played for up to three minutes, and then the test fails.
 //!
 //! # What is not promised, and so not injected or not counted
 //!
@@ -68,6 +70,8 @@ mod history;
 mod judge;
 mod place;
 mod plan;
+mod planted;
+mod stalls;
 mod table;
 mod trio;
 mod world;
@@ -91,6 +95,8 @@ const LANES: u64 = 4;
 const LASTS: Duration = Duration::from_secs(15);
 /// For how many seconds new worlds start; `RLOCK_SECONDS` overrides it.
 const SECONDS: u64 = 25;
+/// For how much longer worlds start while they have shown too little: a stall passes, a fault of rlock does not.
+const OVERTIME: Duration = Duration::from_secs(180);
 const BACKENDS: [Backend; 5] =
     [Backend::Server, Backend::Directory, Backend::Server, Backend::Stepped, Backend::Server];
 static ENSEMBLE: LazyLock<Option<String>> = LazyLock::new(|| env::var("RLOCK_ENSEMBLE").ok());
@@ -100,8 +106,15 @@ fn main() -> ExitCode {
     if let Some(code) = command::main(&words) {
         return code;
     }
-    let trials: [(&str, fn()); 7] = [
+    let trials: [(&str, fn()); 14] = [
         ("the_checks_detect_planted_violations", history::self_test),
+        ("a_signal_that_was_not_injected_is_detected", planted::crash),
+        ("a_nested_run_that_vanishes_is_detected", planted::nested_crash),
+        ("unavailable_without_an_outage_is_detected", planted::unavailable),
+        ("busy_without_a_rival_is_detected", planted::busy),
+        ("an_early_max_runtime_is_detected", planted::max_runtime),
+        ("a_needless_loss_and_a_kill_instead_of_a_pause_are_detected", planted::loss),
+        ("a_result_that_shows_nothing_does_not_pass", planted::inconclusive),
         ("a_step_of_the_servers_clock_is_detected", clock_step),
         ("commands_that_outlive_their_lease_are_detected", warn_only),
         ("paused_commands_resume_or_die_without_overlap", pauses),
@@ -140,6 +153,7 @@ fn worlds() {
                     if seconds > 10 * SECONDS && world % 50 == 49 {
                         println!("so far: {sum}");
                     }
+                    let end = if sum.is_conclusive() || !sum.is_clean() { end } else { end + OVERTIME };
                     drop(sum);
                     if only.is_some() || Boot::now() >= end {
                         return;
@@ -151,8 +165,8 @@ fn worlds() {
     let sum = sum.into_inner().unwrap();
     println!("{sum}");
     assert!(sum.is_clean());
-    assert!(!sum.loses_too_many());
-    assert!(sum.grants > 10, "nothing ran");
+    assert!(sum.is_conclusive(), "too little ran, or too many leases were lost on a busy machine");
+    assert!(sum.left_out.is_empty() || env::var_os("CI").is_none(), "CI must run as root, where mounts are allowed");
 }
 
 fn play(seed: u64, world: u64) -> Figures {
@@ -170,27 +184,27 @@ fn play(seed: u64, world: u64) -> Figures {
     figures
 }
 
-/// Plays four worlds in parallel.
-fn few(plan: impl Fn(u64) -> Plan + Sync) -> Figures {
+/// Plays four worlds in parallel, again and again until they show what they are for: a stall can keep the commands
+/// from running when the faults come. The findings of every round count.
+fn few(plan: impl Fn(u64) -> Plan + Sync, is_shown: impl Fn(&Figures) -> bool) -> Figures {
+    let end = Boot::now() + OVERTIME;
     let mut sum = Figures::default();
-    thread::scope(|scope| {
-        let plan = &plan;
-        let worlds: Vec<_> = (0..4).map(|world| scope.spawn(move || judge::judge(&world::play(plan(world))))).collect();
-        for world in worlds {
-            sum.add(world.join().unwrap());
-        }
-    });
+    while !is_shown(&sum) {
+        assert!(Boot::now() < end, "these worlds do not show what they are for: {sum}");
+        thread::scope(|scope| {
+            let plan = &plan;
+            let start = |world| scope.spawn(move || judge::judge(&world::play(plan(world))));
+            let worlds: Vec<_> = (0..4).map(start).collect();
+            for world in worlds {
+                sum.add(world.join().unwrap());
+            }
+        });
+    }
     sum
 }
 
-/// The worlds must show an overlap and a command without its claim, unless the fault cannot be injected here.
 fn is_detected(plan: impl Fn(u64) -> Plan + Sync) {
-    let figures = few(plan);
-    let is_unheld = figures.wrong.iter().any(|line| line.contains("ran without its claim"));
-    assert!(
-        (is_unheld && !figures.overlaps.is_empty()) || !figures.left_out.is_empty(),
-        "the checks are blind: {figures}"
-    );
+    few(plan, Figures::shows_broken_exclusion);
 }
 
 fn clock_step() {
@@ -215,17 +229,18 @@ fn late_answers() {
     let faults =
         elsewhere(&[(Line::Late(150), 500, 2_500), (Line::Late(400), 3_000, 3_000), (Line::LostLost, 6_000, 5_000)]);
     let plan = |world| Plan { jobs: Jobs::Stubborn, ..Plan::only(world, Backend::Server, &faults) };
-    let sum = few(plan);
-    assert!(sum.is_clean() && sum.lost > 0, "{sum}");
+    let sum = few(plan, |sum| sum.lost > sum.lost_when_busy.len());
+    assert!(sum.is_clean(), "{sum}");
 }
 
 /// Random worlds seldom let a paused command resume: an exclusive waiter nearly always takes its key.
 fn pauses() {
     let faults = elsewhere(&[(Line::LostLost, 1_500, 4_500)]);
-    let sum = few(|world| {
+    let plan = |world| {
         let limits: &[usize] = if world % 2 == 0 { &[history::SHARED] } else { &[1, 2, 3] };
         Plan { jobs: Jobs::Stubborn, is_varied: true, limits, ..Plan::only(world, Backend::Server, &faults) }
-    });
+    };
+    let sum = few(plan, |sum| sum.kinds.get("resumed").is_some_and(|count| *count > 0));
     println!("{sum}");
-    assert!(sum.is_clean() && sum.kinds["resumed"] > 0);
+    assert!(sum.is_clean());
 }

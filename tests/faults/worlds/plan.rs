@@ -14,6 +14,8 @@ pub(crate) const KEYS: [&str; 3] = ["a", "b b", "{c}d"];
 pub(crate) const HOSTS: usize = 3;
 /// A nested run has the number of its outer run plus this.
 pub(crate) const NESTED: usize = 1_000_000;
+/// The `--wait` of a run with [`Wait::Limited`].
+pub(crate) const WAIT: Duration = Duration::from_millis(1_500);
 
 /// The faults, their instants and the runs all follow from `seed` and `world`.
 #[derive(Clone, Debug)]
@@ -29,6 +31,8 @@ pub(crate) struct Plan {
     pub(crate) limits: &'static [usize],
     /// Whether runs also use several keys, `--local-first` and nesting.
     pub(crate) is_varied: bool,
+    /// The first runs, if they are not to follow from the seed.
+    pub(crate) given: Vec<RunPlan>,
 }
 
 /// The kind of commands that a world runs.
@@ -171,9 +175,25 @@ impl What {
         }
     }
 
+    /// Whether the fault can fail a request however soon it ends. Others must outlast the request's timeout.
+    pub(crate) fn fails_requests(&self) -> bool {
+        use ServerFault::{ClientPause, ClockBack, ClockForward, FlushAll, Freeze, ScriptFlush};
+        match self {
+            // The proxy finishes a delay that it has begun.
+            Self::Line { how, .. } => self.loses() || matches!(how, Line::Drip | Line::Slow(1_000..)),
+            Self::Server(how) => {
+                !matches!(how, Freeze | ClientPause | ScriptFlush | FlushAll | ClockBack(_) | ClockForward(_))
+            }
+            Self::FullDisk => true,
+            Self::Process { .. } | Self::Busy | Self::Stalled => false,
+        }
+    }
+
     /// Whether the fault keeps a holder from renewing.
     pub(crate) fn keeps_from_renewing(&self) -> bool {
         match self {
+            // Even a new connection's round trips fit into one try.
+            Self::Line { how: Line::Slow(..=5), .. } => false,
             Self::Line { .. } | Self::FullDisk | Self::Busy | Self::Stalled => true,
             // Renewals work on a full server, and a clock that steps back only lengthens leases.
             Self::Server(how) => {
@@ -199,7 +219,7 @@ impl Plan {
         }
         faults.sort_by_key(|fault| fault.at);
         let limits = backend.limits(world);
-        Self { seed, world, backend, lasts, faults, jobs: Jobs::Any, limits, is_varied: true }
+        Self { seed, world, backend, lasts, faults, jobs: Jobs::Any, limits, is_varied: true, given: Vec::new() }
     }
 
     /// A plan with just these faults, each with its start and duration in milliseconds.
@@ -210,11 +230,24 @@ impl Plan {
         faults.sort_by_key(|fault| fault.at);
         let lasts = faults.iter().map(|fault| fault.at + fault.lasts).max().unwrap_or_default();
         let lasts = lasts + Duration::from_secs(1);
-        Self { seed: 0, world, backend, lasts, faults, jobs: Jobs::Any, limits: &[1], is_varied: false }
+        Self {
+            seed: 0,
+            world,
+            backend,
+            lasts,
+            faults,
+            jobs: Jobs::Any,
+            limits: &[1],
+            is_varied: false,
+            given: Vec::new(),
+        }
     }
 
     /// The `number`th run.
     pub(crate) fn run(&self, number: usize) -> RunPlan {
+        if let Some(given) = self.given.get(number) {
+            return given.clone();
+        }
         let mut dice = Random::of(&[self.seed, self.world, number as u64]);
         let key = dice.index(KEYS.len());
         let mut host = dice.index(HOSTS);
@@ -368,10 +401,10 @@ pub(crate) enum Wait {
 pub(crate) struct RunPlan {
     pub(crate) host: usize,
     /// The keys as on the command line: in any order, perhaps with repeats.
-    typed_keys: Vec<usize>,
+    pub(crate) typed_keys: Vec<usize>,
     pub(crate) ttl: Duration,
     pub(crate) wait: Wait,
-    on_lost: &'static str,
+    pub(crate) on_lost: &'static str,
     pub(crate) max_runtime: Option<Duration>,
     pub(crate) hold_at_least: Option<Duration>,
     pub(crate) is_local_first: bool,
@@ -383,6 +416,24 @@ pub(crate) struct RunPlan {
 }
 
 impl RunPlan {
+    /// An exclusive run of a single process on the first key and host, whose lease and command outlast any stall.
+    pub(crate) fn plain(run: usize) -> Self {
+        let lasts = Duration::from_secs(600);
+        Self {
+            host: 0,
+            typed_keys: vec![0],
+            ttl: lasts,
+            wait: Wait::Forever,
+            on_lost: "terminate",
+            max_runtime: None,
+            hold_at_least: None,
+            is_local_first: false,
+            job: Job { run, keys: vec![0], limit: 1, on_term: OnTerm::Obeys, family: Family::Alone, lasts },
+            nested: None,
+            pause: Duration::ZERO,
+        }
+    }
+
     fn varied(mut self, dice: &mut Random, plan: &Plan) -> Self {
         for _ in 0..dice.pick(&[0, 0, 0, 0, 1, 1, 2]) {
             self.typed_keys.push(dice.index(KEYS.len()));
@@ -443,9 +494,10 @@ impl RunPlan {
 
     /// rlock's arguments, beginning with those that name the `store`.
     pub(crate) fn words(&self, store: &[String]) -> Vec<String> {
+        let limit = format!("{}ms", WAIT.as_millis());
         let wait: &[&str] = match self.wait {
             Wait::Forever => &[],
-            Wait::Limited => &["-w", "1500ms"],
+            Wait::Limited => &["-w", &limit],
             Wait::Not => &["-n"],
         };
         let mut words = store.to_vec();

@@ -105,9 +105,18 @@ fn see(tool: Tool, harm: Harm) -> Option<Seen> {
     let port = redis.as_ref().map(Server::port).or(etcd.as_ref().map(|etcd| etcd.port));
     let proxy = port.map(Proxy::before);
     let job = |run, family, lasts| Job { run, keys: vec![0], limit: 1, on_term: OnTerm::Obeys, family, lasts };
-    let mut holder = wrapper(tool, proxy.as_ref().map(Proxy::port), dir, &job(0, Family::Child, WORK)).spawn().ok()?;
+    let mut first = wrapper(tool, proxy.as_ref().map(Proxy::port), dir, &job(0, Family::Child, WORK));
+    let mut holder = first.spawn().ok()?;
     let has_child = || std::fs::read_to_string(dir.join(HISTORY)).is_ok_and(|text| text.contains("beat 0 child\n"));
-    until(&format!("the command of {tool:?} and its child run"), || has_child().then_some(()));
+    until(&format!("the command of {tool:?} and its child run"), || {
+        // A stall of the machine can cost the holder its short lease before the fault does.
+        if holder.try_wait().unwrap().is_some() {
+            kill_leftovers(dir);
+            std::fs::write(dir.join(HISTORY), "").unwrap();
+            holder = first.spawn().unwrap();
+        }
+        has_child()
+    });
     let mut next = wrapper(tool, port, dir, &job(1, Family::Alone, WORK)).spawn().unwrap();
     // Time for the second wrapper to start waiting; exclusion must hold either way.
     thread::sleep(Duration::from_millis(500));

@@ -20,7 +20,8 @@ use serde_json::Value;
 
 use crate::command::{CALM, HISTORY, OnTerm, PLACE};
 use crate::place::{HAS_HOSTS, Place, on_host};
-use crate::plan::{Backend, Fault, Jobs, KEYS, Plan, RunPlan, Sig, Target, What};
+use crate::plan::{Backend, Fault, HOSTS, Jobs, KEYS, Line, Plan, RunPlan, Sig, Target, What};
+use crate::stalls::{self, SLOW};
 
 /// Runs at a time.
 const AT_ONCE: usize = 10;
@@ -38,7 +39,11 @@ pub(crate) struct Recording {
     pub(crate) plan: Plan,
     pub(crate) runs: Vec<EndedRun>,
     pub(crate) faults: Vec<Applied>,
+    /// The spans in which a sleep or a look was [`SLOW`]. The long ones are also among the faults.
+    pub(crate) delays: Vec<(Boot, Boot)>,
     pub(crate) samples: Vec<Sample>,
+    /// When each nested run's report was first seen.
+    pub(crate) nested_ends: BTreeMap<usize, Boot>,
     /// What the commands and their children wrote.
     pub(crate) history: String,
     /// Violations found while playing.
@@ -57,6 +62,7 @@ impl Recording {
     /// Keeps the world's directory, with the faults, samples and runs, for debugging.
     pub(crate) fn keep(self) -> PathBuf {
         let mut faults: Vec<String> = self.faults.iter().map(|fault| format!("{fault:?}\n")).collect();
+        faults.extend(self.delays.iter().map(|span| format!("Delay {span:?}\n")));
         faults.extend(self.samples.iter().map(|sample| format!("{sample:?}\n")));
         faults.extend(self.runs.iter().map(|over| format!("{over:?}\n")));
         std::fs::write(self.dir.path().join("faults"), faults.concat()).unwrap();
@@ -113,6 +119,10 @@ impl Sample {
         self.queue.iter().any(|waiter| waiter == claim)
     }
 
+    pub(crate) fn claims(&self) -> impl Iterator<Item = &String> {
+        self.holders.keys().chain(&self.queue)
+    }
+
     pub(crate) fn has(&self, claim: &str) -> bool {
         self.holders.contains_key(claim) || self.queues(claim)
     }
@@ -129,7 +139,7 @@ struct Run {
     signals: Vec<(Target, Sig)>,
 }
 
-struct World {
+pub(crate) struct World {
     plan: Plan,
     place: Place,
     dir: tempfile::TempDir,
@@ -138,6 +148,7 @@ struct World {
     made: usize,
     next_start: Boot,
     over: Vec<EndedRun>,
+    nested_ends: BTreeMap<usize, Boot>,
     faults: Vec<Applied>,
     /// Active faults: their end, the processes to resume, and their index in `faults`.
     lasting: Vec<(Boot, What, Vec<Pid>, usize)>,
@@ -146,6 +157,12 @@ struct World {
 }
 
 pub(crate) fn play(plan: Plan) -> Recording {
+    play_by(plan, World::live)
+}
+
+/// Lets `script` start the runs and inject the faults.
+pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording {
+    stalls::watch();
     let dir = tempfile::Builder::new().prefix("rlock-world-").tempdir().unwrap();
     let place = Place::start(plan.backend, dir.path());
     let (url, is_over) = (place.url(), AtomicBool::new(false));
@@ -159,38 +176,41 @@ pub(crate) fn play(plan: Plan) -> Recording {
         made: 0,
         next_start: began,
         over: Vec::new(),
+        nested_ends: BTreeMap::new(),
         faults: Vec::new(),
         lasting: Vec::new(),
         left_out: BTreeSet::new(),
         wrong: Vec::new(),
     };
-    let samples = thread::scope(|scope| {
+    let (samples, mut delays) = thread::scope(|scope| {
         let samples = scope.spawn(|| look(&url, &is_over));
-        let busy = scope.spawn(|| watch(&is_over));
-        // The scope waits for the observers, so they must end after a panic too.
+        // The scope waits for the observer, so it must end after a panic too.
         let played = catch_unwind(AssertUnwindSafe(|| {
-            world.live();
+            script(&mut world);
             world.end();
         }));
         is_over.store(true, Ordering::Relaxed);
         played.unwrap();
-        world.faults.extend(busy.join().unwrap());
         samples.join().unwrap()
     });
+    let stalled = stalls::since(began);
+    let busy = stalled.iter().filter(|(from, to)| to.since(*from) > PAUSED);
+    world.faults.extend(busy.map(|&(from, to)| Applied { what: What::Busy, run: None, from, to }));
+    delays.extend(stalled);
     // The scheduler may wake a sleeper on time while it starves those that work; then a look succeeds past its limit.
     let starved = samples.iter().filter(|sample| sample.to.since(sample.from) > LOOK_LIMIT + PAUSED);
     world.faults.extend(starved.map(|&Sample { from, to, .. }| Applied { what: What::Busy, run: None, from, to }));
     if matches!(world.plan.backend, Backend::Ensemble(_)) {
-        world.faults.extend(stalls(&samples, &world.faults));
+        world.faults.extend(cluster_stalls(&samples, &world.faults));
     }
     let history = std::fs::read_to_string(world.dir.path().join(HISTORY)).unwrap_or_default();
-    let World { plan, over, faults, left_out, wrong, dir, .. } = world;
-    Recording { plan, runs: over, faults, samples, history, wrong, left_out, dir }
+    let World { plan, over, nested_ends, faults, left_out, wrong, dir, .. } = world;
+    Recording { plan, runs: over, faults, delays, samples, nested_ends, history, wrong, left_out, dir }
 }
 
 /// The spans in which all three members missed a look, unless a planned fault covers them. A cluster can starve while
 /// this process runs on time, and can have a leader long before it serves.
-fn stalls(samples: &[Sample], faults: &[Applied]) -> Vec<Applied> {
+fn cluster_stalls(samples: &[Sample], faults: &[Applied]) -> Vec<Applied> {
     let least = LOOK + LOOK_LIMIT * 3;
     let planned = || faults.iter().filter(|fault| matches!(fault.what, What::Server(_)));
     let gaps = samples.windows(2).map(|pair| (pair[0].to, pair[1].from));
@@ -200,35 +220,26 @@ fn stalls(samples: &[Sample], faults: &[Applied]) -> Vec<Applied> {
         .collect()
 }
 
-/// Samples the keys until the world ends.
-fn look(url: &str, is_over: &AtomicBool) -> Vec<Sample> {
+/// Samples the keys until the world ends. Also returns the spans of the slow looks: a server can wait for its disk
+/// while every thread here runs on time.
+fn look(url: &str, is_over: &AtomicBool) -> (Vec<Sample>, Vec<(Boot, Boot)>) {
     let mut store = Url::parse(url).unwrap().open(&Options::default(), &Cancel::new().unwrap());
     let mut samples = Vec::new();
+    let mut slow = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
         for (key, name) in KEYS.into_iter().enumerate() {
             let from = Boot::now();
-            let Ok(seen) = store.look(&Key::parse(name).unwrap(), from + LOOK_LIMIT) else { continue };
+            let seen = store.look(&Key::parse(name).unwrap(), from + LOOK_LIMIT);
+            let to = Boot::now();
+            slow.extend((to.since(from) > SLOW).then_some((from, to)));
+            let Ok(seen) = seen else { continue };
             let holders = seen.holders.iter().map(|entry| (entry.id.to_string(), entry.number)).collect();
             let queue = seen.queue.iter().map(|entry| entry.id.to_string()).collect();
-            samples.push(Sample { key, from, to: Boot::now(), holders, queue });
+            samples.push(Sample { key, from, to, holders, queue });
         }
         thread::sleep(LOOK);
     }
-    samples
-}
-
-/// Records when the machine stalled this process.
-fn watch(is_over: &AtomicBool) -> Vec<Applied> {
-    let (mut busy, mut last) = (Vec::new(), Boot::now());
-    while !is_over.load(Ordering::Relaxed) {
-        thread::sleep(Duration::from_millis(10));
-        let now = Boot::now();
-        if now.since(last) > PAUSED {
-            busy.push(Applied { what: What::Busy, run: None, from: last, to: now });
-        }
-        last = now;
-    }
-    busy
+    (samples, slow)
 }
 
 impl World {
@@ -261,7 +272,7 @@ impl World {
             && (self.lasting.iter().any(|(_, what, ..)| of_server(*what)) || self.faults.iter().any(is_recent))
     }
 
-    fn start_one(&mut self) {
+    pub(crate) fn start_one(&mut self) {
         let number = self.made;
         self.made += 1;
         let mut plan = self.plan.run(number);
@@ -285,9 +296,28 @@ impl World {
             let report = report(self.dir.path(), &plan);
             self.over.push(EndedRun { number, plan, from, to, done, report });
         }
+        let plans = self.runs.iter().map(|run| &run.plan).chain(self.over.iter().map(|run| &run.plan));
+        for nested in plans.filter_map(|plan| plan.nested.as_deref()) {
+            let has_report = || self.dir.path().join(nested.report()).metadata().is_ok_and(|file| file.len() > 0);
+            if !self.nested_ends.contains_key(&nested.job.run) && has_report() {
+                self.nested_ends.insert(nested.job.run, Boot::now());
+            }
+        }
     }
 
-    fn inject(&mut self, fault: &Fault) {
+    /// Whether the command with this number has started.
+    pub(crate) fn has_started(&self, run: usize) -> bool {
+        let history = std::fs::read_to_string(self.dir.path().join(HISTORY));
+        history.is_ok_and(|text| text.contains(&format!(" beat {run} first\n")))
+    }
+
+    /// The pid of the run with this number; `None` once it has ended.
+    pub(crate) fn pid(&mut self, number: usize) -> Option<Pid> {
+        self.reap();
+        self.runs.iter().find(|run| run.number == number).map(|run| run.running.pid())
+    }
+
+    pub(crate) fn inject(&mut self, fault: &Fault) {
         if !self.place.can(fault.what) {
             self.left_out.insert(fault.what.kind());
             return;
@@ -303,10 +333,23 @@ impl World {
             (Some(run.number), stopped)
         } else {
             self.place.begin(fault);
+            if let What::Line { host, .. } = fault.what {
+                self.end_late_replies(host);
+            }
             (None, Vec::new())
         };
         self.lasting.push((to, fault.what, stopped, self.faults.len()));
         self.faults.push(Applied { what: fault.what, run, from, to: to.max(Boot::now()) });
+    }
+
+    /// Late replies last until the line is next set, which may be later than planned.
+    fn end_late_replies(&mut self, of_host: usize) {
+        let is_of_host = |fault: &&mut Applied| matches!(fault.what, What::Line { host, .. } if host == of_host);
+        if let Some(Applied { what: What::Line { how: Line::Late(_), .. }, to, .. }) =
+            self.faults.iter_mut().rfind(is_of_host)
+        {
+            *to = Boot::now();
+        }
     }
 
     /// Ends the faults that are due.
@@ -342,10 +385,16 @@ impl World {
     fn end(&mut self) {
         self.undo(|_| true);
         self.place.open_lines();
+        (0..HOSTS).for_each(|host| self.end_late_replies(host));
         std::fs::write(self.dir.path().join(CALM), "").unwrap();
         if self.plan.jobs != Jobs::Any {
             // These commands are long, and have served their purpose.
-            self.runs.iter().for_each(|run| run.running.signal(Signal::SIGTERM));
+            let what = What::Process { pick: 0, target: Target::Rlock, how: Sig::Term };
+            for run in &self.runs {
+                let from = Boot::now();
+                run.running.signal(Signal::SIGTERM);
+                self.faults.push(Applied { what, run: Some(run.number), from, to: Boot::now() });
+            }
         }
         let mut told = Boot::now();
         let ended = within(PATIENCE, || {
@@ -362,11 +411,13 @@ impl World {
             self.wrong.push(format!("these runs hang: {stuck:?}"));
         }
         self.runs.clear();
-        let here = |entry: std::fs::DirEntry| {
-            std::fs::read_link(entry.path().join("cwd")).is_ok_and(|cwd| cwd == self.dir.path())
-        };
+        let dir = self.dir.path().to_owned();
+        let here = |entry: std::fs::DirEntry| std::fs::read_link(entry.path().join("cwd")).is_ok_and(|cwd| cwd == dir);
         let gone = within(Duration::from_secs(10), || {
-            (!std::fs::read_dir("/proc").unwrap().flatten().any(here)).then_some(())
+            let is_empty = !std::fs::read_dir("/proc").unwrap().flatten().any(here);
+            // A nested run may outlive its outer run.
+            self.reap();
+            is_empty
         });
         if gone.is_none() {
             self.wrong.push("processes are left behind".into());
@@ -436,7 +487,7 @@ impl Run {
 
 fn keeper(rlock: Pid) -> Option<Pid> {
     let is_keeper =
-        |pid: &String| std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|comm| comm == b"rlock-keeper\n");
+        |pid: &String| std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|comm| comm.ends_with(b"-keeper\n"));
     children(&rlock.to_string()).into_iter().find(is_keeper).map(|pid| Pid::from_raw(pid.parse().unwrap()))
 }
 
