@@ -135,8 +135,15 @@ impl Claims {
             let pid = u32::try_from(run.as_raw()).ok()?;
             // The record names only the owner; an adopter is known by its gate.
             let holds = holder.process && (owner == Some(pid) || Gate::is_used_by(holder.id, *run));
-            holds.then_some(Deadlock::NotInherited { pid })
+            (holds && !self.is_releasing(*run, key)).then_some(Deadlock::NotInherited { pid })
         })
+    }
+
+    /// Whether the enclosing `run` has closed the gate of its inherited claim on `key`. Its claim for `--local-first`,
+    /// which nobody inherits, ends next.
+    fn is_releasing(&self, run: Pid, key: &Key) -> bool {
+        let is_closed = |id| Gate::find(id).is_none_or(|gate| gate.charter().is_none());
+        self.nest.on(key).any(|id| self.in_reach.contains_key(&id) && Gate::is_used_by(id, run) && is_closed(id))
     }
 
     /// The claims as the report shows them. Only an exclusive `limit` has tokens.

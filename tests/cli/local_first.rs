@@ -131,6 +131,23 @@ fn a_nested_run_does_not_wait_for_its_parents_local_claim() {
 }
 
 #[test]
+fn a_nested_run_that_comes_too_late_to_adopt_waits_for_its_parents_local_claim() {
+    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    stage.fifo("go");
+    let line = "(read x < go; $R run -q --local-first -k job true; echo $? > code) &";
+    let outer = stage.run("job", &["-q", "--local-first", "-c", line]).env("R", crate::RLOCK);
+    // The outer run stops as soon as it has closed its gate.
+    let tracer = ["strace", "-o", "trace", "-e", "trace=ftruncate", "-e", "inject=ftruncate:signal=STOP:when=1"];
+    let outer = host.hosting(outer.under(&tracer)).start();
+    kit::until("the outer run stops", || stage.lines("trace").iter().any(|line| line.contains("stopped by SIGSTOP")));
+    stage.go();
+    kit::until("the nested run waits or ends", || !host.look("job").queue.is_empty() || stage.path("code").exists());
+    kit::send(&kit::children(&outer.pid().to_string())[0], Signal::SIGCONT);
+    outer.done().code(0);
+    assert_eq!(stage.written("code"), "0");
+}
+
+#[test]
 fn it_has_no_effect_if_the_store_is_local() {
     let (stage, Some(host)) = (kit::Stage::<Directory>::new(), Host::boot()) else { return };
     host.hosting(host.run("job", &["-n", "--local-first", "--url=local:", "true"])).done().is(0, "");

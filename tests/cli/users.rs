@@ -147,9 +147,9 @@ fn a_path_may_contain_anything_but_must_be_absolute() {
 /// lease expires.
 #[test]
 fn a_keeper_that_cannot_kill_the_command_stays_until_the_lease_expires() {
-    let script = "cp /usr/bin/setpriv rise; chmod 4755 rise; export RLOCK_URL=local:; \
+    let script = "cp /usr/bin/setpriv /run/rise; chmod 4755 /run/rise; export RLOCK_URL=local:; \
         held() { as_tom ./rlock inspect job > seen; [ $? -eq 0 ]; }; \
-        start() { setpriv --reuid=54321 --regid=54321 --clear-groups ./rlock run -k job --ttl $1 -- ./rise --reuid=0 --regid=0 --clear-groups \
+        start() { setpriv --reuid=54321 --regid=54321 --clear-groups ./rlock run -k job --ttl $1 -- /run/rise --reuid=0 --regid=0 --clear-groups \
             sh -c 'cat /proc/$PPID/status > keeper; exec sleep 100 > /dev/null 2>&1' & rlock=$!; \
             until grep -q lease-keeper keeper 2> /dev/null; do :; done; \
             keeper=$(sed -n 's/^Pid:[[:space:]]*//p' keeper); rm keeper; \
@@ -165,10 +165,10 @@ fn a_keeper_that_cannot_kill_the_command_stays_until_the_lease_expires() {
 /// Likewise if rlock is alive and condemned: it exits, and its keeper holds the key until the lease expires.
 #[test]
 fn a_condemned_lock_stays_held_while_an_unkillable_process_and_the_lease_last() {
-    let script = "cp /usr/bin/setpriv rise; chmod 4755 rise; mkdir -m 777 free; export RLOCK_URL=local:; \
+    let script = "cp /usr/bin/setpriv /run/rise; chmod 4755 /run/rise; mkdir -m 777 free; export RLOCK_URL=local:; \
         held() { as_tom ./rlock inspect job > seen; [ $? -eq 0 ]; }; \
         setpriv --reuid=54321 --regid=54321 --clear-groups ./rlock run -k job --ttl 60s --kill-after 100ms -- \
-            ./rise --reuid=0 --regid=0 --clear-groups sh -c 'echo $$ > free/risen; exec sleep 100 > /dev/null 2>&1' & rlock=$!; \
+            /run/rise --reuid=0 --regid=0 --clear-groups sh -c 'echo $$ > free/risen; exec sleep 100 > /dev/null 2>&1' & rlock=$!; \
         until [ -s free/risen ]; do sleep 0.01; done; read risen < free/risen; \
         as_tom ./rlock force-release job --yes -w 100ms 2> /dev/null; echo $?; wait $rlock; echo $?; \
         n=0; while [ $n -lt 100 ]; do held || echo WRONG: free; n=$((n + 1)); done; \
