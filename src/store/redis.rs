@@ -53,7 +53,7 @@ use self::watch::Watch;
 use self::wire::Wire;
 use super::exam::{Checkup, Exam};
 use super::{Ballot, Can, Find, Foreign, Limits, Line, Look, Options, Recovery, Reply, Site, Store, StoreError};
-use crate::claim::{ClaimId, Op, Said};
+use crate::claim::{ClaimId, Limit, Op, Said};
 use crate::clock::{self, Boot, ms};
 use crate::exit::Error;
 use crate::key::Key;
@@ -79,6 +79,8 @@ pub(crate) struct Redis {
     listener: Option<Wire>,
     /// The last known state of each claim.
     standing: HashMap<ClaimId, ClaimState>,
+    /// The limit of each holder whose last ask or renewal succeeded.
+    renewed: HashMap<ClaimId, Limit>,
     /// The claim that is queued. Keys are acquired one by one, so there is at most one.
     waiter: Option<wait::QueuedClaim>,
     watch: Watch,
@@ -141,6 +143,7 @@ impl Redis {
             wire: None,
             listener: None,
             standing: HashMap::new(),
+            renewed: HashMap::new(),
             waiter: None,
             watch: Watch::Unset,
             tracker: Watch::Unset,
@@ -164,8 +167,8 @@ impl Redis {
         }
     }
 
-    /// Runs `send` on the current connection or a new one. If a new one is refused, falls back to an unanswered
-    /// connection once its overdue reply has arrived.
+    /// Runs `send` on the current connection or a new one. If a new one is refused, falls back to a holder's second
+    /// connection, or to an unanswered one once its overdue reply has arrived.
     fn request<T>(
         &mut self,
         what: (Purpose, Option<&Key>),
@@ -187,10 +190,15 @@ impl Redis {
                 Err(StoreError::Config(format!("{} {what}", self.name())))
             }
             Err(StoreError::Config(_)) if may_be_sentinel && self.is_sentinel(by) => Err(self.keeps_no_locks()),
-            Err(error) => match self.recover(by)? {
-                Some(wire) => self.request_on(wire, what, by, &mut send),
-                None => Err(error),
-            },
+            Err(error) => {
+                // A wait must not block the last connection.
+                let may_take_second = self.wire.is_none() && what.0 != Purpose::Wait;
+                let second = if may_take_second { self.take_second_connection(by) } else { None };
+                match second.map_or_else(|| self.recover(by), |wire| Ok(Some(wire)))? {
+                    Some(wire) => self.request_on(wire, what, by, &mut send),
+                    None => Err(error),
+                }
+            }
         }
     }
 

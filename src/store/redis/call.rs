@@ -26,6 +26,10 @@ impl Redis {
         let reply = self.call(key, op, &call, by);
         let envelope = reply.as_ref().map(|(envelope, _)| envelope.clone()).unwrap_or_default();
         let said = reply.and_then(|(_, reply)| self.take_reply(key, op, sent, &envelope, reply));
+        match envelope.own.as_ref().filter(|_| said.is_ok()) {
+            Some(own) => self.renewed.insert(op.id(), own.limit),
+            None => self.renewed.remove(&op.id()),
+        };
         self.note_waiter(op, &said);
         self.note(key, op, &call, &said);
         if envelope.awaited_ms > 0 {

@@ -3,15 +3,16 @@
 //! With `CLIENT TRACKING` the server reports a deletion, an eviction and a flush, as well as a wake-up. Either way the
 //! keys are read every second, which also reveals a server that has fallen silent.
 
+use std::mem;
 use std::time::Duration;
 
-use redis::{Cmd, Value, cmd};
+use redis::{Cmd, RedisError, Value, cmd};
 
-use super::recovery::WitnessKind;
 use super::rights::Purpose;
-use super::script::{entry, side_key, wake_key};
+use super::script::{MARKER, entry, side_key, text, wake_key};
 use super::wait::{LEAST_WAIT, sleep};
 use super::watch::Watch;
+use super::wire::Wire;
 use super::{ClaimState, Redis};
 use crate::claim::ClaimId;
 use crate::clock::Boot;
@@ -21,49 +22,72 @@ use crate::store::{Reply, StoreError};
 
 /// How often a holder reads its keys: a third of the default grace.
 pub(super) const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The rest after a reported change that left the claims in place: every shared holder hears of the others' renewals.
-const AFTER_OTHERS_CHANGE: Duration = Duration::from_millis(500);
+/// The rest after two reported changes within this time that left the claims in place: every shared holder hears of
+/// the others' renewals.
+const AFTER_OTHERS_CHANGES: Duration = Duration::from_millis(500);
 
-/// What a read of the holders' keys found.
-enum Found {
-    Nothing,
-    /// This claim is not stored any more.
-    Missing(ClaimId),
-    /// The claim at this index has a wake-up.
-    Woken(usize),
+/// A read that shows whether a claim is still stored.
+struct PresenceRead {
+    id: ClaimId,
+    command: Cmd,
+    /// It should find the marker, not the claim's entry.
+    is_of_marker: bool,
+}
+
+impl PresenceRead {
+    /// An error other than WRONGTYPE says nothing about the claim.
+    fn shows_loss(&self, reply: &Value) -> bool {
+        match reply {
+            Value::ServerError(err) => err.code() == "WRONGTYPE",
+            reply if self.is_of_marker => text(reply).as_deref() != Some(MARKER),
+            reply => entry(reply).is_none_or(|stored| stored.id != self.id),
+        }
+    }
 }
 
 impl Redis {
-    /// Waits for a wake-up or a loss on a tracking connection. Returns `None` if there is none to be had, or if one of
-    /// the claims does not hold.
-    pub(super) fn track_holders(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<Option<ClaimId>>> {
-        let reads = self.presence_reads(claims);
-        if reads.len() < claims.len() || self.fallback.is_on(Boot::now()) || !self.has_time(until) {
-            return Ok(None);
+    /// Whether [`Redis::track_holders`] can wait for these claims. Opens the tracking connection if need be.
+    pub(super) fn can_track(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<bool> {
+        let all_hold = claims.iter().all(|(_, id)| self.holds(*id));
+        if claims.is_empty() || !all_hold || self.fallback.is_on(Boot::now()) {
+            return Ok(false);
         }
-        if matches!(self.tracker, Watch::Unset) {
+        if matches!(self.tracker, Watch::Unset) && self.has_time(until) {
+            self.listener = None;
             self.tracker = self.tracking(until.min(self.check_ends()))?;
         }
-        if !matches!(self.tracker, Watch::Tracking(..)) {
-            return Ok(None);
-        }
-        self.listener = None;
+        Ok(matches!(self.tracker, Watch::Tracking(..)))
+    }
+
+    /// Waits until one of these holders is woken or is not stored any more, and returns it, or until `until`.
+    pub(super) fn track_holders(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
         let mut was_told = false;
+        let mut rests_until = Boot::now();
         while self.has_time(until) {
-            match self.read_tracked(claims, &reads, until)? {
-                Found::Missing(id) => return Ok(Some(Some(id))),
-                Found::Woken(at) => return self.take_wake_up(claims[at], until).map(|id| Some(Some(id))),
-                Found::Nothing if was_told => sleep(&self.cancel, until.min(Boot::now() + AFTER_OTHERS_CHANGE))?,
-                Found::Nothing => {}
+            if let Some(id) = self.read_tracked(claims, until)? {
+                return Ok(Some(id));
             }
-            let Watch::Tracking(wire, _) = &mut self.tracker else { break };
+            if was_told {
+                let is_repeated = Boot::now() < rests_until;
+                rests_until = Boot::now() + AFTER_OTHERS_CHANGES;
+                if is_repeated {
+                    sleep(&self.cancel, until.min(rests_until))?;
+                }
+            } else {
+                // Read on the first connection too, or it may be closed as idle.
+                let missing = self.missing_holder(claims, until)?;
+                if missing.is_some() {
+                    return Ok(missing);
+                }
+            }
+            let Watch::Tracking(wire, _) = &mut self.tracker else { return Ok(None) };
             was_told = match wire.await_push(until.min(Boot::now() + CHECK_EVERY)) {
                 Ok(()) => true,
                 Err(Abort::Late) => false,
                 Err(Abort::Cancelled) => return Err(StoreError::Cancelled),
             };
         }
-        sleep(&self.cancel, until).map(|()| Some(None))
+        sleep(&self.cancel, until).map(|()| None)
     }
 
     /// The first of the holders among `claims` that is not stored any more.
@@ -73,49 +97,70 @@ impl Redis {
             return Ok(None);
         }
         let by = until.min(self.check_ends());
-        let commands = reads.iter().map(|(_, read)| read);
+        let commands = reads.iter().map(|read| &read.command);
         let replies = self.request((Purpose::Watch, Some(claims[0].0)), by, |wire| wire.pipeline(commands.clone()))?;
         Ok(first_missing(&reads, &replies))
     }
 
-    /// For each claim that holds, the read of its entry.
-    fn presence_reads(&self, claims: &[(&Key, ClaimId)]) -> Vec<(ClaimId, Cmd)> {
-        let read = |&(key, id): &(&Key, ClaimId)| {
-            let holds = self.standing.get(&id) == Some(&ClaimState::Holds);
-            let witness = self.witnesses.of(id, Boot::now()).filter(|it| holds && it.kind == WitnessKind::Own)?;
-            let read = if witness.holders[0].limit.is_exclusive() {
-                cmd("GET").arg(key.as_str()).clone()
-            } else {
-                cmd("HGET").arg(side_key(key, "holders")).arg(id.to_string()).clone()
-            };
-            Some((id, read))
+    /// Gives up a holder's second connection, to replace a first one that is lost while new ones are refused.
+    pub(super) fn take_second_connection(&mut self, by: Boot) -> Option<Wire> {
+        let Watch::Tracking(mut wire, _) = mem::replace(&mut self.tracker, Watch::Unset) else {
+            return self.listener.take().filter(|wire| !wire.is_stale());
         };
-        claims.iter().filter_map(read).collect()
+        let untrack = redis::pipe().cmd("CLIENT").arg("TRACKING").arg("OFF").cmd("HELLO").arg(2).clone();
+        untrack.exec(wire.until(by)).ok().map(|()| wire)
     }
 
-    /// Reads the entries and the wake lists, which makes the server report their next change.
-    fn read_tracked(&mut self, claims: &[(&Key, ClaimId)], reads: &[(ClaimId, Cmd)], until: Boot) -> Reply<Found> {
-        let by = until.min(self.check_ends());
-        let Watch::Tracking(wire, _) = &mut self.tracker else { return Ok(Found::Nothing) };
-        let wakes: Vec<_> = claims.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
-        let context = self.connector.context(Some(claims[0].0), Purpose::Watch);
-        let replies = wire.until(by).pipeline(reads.iter().map(|(_, read)| read).chain(&wakes));
-        let replies = replies.map_err(|err| context.explain(&err, wire.aborted()));
-        let replies = replies.inspect_err(|_| self.tracker = Watch::Unset)?;
-        let (entries, wakes) = replies.split_at(reads.len());
-        // A missing key is -2.
-        let woken = wakes.iter().position(|left| matches!(left, Value::Int(-1..)));
-        if let Some(Value::ServerError(err)) = wakes.iter().find(|left| matches!(left, Value::ServerError(_))) {
-            self.tracker = Watch::Unset;
-            return Err(context.explain(&err.clone().into(), None));
+    fn holds(&self, id: ClaimId) -> bool {
+        self.standing.get(&id) == Some(&ClaimState::Holds)
+    }
+
+    /// Leaves out a claim whose renewal is failing: news of its loss would only cut short the pause between the tries.
+    fn presence_reads(&self, claims: &[(&Key, ClaimId)]) -> Vec<PresenceRead> {
+        let mut reads = Vec::new();
+        for &(key, id) in claims {
+            let Some(limit) = self.renewed.get(&id) else { continue };
+            let is_of_marker = !limit.is_exclusive();
+            reads.push(PresenceRead { id, command: cmd("GET").arg(key.as_str()).clone(), is_of_marker });
+            if is_of_marker {
+                let command = cmd("HGET").arg(side_key(key, "holders")).arg(id.to_string()).clone();
+                reads.push(PresenceRead { id, command, is_of_marker: false });
+            }
         }
-        Ok(woken.map(Found::Woken).or(first_missing(reads, entries).map(Found::Missing)).unwrap_or(Found::Nothing))
+        reads
     }
 
-    fn take_wake_up(&mut self, (key, id): (&Key, ClaimId), until: Boot) -> Reply<ClaimId> {
+    /// Reads the entries and the wake lists, which makes the server report their next change. Returns a claim that
+    /// was woken or is missing.
+    fn read_tracked(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
         let by = until.min(self.check_ends());
-        self.request((Purpose::Watch, Some(key)), by, |wire| cmd("DEL").arg(wake_key(key, id)).exec(wire))?;
-        Ok(id)
+        let reads = self.presence_reads(claims);
+        let Watch::Tracking(wire, _) = &mut self.tracker else { return Ok(None) };
+        let wakes: Vec<_> = claims.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
+        let replies = wire.until(by).pipeline(reads.iter().map(|read| &read.command).chain(&wakes));
+        let aborted = wire.aborted();
+        let replies = replies.map_err(|err| self.tracker_failed(claims[0].0, &err, aborted))?;
+        let (entries, wakes) = replies.split_at(reads.len());
+        for (&(key, id), left) in claims.iter().zip(wakes) {
+            match left {
+                // A missing key is -2.
+                Value::Int(-1..) => {
+                    self.request((Purpose::Watch, Some(key)), by, |wire| cmd("DEL").arg(wake_key(key, id)).exec(wire))?;
+                    return Ok(Some(id));
+                }
+                Value::ServerError(err) => return Err(self.tracker_failed(key, &err.clone().into(), None)),
+                _ => {}
+            }
+        }
+        Ok(first_missing(&reads, entries))
+    }
+
+    fn tracker_failed(&mut self, key: &Key, err: &RedisError, aborted: Option<Abort>) -> StoreError {
+        self.redirect = self.redirect_in(err);
+        if self.redirect.is_none() {
+            self.tracker = Watch::Unset;
+        }
+        self.connector.context(Some(key), Purpose::Watch).explain(err, aborted)
     }
 
     /// Whether a read would be answered before the next renewal is due.
@@ -129,11 +174,6 @@ impl Redis {
     }
 }
 
-/// An error other than WRONGTYPE says nothing about the claim.
-fn first_missing(reads: &[(ClaimId, Cmd)], replies: &[Value]) -> Option<ClaimId> {
-    let is_missing = |id: ClaimId, reply: &Value| match reply {
-        Value::ServerError(err) => err.code() == "WRONGTYPE",
-        reply => entry(reply).is_none_or(|stored| stored.id != id),
-    };
-    reads.iter().zip(replies).find(|((id, _), reply)| is_missing(*id, reply)).map(|((id, _), _)| *id)
+fn first_missing(reads: &[PresenceRead], replies: &[Value]) -> Option<ClaimId> {
+    reads.iter().zip(replies).find(|(read, reply)| read.shows_loss(reply)).map(|(read, _)| read.id)
 }

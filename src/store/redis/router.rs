@@ -151,9 +151,28 @@ impl Router {
 
     /// Runs `send` on the master of `key`, following redirects and failovers. A request that may have been executed is
     /// never repeated here: the caller must know, or it would take a repeated release for a lost lock.
-    fn route<T>(&mut self, key: &Key, by: Boot, mut send: impl FnMut(&mut Redis) -> Reply<T>) -> Reply<T> {
+    fn route<T>(&mut self, key: &Key, by: Boot, send: impl FnMut(&mut Redis) -> Reply<T>) -> Reply<T> {
+        self.route_request(key, false, by, send)
+    }
+
+    /// [`Router::route`]. An ask is held back from a master that is being replaced: its successor may miss the grant.
+    ///
+    /// Only the sentinel that leads a failover knows of it before the promotion, and it may not be among those asked.
+    /// The successor's grace covers that: the holder follows the sentinels and reclaims there.
+    fn route_request<T>(
+        &mut self,
+        key: &Key,
+        is_ask: bool,
+        by: Boot,
+        mut send: impl FnMut(&mut Redis) -> Reply<T>,
+    ) -> Reply<T> {
         let (slot, began) = (slot(key), Boot::now());
         let mut master = self.locate(slot, by)?;
+        self.is_failing_over = is_ask && self.topology.is_being_replaced;
+        if self.is_failing_over {
+            let what = format!("the sentinels of {} are replacing its master", self.deployment);
+            return Err(StoreError::Unavailable(what));
+        }
         let was_slow = Boot::now().since(began) > by.since(began) / 4;
         for pause in PAUSES_MS.map(Duration::from_millis) {
             if !pause.is_zero() {
@@ -226,18 +245,7 @@ impl Store for Router {
     }
 
     fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
-        self.is_failing_over = false;
-        if matches!(op, Op::Ask(_)) && !self.is_cluster() {
-            self.locate(slot(key), by)?;
-            self.is_failing_over = self.topology.is_being_replaced;
-        }
-        if self.is_failing_over {
-            return Err(StoreError::Unavailable(format!(
-                "the sentinels of {} are replacing its master",
-                self.deployment
-            )));
-        }
-        match self.route(key, by, |node| node.obey_noted(key, op, note, by)) {
+        match self.route_request(key, matches!(op, Op::Ask(_)), by, |node| node.obey_noted(key, op, note, by)) {
             // Worth a retry, or every failover would turn waiters away.
             Err(StoreError::NotReplicated(text)) if self.switched.is_some_and(|at| Boot::now() < at + SETTLING) => {
                 Err(StoreError::Indeterminate(text))
@@ -319,7 +327,8 @@ impl Store for Router {
 
     fn recovery(&mut self) -> Option<Recovery> {
         let of_nodes = self.nodes.iter_mut().find_map(Redis::recovery);
-        of_nodes.or(mem::take(&mut self.is_failing_over).then_some(Recovery::Grace))
+        let is_failing_over = mem::take(&mut self.is_failing_over);
+        of_nodes.or(is_failing_over.then_some(Recovery::Grace))
     }
 }
 

@@ -37,6 +37,9 @@ impl Redis {
         }
         names.sort();
         names.dedup();
+        // Begin at a random one, or the pins of live claims could hide the others for ever.
+        let first = usize::try_from((id.bits() / SWEEP_EVERY) % names.len().max(1) as u128).unwrap_or_default();
+        names.rotate_left(first);
         let keys = names.iter().filter_map(|name| script::key_of(str::from_utf8(name).ok()?, "pins"));
         for key in keys.take(MOST_EXAMINED) {
             // Any operation removes expired pins, and this one changes nothing else.

@@ -7,6 +7,7 @@ use redis::{RedisError, RedisResult, Value, cmd};
 use super::holders::CHECK_EVERY;
 use super::rights::Purpose;
 use super::script::{self, wake_key};
+use super::watch::Watch;
 use super::wire::Wire;
 use super::{ClaimState, Redis, errors};
 use crate::claim::{Answer, ClaimId, Op, Said};
@@ -77,8 +78,8 @@ impl Redis {
         if standing(self, ClaimState::BehindForeign) {
             return self.watch(claims, until);
         }
-        if let Some(woken) = self.track_holders(claims, until)? {
-            return Ok(woken);
+        if self.can_track(claims, until)? {
+            return self.track_holders(claims, until);
         }
         // A waiter's only connection must come free in time for its drop; a holder has a second one.
         let holds = standing(self, ClaimState::Holds);
@@ -120,6 +121,10 @@ impl Redis {
         let woken = if holds { self.listen(key, until, pop) } else { self.request((Purpose::Wait, key), until, pop) };
         if failure.as_ref().is_some_and(errors::is_from_old_server) {
             self.note_old(until);
+        }
+        // Tracking may have failed for the same passing reason.
+        if woken.is_err() && matches!(self.tracker, Watch::Polling) {
+            self.tracker = Watch::Unset;
         }
         self.is_pop_overdue = !holds && failure.is_some() && until.left().is_zero();
         if was_up || woken.is_ok() || failure.as_ref().is_some_and(is_unsupported) {

@@ -32,7 +32,7 @@ impl Router {
         }
         let master = self.topology.master(0).cloned();
         loop {
-            let end = until.min(Boot::now() + CHECK_EVERY);
+            let end = self.next_check().map_or(until, |check| until.min(check));
             let woken = self.listen(claims, end)?;
             if woken.is_some() || end == until {
                 return Ok(woken);
@@ -41,6 +41,13 @@ impl Router {
                 return Err(StoreError::Unavailable(format!("{} has a new master", self.deployment)));
             }
         }
+    }
+
+    /// When to ask the sentinels again. `None` for holders that poll: each of their renewals does that.
+    fn next_check(&self) -> Option<Boot> {
+        let node = self.nodes.first().filter(|node| !node.fallback.is_on(Boot::now()))?;
+        // A slow link needs time for its reads.
+        Some(Boot::now() + CHECK_EVERY.max(node.spare() * 2))
     }
 
     /// Waits for claims on any masters.
