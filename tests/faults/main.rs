@@ -15,5 +15,7 @@ mod failover;
 mod late;
 /// A quorum with servers that are dead, frozen, cut off, restarted or in disagreement.
 mod quorum;
+/// A Redis that loses locks, under rlock's defaults: holders reclaim them before anything new is granted.
+mod recovery;
 /// A server that is flushed, restarted, frozen, full or demoted, or whose ACLs change.
 mod upheaval;

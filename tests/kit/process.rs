@@ -95,6 +95,12 @@ impl Cmd {
         self
     }
 
+    /// Leaves `--recovery-grace` at its default.
+    pub fn with_default_grace(mut self) -> Self {
+        self.0.env_remove("RLOCK_RECOVERY_GRACE");
+        self
+    }
+
     pub fn stdin(mut self, from: impl Into<Stdio>) -> Self {
         self.0.stdin(from);
         self

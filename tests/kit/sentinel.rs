@@ -74,7 +74,12 @@ impl Sentinel {
 
     /// Starts a planned failover.
     pub fn fail_over(&self) {
-        let mut leader = self.sentinels[0].connect();
+        self.fail_over_by(0);
+    }
+
+    /// Starts a planned failover that this sentinel leads.
+    pub fn fail_over_by(&self, sentinel: usize) {
+        let mut leader = self.sentinels[sentinel].connect();
         until("a replica is fit", || redis::cmd("SENTINEL").arg("FAILOVER").arg(SERVICE).exec(&mut leader).is_ok());
     }
 

@@ -1,0 +1,151 @@
+//! The long form: `RLOCK_ROUNDS=50 cargo test --test faults recovery -- --nocapture`.
+
+mod kinds;
+mod round;
+
+use std::collections::HashSet;
+use std::thread;
+use std::time::Duration;
+
+use kit::{Cluster, Place, Sentinel, Server, Stage, until};
+
+use self::round::{Round, Tally, repeat};
+
+/// In a cluster, the first master has them all.
+const KEYS: [&str; 4] = ["{job}0", "{job}1", "{job}2", "{job}3"];
+
+/// Starts an exclusive holder on each key.
+fn holders<P: Place>(stage: &Stage<P>) -> Round {
+    let mut round = Round::new(stage);
+    for key in KEYS {
+        round.hold(key, &[], "-x", key);
+    }
+    round.await_holders();
+    round
+}
+
+/// Starts an exclusive rival for each key.
+fn rivals(round: &mut Round) {
+    for key in KEYS {
+        round.contend(key, &[], "-x", key);
+    }
+}
+
+/// Kills the server, and starts it without its data a second later.
+fn crash(stage: &mut crate::Stage) {
+    stage.stop();
+    thread::sleep(Duration::from_secs(1));
+    stage.restart();
+}
+
+fn flush(stage: &mut crate::Stage) {
+    stage.redis::<()>(&["FLUSHALL"]);
+}
+
+fn with_waiters(fault: fn(&mut crate::Stage)) -> Tally {
+    let mut stage = crate::Stage::single();
+    let mut round = holders(&stage);
+    rivals(&mut round);
+    round.await_waiters(stage.server());
+    fault(&mut stage);
+    round.finish(stage.server())
+}
+
+fn restart_before_new_runs() -> Tally {
+    let mut stage = crate::Stage::single();
+    let mut round = holders(&stage);
+    crash(&mut stage);
+    rivals(&mut round);
+    round.finish(stage.server())
+}
+
+/// Fills the cache with keys that have a TTL, until each of the locks has been evicted.
+fn turn_over(server: &Server) {
+    let mut listener = server.connect();
+    let mut evictions = listener.as_pubsub();
+    let mut remaining = HashSet::from(KEYS.map(|key| format!("__keyspace@0__:{key}")));
+    remaining.iter().for_each(|channel| evictions.subscribe(channel).unwrap());
+    evictions.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
+    let mut writer = server.connect();
+    let mut names = (0..).map(|at| format!("cache:{at}"));
+    until("every lock is evicted", || {
+        for name in names.by_ref().take(20) {
+            // The server refuses this while it has nothing left to evict.
+            let _ = redis::cmd("SET").arg(name).arg(&[0_u8; 20_000][..]).arg("EX").arg(3600).exec(&mut writer);
+        }
+        while let Ok(message) = evictions.get_message() {
+            remaining.remove(message.get_channel_name());
+        }
+        remaining.is_empty()
+    });
+}
+
+fn eviction() -> Tally {
+    let config = ["maxmemory 4mb", "maxmemory-policy volatile-lru", "notify-keyspace-events Ke"];
+    let stage = crate::Stage::on(Server::with(&config));
+    let mut round = holders(&stage);
+    turn_over(stage.server());
+    rivals(&mut round);
+    turn_over(stage.server());
+    round.finish(stage.server())
+}
+
+fn promoted<'a>(replicas: &[&'a Server]) -> &'a Server {
+    until("a replica is promoted", || replicas.iter().copied().find(|replica| replica.is_master()))
+}
+
+/// The master dies, and its replicas know nothing of the locks. Half of the rivals wait already; the others arrive
+/// after the promotion.
+fn lagging_replica<P: Place>(place: P, servers: fn(&mut P) -> &mut [Server], replicas: [usize; 2]) -> Tally {
+    let mut stage = Stage::at(place);
+    servers(&mut stage.place)[0].cut_replicas();
+    let mut round = holders(&stage);
+    let servers = servers(&mut stage.place);
+    let (early, late) = KEYS.split_at(KEYS.len() / 2);
+    early.iter().for_each(|key| round.contend(key, &[], "-x", key));
+    round.await_waiters(&servers[0]);
+    servers[0].stop();
+    let master = promoted(&replicas.map(|at| &servers[at]));
+    late.iter().for_each(|key| round.contend(key, &[], "-x", key));
+    round.finish(master)
+}
+
+/// The holders start just after the promotion, and their rivals once every sentinel names the new master. rlock asks
+/// the first two sentinels, so it learns nothing from a `leader` that is the third.
+fn planned_failover(leader: usize) -> Tally {
+    let stage = Stage::<Sentinel>::new();
+    let servers = stage.place.servers();
+    // Otherwise the grace after the servers' start would cover the failover.
+    stage.run("other", &["-q", "--", "true"]).with_default_grace().done().code(0);
+    servers[0].await_replicas(2);
+    stage.place.fail_over_by(leader);
+    let master = promoted(&[&servers[1], &servers[2]]);
+    let mut round = Round::new(&stage);
+    for key in KEYS {
+        round.hold(key, &[], "-x", key);
+    }
+    round.await_holders();
+    until("the sentinels agree", || (0..3).all(|sentinel| stage.place.master_of(sentinel) != 0));
+    rivals(&mut round);
+    round.finish(master)
+}
+
+#[test]
+fn no_command_overlaps_and_no_holder_is_stopped_when_a_server_loses_its_locks() {
+    repeat(&[
+        ("a restart, with waiters", &|| with_waiters(crash)),
+        ("a restart, then new runs", &restart_before_new_runs),
+        ("volatile-lru", &eviction),
+        ("FLUSHALL, with waiters", &|| with_waiters(flush)),
+    ]);
+}
+
+#[test]
+fn no_command_overlaps_and_no_holder_is_stopped_in_a_failover() {
+    repeat(&[
+        ("Sentinel, a lagging replica", &|| lagging_replica(Sentinel::with_failover(), Sentinel::servers_mut, [1, 2])),
+        ("Cluster, a lagging replica", &|| lagging_replica(Cluster::with_failover(), Cluster::servers_mut, [3, 6])),
+        ("SENTINEL FAILOVER, led by a sentinel that is asked", &|| planned_failover(0)),
+        ("SENTINEL FAILOVER, led by another", &|| planned_failover(2)),
+    ]);
+}
