@@ -101,7 +101,7 @@ end
 
 local function lapse()
   local first = nth(BY_END, 1)
-  return first and math.max(first.ends - now, 0) or math.max(redis.call('PTTL', KEY), -1)
+  return first and math.max(first.ends - now, 0) or foreign and math.max(redis.call('PTTL', KEY), -1) or -1
 end
 
 local operations = {}
@@ -163,8 +163,7 @@ function operations.renew()
   if not given or given < number or has_queue or not may_hold(entry.limit) then
     return { 'gone', now }
   end
-  -- Only the key's number shows that no later grant was made.
-  local is_proven = not AWAITED or tonumber(redis.call('GET', TOKEN) or '') == given
+  local is_proven = recovery.shows_no_grant_after(given, entry.limit)
   keep_number(given)
   entry.token, entry.ends = given, now + ttl
   put(entry)

@@ -30,7 +30,7 @@ do
     end
   end
 
-  -- Removes the expired claims, and returns the holders among the others.
+  -- Removes the expired claims, and returns the holders among the others, the latest first.
   function pins.prune()
     local holders = {}
     for _, text in ipairs(since and redis.call('HVALS', PINS) or {}) do
@@ -43,6 +43,9 @@ do
         holders[#holders + 1] = e
       end
     end
+    table.sort(holders, function(a, b)
+      return a.since > b.since or a.since == b.since and a.id > b.id
+    end)
     return holders
   end
 

@@ -2,7 +2,8 @@
 -- Puts back the holders that the server has lost, from the pins and from the client's witness. recovery.rs has the rule.
 --
 -- AWAITED is a sorted set of holders that others have seen and that have not been heard from since the loss, scored by
--- the end of their leases. Its member `count:N` stands for holders that no witness could name, until N hold again.
+-- the end of their leases. Two kinds of member stand for holders that no witness could name: `count:N`, until N hold
+-- again, and `hash`, for those of a side hash that was lost.
 
 local recovery = {}
 do
@@ -10,20 +11,31 @@ do
   -- The witness.
   local KIND, SEEN = ARGV[10], tonumber(ARGV[11] or 0)
   local TOTAL, SHOWN = tonumber(ARGV[12] or 0), tonumber(ARGV[13] or 0)
-  local reclaim = NONE
+  local reclaim, may_await = NONE, AWAITED
 
   local function is_buried(who)
     return redis.call('ZSCORE', GONE, who)
   end
 
+  -- Whether an exclusive grant came after that of `e`. The number is at least the time of that grant, which tells for a
+  -- shared claim that got its token while the number was lost.
+  local function is_overtaken(e)
+    return e.token < number and (e.limit == 1 or e.since * 1000 <= number)
+  end
+
+  local function has_lost_hash()
+    return count == 0 and value == MARKER and redis.call('HLEN', HOLDERS) == 0
+  end
+
   local function await(who, ends)
-    redis.call('ZADD', AWAITED, int(ends), who)
+    may_await = true
+    redis.call('ZADD', AWAITED, int(math.max(ends, tonumber(redis.call('ZSCORE', AWAITED, who) or 0))), who)
     redis.call('PEXPIREAT', AWAITED, int(tonumber(redis.call('ZREVRANGE', AWAITED, '0', '0', 'WITHSCORES')[2])))
   end
 
-  -- How much longer holders are awaited, at most.
+  -- Removes those that are no longer awaited. Returns how much longer the others are, at most.
   local function awaited_left()
-    local all, left = AWAITED and redis.call('ZRANGE', AWAITED, '0', '-1', 'WITHSCORES') or {}, 0
+    local all, left = may_await and redis.call('ZRANGE', AWAITED, '0', '-1', 'WITHSCORES') or {}, 0
     for at = 1, #all, 2 do
       local who, ends = all[at], tonumber(all[at + 1])
       local total = tonumber(string.match(who, '^count:(%d+)$') or '')
@@ -33,12 +45,21 @@ do
         left = math.max(left, ends - now)
       end
     end
+    may_await = left > 0
     return left
   end
 
   -- Whether nothing new is granted.
   function recovery.is_on()
     return AWAITED and (server.grace_left() > 0 or awaited_left() > 0)
+  end
+
+  -- Only the key's number can show it, and not if it dates from before this server, which may have missed a later one.
+  function recovery.shows_no_grant_after(token, limit)
+    if not AWAITED then
+      return true
+    end
+    return tonumber(redis.call('GET', TOKEN) or '') == token and (limit ~= 1 or server.began() * 1000 <= token)
   end
 
   -- Logs that a holder has its lock again. In a grace, nobody else can have had it.
@@ -91,7 +112,7 @@ do
   local function restore_pinned()
     for _, e in ipairs(pins.prune()) do
       -- Version 0.1 ends a claim without removing its pin.
-      if e.token < number or is_buried(e.id) and not e.is_kept then
+      if is_overtaken(e) or is_buried(e.id) and not e.is_kept then
         pins.remove(e.id)
       else
         foreign = false
@@ -102,62 +123,97 @@ do
     end
   end
 
-  -- The client is certain that its own lease has not run out.
   local function restore_own(e)
     local held = find(id)
-    e.ends = math.max(e.ends, now + 1)
     if held and held.ends < e.ends then
       held.ends = e.ends
       put(held)
-    elseif not held and e.token >= number and make_room(e, true) then
+    end
+    -- A request that was delayed beyond the lease finds an ordinary expiry.
+    if held or e.ends <= now or is_overtaken(e) then
+      return
+    end
+    if has_lost_hash() then
+      foreign = false
+      await('hash', now + redis.call('PTTL', KEY))
+    end
+    if make_room(e, true) then
       put_back(e)
       redis.call('ZREM', AWAITED, id)
       recovery.reclaimed(e)
     end
   end
 
-  -- Puts back a holder that the client saw, if it is missing for no ordinary reason. Returns whether it is.
-  local function restore_seen(e, has_forgotten)
-    local is_running = e.ends > now and now - SEEN < TOMBSTONE
-    -- The holder may have renewed just before the loss. That is allowed for only once, or a dead one could stay for ever.
-    local seen_end = e.ends
-    if e.process and KIND ~= 'recovering' then
-      e.ends = math.max(e.ends, now + e.ttl)
-    end
+  -- Whether the server still has what the client saw of the holder `e`, or something newer.
+  local function is_accounted_for(e)
     local held = find(e.id)
-    if held and is_running and held.ends < seen_end then
-      held.ends = e.ends
-      put(held)
+    if held then
+      -- A lease is also shortened when the clock is set back.
+      return held.ends >= e.ends or now < SEEN
     end
-    if held or e.ends <= now or not (is_running or has_forgotten) then
+    local queued = waiter(e.id)
+    return queued and queued.since >= e.since
+  end
+
+  -- Takes back a grant that was served to the client while `e` was missing. Returns false if another claim overtook `e`.
+  local function withdraw_grant(e)
+    local served = find(id)
+    if served and served.limit == 1 and served.token == number and is_overtaken(e) then
+      keep_number(e.token)
+    elseif is_overtaken(e) then
       return false
     end
-    -- A grant that was served to the witness since the loss has not been used yet.
-    local served = find(id)
-    local is_overtaken = e.token < number and not (served and served.limit == 1 and served.token == number)
-    if is_overtaken then
-      return true
-    elseif served then
+    if served then
       leave(served)
-    end
-    await(e.id, e.ends)
-    if make_room(e, false) then
-      put_back(e)
+      -- If this request was delayed, the client is using the grant.
+      await(id, served.ends)
     end
     return true
   end
 
+  -- Awaits a holder that the client saw, if it is missing for no ordinary reason. Returns whether it is.
+  local function restore_seen(e, has_forgotten)
+    local is_running = e.ends > now and now - SEEN < TOMBSTONE
+    if not (is_running or has_forgotten) or is_accounted_for(e) or is_buried(e.id) then
+      return false
+    end
+    -- The holder may have renewed just before the loss. That is allowed for only once, or a dead one could stay for ever.
+    if e.process and KIND ~= 'recovering' then
+      e.ends = math.max(e.ends, now + e.ttl)
+    end
+    if e.ends <= now then
+      return false
+    elseif not withdraw_grant(e) then
+      return true
+    end
+    -- A lease that may have run out is not put back: its holder may be paused, and must not resume beside a later one.
+    local held, ends = find(e.id), e.ends
+    if is_running and held then
+      held.ends = e.ends
+      put(held)
+    elseif is_running and make_room(e, false) then
+      put_back(e)
+    end
+    -- Without a process nobody will answer. The entry is enough, once the other holders have had time to displace it.
+    if is_running and not e.process and find(e.id) then
+      ends = math.min(ends, now + math.max(GRACE, WINDOW))
+    end
+    await(e.id, ends)
+    return true
+  end
+
   local function hear_waiter(holders)
-    local stored = tonumber(redis.call('GET', TOKEN) or '')
-    local has_forgotten = not stored or stored < holders[1].token
+    local is_behind = number < holders[1].token
     -- With pins, a missing key was evicted and tells nothing.
-    if pins.date_from(SEEN) and server.began() <= SEEN and not (stored and has_forgotten) then
+    if pins.date_from(SEEN) and not (is_behind and number > 0) and server.began() <= SEEN then
       return
     end
-    local is_loss = now - SEEN < HEARTBEAT and not (trace or find(id) or redis.call('ZSCORE', QUEUE, id))
+    local has_forgotten = is_behind or not redis.call('GET', TOKEN)
+    -- Any later, the client may have lost its place by missing a grant.
+    local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (trace or find(id) or redis.call('ZSCORE', QUEUE, id))
     local longest = 0
     for _, e in ipairs(holders) do
-      is_loss = not is_buried(e.id) and restore_seen(e, has_forgotten) or is_loss
+      is_loss = restore_seen(e, has_forgotten) or is_loss
       longest = math.max(longest, e.ttl)
     end
     if is_loss and TOTAL > #holders and KIND ~= 'recovering' then
@@ -170,7 +226,8 @@ do
     if not AWAITED then
       return
     end
-    if count == 0 and (kind == 'none' or value == MARKER) then
+    awaited_left()
+    if kind == 'none' or has_lost_hash() then
       restore_pinned()
     end
     local holders = {}
@@ -182,9 +239,13 @@ do
     elseif holders[1] and trace ~= 'dropped' then
       restore_own(holders[1])
     end
-    if name ~= 'condemn' and redis.call('ZSCORE', AWAITED, id) and find(id) then
+    -- An ask without a lease of its own confirms a grant, and reclaims nothing. Other requests may be an operator's.
+    local is_holder = KIND == 'own' or name == 'renew'
+    if awaited_left() > 0 and (is_holder or name == 'ask') and redis.call('ZSCORE', AWAITED, id) and find(id) then
       redis.call('ZREM', AWAITED, id)
-      recovery.reclaimed(find(id))
+      if is_holder then
+        recovery.reclaimed(find(id))
+      end
     end
   end
 
@@ -213,7 +274,8 @@ do
     if has_pins and count == 0 and redis.call('ZCARD', QUEUE) == 0 then
       pins.delete_if_empty()
     end
-    local awaited = (reply[1] == 'waiting' or reply[1] == 'busy') and awaited_left() or 0
+    local left = awaited_left()
+    local awaited = (reply[1] == 'waiting' or reply[1] == 'busy') and left or 0
     return { 'recovery', put_off, awaited, reclaim, has_pins and 1 or 0, leased and leased.text or '', reply }
   end
 end
