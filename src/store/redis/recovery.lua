@@ -189,7 +189,7 @@ do
     -- A lease that may have run out is not put back: its holder may be paused, and must not resume beside a later one.
     local held, ends = find(e.id), e.ends
     if is_running and held then
-      held.ends = e.ends
+      held.ends, held.ttl, held.process = e.ends, e.ttl, e.process
       put(held)
     elseif is_running and make_room(e, false) then
       put_back(e)

@@ -33,7 +33,7 @@ pub const SOURCE: &str = concat!(
     include_str!("vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "4010dd8d64d59860ba254bca52a2804fe2b8bb9a";
+pub const SHA1: &str = "8b720a57c676443e7da1fab7cf6c301df50108fa";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
