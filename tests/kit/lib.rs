@@ -18,6 +18,7 @@ mod proxy;
 mod quorum;
 mod random;
 pub mod record;
+pub mod recovery;
 mod sentinel;
 mod server;
 mod stage;

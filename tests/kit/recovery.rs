@@ -1,0 +1,544 @@
+//! A model of `recovery.lua` and `pins.lua`, on top of the plain rule. `tests/store/same/losses.rs` compares it with the
+//! script, and `tests/sim/recovery.rs` checks the laws on it.
+
+use std::collections::BTreeMap;
+
+use rlock::claim::{Answer, ClaimId, Entry, Event, Limit, Op, Renewal, Said, State, What};
+use rlock::clock::ms;
+use rlock::store::redis::recovery::{Envelope, Reclaim, Witness, WitnessKind};
+use rlock::timing;
+
+/// Holds exclusively during an operation that must grant nothing.
+const BLOCKER: ClaimId = ClaimId::from_bits(u128::MAX);
+/// How many holders a reply shows.
+const MOST_SHOWN: usize = 8;
+
+/// A member of the side key `awaited`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Awaited {
+    Claim(ClaimId),
+    /// Until this many hold again.
+    Count(usize),
+    /// The holders of a lost side hash.
+    Hash,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Holds,
+    Kept,
+    Waits,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pins {
+    pub since_ms: u64,
+    pub claims: BTreeMap<ClaimId, (Role, Entry)>,
+}
+
+/// A key with a TTL, which a server may evict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Evicted {
+    Key,
+    Holders,
+    Queue,
+    Token,
+    Gone,
+    Awaited,
+}
+
+impl Evicted {
+    pub const ALL: [Self; 6] = [Self::Key, Self::Holders, Self::Queue, Self::Token, Self::Gone, Self::Awaited];
+}
+
+/// A bug planted in the model.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    NoGrace,
+    NoPins,
+    WaitersIgnored,
+    OwnWitnessIgnored,
+    /// A grant that was served while a holder was missing stands.
+    GrantKept,
+    TombstonesIgnored,
+    /// A holder that has expired counts as missing.
+    ExpiryIsLoss,
+    /// A holder may have renewed before every loss, not only the first.
+    AlwaysExtended,
+    /// A holder is taken not to have renewed since the waiter saw it.
+    NeverExtended,
+    /// A reclaim displaces nobody.
+    NoRoomMade,
+    /// A reclaim is always called proven.
+    AlwaysProven,
+}
+
+/// The server at the time of a request, and the client's grace.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Conditions {
+    pub now_us: u64,
+    /// When the server became the master.
+    pub began_ms: u64,
+    pub grace_ms: u64,
+    pub least_grace_left_ms: u64,
+    /// Whether it evicts only keys with a TTL.
+    pub is_volatile: bool,
+    pub flaw: Option<Flaw>,
+}
+
+/// Everything that a server stores for one lock.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Keys {
+    pub state: State,
+    pub has_token: bool,
+    /// When the marker expires, if its hash is lost.
+    pub marker_until_ms: Option<u64>,
+    pub awaited: BTreeMap<Awaited, u64>,
+    pub pins: Option<Pins>,
+}
+
+/// What an operation answered and did.
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    pub said: Said,
+    pub envelope: Envelope,
+    /// Those of the plain rule.
+    pub events: Vec<Event>,
+}
+
+impl Keys {
+    pub fn holder(&self, id: ClaimId) -> Option<&Entry> {
+        self.state.holders.iter().find(|held| held.id == id)
+    }
+
+    /// Deletes the key itself once its last lease has ended, as the server does.
+    pub fn expire(&mut self, now_ms: u64) {
+        self.marker_until_ms.take_if(|until| *until <= now_ms);
+        if self.state.holders.iter().all(|held| held.until_ms <= now_ms) {
+            self.state.holders.clear();
+        }
+    }
+
+    pub fn evict(&mut self, key: Evicted) {
+        let holders = &mut self.state.holders;
+        match key {
+            Evicted::Key => {
+                holders.clear();
+                self.marker_until_ms = None;
+            }
+            // An exclusive holder is stored in the key itself.
+            Evicted::Holders if holders.iter().all(|held| held.limit.is_exclusive()) => {}
+            Evicted::Holders => self.marker_until_ms = holders.drain(..).map(|held| held.until_ms).max(),
+            Evicted::Queue => self.state.queue.clear(),
+            Evicted::Token => {
+                self.state.number = 0;
+                self.has_token = false;
+            }
+            Evicted::Gone => self.state.traces.clear(),
+            Evicted::Awaited => self.awaited.clear(),
+        }
+    }
+
+    pub fn obey(&mut self, conditions: Conditions, op: &Op, witness: Option<&Witness>) -> Outcome {
+        let now = conditions.now_us / 1000;
+        self.expire(now);
+        self.state.traces.retain(|trace| trace.until_ms > now);
+        let mut script = Script { keys: self, conditions, now, op, id: op.id(), reclaim: Reclaim::None };
+        script.restore(witness);
+        script.operate()
+    }
+}
+
+/// One run of the script. The methods have the names of its functions.
+struct Script<'a> {
+    keys: &'a mut Keys,
+    conditions: Conditions,
+    now: u64,
+    op: &'a Op,
+    id: ClaimId,
+    reclaim: Reclaim,
+}
+
+/// Reading and writing the keys.
+impl Script<'_> {
+    fn has(&self, flaw: Flaw) -> bool {
+        self.conditions.flaw == Some(flaw)
+    }
+
+    fn find(&self, id: ClaimId) -> Option<Entry> {
+        self.keys.holder(id).cloned()
+    }
+
+    fn waiter(&self, id: ClaimId) -> Option<&Entry> {
+        self.keys.state.queue.iter().find(|waiter| waiter.id == id)
+    }
+
+    fn has_trace(&self) -> bool {
+        self.keys.state.traces.iter().any(|trace| trace.id == self.id)
+    }
+
+    fn is_buried(&self, id: ClaimId) -> bool {
+        self.keys.state.traces.iter().any(|trace| trace.id == id && !trace.condemned)
+    }
+
+    fn fits(&self, limit: Limit) -> bool {
+        let holders = &self.keys.state.holders;
+        let strictest = holders.iter().fold(limit, |limit, held| limit.stricter(held.limit));
+        self.keys.marker_until_ms.is_none() && strictest.allows(holders.len() + 1)
+    }
+
+    fn pin(&mut self, role: Role, entry: &Entry) {
+        if self.conditions.is_volatile && !self.has(Flaw::NoPins) {
+            let pins = self.keys.pins.get_or_insert(Pins { since_ms: self.now, claims: BTreeMap::new() });
+            pins.claims.insert(entry.id, (role, entry.clone()));
+        }
+    }
+
+    fn unpin(&mut self, id: ClaimId) {
+        if let Some(pins) = &mut self.keys.pins {
+            pins.claims.remove(&id);
+        }
+    }
+
+    fn prune_pins(&mut self) {
+        if let Some(pins) = &mut self.keys.pins {
+            pins.claims.retain(|_, (_, entry)| entry.until_ms > self.now);
+        }
+    }
+
+    fn put(&mut self, role: Role, entry: Entry) {
+        self.leave(entry.id);
+        self.pin(role, &entry);
+        self.keys.state.holders.push(entry);
+    }
+
+    fn leave(&mut self, id: ClaimId) {
+        self.unpin(id);
+        self.keys.state.holders.retain(|held| held.id != id);
+    }
+
+    fn keep_number(&mut self, number: u64) {
+        self.keys.state.number = number;
+        self.keys.has_token = true;
+    }
+
+    fn began(&self) -> u64 {
+        if self.conditions.grace_ms > 0 { self.conditions.began_ms } else { 0 }
+    }
+
+    fn grace_left(&self) -> u64 {
+        let left = (self.began() + self.conditions.grace_ms).saturating_sub(self.now);
+        if self.has(Flaw::NoGrace) { 0 } else { left.max(self.conditions.least_grace_left_ms) }
+    }
+
+    fn await_until(&mut self, who: Awaited, ends: u64) {
+        let until = self.keys.awaited.entry(who).or_default();
+        *until = ends.max(*until);
+    }
+
+    fn awaited_left(&mut self) -> u64 {
+        let mut awaited = std::mem::take(&mut self.keys.awaited);
+        awaited.retain(|who, ends| match who {
+            _ if *ends <= self.now => false,
+            Awaited::Claim(id) => !self.is_buried(*id) || self.has(Flaw::TombstonesIgnored),
+            Awaited::Count(total) => self.keys.state.holders.len() < *total,
+            Awaited::Hash => true,
+        });
+        self.keys.awaited = awaited;
+        self.keys.awaited.values().max().map_or(0, |ends| ends - self.now)
+    }
+
+    fn is_on(&mut self) -> bool {
+        self.awaited_left() > 0 || self.grace_left() > 0
+    }
+}
+
+/// Before the operation.
+impl Script<'_> {
+    fn restore(&mut self, witness: Option<&Witness>) {
+        self.awaited_left();
+        if self.keys.state.holders.is_empty() {
+            self.restore_pinned();
+        }
+        let is_own = witness.is_some_and(|witness| witness.kind == WitnessKind::Own);
+        match witness.filter(|witness| !witness.holders.is_empty()) {
+            Some(witness) if !is_own => self.hear_waiter(witness),
+            Some(witness) if !self.is_buried(self.id) => self.restore_own(&witness.holders[0]),
+            _ => {}
+        }
+        self.awaited_left();
+        let is_holder = is_own || matches!(self.op, Op::Renew(_));
+        if (is_holder || matches!(self.op, Op::Ask(_))) && self.find(self.id).is_some() {
+            let was_awaited = self.keys.awaited.remove(&Awaited::Claim(self.id)).is_some();
+            if was_awaited && is_holder {
+                self.reclaimed();
+            }
+        }
+    }
+
+    fn reclaimed(&mut self) {
+        let is_proven = self.grace_left() > 0 || self.has(Flaw::AlwaysProven);
+        self.reclaim = if is_proven { Reclaim::Proven } else { Reclaim::Unproven };
+    }
+
+    fn is_overtaken(&self, entry: &Entry) -> bool {
+        let number = self.keys.state.number;
+        entry.number < number && (entry.limit.is_exclusive() || entry.since_ms * 1000 <= number)
+    }
+
+    fn unconfirmed(&self) -> Option<Entry> {
+        let holders = self.keys.state.holders.iter();
+        let awaited = |held: &Entry| Some((*self.keys.awaited.get(&Awaited::Claim(held.id))?, held.id));
+        if let Some((_, id)) = holders.clone().filter_map(awaited).min() {
+            return self.find(id);
+        }
+        let renewed = |held: &Entry| held.until_ms.saturating_sub(held.ttl_ms);
+        let stalest = holders.min_by_key(|held| (if held.process { renewed(held) } else { 0 }, held.id));
+        stalest.filter(|held| renewed(held) < self.began()).cloned()
+    }
+
+    fn make_room(&mut self, entry: &Entry, is_own: bool) -> bool {
+        while !self.keys.state.holders.is_empty() && !self.fits(entry.limit) && !self.has(Flaw::NoRoomMade) {
+            let holders = &self.keys.state.holders;
+            if entry.limit.is_exclusive() || holders[0].limit.is_exclusive() {
+                let (since_ms, latest) = holders.iter().map(|held| (held.since_ms, held.id)).max().unwrap();
+                if since_ms > entry.since_ms {
+                    return false;
+                }
+                self.leave(latest);
+                self.keys.awaited.remove(&Awaited::Claim(latest));
+            } else {
+                let Some(other) = self.unconfirmed().filter(|_| is_own) else { return false };
+                self.leave(other.id);
+                let ends = other.until_ms.max(self.now + other.ttl_ms);
+                self.keys.awaited.entry(Awaited::Claim(other.id)).or_insert(ends);
+            }
+        }
+        self.fits(entry.limit)
+    }
+
+    fn put_back(&mut self, role: Role, entry: Entry) {
+        self.keys.state.queue.retain(|waiter| waiter.id != entry.id);
+        self.keep_number(self.keys.state.number.max(entry.number));
+        self.put(role, entry);
+    }
+
+    fn restore_pinned(&mut self) {
+        self.prune_pins();
+        let claims = self.keys.pins.iter().flat_map(|pins| pins.claims.values());
+        let mut holders: Vec<_> = claims.filter(|(role, _)| *role != Role::Waits).cloned().collect();
+        holders.sort_by_key(|(_, entry)| (entry.since_ms, entry.id));
+        for (role, entry) in holders.into_iter().rev() {
+            if self.is_overtaken(&entry) || self.is_buried(entry.id) && role != Role::Kept {
+                self.unpin(entry.id);
+                continue;
+            }
+            self.keys.marker_until_ms = None;
+            if self.fits(entry.limit) {
+                self.put_back(role, entry);
+            }
+        }
+    }
+
+    fn restore_own(&mut self, own: &Entry) {
+        if let Some(held) = self.find(self.id) {
+            if held.until_ms < own.until_ms {
+                self.put(Role::Holds, Entry { until_ms: own.until_ms, ..held });
+            }
+            return;
+        }
+        let has_expired = own.until_ms <= self.now && !self.has(Flaw::ExpiryIsLoss);
+        if has_expired || self.is_overtaken(own) || self.has(Flaw::OwnWitnessIgnored) {
+            return;
+        }
+        if let Some(until) = self.keys.marker_until_ms.take() {
+            self.await_until(Awaited::Hash, until);
+        }
+        if self.make_room(own, true) {
+            self.put_back(Role::Holds, own.clone());
+            self.keys.awaited.remove(&Awaited::Claim(self.id));
+            self.reclaimed();
+        }
+    }
+
+    fn is_accounted_for(&self, seen: &Entry, witness: &Witness) -> bool {
+        match self.keys.holder(seen.id) {
+            Some(held) => held.until_ms >= seen.until_ms || self.now < witness.seen_ms,
+            None => self.waiter(seen.id).is_some_and(|waiter| waiter.since_ms >= seen.since_ms),
+        }
+    }
+
+    fn withdraw_grant(&mut self, seen: &Entry) -> bool {
+        let served = self.find(self.id).filter(|_| !self.has(Flaw::GrantKept));
+        if self.is_overtaken(seen) {
+            if !served.as_ref().is_some_and(|it| it.limit.is_exclusive() && it.number == self.keys.state.number) {
+                return false;
+            }
+            self.keep_number(seen.number);
+        }
+        if let Some(served) = served {
+            self.leave(self.id);
+            self.await_until(Awaited::Claim(self.id), served.until_ms);
+        }
+        true
+    }
+
+    fn restore_seen(&mut self, seen: &Entry, witness: &Witness, has_forgotten: bool) -> bool {
+        let is_running = seen.until_ms > self.now && self.now < witness.seen_ms + ms(timing::TOMBSTONE);
+        let may_hold = is_running || has_forgotten || self.has(Flaw::ExpiryIsLoss);
+        let is_buried = self.is_buried(seen.id) && !self.has(Flaw::TombstonesIgnored);
+        if !may_hold || self.is_accounted_for(seen, witness) || is_buried {
+            return false;
+        }
+        let is_first = witness.kind != WitnessKind::Recovering || self.has(Flaw::AlwaysExtended);
+        let mut until_ms = seen.until_ms;
+        if seen.process && is_first && !self.has(Flaw::NeverExtended) {
+            until_ms = until_ms.max(self.now + seen.ttl_ms);
+        }
+        if until_ms <= self.now {
+            return false;
+        }
+        if !self.withdraw_grant(seen) {
+            return true;
+        }
+        if is_running && let Some(held) = self.find(seen.id) {
+            self.put(Role::Holds, Entry { until_ms, ttl_ms: seen.ttl_ms, process: seen.process, ..held });
+        } else if is_running && self.make_room(seen, false) {
+            self.put_back(Role::Holds, Entry { until_ms, ..seen.clone() });
+        }
+        if is_running && !seen.process && self.find(seen.id).is_some() {
+            until_ms = until_ms.min(self.now + self.conditions.grace_ms.max(ms(timing::WINDOW)));
+        }
+        self.await_until(Awaited::Claim(seen.id), until_ms);
+        true
+    }
+
+    fn hear_waiter(&mut self, witness: &Witness) {
+        let number = self.keys.state.number;
+        let is_behind = number < witness.holders[0].number;
+        let was_pinned = self.keys.pins.as_ref().is_some_and(|pins| pins.since_ms <= witness.seen_ms);
+        let is_whole = was_pinned && !(is_behind && number > 0) && self.began() <= witness.seen_ms;
+        if is_whole || self.has(Flaw::WaitersIgnored) {
+            return;
+        }
+        let has_forgotten = is_behind || !self.keys.has_token;
+        let ttl_ms = match self.op {
+            Op::Ask(ask) => ask.ttl_ms,
+            Op::Renew(renew) => renew.ttl_ms,
+            Op::Drop { ttl_ms, .. } | Op::Finish { ttl_ms, .. } | Op::Condemn { ttl_ms, .. } => *ttl_ms,
+        };
+        let is_known = self.has_trace() || self.find(self.id).is_some() || self.waiter(self.id).is_some();
+        let mut is_loss = self.now < witness.seen_ms + ttl_ms.min(ms(timing::WINDOW)) && !is_known;
+        for seen in &witness.holders {
+            is_loss |= self.restore_seen(seen, witness, has_forgotten);
+        }
+        if is_loss && witness.count > witness.holders.len() && witness.kind != WitnessKind::Recovering {
+            let longest = witness.holders.iter().map(|seen| seen.ttl_ms).max().unwrap();
+            self.await_until(Awaited::Count(witness.count), self.now + longest);
+        }
+    }
+}
+
+/// The operation, and what follows it.
+impl Script<'_> {
+    fn operate(mut self) -> Outcome {
+        let had_trace = self.has_trace();
+        let before = self.keys.state.clone();
+        let (said, events) = self.apply();
+        self.keys.has_token |= events.iter().any(|event| event.what == What::Served);
+        let is_restored = matches!(said, Said::Renew(Renewal::Renewed { restored: true, .. }));
+        let number = self.keys.state.number;
+        let is_exclusive = matches!(self.op, Op::Renew(renew) if renew.limit.is_exclusive());
+        let may_be_old = is_exclusive && number < self.began() * 1000;
+        if is_restored && (!self.keys.has_token || before.number != number || may_be_old) {
+            self.reclaimed();
+        }
+        let is_renewed = matches!(said, Said::Renew(Renewal::Renewed { .. }));
+        let is_finished = is_renewed && matches!(self.op, Op::Finish { .. });
+        let is_leased = is_renewed && !is_finished || matches!(said, Said::Ask(Answer::Granted { .. }));
+        let is_waiting = matches!(said, Said::Ask(Answer::Waiting { .. }));
+        self.keys.has_token |= is_leased || is_waiting;
+        self.follow_with_pins(&before, &events, is_leased.then_some(Role::Holds).or(is_finished.then_some(Role::Kept)));
+        let has_pins = self.keys.pins.is_some();
+        if self.keys.state.holders.is_empty() && self.keys.state.queue.is_empty() {
+            self.prune_pins();
+            self.keys.pins.take_if(|pins| pins.claims.is_empty());
+        }
+        let left = self.awaited_left();
+        let is_refused = is_waiting || matches!(said, Said::Ask(Answer::Busy { .. }));
+        let put_off_ms = match self.op {
+            Op::Ask(ask) if is_refused && self.fits(ask.limit) => self.grace_left(),
+            Op::Renew(renew) if !is_renewed && !had_trace && self.find(self.id).is_none() && self.fits(renew.limit) => {
+                let is_latest = renew.number.is_none_or(|number| number >= self.keys.state.number);
+                if is_latest { self.grace_left().max(left) } else { 0 }
+            }
+            _ => 0,
+        };
+        let awaited_ms = if is_refused { left } else { 0 };
+        let own = self.find(self.id).filter(|_| is_leased);
+        Outcome { said, envelope: Envelope { put_off_ms, awaited_ms, reclaim: self.reclaim, has_pins, own }, events }
+    }
+
+    /// Runs the plain rule, which grants nothing during a recovery or behind a marker.
+    fn apply(&mut self) -> (Said, Vec<Event>) {
+        let marker = self.keys.marker_until_ms;
+        if self.is_on() || marker.is_some() {
+            self.keys.state.holders.push(Entry {
+                id: BLOCKER,
+                limit: Limit::EXCLUSIVE,
+                process: false,
+                number: 0,
+                since_ms: 0,
+                until_ms: u64::MAX,
+                ttl_ms: 0,
+                record: String::new(),
+            });
+        }
+        let mut step = self.keys.state.at(self.conditions.now_us);
+        let mut said = step.obey(self.op);
+        let mut events = step.events;
+        self.keys.state.holders.retain(|held| held.id != BLOCKER);
+        // The operation may have ended the last claim that was awaited.
+        if !matches!(self.op, Op::Ask(_) | Op::Renew(_)) && !self.is_on() && marker.is_none() {
+            let mut step = self.keys.state.at(self.conditions.now_us);
+            step.serve();
+            events.extend(step.events);
+        }
+        if let Said::Ask(Answer::Busy { count, holders } | Answer::Waiting { count, holders, .. }) = &mut said {
+            holders.retain(|held| held.id != BLOCKER);
+            *count = holders.len();
+            holders.sort_by_key(|held| (held.since_ms, held.id));
+            holders.truncate(MOST_SHOWN);
+        }
+        if let Said::Ask(Answer::Waiting { lapse_ms, count: 0, .. }) = &mut said {
+            *lapse_ms = marker.map(|until| until - self.now);
+        }
+        (said, events)
+    }
+
+    /// Makes the pins follow what the plain rule did. `role` is the client's, if its entry was stored as a holder's.
+    fn follow_with_pins(&mut self, before: &State, events: &[Event], role: Option<Role>) {
+        if !self.conditions.is_volatile {
+            return;
+        }
+        let after = self.keys.state.clone();
+        let ids = before.holders.iter().chain(&before.queue).map(|entry| entry.id);
+        let has_ended = matches!(self.op, Op::Drop { .. } | Op::Finish { .. });
+        for id in ids.chain(events.iter().map(|event| event.entry.id)).chain(has_ended.then_some(self.id)) {
+            if after.holders.iter().chain(&after.queue).all(|entry| entry.id != id) {
+                self.unpin(id);
+            }
+        }
+        for held in &after.holders {
+            let own_role = role.filter(|_| held.id == self.id);
+            if own_role.is_some() || !before.holders.contains(held) {
+                self.pin(own_role.unwrap_or(Role::Holds), held);
+            }
+        }
+        if matches!(self.op, Op::Ask(_))
+            && let Some(waiter) = self.waiter(self.id).filter(|_| !self.has_trace()).cloned()
+        {
+            self.pin(Role::Waits, &waiter);
+        }
+    }
+}
