@@ -7,6 +7,7 @@
 // Tells clippy that the helpers are test code too.
 #![cfg(test)]
 
+mod envelope;
 mod lines;
 mod replies;
 mod stored;

@@ -10,6 +10,7 @@ mod etcd;
 mod local;
 mod log;
 mod quorum;
+mod recovery;
 mod routing;
 mod same;
 mod script;

@@ -8,6 +8,7 @@
 mod history;
 mod interference;
 mod look;
+mod losses;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,0 +1,305 @@
+//! What the script does when a real server has lost data, has just started, or may evict.
+
+use std::time::Duration;
+
+use kit::{Calls as _, Server, TTL, ample, ask, id, key, renew, until};
+use redis::FromRedisValue;
+use rlock::claim::{Answer, Ask, Limit, Renew, Renewal};
+use rlock::log::LogEvent;
+use rlock::store::redis::script::side_key;
+use rlock::store::{Recovery, Reply, Store, StoreError};
+
+use crate::steps::{Steps as _, run};
+
+const JOB: &str = "job";
+const HOUR: Duration = Duration::from_secs(3600);
+const HOUR_MS: i64 = 3_600_000;
+const VOLATILE: [&str; 1] = ["maxmemory-policy volatile-lru"];
+
+fn open(server: &Server, grace: Duration) -> Box<dyn Store> {
+    let mut store = kit::open(&server.url()).0;
+    store.set_recovery_grace(grace);
+    store
+}
+
+fn side(name: &str) -> String {
+    side_key(&key(JOB), name)
+}
+
+fn query<T: FromRedisValue>(server: &Server, words: &[&str]) -> T {
+    redis::Cmd::new().arg(words).query(&mut server.connect()).unwrap()
+}
+
+fn keys_without_ttl(server: &Server) -> Vec<String> {
+    let names: Vec<String> = query(server, &["KEYS", "*"]);
+    names.into_iter().filter(|name| query::<i64>(server, &["PTTL", name]) == -1).collect()
+}
+
+/// The worst that a volatile policy can do.
+fn evict_all(server: &Server) {
+    let kept = keys_without_ttl(server);
+    for name in query::<Vec<String>>(server, &["KEYS", "*"]).iter().filter(|name| !kept.contains(name)) {
+        run(server, &["DEL", name]);
+    }
+}
+
+fn ask_with(store: &mut dyn Store, claim: u128, limit: u32, wait: bool) -> Answer {
+    store.ask(&key(JOB), &Ask { limit: Limit::of(limit), ..ask(claim, wait) }, ample()).unwrap()
+}
+
+#[track_caller]
+fn share(store: &mut dyn Store, claim: u128, limit: u32) {
+    expect!(ask_with(store, claim, limit, false), Answer::Granted { .. });
+}
+
+#[track_caller]
+fn reclaims(store: &mut dyn Store, claim: u128) {
+    expect!(store.try_renew(JOB, claim), Ok(Renewal::Renewed { restored: true, .. }));
+}
+
+#[track_caller]
+fn is_put_off(reply: Reply<impl std::fmt::Debug>) {
+    expect!(reply, Err(StoreError::Unavailable(text)) if text.contains("--recovery-grace"));
+}
+
+/// Makes `server` a replica of a new server, and then a master again.
+fn promote(server: &Server) {
+    let master = Server::with(&["repl-diskless-sync-delay 0"]);
+    run(server, &["REPLICAOF", "127.0.0.1", &master.port().to_string()]);
+    until("it has synced", || query::<String>(server, &["INFO", "replication"]).contains("master_link_status:up"));
+    run(server, &["REPLICAOF", "NO", "ONE"]);
+}
+
+#[test]
+fn pinned_holders_outlast_the_eviction_of_every_key_with_a_ttl() {
+    for limit in [1, 2] {
+        let server = Server::with(&VOLATILE);
+        let store = &mut *open(&server, Duration::ZERO);
+        for claim in 1..=limit {
+            share(store, claim.into(), limit);
+        }
+        let holders = store.see(JOB).holders;
+        assert_eq!(keys_without_ttl(&server), [side("pins")]);
+        evict_all(&server);
+        expect!(ask_with(store, 3, limit, false), Answer::Busy { holders: found, .. } => assert_eq!(found, holders));
+        assert!(query::<i64>(&server, &["PTTL", JOB]) > 0, "other clients see a key with a TTL");
+        for claim in 1..=limit {
+            expect!(store.try_renew(JOB, claim.into()), Ok(Renewal::Renewed { restored: false, .. }));
+            assert_eq!(store.recovery(), None);
+            store.release(JOB, claim.into());
+        }
+        assert_eq!(keys_without_ttl(&server), [""; 0]);
+    }
+}
+
+#[test]
+fn a_kept_claim_stays_pinned() {
+    let server = Server::with(&VOLATILE);
+    let store = &mut *open(&server, Duration::ZERO);
+    store.acquire(JOB, 1);
+    store.finish(&key(JOB), id(1), HOUR, TTL, ample()).unwrap();
+    run(&server, &["DEL", JOB]);
+    expect!(store.try_acquire(JOB, 2), Ok(Answer::Busy { count: 1, .. }));
+}
+
+#[test]
+fn a_shared_holder_whose_token_was_evicted_is_not_taken_for_overtaken() {
+    let server = Server::with(&VOLATILE);
+    let store = &mut *open(&server, Duration::ZERO);
+    let token = store.acquire(JOB, 1);
+    store.release(JOB, 1);
+    share(store, 2, 0);
+    run(&server, &["DEL", &side("token")]);
+    until("the token's millisecond has passed", || store.see(JOB).now_ms > token / 1000);
+    expect!(ask_with(store, 3, 0, false), Answer::Granted { number: 0, .. });
+    store.try_renew(JOB, 2).unwrap();
+    run(&server, &["DEL", JOB]);
+    expect!(store.try_acquire(JOB, 4), Ok(Answer::Busy { count: 2, .. }));
+}
+
+#[test]
+fn the_pins_of_a_crash_never_block_and_go_with_the_next_claim() {
+    let server = Server::with_own_clock(&VOLATILE);
+    let crashed = &mut *open(&server, Duration::ZERO);
+    crashed.acquire(JOB, 1);
+    crashed.enqueue(JOB, 2);
+    server.set_clock(HOUR_MS);
+    assert_eq!(keys_without_ttl(&server), [side("pins")]);
+    assert_eq!(query::<u64>(&server, &["HLEN", &side("pins")]), 3, "the two claims and their date");
+    let next = &mut *open(&server, Duration::ZERO);
+    next.acquire(JOB, 3);
+    next.release(JOB, 3);
+    assert_eq!(keys_without_ttl(&server), [""; 0]);
+}
+
+#[test]
+fn every_key_has_a_ttl_under_any_other_policy() {
+    let server = Server::start();
+    promote(&server);
+    let store = &mut *open(&server, Duration::ZERO);
+    share(store, 1, 0);
+    store.enqueue(JOB, 2);
+    run(&server, &["FLUSHALL"]);
+    store.enqueue(JOB, 2);
+    is_put_off(open(&server, HOUR).ask(&key(JOB), &Ask { limit: Limit::SHARED, ..ask(3, false) }, ample()));
+    assert_eq!(query::<u64>(&server, &["EXISTS", &side("awaited"), &side("promoted")]), 2);
+    assert_eq!(keys_without_ttl(&server), [""; 0]);
+}
+
+#[test]
+fn a_server_that_has_just_started_only_lets_holders_reclaim() {
+    let mut server = Server::with_own_clock(&[]);
+    server.set_clock(2 * HOUR_MS);
+    let holder = &mut *open(&server, HOUR);
+    let new = &mut *open(&server, HOUR);
+    let token = holder.acquire(JOB, 1);
+    server.restart();
+    is_put_off(new.try_acquire(JOB, 2));
+    assert_eq!(new.recovery(), Some(Recovery::Grace));
+    until("the holder has noticed", || !holder.is_up());
+    reclaims(holder, 1);
+    assert_eq!(holder.recovery(), None, "nobody else can have held the key");
+    expect!(new.try_acquire(JOB, 2), Ok(Answer::Busy { holders, .. }) => assert_eq!(holders[0].number, token));
+    holder.release(JOB, 1);
+    is_put_off(new.try_acquire(JOB, 2));
+    server.set_clock(4 * HOUR_MS);
+    assert!(new.acquire(JOB, 2) > token);
+}
+
+#[test]
+fn a_promotion_starts_a_grace() {
+    let server = Server::with_own_clock(&[]);
+    server.set_clock(2 * HOUR_MS);
+    let store = &mut *open(&server, HOUR);
+    store.acquire("before", 1);
+    promote(&server);
+    is_put_off(store.try_acquire(JOB, 2));
+    server.set_clock(2 * HOUR_MS + HOUR_MS / 2);
+    is_put_off(store.try_acquire(JOB, 2));
+    server.set_clock(3 * HOUR_MS + HOUR_MS / 2);
+    store.acquire(JOB, 2);
+}
+
+#[test]
+fn a_server_that_has_written_much_since_its_promotion_has_no_grace() {
+    let server = Server::with_own_clock(&[]);
+    server.set_clock(HOUR_MS);
+    promote(&server);
+    let store = &mut *open(&server, Duration::from_secs(3));
+    is_put_off(store.try_acquire("early", 1));
+    // As if over a long time: these writes do not raise the rate of input.
+    run(&server, &["EVAL", "redis.call('SET', KEYS[1], string.rep('x', 8000000))", "1", "cache"]);
+    store.acquire(JOB, 2);
+}
+
+#[test]
+fn without_the_right_to_info_there_is_no_grace_and_no_pin() {
+    let server = Server::with(&VOLATILE);
+    run(&server, &["ACL", "SETUSER", "default", "-info"]);
+    let store = &mut *open(&server, HOUR);
+    store.acquire(JOB, 1);
+    store.enqueue(JOB, 2);
+    assert_eq!(keys_without_ttl(&server), [""; 0]);
+    run(&server, &["FLUSHALL"]);
+    assert_eq!(store.enqueue(JOB, 2), 1, "a waiter is a witness all the same");
+    reclaims(store, 1);
+}
+
+#[test]
+fn holders_that_no_waiter_could_name_are_awaited_too() {
+    for (returning, is_free) in [(9, false), (10, true)] {
+        let server = Server::start();
+        let store = &mut *open(&server, Duration::ZERO);
+        for claim in 1..=10 {
+            share(store, claim, 0);
+        }
+        store.enqueue(JOB, 11);
+        run(&server, &["FLUSHALL"]);
+        expect!(ask_with(store, 11, 1, true), Answer::Waiting { count: 8, .. });
+        for claim in 1..=returning {
+            reclaims(store, claim);
+        }
+        for claim in 1..=returning {
+            store.release(JOB, claim);
+        }
+        assert_eq!(matches!(ask_with(store, 11, 1, true), Answer::Granted { .. }), is_free, "{returning}");
+    }
+}
+
+#[test]
+fn a_shared_holder_reclaims_its_lost_hash_and_the_others_are_awaited() {
+    let server = Server::start();
+    let store = &mut *open(&server, Duration::ZERO);
+    share(store, 1, 2);
+    share(store, 2, 2);
+    run(&server, &["DEL", &side("holders")]);
+    reclaims(store, 1);
+    expect!(ask_with(store, 3, 2, false), Answer::Busy { count: 1, .. });
+    reclaims(store, 2);
+}
+
+#[test]
+fn a_grant_that_was_served_past_a_missing_holder_is_withdrawn_for_good() {
+    let server = Server::start();
+    let store = &mut *open(&server, Duration::ZERO);
+    store.acquire(JOB, 1);
+    store.enqueue(JOB, 2);
+    run(&server, &["DEL", JOB]);
+    // The newcomer's ask serves claim 2, which it then takes for the holder.
+    for (claim, holder) in [(3, 2), (2, 1), (3, 1), (2, 1)] {
+        let answer = ask_with(store, claim, 1, true);
+        expect!(answer, Answer::Waiting { holders, .. } => assert_eq!(holders[0].id, id(holder), "{claim}"));
+    }
+    run(&server, &["DEL", JOB]);
+    reclaims(store, 1);
+}
+
+#[test]
+fn a_permit_without_a_process_is_put_back_and_leaves_the_others_free() {
+    let server = Server::with_own_clock(&[]);
+    let store = &mut *open(&server, Duration::ZERO);
+    let acquired = Ask { limit: Limit::of(2), process: false, ttl_ms: 86_400_000, ..ask(1, false) };
+    store.ask(&key(JOB), &acquired, ample()).unwrap();
+    share(store, 2, 2);
+    expect!(ask_with(store, 3, 2, true), Answer::Waiting { count: 2, .. });
+    run(&server, &["FLUSHALL"]);
+    expect!(ask_with(store, 3, 2, true), Answer::Waiting { count: 2, .. });
+    store.release(JOB, 2);
+    server.set_clock(HOUR_MS);
+    share(store, 4, 2);
+    expect!(ask_with(store, 5, 2, false), Answer::Busy { count: 2, .. });
+}
+
+#[test]
+fn an_unproven_reclaim_is_in_the_log_and_the_totals() {
+    let server = Server::start();
+    let store = &mut *open(&server, Duration::ZERO);
+    store.acquire(JOB, 1);
+    for _ in 0..2 {
+        run(&server, &["DEL", JOB]);
+        reclaims(store, 1);
+        assert_eq!(store.recovery(), Some(Recovery::UnprovenReclaim));
+    }
+    let history = store.history(&[key(JOB)], 10, ample()).unwrap().remove(0);
+    let restored = history.entries.iter().filter(|entry| entry.event == LogEvent::Restored);
+    assert_eq!(Vec::from_iter(restored.map(|entry| entry.outcome.as_deref())), [Some("unproven"); 2]);
+    assert_eq!(history.totals.unproven_reclaims, 2);
+}
+
+#[test]
+fn an_expiry_or_a_release_is_no_loss() {
+    let server = Server::with_own_clock(&[]);
+    let store = &mut *open(&server, Duration::ZERO);
+    store.acquire(JOB, 1);
+    store.enqueue(JOB, 2);
+    store.release(JOB, 1);
+    let number = Some(store.acquire(JOB, 2));
+    store.enqueue(JOB, 3);
+    server.set_clock(HOUR_MS);
+    // The client still counts on its lease, like one whose request was delayed.
+    let late = store.renew(&key(JOB), &Renew { number, ..renew(2) }, ample());
+    expect!(late, Ok(Renewal::Renewed { restored: true, .. }));
+    assert_eq!(store.recovery(), None);
+    server.set_clock(2 * HOUR_MS);
+    store.acquire(JOB, 3);
+}
