@@ -287,14 +287,13 @@ impl Script<'_> {
     }
 
     fn unconfirmed(&self) -> Option<Entry> {
-        let holders = self.keys.state.holders.iter();
-        let awaited = |held: &Entry| Some((*self.keys.awaited.get(&Awaited::Claim(held.id))?, held.id));
-        if let Some((_, id)) = holders.clone().filter_map(awaited).min() {
-            return self.find(id);
-        }
-        let renewed = |held: &Entry| held.until_ms.saturating_sub(held.ttl_ms);
-        let stalest = holders.min_by_key(|held| (if held.process { renewed(held) } else { 0 }, held.id));
-        stalest.filter(|held| renewed(held) < self.began()).cloned()
+        let has_expired = |held: &Entry| held.until_ms <= self.now;
+        let may_have_left = |held: &&Entry| {
+            let heard_ms = if held.process { held.until_ms - held.ttl_ms } else { held.since_ms };
+            has_expired(held) || heard_ms < self.began() || self.keys.awaited.contains_key(&Awaited::Claim(held.id))
+        };
+        let holders = self.keys.state.holders.iter().filter(may_have_left);
+        holders.min_by_key(|held| (!held.process && !has_expired(held), held.until_ms, held.id)).cloned()
     }
 
     fn make_room(&mut self, entry: &Entry, is_own: bool) -> bool {
@@ -310,8 +309,8 @@ impl Script<'_> {
             } else {
                 let Some(other) = self.unconfirmed().filter(|_| is_own) else { return false };
                 self.leave(other.id);
-                let ends = other.until_ms.max(self.now + other.ttl_ms);
-                self.keys.awaited.entry(Awaited::Claim(other.id)).or_insert(ends);
+                let renewed_until = if other.process { self.now + other.ttl_ms } else { 0 };
+                self.await_until(Awaited::Claim(other.id), other.until_ms.max(renewed_until));
             }
         }
         self.fits(entry.limit)
@@ -341,15 +340,19 @@ impl Script<'_> {
     }
 
     fn restore_own(&mut self, own: &Entry) {
-        if let Some(held) = self.find(self.id) {
-            if held.until_ms < own.until_ms {
-                self.put(Role::Holds, Entry { until_ms: own.until_ms, ..held });
-            }
+        let held = self.find(self.id);
+        let has_expired = own.until_ms <= self.now && !self.has(Flaw::ExpiryIsLoss);
+        if has_expired || held.as_ref().is_some_and(|held| held.until_ms >= own.until_ms) {
             return;
         }
-        let has_expired = own.until_ms <= self.now && !self.has(Flaw::ExpiryIsLoss);
-        if has_expired || self.is_overtaken(own) || self.has(Flaw::OwnWitnessIgnored) {
+        if let Some(held) = held.clone().filter(|held| held.until_ms > self.now) {
+            return self.put(Role::Holds, Entry { until_ms: own.until_ms, ..held });
+        }
+        if self.is_overtaken(own) || self.has(Flaw::OwnWitnessIgnored) {
             return;
+        }
+        if held.is_some() {
+            self.leave(self.id);
         }
         if let Some(until) = self.keys.marker_until_ms.take() {
             self.await_until(Awaited::Hash, until);
@@ -415,13 +418,16 @@ impl Script<'_> {
 
     fn hear_waiter(&mut self, witness: &Witness) {
         let number = self.keys.state.number;
-        let is_behind = number < witness.holders[0].number;
+        let oldest = &witness.holders[0];
+        let has_gone_back = number < oldest.number && number > 0;
+        let has_forgotten = number < oldest.number || !self.keys.has_token;
+        if number < oldest.number && self.find(oldest.id).is_some() {
+            self.keep_number(oldest.number);
+        }
         let was_pinned = self.keys.pins.as_ref().is_some_and(|pins| pins.since_ms <= witness.seen_ms);
-        let is_whole = was_pinned && !(is_behind && number > 0) && self.began() <= witness.seen_ms;
-        if is_whole || self.has(Flaw::WaitersIgnored) {
+        if was_pinned && !has_gone_back && self.began() <= witness.seen_ms || self.has(Flaw::WaitersIgnored) {
             return;
         }
-        let has_forgotten = is_behind || !self.keys.has_token;
         let ttl_ms = match self.op {
             Op::Ask(ask) => ask.ttl_ms,
             Op::Renew(renew) => renew.ttl_ms,

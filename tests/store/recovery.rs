@@ -303,3 +303,22 @@ fn an_expiry_or_a_release_is_no_loss() {
     server.set_clock(2 * HOUR_MS);
     store.acquire(JOB, 3);
 }
+
+#[test]
+fn after_a_rollback_a_permit_displaces_the_holder_that_had_left_and_not_one_without_a_process() {
+    let mut server = Server::with_own_clock(&[]);
+    let store = &mut *open(&server, Duration::ZERO);
+    let day_ms = 86_400_000;
+    let permit = |claim, process| Ask { limit: Limit::of(2), process, ttl_ms: day_ms, ..ask(claim, false) };
+    store.ask(&key(JOB), &permit(1, false), ample()).unwrap();
+    store.ask(&key(JOB), &permit(2, true), ample()).unwrap();
+    run(&server, &["SAVE"]);
+    store.release(JOB, 2);
+    store.ask(&key(JOB), &permit(3, true), ample()).unwrap();
+    server.set_clock(HOUR_MS);
+    server.restart();
+    until("the holder has noticed", || !store.is_up());
+    store.set_recovery_grace(HOUR);
+    reclaims(store, 3);
+    assert_eq!(Vec::from_iter(store.see(JOB).holders.iter().map(|held| held.id)), [id(1), id(3)]);
+}

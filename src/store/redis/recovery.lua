@@ -24,7 +24,7 @@ do
   end
 
   local function has_lost_hash()
-    return count == 0 and value == MARKER and redis.call('HLEN', HOLDERS) == 0
+    return foreign and value == MARKER and redis.call('HLEN', HOLDERS) == 0
   end
 
   local function await(who, ends)
@@ -72,16 +72,21 @@ do
     log.event(now, 'restored', e, 'held_ms', 0)
   end
 
-  -- A holder that may have left before the loss, and so made room for a permit that is now reclaimed.
+  -- A holder that may have left before the loss, and so made room for a permit that is now reclaimed. One with a process
+  -- goes first: if it still holds, it reclaims in its turn.
   local function unconfirmed()
-    for _, who in ipairs(redis.call('ZRANGE', AWAITED, '0', '-1')) do
-      local e = find(who)
-      if e then
-        return e
+    local last_choice
+    for at = 1, count do
+      local e = nth(BY_END, at)
+      local heard = e and (e.process and e.ends - e.ttl or e.since)
+      if e and (e.ends <= now or heard < server.began() or redis.call('ZSCORE', AWAITED, e.id)) then
+        if e.process or e.ends <= now then
+          return e
+        end
+        last_choice = last_choice or e
       end
     end
-    local e = nth(BY_RENEWAL, 1)
-    return e and e.ends - e.ttl < server.began() and e
+    return last_choice
   end
 
   -- Two claims that exclude each other never held together, so the one granted earlier has ended.
@@ -95,8 +100,8 @@ do
       leave(other)
       if is_exclusive then
         redis.call('ZREM', AWAITED, other.id)
-      elseif not redis.call('ZSCORE', AWAITED, other.id) then
-        await(other.id, math.max(other.ends, now + other.ttl))
+      else
+        await(other.id, other.process and math.max(other.ends, now + other.ttl) or other.ends)
       end
     end
     return fits(e.limit)
@@ -125,13 +130,16 @@ do
 
   local function restore_own(e)
     local held = find(id)
-    if held and held.ends < e.ends then
-      held.ends = e.ends
-      put(held)
-    end
     -- A request that was delayed beyond the lease finds an ordinary expiry.
-    if held or e.ends <= now or is_overtaken(e) then
+    if e.ends <= now or held and held.ends >= e.ends then
       return
+    elseif held and held.ends > now then
+      held.ends = e.ends
+      return put(held)
+    elseif is_overtaken(e) then
+      return
+    elseif held then
+      leave(held)
     end
     if has_lost_hash() then
       foreign = false
@@ -203,12 +211,17 @@ do
   end
 
   local function hear_waiter(holders)
-    local is_behind = number < holders[1].token
+    local oldest = holders[1]
+    local has_gone_back = number < oldest.token and number > 0
+    local has_forgotten = number < oldest.token or not redis.call('GET', TOKEN)
+    -- Or else the expiry of that holder would look like a loss.
+    if number < oldest.token and find(oldest.id) then
+      keep_number(oldest.token)
+    end
     -- With pins, a missing key was evicted and tells nothing.
-    if pins.date_from(SEEN) and not (is_behind and number > 0) and server.began() <= SEEN then
+    if pins.date_from(SEEN) and not has_gone_back and server.began() <= SEEN then
       return
     end
-    local has_forgotten = is_behind or not redis.call('GET', TOKEN)
     -- Any later, the client may have lost its place by missing a grant.
     local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (trace or find(id) or redis.call('ZSCORE', QUEUE, id))
     local longest = 0
