@@ -1,5 +1,5 @@
 //! The simulator: thousands of owners (runs of rlock) with simulated time, network and stores. Faults are injected and
-//! the laws are checked at every step. `rule.rs` tests the rule alone.
+//! the laws are checked at every step. `rule.rs` tests the rule alone, `recovery.rs` a store that loses data.
 //!
 //! | | |
 //! |---|---|
@@ -90,6 +90,7 @@ mod owner;
 mod party;
 mod pause;
 mod plan;
+mod recovery;
 mod rule;
 mod seeds;
 mod server;
