@@ -10,6 +10,9 @@
 //! The first two exempt a holder that was *passed over*: the server granted its place to another while it was missing.
 //! That must never happen during a grace, to a pinned holder, or after a witness has named the holder. Otherwise it
 //! needs one of the [`EXCUSES`], which are counted apart.
+//!
+//! Two more limits are counted. A permit is refused if a waiter has put back a holder that had left, and the server then
+//! evicts `awaited`. A paused claim with token 0 is not told of a loss once another run has stored that number again.
 
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
@@ -50,7 +53,8 @@ struct Claim {
     has_process: bool,
     /// Its command acts until then, or the key is meant to stay held.
     acts_until: Time,
-    /// The end of the last lease that the server answered with.
+    /// When the server last answered with a lease, and the end of that.
+    leased_at: Time,
     leased_until: Time,
     /// When it was last granted, which it may not have heard.
     granted_at: Time,
@@ -83,8 +87,8 @@ pub(super) struct Laws {
     last_loss: Option<Time>,
     /// When the last server to replace another came up.
     up_at: Option<Time>,
-    /// Waiters can no longer tell a holder that was put back from one that has renewed.
-    has_evicted_awaited: bool,
+    /// Since then, a holder that was put back cannot be told from one that has renewed.
+    awaited_evicted_at: Option<Time>,
     last_token: u64,
     overlap_since: Option<Time>,
 }
@@ -128,7 +132,9 @@ impl Laws {
             Fault::Replace { .. } => self.up_at = Some(up_at),
             _ => return,
         }
-        self.has_evicted_awaited |= fault == Fault::Evict(Evicted::Awaited);
+        if fault == Fault::Evict(Evicted::Awaited) {
+            self.awaited_evicted_at = Some(self.now);
+        }
         self.last_loss = Some(self.now);
         for claim in &mut self.claims {
             claim.losses.push(self.now);
@@ -239,6 +245,11 @@ impl Laws {
         if !lease_lasts || self.now >= self.claims[by].acts_until || !self.claims[by].has_process {
             return;
         }
+        let has_left = |at: usize, claim: &Claim| is_stored(keys, at) && claim.has_ended;
+        let is_permit = self.claims[by].limit != 1 && keys.state.holders.iter().all(|it| !it.limit.is_exclusive());
+        if is_permit && self.awaited_evicted_at >= Some(self.claims[by].leased_at) && !self.those(has_left).is_empty() {
+            return self.count("permits stopped after a second eviction");
+        }
         // Whoever was passed over may also take the place of a third.
         let rivals = self.those(|at, claim| (at == by || is_stored(keys, at)) && !claim.passed_over.is_empty());
         self.require(!rivals.is_empty(), format_args!("the healthy holder {by} is refused"));
@@ -259,6 +270,7 @@ impl Laws {
         let claim = &mut self.claims[by];
         claim.has_met_rival = false;
         claim.leased_until = CLOCK.when_wall_ms(CLOCK.wall_us(self.now) / 1000 + left_ms);
+        claim.leased_at = self.now;
         claim.losses.clear();
         claim.is_pinned = self.is_volatile;
         claim.unproven += u32::from(reclaim == Reclaim::Unproven);
@@ -280,7 +292,10 @@ impl Laws {
             let at = server::claim(held.id);
             let Claim { leased_until, granted_at, ttl, .. } = self.claims[at];
             let is_stale = self.now > leased_until.max(granted_at + ttl) + 2 * ttl;
-            self.require(!is_stale || self.has_evicted_awaited, format_args!("{at} is stored long after its lease"));
+            self.require(
+                !is_stale || self.awaited_evicted_at.is_some(),
+                format_args!("{at} is stored long after its lease"),
+            );
         }
     }
 }
