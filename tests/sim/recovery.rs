@@ -54,7 +54,7 @@ fn the_laws_hold_when_data_is_lost() {
     let mut broken = Vec::new();
     std::thread::scope(|scope| {
         let shares = (first..).take(cores).map(|from| scope.spawn(move || play(from..first + seeds, cores)));
-        for share in Vec::from_iter(shares) {
+        for share in shares.collect::<Vec<_>>() {
             let (counts, laws) = share.join().expect("no panic");
             add(&mut total, counts);
             broken.extend(laws);

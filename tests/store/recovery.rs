@@ -282,7 +282,7 @@ fn an_unproven_reclaim_is_in_the_log_and_the_totals() {
     }
     let history = store.history(&[key(JOB)], 10, ample()).unwrap().remove(0);
     let restored = history.entries.iter().filter(|entry| entry.event == LogEvent::Restored);
-    assert_eq!(Vec::from_iter(restored.map(|entry| entry.outcome.as_deref())), [Some("unproven"); 2]);
+    assert_eq!(restored.map(|entry| entry.outcome.as_deref()).collect::<Vec<_>>(), [Some("unproven"); 2]);
     assert_eq!(history.totals.unproven_reclaims, 2);
 }
 
@@ -320,5 +320,5 @@ fn after_a_rollback_a_permit_displaces_the_holder_that_had_left_and_not_one_with
     until("the holder has noticed", || !store.is_up());
     store.set_recovery_grace(HOUR);
     reclaims(store, 3);
-    assert_eq!(Vec::from_iter(store.see(JOB).holders.iter().map(|held| held.id)), [id(1), id(3)]);
+    assert_eq!(store.see(JOB).holders.iter().map(|held| held.id).collect::<Vec<_>>(), [id(1), id(3)]);
 }
