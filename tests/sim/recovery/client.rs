@@ -135,8 +135,10 @@ impl World {
         } else if one.command == Command::NotYet {
             Ok(true)
         } else {
-            let holds = one.witnesses.of(claimant.id(), now).is_some_and(|it| it.kind == WitnessKind::Own);
-            Ok(holds && self.keys.holder(claimant.id()).is_none() && self.bug != Some(Bug::NoCheck))
+            let own = one.witnesses.of(claimant.id(), now).filter(|it| it.kind == WitnessKind::Own);
+            // A waiter may have put back an older lease.
+            let stored_until = self.keys.holder(claimant.id()).map_or(0, |held| held.until_ms);
+            Ok(own.is_some_and(|own| stored_until < own.holders[0].until_ms) && self.bug != Some(Bug::NoCheck))
         };
         claimant.listened(now, until, called);
         self.proceed(client);
