@@ -245,7 +245,8 @@ impl Redis {
         if wire.aborted() != Some(Abort::Cancelled) {
             self.connector.next_address();
         }
-        if matches!(purpose, Purpose::Change | Purpose::Wait) && wire.is_unanswered() {
+        let is_pending = wire.is_unanswered() && !wire.is_stale();
+        if is_pending && matches!(purpose, Purpose::Change | Purpose::Wait | Purpose::Watch) {
             self.unanswered.insert(0, (key.cloned(), wire));
             // A closed connection cannot carry a drop, and an answered one needs none.
             self.unanswered.retain(|(_, wire)| !wire.is_stale());

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use redis::{Cmd, RedisError, Value, cmd};
 
+use super::errors::needs_reconnect;
 use super::rights::Purpose;
 use super::script::{MARKER, entry, side_key, text, wake_key};
 use super::wait::{LEAST_WAIT, sleep};
@@ -98,7 +99,12 @@ impl Redis {
         }
         let by = until.min(self.check_ends());
         let commands = reads.iter().map(|read| &read.command);
-        let replies = self.request((Purpose::Watch, Some(claims[0].0)), by, |wire| wire.pipeline(commands.clone()))?;
+        let replies = self.request((Purpose::Watch, Some(claims[0].0)), by, |wire| {
+            let replies = wire.pipeline(commands.clone())?;
+            // A connection that the server has refused must not pass for a usable one.
+            let mut errors = replies.iter().filter_map(|reply| reply.clone().extract_error().err());
+            errors.find(needs_reconnect).map_or(Ok(replies), Err)
+        })?;
         Ok(first_missing(&reads, &replies))
     }
 
