@@ -119,9 +119,9 @@ fn a_line_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
     let first = behind(&stage, &proxy, &["--", "sh", "-c", "echo first >> order; echo in > in"]);
     stage.waiting("job", 1);
     let second = stage.waiter("job", 2, &["--", "sh", "-c", "echo second >> order"]);
-    until("both listen", || blocked(&stage) == 3);
+    until("both listen", || stage.server().listeners() == 3);
     proxy.set(Way::Lost, Way::Lost);
-    until("the line is dead", || blocked(&stage) <= 3);
+    until("the line is dead", || stage.server().listeners() <= 3);
     stage.go();
     let freed = Boot::now();
     // Later connections work again.
@@ -136,11 +136,6 @@ fn a_line_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
     assert_eq!(stage.lines("order"), ["first", "second"]);
 }
 
-fn blocked(stage: &Stage) -> u64 {
-    let info: String = stage.redis(&["INFO", "clients"]);
-    info.lines().find_map(|line| line.strip_prefix("blocked_clients:")?.trim().parse().ok()).unwrap()
-}
-
 #[test]
 fn a_holder_whose_connection_broke_still_notices_force_release_at_once() {
     let stage = Stage::new();
@@ -148,7 +143,7 @@ fn a_holder_whose_connection_broke_still_notices_force_release_at_once() {
     let line = "trap 'echo TERM > got; exit 0' TERM; echo in > in; while :; do sleep 0.05; done";
     let holder = behind(&stage, &proxy, &["--ttl", "10m", "--", "sh", "-c", line]);
     stage.written("in");
-    until("it listens", || blocked(&stage) == 1);
+    until("it listens", || stage.server().listeners() == 1);
     proxy.cut();
     let asked = Boot::now();
     stage.rlock(["force-release", "job", "--yes"]).done().code(0);

@@ -161,13 +161,13 @@ fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
 
 /// Four clients take turns every 50 ms through a failover. Returns how many commands overlapped another.
 #[expect(clippy::print_stdout, reason = "the long form reports its figures")]
-fn overlaps_in_heavy_traffic<P: Replicated>(fault: Fault, replicas: &str) -> usize {
+fn overlaps_in_heavy_traffic<P: Replicated>(fault: Fault, replicas: &str, grace: &str) -> usize {
     let (mut stage, is_over) = (P::stage(), AtomicBool::new(false));
     let args = ["-q", "--ttl", "6s", "--wait-replicas", replicas, "--", "sh", "-c", JUDGED, "sh", "x", "sleep 0.05"];
     let (starter, end) = (stage.starter(), rlock::clock::Boot::now() + kit::PATIENCE);
     let client = || {
         let runs = (0..).take_while(|_| !is_over.load(Ordering::Relaxed) && !end.left().is_zero());
-        runs.filter_map(|_| starter.run("job", &args).done().status.code())
+        runs.filter_map(|_| starter.run("job", &args).env("RLOCK_RECOVERY_GRACE", grace).done().status.code())
             .filter(|code| *code != 0)
             .collect::<Vec<_>>()
     };
@@ -182,7 +182,8 @@ fn overlaps_in_heavy_traffic<P: Replicated>(fault: Fault, replicas: &str) -> usi
     });
     let (name, runs, overlaps) =
         (std::any::type_name::<P>(), stage.lines("served").len(), stage.lines("overlaps").len());
-    println!("{name}, {fault:?}, --wait-replicas {replicas}: {runs} runs, {overlaps} overlaps, failures {failed:?}");
+    let options = format!("--wait-replicas {replicas} --recovery-grace {grace}");
+    println!("{name}, {fault:?}, {options}: {runs} runs, {overlaps} overlaps, failures {failed:?}");
     overlaps
 }
 
@@ -234,12 +235,13 @@ fn a_replicated_lock_survives_every_other_failover() {
 #[ignore = "long form: cargo test --test faults failover -- --ignored --nocapture"]
 fn a_key_that_passes_during_a_failover_overlaps_only_where_the_manual_says_so() {
     for fault in [Fault::Planned, Fault::Killed, Fault::Partitioned] {
-        for replicas in ["0", "1"] {
+        for (replicas, grace) in [("0", "0"), ("1", "0"), ("0", "3s")] {
             let (mut sentinel, mut cluster) = (0, 0);
             both(
-                || sentinel = overlaps_in_heavy_traffic::<Sentinel>(fault, replicas),
-                || cluster = overlaps_in_heavy_traffic::<Cluster>(fault, replicas),
+                || sentinel = overlaps_in_heavy_traffic::<Sentinel>(fault, replicas, grace),
+                || cluster = overlaps_in_heavy_traffic::<Cluster>(fault, replicas, grace),
             );
+            assert!(sentinel + cluster == 0 || grace == "0");
             assert!(sentinel == 0 || replicas == "0" || fault == Fault::Planned);
             assert!(cluster == 0 || replicas == "0" && fault != Fault::Planned);
         }
@@ -279,7 +281,7 @@ fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
 fn fits_in_16_descriptors<P: Replicated>() {
     let mut stage = Stage::<P>::new();
     stage.through("sh", &["-c", r#"ulimit -n 16; exec "$R" run -k job --ttl 3s -- sleep 3"#]).done().is(0, "");
-    assert!(stage.place.nodes()[0].calls("blpop") > 0);
+    assert!(stage.place.nodes()[0].calls("hello") > 0);
 }
 
 #[test]

@@ -82,7 +82,7 @@ fn a_renewal_that_arrives_after_the_end_revives_nothing() {
         let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
         stage.written("pid");
         // From then on, the next request is the renewal.
-        until("it listens", || stage.redis::<String>(&["INFO", "clients"]).contains("blocked_clients:1"));
+        until("it has checked its key", || stage.redis::<String>(&["CLIENT", "LIST"]).contains(" cmd=get "));
         proxy.set(Way::Held, Way::Open);
         if refuses {
             proxy.refuse();

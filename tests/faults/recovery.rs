@@ -33,6 +33,8 @@ fn rivals(round: &mut Round) {
 
 /// Kills the server, and starts it without its data a second later.
 fn crash(stage: &mut crate::Stage) {
+    // A holder tries again no sooner than a second after its grant, which would be just as the server is back.
+    thread::sleep(Duration::from_secs(1));
     stage.stop();
     thread::sleep(Duration::from_secs(1));
     stage.restart();
@@ -120,11 +122,7 @@ fn planned_failover(leader: usize) -> Tally {
     servers[0].await_replicas(2);
     stage.place.fail_over_by(leader);
     let master = promoted(&[&servers[1], &servers[2]]);
-    let mut round = Round::new(&stage);
-    for key in KEYS {
-        round.hold(key, &[], "-x", key);
-    }
-    round.await_holders();
+    let mut round = holders(&stage);
     until("the sentinels agree", || (0..3).all(|sentinel| stage.place.master_of(sentinel) != 0));
     rivals(&mut round);
     round.finish(master)

@@ -122,7 +122,8 @@ fn a_holder_restores_its_claim_at_once_after_an_empty_restart() {
     let value = within(Duration::from_secs(15), || stage.redis::<Option<String>>(&["GET", "job"]));
     assert_eq!(value.map(|value| token(&value)), Some(token_before), "the next renewal is due after 200 s");
     holder.signal(Signal::SIGTERM);
-    holder.done().is(0, "");
+    // Without a grace nothing proves that the key stayed free.
+    holder.done().notes(0, "another run may have held it meanwhile");
 }
 
 #[test]
@@ -166,7 +167,7 @@ fn a_side_key_of_the_wrong_type_is_named() {
     }
 }
 
-/// Losing any single side key costs at most the order of the waiters.
+/// Losing any single side key costs at most the order of the waiters, or one ttl of waiting.
 #[test]
 fn every_side_key_may_be_lost() {
     std::thread::scope(|scope| {
@@ -182,7 +183,10 @@ fn every_side_key_may_be_lost() {
                     sleep(Duration::from_millis(250));
                 }
                 for run in waiters.into_iter().chain([holder]) {
-                    run.done().is(0, "");
+                    let done = run.done().code(0);
+                    // A release whose tombstone is lost looks like a lost lock.
+                    let is_excused = |line: &str| side == "gone" && line.contains("has lost the lock `job`");
+                    assert!(done.stderr.lines().all(is_excused), "{side}: {done:?}");
                 }
                 assert!(!stage.path("bad").exists(), "{side}");
                 let tokens: Vec<u64> = stage.lines("tokens").iter().map(|line| line.parse().unwrap()).collect();

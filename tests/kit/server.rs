@@ -115,6 +115,12 @@ impl Server {
         calls.unwrap_or_default()
     }
 
+    /// How many clients listen for a wake-up: waiters block, and holders track their keys.
+    pub fn listeners(&self) -> usize {
+        let clients: String = self.query(&["CLIENT", "LIST"]);
+        clients.lines().filter(|client| client.contains(" flags=b ") || client.contains(" flags=t ")).count()
+    }
+
     /// The server's log.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
