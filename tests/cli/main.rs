@@ -11,6 +11,7 @@ mod logs;
 mod look;
 mod network;
 mod paused;
+mod recovery;
 mod tls;
 mod tmux;
 
