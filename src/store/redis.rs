@@ -245,11 +245,14 @@ impl Redis {
         if wire.aborted() != Some(Abort::Cancelled) {
             self.connector.next_address();
         }
-        let is_pending = wire.is_unanswered() && !wire.is_stale();
+        let is_pending = wire.is_unanswered() && wire.aborted().is_some();
         if is_pending && matches!(purpose, Purpose::Change | Purpose::Wait | Purpose::Watch) {
+            // A closed connection cannot carry a drop, and an answered one needs none. But a cancel precedes the
+            // release, for which an answered one may be the last that is usable.
+            if wire.aborted() == Some(Abort::Late) {
+                self.unanswered.retain(|(_, wire)| !wire.is_stale());
+            }
             self.unanswered.insert(0, (key.cloned(), wire));
-            // A closed connection cannot carry a drop, and an answered one needs none.
-            self.unanswered.retain(|(_, wire)| !wire.is_stale());
             self.unanswered.truncate(MOST_UNANSWERED);
         }
         result

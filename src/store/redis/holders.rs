@@ -114,7 +114,13 @@ impl Redis {
             return self.listener.take().filter(|wire| !wire.is_stale());
         };
         let untrack = redis::pipe().cmd("CLIENT").arg("TRACKING").arg("OFF").cmd("HELLO").arg(2).clone();
-        untrack.exec(wire.until(by)).ok().map(|()| wire)
+        if untrack.exec(wire.until(by)).is_ok() {
+            return Some(wire);
+        }
+        if wire.is_unanswered() {
+            self.unanswered.push((None, wire));
+        }
+        None
     }
 
     fn holds(&self, id: ClaimId) -> bool {
