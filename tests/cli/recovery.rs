@@ -221,8 +221,8 @@ fn a_stall_while_new_connections_are_refused_leaves_a_holder_one_for_its_release
     until("both connections have timed out", || proxy.made() > made + 2);
     proxy.set(Way::Open, Way::Open);
     stage.go();
-    run.done().code(7);
-    assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
+    let done = run.done().code(7);
+    assert!(!stage.redis::<bool>(&["EXISTS", "job"]), "{done:?}");
 }
 
 /// Ends the holder, and checks how many unproven reclaims each output shows.
