@@ -71,10 +71,13 @@ fn turn_over(server: &Server) {
     let mut writer = server.connect();
     let mut names = (0..).map(|at| format!("cache:{at}"));
     until("every lock is evicted", || {
-        for name in names.by_ref().take(20) {
-            // The server refuses this while it has nothing left to evict.
-            let _ = redis::cmd("SET").arg(name).arg(&[0_u8; 20_000][..]).arg("EX").arg(3600).exec(&mut writer);
+        // All of the memory at once: the holders' checks would keep their keys in a cache that turns over slowly.
+        let mut fill = redis::pipe();
+        for name in names.by_ref().take(100) {
+            fill.set_ex(&name, "", 3600).setrange(&name, 40_000, "x").expire(&name, 3600);
         }
+        // The server refuses writes while it has nothing left to evict.
+        let _ = fill.atomic().exec(&mut writer);
         while let Ok(message) = evictions.get_message() {
             remaining.remove(message.get_channel_name());
         }

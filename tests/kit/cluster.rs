@@ -49,7 +49,9 @@ impl Cluster {
         let place = until("the nodes get their ports", || Self::spawn(count, has_proxies, lines));
         for master in &place.servers[..3] {
             until("the node is up", || master.query::<String>(&["CLUSTER", "INFO"]).contains("cluster_state:ok"));
-            master.query::<()>(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
+            let takeover = redis::cmd("CLUSTER").arg("FAILOVER").arg("TAKEOVER").exec(&mut master.connect());
+            // On a busy machine it may have replaced a master that was slow to start.
+            assert!(takeover.is_ok() || master.is_master(), "{takeover:?}");
         }
         for server in &place.servers {
             let mut connection = server.connect();
