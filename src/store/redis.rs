@@ -245,10 +245,14 @@ impl Redis {
         if wire.aborted() != Some(Abort::Cancelled) {
             self.connector.next_address();
         }
-        if matches!(purpose, Purpose::Change | Purpose::Wait) && wire.is_unanswered() {
+        let is_pending = wire.is_unanswered() && wire.aborted().is_some();
+        if is_pending && matches!(purpose, Purpose::Change | Purpose::Wait | Purpose::Watch) {
+            // A closed connection cannot carry a drop, and an answered one needs none. But a cancel precedes the
+            // release, for which an answered one may be the last that is usable.
+            if wire.aborted() == Some(Abort::Late) {
+                self.unanswered.retain(|(_, wire)| !wire.is_stale());
+            }
             self.unanswered.insert(0, (key.cloned(), wire));
-            // A closed connection cannot carry a drop, and an answered one needs none.
-            self.unanswered.retain(|(_, wire)| !wire.is_stale());
             self.unanswered.truncate(MOST_UNANSWERED);
         }
         result

@@ -33,6 +33,8 @@ fn rivals(round: &mut Round) {
 
 /// Kills the server, and starts it without its data a second later.
 fn crash(stage: &mut crate::Stage) {
+    // A holder tries again no sooner than a second after its grant, which would be just as the server is back.
+    thread::sleep(Duration::from_secs(1));
     stage.stop();
     thread::sleep(Duration::from_secs(1));
     stage.restart();
@@ -69,10 +71,13 @@ fn turn_over(server: &Server) {
     let mut writer = server.connect();
     let mut names = (0..).map(|at| format!("cache:{at}"));
     until("every lock is evicted", || {
-        for name in names.by_ref().take(20) {
-            // The server refuses this while it has nothing left to evict.
-            let _ = redis::cmd("SET").arg(name).arg(&[0_u8; 20_000][..]).arg("EX").arg(3600).exec(&mut writer);
+        // All of the memory at once: the holders' checks would keep their keys in a cache that turns over slowly.
+        let mut fill = redis::pipe();
+        for name in names.by_ref().take(100) {
+            fill.set_ex(&name, "", 3600).setrange(&name, 40_000, "x").expire(&name, 3600);
         }
+        // The server refuses writes while it has nothing left to evict.
+        let _ = fill.atomic().exec(&mut writer);
         while let Ok(message) = evictions.get_message() {
             remaining.remove(message.get_channel_name());
         }
@@ -120,11 +125,7 @@ fn planned_failover(leader: usize) -> Tally {
     servers[0].await_replicas(2);
     stage.place.fail_over_by(leader);
     let master = promoted(&[&servers[1], &servers[2]]);
-    let mut round = Round::new(&stage);
-    for key in KEYS {
-        round.hold(key, &[], "-x", key);
-    }
-    round.await_holders();
+    let mut round = holders(&stage);
     until("the sentinels agree", || (0..3).all(|sentinel| stage.place.master_of(sentinel) != 0));
     rivals(&mut round);
     round.finish(master)

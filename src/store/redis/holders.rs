@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use redis::{Cmd, RedisError, Value, cmd};
 
+use super::errors::needs_reconnect;
 use super::rights::Purpose;
 use super::script::{MARKER, entry, side_key, text, wake_key};
 use super::wait::{LEAST_WAIT, sleep};
@@ -98,7 +99,12 @@ impl Redis {
         }
         let by = until.min(self.check_ends());
         let commands = reads.iter().map(|read| &read.command);
-        let replies = self.request((Purpose::Watch, Some(claims[0].0)), by, |wire| wire.pipeline(commands.clone()))?;
+        let replies = self.request((Purpose::Watch, Some(claims[0].0)), by, |wire| {
+            let replies = wire.pipeline(commands.clone())?;
+            // A connection that the server has refused must not pass for a usable one.
+            let mut errors = replies.iter().filter_map(|reply| reply.clone().extract_error().err());
+            errors.find(needs_reconnect).map_or(Ok(replies), Err)
+        })?;
         Ok(first_missing(&reads, &replies))
     }
 
@@ -108,7 +114,13 @@ impl Redis {
             return self.listener.take().filter(|wire| !wire.is_stale());
         };
         let untrack = redis::pipe().cmd("CLIENT").arg("TRACKING").arg("OFF").cmd("HELLO").arg(2).clone();
-        untrack.exec(wire.until(by)).ok().map(|()| wire)
+        if untrack.exec(wire.until(by)).is_ok() {
+            return Some(wire);
+        }
+        if wire.is_unanswered() {
+            self.unanswered.push((None, wire));
+        }
+        None
     }
 
     fn holds(&self, id: ClaimId) -> bool {
