@@ -152,6 +152,7 @@ impl Carrier {
         let (times, line) = ((sent, Boot::now()), self.store.line());
         let failed = reply.as_ref().err().filter(|error| matches!(error, StoreError::Indeterminate(_))).cloned();
         let is_interrupted = matches!(reply, Err(StoreError::Cancelled));
+        self.store.warning().into_iter().for_each(|warning| self.outbox.post(Some((at, News::Warning(warning)))));
         let recovery = self.store.recovery();
         if recovery == Some(Recovery::UnprovenReclaim) {
             self.report_unproven(at);
