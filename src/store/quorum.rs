@@ -16,6 +16,7 @@
 pub mod contender;
 mod crew;
 mod examine;
+mod health;
 mod logs;
 mod merge;
 mod rounds;
@@ -33,7 +34,9 @@ use self::crew::{Crew, STRAGGLER};
 pub(crate) use self::site::Electorate;
 use self::worker::Errand;
 use super::exam::{Checkup, Exam};
-use super::{Ballot, Can, Find, Foreign, Limits, Line, Listed, Look, Options, Reply, Store, StoreError, Wanted};
+use super::{
+    Ballot, Can, Find, Foreign, Limits, Line, Listed, Look, Options, Recovery, Reply, Store, StoreError, Wanted,
+};
 use crate::claim::{Answer, Ask, ClaimId, Limit, Op, Renew, Said};
 use crate::clock::{self, Boot};
 use crate::key::Key;
@@ -62,12 +65,14 @@ struct Quorum {
     /// When each holder was last sent to renew because it could not listen.
     nudged: HashMap<ClaimId, Boot>,
     woken: HashSet<ClaimId>,
+    /// Why the last ask failed, if only because servers sit out.
+    recovery: Option<Recovery>,
 }
 
 impl Quorum {
     fn new(site: Electorate, options: Options, cancel: Cancel) -> Self {
         let (contenders, waiting, pause, nudged, woken) = Default::default();
-        Self { site, options, cancel, crew: None, contenders, waiting, pause, nudged, woken }
+        Self { site, options, cancel, crew: None, contenders, waiting, pause, nudged, woken, recovery: None }
     }
 
     fn crew(&mut self) -> Reply<Arc<Crew>> {
@@ -105,8 +110,11 @@ impl Quorum {
 
     fn ask(&mut self, crew: &Crew, key: &Key, ask: &Ask, note: Option<&LogEntry>, by: Boot) -> Reply<Answer> {
         self.waiting.remove(&ask.id);
+        let mut recovery = None;
+        let answer = crew.ask(key, ask, self.contender(key, ask.id), &mut recovery, by);
+        self.recovery = recovery;
         let contender = self.contender(key, ask.id);
-        Ok(match crew.ask(key, ask, contender, by)? {
+        Ok(match answer? {
             Answer::Busy { count, holders } if ask.wait => {
                 self.pause = crew.backoff(contender);
                 self.waiting.insert(ask.id);
@@ -229,7 +237,7 @@ impl Store for Quorum {
             return Err(StoreError::Config(format!("{}: {why}", self.site)));
         }
         let (crew, id) = (self.crew()?, op.id());
-        match op {
+        let said = match op {
             Op::Ask(ask) => self.ask(&crew, key, ask, note, by).map(Said::Ask),
             Op::Renew(renew) => {
                 let was_woken = self.woken.remove(&id);
@@ -239,7 +247,12 @@ impl Store for Quorum {
                 let is_own = self.contenders.remove(&(key.clone(), id)).is_some();
                 crew.end(key, &(op.clone(), Ballot { note: note.cloned(), ..Ballot::default() }), is_own, by)
             }
+        };
+        // The error names the servers, and they may be back by the time that a majority answers.
+        if said.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
+            crew.workers.iter().for_each(|worker| worker.desk().health.forget());
         }
+        said
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
@@ -297,6 +310,17 @@ impl Store for Quorum {
     }
 
     fn warning(&mut self) -> Option<String> {
-        self.crew.as_ref()?.workers.iter().find_map(|worker| worker.desk().warning.take())
+        let desks = || self.crew.iter().flat_map(|crew| &crew.workers).map(|worker| worker.desk());
+        let now = Boot::now();
+        if !desks().any(|desk| desk.health.is_newly_dead(now)) {
+            return desks().find_map(|mut desk| desk.warning.take());
+        }
+        let complaints: Vec<_> = desks().filter_map(|mut desk| desk.health.take_complaint(now)).collect();
+        // A server may have answered meanwhile.
+        (!complaints.is_empty()).then(|| health::shortage(&complaints))
+    }
+
+    fn recovery(&mut self) -> Option<Recovery> {
+        self.recovery.take()
     }
 }

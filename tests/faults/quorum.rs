@@ -1,7 +1,7 @@
 use std::thread;
 use std::time::Duration;
 
-use kit::{OBEYS, Proxy, Quorum, Server, Stage, Way, ample, is_alive, key, open, promptly, stubborn_tree, until};
+use kit::{Done, OBEYS, Proxy, Quorum, Server, Stage, Way, ample, is_alive, key, open, promptly, stubborn_tree, until};
 use rlock::store::Look;
 
 /// Logs an overlap or its token.
@@ -38,6 +38,14 @@ fn proxied(servers: &[Server]) -> (Vec<Proxy>, String) {
     (proxies, url)
 }
 
+/// Takes the warnings about dead servers out of stderr, and returns them beside the rest.
+fn shortages(mut done: Done) -> (String, Done) {
+    let lines = done.stderr.split_inclusive('\n');
+    let (warnings, rest) = lines.partition(|line| line.starts_with("rlock: the quorum is "));
+    done.stderr = rest;
+    (warnings, done)
+}
+
 fn five_servers_lose(count: usize, fault: Fault) {
     let mut stage = Stage::<Quorum<5>>::new();
     let (proxies, url) = proxied(stage.place.servers());
@@ -59,10 +67,13 @@ fn five_servers_lose(count: usize, fault: Fault) {
     }
     if count == 2 {
         until("that lease is over", || lease(&stage.place.servers()[4]) > Some(end_ms + 3000));
-        stage.run("job", &["-n", "true"]).done().says(75, &["is held by"]);
+        shortages(stage.run("job", &["-n", "true"]).done()).1.says(75, &["is held by"]);
         stage.go();
-        holder.done().is(0, "");
-        stage.run("job", &["-n", "true"]).done().is(0, "");
+        let (warnings, rest) = shortages(holder.done());
+        rest.is(0, "");
+        let named: Vec<_> = proxies.iter().map(|proxy| warnings.matches(&(proxy.url() + " ")).count()).collect();
+        assert!(named == [1, 1, 0, 0, 0] || !matches!(fault, Fault::Killed), "{warnings}");
+        shortages(stage.run("job", &["-n", "true"]).done()).1.is(0, "");
     } else {
         until("the lease is over", || rlock::clock::wall_ms() >= end_ms);
         assert!(!pids.iter().any(|pid| is_alive(pid)));
@@ -204,12 +215,60 @@ fn a_claim_acquired_on_a_bare_majority_survives_the_loss_of_a_server() {
 #[test]
 fn new_servers_sit_out_and_say_so() {
     let stage = Stage::<Quorum<3>>::new();
-    let run =
-        || stage.run("job", &["-q", "--store-timeout", "1s", "true"]).env("RLOCK_URL", stage.place.bare_url()).done();
-    run().says(69, &["has just started", "add ?quorum-max-ttl=0"]);
+    let url = stage.place.bare_url();
+    let run = |wait| stage.run("job", &["-q", wait, "--store-timeout", "2s", "true"]).env("RLOCK_URL", &url).done();
+    run("-n").says(69, &["has just started", "add ?quorum-max-ttl=0"]);
+    run("-w3").says(69, &["has just started", "add ?quorum-max-ttl=0"]);
     stage.place.servers().iter().for_each(|server| redis(server, &["ACL", "SETUSER", "default", "-info"]));
-    run().says(77, &["ACL SETUSER default +info"]);
+    run("-w60").says(77, &["ACL SETUSER default +info"]);
     stage.run("job", &["true"]).done().is(0, "");
+}
+
+#[test]
+fn a_sit_out_counts_against_the_wait_but_a_dead_majority_does_not() {
+    let mut stage = Stage::<Quorum<3>>::new();
+    let url = stage.place.bare_url() + "?quorum-max-ttl=8s";
+    let starter = stage.starter();
+    let options = ["-q", "-w", "10m", "--ttl", "8s", "--store-timeout", "3s", "true"];
+    let run = || starter.run("job", &options).env("RLOCK_URL", &url).done();
+    run().is(0, "");
+    // One has a vote, one sits out and one is dead.
+    stage.place.servers_mut()[1].restart();
+    stage.place.servers_mut()[2].stop();
+    shortages(run()).1.is(0, "");
+    stage.place.servers_mut()[1].restart();
+    stage.place.servers_mut()[0].stop();
+    run().says(69, &["no majority", "cannot be reached"]);
+}
+
+#[test]
+fn a_short_run_names_a_dead_minority_in_one_line() {
+    let mut stage = Stage::<Quorum<5>>::new();
+    stage.place.servers_mut()[..2].iter_mut().for_each(Server::stop);
+    for command in [&["run", "-nk", "job", "true"][..], &["acquire", "-sk", "job"]] {
+        // No run waits for a minority, so on a busy host one may end before it has heard from them.
+        let warning = until("a run names both", || {
+            let (warnings, rest) = shortages(stage.rlock(command).done().code(0));
+            assert_eq!(rest.stderr, "");
+            warnings.contains("2 servers short").then_some(warnings)
+        });
+        let named = stage.place.servers().iter().map(|server| warning.contains(&(server.url() + " cannot be reached")));
+        assert_eq!((warning.lines().count(), named.collect()), (1, vec![true, true, false, false, false]), "{warning}");
+    }
+}
+
+#[test]
+fn a_slow_minority_is_not_named_but_one_that_stays_silent_is() {
+    let stage = Stage::<Quorum<5>>::new();
+    let servers = stage.place.servers();
+    let (proxies, url) = proxied(servers);
+    proxies[0].set(Way::Slow(Duration::from_millis(50)), Way::Open);
+    servers[1].freeze();
+    stage.run("job", &["-n", "true"]).env("RLOCK_URL", &url).done().is(0, "");
+    let script = r#""$R" run -k job --ttl 9s -c 'until [ -s err ]; do sleep 0.05; done' 2> err"#;
+    stage.through("sh", &["-c", script]).env("RLOCK_URL", &url).done().is(0, "");
+    let warning = format!("rlock: the quorum is one server short: {} did not answer in time", proxies[1].url());
+    assert_eq!(stage.lines("err"), [warning]);
 }
 
 #[test]
@@ -224,7 +283,8 @@ fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
     run(&["-n", "true"]).done().says(75, &["is held by"]);
     everywhere(stage.place.servers());
     stage.go();
-    holder.done().is(0, "");
+    // It may have caught a server while that was down.
+    shortages(holder.done()).1.is(0, "");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::worker::{Desk, Errand};
 use crate::claim::{Answer, Ask, Entry, Op, Renew, Renewal, Said};
 use crate::clock::{self, Boot};
 use crate::key::Key;
-use crate::store::{Look, Reply, StoreError};
+use crate::store::{Look, Recovery, Reply, StoreError};
 use crate::timing;
 
 /// The round trip to assume before one is measured, and the least that threads on a busy host keep to.
@@ -44,13 +44,22 @@ impl Crew {
         contender.backoff(self.pace(), Boot::now(), getrandom::u32().unwrap_or(u32::MAX))
     }
 
-    /// Tries until the claim is granted or a holder is in the way. Never answers `Waiting`.
-    pub(super) fn ask(&self, key: &Key, ask: &Ask, contender: &mut Contender, by: Boot) -> Reply<Answer> {
+    /// Tries until the claim is granted or a holder is in the way. Never answers `Waiting`. Sets `recovery` if it fails
+    /// only because servers sit out.
+    pub(super) fn ask(
+        &self,
+        key: &Key,
+        ask: &Ask,
+        contender: &mut Contender,
+        recovery: &mut Option<Recovery>,
+        by: Boot,
+    ) -> Reply<Answer> {
         while !by.left().is_zero() {
             let ends = by.min(try_ends(Boot::now()));
             let vote = contender.vote(ask, self.pace());
             let mut votes = self.propose(key, vote.clone(), ends, |_| true);
             let election = self.elect(key, &vote, &mut votes, ends);
+            *recovery = (election.is_err() && tally::is_short_by_sit_out(&votes.replies)).then_some(Recovery::SitOut);
             let answer = election.and_then(|election| match election {
                 Some(Election::Won(number)) => self.write_back(key, ask, contender, number, (votes.sent, ends)),
                 Some(Election::Held(at)) => Ok(self.busy(at, &votes)),

@@ -42,6 +42,17 @@ pub(super) fn is_hopeless<T>(replies: &Replies<T>) -> bool {
     errors(replies).count() >= majority(replies)
 }
 
+/// Whether a server has declined because it has just started. The words are those of `redis/vote.rs`.
+pub(super) fn sits_out(error: &StoreError) -> bool {
+    matches!(error, StoreError::Unavailable(text) if text.contains("so it has no vote for another"))
+}
+
+/// Whether a majority is missing only until the servers that sit out have their votes back.
+pub(super) fn is_short_by_sit_out<T>(replies: &Replies<T>) -> bool {
+    let sitting_out = errors(replies).filter(|error| sits_out(error)).count();
+    !is_quorate(replies) && answers(replies).count() + sitting_out >= majority(replies)
+}
+
 /// Whether the entry is only the vote for a try.
 pub(super) fn is_vote(entry: &Entry) -> bool {
     entry.ttl_ms == 0
@@ -145,7 +156,7 @@ mod tests {
     use super::*;
     use crate::claim::{ClaimId, Limit};
 
-    /// A letter for each server. `.` is outstanding, `x` down, `!` refuses the login.
+    /// A letter for each server. `.` is outstanding, `x` down, `!` refuses the login, `y` sits out.
     fn replies(letters: &str) -> Vec<Option<Reply<Said>>> {
         let busy = |ttl_ms| {
             let (id, limit, record) = (ClaimId::from_bits(1), Limit::EXCLUSIVE, String::new());
@@ -155,6 +166,7 @@ mod tests {
         let one = |(at, letter): (usize, char)| match letter {
             'x' => Err(StoreError::Indeterminate(format!("s{at} is down"))),
             '!' => Err(StoreError::Refused(format!("s{at} refuses"))),
+            'y' => Err(StoreError::Unavailable(format!("s{at} has just started, so it has no vote for another 5m"))),
             'h' => Ok(busy(9)),
             'v' => Ok(busy(0)),
             't' => Ok(Said::Ask(Answer::Gone)),
@@ -183,6 +195,12 @@ mod tests {
         for letters in ["1..", "1h.", "hv.", "hxx", "11xxx", "11vh."] {
             assert_eq!(election(&replies(letters)), None, "{letters}");
         }
+    }
+
+    #[test]
+    fn a_sit_out_is_to_blame_only_if_its_end_brings_a_majority() {
+        let blamed = ["yyy", "yyx", "1yx", "yxx", "1xx", "11y", "yy!xx"].map(|all| is_short_by_sit_out(&replies(all)));
+        assert_eq!(blamed, [true, true, true, false, false, false, false]);
     }
 
     #[test]

@@ -2,8 +2,9 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::{io, mem, thread};
+use std::{io, thread};
 
+use super::health::Health;
 use crate::claim::ClaimId;
 use crate::clock::Boot;
 use crate::net::cancel::Cancel;
@@ -52,6 +53,7 @@ pub(super) struct Desk {
     /// The claims that it was asked to lease, and has not confirmed the end of.
     pub(super) may_hold: HashSet<ClaimId>,
     pub(super) warning: Option<String>,
+    pub(super) health: Health,
 }
 
 /// One server's thread.
@@ -117,18 +119,14 @@ impl Worker {
     }
 
     fn serve(&self, store: &mut dyn Store) {
-        let mut has_warned = false;
         while let Some(WorkerJob { errand, by, work }) = self.next() {
             let (error, deliver) = work(store, by);
             let is_answered = error.is_none();
             let (line, mut desk) = (store.line(), self.desk());
             (desk.line, desk.current) = (line, None);
             desk.warning = store.warning().or(desk.warning.take());
-            // The majority would hide a misconfigured server until another one fails.
-            if let (Errand::Lease(_), Some(StoreError::Refused(why) | StoreError::Config(why))) = (errand, error)
-                && !mem::replace(&mut has_warned, true)
-            {
-                desk.warning = Some(format!("the quorum is one server short: {why}"));
+            if matches!(errand, Errand::Vote(_) | Errand::Lease(_)) {
+                desk.health.heard(error, by, Boot::now());
             }
             if errand != Errand::Listen {
                 desk.has_failed = !is_answered;

@@ -17,6 +17,7 @@ const IF_DURABLE: &str = "for a trial, or with appendfsync always, add ?quorum-m
 pub(super) fn abstention(address: &Address, reply: &Value) -> Option<StoreError> {
     let all = items(reply);
     match (&*text(all.first()?)?, all.get(2)) {
+        // The quorum knows this error by its words.
         ("young", Some(Value::Int(left_ms))) => Some(StoreError::Unavailable(format!(
             "{address} has just started and may have forgotten locks, so it has no vote for another {} (wait; or, {IF_DURABLE})",
             short(Duration::from_millis(left_ms.unsigned_abs()))

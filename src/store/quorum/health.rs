@@ -1,0 +1,113 @@
+//! Tells a dead server from a slow one, so that the majority does not hide it until another fails. No clock, no I/O.
+
+use std::time::Duration;
+
+use super::tally;
+use crate::clock::Boot;
+use crate::store::StoreError;
+
+/// A server is dead after this many refusals in a row: one may be a connection that broke. A grant takes two requests.
+const REFUSALS: u32 = 2;
+/// A server that only times out may be slow, so it gets as long as a single server does by default. It also gets
+/// several tries, because this host may have been suspended.
+const SILENCE: Duration = Duration::from_secs(30);
+const TIMEOUTS: u32 = 3;
+
+/// How one server has taken its latest votes and leases.
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    streak: Option<FailureStreak>,
+    /// A warning has named it.
+    is_named: bool,
+}
+
+/// The failures since the last answer.
+#[derive(Debug)]
+struct FailureStreak {
+    since: Boot,
+    refusals: u32,
+    timeouts: u32,
+    last: StoreError,
+}
+
+impl Health {
+    /// Takes the result of a request that was to end `by` then.
+    pub(super) fn heard(&mut self, error: Option<StoreError>, by: Boot, now: Boot) {
+        let Some(error) = error.filter(|error| !tally::sits_out(error)) else { return self.forget() };
+        if matches!(error, StoreError::Cancelled | StoreError::HostExhausted(_)) {
+            return;
+        }
+        let first = FailureStreak { since: now, refusals: 0, timeouts: 0, last: error.clone() };
+        let streak = self.streak.get_or_insert(first);
+        streak.last = error;
+        if now < by {
+            streak.refusals += 1;
+        } else {
+            streak.timeouts += 1;
+        }
+    }
+
+    /// Forgets the failures so far.
+    pub(super) fn forget(&mut self) {
+        self.streak = None;
+    }
+
+    /// Whether a warning is due.
+    pub(super) fn is_newly_dead(&self, now: Boot) -> bool {
+        let is_dead = |streak: &FailureStreak| {
+            streak.refusals >= REFUSALS || streak.timeouts >= TIMEOUTS && now.since(streak.since) >= SILENCE
+        };
+        !self.is_named && self.streak.as_ref().is_some_and(is_dead)
+    }
+
+    /// What a warning that is due says of this server. One refusal is enough here, so that servers which died together
+    /// share a line.
+    pub(super) fn take_complaint(&mut self, now: Boot) -> Option<String> {
+        let streak = self.streak.as_ref()?;
+        let is_due = self.is_newly_dead(now) || !self.is_named && streak.refusals > 0;
+        self.is_named |= is_due;
+        is_due.then(|| streak.last.to_string())
+    }
+}
+
+/// The warning that names these servers.
+pub(super) fn shortage(complaints: &[String]) -> String {
+    let count = if complaints.len() == 1 { "one server".into() } else { format!("{} servers", complaints.len()) };
+    format!("the quorum is {count} short: {}", complaints.join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_repeated_refusals_or_a_long_silence_make_a_server_dead() {
+        // A letter for each request: answered, refused, timed out or cancelled.
+        for (letters, seconds_apart, is_dead) in [
+            ("r", 1, false),
+            ("rr", 1, true),
+            ("rar", 1, false),
+            ("rra", 1, false),
+            ("ccc", 60, false),
+            ("tttttt", 1, false),
+            ("tt", 60, false),
+            ("ttt", 15, true),
+            ("ttat", 15, false),
+        ] {
+            let mut health = Health::default();
+            let mut now = Boot::at(Duration::ZERO);
+            for letter in letters.chars() {
+                now = now + Duration::from_secs(seconds_apart);
+                let error = match letter {
+                    'a' => None,
+                    'c' => Some(StoreError::Cancelled),
+                    _ => Some(StoreError::Indeterminate("down".into())),
+                };
+                health.heard(error, if letter == 't' { now } else { now + SILENCE }, now);
+            }
+            assert_eq!(health.is_newly_dead(now), is_dead, "{letters}");
+            health.take_complaint(now);
+            assert!(!health.is_newly_dead(now) && health.take_complaint(now).is_none(), "{letters}");
+        }
+    }
+}
