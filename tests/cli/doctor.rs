@@ -1,7 +1,9 @@
 //! `rlock doctor` on real servers that are set up well and badly.
 
 mod acl;
+mod advice;
 mod deployments;
+mod protections;
 
 use std::time::Duration;
 
@@ -83,7 +85,7 @@ fn missing_permissions_are_found_with_rules_that_mend_them() {
     let url = as_app(&server.url());
     doctor(&url, "").says(77, &["cannot check the role, persistence, eviction policy", "ACL SETUSER app +info"]);
     paste(&server, "ACL SETUSER app +info");
-    mend(&server, &finds(&url, "", 1, "permissions (fsync)"));
+    mend(&server, &finds(&url, "", 1, "permissions (fsync) (tracking)"));
     finds(&url, "", 0, "(keys) (fsync)");
     mend(&server, &finds(&url, "-k job:a", 1, "keys (fsync)"));
     finds(&url, "-k job:a", 0, "(fsync)");
@@ -100,9 +102,14 @@ fn replicas_are_weighed_against_wait_replicas() {
     until("the replica is online", || {
         redis::cmd("INFO").query::<String>(&mut master.connect()).unwrap().contains("state=online")
     });
-    mend(&master, &finds(&master.url(), "", 1, "replication min_replicas"));
-    finds(&master.url(), "", 1, "replication");
-    finds(&master.url(), "--wait-replicas 1", 0, "");
+    // With one replica, either setting would stop all jobs after a failover.
+    let report = finds(&master.url(), "", 1, "replication min_replicas");
+    assert!(
+        [0, 1].iter().all(|at| report["findings"][at]["fix"].as_str().unwrap().starts_with("add a second replica"))
+    );
+    finds(&master.url(), "--wait-replicas 1", 0, "(replication)");
+    paste(&master, "CONFIG SET min-replicas-to-write 1");
+    finds(&master.url(), "", 1, "replication (min_replicas)");
     finds(&replica.url(), "", 1, "role");
     paste(&master, "CONFIG SET min-replicas-to-write 2");
     // Redis 6 exempts scripts from that setting.
@@ -110,7 +117,7 @@ fn replicas_are_weighed_against_wait_replicas() {
         &master.url(),
         "--wait-replicas 2",
         1,
-        if Server::is_redis_6() { "replication" } else { "writes replication" },
+        if Server::is_redis_6() { "replication (min_replicas)" } else { "writes replication (min_replicas)" },
     );
 }
 

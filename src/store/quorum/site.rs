@@ -102,14 +102,9 @@ impl Site for Electorate {
     }
 
     fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
-        // A server tells how long it has run by INFO, which is all that `doctor` needs too.
-        let mut wanted = subcommands.to_vec();
-        if self.max_ttl.is_some() && wanted.iter().any(|name| matches!(&**name, "run" | "acquire")) {
-            wanted.push("doctor".into());
-        }
         // The servers' users and databases may differ.
         let lines: Result<BTreeSet<_>, _> =
-            self.servers.iter().map(|site| site.acl(pattern, &wanted, options)).collect();
+            self.servers.iter().map(|site| site.acl(pattern, subcommands, options)).collect();
         Ok(Vec::from_iter(lines?).join("\n"))
     }
 

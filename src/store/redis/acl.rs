@@ -13,8 +13,18 @@ const HISTORY: &str = "time get xrevrange";
 /// Reads a hash at the key, such as a Redisson lock, which can be removed only once it has been shown.
 const FOREIGN_HASH: &str = "object|encoding hgetall";
 
-/// The commands that each subcommand needs. A test compares the manual with this.
-const NEEDS: &[(&str, &[&str])] = &[
+/// Tells the script of a restart, a promotion and the eviction policy.
+pub(super) const INFO: &str = "info";
+/// Lets the server report a change of a key. Only Redis 6.0 checks the permission for HELLO.
+pub(super) const TRACKING: &str = "hello client|tracking";
+/// Finds abandoned pins.
+pub(super) const SWEEP: &str = "scan";
+
+/// Subcommands, each with lists of commands. A test compares the manual with them.
+type Rights = [(&'static str, &'static [&'static str])];
+
+/// The commands that each subcommand needs.
+const NEEDS: &Rights = &[
     ("run", &[EVAL, SCRIPT, "blpop"]),
     ("acquire", &[EVAL, SCRIPT, "blpop"]),
     ("renew", &[EVAL, SCRIPT, LOOK]),
@@ -28,11 +38,24 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("check", &[LOOK, HISTORY]),
     ("metrics", &[LOOK, HISTORY, "scan"]),
     // Not CONFIG GET, which also reveals the server's passwords.
-    ("doctor", &["info"]),
+    ("doctor", &[INFO]),
+];
+
+/// The commands that protect locks against a loss of data. Each subcommand works without them.
+const PROTECTIONS: &Rights = &[
+    ("run", &[INFO, TRACKING, SWEEP]),
+    ("acquire", &[INFO, TRACKING, SWEEP]),
+    ("renew", &[INFO]),
+    ("release", &[INFO, SWEEP]),
+    ("force-release", &[INFO, SWEEP]),
 ];
 
 fn needed_by(is_wanted: impl Fn(&str) -> bool) -> BTreeSet<&'static str> {
-    let lists = NEEDS.iter().filter(|(name, _)| is_wanted(name)).flat_map(|(_, lists)| *lists);
+    listed_in(NEEDS, is_wanted)
+}
+
+fn listed_in(rights: &Rights, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<&'static str> {
+    let lists = rights.iter().filter(|(name, _)| is_wanted(name)).flat_map(|(_, lists)| *lists);
     lists.flat_map(|list| list.split_whitespace()).collect()
 }
 
@@ -52,7 +75,9 @@ pub(super) fn command(
             Code::Usage.error(format!("--for `{unknown}` is not a subcommand that uses a store; give any of {known}"))
         );
     }
-    let mut names = needed_by(|name| subcommands.is_empty() || subcommands.iter().any(|wanted| wanted == name));
+    let is_wanted = |name: &str| subcommands.is_empty() || subcommands.iter().any(|wanted| wanted == name);
+    let mut names = needed_by(is_wanted);
+    names.extend(listed_in(PROTECTIONS, is_wanted));
     names.extend((options.replicas > 0 && names.contains("eval")).then_some("wait"));
     names.extend(routing.split_whitespace());
     names.extend((address.db != 0).then_some("select"));

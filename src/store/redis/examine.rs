@@ -24,7 +24,8 @@ const SETTINGS: [&str; 4] =
 
 impl Redis {
     pub(super) fn checkup(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
-        let usage = Usage { exam, user: self.connector.address.user.clone(), replicas: self.replicas, routing: None };
+        let user = self.connector.address.user.clone();
+        let usage = Usage { exam, user, replicas: self.replicas, recovery_grace: self.grace, routing: None };
         Ok(self.survey(&usage, step)?.checkup(&usage))
     }
 
@@ -47,6 +48,8 @@ impl Redis {
         }
         self.measure(&mut survey, key, step)?;
         self.try_commands(&mut survey, key, usage, step)?;
+        survey.script_info = self.try_script_info(&survey, key, step)?;
+        survey.tracking = self.try_tracking(step)?;
         Ok(survey)
     }
 
@@ -122,6 +125,31 @@ impl Redis {
         samples.sort_by_key(|(took, _)| *took);
         (survey.round_trip, survey.clock) = (samples[SAMPLES / 2].0, samples[0].1);
         Ok(())
+    }
+
+    fn try_script_info(&mut self, survey: &Survey, key: &Key, step: Duration) -> Reply<Option<Obstacle>> {
+        let script = cmd("EVAL").arg("return type(redis.pcall('INFO', 'server'))").arg(1).arg(key.as_str()).clone();
+        let kind = self.attempt(&script, step)?.ok().as_ref().and_then(text).map(|kind| kind == "string");
+        // Where this user can run no script on this key, the plain call has to do.
+        let works = kind.unwrap_or(survey.get("role").is_some());
+        Ok((!works).then_some(if survey.is_info_denied { Obstacle::Denied } else { Obstacle::Lacking }))
+    }
+
+    fn try_tracking(&mut self, step: Duration) -> Reply<Option<Obstacle>> {
+        let mut obstacle = None;
+        for command in [&*cmd("HELLO").arg(3), &*cmd("CLIENT").arg("TRACKING").arg("ON")] {
+            obstacle = match self.attempt(command, step) {
+                // A proxy may give any error, or never answer.
+                Ok(Ok(Value::Nil)) | Err(StoreError::Indeterminate(_)) => Some(Obstacle::Lacking),
+                reply => reply?.err(),
+            };
+            if obstacle.is_some() {
+                break;
+            }
+        }
+        // It speaks another protocol now.
+        self.wire = None;
+        Ok(obstacle)
     }
 
     fn try_commands(&mut self, survey: &mut Survey, key: &Key, usage: &Usage<'_>, step: Duration) -> Reply<()> {

@@ -1,6 +1,7 @@
 //! Judges for `doctor` whether a failover under Sentinel or in a cluster would work, and what it would cost. No I/O.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::survey::Survey;
 use crate::clock::ms;
@@ -10,6 +11,11 @@ use crate::timing;
 
 /// What an election and the promotion add to the detection of a failure: each is started by a timer of up to 1 s.
 const ELECTION_MS: u64 = 2000;
+/// The ttl that is advised survives this many failovers' time: a silent master is noticed later than a dead one, and an
+/// election may have to be repeated.
+const HEADROOM: u64 = 2;
+/// It is a multiple of this many seconds.
+const TTL_STEP: u64 = 10;
 
 /// The findings about each master together with its replicas.
 pub(super) fn shard_findings(servers: &[Survey], exam: &Exam) -> Vec<Finding> {
@@ -17,6 +23,8 @@ pub(super) fn shard_findings(servers: &[Survey], exam: &Exam) -> Vec<Finding> {
     for master in servers.iter().filter(|server| server.get("role") == Some("master")) {
         let replicas: Vec<_> = servers.iter().filter(|other| other.follows(master)).collect();
         findings.extend(replicas.iter().filter_map(|replica| clock_gap(master, replica, exam)));
+        let too_strict = |replica: &&Survey| Some(replica.demands_every_replica(master.replicas()?)?.on(&replica.name));
+        findings.extend(replicas.iter().filter_map(too_strict));
         if master.replicas() == Some(0)
             || !replicas.is_empty() && replicas.iter().all(|one| one.machine == master.machine)
         {
@@ -45,8 +53,19 @@ fn slow_failover(server: &Survey, setting: &str, exam: &Exam) -> Option<Finding>
     let [takes, ttl, survived] = [takes_ms, ms(exam.ttl), survived_ms].map(short_ms);
     let what = format!("a failover takes about {takes}, and a ttl of {ttl} survives an outage of {survived}");
     let why = "when a master fails, commands may be stopped (79); no two run at once";
-    let finding = Finding::note("failover_time", what, why, format!("give a longer --ttl, or lower {setting}"));
-    (takes_ms > survived_ms).then(|| finding.on(&server.name))
+    let fix = match ttl_surviving(takes_ms.saturating_mul(HEADROOM), exam) {
+        Some(ttl) => format!("give --ttl {ttl}s and --store-timeout {ttl}s or more; or lower {setting}"),
+        None => format!("lower {setting}"),
+    };
+    (takes_ms > survived_ms).then(|| Finding::note("failover_time", what, why, fix).on(&server.name))
+}
+
+/// The shortest round ttl, in seconds, that survives this outage. A longer ttl may bring a longer `--kill-after`.
+fn ttl_surviving(outage_ms: u64, exam: &Exam) -> Option<u64> {
+    let survives =
+        |ttl: &Duration| ms(timing::survived_outage(*ttl, exam.grace.max(timing::grace(*ttl)), None)) >= outage_ms;
+    let mut round = (1..=timing::GREATEST_TTL.as_secs() / TTL_STEP).map(|steps| Duration::from_secs(steps * TTL_STEP));
+    round.find(survives).map(|ttl| ttl.as_secs())
 }
 
 /// The findings about the sentinels that answered, of `named` in the URL.
@@ -102,6 +121,21 @@ mod tests {
         // 100 + a margin of 302 + twice the error.
         assert!(found("a", "db2", 406).is_empty() && found("b", "db1", 407).is_empty());
         assert_eq!(found("a", "db1", 407), ["replica_clock", "redundancy"]);
+    }
+
+    #[test]
+    fn the_advised_ttl_ends_the_finding() {
+        let fix = |detection_ms: u64, ttl| {
+            let ttl = Duration::from_secs(ttl);
+            let exam = Exam { ttl, grace: timing::grace(ttl), ..Exam::example() };
+            slow_failover(&server(&format!("limit:{detection_ms}"), "", 0), "limit", &exam).map(|finding| finding.fix)
+        };
+        for (detection_ms, ttl) in [(1000, 20), (15_000, 70), (30_000, 110)] {
+            let advice = format!("give --ttl {ttl}s and --store-timeout {ttl}s or more; or lower limit");
+            assert_eq!(fix(detection_ms, 2), Some(advice));
+            assert_eq!(fix(detection_ms, ttl), None);
+        }
+        assert_eq!(fix(u64::MAX, 30).as_deref(), Some("lower limit"));
     }
 
     #[test]

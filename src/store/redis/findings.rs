@@ -1,5 +1,7 @@
 //! Judges what `examine.rs` has gathered about a server. No I/O.
 
+mod losses;
+
 use std::time::Duration;
 
 use super::errors::{BYPASS_PROXY, Obstacle};
@@ -18,6 +20,8 @@ pub(super) struct Usage<'a> {
     pub(super) user: Option<String>,
     /// `--wait-replicas`.
     pub(super) replicas: u32,
+    /// `--recovery-grace`.
+    pub(super) recovery_grace: Duration,
     /// The commands with which rlock finds the master; `None` if the URL names this very server.
     pub(super) routing: Option<&'static str>,
 }
@@ -46,16 +50,17 @@ impl Survey {
             self.denied(usage),
             self.key_denied(usage),
             // A server that sits out the longest lease may forget it.
-            sit_out.map_or_else(|| self.persistence(), |time| self.restart(time)),
-            self.fsync().filter(|_| sit_out.is_none()),
-            self.eviction(),
+            sit_out.map_or_else(|| self.persistence(usage), |time| self.restart(time)),
+            self.fsync(usage).filter(|_| sit_out.is_none()),
+            self.eviction(usage),
             self.replication(usage),
             self.split_brain(usage).filter(|_| usage.exam.sit_out.is_none()),
-            self.memory(),
+            self.memory(usage),
             self.clients(),
             self.encryption(),
         ];
-        let findings = findings.into_iter().flatten().map(|finding| finding.on(&self.name)).collect();
+        let findings = findings.into_iter().flatten().chain(self.missing_protections(usage));
+        let findings = findings.map(|finding| finding.on(&self.name)).collect();
         Checkup { nodes: vec![self.node()], findings, blind: self.blindness(usage) }
     }
 
@@ -151,12 +156,6 @@ impl Survey {
         })
     }
 
-    fn persistence(&self) -> Option<Finding> {
-        let why = "a restart forgets who holds a key, so a second command can start beside the first";
-        let finding = Finding::problem("persistence", "appendonly is off", why, self.set("appendonly yes"));
-        (self.number("aof_enabled")? == 0).then_some(finding)
-    }
-
     fn restart(&self, sit_out: Duration) -> Option<Finding> {
         // As in `vote.lua`, the uptime may be a second too large.
         let uptime = Duration::from_secs(self.number("uptime_in_seconds")?.saturating_sub(1));
@@ -173,70 +172,13 @@ impl Survey {
         (!self.is_tls && self.machine != THIS_HOST).then_some(finding)
     }
 
-    fn fsync(&self) -> Option<Finding> {
-        let why = "unless each write is synced, a power cut forgets the latest grants, and a second command can start";
-        let always = self.set("appendfsync always");
-        Some(match (self.get("appendfsync"), self.get("no-appendfsync-on-rewrite")) {
-            (None, _) => Finding::note("fsync", "appendfsync cannot be checked without CONFIG GET", why, always),
-            (Some("always"), Some("yes")) => {
-                let fix = self.set("no-appendfsync-on-rewrite no");
-                Finding::problem("fsync", "no-appendfsync-on-rewrite is on", why, fix)
-            }
-            (Some("always"), _) => return None,
-            (Some(other), _) => Finding::problem("fsync", format!("appendfsync is {other}"), why, always),
-        })
-    }
-
-    fn eviction(&self) -> Option<Finding> {
-        let policy = self.get("maxmemory_policy").filter(|policy| *policy != "noeviction")?;
-        let why = "a full server evicts held locks (they expire, so volatile-* too), and a second command can start";
-        let (what, fix) = (format!("maxmemory-policy is {policy}"), self.set("maxmemory-policy noeviction"));
-        Some(match self.number("maxmemory") {
-            Some(0) => Finding::note("eviction", what + ", though there is no maxmemory yet", why, fix),
-            _ => Finding::problem("eviction", what, why, fix),
-        })
-    }
-
-    fn replication(&self, usage: &Usage<'_>) -> Option<Finding> {
-        let (have, awaited) = (self.replicas()?, u64::from(usage.replicas));
-        let what = format!("--wait-replicas is {awaited}, but the number of replicas is {have}");
-        let why = "a failover to a replica that has not seen a grant lets a second command start";
-        Some(match () {
-            () if usage.exam.sit_out.is_some() && have == 0 => return None,
-            () if usage.exam.sit_out.is_some() => {
-                let fix = "remove them: a promoted replica votes at once, without sitting out";
-                Finding::problem("replication", "a server of the quorum has replicas", why, fix)
-            }
-            () if awaited == have => return None,
-            () if awaited > have => {
-                let fix = "bring the replicas back, or lower --wait-replicas";
-                Finding::problem("replication", what, "no grant can be confirmed, so every run exits 69", fix)
-            }
-            () if awaited == 0 => {
-                let fix = "give --wait-replicas 1 or more, best in the config file; a failover takes one replica more";
-                Finding::problem("replication", what, why, fix)
-            }
-            () => {
-                let fix = format!("--wait-replicas {have} rules that out, but stops all jobs while a replica is down");
-                Finding::note("replication", what, why, fix)
-            }
-        })
-    }
-
-    /// With `--wait-replicas`, a master without its replicas confirms nothing anyway.
-    fn split_brain(&self, usage: &Usage<'_>) -> Option<Finding> {
-        let why = "a master that is cut off goes on granting and renewing after a replica has replaced it";
-        let fix = self.set("min-replicas-to-write 1") + " (Redis 6 exempts scripts, and needs --wait-replicas)";
-        // INFO has this field only while the setting is in force.
-        let is_open = self.replicas()? > 0 && usage.replicas == 0 && self.get("min_slaves_good_slaves").is_none();
-        is_open.then(|| Finding::problem("min_replicas", "min-replicas-to-write is off", why, fix))
-    }
-
-    fn memory(&self) -> Option<Finding> {
+    fn memory(&self, usage: &Usage<'_>) -> Option<Finding> {
         let (left, most) = (self.memory_left()?, self.number("maxmemory")?);
         let what = format!("{} of the maxmemory of {} is left", size(left), size(most));
         let why = "a full server evicts keys or refuses writes";
-        (left <= most / RESERVE).then(|| Finding::problem("memory", what, why, "raise maxmemory, or remove data"))
+        let finding = Finding::problem("memory", what, why, "raise maxmemory, or remove data");
+        // A cache is meant to be full. If it has nothing left to evict, the trial write fails.
+        (left <= most / RESERVE).then_some(Finding { is_problem: !self.has_pins(usage), ..finding })
     }
 
     fn clients(&self) -> Option<Finding> {
@@ -273,10 +215,16 @@ mod tests {
         survey
     }
 
+    /// The names of the findings; notes are in parentheses.
+    fn found(survey: &Survey, replicas: u32, grace_seconds: u64) -> String {
+        let recovery_grace = Duration::from_secs(grace_seconds);
+        let usage = Usage { exam: &Exam::example(), user: None, replicas, recovery_grace, routing: None };
+        let name = |one: &Finding| if one.is_problem { one.check.into() } else { format!("({})", one.check) };
+        survey.checkup(&usage).findings.iter().map(name).collect::<Vec<_>>().join(" ")
+    }
+
     #[test]
     fn each_fact_leads_to_its_finding() {
-        let exam = &Exam::example();
-        // Notes are in parentheses.
         for (changes, replicas, expected) in [
             ("", 0, ""),
             ("redis_version:5.0.14", 0, "version"),
@@ -284,21 +232,31 @@ mod tests {
             ("# KeyDB,role:active-replica", 0, "version role"),
             ("server_mode:cluster", 0, "role"),
             ("no-appendfsync-on-rewrite:yes", 0, "fsync"),
-            ("maxmemory_policy:volatile-lru,maxmemory:0", 0, "(eviction)"),
-            ("maxmemory_policy:volatile-lru,maxmemory:", 0, "eviction"),
+            ("maxmemory_policy:allkeys-lru,maxmemory:0", 0, "(eviction)"),
+            ("maxmemory_policy:allkeys-lru,maxmemory:", 0, "eviction"),
+            ("maxmemory_policy:volatile-lru,used_memory:1000", 0, "(eviction) (memory)"),
             ("used_memory:900", 0, "memory"),
             ("connected_clients:89", 0, ""),
             ("connected_clients:90", 0, "clients"),
             ("connected_slaves:2", 0, "replication min_replicas"),
             ("connected_slaves:2,min_slaves_good_slaves:2", 0, "replication"),
             ("connected_slaves:2", 1, "(replication)"),
-            ("connected_slaves:2", 2, ""),
+            ("connected_slaves:2", 2, "(replication)"),
+            ("connected_slaves:1,min_slaves_good_slaves:1", 0, "replication (min_replicas)"),
+            ("connected_slaves:2,min_slaves_good_slaves:2,min-replicas-to-write:2", 1, "(replication) (min_replicas)"),
             ("connected_slaves:2", 3, "replication"),
         ] {
-            let found = survey(changes).checkup(&Usage { exam, user: None, replicas, routing: None }).findings;
-            let name = |one: &Finding| if one.is_problem { one.check.into() } else { format!("({})", one.check) };
-            assert_eq!(found.iter().map(name).collect::<Vec<_>>().join(" "), expected, "{changes}");
+            assert_eq!(found(&survey(changes), replicas, 3), expected, "{changes}");
         }
+    }
+
+    #[test]
+    fn a_grace_as_long_as_the_ttl_and_the_pins_count_only_with_info() {
+        let mut lossy = survey("aof_enabled:0,appendfsync:no,maxmemory_policy:volatile-lru,connected_slaves:2");
+        assert_eq!(found(&lossy, 1, 29), "persistence fsync (eviction) (replication)");
+        assert_eq!(found(&lossy, 1, 30), "(persistence) (fsync) (eviction)");
+        lossy.script_info = Some(Obstacle::Lacking);
+        assert_eq!(found(&lossy, 1, 30), "persistence fsync eviction (replication) (recovery)");
     }
 
     #[test]

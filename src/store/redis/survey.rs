@@ -25,6 +25,10 @@ pub(super) struct Survey {
     /// The fields of INFO, settings from CONFIG GET, and a sentinel's reply to SENTINEL MASTER.
     pub(super) info: BTreeMap<String, String>,
     pub(super) is_info_denied: bool,
+    /// What keeps a script from calling INFO. Behind a proxy, that may differ from a plain call.
+    pub(super) script_info: Option<Obstacle>,
+    /// What keeps a connection from tracking keys.
+    pub(super) tracking: Option<Obstacle>,
     /// The commands that cannot be used.
     pub(super) obstacles: BTreeMap<&'static str, Obstacle>,
     /// Why a permitted write failed.

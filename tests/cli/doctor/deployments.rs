@@ -19,6 +19,11 @@ fn synced(replica: &Server) {
     });
 }
 
+/// Waits until `replica` has its master's data.
+pub(super) fn linked(replica: &Server) {
+    until("the replica is linked", || replica.query::<String>(&["INFO"]).contains("master_link_status:up"));
+}
+
 #[test]
 fn over_tls() {
     let place = Tls::with(&[DURABLE[0]]);
@@ -32,13 +37,13 @@ fn under_sentinel() {
     let mut place = Sentinel::with(&DURABLE, &[]);
     let url = place.url();
     place.servers()[1..].iter().for_each(synced);
-    assert_eq!(roles(&finds(&url, "--wait-replicas 2", 0, "(redundancy) (failover_time)")), "mrrsss");
+    assert_eq!(roles(&finds(&url, "--wait-replicas 2", 0, "(replication) (redundancy) (failover_time)")), "mrrsss");
     let options = "--wait-replicas 2 --ttl 24h";
     finds(
         &format!("redis+sentinel://127.0.0.1:{}/locks", place.sentinels()[0].port()),
         options,
         1,
-        "sentinels (redundancy)",
+        "sentinels (replication) (redundancy)",
     );
     doctor(&place.sentinels()[0].url(), "").notes(78, "write redis+sentinel://");
     each_rule_suffices(&url, place.servers());
@@ -47,8 +52,12 @@ fn under_sentinel() {
     // Users are not replicated, which would show only after a failover.
     paste(&place.servers()[2], "ACL SETUSER app -role -zadd");
     place.sentinels_mut()[1].stop();
-    let report =
-        finds(&as_app(&url), &format!("{options} -k job:a"), 1, "permissions reachability (fsync) (redundancy)");
+    let report = finds(
+        &as_app(&url),
+        &format!("{options} -k job:a"),
+        1,
+        "permissions reachability (fsync) (replication) (redundancy)",
+    );
     assert_eq!(report["findings"][0]["fix"], "ACL SETUSER app +role +zadd");
     assert_eq!(
         (&report["findings"][0]["nodes"], roles(&report)),
@@ -64,9 +73,9 @@ fn in_a_cluster() {
     let url = place.url();
     place.servers()[3..].iter().for_each(synced);
     let options = "--wait-replicas 1 --ttl 24h";
-    assert_eq!(roles(&finds(&url, options, 0, "(redundancy)")), "mmmrrr");
-    finds(&url, "", 1, "replication min_replicas (redundancy) (failover_time)");
-    finds(&place.servers()[0].url(), options, 1, "role");
+    assert_eq!(roles(&finds(&url, options, 0, "(replication) (redundancy)")), "mmmrrr");
+    finds(&url, "", 1, "replication (redundancy) (failover_time)");
+    finds(&place.servers()[0].url(), options, 1, "role (replication)");
     each_rule_suffices(&url, place.servers());
 
     paste(&place.servers()[5], "CONFIG SET appendfsync no");

@@ -21,7 +21,8 @@ impl Router {
         self.refresh(0, Boot::now() + step)?;
         let (deployment, options, cancel) = (&self.deployment, &self.options, &self.cancel);
         let routing = Some(deployment.commands());
-        let usage = Usage { exam, user: deployment.data.user.clone(), replicas: options.replicas, routing };
+        let user = deployment.data.user.clone();
+        let usage = Usage { exam, user, replicas: options.replicas, recovery_grace: self.grace, routing };
         let survey = |node: &_| Redis::new(deployment.node(node), options, cancel.clone()).survey(&usage, step);
         let masters = self.topology.masters();
         let mut replies = in_parallel(&masters, survey);
