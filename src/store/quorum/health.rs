@@ -15,7 +15,7 @@ const TIMEOUTS: u32 = 3;
 
 /// How one server has taken its latest votes and leases.
 #[derive(Debug, Default)]
-pub(super) struct Health {
+pub(super) struct ServerHealth {
     streak: Option<FailureStreak>,
     /// A warning has named it.
     is_named: bool,
@@ -30,7 +30,7 @@ struct FailureStreak {
     last: StoreError,
 }
 
-impl Health {
+impl ServerHealth {
     /// Takes the result of a request that was to end `by` then.
     pub(super) fn heard(&mut self, error: Option<StoreError>, by: Boot, now: Boot) {
         let Some(error) = error.filter(|error| !tally::sits_out(error)) else { return self.forget() };
@@ -94,7 +94,7 @@ mod tests {
             ("ttt", 15, true),
             ("ttat", 15, false),
         ] {
-            let mut health = Health::default();
+            let mut health = ServerHealth::default();
             let mut now = Boot::at(Duration::ZERO);
             for letter in letters.chars() {
                 now = now + Duration::from_secs(seconds_apart);

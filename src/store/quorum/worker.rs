@@ -4,7 +4,7 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::{io, thread};
 
-use super::health::Health;
+use super::health::ServerHealth;
 use crate::claim::ClaimId;
 use crate::clock::Boot;
 use crate::net::cancel::Cancel;
@@ -53,7 +53,7 @@ pub(super) struct Desk {
     /// The claims that it was asked to lease, and has not confirmed the end of.
     pub(super) may_hold: HashSet<ClaimId>,
     pub(super) warning: Option<String>,
-    pub(super) health: Health,
+    pub(super) health: ServerHealth,
 }
 
 /// One server's thread.
