@@ -99,13 +99,13 @@ impl Survey {
         } else if let Some(order) = policy.strip_prefix("allkeys-").filter(|_| self.recovers(usage)) {
             let why = "a full server evicts held locks; `run` reclaims its lock and waiters let it, but a second command \
                        can start if it arrives just then, or after `acquire` or --hold-at-least";
-            // Under noeviction, a cache would fill up and then refuse every new lock.
+            // Under noeviction, a cache would fill up and then refuse new entries.
             let fix = self.set(&format!("maxmemory-policy volatile-{order}")) + " (a cache's entries must then expire)";
             Finding::problem("eviction", what, why, fix)
         } else {
             let why =
                 "a full server evicts held locks (they expire, so volatile-* too), and a second command can start";
-            let fix = self.set("maxmemory-policy noeviction") + " (the server must then never fill up)";
+            let fix = self.set("maxmemory-policy noeviction") + " (once full, it then refuses other programs' writes)";
             Finding::problem("eviction", what, why, fix)
         };
         if self.number("maxmemory") == Some(0) {
