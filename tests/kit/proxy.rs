@@ -82,7 +82,8 @@ impl Proxy {
         Self::start(server, Arc::new(move |_, to_server, chunk| if to_server { Fate::Pass } else { filter(chunk) }))
     }
 
-    fn start(server: u16, filter: Filter) -> Self {
+    /// A proxy that filters both directions.
+    pub fn start(server: u16, filter: Filter) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let ways = Arc::new((Mutex::new(Ways::default()), Condvar::new()));
