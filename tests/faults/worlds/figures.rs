@@ -17,8 +17,8 @@ pub(crate) struct Figures {
     pub(crate) lost_when_busy: Vec<String>,
     /// Lost leases that nothing explains.
     pub(crate) needless: Vec<String>,
-    /// Violations after a FLUSHALL, in which the store loses acknowledged writes.
-    pub(crate) not_promised: usize,
+    /// What happened in the cases that nothing protects after a loss of data, by outcome and case.
+    pub(crate) not_promised: BTreeMap<String, usize>,
     pub(crate) overlaps: Vec<String>,
     pub(crate) regressions: Vec<String>,
     pub(crate) wrong: Vec<String>,
@@ -30,8 +30,8 @@ impl Figures {
         self.worlds += other.worlds;
         self.runs += other.runs;
         self.grants += other.grants;
-        let sums = [&mut self.kinds, &mut self.faults, &mut self.codes];
-        for (sum, part) in sums.into_iter().zip([other.kinds, other.faults, other.codes]) {
+        let sums = [&mut self.kinds, &mut self.faults, &mut self.codes, &mut self.not_promised];
+        for (sum, part) in sums.into_iter().zip([other.kinds, other.faults, other.codes, other.not_promised]) {
             for (name, count) in part {
                 *sum.entry(name).or_default() += count;
             }
@@ -39,11 +39,14 @@ impl Figures {
         self.lost += other.lost;
         self.lost_when_busy.extend(other.lost_when_busy);
         self.needless.extend(other.needless);
-        self.not_promised += other.not_promised;
         self.overlaps.extend(other.overlaps);
         self.regressions.extend(other.regressions);
         self.wrong.extend(other.wrong);
         self.left_out.extend(other.left_out);
+    }
+
+    pub(crate) fn excuse(&mut self, outcome: &str, case: &str) {
+        *self.not_promised.entry(format!("{outcome} ({case})")).or_default() += 1;
     }
 
     pub(crate) fn is_clean(&self) -> bool {
@@ -72,8 +75,8 @@ impl fmt::Display for Figures {
         writeln!(f, "ended with: {}", list(&self.codes))?;
         let (busy, needless) = (self.lost_when_busy.len(), self.needless.len());
         writeln!(f, "{} leases lost, {busy} of them on a busy machine, {needless} needlessly", self.lost)?;
-        let (overlaps, excused, regressions) = (self.overlaps.len(), self.not_promised, self.regressions.len());
-        writeln!(f, "{overlaps} overlaps ({excused} after FLUSHALL not counted), {regressions} token regressions")?;
+        writeln!(f, "{} not promised: {}", self.not_promised.values().sum::<usize>(), list(&self.not_promised))?;
+        writeln!(f, "{} overlaps, {} token regressions", self.overlaps.len(), self.regressions.len())?;
         write!(f, "{} other violations", self.wrong.len())?;
         if !self.left_out.is_empty() {
             write!(f, "\nleft out: {}", self.left_out.iter().cloned().collect::<Vec<_>>().join(", "))?;

@@ -1,6 +1,7 @@
 //! Checks a recorded world against rlock's promises. Each check is one method, which names the faults that excuse it.
 
 mod causes;
+pub(crate) mod losses;
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use self::causes::Outage;
 use crate::command::Family;
 use crate::figures::Figures;
 use crate::history::{self, Life, Overlap};
-use crate::plan::{Backend, HOSTS, NESTED, RunPlan, ServerFault, What};
+use crate::plan::{Backend, HOSTS, NESTED, RunPlan, What};
 use crate::world::{Applied, EndedRun, Recording, Sample};
 
 /// How long a fault has effects after it ends: a reconnect, a late reply.
@@ -21,7 +22,6 @@ const AFTERMATH: Duration = Duration::from_millis(1_500);
 const QUEUE_AFTERMATH: Duration = timing::LONGEST_WAITERS_TRY.saturating_add(Duration::from_secs(1));
 /// The last part of a run, in which a waiter tries to leave the queue.
 const LEAVING: Duration = Duration::from_secs(3);
-const FLUSH: What = What::Server(ServerFault::FlushAll);
 
 struct Judge<'a> {
     past: &'a Recording,
@@ -43,6 +43,7 @@ pub(crate) fn judge(past: &Recording) -> Figures {
     let mut judge =
         Judge { past, lives, stretches, runs: past.runs.iter().map(|run| (run.number, run)).collect(), figures };
     judge.limits_are_kept();
+    judge.kept_keys_stay_closed();
     judge.tokens_grow();
     judge.tokens_are_the_stores();
     judge.running_commands_hold_their_key();
@@ -76,14 +77,6 @@ impl<'a> Judge<'a> {
         self.past.faults.iter().filter(hits).filter(|fault| fault.from <= to && fault.to + AFTERMATH >= from).collect()
     }
 
-    /// Whether the span lies within the run's ttl after a FLUSHALL: the time it has to notice that its claim is gone.
-    fn follows_flush(&self, run: usize, from: Boot, to: Boot) -> bool {
-        let outer = self.past.plan.run(run % NESTED);
-        let has_own_claim = run >= NESTED && self.life(run).is_some_and(|life| !life.is_adopted);
-        let ttl = outer.nested.filter(|_| has_own_claim).map_or(outer.ttl, |nested| nested.ttl);
-        self.past.faults.iter().any(|fault| fault.what == FLUSH && from >= fault.from && to <= fault.to + ttl)
-    }
-
     fn life(&self, run: usize) -> Option<&'a Life> {
         self.lives.iter().find(|life| life.run == run)
     }
@@ -107,23 +100,20 @@ impl<'a> Judge<'a> {
     }
 
     fn limits_are_kept(&mut self) {
-        for Overlap { runs, key, from, to } in history::overlaps(self.stretches) {
-            if runs.iter().any(|run| self.follows_flush(*run, from, to)) {
-                self.figures.not_promised += 1;
+        for overlap in history::overlaps(self.stretches) {
+            if let Some(case) = self.excuse_for_overlap(&overlap) {
+                self.figures.excuse("overlaps", case);
             } else {
+                let Overlap { runs, key, from, to } = overlap;
                 self.figures.overlaps.push(format!("runs {runs:?} on key {key} for {:?} at {from:?}", to.since(from)));
             }
         }
     }
 
-    /// Except that a run granted before a FLUSHALL may start later than one granted after it, and that a FLUSHALL hides
-    /// from a paused run that it was overtaken.
     fn tokens_grow(&mut self) {
         for (before, life) in history::regressions(self.stretches) {
-            let started = self.life(life.run).unwrap().from;
-            let forgot = |fault: &Applied| fault.what == FLUSH && started < fault.to && fault.from < life.from;
-            if self.follows_flush(life.run, life.from, life.from) || self.past.faults.iter().any(forgot) {
-                self.figures.not_promised += 1;
+            if let Some(case) = self.excuse_for_regression(before, life) {
+                self.figures.excuse("token regressions", case);
             } else {
                 self.figures.regressions.push(format!("{before:?}, then {life:?}"));
             }
@@ -150,8 +140,7 @@ impl<'a> Judge<'a> {
             let is_during = |sample: &&Sample| sample.key == life.key && life.from < sample.from && sample.to < life.to;
             let mut unheld =
                 self.past.samples.iter().filter(is_during).filter(|it| !it.holders.contains_key(&life.claim));
-            // The store was read at some instant of the sample: any contact with the flush's span excuses it.
-            if let Some(sample) = unheld.find(|sample| !self.follows_flush(life.run, sample.to, sample.from)) {
+            if let Some(sample) = unheld.find(|sample| !self.may_be_missing(life, sample)) {
                 self.figures.wrong.push(format!("a command ran without its claim: {life:?}, {sample:?}"));
             }
         }
@@ -185,11 +174,14 @@ impl<'a> Judge<'a> {
     }
 
     /// Of a host's runs with `--local-first`, no more are at the server, even as waiters, than may hold together. Except
-    /// that a stalled run may lose its local claim, and a run that leaves may be unable to drop the other.
+    /// that a stalled run may lose its local claim, and a run that leaves may be unable to drop the other, or
+    /// the server may lose the drop.
     fn hosts_queue_locally_first(&mut self) {
         let counts = |run: &EndedRun, sample: &Sample| {
             let stalls = |fault: &&Applied| matches!(fault.what, What::Process { .. } | What::Busy);
-            let may_stay = run.plan.hold_at_least.is_some() || !self.faults(run, run.from, run.to).is_empty();
+            let may_return = self.losses().any(|loss| run.from < loss.to && loss.from < sample.to);
+            let may_stay =
+                may_return || run.plan.hold_at_least.is_some() || !self.faults(run, run.from, run.to).is_empty();
             run.claims().any(|claim| sample.has(claim))
                 && !self.faults(run, run.from, run.to).iter().any(stalls)
                 && (!may_stay || sample.to + AFTERMATH < run.to)
@@ -212,12 +204,12 @@ impl<'a> Judge<'a> {
     fn nested_run_adopts(&mut self, outer: &EndedRun, nested: &RunPlan) {
         let (report, life) = (self.past.report(nested), self.life(nested.job.run));
         let faults = self.faults(outer, outer.from, outer.to);
-        let is_flushed = faults.iter().any(|fault| fault.what == FLUSH);
+        let was_missing = self.was_missing_for_nested(outer);
         // An outer run that kills its tree may hit the nested keeper first.
         let is_cut_short = !outer.done.status.success() || faults.iter().any(|fault| fault.run.is_some());
-        let must_adopt = outer.plan.job.family == Family::Nested && !is_cut_short && !is_flushed;
+        let must_adopt = outer.plan.job.family == Family::Nested && !is_cut_short && !was_missing;
         for (is_wrong, what) in [
-            (report["code"] == 64 && !is_flushed, "was refused"),
+            (report["code"] == 64 && !was_missing, "was refused"),
             (report["code"] == 70 && !is_cut_short, "failed"),
             (must_adopt && (report["code"] == 75 || life.is_some_and(|life| !life.is_adopted)), "did not adopt"),
             (must_adopt && faults.is_empty() && report["code"] != 0, "failed without a fault"),
@@ -265,7 +257,7 @@ impl<'a> Judge<'a> {
         self.figures.wrong.extend(is_wrong.then(|| format!("killed instead of paused: {run:?}")));
     }
 
-    /// A lease is lost only to a FLUSHALL, or to an outage longer than `timing.rs` tolerates.
+    /// A lease is lost only to an outage longer than `timing.rs` tolerates, or in a case that `losses.rs` names.
     fn loss_has_a_cause(&mut self, run: &EndedRun) {
         self.figures.lost += 1;
         let (number, ttl, why) = (run.number, run.plan.ttl, &run.report["why"]);
@@ -284,8 +276,11 @@ impl<'a> Judge<'a> {
         let from = paused.map_or(from, |at| at.before(ttl + timing::grace(ttl)));
         let faults = self.faults(run, from, run.to);
         let Outage { injected, with_delays } = self.outage(run, from, run.to);
-        if injected >= tolerance || faults.iter().any(|fault| fault.what == FLUSH) {
+        if injected >= tolerance {
             return;
+        }
+        if let Some(case) = self.excuse_for_lost_lease(run) {
+            return self.figures.excuse("lost leases", case);
         }
         let outage = format!("outage {injected:?} < {tolerance:?}, {with_delays:?} with delays");
         let line = format!("run {number}, ttl {ttl:?}, {outage}, {why}, {faults:?}");

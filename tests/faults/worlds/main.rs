@@ -2,8 +2,9 @@
 //!
 //! A world has three keys and ten runs at a time on three hosts, each behind its own proxy to one durable Redis (or on
 //! one local store with its own file system). Connections lose, hold, delay or drip data, one way or both, or are cut.
-//! The server is frozen, restarted, paused, flushed, full, demoted or slow, forgets scripts, revokes permissions or has
-//! its clock stepped. rlock, keeper, command and process group get STOP, CONT, TERM and KILL. The disk fills up.
+//! The server is frozen, restarted (with its data, without, or rolled back), paused, flushed, full, demoted or slow,
+//! evicts keys, forgets scripts, revokes permissions or has its clock stepped. rlock, keeper, command and process group
+//! get STOP, CONT, TERM and KILL. The disk fills up. Where the server restarts or is promoted, runs have the default grace.
 //!
 //! With `RLOCK_ENSEMBLE` the store is a cluster of three (`trio.rs`): its leader is frozen, killed or cut off from its
 //! peers, a follower is killed, or all are restarted.
@@ -13,8 +14,8 @@
 //! A third use `--on-lost pause`; their commands count while they log, and the others as long as they are alive.
 //!
 //! `plan.rs` is the schedule, `place.rs` the store, `world.rs` runs the schedule, `command.rs` is the command,
-//! `history.rs` checks its log, `stalls.rs` measures the machine, `judge.rs` decides whether the faults explain the
-//! rest, `planted.rs` tests the judge, and `table.rs` compares other wrappers.
+//! `history.rs` checks its log, `traffic.rs` records requests, `stalls.rs` measures the machine, `judge.rs` decides
+//! whether the faults explain the rest, `planted.rs` tests the judge, and `table.rs` compares other wrappers.
 //!
 //! ```sh
 //! cargo test --test worlds                                        # what CI does
@@ -38,10 +39,13 @@
 //!
 //! # What is not promised, and so not injected or not counted
 //!
-//! * FLUSHALL loses acknowledged writes, so another run may take the key while the old holder runs. Overlaps count only
-//!   after the old holder's ttl. Within that ttl a run granted before the flush may also start later than one granted
-//!   after it: the resource rejects its token. No FLUSHALL is injected with a clock that steps back, since even tokens
-//!   are then not promised to grow.
+//! * After a flush or a restart that loses writes, a holder may overlap with another run for the rest of its lease, or
+//!   lose that lease, but only if the other's request came before any from the holder or from a waiter that had seen it
+//!   (`judge/losses.rs`). These cases are counted apart: a new run within a second of a flush; a holder that was cut off,
+//!   stopped or starved since the flush or through the grace; a key that `--hold-at-least` keeps. Eviction excuses no
+//!   overlap.
+//! * A paused run whose lease has expired may resume with an old token if the server has lost the key's number.
+//! * No data is lost with a clock that steps back, since even tokens are then not promised to grow.
 //! * rlock or its keeper must get to run. Both are taken out only on Redis, and only if the command has no child.
 //! * The first process is never killed without its child: rlock does not wait for the children of a finished run.
 //! * The server's clock steps forward by less than the margin. One test steps it further, and one lets commands run on
@@ -73,6 +77,7 @@ mod plan;
 mod planted;
 mod stalls;
 mod table;
+mod traffic;
 mod trio;
 mod world;
 
@@ -106,7 +111,7 @@ fn main() -> ExitCode {
     if let Some(code) = command::main(&words) {
         return code;
     }
-    let trials: [(&str, fn()); 14] = [
+    let trials: [(&str, fn()); 16] = [
         ("the_checks_detect_planted_violations", history::self_test),
         ("a_signal_that_was_not_injected_is_detected", planted::crash),
         ("a_nested_run_that_vanishes_is_detected", planted::nested_crash),
@@ -114,6 +119,8 @@ fn main() -> ExitCode {
         ("busy_without_a_rival_is_detected", planted::busy),
         ("an_early_max_runtime_is_detected", planted::max_runtime),
         ("a_needless_loss_and_a_kill_instead_of_a_pause_are_detected", planted::loss),
+        ("an_overlap_after_a_restart_needs_a_holder_out_of_reach", planted::overlap_after_restart),
+        ("an_overlap_after_a_flush_needs_a_run_that_came_first", planted::overlap_after_flush),
         ("a_result_that_shows_nothing_does_not_pass", planted::inconclusive),
         ("a_step_of_the_servers_clock_is_detected", clock_step),
         ("commands_that_outlive_their_lease_are_detected", warn_only),

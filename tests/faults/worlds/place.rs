@@ -8,9 +8,10 @@ use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
 
-use kit::{Cmd, Proxy, Server, Way, rlock};
+use kit::{Cmd, Proxy, Server, Way, rlock, until};
 
-use crate::plan::{Backend, Fault, HOSTS, Line, ServerFault, What};
+use crate::plan::{Backend, Fault, GRACE, HOSTS, Line, Plan, ServerFault, What};
+use crate::traffic::Traffic;
 use crate::trio::Trio;
 
 /// Whether [`on_host`] works here: only root may mount, and not in every container.
@@ -55,8 +56,8 @@ pub(crate) struct Disk {
 }
 
 impl Place {
-    pub(crate) fn start(backend: Backend, dir: &Path) -> Self {
-        match backend {
+    pub(crate) fn start(plan: &Plan, dir: &Path, traffic: &Traffic) -> Self {
+        match plan.backend {
             Backend::Directory => return Self::Directory(Disk::new(dir)),
             Backend::Ensemble(scheme) => return Self::Ensemble(Trio::start(scheme, dir)),
             Backend::Server | Backend::Stepped => {}
@@ -69,10 +70,14 @@ impl Place {
             "lua-time-limit 20",
             "user app on >pw ~* +@all",
             "loglevel warning",
+            if plan.evicts() { "maxmemory-policy volatile-lru" } else { "maxmemory-policy noeviction" },
         ];
-        let own_clock = backend == Backend::Stepped;
+        let own_clock = plan.backend == Backend::Stepped;
         let server = if own_clock { Server::with_own_clock(&lines) } else { Server::with(&lines) };
-        let hosts = (0..HOSTS).map(|_| Proxy::before(server.port())).collect();
+        if plan.has_grace {
+            await_end_of_grace(&server);
+        }
+        let hosts = (0..HOSTS).map(|_| traffic.proxy(server.port())).collect();
         Self::Server(Box::new(Site { server, lines: hosts, clock: own_clock.then_some(0) }))
     }
 
@@ -132,13 +137,15 @@ impl Place {
         }
     }
 
-    /// The server's keys without a TTL; there must be none.
-    pub(crate) fn keys_without_ttl(&self) -> Vec<String> {
+    /// The server's keys without a TTL. There must be none, except pins that still have a claim.
+    pub(crate) fn keys_without_ttl(&self, evicts: bool) -> Vec<String> {
         let Self::Server(site) = self else { return Vec::new() };
         let mut redis = site.server.connect();
         let keys: Vec<String> = redis::cmd("KEYS").arg("*").query(&mut redis).expect("KEYS");
         let mut left = |key: &String| redis::cmd("PTTL").arg(key).query::<i64>(&mut redis).expect("PTTL");
-        keys.into_iter().filter(|key| left(key) == -1).collect()
+        let lasting: Vec<_> = keys.into_iter().filter(|key| left(key) == -1).collect();
+        let mut fields = |key: &String| redis::cmd("HLEN").arg(key).query::<usize>(&mut redis).expect("HLEN");
+        lasting.into_iter().filter(|key| !(evicts && key.contains(":rlock1:pins") && fields(key) > 1)).collect()
     }
 
     /// Whether this fault can be injected here.
@@ -151,6 +158,15 @@ impl Place {
             _ => true,
         }
     }
+}
+
+fn await_end_of_grace(server: &Server) {
+    let mut redis = server.connect();
+    until("the server is past its grace", || {
+        thread::sleep(Duration::from_millis(50));
+        let info: redis::InfoDict = redis::cmd("INFO").arg("server").query(&mut redis).unwrap();
+        info.get::<u64>("uptime_in_seconds").unwrap() > GRACE.as_secs()
+    });
 }
 
 fn disturb(line: &Proxy, how: Line) {
@@ -180,11 +196,13 @@ impl Site {
         match how {
             ServerFault::Freeze => self.server.freeze(),
             ServerFault::Restart => self.server.stop(),
+            ServerFault::RestartEmpty => self.stop_and_forget(usize::MAX),
+            ServerFault::Rollback(scripts) => self.stop_and_forget(scripts),
             ServerFault::ClientKill => self.tell(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]),
             ServerFault::ClientPause => self.tell(&["CLIENT", "PAUSE", &ms]),
             ServerFault::ScriptFlush => self.tell(&["SCRIPT", "FLUSH"]),
             ServerFault::FlushAll => self.tell(&["FLUSHALL"]),
-            ServerFault::OutOfMemory => self.tell(&["CONFIG", "SET", "maxmemory", "1"]),
+            ServerFault::OutOfMemory | ServerFault::Eviction => self.tell(&["CONFIG", "SET", "maxmemory", "1"]),
             ServerFault::RightsTaken => self.tell(&["ACL", "SETUSER", "app", "-evalsha", "-eval", "-blpop"]),
             ServerFault::Demoted => self.tell(&["REPLICAOF", "127.0.0.1", "1"]),
             ServerFault::ClockBack(ms) => self.step(-i64::try_from(ms).unwrap()),
@@ -205,12 +223,25 @@ impl Site {
     fn end(&mut self, how: ServerFault) {
         match how {
             ServerFault::Freeze => self.server.thaw(),
-            ServerFault::Restart => self.server.restart(),
-            ServerFault::OutOfMemory => self.tell(&["CONFIG", "SET", "maxmemory", "0"]),
+            ServerFault::Restart | ServerFault::RestartEmpty | ServerFault::Rollback(_) => self.server.restart(),
+            ServerFault::OutOfMemory | ServerFault::Eviction => self.tell(&["CONFIG", "SET", "maxmemory", "0"]),
             ServerFault::RightsTaken => self.tell(&["ACL", "SETUSER", "app", "+@all"]),
             ServerFault::Demoted => self.tell(&["REPLICAOF", "NO", "ONE"]),
             _ => {}
         }
+    }
+
+    /// Kills the server, and cuts the last transactions from its append-only file. Each script's writes make one.
+    fn stop_and_forget(&mut self, transactions: usize) {
+        self.server.stop();
+        // Redis 6 has the first, later versions have the second.
+        let names = ["appendonly.aof", "appendonlydir/appendonly.aof.1.incr.aof"];
+        let paths = names.map(|name| self.server.socket().with_file_name(name));
+        let path = paths.iter().find(|path| path.exists()).expect("an append-only file");
+        let log = fs::read_to_string(path).unwrap();
+        let start =
+            log.to_ascii_uppercase().rmatch_indices("*1\r\n$5\r\nMULTI\r\n").nth(transactions - 1).map(|(at, _)| at);
+        fs::write(path, &log[..start.unwrap_or(0)]).unwrap();
     }
 
     /// Steps the server's clock by this many milliseconds.

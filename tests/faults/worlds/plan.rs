@@ -17,6 +17,9 @@ pub(crate) const NESTED: usize = 1_000_000;
 /// The `--wait` of a run with [`Wait::Limited`].
 pub(crate) const WAIT: Duration = Duration::from_millis(1_500);
 
+/// The default `--recovery-grace`.
+pub(crate) const GRACE: Duration = Duration::from_secs(3);
+
 /// The faults, their instants and the runs all follow from `seed` and `world`.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
@@ -33,6 +36,8 @@ pub(crate) struct Plan {
     pub(crate) is_varied: bool,
     /// The first runs, if they are not to follow from the seed.
     pub(crate) given: Vec<RunPlan>,
+    /// Whether runs have the default grace, or none. The world then waits until its new server is past that.
+    pub(crate) has_grace: bool,
 }
 
 /// The kind of commands that a world runs.
@@ -98,6 +103,12 @@ pub(crate) enum ServerFault {
     Freeze,
     /// Killed, then restarted with its data.
     Restart,
+    /// Killed, then restarted without data.
+    RestartEmpty,
+    /// Killed, then restarted without the writes of this many of the last scripts.
+    Rollback(usize),
+    /// Every key with a TTL is evicted before each command.
+    Eviction,
     ClientKill,
     ClientPause,
     ScriptFlush,
@@ -175,6 +186,25 @@ impl What {
         }
     }
 
+    /// Whether the server forgets claims that it has acknowledged.
+    pub(crate) fn loses_claims(&self) -> bool {
+        matches!(self, Self::Server(ServerFault::FlushAll | ServerFault::RestartEmpty | ServerFault::Rollback(_)))
+    }
+
+    /// Whether it forgets anything, such as a queue or a key's number.
+    pub(crate) fn loses_data(&self) -> bool {
+        self.loses_claims() || *self == Self::Server(ServerFault::Eviction)
+    }
+
+    pub(crate) fn restarts(&self) -> bool {
+        matches!(self, Self::Server(ServerFault::Restart | ServerFault::RestartEmpty | ServerFault::Rollback(_)))
+    }
+
+    /// Whether the fault ends with a server that has just started or been promoted.
+    pub(crate) fn begins_grace(&self) -> bool {
+        self.restarts() || *self == Self::Server(ServerFault::Demoted)
+    }
+
     /// Whether the fault can fail a request however soon it ends. Others must outlast the request's timeout.
     pub(crate) fn fails_requests(&self) -> bool {
         use ServerFault::{ClientPause, ClockBack, ClockForward, FlushAll, Freeze, ScriptFlush};
@@ -195,9 +225,10 @@ impl What {
             // Even a new connection's round trips fit into one try.
             Self::Line { how: Line::Slow(..=5), .. } => false,
             Self::Line { .. } | Self::FullDisk | Self::Busy | Self::Stalled => true,
-            // Renewals work on a full server, and a clock that steps back only lengthens leases.
+            // Renewals work on a full or flushed server, and a clock that steps back only lengthens leases.
             Self::Server(how) => {
-                !matches!(how, ServerFault::OutOfMemory | ServerFault::ClockBack(_) | ServerFault::ClockForward(_))
+                use ServerFault::{ClockBack, ClockForward, Eviction, FlushAll, OutOfMemory};
+                !matches!(how, OutOfMemory | Eviction | FlushAll | ClockBack(_) | ClockForward(_))
             }
             Self::Process { target, how, .. } => *how == Sig::Stop && *target != Target::Keeper,
         }
@@ -219,7 +250,7 @@ impl Plan {
         }
         faults.sort_by_key(|fault| fault.at);
         let limits = backend.limits(world);
-        Self { seed, world, backend, lasts, faults, jobs: Jobs::Any, limits, is_varied: true, given: Vec::new() }
+        Self { seed, limits, is_varied: true, ..Self::plain(world, backend, lasts, faults) }
     }
 
     /// A plan with just these faults, each with its start and duration in milliseconds.
@@ -229,8 +260,13 @@ impl Plan {
             faults.iter().map(|(what, at, lasts)| Fault { at: ms(*at), lasts: ms(*lasts), what: *what }).collect();
         faults.sort_by_key(|fault| fault.at);
         let lasts = faults.iter().map(|fault| fault.at + fault.lasts).max().unwrap_or_default();
-        let lasts = lasts + Duration::from_secs(1);
+        Self::plain(world, backend, lasts + Duration::from_secs(1), faults)
+    }
+
+    fn plain(world: u64, backend: Backend, lasts: Duration, faults: Vec<Fault>) -> Self {
+        let is_redis = matches!(backend, Backend::Server | Backend::Stepped);
         Self {
+            has_grace: is_redis && faults.iter().any(|fault| fault.what.begins_grace()),
             seed: 0,
             world,
             backend,
@@ -241,6 +277,11 @@ impl Plan {
             is_varied: false,
             given: Vec::new(),
         }
+    }
+
+    /// Whether the server has a `volatile-*` policy.
+    pub(crate) fn evicts(&self) -> bool {
+        self.faults.iter().any(|fault| fault.what == What::Server(ServerFault::Eviction))
     }
 
     /// The `number`th run.
@@ -276,6 +317,7 @@ impl Plan {
             on_lost,
             max_runtime,
             hold_at_least,
+            store_timeout: None,
             is_local_first: false,
             job,
             nested: None,
@@ -323,10 +365,11 @@ fn server_faults(dice: &mut Random, end: Duration, backend: Backend) -> Vec<Faul
         return series(dice, end, (2_000, 4_000), |dice| (What::Server(dice.pick(&all)), short_or_long(dice)));
     }
     let is_stepped = backend == Backend::Stepped;
+    let evicts = !is_stepped && dice.one_in(3);
     series(dice, end, (500, 3_000), |dice| {
         use ServerFault::{
-            ClientKill, ClientPause, ClockBack, ClockForward, Demoted, FlushAll, Freeze, OutOfMemory, Restart,
-            RightsTaken, ScriptFlush, SlowScript,
+            ClientKill, ClientPause, ClockBack, ClockForward, Demoted, Eviction, FlushAll, Freeze, OutOfMemory,
+            Restart, RestartEmpty, RightsTaken, Rollback, ScriptFlush, SlowScript,
         };
         let lasts = short_or_long(dice);
         if is_stepped && dice.one_in(2) {
@@ -337,11 +380,21 @@ fn server_faults(dice: &mut Random, end: Duration, backend: Backend) -> Vec<Faul
             return (What::Server(how), Duration::from_millis(lasts));
         }
         let outages = [Freeze, Freeze, Restart, ClientKill, ClientPause];
-        let all = [&outages[..], &[ScriptFlush, SlowScript, OutOfMemory, RightsTaken, Demoted, FlushAll]].concat();
-        // No FLUSHALL if the clock steps back: a lost token is then not promised to come back larger.
-        let how = dice.pick(if is_stepped { &all[..10] } else { &all });
+        let full = if evicts { Eviction } else { OutOfMemory };
+        let mut all = [&outages[..], &[ScriptFlush, SlowScript, full, RightsTaken, Demoted]].concat();
+        // No loss of data if the clock steps back: a lost token is then not promised to come back larger.
+        if !is_stepped {
+            let rollback = Rollback(dice.pick(&[3, 15, 80]));
+            all.extend([FlushAll, FlushAll, FlushAll, RestartEmpty, RestartEmpty, rollback, rollback]);
+        }
+        if evicts {
+            all.extend([Eviction; 8]);
+        }
+        let how = dice.pick(&all);
         let lasts = match how {
             ClientKill | ScriptFlush | FlushAll => Duration::from_millis(10),
+            // No holder would survive a long one.
+            RestartEmpty | Rollback(_) => dice.ms(20, 700),
             // Redis serves nothing else meanwhile, and the script cannot be killed.
             SlowScript => lasts.min(Duration::from_millis(1_500)),
             _ => lasts,
@@ -407,6 +460,7 @@ pub(crate) struct RunPlan {
     pub(crate) on_lost: &'static str,
     pub(crate) max_runtime: Option<Duration>,
     pub(crate) hold_at_least: Option<Duration>,
+    pub(crate) store_timeout: Option<Duration>,
     pub(crate) is_local_first: bool,
     pub(crate) job: Job,
     /// The run that the command starts.
@@ -427,6 +481,7 @@ impl RunPlan {
             on_lost: "terminate",
             max_runtime: None,
             hold_at_least: None,
+            store_timeout: None,
             is_local_first: false,
             job: Job { run, keys: vec![0], limit: 1, on_term: OnTerm::Obeys, family: Family::Alone, lasts },
             nested: None,
@@ -452,6 +507,9 @@ impl RunPlan {
                 // The owner's end races with the adopter's start.
                 self.job.lasts = Duration::from_millis(dice.pick(&[0, 5, 15]));
             }
+        }
+        if plan.has_grace && plan.backend == Backend::Server && dice.one_in(10) {
+            self.store_timeout = Some(GRACE * 2 / 3);
         }
         self
     }
@@ -512,7 +570,11 @@ impl RunPlan {
         words.extend(wait.iter().map(ToString::to_string));
         words.extend(["--report".into(), self.report()]);
         words.extend(["--on-lost", self.on_lost].map(str::to_owned));
-        let bounds = [("--max-runtime", self.max_runtime), ("--hold-at-least", self.hold_at_least)];
+        let bounds = [
+            ("--max-runtime", self.max_runtime),
+            ("--hold-at-least", self.hold_at_least),
+            ("--store-timeout", self.store_timeout),
+        ];
         for (name, time) in bounds.into_iter().filter_map(|(name, time)| Some((name, time?))) {
             words.extend([name.to_owned(), format!("{}ms", time.as_millis())]);
         }

@@ -11,8 +11,8 @@ use serde_json::Value;
 use crate::command::Family;
 use crate::figures::Figures;
 use crate::history::SHARED;
-use crate::judge::judge;
-use crate::plan::{Backend, Fault, Line, NESTED, Plan, RunPlan, ServerFault, Sig, Target, WAIT, Wait, What};
+use crate::judge::{judge, losses};
+use crate::plan::{Backend, Fault, GRACE, Line, NESTED, Plan, RunPlan, ServerFault, Sig, Target, WAIT, Wait, What};
 use crate::world::{self, Applied, Recording, World};
 
 const UNEXPLAINED: &str = "no fault explains the exit status";
@@ -208,6 +208,98 @@ pub(crate) fn loss() {
     let run = &past.runs[0];
     past.faults.push(Applied { what: signal(Target::Rlock, Sig::Term), run: Some(0), from: run.to, to: run.to });
     passes(&past);
+}
+
+/// A holder is cut off, the server loses its data, and a run of another host gets the key.
+fn overlap_after(loss: ServerFault) -> Recording {
+    let given = vec![RunPlan::plain(0), RunPlan { host: 1, ..RunPlan::plain(1) }];
+    let plan = Plan { given, ..Plan::only(0, Backend::Server, &[(What::Server(loss), 0, 0)]) };
+    world::play_by(plan, |world| {
+        start(world, 0);
+        world.inject(&Fault { at: Duration::ZERO, lasts: SECOND * 600, what: CUT_OFF });
+        inject(world, What::Server(loss));
+        world.undo(|end| end <= Boot::now());
+        start(world, 1);
+        for run in 0..2 {
+            inject(world, signal(Target::Rlock, Sig::Kill));
+            await_end(world, run);
+        }
+    })
+}
+
+#[track_caller]
+fn is_excused(past: &Recording, case: &str) {
+    let figures = judge(past);
+    let is_counted = figures.not_promised.get(&format!("overlaps ({case})")) == Some(&1);
+    assert!(is_counted && figures.is_clean(), "{figures}");
+}
+
+#[track_caller]
+fn overlaps(past: &Recording) {
+    let figures = judge(past);
+    assert!(figures.overlaps.len() == 1, "{figures}");
+}
+
+pub(crate) fn overlap_after_restart() {
+    let mut past = overlap_after(ServerFault::RestartEmpty);
+    is_excused(&past, losses::CUT_OFF);
+    // The server kept its data, or has only evicted keys.
+    for harmless in [ServerFault::Restart, ServerFault::Eviction] {
+        past.faults[1].what = What::Server(harmless);
+        overlaps(&past);
+    }
+    past.faults[1].what = What::Server(ServerFault::RestartEmpty);
+    // The grant came within the grace.
+    let (restart, up) = (past.restarts[0], past.faults[1].to);
+    past.restarts[0] = past.faults[2].from;
+    past.faults[1].to = past.restarts[0];
+    overlaps(&past);
+    past.restarts[0] = restart;
+    past.faults[1].to = up;
+    // A waiter vouched for the holder in time.
+    let holder = past.exchanges[0].claim.clone();
+    let mut witness = past.exchanges.iter().find(|call| call.claim != holder && call.reply.is_some()).unwrap().clone();
+    witness.claim = "waiter".into();
+    witness.vouches = vec![holder];
+    witness.sent = restart + GRACE / 2;
+    witness.reply.as_mut().unwrap().at = witness.sent;
+    past.faults[1].to = restart;
+    past.exchanges.push(witness);
+    overlaps(&past);
+    past.exchanges.pop();
+    is_excused(&past, losses::CUT_OFF);
+    // Nothing kept the holder from reclaiming, and its tries were short.
+    past.runs[0].plan.ttl = SECOND * 2;
+    past.faults.retain(|fault| !matches!(fault.what, What::Line { .. } | What::Busy));
+    past.delays.clear();
+    overlaps(&past);
+}
+
+pub(crate) fn overlap_after_flush() {
+    let mut past = overlap_after(ServerFault::FlushAll);
+    is_excused(&past, losses::CUT_OFF);
+    past.faults.retain(|fault| !matches!(fault.what, What::Line { .. } | What::Busy));
+    past.delays.clear();
+    let holder = past.exchanges[0].claim.clone();
+    let first = past.exchanges.iter().position(|call| call.claim != holder).unwrap();
+    let asked = past.exchanges[first].sent;
+    past.faults[0].to = asked.before(Duration::from_micros(3));
+    is_excused(&past, losses::RIGHT_AFTER_FLUSH);
+    // The holder had reached the server again.
+    let mut renewal = past.exchanges[0].clone();
+    renewal.op = "renew".into();
+    renewal.sent = asked.before(Duration::from_micros(2));
+    renewal.reply.as_mut().unwrap().at = renewal.sent;
+    past.exchanges.insert(first, renewal);
+    overlaps(&past);
+    past.exchanges.remove(first);
+    // It had time to, for the flush was long ago.
+    past.exchanges[0].sent = asked.before(SECOND * 3);
+    past.exchanges.retain(|call| call.claim != holder || call.got("granted"));
+    past.faults[0].to = asked.before(SECOND * 2);
+    past.faults[0].from = past.faults[0].to;
+    past.exchanges[0].reply.as_mut().unwrap().at = past.exchanges[0].sent;
+    overlaps(&past);
 }
 
 pub(crate) fn inconclusive() {

@@ -22,6 +22,7 @@ use crate::command::{CALM, HISTORY, OnTerm, PLACE};
 use crate::place::{HAS_HOSTS, Place, on_host};
 use crate::plan::{Backend, Fault, HOSTS, Jobs, KEYS, Line, Plan, RunPlan, Sig, Target, What};
 use crate::stalls::{self, SLOW};
+use crate::traffic::{Exchange, Traffic};
 
 /// Runs at a time.
 const AT_ONCE: usize = 10;
@@ -42,6 +43,9 @@ pub(crate) struct Recording {
     /// The spans in which a sleep or a look was [`SLOW`]. The long ones are also among the faults.
     pub(crate) delays: Vec<(Boot, Boot)>,
     pub(crate) samples: Vec<Sample>,
+    pub(crate) exchanges: Vec<Exchange>,
+    /// The instants just before the server was started again.
+    pub(crate) restarts: Vec<Boot>,
     /// When each nested run's report was first seen.
     pub(crate) nested_ends: BTreeMap<usize, Boot>,
     /// What the commands and their children wrote.
@@ -64,6 +68,7 @@ impl Recording {
         let mut faults: Vec<String> = self.faults.iter().map(|fault| format!("{fault:?}\n")).collect();
         faults.extend(self.delays.iter().map(|span| format!("Delay {span:?}\n")));
         faults.extend(self.samples.iter().map(|sample| format!("{sample:?}\n")));
+        faults.extend(self.exchanges.iter().map(|exchange| format!("{exchange:?}\n")));
         faults.extend(self.runs.iter().map(|over| format!("{over:?}\n")));
         std::fs::write(self.dir.path().join("faults"), faults.concat()).unwrap();
         self.dir.keep()
@@ -150,6 +155,7 @@ pub(crate) struct World {
     over: Vec<EndedRun>,
     nested_ends: BTreeMap<usize, Boot>,
     faults: Vec<Applied>,
+    restarts: Vec<Boot>,
     /// Active faults: their end, the processes to resume, and their index in `faults`.
     lasting: Vec<(Boot, What, Vec<Pid>, usize)>,
     left_out: BTreeSet<String>,
@@ -164,7 +170,8 @@ pub(crate) fn play(plan: Plan) -> Recording {
 pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording {
     stalls::watch();
     let dir = tempfile::Builder::new().prefix("rlock-world-").tempdir().unwrap();
-    let place = Place::start(plan.backend, dir.path());
+    let traffic = Traffic::default();
+    let place = Place::start(&plan, dir.path(), &traffic);
     let (url, is_over) = (place.url(), AtomicBool::new(false));
     let began = Boot::now();
     let mut world = World {
@@ -178,6 +185,7 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
         over: Vec::new(),
         nested_ends: BTreeMap::new(),
         faults: Vec::new(),
+        restarts: Vec::new(),
         lasting: Vec::new(),
         left_out: BTreeSet::new(),
         wrong: Vec::new(),
@@ -204,8 +212,22 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
         world.faults.extend(cluster_stalls(&samples, &world.faults));
     }
     let history = std::fs::read_to_string(world.dir.path().join(HISTORY)).unwrap_or_default();
-    let World { plan, over, nested_ends, faults, left_out, wrong, dir, .. } = world;
-    Recording { plan, runs: over, faults, delays, samples, nested_ends, history, wrong, left_out, dir }
+    let World { plan, over, nested_ends, faults, restarts, left_out, wrong, dir, .. } = world;
+    let exchanges = traffic.exchanges();
+    Recording {
+        plan,
+        runs: over,
+        faults,
+        delays,
+        samples,
+        exchanges,
+        restarts,
+        nested_ends,
+        history,
+        wrong,
+        left_out,
+        dir,
+    }
 }
 
 /// The spans in which all three members missed a look, unless a planned fault covers them. A cluster can starve while
@@ -281,6 +303,9 @@ impl World {
             plan.skip_local_level();
         }
         let mut command = rlock(plan.words(&self.place.words(plan.host))).env(PLACE, self.dir.path());
+        if self.plan.has_grace {
+            command = command.with_default_grace();
+        }
         if plan.is_local_first {
             command = on_host(command, self.dir.path(), plan.host);
         }
@@ -353,12 +378,13 @@ impl World {
     }
 
     /// Ends the faults that are due.
-    fn undo(&mut self, is_due: impl Fn(Boot) -> bool) {
+    pub(crate) fn undo(&mut self, is_due: impl Fn(Boot) -> bool) {
         for (_, what, stopped, at) in self.lasting.extract_if(.., |(end, ..)| is_due(*end)) {
             for pid in stopped {
                 // The process may have exited.
                 let _ = kill(pid, Signal::SIGCONT);
             }
+            self.restarts.extend(what.restarts().then(Boot::now));
             self.place.end(what);
             self.faults[at].to = Boot::now().max(self.faults[at].from);
         }
@@ -422,7 +448,7 @@ impl World {
         if gone.is_none() {
             self.wrong.push("processes are left behind".into());
         }
-        for key in self.place.keys_without_ttl() {
+        for key in self.place.keys_without_ttl(self.plan.evicts()) {
             self.wrong.push(format!("{key} has no TTL"));
         }
     }

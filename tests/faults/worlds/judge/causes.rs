@@ -9,7 +9,7 @@ use nix::libc::{SIGKILL, SIGTERM};
 use rlock::clock::Boot;
 use rlock::timing;
 
-use super::{AFTERMATH, FLUSH, Judge};
+use super::{AFTERMATH, Judge};
 use crate::history::SHARED;
 use crate::plan::Target::{All, Both, Command, Group, Keeper, Nested, Rlock};
 use crate::plan::{NESTED, RunPlan, ServerFault, Sig, Target, WAIT, Wait, What};
@@ -107,18 +107,22 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// One failed request can end a limited wait. Other runs retry for longer than any fault lasts, unless their grants
-    /// keep coming too late.
+    /// One failed request can end a limited wait or a short `--store-timeout`, and a grace can outlast the latter. Other
+    /// runs retry for longer than any fault lasts, unless their grants keep coming too late.
     fn store_failed(&self, attempt: Attempt) -> bool {
         let outage = self.outage(attempt.outer, attempt.from, attempt.to).with_delays;
-        if attempt.plan.wait != Wait::Limited {
+        let has_timed_out = attempt.plan.store_timeout.is_some_and(|limit| attempt.to.since(attempt.from) >= limit);
+        if has_timed_out && attempt.plan.job.keys.iter().any(|key| self.was_in_grace(*key, attempt.from, attempt.to)) {
+            return true;
+        }
+        if attempt.plan.wait != Wait::Limited && !has_timed_out {
             return outage >= timing::renew_every(attempt.plan.ttl) * LATE_GRANTS;
         }
         outage >= timing::waiter_try_limit(None, true) || self.met(attempt).any(|fault| fault.what.fails_requests())
     }
 
     /// Whether one of the keys had enough other claims to keep this one out: those that the observer saw, and those of
-    /// the runs that lived meanwhile, since a claim can come and go between two looks.
+    /// the runs that lived meanwhile, since a claim can come and go between two looks. An awaited holder keeps all out.
     fn was_contended(&self, attempt: Attempt) -> bool {
         let own = &attempt.plan.job;
         let report = self.past.report(attempt.plan);
@@ -142,6 +146,7 @@ impl<'a> Judge<'a> {
                 limits.insert(name, limit);
             }
             limits.len() >= limits.values().copied().chain([own.limit]).min().unwrap_or(SHARED)
+                || self.was_awaiting(*key, attempt.from, attempt.to)
         })
     }
 
@@ -171,9 +176,9 @@ impl<'a> Judge<'a> {
     fn overran(&self, run: &EndedRun) -> bool {
         let Some(limit) = run.plan.max_runtime else { return false };
         let life = self.life(run.number);
-        // Later on, a claim may be missing because it was flushed or has expired.
-        let flushed = self.met(Attempt::of(run)).filter(|fault| fault.what == FLUSH).map(|fault| fault.from);
-        let by = flushed.fold(life.map_or(run.from, |life| life.from), Boot::min);
+        // Later on, a claim may be missing because it was lost or has expired.
+        let lost = self.met(Attempt::of(run)).filter(|fault| fault.what.loses_claims()).map(|fault| fault.from);
+        let by = lost.fold(life.map_or(run.from, |life| life.from), Boot::min);
         let waited = |look: &&Sample| look.to < by && run.claims().any(|claim| look.queues(claim));
         let due = self.past.samples.iter().rfind(waited).map_or(run.from, |look| look.from) + limit;
         // rlock waits for a nested run, and may be late to hear of an exit.
