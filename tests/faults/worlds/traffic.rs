@@ -54,6 +54,11 @@ impl Exchange {
         self.vouches.iter().any(|holder| holder == claim)
     }
 
+    /// Whether this is an attempt to adopt a claim that is missing, which cannot put it back.
+    pub(crate) fn is_failed_adoption(&self) -> bool {
+        self.op == "renew" && self.got("gone") && !self.vouches_for(&self.claim)
+    }
+
     pub(crate) fn is_shared(&self) -> bool {
         self.amount == SHARED
     }

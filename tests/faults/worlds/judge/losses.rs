@@ -70,7 +70,7 @@ impl<'a> Judge<'a> {
     fn first_opening(&self, held: &Exchange, loss: &Applied) -> Option<Boot> {
         let calls = || self.past.exchanges.iter().filter(|call| call.key == held.key && call.latest() > loss.from);
         let defends = |call: &&Exchange| call.claim == held.claim || self.is_witness(call, &held.claim);
-        let answered = calls().filter(|call| call.sent > loss.to && call.reply.is_some());
+        let answered = calls().filter(|call| call.sent > loss.to && call.reply.is_some() && !call.is_failed_adoption());
         let defended = answered.filter(defends).map(Exchange::latest).min();
         let is_in_time = |at: Boot| defended.is_none_or(|defended| at < defended);
         let others = || calls().filter(|call| is_in_time(call.sent) && !defends(call));
@@ -142,7 +142,7 @@ impl<'a> Judge<'a> {
     pub(super) fn may_be_missing(&self, life: &Life, sample: &Sample) -> bool {
         let is_not_back = |loss: &Applied| {
             let mut since = self.calls_of(&life.claim).filter(|call| call.sent > loss.to && call.reply.is_some());
-            let has_returned = since.any(|call| call.latest() < sample.from);
+            let has_returned = since.any(|call| call.latest() < sample.from && !call.is_failed_adoption());
             let ttl = self.calls_of(&life.claim).map(|call| call.ttl).max().unwrap_or_default();
             let is_soon = loss.from < sample.to && sample.from < loss.to + ttl;
             is_soon && !has_returned && self.grant_before(&life.claim, loss).is_some()
