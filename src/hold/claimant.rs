@@ -141,6 +141,8 @@ pub struct Claimant {
     heard_busy: bool,
     /// The last ask was put off for a grace, during which `--wait` does not run out.
     is_in_grace: bool,
+    /// When the asks began to fail because servers of a quorum sit out.
+    sit_out_since: Option<Boot>,
     /// What the store said of a recovery, along with the reply that is passed next.
     recovery: Option<Recovery>,
     /// How many grants arrived too late to be used.
@@ -184,6 +186,7 @@ impl Claimant {
             first_try_limit: timing::waiter_try_limit(None, false),
             heard_busy: false,
             is_in_grace: false,
+            sit_out_since: None,
             recovery: None,
             late: 0,
             last,

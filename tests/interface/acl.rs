@@ -98,9 +98,13 @@ impl<'a, P: Place> Limited<'a, P> {
         self.rlock(&format!("release {claim}")).done().code(79);
     }
 
-    /// `doctor` sees enough to judge, and asks for no further permission.
+    /// `doctor` sees enough to judge, and asks for no further permission but that for tracking, which is optional.
     fn satisfies_doctor(&self) {
-        let report = self.rlock("doctor --json -k job:a").done().json().remove(0);
+        let mut report = self.rlock("doctor --json -k job:a").done().json().remove(0);
+        report["findings"]
+            .as_array_mut()
+            .unwrap()
+            .retain(|one| one["check"] != "tracking" || one["severity"] != "note");
         assert!(report["complete"] == true && !report.to_string().contains("ACL SETUSER"), "{report}");
     }
 }

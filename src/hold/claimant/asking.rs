@@ -28,8 +28,14 @@ impl Claimant {
         self.is_in_grace = recovery == Some(Recovery::Grace);
         self.may_be_queued |= self.is_in_grace;
         if recovery == Some(Recovery::SitOut) && self.terms.ask.wait {
+            self.sit_out_since.get_or_insert(self.answered);
             self.answered = now;
         }
+    }
+
+    /// Since when the asks have failed, for messages.
+    fn failing_since(&self) -> Boot {
+        self.sit_out_since.unwrap_or(self.answered)
     }
 
     /// When `--store-timeout` expires.
@@ -39,7 +45,7 @@ impl Claimant {
 
     /// Checks both timeouts. Only `--store-timeout` applies to a claim that does not wait.
     pub(super) fn timed_out(&self, now: Boot, line: &Line) -> Option<End> {
-        let silent = || End::Silent { after: now.since(self.answered), last: self.last.clone() };
+        let silent = || End::Silent { after: now.since(self.failing_since()), last: self.last.clone() };
         if now >= self.silent_at() {
             return Some(silent());
         }
@@ -73,6 +79,7 @@ impl Claimant {
         answer: Answer,
     ) {
         self.accept_ttl(line);
+        self.sit_out_since = None;
         match answer {
             Answer::Granted { number, left_ms } => self.granted((sent, now), line, number, left_ms),
             Answer::Waiting { position, lapse_ms, count, holders } => {
@@ -203,7 +210,7 @@ impl Claimant {
         if now.since(sent) >= self.first_try_limit {
             self.first_try_limit = timing::backoff(self.first_try_limit, timing::LONGEST_WAITERS_TRY);
         }
-        let (since, until) = (self.answered, self.silent_at());
+        let (since, until) = (self.failing_since(), self.silent_at());
         self.news.push(News::Silent { error: error.to_string(), since, until });
         self.last = error;
         let next = (sent + self.pause).min(until);
