@@ -127,13 +127,14 @@ impl Acquired<'_> {
     /// Tells a claim that was released before from one that expired, and finds out whether anyone got the key since.
     fn not_held(&self, client: &mut Client<'_>, look: &Look, was_open: bool) -> anyhow::Result<Code> {
         let charter = self.charter();
-        if self.gate.is_some() && charter.is_none() {
-            return Ok(Code::Ok);
-        }
         let log = match client.history(self.key, MOST_ENTRIES) {
             Err(error) if matches!(Code::of(&error), Code::Refused | Code::Config) => History::default(),
             log => log?,
         };
+        // An empty gate means released, unless the log knows better: version 0.1 emptied it even if its release failed.
+        if self.gate.is_some() && charter.is_none() && !log.totals.has_lost(self.id) {
+            return Ok(Code::Ok);
+        }
         let has_newer_token = charter.as_ref().is_some_and(|charter| look.number > charter.number);
         let grant = charter.as_ref().map(|charter| (charter.limit, charter.number));
         let retraced = client.request(|store, by| store.retrace(self.key, self.id, grant, by))?;

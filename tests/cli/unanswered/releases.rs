@@ -166,3 +166,14 @@ fn a_release_in_the_wrong_database_says_that_it_found_nothing() {
     done.says(0, &["`job`: nothing to release: ", "/3 has no record of the claim", "--url"]);
     assert!(stage.is_held("job"));
 }
+
+#[test]
+fn the_log_overrules_a_claim_file_that_a_failed_release_of_version_0_1_emptied() {
+    let stage = Stage::single();
+    let claim = acquire(&stage, &["--ttl=2s"]);
+    let id = claim.split('@').next().unwrap();
+    stage.through("sh", &["-c", &format!("truncate -c -s 0 /dev/shm/rlock-*-{id}")]).done().is(0, "");
+    stage.run("job", &["-q", "true"]).done().is(0, "");
+    stage.rlock(["release", &claim]).done().code(79);
+    stage.rlock(["release", &claim]).done().is(0, "");
+}
