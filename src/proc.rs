@@ -23,13 +23,13 @@ pub(crate) fn is_keeper_name(name: &str) -> bool {
 /// Replaces this process's command line, which `pkill -f` and `pidof` match, with as much of `title` as fits.
 pub(crate) fn set_command_line(title: &CStr) -> io::Result<()> {
     let stat = fs::read("/proc/self/stat")?;
-    let (start, length) = command_line_span(&stat).ok_or(io::ErrorKind::InvalidData)?;
+    let (address, length) = command_line_span(&stat).ok_or(io::ErrorKind::InvalidData)?;
     let mut line = title.to_bytes().to_vec();
     // Without a null in the last byte, the kernel would show the environment as well.
     line.truncate(length.saturating_sub(1));
     line.resize(length, 0);
     let mut memory = fs::File::options().write(true).open("/proc/self/mem")?;
-    memory.seek(SeekFrom::Start(start))?;
+    memory.seek(SeekFrom::Start(address))?;
     memory.write_all(&line)
 }
 
@@ -37,9 +37,9 @@ pub(crate) fn set_command_line(title: &CStr) -> io::Result<()> {
 fn command_line_span(stat: &[u8]) -> Option<(u64, usize)> {
     let after_name = stat.rsplit(|byte| *byte == b')').next()?;
     let mut fields = str::from_utf8(after_name).ok()?.split_ascii_whitespace().skip(45);
-    let start: u64 = fields.next()?.parse().ok()?;
+    let address: u64 = fields.next()?.parse().ok()?;
     let end: u64 = fields.next()?.parse().ok()?;
-    Some((start, end.checked_sub(start)?.try_into().ok()?))
+    Some((address, end.checked_sub(address)?.try_into().ok()?))
 }
 
 /// The content of [`BOOT_ID`], which is read once. An error is not remembered.

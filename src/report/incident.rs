@@ -66,11 +66,7 @@ impl Incident<'_> {
             }
             Self::Suspended(left) => format!("stopped; the lease ends in {}, and the command before it", short(left)),
             Self::Pause(notice) => notice.text(hint),
-            Self::Overran(run) => {
-                let [most, grace] = [run.max_runtime.unwrap_or_default(), run.grace].map(short);
-                let signal = signal::name(run.signal);
-                format!("the command has run for {most} (--max-runtime); it gets {signal}, and KILL after {grace}")
-            }
+            Self::Overran(run) => overran(run),
             Self::KeeperGone { is_spawned } => {
                 let then = if is_spawned { "the command is killed with it" } else { "not run, run it again" };
                 format!("the keeper, the process that guards the command, was killed; {then}")
@@ -111,6 +107,12 @@ impl Incident<'_> {
             }
         }
     }
+}
+
+fn overran(run: &RunSettings) -> String {
+    let [most, grace] = [run.max_runtime.unwrap_or_default(), run.grace].map(short);
+    let signal = signal::name(run.signal);
+    format!("the command has run for {most} (--max-runtime); it gets {signal}, and KILL after {grace}")
 }
 
 /// A bound in whole seconds: [`short`] would round it down.

@@ -289,16 +289,18 @@ impl<'a> Account<'a> {
                 return self.say(Incident::Kept { until_ms: *until_ms });
             }
             Release::NotOurs => Incident::WasNotHeld { keep },
-            Release::Unanswered(error) => match self.blocks_after_outage() {
-                Some(blocks) => Incident::NotReleasedInOutage { keep, error, blocks },
-                None => {
-                    // A renewal may have reached the store just before the release, and gone unanswered.
-                    let left = (self.closed.unwrap_or_else(Boot::now) + self.ttl).left();
-                    Incident::NotReleased { keep, error, left }
-                }
-            },
+            Release::Unanswered(error) => self.not_released(keep, error),
         };
         self.remark(incident);
+    }
+
+    fn not_released<'b>(&self, keep: bool, error: &'b str) -> Incident<'b> {
+        if let Some(blocks) = self.blocks_after_outage() {
+            return Incident::NotReleasedInOutage { keep, error, blocks };
+        }
+        // A renewal may have reached the store just before the release, and gone unanswered.
+        let left = (self.closed.unwrap_or_else(Boot::now) + self.ttl).left();
+        Incident::NotReleased { keep, error, left }
     }
 
     /// How long the lease can outlast an outage of the store, if the outage restarts it.
