@@ -68,7 +68,7 @@ _rlock() {
 
     case "${cmd}" in
         rlock)
-            opts="-q -v -h -V --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help --version run acquire renew release inspect list ttl force-release history stats check metrics fence doctor completions"
+            opts="-q -v -h -V --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help --version run acquire renew release inspect list ttl force-release history stats check metrics fence doctor completions"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -97,6 +97,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -185,7 +192,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__acquire)
-            opts="-k -n -w -x -s -E -q -v -h --key --nb --nonblock --timeout --wait --wait-log --exclusive --shared --permits --conflict-exit-code --no-reenter --label --ttl --format --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-k -n -w -x -s -E -q -v -h --key --nb --nonblock --timeout --wait --wait-log --exclusive --shared --permits --conflict-exit-code --no-reenter --label --ttl --format --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -301,6 +308,13 @@ _rlock() {
                     fi
                     return 0
                     ;;
+                --recovery-grace)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
                 --password-file)
                     local oldifs
                     if [ -n "${IFS+x}" ]; then
@@ -383,7 +397,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__check)
-            opts="-q -v -h --max-age --max-held --max-queue --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-q -v -h --max-age --max-held --max-queue --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -433,6 +447,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -521,7 +542,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__completions)
-            opts="-q -v -h --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help bash zsh fish"
+            opts="-q -v -h --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help bash zsh fish"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -550,6 +571,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -638,7 +666,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__doctor)
-            opts="-k -q -v -h --key --ttl --kill-after --wait-replicas --acl --for --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-k -q -v -h --key --ttl --kill-after --wait-replicas --acl --for --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -716,6 +744,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -804,7 +839,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__fence)
-            opts="-n -w -c -q -v -h --state --token --nonblock --wait --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-n -w -c -q -v -h --state --token --nonblock --wait --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -873,6 +908,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -961,7 +1003,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__force__subcmd__release)
-            opts="-y -w -q -v -h --claim --reason --label --yes --now --wait --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-y -w -q -v -h --claim --reason --label --yes --now --wait --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1025,6 +1067,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -1113,7 +1162,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__history)
-            opts="-n -q -v -h --since --lines --failed --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-n -q -v -h --since --lines --failed --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1163,6 +1212,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -1251,7 +1307,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__inspect)
-            opts="-q -v -h --watch --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-q -v -h --watch --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1280,6 +1336,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -1368,7 +1431,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__list)
-            opts="-q -v -h --watch --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-q -v -h --watch --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1397,6 +1460,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -1485,7 +1555,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__metrics)
-            opts="-q -v -h --output --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-q -v -h --output --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1529,6 +1599,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -1617,7 +1694,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__release)
-            opts="-n -w -q -v -h --nonblock --wait --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-n -w -q -v -h --nonblock --wait --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1660,6 +1737,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -1748,7 +1832,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__renew)
-            opts="-q -v -h --ttl --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-q -v -h --ttl --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1784,6 +1868,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -1872,7 +1963,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__run)
-            opts="-k -n -w -x -s -E -c -q -v -h --key --nb --nonblock --timeout --wait --wait-log --exclusive --shared --permits --conflict-exit-code --no-reenter --label --ttl --skip --on-lost --pause-at-most --signal --kill-after --max-runtime --hold-at-least --hold-tree --die-with-parent --jitter --wait-replicas --local-first --report --metrics --warn-held --max-queue --no-forward --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-k -n -w -x -s -E -c -q -v -h --key --nb --nonblock --timeout --wait --wait-log --exclusive --shared --permits --conflict-exit-code --no-reenter --label --ttl --skip --on-lost --pause-at-most --signal --kill-after --max-runtime --hold-at-least --hold-tree --die-with-parent --jitter --wait-replicas --local-first --report --metrics --warn-held --max-queue --no-forward --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2082,6 +2173,13 @@ _rlock() {
                     fi
                     return 0
                     ;;
+                --recovery-grace)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
                 --password-file)
                     local oldifs
                     if [ -n "${IFS+x}" ]; then
@@ -2164,7 +2262,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__stats)
-            opts="-q -v -h --since --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-q -v -h --since --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2200,6 +2298,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -2288,7 +2393,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__ttl)
-            opts="-q -v -h --ms --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
+            opts="-q -v -h --ms --url --config --store-timeout --recovery-grace --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --json --quiet --verbose --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2317,6 +2422,13 @@ _rlock() {
                     return 0
                     ;;
                 --store-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --recovery-grace)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -2465,7 +2577,7 @@ _rlock_offer_command() {
 }
 
 _rlock_words() {
-    local valued=' --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --output --password-file --pause-at-most --permits --reason --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
+    local valued=' --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --output --password-file --pause-at-most --permits --reason --recovery-grace --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
     COMPREPLY=()
     # Bash also splits words at : and =; join them again.
     for ((i = 0; i <= COMP_CWORD; i++)); do

@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_rlock_global_optspecs
-    string join \n url= config= store-timeout= password-file= tls-ca= tls-cert= tls-key= log-entries= log-max-age= json q/quiet v/verbose h/help V/version
+    string join \n url= config= store-timeout= recovery-grace= password-file= tls-ca= tls-cert= tls-key= log-entries= log-max-age= json q/quiet v/verbose h/help V/version
 end
 
 function __fish_rlock_needs_command
@@ -27,6 +27,7 @@ end
 complete -c rlock -n "__fish_rlock_needs_command" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_needs_command" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -79,6 +80,7 @@ complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with /bin
 complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__rlock_in_options run" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__rlock_in_options run" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -112,6 +114,7 @@ json\t'One JSON object'"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -130,6 +133,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand renew" -l ttl -d 'Make the l
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -144,6 +148,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -s w -l wait -d 'Wa
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -158,6 +163,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Pr
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -172,6 +178,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s h -l help -d 'Pr
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -186,6 +193,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand list" -s h -l help -d 'Print
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -204,6 +212,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s w -l wait 
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -221,6 +230,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show o
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -236,6 +246,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count on
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -252,6 +263,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-queue -d 'Fail
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -266,6 +278,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l output -d 'Repla
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -283,6 +296,7 @@ complete -c rlock -n "__rlock_in_options fence" -s c -d 'Run this string with /b
 complete -c rlock -n "__rlock_in_options fence" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__rlock_in_options fence" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__rlock_in_options fence" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__rlock_in_options fence" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -303,6 +317,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l for -d 'With --ac
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -316,6 +331,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Pri
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand completions" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
@@ -346,7 +362,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --output --password-file --pause-at-most --permits --reason --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
+            case --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --output --password-file --pause-at-most --permits --reason --recovery-grace --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

@@ -100,6 +100,9 @@ pub const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// The longest pause between failed renewals: a holder must reach a restarted server well within [`RECOVERY_GRACE`].
 pub(crate) const LONGEST_RENEWAL_PAUSE: Duration = Duration::from_millis(500);
 
+/// How often a holder on Redis reads its keys, and asks the sentinels for the master.
+pub(crate) const HOLDER_CHECK: Duration = Duration::from_secs(1);
+
 /// The default `--recovery-grace`: a holder notices a new master within 1 s and renews within another, which leaves 1 s.
 pub(crate) const RECOVERY_GRACE: Duration = Duration::from_secs(3);
 

@@ -86,7 +86,8 @@ pub(crate) struct Redis {
     watch: Watch,
     /// Where it is available, a holder's second connection is this one.
     tracker: Watch,
-    witnesses: Witnesses,
+    /// By key, since a library's caller may use one claim id on several.
+    witnesses: HashMap<Key, Witnesses>,
     /// How long a server that has just started or been promoted grants nothing new.
     grace: Duration,
     /// When the server was last found loading its data, which its uptime does not tell.
@@ -147,7 +148,7 @@ impl Redis {
             waiter: None,
             watch: Watch::Unset,
             tracker: Watch::Unset,
-            witnesses: Witnesses::default(),
+            witnesses: HashMap::new(),
             grace: Duration::ZERO,
             loading_at: None,
             recovery: None,

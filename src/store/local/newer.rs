@@ -1,7 +1,7 @@
 //! A record of a later layout is a foreign holder.
 //!
 //! A record outlives its claims, so it has to say when it stops being in force. Every later layout must therefore keep
-//! the directory lock, the two copies and their header, begin its text with an [`Envelope`], and read earlier layouts:
+//! the directory lock, the two copies and their header, begin its text with an [`LaterRecord`], and read earlier layouts:
 //! once the envelope has expired, this version replaces the record. Without an envelope, a record never expires.
 
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::store::Foreign;
 
 /// The JSON object at the start of a later layout's text. It may have more members, and anything may follow it.
 #[derive(Deserialize)]
-struct Envelope {
+struct LaterRecord {
     key: String,
     /// The boot id, and the store's clock at that boot.
     boot: String,
@@ -39,10 +39,10 @@ pub(super) struct Newer {
 
 impl Newer {
     pub(super) fn read(frame: &Frame, host: &Host) -> Self {
-        let envelope = Envelope::deserialize(&mut serde_json::Deserializer::from_slice(&frame.text));
+        let envelope = LaterRecord::deserialize(&mut serde_json::Deserializer::from_slice(&frame.text));
         let envelope =
             envelope.ok().filter(|found| frame.is_intact() && found.number.max(found.until_ms.unwrap_or(0)) < GREATEST);
-        let left = envelope.as_ref().and_then(|Envelope { boot, origin_us, until_ms, .. }| {
+        let left = envelope.as_ref().and_then(|LaterRecord { boot, origin_us, until_ms, .. }| {
             // Another boot id may be a container's. The wall clock is then the only one in common.
             let now_ms = if *boot == host.boot { origin_us.saturating_add(host.uptime_us()) / 1000 } else { wall_ms() };
             until_ms.map(|until_ms| Duration::from_millis(until_ms.saturating_sub(now_ms)))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redis::cmd;
 
-use super::recovery::{Envelope, Reclaim, WitnessKind};
+use super::recovery::{Envelope, Reclaim, Witness, WitnessKind};
 use super::rights::Purpose;
 use super::script::{self, Call, ScriptReply};
 use super::watch::Watch;
@@ -22,7 +22,7 @@ impl Redis {
         let sent = Boot::now();
         let least_left = self.loading_at.map_or(Duration::ZERO, |at| (at + self.grace).since(sent));
         let call = Call::of(key, op).logging(self.retention, note);
-        let call = call.recovering(key, self.grace, least_left, self.witnesses.of(op.id(), sent));
+        let call = call.recovering(key, self.grace, least_left, self.witness(key, op, sent));
         let reply = self.call(key, op, &call, by);
         let envelope = reply.as_ref().map(|(envelope, _)| envelope.clone()).unwrap_or_default();
         let said = reply.and_then(|(_, reply)| self.take_reply(key, op, sent, &envelope, reply));
@@ -58,12 +58,21 @@ impl Redis {
         if envelope.reclaim == Reclaim::Unproven {
             self.recovery = Some(Recovery::UnprovenReclaim);
         }
-        let was_recovering = self.witnesses.of(op.id(), sent).is_some_and(|it| it.kind == WitnessKind::Recovering);
+        let was_recovering = self.witness(key, op, sent).is_some_and(|it| it.kind == WitnessKind::Recovering);
         if envelope.awaited_ms > 0 && !was_recovering {
             let left = short_ms(envelope.awaited_ms);
             self.warning = Some(format!("{name} has lost the lock `{key}`; its holders have {left} to reclaim it"));
         }
-        Ok(self.witnesses.heard(op, sent, reply.now_ms, envelope, reply.said))
+        let witnesses = self.witnesses.entry(key.clone()).or_default();
+        let said = witnesses.heard(op, sent, reply.now_ms, envelope, reply.said);
+        if witnesses.is_empty() {
+            self.witnesses.remove(key);
+        }
+        Ok(said)
+    }
+
+    fn witness(&self, key: &Key, op: &Op, sent: Boot) -> Option<&Witness> {
+        self.witnesses.get(key)?.of(op.id(), sent)
     }
 
     /// Runs the script.

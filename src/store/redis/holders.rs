@@ -20,9 +20,8 @@ use crate::clock::Boot;
 use crate::key::Key;
 use crate::net::stream::Abort;
 use crate::store::{Reply, StoreError};
+use crate::timing::HOLDER_CHECK;
 
-/// How often a holder reads its keys: a third of the default grace.
-pub(super) const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The rest after two reported changes within this time that left the claims in place: every shared holder hears of
 /// the others' renewals.
 const AFTER_OTHERS_CHANGES: Duration = Duration::from_millis(500);
@@ -82,7 +81,7 @@ impl Redis {
                 }
             }
             let Watch::Tracking(wire, _) = &mut self.tracker else { return Ok(None) };
-            was_told = match wire.await_push(until.min(Boot::now() + CHECK_EVERY)) {
+            was_told = match wire.await_push(until.min(Boot::now() + HOLDER_CHECK)) {
                 Ok(()) => true,
                 Err(Abort::Late) => false,
                 Err(Abort::Cancelled) => return Err(StoreError::Cancelled),
@@ -182,7 +181,7 @@ impl Redis {
 
     /// When a read that is sent now times out.
     pub(super) fn check_ends(&self) -> Boot {
-        Boot::now() + CHECK_EVERY + self.spare() * 3
+        Boot::now() + HOLDER_CHECK + self.spare() * 3
     }
 }
 

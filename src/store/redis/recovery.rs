@@ -15,10 +15,13 @@ use std::time::Duration;
 
 use redis::Value;
 
-use super::script::{entry, items, text};
+use super::script::{Call, RECOVERY_KEYS, entry, entry_text, items, side_key, text};
 use crate::claim::{Answer, ClaimId, Entry, Op, Renewal, Said};
-use crate::clock::Boot;
+use crate::clock::{Boot, ms};
+use crate::key::Key;
 
+/// The most arguments of an operation, its name included.
+const MOST_ARGS: usize = 7;
 /// A claim that has to be reclaimed without proof this many times in a row is given up: two holders may be taking turns.
 const MOST_UNPROVEN: u32 = 5;
 /// A holder checks its key every second. So if a claim stays stored for this long, any rival has met it.
@@ -46,6 +49,27 @@ pub struct Witness {
     pub count: usize,
     /// The holders, or the first few of many.
     pub holders: Vec<Entry>,
+}
+
+impl Call {
+    /// Makes a call from [`Call::of`] take part in recovery; its reply then comes in an
+    /// [`Envelope`]. At least `least_left` of the server's `grace` remains.
+    #[must_use]
+    pub fn recovering(mut self, key: &Key, grace: Duration, least_left: Duration, witness: Option<&Witness>) -> Self {
+        self.keys.extend(RECOVERY_KEYS.map(|name| side_key(key, name)));
+        self.args.resize(MOST_ARGS, String::new());
+        let call = self.with(&ms(grace)).with(&ms(least_left));
+        let Some(Witness { kind, seen_ms, count, holders }) = witness else {
+            return call.with(&"").with(&0).with(&0).with(&0);
+        };
+        let kind = match kind {
+            WitnessKind::Own => "own",
+            WitnessKind::Seen => "seen",
+            WitnessKind::Recovering => "recovering",
+        };
+        let call = call.with(&kind).with(seen_ms).with(count).with(&holders.len());
+        holders.iter().fold(call, |call, holder| call.with(&entry_text(holder)))
+    }
 }
 
 /// Whether an operation found its claim lost, and put it back.
@@ -118,6 +142,10 @@ impl Witnesses {
     /// The witness for a request of claim `id` that is sent at `now`.
     pub fn of(&self, id: ClaimId, now: Boot) -> Option<&Witness> {
         self.0.get(&id).filter(|known| known.ends.is_none_or(|ends| now < ends)).map(|known| &known.witness)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Takes the reply to `op`, which was sent at `sent` and run at the server's `now_ms`. Returns the answer for the

@@ -9,11 +9,9 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::time::Duration;
 
 use redis::{Arg, Cmd, Value};
 
-use super::recovery::{Witness, WitnessKind};
 use crate::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Limit, Op, Renew, Renewal, Said};
 use crate::clock::ms;
 use crate::key::Key;
@@ -40,8 +38,8 @@ pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 pub const LONGEST_VALUE: usize = 4096;
 /// The largest integer that both Lua and Rust represent exactly.
 const GREATEST: u64 = (1 << 53) - 1;
-/// The most arguments of an operation, its name included.
-const MOST_ARGS: usize = 7;
+/// The side keys that only a call which takes part in recovery names.
+pub(super) const RECOVERY_KEYS: [&str; 3] = ["awaited", "pins", "promoted"];
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -61,8 +59,8 @@ pub fn wake_key(key: &Key, id: ClaimId) -> String {
 /// The key and all its side keys, except the claims' wake lists.
 pub(super) fn lock_keys(key: &Key) -> impl Iterator<Item = String> {
     let id = ClaimId::from_bits(0);
-    let call = Call::of(key, &Op::Drop { id, ttl_ms: 0 }).recovering(key, Duration::ZERO, Duration::ZERO, None);
-    call.keys.into_iter().filter(move |name| *name != wake_key(key, id))
+    let keys = Call::of(key, &Op::Drop { id, ttl_ms: 0 }).keys;
+    keys.into_iter().filter(move |name| *name != wake_key(key, id)).chain(RECOVERY_KEYS.map(|name| side_key(key, name)))
 }
 
 /// The inverse of [`side_key`].
@@ -76,10 +74,10 @@ pub fn key_of(side: &str, name: &str) -> Option<Key> {
 /// One operation, ready to be sent.
 #[derive(Clone, Debug)]
 pub struct Call {
-    keys: Vec<String>,
+    pub(super) keys: Vec<String>,
     retention: Retention,
     note: String,
-    args: Vec<String>,
+    pub(super) args: Vec<String>,
 }
 
 impl Call {
@@ -110,26 +108,6 @@ impl Call {
         call.keys.push(side_key(key, &format!("step:{}", op.id())));
         call.args[0] = format!("{} {} {} {}", call.args[0], ballot.attempt, ms(ballot.sit_out), ms(ballot.waited));
         call
-    }
-
-    /// Makes a call from [`Call::of`] take part in recovery; its reply then comes in an
-    /// [`Envelope`](super::recovery::Envelope). At least `least_left` of the server's `grace` remains.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn recovering(mut self, key: &Key, grace: Duration, least_left: Duration, witness: Option<&Witness>) -> Self {
-        self.keys.extend(["awaited", "pins", "promoted"].map(|name| side_key(key, name)));
-        self.args.resize(MOST_ARGS, String::new());
-        let call = self.with(&ms(grace)).with(&ms(least_left));
-        let Some(Witness { kind, seen_ms, count, holders }) = witness else {
-            return call.with(&"").with(&0).with(&0).with(&0);
-        };
-        let kind = match kind {
-            WitnessKind::Own => "own",
-            WitnessKind::Seen => "seen",
-            WitnessKind::Recovering => "recovering",
-        };
-        let call = call.with(&kind).with(seen_ms).with(count).with(&holders.len());
-        holders.iter().fold(call, |call, holder| call.with(&entry_text(holder)))
     }
 
     /// Sets the bounds of the log, and the note to add to it.

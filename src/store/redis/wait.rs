@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use redis::{RedisError, RedisResult, Value, cmd};
 
-use super::holders::CHECK_EVERY;
 use super::rights::Purpose;
 use super::script::{self, wake_key};
 use super::watch::Watch;
@@ -93,7 +92,7 @@ impl Redis {
                 return if due.is_some() { Ok(due) } else { sleep(&self.cancel, until).map(|()| None) };
             }
             let block = match (holds, is_far) {
-                (true, _) => rest.min(CHECK_EVERY),
+                (true, _) => rest.min(timing::HOLDER_CHECK),
                 (false, true) => rest,
                 (false, false) => rest / parts(rest),
             };

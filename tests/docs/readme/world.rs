@@ -122,6 +122,8 @@ fn environment<'a>(command: &'a mut Command, at: &Path) -> &'a mut Command {
     for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_KEY", "RLOCK_TOKEN", "RLOCK_CLAIM"] {
         command.env_remove(name);
     }
+    // The README's server has been running for a while.
+    command.env("RLOCK_RECOVERY_GRACE", "0");
     // Cargo sets these for a test. The build script of ring watches them, so they would cause a whole release build.
     let is_cargos =
         |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") || name == "OUT_DIR";

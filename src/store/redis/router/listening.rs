@@ -10,12 +10,12 @@ use crate::claim::ClaimId;
 use crate::clock::Boot;
 use crate::key::Key;
 use crate::store::redis::ClaimState;
-use crate::store::redis::holders::CHECK_EVERY;
 use crate::store::redis::rights::Purpose;
 use crate::store::redis::script::wake_key;
 use crate::store::redis::topology::{Redirect, slot};
 use crate::store::redis::wait::sleep;
 use crate::store::{Reply, Store as _, StoreError};
+use crate::timing::HOLDER_CHECK;
 
 /// How often the other slots are polled: the most that news of a `force-release` is delayed.
 const POLL: Duration = Duration::from_millis(500);
@@ -37,7 +37,7 @@ impl Router {
             if woken.is_some() || end == until {
                 return Ok(woken);
             }
-            if Some(self.locate(0, until.min(Boot::now() + CHECK_EVERY))?) != master {
+            if Some(self.locate(0, until.min(Boot::now() + HOLDER_CHECK))?) != master {
                 return Err(StoreError::Unavailable(format!("{} has a new master", self.deployment)));
             }
         }
@@ -47,7 +47,7 @@ impl Router {
     fn next_check(&self) -> Option<Boot> {
         let node = self.nodes.first().filter(|node| !node.fallback.is_on(Boot::now()))?;
         // A slow link needs time for its reads.
-        Some(Boot::now() + CHECK_EVERY.max(node.spare() * 2))
+        Some(Boot::now() + HOLDER_CHECK.max(node.spare() * 2))
     }
 
     /// Waits for claims on any masters.
