@@ -202,6 +202,11 @@ impl Laws {
     /// The server has granted the key to `by`. Marks the holders that this passes over, if they have an excuse.
     fn note_grant(&mut self, keys: &Keys, by: usize) {
         self.claims[by].granted_at = self.now;
+        // A server that went back to when the holder still waited passes it over by serving it anew, with another token.
+        if self.claims[by].limit == 1 && self.now < self.claims[by].acts_until {
+            let excuse = self.excuse(keys, by);
+            self.claims[by].passed_over.extend(excuse.map(|excuse| (by, excuse)));
+        }
         let all = self.those(|at, claim| is_stored(keys, at) || self.now < claim.leased_until && !claim.has_ended);
         if self.fit(&all) {
             return;
