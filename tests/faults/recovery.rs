@@ -66,7 +66,9 @@ fn turn_over(server: &Server) {
     let mut listener = server.connect();
     let mut evictions = listener.as_pubsub();
     let mut remaining = HashSet::from(KEYS.map(|key| format!("__keyspace@0__:{key}")));
-    remaining.iter().for_each(|channel| evictions.subscribe(channel).unwrap());
+    for channel in &remaining {
+        evictions.subscribe(channel).unwrap();
+    }
     evictions.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
     let mut writer = server.connect();
     let mut names = (0..).map(|at| format!("cache:{at}"));
@@ -107,11 +109,15 @@ fn lagging_replica<P: Place>(place: P, servers: fn(&mut P) -> &mut [Server], rep
     let mut round = holders(&stage);
     let servers = servers(&mut stage.place);
     let (early, late) = KEYS.split_at(KEYS.len() / 2);
-    early.iter().for_each(|key| round.contend(key, &[], "-x", key));
+    for key in early {
+        round.contend(key, &[], "-x", key);
+    }
     round.await_waiters(&servers[0]);
     servers[0].stop();
     let master = promoted(&replicas.map(|at| &servers[at]));
-    late.iter().for_each(|key| round.contend(key, &[], "-x", key));
+    for key in late {
+        round.contend(key, &[], "-x", key);
+    }
     round.finish(master)
 }
 
