@@ -53,7 +53,7 @@ use self::watch::Watch;
 use self::wire::Wire;
 use super::exam::{Checkup, Exam};
 use super::{Ballot, Can, Find, Foreign, Limits, Line, Look, Options, Recovery, Reply, Site, Store, StoreError};
-use crate::claim::{ClaimId, Limit, Op, Said};
+use crate::claim::{ClaimId, Entry, Op, Said};
 use crate::clock::{self, Boot, ms};
 use crate::exit::Error;
 use crate::key::Key;
@@ -79,8 +79,8 @@ pub(crate) struct Redis {
     listener: Option<Wire>,
     /// The last known state of each claim.
     standing: HashMap<ClaimId, ClaimState>,
-    /// The limit of each holder whose last ask or renewal succeeded.
-    renewed: HashMap<ClaimId, Limit>,
+    /// The entry of each holder whose last ask or renewal succeeded.
+    renewed: HashMap<ClaimId, Entry>,
     /// The claim that is queued. Keys are acquired one by one, so there is at most one.
     waiter: Option<wait::QueuedClaim>,
     watch: Watch,

@@ -157,9 +157,9 @@ fn a_holder_that_cannot_reclaim_pauses_between_its_tries() {
     let run = holder(&stage, &["--url", &proxy.url()]);
     await_tracking(stage.server());
     let began = Boot::now();
-    let mut loss = redis::pipe();
-    loss.del("job").cmd("CONFIG").arg(&["SET", "min-replicas-to-write", "1"]);
-    loss.exec(&mut stage.server().connect()).unwrap();
+    let mut commands = redis::pipe();
+    commands.del("job").cmd("CONFIG").arg(&["SET", "min-replicas-to-write", "1"]);
+    commands.exec(&mut stage.server().connect()).unwrap();
     until("it has tried often", || tries.load(Ordering::SeqCst) >= 7);
     assert!(Boot::now().since(began) > Duration::from_secs(1));
     stage.redis::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);

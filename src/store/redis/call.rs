@@ -27,7 +27,7 @@ impl Redis {
         let envelope = reply.as_ref().map(|(envelope, _)| envelope.clone()).unwrap_or_default();
         let said = reply.and_then(|(_, reply)| self.take_reply(key, op, sent, &envelope, reply));
         match envelope.own.as_ref().filter(|_| said.is_ok()) {
-            Some(own) => self.renewed.insert(op.id(), own.limit),
+            Some(own) => self.renewed.insert(op.id(), own.clone()),
             None => self.renewed.remove(&op.id()),
         };
         self.note_waiter(op, &said);

@@ -15,7 +15,7 @@ use super::wait::{LEAST_WAIT, sleep};
 use super::watch::Watch;
 use super::wire::Wire;
 use super::{ClaimState, Redis};
-use crate::claim::ClaimId;
+use crate::claim::{ClaimId, Entry};
 use crate::clock::Boot;
 use crate::key::Key;
 use crate::net::stream::Abort;
@@ -29,6 +29,8 @@ const AFTER_OTHERS_CHANGES: Duration = Duration::from_millis(500);
 /// A read that shows whether a claim is still stored.
 struct PresenceRead {
     id: ClaimId,
+    /// The end of the claim's lease. An earlier one was put back by a waiter, or by a rollback.
+    until_ms: u64,
     command: Cmd,
     /// It should find the marker, not the claim's entry.
     is_of_marker: bool,
@@ -40,7 +42,7 @@ impl PresenceRead {
         match reply {
             Value::ServerError(err) => err.code() == "WRONGTYPE",
             reply if self.is_of_marker => text(reply).as_deref() != Some(MARKER),
-            reply => entry(reply).is_none_or(|stored| stored.id != self.id),
+            reply => entry(reply).is_none_or(|stored| stored.id != self.id || stored.until_ms < self.until_ms),
         }
     }
 }
@@ -122,6 +124,13 @@ impl Redis {
         None
     }
 
+    /// Call it when a wait has failed: tracking may have failed for the same passing reason.
+    pub(super) fn retry_tracking(&mut self) {
+        if matches!(self.tracker, Watch::Polling) {
+            self.tracker = Watch::Unset;
+        }
+    }
+
     fn holds(&self, id: ClaimId) -> bool {
         self.standing.get(&id) == Some(&ClaimState::Holds)
     }
@@ -130,12 +139,12 @@ impl Redis {
     fn presence_reads(&self, claims: &[(&Key, ClaimId)]) -> Vec<PresenceRead> {
         let mut reads = Vec::new();
         for &(key, id) in claims {
-            let Some(limit) = self.renewed.get(&id) else { continue };
+            let Some(&Entry { limit, until_ms, .. }) = self.renewed.get(&id) else { continue };
             let is_of_marker = !limit.is_exclusive();
-            reads.push(PresenceRead { id, command: cmd("GET").arg(key.as_str()).clone(), is_of_marker });
+            reads.push(PresenceRead { id, until_ms, command: cmd("GET").arg(key.as_str()).clone(), is_of_marker });
             if is_of_marker {
                 let command = cmd("HGET").arg(side_key(key, "holders")).arg(id.to_string()).clone();
-                reads.push(PresenceRead { id, command, is_of_marker: false });
+                reads.push(PresenceRead { id, until_ms, command, is_of_marker: false });
             }
         }
         reads

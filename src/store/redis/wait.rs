@@ -6,7 +6,6 @@ use redis::{RedisError, RedisResult, Value, cmd};
 
 use super::rights::Purpose;
 use super::script::{self, wake_key};
-use super::watch::Watch;
 use super::wire::Wire;
 use super::{ClaimState, Redis, errors};
 use crate::claim::{Answer, ClaimId, Op, Said};
@@ -121,9 +120,8 @@ impl Redis {
         if failure.as_ref().is_some_and(errors::is_from_old_server) {
             self.note_old(until);
         }
-        // Tracking may have failed for the same passing reason.
-        if woken.is_err() && matches!(self.tracker, Watch::Polling) {
-            self.tracker = Watch::Unset;
+        if woken.is_err() {
+            self.retry_tracking();
         }
         self.is_pop_overdue = !holds && failure.is_some() && until.left().is_zero();
         if was_up || woken.is_ok() || failure.as_ref().is_some_and(is_unsupported) {
