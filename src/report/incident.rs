@@ -42,6 +42,7 @@ pub enum Incident<'a> {
     Kept { until_ms: u64 },
     WasNotHeld { keep: bool },
     NotReleased { keep: bool, error: &'a str, left: Duration },
+    LostTooOften { on_lost: Option<OnLost> },
     NotReleasedInOutage { keep: bool, error: &'a str, blocks: Duration },
 }
 
@@ -64,6 +65,7 @@ impl Incident<'_> {
                 let then = on_lost.map_or("not run", consequence);
                 format!("the lease is lost: {}; {then} ({hint})", cause(loss, error, look))
             }
+            Self::LostTooOften { on_lost } => lost_too_often(on_lost),
             Self::Suspended(left) => format!("stopped; the lease ends in {}, and the command before it", short(left)),
             Self::Pause(notice) => notice.text(hint),
             Self::Overran(run) => overran(run),
@@ -107,6 +109,11 @@ impl Incident<'_> {
             }
         }
     }
+}
+
+fn lost_too_often(on_lost: Option<OnLost>) -> String {
+    let why = "the store keeps losing the lock, so another run may be taking turns with this one";
+    format!("the lease is given up: {why}; {} (see: rlock doctor)", on_lost.map_or("not run", consequence))
 }
 
 fn overran(run: &RunSettings) -> String {

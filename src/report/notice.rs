@@ -169,6 +169,7 @@ impl fmt::Display for Notice<'_> {
             }
             Self::SelfDeadlock(key, why) => format!("{} {}", ticked(key), why.text()),
             Self::Claim(key, what) => format!("{}: {}", ticked(key), what.text(&inspect_hint(key))),
+            Self::StoreSilent { error, tried, left: Duration::ZERO } => format!("{error}; tried for {}", short(tried)),
             Self::StoreSilent { error, tried, left } => {
                 format!("{error}; tried for {}, {} more", short(tried), short(left))
             }

@@ -334,10 +334,16 @@ impl<'a> Account<'a> {
         }
         let error = if loss == Loss::Late { self.blame_renewal() } else { None };
         let look = self.look_at_loss.clone().unwrap_or_default();
-        let incident = Incident::Lost { loss, error: error.as_deref(), look: &look, on_lost };
+        let own = self.claims.all[self.subject].in_force();
+        let is_given_up = self.report.unproven_reclaims > 0 && look.holders.iter().any(|holder| holder.id == own);
+        let incident = if loss == Loss::Gone && is_given_up {
+            Incident::LostTooOften { on_lost }
+        } else {
+            Incident::Lost { loss, error: error.as_deref(), look: &look, on_lost }
+        };
         let incident = self.lost_in_pause(loss, error.as_deref()).map_or(incident, Incident::Pause);
         self.conclude(Code::Lost, &Notice::Run(self.key(), incident));
-        let other = look.holders.iter().find(|holder| holder.id != self.claims.all[self.subject].in_force());
+        let other = look.holders.iter().find(|holder| holder.id != own);
         self.report.holder = other.map(|other| HolderView::new(other, false, look.now_ms));
         Code::Lost.exit()
     }

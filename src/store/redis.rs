@@ -90,6 +90,8 @@ pub(crate) struct Redis {
     witnesses: HashMap<Key, Witnesses>,
     /// How long a server that has just started or been promoted grants nothing new.
     grace: Duration,
+    /// When the grace ends that an ask has met on the present connection. Further keys need not wait for it again.
+    grace_ends: Option<Boot>,
     /// When the server was last found loading its data, which its uptime does not tell.
     loading_at: Option<Boot>,
     /// What the last operation has shown of a recovery.
@@ -150,6 +152,7 @@ impl Redis {
             tracker: Watch::Unset,
             witnesses: HashMap::new(),
             grace: Duration::ZERO,
+            grace_ends: None,
             loading_at: None,
             recovery: None,
             fallback: wait::Fallback::default(),
@@ -180,6 +183,7 @@ impl Redis {
         if let Some(wire) = self.wire.take().filter(|wire| !wire.is_stale()) {
             return self.request_on(wire, what, by, &mut send);
         }
+        self.grace_ends = None;
         let may_be_sentinel = !self.connector.answered && what.0 != Purpose::FindMaster;
         let tried = self.connector.connect(by).and_then(|wire| self.request_on(wire, what, by, &mut send));
         match tried {

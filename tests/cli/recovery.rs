@@ -299,7 +299,7 @@ fn two_holders_that_never_meet_do_not_restore_in_turn_for_ever() {
         false
     });
     let done = last.0.done().code(79);
-    assert!(done.stderr.contains(UNPROVEN), "{done:?}");
+    assert!(done.stderr.contains(UNPROVEN) && done.stderr.contains("taking turns"), "{done:?}");
 }
 
 fn pinning() -> Stage {
@@ -372,4 +372,57 @@ fn a_free_lock_on_a_healthy_server_takes_one_round_trip() {
         stage.run("job", &["--url", &proxy.url(), "true"]).with_default_grace().done().code(0);
         requests.swap(0, Ordering::SeqCst) == 2
     });
+}
+
+/// A server that was promoted just now, and has written too little to show how long ago.
+fn promoted() -> Stage {
+    let stage = Stage::single();
+    let master = Server::with(&["repl-diskless-sync-delay 0"]);
+    stage.redis::<()>(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]);
+    until("it replicates", || stage.redis::<String>(&["INFO", "replication"]).contains("master_link_status:up"));
+    stage.redis::<()>(&["REPLICAOF", "NO", "ONE"]);
+    stage
+}
+
+fn has_own_grace(stage: &Stage, key: &str) -> bool {
+    stage.redis(&["EXISTS", &format!("{key}:rlock1:promoted:{{{key}}}")])
+}
+
+#[test]
+fn the_keys_of_one_run_share_the_grace_of_a_promotion() {
+    let stage = promoted();
+    stage.fifo("go");
+    let run =
+        stage.run("a", &[&["-q", "-kb", "-kc", "--ttl=1h", "--recovery-grace=1s"][..], &UNTIL_GO].concat()).start();
+    stage.written("in");
+    assert_eq!(["a", "b", "c"].map(|key| has_own_grace(&stage, key)), [true, false, false]);
+    stage.go();
+    run.done().code(7);
+}
+
+#[test]
+fn the_grace_of_a_promotion_begins_with_a_request_that_needs_no_grant() {
+    let stage = promoted();
+    let run = holder(&stage, &[]);
+    assert!(!has_own_grace(&stage, "job"));
+    stage.run("job", &["-qq", "-n", "--recovery-grace=1s", "true"]).done().code(75);
+    assert!(has_own_grace(&stage, "job"));
+    stage.go();
+    run.done().code(7);
+}
+
+#[test]
+fn a_holder_hears_at_once_that_a_waiter_has_put_its_claim_back() {
+    let stage = Stage::single();
+    let run = holder(&stage, &[]);
+    let id = stage.held("job").id;
+    let waiter = stage.waiter("job", 1, &["-q", "true"]);
+    suspend(&run);
+    stage.redis::<()>(&["FLUSHALL"]);
+    until("the waiter puts it back", || is_stored(&stage, id));
+    run.signal(Signal::SIGCONT);
+    until("it has reclaimed", || !stage.redis::<bool>(&["EXISTS", "job:rlock1:awaited:{job}"]));
+    stage.go();
+    run.done().says(7, &[UNPROVEN]);
+    waiter.done().code(0);
 }

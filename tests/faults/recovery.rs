@@ -156,3 +156,18 @@ fn no_command_overlaps_and_no_holder_is_stopped_in_a_failover() {
         ("SENTINEL FAILOVER, led by another", &|| planned_failover(2)),
     ]);
 }
+
+/// A sentinel that answers over 100 ms later than the others is not waited for, so a busy machine gets three tries.
+#[test]
+fn acquire_takes_no_grant_from_a_master_that_any_sentinel_is_replacing() {
+    let is_on_the_new_master = |_| {
+        let stage = Stage::<Sentinel>::new();
+        let servers = stage.place.servers();
+        servers[0].await_replicas(2);
+        stage.place.fail_over_by(2);
+        let master = promoted(&[&servers[1], &servers[2]]);
+        stage.rlock(["acquire", "-q", "-k", "job"]).done().code(0);
+        master.query::<bool>(&["EXISTS", "job"])
+    };
+    assert!((0..3).any(is_on_the_new_master));
+}

@@ -211,7 +211,9 @@ impl Claimant {
             self.first_try_limit = timing::backoff(self.first_try_limit, timing::LONGEST_WAITERS_TRY);
         }
         let (since, until) = (self.failing_since(), self.silent_at());
-        self.news.push(News::Silent { error: error.to_string(), since, until });
+        // A sit-out ends only with the wait, which may have no end to show.
+        let shown = if self.sit_out_since.is_some() { self.until().unwrap_or(now) } else { until };
+        self.news.push(News::Silent { error: error.to_string(), since, until: shown });
         self.last = error;
         let next = (sent + self.pause).min(until);
         self.not_before = self.until().filter(|_| self.terms.ask.wait).map_or(next, |end| next.min(end));

@@ -22,7 +22,7 @@ impl Redis {
         let sent = Boot::now();
         let least_left = self.loading_at.map_or(Duration::ZERO, |at| (at + self.grace).since(sent));
         let call = Call::of(key, op).logging(self.retention, note);
-        let call = call.recovering(key, self.grace, least_left, self.witness(key, op, sent));
+        let call = call.recovering(key, self.grace_for(op, sent), least_left, self.witness(key, op, sent));
         let reply = self.call(key, op, &call, by);
         let envelope = reply.as_ref().map(|(envelope, _)| envelope.clone()).unwrap_or_default();
         let said = reply.and_then(|(_, reply)| self.take_reply(key, op, sent, &envelope, reply));
@@ -47,13 +47,24 @@ impl Redis {
         said
     }
 
+    /// A promoted server times its grace for each key, so the keys of one run would wait one after the other. A new
+    /// connection may lead to another server.
+    fn grace_for(&self, op: &Op, now: Boot) -> Duration {
+        let is_over = matches!(op, Op::Ask(_)) && self.line().is_up && self.grace_ends.is_some_and(|ends| now >= ends);
+        if is_over { Duration::ZERO } else { self.grace }
+    }
+
     fn take_reply(&mut self, key: &Key, op: &Op, sent: Boot, envelope: &Envelope, reply: ScriptReply) -> Reply<Said> {
         let name = self.name();
         if envelope.put_off_ms > 0 {
             self.recovery = Some(Recovery::Grace);
+            if matches!(op, Op::Ask(_)) {
+                self.grace_ends = Some(Boot::now() + Duration::from_millis(envelope.put_off_ms));
+            }
             let left = short_ms(envelope.put_off_ms);
             let why = "has just started, been promoted or lost data, so holders get to reclaim their locks first";
-            return Err(StoreError::Unavailable(format!("{name} {why}, for another {left} (see --recovery-grace)")));
+            let hint = "--recovery-grace, which must fit in --store-timeout";
+            return Err(StoreError::Unavailable(format!("{name} {why}, for another {left} ({hint})")));
         }
         if envelope.reclaim == Reclaim::Unproven {
             self.recovery = Some(Recovery::UnprovenReclaim);

@@ -44,11 +44,13 @@ impl Discovery {
     }
 
     /// Returns the newest view among a majority of the sentinels, since one that is cut off still names the old master;
-    /// or among those that answer in time. In a cluster any view will do: nodes redirect.
-    pub(super) fn topology(&mut self, cancel: &Cancel, by: Boot) -> Reply<Topology> {
+    /// or among those that answer in time. In a cluster any view will do: nodes redirect. `asks_all` includes the
+    /// sentinel that leads a failover, which is the first to know of it.
+    pub(super) fn topology(&mut self, asks_all: bool, cancel: &Cancel, by: Boot) -> Reply<Topology> {
         let is_cluster = self.deployment.service.is_none();
         let needed = if is_cluster { 1 } else { self.peers.len() / 2 + 1 };
-        let (mut views, errors) = self.survey(needed, cancel, by);
+        let (mut views, errors) =
+            self.survey(if asks_all && !is_cluster { self.peers.len() } else { needed }, cancel, by);
         // A minority must not lead back to a replaced master.
         if views.len() < needed {
             views.retain(|view| view.epoch >= self.epoch);

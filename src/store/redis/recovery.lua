@@ -201,6 +201,8 @@ do
       put(held)
     elseif is_running and make_room(e, false) then
       put_back(e)
+      -- The holder's own check would find nothing amiss.
+      wake(e.id, 'restored')
     end
     -- Without a process nobody will answer. The entry is enough, once the other holders have had time to displace it.
     if is_running and not e.process and find(e.id) then
@@ -239,6 +241,8 @@ do
     if not AWAITED then
       return
     end
+    -- The grace of a promoted server runs from the first request, even one that needs no grant.
+    server.began()
     awaited_left()
     if kind == 'none' or has_lost_hash() then
       restore_pinned()

@@ -52,6 +52,8 @@ struct Router {
     trust: Trust,
     /// The last operation was an ask, and was held back from a master that is being replaced.
     is_failing_over: bool,
+    /// A claim without a process was asked for, which could not reclaim a grant from a master that is being replaced.
+    asks_all: bool,
     /// When the masters last changed.
     switched: Option<Boot>,
     /// The masters that were used, the most recent first.
@@ -98,7 +100,7 @@ impl Router {
     /// Asks for the topology, and adopts it unless its epoch is below `least_epoch`.
     fn refresh(&mut self, least_epoch: u64, by: Boot) -> Reply<()> {
         let discovery = self.discovery.take().map_or_else(|| Discovery::new(&self.deployment, &self.options), Ok)?;
-        let found = self.discovery.insert(discovery).topology(&self.cancel, by);
+        let found = self.discovery.insert(discovery).topology(self.asks_all, &self.cancel, by);
         if !matches!(found, Err(StoreError::Cancelled)) {
             self.checked = Boot::now();
         }
@@ -245,6 +247,7 @@ impl Store for Router {
     }
 
     fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+        self.asks_all |= matches!(op, Op::Ask(ask) if !ask.process);
         match self.route_request(key, matches!(op, Op::Ask(_)), by, |node| node.obey_noted(key, op, note, by)) {
             // Worth a retry, or every failover would turn waiters away.
             Err(StoreError::NotReplicated(text)) if self.switched.is_some_and(|at| Boot::now() < at + SETTLING) => {
@@ -344,6 +347,7 @@ impl Site for Deployment {
             checked: Boot::now(),
             trust: Trust::Usual,
             is_failing_over: false,
+            asks_all: false,
             switched: None,
             nodes: Vec::new(),
         })

@@ -31,7 +31,7 @@ pub const SOURCE: &str = concat!(
     include_str!("vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "af669ad655c15b8bc4c00791b12cfb8f04d0ba3f";
+pub const SHA1: &str = "eb69fc1900ca76fca9e03a20ba0ca448067afe66";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.

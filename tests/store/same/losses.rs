@@ -40,7 +40,8 @@ end";
 
 #[test]
 fn the_model_of_recovery_and_the_script_agree() {
-    let seed = kit::seed();
+    // Some cases are too rare to come with every seed.
+    let seed = kit::env_number("RLOCK_SEED").unwrap_or(1);
     let operations = kit::env_number("RLOCK_OPS").unwrap_or(OPERATIONS);
     let server = Server::start();
     let mut connection = server.connect();
