@@ -149,6 +149,17 @@ impl Server {
         clock.and_then(|clock| clock.write_all_at(&(ahead_ms * 1_000_000).to_ne_bytes(), 0)).expect("the clock");
     }
 
+    /// [`Server::set_clock`] for a running server, which may take a while to read its wall clock again.
+    pub fn step_clock(&self, ahead_ms: i64) {
+        self.set_clock(ahead_ms);
+        let mut connection = self.connect();
+        crate::until("the server has the new time", || {
+            let (seconds, _): (i64, i64) = redis::cmd("TIME").query(&mut connection).expect("TIME");
+            let expected_ms = i64::try_from(rlock::clock::wall_ms()).expect("the time") + ahead_ms;
+            (expected_ms - seconds * 1000).abs() < 2000
+        });
+    }
+
     /// Kills the server, but keeps its directory and port for [`Server::restart`].
     pub fn stop(&mut self) {
         if let Some(mut child) = self.child.take() {

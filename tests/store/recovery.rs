@@ -123,7 +123,7 @@ fn the_pins_of_a_crash_never_block_and_go_with_the_next_claim() {
     let crashed = &mut *open(&server, Duration::ZERO);
     crashed.acquire(JOB, 1);
     crashed.enqueue(JOB, 2);
-    server.set_clock(HOUR_MS);
+    server.step_clock(HOUR_MS);
     assert_eq!(keys_without_ttl(&server), [side("pins")]);
     assert_eq!(query::<u64>(&server, &["HLEN", &side("pins")]), 3, "the two claims and their date");
     let next = &mut *open(&server, Duration::ZERO);
@@ -149,7 +149,7 @@ fn every_key_has_a_ttl_under_any_other_policy() {
 #[test]
 fn a_server_that_has_just_started_only_lets_holders_reclaim() {
     let mut server = Server::with_own_clock(&[]);
-    server.set_clock(2 * HOUR_MS);
+    server.step_clock(2 * HOUR_MS);
     let holder = &mut *open(&server, HOUR);
     let new = &mut *open(&server, HOUR);
     let token = holder.acquire(JOB, 1);
@@ -162,28 +162,28 @@ fn a_server_that_has_just_started_only_lets_holders_reclaim() {
     expect!(new.try_acquire(JOB, 2), Ok(Answer::Busy { holders, .. }) => assert_eq!(holders[0].number, token));
     holder.release(JOB, 1);
     is_put_off(new.try_acquire(JOB, 2));
-    server.set_clock(4 * HOUR_MS);
+    server.step_clock(4 * HOUR_MS);
     assert!(new.acquire(JOB, 2) > token);
 }
 
 #[test]
 fn a_promotion_starts_a_grace() {
     let server = Server::with_own_clock(&[]);
-    server.set_clock(2 * HOUR_MS);
+    server.step_clock(2 * HOUR_MS);
     let store = &mut *open(&server, HOUR);
     store.acquire("before", 1);
     promote(&server);
     is_put_off(store.try_acquire(JOB, 2));
-    server.set_clock(2 * HOUR_MS + HOUR_MS / 2);
+    server.step_clock(2 * HOUR_MS + HOUR_MS / 2);
     is_put_off(store.try_acquire(JOB, 2));
-    server.set_clock(3 * HOUR_MS + HOUR_MS / 2);
+    server.step_clock(3 * HOUR_MS + HOUR_MS / 2);
     store.acquire(JOB, 2);
 }
 
 #[test]
 fn a_server_that_has_written_much_since_its_promotion_has_no_grace() {
     let server = Server::with_own_clock(&[]);
-    server.set_clock(HOUR_MS);
+    server.step_clock(HOUR_MS);
     promote(&server);
     let store = &mut *open(&server, Duration::from_secs(3));
     is_put_off(store.try_acquire("early", 1));
@@ -265,7 +265,7 @@ fn a_permit_without_a_process_is_put_back_and_leaves_the_others_free() {
     run(&server, &["FLUSHALL"]);
     expect!(ask_with(store, 3, 2, true), Answer::Waiting { count: 2, .. });
     store.release(JOB, 2);
-    server.set_clock(HOUR_MS);
+    server.step_clock(HOUR_MS);
     share(store, 4, 2);
     expect!(ask_with(store, 5, 2, false), Answer::Busy { count: 2, .. });
 }
@@ -295,12 +295,12 @@ fn an_expiry_or_a_release_is_no_loss() {
     store.release(JOB, 1);
     let number = Some(store.acquire(JOB, 2));
     store.enqueue(JOB, 3);
-    server.set_clock(HOUR_MS);
+    server.step_clock(HOUR_MS);
     // The client still counts on its lease, like one whose request was delayed.
     let late = store.renew(&key(JOB), &Renew { number, ..renew(2) }, ample());
     expect!(late, Ok(Renewal::Renewed { restored: true, .. }));
     assert_eq!(store.recovery(), None);
-    server.set_clock(2 * HOUR_MS);
+    server.step_clock(2 * HOUR_MS);
     store.acquire(JOB, 3);
 }
 
@@ -315,7 +315,7 @@ fn after_a_rollback_a_permit_displaces_the_holder_that_had_left_and_not_one_with
     run(&server, &["SAVE"]);
     store.release(JOB, 2);
     store.ask(&key(JOB), &permit(3, true), ample()).unwrap();
-    server.set_clock(HOUR_MS);
+    server.step_clock(HOUR_MS);
     server.restart();
     until("the holder has noticed", || !store.is_up());
     store.set_recovery_grace(HOUR);

@@ -136,8 +136,9 @@ impl Redis {
             for (_, wire) in
                 self.unanswered.extract_if(.., |(about, _)| about.as_ref().is_none_or(|about| about == key))
             {
-                // Send the full script: nobody will be there to handle NOSCRIPT.
-                wire.post_and_close(&call.by_text().get_packed_command());
+                // Nobody will be there to handle NOSCRIPT, so the full script follows. The short form goes first: a
+                // server that finds the connection closed may not read that far.
+                wire.post_and_close(&[call.by_name(), call.by_text()].map(|form| form.get_packed_command()).concat());
             }
         }
     }

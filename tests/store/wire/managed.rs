@@ -50,7 +50,10 @@ fn the_examination_finds_each_permission_that_is_missing() {
     let server = Server::with(&["user app on >pw"]);
     let url = server.url().replace("://", "://app:pw@");
     let rule = kit::pasted(&Url::parse(&url).unwrap().acl("k", &[], &Options::default()).unwrap());
-    for missing in rule.iter().filter(|word| word.starts_with('+') && *word != "+info") {
+    // The other rights are optional, and have findings of their own.
+    let is_needed =
+        |word: &&String| word.starts_with('+') && !["+info", "+hello", "+client|tracking"].contains(&word.as_str());
+    for missing in rule.iter().filter(is_needed) {
         run(&server, &["ACL", "SETUSER", "app", "-@all"]);
         run(&server, &rule.iter().filter(|word| *word != missing).map(String::as_str).collect::<Vec<_>>());
         assert_eq!(found(&url, "permissions"), format!("the user may not run {}", missing[1..].to_uppercase()));
