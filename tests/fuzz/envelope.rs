@@ -23,13 +23,13 @@ proptest! {
     #[test]
     fn an_envelope_gives_what_was_put_in(numbers in vec(0..i64::MAX, 2), reclaim in 0..3_u8, own in entry(), inner in value()) {
         let reply = Value::Array(vec![
+            inner.clone(),
             Value::BulkString("recovery".into()),
             Value::Int(numbers[0]),
             Value::Int(numbers[1]),
             Value::Int(reclaim.into()),
             Value::Int(numbers[0] % 2),
             Value::BulkString(own.clone()),
-            inner.clone(),
         ]);
         let expected = Envelope {
             put_off_ms: numbers[0].cast_unsigned(),
@@ -43,11 +43,11 @@ proptest! {
 
     #[test]
     fn any_other_reply_is_passed_on(word in mutated(Just(b"recovery".to_vec())), rest in vec(value(), 5..8)) {
-        let has_numbers = rest[..3].iter().all(|value| matches!(value, Value::Int(_)));
+        let has_numbers = rest[1..4].iter().all(|value| matches!(value, Value::Int(_)));
         let is_envelope = word == b"recovery" && rest.len() == 6 && has_numbers;
-        let reply = Value::Array([vec![Value::BulkString(word)], rest.clone()].concat());
+        let reply = Value::Array([&rest[..1], &[Value::BulkString(word)], &rest[1..]].concat());
         let (envelope, inner) = Envelope::open(&reply);
-        prop_assert_eq!(inner, if is_envelope { &rest[5] } else { &reply });
+        prop_assert_eq!(inner, if is_envelope { &rest[0] } else { &reply });
         prop_assert!(is_envelope || envelope == Envelope::default());
     }
 }

@@ -102,7 +102,7 @@ pub struct Envelope {
 impl Envelope {
     /// Splits a reply into its envelope and the operation's reply. Any other value is passed on as it is.
     pub fn open(reply: &Value) -> (Self, &Value) {
-        let [word, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own, inner] = items(reply)
+        let [inner, word, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own] = items(reply)
         else {
             return (Self::default(), reply);
         };

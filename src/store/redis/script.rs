@@ -31,7 +31,7 @@ pub const SOURCE: &str = concat!(
     include_str!("vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "eb69fc1900ca76fca9e03a20ba0ca448067afe66";
+pub const SHA1: &str = "febe0dede39c3ab4e75adc9e2fc2f1e537ced229";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
