@@ -53,7 +53,7 @@ fn another_boot_id_cannot_take_the_key_during_a_hand_over() {
 /// No process survives a real reboot, and a lock kept without a process expires with it.
 #[test]
 fn a_reboot_frees_held_and_kept_keys() {
-    let script = "hold here & is_in; rlock=$(pgrep -P $! rlock || echo $!); keeper=$(pgrep -P $rlock rlock); \
+    let script = "hold here & is_in; rlock=$(pgrep -P $! rlock || echo $!); keeper=$(pgrep -P $rlock); \
                   kill -9 $rlock; wait; while [ -e /proc/$keeper ]; do sleep 0.01; done; \
                   other ./rlock inspect job; n other next; \
                   ./rlock run -k job --hold-at-least 1h -- true; n here WRONG; n other next";
