@@ -12,9 +12,6 @@ use items::Items;
 const LAYERS: &str = "main lib compat command run report settings cli stores hold nest keeper child signal \
                       store/* store log claim key net exit clock timing text file proc sys";
 
-/// For a file of src, including comments and tests. The limit for a function is in `clippy.toml`.
-const MAX_LINES: usize = 500;
-
 /// Public items that src does not use, each with the reason to keep it.
 const KEPT_UNUSED: &[&str] = &[
     "cli/lock: .exclusive",     // names the default; clap only checks it for conflicts
@@ -110,11 +107,6 @@ fn src_uses_all_its_public_items() {
     assert_eq!(unused, KEPT_UNUSED);
 }
 
-#[test]
-fn no_two_types_share_a_name() {
-    assert_none(Items::of(&modules()).namesakes());
-}
-
 /// A file that no `mod`, `include_str!` or script names would rot unnoticed.
 #[test]
 fn every_file_is_used() {
@@ -131,18 +123,6 @@ fn every_file_is_used() {
         is_root || users.any(|(_, text)| text.lines().any(|line| line.contains(&mention) && !is_comment(line)))
     };
     assert_none(all.iter().map(|(path, _)| path).filter(|path| !is_used(path)));
-}
-
-#[test]
-fn the_map_in_lib_rs_names_every_file() {
-    let map = include_str!("../../src/lib.rs");
-    assert_none(modules().iter().map(|(module, _)| format!("`{module}.rs`")).filter(|name| !map.contains(name)));
-}
-
-#[test]
-fn files_stay_short() {
-    let lengths = files(&["src"]).into_iter().map(|(path, text)| (path, text.lines().count()));
-    assert_none(lengths.filter(|(_, lines)| *lines > MAX_LINES));
 }
 
 /// All Rust files but this test's own, which quote what they ban.

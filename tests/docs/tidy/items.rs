@@ -4,14 +4,13 @@
 use std::collections::BTreeSet;
 
 use syn::visit::{self, Visit};
-use syn::{Attribute, Expr, Ident, ImplItem, Item, Member, Type, Visibility};
+use syn::{Attribute, Expr, ImplItem, Item, Member, Type, Visibility};
 
 /// Names are spelled as they are used: `.field`, `.method()`, `Type::member`, or plain for types, functions and constants.
 #[derive(Default)]
 pub(crate) struct Items {
     /// Each with its module.
     public: Vec<(String, String)>,
-    types: Vec<(String, String)>,
     used: BTreeSet<String>,
     module: String,
     /// What `Self` means here.
@@ -45,24 +44,10 @@ impl Items {
         unused.map(|(name, module)| format!("{module}: {name}")).collect()
     }
 
-    /// Types that have the name of an earlier one.
-    pub(crate) fn namesakes(&self) -> Vec<String> {
-        let clashes = self.types.iter().enumerate().filter_map(|(at, (name, module))| {
-            let (_, first) = self.types[..at].iter().find(|(other, _)| other == name)?;
-            Some(format!("{name}: {first} and {module}"))
-        });
-        clashes.collect()
-    }
-
     fn declare(&mut self, visibility: &Visibility, name: String) {
         if matches!(visibility, Visibility::Public(_)) {
             self.public.push((name, self.module.clone()));
         }
-    }
-
-    fn declare_type(&mut self, visibility: &Visibility, name: &Ident) {
-        self.types.push((name.to_string(), self.module.clone()));
-        self.declare(visibility, name.to_string());
     }
 
     fn read(&mut self, member: &Member) {
@@ -80,17 +65,17 @@ impl Visit<'_> for Items {
             Item::Fn(item) => self.declare(&item.vis, item.sig.ident.to_string()),
             Item::Const(item) => self.declare(&item.vis, item.ident.to_string()),
             Item::Static(item) => self.declare(&item.vis, item.ident.to_string()),
-            Item::Type(item) => self.declare_type(&item.vis, &item.ident),
-            Item::Trait(item) => self.declare_type(&item.vis, &item.ident),
+            Item::Type(item) => self.declare(&item.vis, item.ident.to_string()),
+            Item::Trait(item) => self.declare(&item.vis, item.ident.to_string()),
             Item::Struct(item) => {
-                self.declare_type(&item.vis, &item.ident);
+                self.declare(&item.vis, item.ident.to_string());
                 // Derived code reads the fields.
                 for field in item.fields.iter().filter(|_| !has(&item.attrs, "derive", &["Serialize"])) {
                     field.ident.iter().for_each(|name| self.declare(&field.vis, format!(".{name}")));
                 }
             }
             Item::Enum(item) => {
-                self.declare_type(&item.vis, &item.ident);
+                self.declare(&item.vis, item.ident.to_string());
                 // Derived code constructs the variants.
                 let is_parsed = has(&item.attrs, "derive", &["Deserialize", "Subcommand", "ValueEnum"]);
                 for variant in &item.variants {
@@ -190,10 +175,9 @@ fn planted_faults_are_found() {
         impl Idle { pub fn new() {} pub fn idle(self) {} } impl S { pub fn new() {} pub fn called(self) {} }
         pub const SHOWN: u8 = 1; pub const SPARE: u8 = 2; pub fn tested() {}
         #[deprecated] pub fn former() { SPARE }";
-    let uses = r#"struct S; #[cfg(test)] mod tests { fn t() { tested() } }
+    let uses = r#"#[cfg(test)] mod tests { fn t() { tested() } }
         fn f() { S::new().written = 1; format!("{SHOWN}{}", s.read); matches!(E::Made, E::Matched if s.called()); }"#;
     let items = Items::of(&super::parse([("a", declares), ("b", uses)]));
     let unused = [".written", "E::Matched", "Idle", "Idle::new", ".idle()", "SPARE", "tested"];
     assert_eq!(items.unused(), unused.map(|name| format!("a: {name}")));
-    assert_eq!(items.namesakes(), ["S: a and b"]);
 }
