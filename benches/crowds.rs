@@ -8,12 +8,12 @@
 
 use std::time::Duration;
 
-use kit::{Calls as _, Directory, Machine, Place as _, Redis, Server, Stage, TTL, ample, id, until};
+use kit::{Calls as _, Directory, Fixture, Machine, Place as _, Redis, Server, TTL, ample, id, until};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::time::ClockId;
 use nix::unistd::Pid;
-use rlock::claim::{Answer, Ask, Limit, Renewal};
-use rlock::clock::Boot;
+use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult};
+use rlock::clock::BootInstant;
 use rlock::key::Key;
 use rlock::store::Store;
 
@@ -81,13 +81,13 @@ fn median(mut costs: Vec<Cost>) -> String {
 struct Crowd {
     store: Box<dyn Store>,
     key: Key,
-    redis: Option<Stage<Redis>>,
+    redis: Option<Fixture<Redis>>,
     _directory: Option<Directory>,
 }
 
 impl Crowd {
     fn on_redis() -> Self {
-        let stage = Stage::<Redis>::new();
+        let stage = Fixture::<Redis>::new();
         let store = kit::open(&stage.server().unix_url()).0;
         Self { store, key: kit::key("job"), redis: Some(stage), _directory: None }
     }
@@ -97,19 +97,19 @@ impl Crowd {
         Self { store: kit::open(&directory.url()).0, key: kit::key("job"), redis: None, _directory: Some(directory) }
     }
 
-    fn ask(&mut self, claim: u32, limit: Limit, wait: bool) -> Answer {
+    fn ask(&mut self, claim: u32, limit: Limit, wait: bool) -> AcquireResult {
         self.store.enrol(id(claim.into()));
-        let ask = Ask { limit, ttl_ms: 3_600_000, ..kit::ask(claim.into(), wait) };
+        let ask = AcquireRequest { limit, ttl_ms: 3_600_000, ..kit::ask(claim.into(), wait) };
         self.store.ask(&self.key, &ask, ample()).unwrap()
     }
 
     fn acquire(&mut self, claim: u32, limit: Limit) {
-        assert!(matches!(self.ask(claim, limit, true), Answer::Granted { .. }), "too slow: a heartbeat expired");
+        assert!(matches!(self.ask(claim, limit, true), AcquireResult::Granted { .. }), "too slow: a heartbeat expired");
     }
 
     fn renew(&mut self, claim: u32) {
         let renewal = self.store.renew(&self.key, &kit::renew(claim.into()), ample());
-        assert!(matches!(renewal, Ok(Renewal::Renewed { .. })));
+        assert!(matches!(renewal, Ok(RenewResult::Renewed { .. })));
     }
 
     fn release(&mut self, claim: u32) {
@@ -165,7 +165,7 @@ fn grants(mut crowd: Crowd, size: u32) -> [String; 2] {
         join.push(crowd.cost(|crowd| crowd.ask(holder + size + 1, Limit::EXCLUSIVE, true)));
     }
     assert!(
-        matches!(crowd.ask(u32::MAX, Limit::SHARED, true), Answer::Waiting { position, .. } if position > size as usize)
+        matches!(crowd.ask(u32::MAX, Limit::SHARED, true), AcquireResult::Waiting { position, .. } if position > size as usize)
     );
     [grant, join].map(median)
 }
@@ -176,8 +176,8 @@ fn requests(server: &Server) -> f64 {
 
 /// Queues real runs behind a holder, counts their requests while they wait, then drains the queue.
 fn fleet(options: &[&str]) -> Option<[String; 4]> {
-    let stage = Stage::<Redis>::new();
-    let hosts: Vec<_> = (0..HOSTS).map(|_| Stage::<Machine>::boot()).collect::<Option<_>>()?;
+    let stage = Fixture::<Redis>::new();
+    let hosts: Vec<_> = (0..HOSTS).map(|_| Fixture::<Machine>::boot()).collect::<Option<_>>()?;
     let holder = stage.holder_until_go(&[]);
     let (args, all) = ([options, &["-q", "--", "sleep", "0.02"]].concat(), HOSTS * WAITERS_PER_HOST);
     let (mut runs, queued) = (Vec::new(), || stage.look("job").queue.len());
@@ -186,9 +186,9 @@ fn fleet(options: &[&str]) -> Option<[String; 4]> {
         let at_home = || hosts.iter().map(|host| host.look("job").queue.len()).sum::<usize>();
         until("all are queued", || queued() + at_home() == runs.len());
     }
-    let (in_queue, before, began) = (queued(), requests(stage.server()), Boot::now());
+    let (in_queue, before, began) = (queued(), requests(stage.server()), BootInstant::now());
     std::thread::sleep(2 * rlock::timing::LONGEST_REFRESH);
-    let (held, freed) = (requests(stage.server()), Boot::now());
+    let (held, freed) = (requests(stage.server()), BootInstant::now());
     stage.go();
     for run in runs.into_iter().chain([holder]) {
         run.done().code(0);
@@ -197,6 +197,6 @@ fn fleet(options: &[&str]) -> Option<[String; 4]> {
         in_queue.to_string(),
         format!("{:.0}", (held - before) / freed.since(began).as_secs_f64()),
         format!("{:.1}", (requests(stage.server()) - held) / all as f64),
-        format!("{:.1} s", Boot::now().since(freed).as_secs_f64()),
+        format!("{:.1} s", BootInstant::now().since(freed).as_secs_f64()),
     ])
 }

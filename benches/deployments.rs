@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use kit::{Cluster, Place as _, Quorum, Sentinel, Server, Tls};
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 const RUNS: usize = 200;
 /// Keys to rotate through: a key acquired a hundred times a second has an unusually long record.
@@ -64,12 +64,12 @@ fn run(url: &str, round: usize, program: &str) -> (Duration, Duration) {
     let mut command = Command::new(kit::binary());
     command.args(["run", "-q", "-k", &format!("job-{}", round % KEYS), "--", program]);
     command.env("RLOCK_URL", url).env("RLOCK_CONFIG", "/dev/null").stdin(Stdio::null()).stdout(Stdio::piped());
-    let began = Boot::now();
+    let began = BootInstant::now();
     let mut child = command.spawn().unwrap();
     child.stdout.as_mut().unwrap().take(1).read_to_end(&mut Vec::new()).unwrap();
-    let started = Boot::now().since(began);
+    let started = BootInstant::now().since(began);
     assert!(child.wait().unwrap().success(), "{url}");
-    (started, Boot::now().since(began))
+    (started, BootInstant::now().since(began))
 }
 
 /// Calls `measure(row, round)` for all rows in each round, in random order.

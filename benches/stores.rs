@@ -13,8 +13,8 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use kit::{Cmd, Etcd, Killed, Place, Stage, ZooKeeper, until};
-use rlock::clock::Boot;
+use kit::{Cmd, Etcd, Fixture, Killed, Place, ZooKeeper, until};
+use rlock::clock::BootInstant;
 
 const RUNS: usize = 15;
 const WAITERS: usize = 20;
@@ -42,12 +42,12 @@ fn main() {
     for name in if named.is_empty() { &all[..] } else { &named } {
         match name.as_str() {
             "consul" => {
-                let stage = Stage::<kit::ConsulPrefix>::new();
+                let stage = Fixture::<kit::ConsulPrefix>::new();
                 let lock = ["lock", "-shell=false", &format!("{}/job", stage.place.prefix)];
                 compare(&stage, "consul lock", &|words| stage.place.agent.client(&[&lock, words].concat()));
             }
             "etcd" => {
-                let stage = Stage::<Etcd>::new();
+                let stage = Fixture::<Etcd>::new();
                 compare(&stage, "etcdctl lock", &|words| stage.place.client(&[&["lock", "job", "--"], words].concat()));
             }
             "zk" | "zk-cold" => curator(name == "zk-cold"),
@@ -56,13 +56,13 @@ fn main() {
     }
 }
 
-fn compare<P: Place>(stage: &Stage<P>, name: &str, theirs: Wrapper<'_>) {
+fn compare<P: Place>(stage: &Fixture<P>, name: &str, theirs: Wrapper<'_>) {
     uncontended(stage, name, RUNS, theirs);
     contended(stage, name, ROUNDS, &|words| start(stage, theirs(words)));
 }
 
 fn curator(is_cold: bool) {
-    let stage = Stage::<ZooKeeper>::new();
+    let stage = Fixture::<ZooKeeper>::new();
     let mut lock = ZooKeeper::curator(stage.dir.path());
     lock.extend([format!("127.0.0.1:{}", stage.place.port), format!("{}/job", stage.place.chroot)]);
     let lock: Vec<_> = lock.iter().map(String::as_str).collect();
@@ -88,31 +88,31 @@ fn curator(is_cold: bool) {
     }
 }
 
-fn rlock<P: Place>(stage: &Stage<P>, words: &[&str]) -> Cmd {
+fn rlock<P: Place>(stage: &Fixture<P>, words: &[&str]) -> Cmd {
     stage.run("job", &[&["-q", "--"], words].concat())
 }
 
-fn flock<P: Place>(stage: &Stage<P>, words: &[&str]) -> Cmd {
+fn flock<P: Place>(stage: &Fixture<P>, words: &[&str]) -> Cmd {
     stage.through("flock", &[&["job"], words].concat())
 }
 
-fn start<P: Place>(stage: &Stage<P>, mut command: Cmd) -> Join<'static> {
+fn start<P: Place>(stage: &Fixture<P>, mut command: Cmd) -> Join<'static> {
     command.0.current_dir(stage.dir.path());
     let run = command.env("LC_ALL", "C").start();
     Box::new(|| drop(run.done().code(0)))
 }
 
-fn uncontended<P: Place>(stage: &Stage<P>, name: &str, runs: usize, theirs: Wrapper<'_>) {
+fn uncontended<P: Place>(stage: &Fixture<P>, name: &str, runs: usize, theirs: Wrapper<'_>) {
     row(&format!("{name}: `true`"), runs, || {
         [flock(stage, &["true"]), theirs(&["true"]), rlock(stage, &["true"])].map(|mut command| {
-            let began = Boot::now();
+            let began = BootInstant::now();
             assert!(command.0.output().unwrap().status.success());
-            vec![Boot::now().since(began).as_secs_f64()]
+            vec![BootInstant::now().since(began).as_secs_f64()]
         })
     });
 }
 
-fn contended<P: Place>(stage: &Stage<P>, name: &str, rounds: usize, theirs: Contender<'_>) {
+fn contended<P: Place>(stage: &Fixture<P>, name: &str, rounds: usize, theirs: Contender<'_>) {
     let arrive = || {
         if !stage.can().ordered {
             return thread::sleep(ARRIVING);
@@ -143,7 +143,7 @@ fn row(title: &str, rounds: usize, round: impl Fn() -> [Vec<f64>; 3]) {
 }
 
 /// The seconds from the end of each command to the start of the next.
-fn hand_overs<P: Place>(stage: &Stage<P>, contender: Contender<'_>, arrive: impl Fn()) -> Vec<f64> {
+fn hand_overs<P: Place>(stage: &Fixture<P>, contender: Contender<'_>, arrive: impl Fn()) -> Vec<f64> {
     let start = |role| contender(&["bash", "-c", SECTION, role]);
     stage.fifo("go");
     stage.write("times", "");

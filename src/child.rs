@@ -11,13 +11,14 @@ use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, faccessat};
 use serde::{Deserialize, Serialize};
 
-use crate::exit::{Code, Error};
+use crate::exit::{Error, ExitKind};
+
+pub use tree::freeze::{BlockReason, FreezeStatus, Freezer, PauseBlocker};
+pub(crate) use tree::signal;
+pub use tree::{SurvivalReason, Survivor, Tree};
 
 #[doc(hidden)]
-pub use tree::Survivor as Left;
-pub use tree::halt::{Halt, Hindrance, Holdout, Sighting};
-pub(crate) use tree::signal;
-pub use tree::{Survivor, Tree, Why};
+pub use crate::compat::in_child::*;
 
 /// The C library's search path if PATH is unset.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
@@ -27,7 +28,7 @@ const MOST_SHOWN: usize = 120;
 
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ending {
+pub enum ChildStatus {
     /// It exited with this code, 0 to 255.
     Code(i32),
     /// It was killed by this signal.
@@ -73,13 +74,13 @@ impl Program {
     pub fn not_started(&self, errno: i32) -> Error {
         let (path, reason) = (self.path.display(), io::Error::from_raw_os_error(errno));
         match errno {
-            libc::ENOENT => Code::NotFound.error(format!(
+            libc::ENOENT => ExitKind::NotFound.error(format!(
                 "`{path}` cannot be run: it is gone, or the interpreter that its first line names does not exist"
             )),
             libc::EAGAIN | libc::ENOMEM | libc::EMFILE | libc::ENFILE | libc::ESRCH => {
-                Code::Os.error(format!("cannot start a process for `{path}`: {reason}"))
+                ExitKind::Os.error(format!("cannot start a process for `{path}`: {reason}"))
             }
-            _ => Code::CannotRun.error(format!("`{path}` cannot be run: {reason}")),
+            _ => ExitKind::CannotRun.error(format!("`{path}` cannot be run: {reason}")),
         }
     }
 }
@@ -93,9 +94,9 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
         return match inspect(&file) {
             Candidate::Program => Ok(file),
             Candidate::Nothing => {
-                Err(Code::NotFound.error(format!("`{shown}` does not exist; check the path of the command{hint}")))
+                Err(ExitKind::NotFound.error(format!("`{shown}` does not exist; check the path of the command{hint}")))
             }
-            Candidate::Unusable(why) => Err(Code::CannotRun.error(format!("`{shown}` cannot be run: {why}"))),
+            Candidate::Unusable(why) => Err(ExitKind::CannotRun.error(format!("`{shown}` cannot be run: {why}"))),
         };
     }
     let mut unusable = None;
@@ -115,8 +116,8 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
     }
     let searched = String::from_iter(chars);
     Err(match unusable {
-        Some((file, why)) => Code::CannotRun.error(format!("`{}` cannot be run: {why}", file.display())),
-        None => Code::NotFound
+        Some((file, why)) => ExitKind::CannotRun.error(format!("`{}` cannot be run: {why}", file.display())),
+        None => ExitKind::NotFound
             .error(format!("`{shown}` was not found in PATH={searched}; give its full path or set PATH{hint}")),
     })
 }
@@ -168,14 +169,15 @@ mod tests {
         assert_eq!(look("both"), Ok(b.join("both")), "so is a directory");
         assert!(
             look("plain")
-                .is_err_and(|error| error.code == Code::CannotRun && error.to_string().contains("not executable"))
+                .is_err_and(|error| error.code == ExitKind::CannotRun && error.to_string().contains("not executable"))
         );
         assert!(
-            look("missing")
-                .is_err_and(|error| error.code == Code::NotFound && error.to_string().contains(path.to_str().unwrap()))
+            look("missing").is_err_and(
+                |error| error.code == ExitKind::NotFound && error.to_string().contains(path.to_str().unwrap())
+            )
         );
-        assert_eq!(look("dangling").unwrap_err().code, Code::NotFound);
-        assert_eq!(look("").unwrap_err().code, Code::NotFound);
+        assert_eq!(look("dangling").unwrap_err().code, ExitKind::NotFound);
+        assert_eq!(look("").unwrap_err().code, ExitKind::NotFound);
         let line = look("echo hi").unwrap_err().to_string();
         assert!(line.contains("put -c before it"), "{line}");
         let line =

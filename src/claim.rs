@@ -2,7 +2,7 @@
 //!
 //! A key has holders and a queue of waiters, oldest first. Everything follows from one sentence, *a claim may hold if
 //! the number of holders, counting it, exceeds neither its limit nor any holder's*, and from one function,
-//! [`Step::serve`], which runs before and after every operation. Exclusive locks, shared locks and permits are limits
+//! [`Transaction::serve`], which runs before and after every operation. Exclusive locks, shared locks and permits are limits
 //! of 1, none and N, and can be mixed. The queue provides ordering and keeps writers from starving.
 //!
 //! This file is the engine of the local store, the oracle that `store/redis/claim.lua` is compared with on random
@@ -17,7 +17,12 @@ use serde::{Deserialize, Serialize};
 use crate::timing;
 
 pub use self::entry::{ClaimId, Entry, Limit};
-pub use self::op::{Answer, Ask, Condemnation, Dropped, Op, Renew, Renewal, Said};
+pub use self::op::{
+    AcquireRequest, AcquireResult, Op, OpResult, ReleaseResult, RenewRequest, RenewResult, RevokeResult,
+};
+
+#[doc(hidden)]
+pub use crate::compat::in_claim::*;
 
 const HEARTBEAT_MS: u64 = timing::HEARTBEAT.as_secs() * 1000;
 const TOMBSTONE_MS: u64 = timing::TOMBSTONE.as_secs() * 1000;
@@ -30,7 +35,7 @@ pub const MANY_TRACES: usize = 64;
 
 /// A tombstone or condemned mark, which keeps a delayed request from reviving a claim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trace {
+pub struct Tombstone {
     /// The claim.
     pub id: ClaimId,
     /// When the trace expires.
@@ -49,21 +54,21 @@ pub struct State {
     /// The waiters, oldest first.
     pub queue: Vec<Entry>,
     /// Tombstones and condemned marks.
-    pub traces: Vec<Trace>,
+    pub traces: Vec<Tombstone>,
 }
 
 /// An effect of an operation, for the log and for wake-ups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// What happened.
-    pub what: What,
+    pub what: EventKind,
     /// The claim affected.
     pub entry: Entry,
 }
 
 /// The kinds of [`Event`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum EventKind {
     /// Granted by its own ask.
     Acquired,
     /// Granted during another claim's operation; needs a wake-up.
@@ -80,69 +85,69 @@ pub enum What {
 
 impl State {
     /// Starts an operation at `now_us`, in microseconds of the store's clock.
-    pub fn at(&mut self, now_us: u64) -> Step<'_> {
-        Step { state: self, now_us, events: Vec::new() }
+    pub fn at(&mut self, now_us: u64) -> Transaction<'_> {
+        Transaction { state: self, now_us, events: Vec::new() }
     }
 }
 
 /// One operation at one instant, and its effects.
-pub struct Step<'a> {
+pub struct Transaction<'a> {
     state: &'a mut State,
     now_us: u64,
     /// What happened, in order.
     pub events: Vec<Event>,
 }
 
-impl Step<'_> {
+impl Transaction<'_> {
     fn now_ms(&self) -> u64 {
         self.now_us / 1000
     }
 
     /// Carries out `op`.
-    pub fn obey(&mut self, op: &Op) -> Said {
+    pub fn obey(&mut self, op: &Op) -> OpResult {
         match op {
-            Op::Ask(ask) => Said::Ask(self.ask(ask)),
-            Op::Renew(renew) => Said::Renew(self.renew(renew)),
-            Op::Drop { id, ttl_ms } => Said::Drop(self.drop_claim(*id, *ttl_ms)),
-            Op::Finish { id, left_ms, ttl_ms } => Said::Renew(self.finish(*id, *left_ms, *ttl_ms)),
-            Op::Condemn { id, ttl_ms } => Said::Condemn(self.condemn(*id, *ttl_ms)),
+            Op::Ask(ask) => OpResult::Ask(self.ask(ask)),
+            Op::Renew(renew) => OpResult::Renew(self.renew(renew)),
+            Op::Drop { id, ttl_ms } => OpResult::Drop(self.drop_claim(*id, *ttl_ms)),
+            Op::Finish { id, left_ms, ttl_ms } => OpResult::Renew(self.finish(*id, *left_ms, *ttl_ms)),
+            Op::Condemn { id, ttl_ms } => OpResult::Condemn(self.condemn(*id, *ttl_ms)),
         }
     }
 
     /// Asks for the key: the first ask, the retry, the refresh and the confirmation of a grant.
-    pub fn ask(&mut self, ask: &Ask) -> Answer {
+    pub fn ask(&mut self, ask: &AcquireRequest) -> AcquireResult {
         self.serve();
         if self.trace(ask.id).is_some() {
-            return Answer::Gone;
+            return AcquireResult::Gone;
         }
         let now = self.now_ms();
         if let Some(at) = self.holding(ask.id) {
             let held = &mut self.state.holders[at];
             held.until_ms = held.until_ms.max(now + ask.ttl_ms);
             held.ttl_ms = held.ttl_ms.max(ask.ttl_ms);
-            return Answer::Granted { number: held.number, left_ms: held.until_ms - now };
+            return AcquireResult::Granted { number: held.number, left_ms: held.until_ms - now };
         }
-        let Ask { id, limit, ttl_ms, process, record, .. } = ask.clone();
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = ask.clone();
         let until_ms = now + HEARTBEAT_MS;
         let entry = Entry { id, limit, process, number: 0, since_ms: now, until_ms, ttl_ms, record };
         let place = self.waiting(ask.id);
         if place.is_none() && self.state.queue.is_empty() && self.may_hold(ask.limit) {
-            let number = self.grant(entry, ask.ttl_ms, What::Acquired);
-            return Answer::Granted { number, left_ms: ask.ttl_ms };
+            let number = self.grant(entry, ask.ttl_ms, EventKind::Acquired);
+            return AcquireResult::Granted { number, left_ms: ask.ttl_ms };
         }
         if !ask.wait {
             if let Some(at) = place {
                 self.state.queue.remove(at);
                 self.serve();
             }
-            return Answer::Busy { count: self.state.holders.len(), holders: self.state.holders.clone() };
+            return AcquireResult::Busy { count: self.state.holders.len(), holders: self.state.holders.clone() };
         }
         let at = place.unwrap_or_else(|| {
             self.state.queue.push(entry);
             self.state.queue.len() - 1
         });
         self.state.queue[at].until_ms = now + HEARTBEAT_MS;
-        Answer::Waiting {
+        AcquireResult::Waiting {
             position: at + 1,
             lapse_ms: self.state.holders.iter().map(|held| held.until_ms - now).min(),
             count: self.state.holders.len(),
@@ -152,11 +157,11 @@ impl Step<'_> {
 
     /// Extends the lease and raises the claim's number; neither ever decreases. An unknown claim is restored with its
     /// number if it may hold at once, nobody waits, and no later number was issued. One that has a later number is gone.
-    pub fn renew(&mut self, renew: &Renew) -> Renewal {
+    pub fn renew(&mut self, renew: &RenewRequest) -> RenewResult {
         self.serve();
         match self.trace(renew.id) {
-            Some(trace) if trace.condemned => return Renewal::Condemned,
-            Some(_) => return Renewal::Gone,
+            Some(trace) if trace.condemned => return RenewResult::Condemned,
+            Some(_) => return RenewResult::Gone,
             None => {}
         }
         let now = self.now_ms();
@@ -164,32 +169,32 @@ impl Step<'_> {
             let held = &mut self.state.holders[at];
             // The lease lapsed, and a delayed ask got a new one. Others may have held the key in between.
             if renew.number.is_some_and(|number| number < held.number) {
-                return Renewal::Gone;
+                return RenewResult::Gone;
             }
             held.until_ms = held.until_ms.max(now + renew.ttl_ms);
             held.ttl_ms = held.ttl_ms.max(renew.ttl_ms);
             held.process |= renew.process;
             held.number = held.number.max(renew.number.unwrap_or(0));
             self.state.number = self.state.number.max(held.number);
-            return Renewal::Renewed { left_ms: held.until_ms - now, restored: false };
+            return RenewResult::Renewed { left_ms: held.until_ms - now, restored: false };
         }
         let Some(number) = renew.number.filter(|number| *number >= self.state.number) else {
-            return Renewal::Gone;
+            return RenewResult::Gone;
         };
         if !self.state.queue.is_empty() || !self.may_hold(renew.limit) {
-            return Renewal::Gone;
+            return RenewResult::Gone;
         }
-        let Renew { id, limit, ttl_ms, process, record, .. } = renew.clone();
+        let RenewRequest { id, limit, ttl_ms, process, record, .. } = renew.clone();
         let entry = Entry { id, limit, process, number, since_ms: now, until_ms: now + ttl_ms, ttl_ms, record };
         self.state.number = number;
-        self.emit(What::Restored, entry.clone());
+        self.emit(EventKind::Restored, entry.clone());
         self.state.holders.push(entry);
-        Renewal::Renewed { left_ms: renew.ttl_ms, restored: true }
+        RenewResult::Renewed { left_ms: renew.ttl_ms, restored: true }
     }
 
     /// Removes a holder or waiter. `ttl_ms` is the lease that a delayed request of this claim could still obtain. An
     /// owner that has none under way and will send no more passes 0, here, to a finish and to a condemnation.
-    pub fn drop_claim(&mut self, id: ClaimId, ttl_ms: u64) -> Dropped {
+    pub fn drop_claim(&mut self, id: ClaimId, ttl_ms: u64) -> ReleaseResult {
         self.serve();
         let dropped = self.remove(id, ttl_ms);
         self.serve();
@@ -197,14 +202,14 @@ impl Step<'_> {
     }
 
     /// Makes a holder's lease expire in `left_ms` and forbids renewal. A condemned claim is dropped instead.
-    pub fn finish(&mut self, id: ClaimId, left_ms: u64, ttl_ms: u64) -> Renewal {
+    pub fn finish(&mut self, id: ClaimId, left_ms: u64, ttl_ms: u64) -> RenewResult {
         self.serve();
         let condemned = self.trace(id).map(|trace| trace.condemned);
         let place = self.holding(id).filter(|_| condemned != Some(true));
         let Some(at) = place else {
             self.remove(id, ttl_ms);
             self.serve();
-            return if condemned == Some(true) { Renewal::Condemned } else { Renewal::Gone };
+            return if condemned == Some(true) { RenewResult::Condemned } else { RenewResult::Gone };
         };
         let mut end = self.now_ms() + left_ms;
         let held = &mut self.state.holders[at];
@@ -218,16 +223,16 @@ impl Step<'_> {
         held.process = false;
         let held = held.clone();
         if !repeated {
-            self.emit(What::Released, held);
+            self.emit(EventKind::Released, held);
         }
         self.bury(id, ttl_ms, end, reach_ms);
         self.serve();
-        Renewal::Renewed { left_ms: end - self.now_ms(), restored: false }
+        RenewResult::Renewed { left_ms: end - self.now_ms(), restored: false }
     }
 
     /// Marks a claim so that it can no longer renew. `ttl_ms` is its lease as the caller saw it, plus the time that
     /// it may pause, which the mark must outlast.
-    pub fn condemn(&mut self, id: ClaimId, ttl_ms: u64) -> Condemnation {
+    pub fn condemn(&mut self, id: ClaimId, ttl_ms: u64) -> RevokeResult {
         self.serve();
         let now = self.now_ms();
         let answer = match self.holding(id) {
@@ -235,16 +240,16 @@ impl Step<'_> {
                 let held = self.state.holders[at].clone();
                 let left_ms = held.until_ms - now;
                 self.mark(id, held.until_ms + ttl_ms.saturating_sub(held.ttl_ms) + TOMBSTONE_MS, true);
-                self.emit(What::Condemned, held);
-                Condemnation::Marked { left_ms }
+                self.emit(EventKind::Condemned, held);
+                RevokeResult::Marked { left_ms }
             }
             None if self.waiting(id).is_none() => {
                 self.mark(id, now + ttl_ms + TOMBSTONE_MS, true);
-                Condemnation::Unknown
+                RevokeResult::Unknown
             }
             _ => {
                 self.remove(id, ttl_ms);
-                Condemnation::Dropped
+                RevokeResult::Dropped
             }
         };
         self.serve();
@@ -272,7 +277,7 @@ impl Step<'_> {
             let held = self.state.holders.remove(at);
             let finished = self.trace(held.id).is_some_and(|trace| !trace.condemned);
             if !finished {
-                self.emit(What::Lost, held);
+                self.emit(EventKind::Lost, held);
             }
         }
         while let Some(head) = self.state.queue.first() {
@@ -281,7 +286,7 @@ impl Step<'_> {
             } else if self.may_hold(head.limit) {
                 let head = self.state.queue.remove(0);
                 let window = head.ttl_ms.min(WINDOW_MS);
-                self.grant(head, window, What::Served);
+                self.grant(head, window, EventKind::Served);
             } else {
                 break;
             }
@@ -297,7 +302,7 @@ impl Step<'_> {
 
     /// An exclusive grant raises the key's number; others carry the current one. Using the store's clock in
     /// microseconds as a floor keeps numbers growing even if the counter is lost.
-    fn grant(&mut self, mut entry: Entry, lease_ms: u64, what: What) -> u64 {
+    fn grant(&mut self, mut entry: Entry, lease_ms: u64, what: EventKind) -> u64 {
         if entry.limit.is_exclusive() {
             self.state.number = (self.state.number + 1).max(self.now_us);
         }
@@ -310,18 +315,18 @@ impl Step<'_> {
         self.state.number
     }
 
-    fn remove(&mut self, id: ClaimId, ttl_ms: u64) -> Dropped {
+    fn remove(&mut self, id: ClaimId, ttl_ms: u64) -> ReleaseResult {
         let mut end = self.now_ms() + ttl_ms;
         let dropped = if let Some(at) = self.holding(id) {
             let held = self.state.holders.remove(at);
             end = end.max(held.until_ms);
-            self.emit(What::Released, held.clone());
-            Dropped::Held(Box::new(held))
+            self.emit(EventKind::Released, held.clone());
+            ReleaseResult::Held(Box::new(held))
         } else if let Some(at) = self.waiting(id) {
             end = end.max(self.now_ms() + self.state.queue[at].ttl_ms);
-            Dropped::Waited(Box::new(self.state.queue.remove(at)))
+            ReleaseResult::Waited(Box::new(self.state.queue.remove(at)))
         } else {
-            Dropped::Unknown
+            ReleaseResult::Unknown
         };
         self.bury(id, ttl_ms, self.now_ms(), end);
         dropped
@@ -340,11 +345,11 @@ impl Step<'_> {
             trace.until_ms = trace.until_ms.max(until_ms);
             trace.condemned &= condemned;
         } else {
-            self.state.traces.push(Trace { id, until_ms, condemned });
+            self.state.traces.push(Tombstone { id, until_ms, condemned });
         }
     }
 
-    fn trace(&self, id: ClaimId) -> Option<&Trace> {
+    fn trace(&self, id: ClaimId) -> Option<&Tombstone> {
         self.state.traces.iter().find(|trace| trace.id == id)
     }
 
@@ -356,7 +361,7 @@ impl Step<'_> {
         self.state.queue.iter().position(|waiter| waiter.id == id)
     }
 
-    fn emit(&mut self, what: What, entry: Entry) {
+    fn emit(&mut self, what: EventKind, entry: Entry) {
         self.events.push(Event { what, entry });
     }
 }
@@ -370,7 +375,7 @@ mod tests {
         let mut state = State::default();
         let record = r#""host":"a""#.to_owned();
         let id = ClaimId::from_bits(7);
-        let ask = Ask { id, limit: Limit::of(2), ttl_ms: 2_000, process: true, wait: true, record };
+        let ask = AcquireRequest { id, limit: Limit::of(2), ttl_ms: 2_000, process: true, wait: true, record };
         state.at(5_000_000).ask(&ask);
         state.at(5_000_000).condemn(id, 2_000);
         let text = serde_json::to_string(&state).expect("JSON");

@@ -18,12 +18,13 @@ pub use self::doctor::DoctorArgs;
 pub use self::fence::FenceArgs;
 pub use self::lock::LockArgs;
 pub use self::monitoring::MonitorArgs;
-#[doc(hidden)]
-pub use self::options::OnLostArg as OnLost;
 pub use self::options::{Cli, ForceRelease, Global, OnLostArg, RunArgs, Shell, TaskArgs};
 pub use self::steps::{AcquireArgs, Format};
-use crate::stores;
+use crate::registry;
 use crate::text::quoted;
+
+#[doc(hidden)]
+pub use crate::compat::in_cli::*;
 
 /// `run` without the other subcommands. Nearly every invocation is a `run`, and building the full parser takes longer
 /// than acquiring the lock.
@@ -45,12 +46,12 @@ struct Before {
 }
 
 impl Global {
-    fn note_source(&mut self, matches: &ArgMatches) -> Result<(), Stop> {
+    fn note_source(&mut self, matches: &ArgMatches) -> Result<(), ParseExit> {
         if let Some(urls) = matches.get_raw("url").filter(|urls| urls.len() > 1) {
             let urls: Option<Vec<_>> = urls.map(|url| url.to_str()).collect();
             let wrong =
-                || Stop::Usage("several --url are given, and one is not a URL; write each as redis://HOST".into());
-            self.url = Some(urls.and_then(|urls| stores::joined(&urls)).ok_or_else(wrong)?.into());
+                || ParseExit::Usage("several --url are given, and one is not a URL; write each as redis://HOST".into());
+            self.url = Some(urls.and_then(|urls| registry::joined(&urls)).ok_or_else(wrong)?.into());
         }
         let from_environment = |name| matches.value_source(name) == Some(ValueSource::EnvVariable);
         self.url_from_environment = from_environment("url");
@@ -61,7 +62,7 @@ impl Global {
 
     /// Merges in the options before the subcommand. If an option appears on both sides, clap keeps only the later one.
     /// That is right except for `--url`, which must not be dropped silently, and `-q`, which adds up.
-    fn add_before(&mut self, words: &[OsString]) -> Result<(), Stop> {
+    fn add_before(&mut self, words: &[OsString]) -> Result<(), ParseExit> {
         if words.get(1).is_none_or(|word| !word.as_encoded_bytes().starts_with(b"-")) {
             return Ok(());
         }
@@ -74,7 +75,7 @@ impl Global {
         let is_typed = |matches: &ArgMatches| matches.value_source("url") == Some(ValueSource::CommandLine);
         if is_typed(&before) && is_typed(after) {
             let advice = "give one, or all those of a quorum on the same side";
-            return Err(Stop::Usage(format!("--url is given before `{name}` and after it; {advice}")));
+            return Err(ParseExit::Usage(format!("--url is given before `{name}` and after it; {advice}")));
         }
         self.quiet = before.get_count("quiet").saturating_add(after.get_count("quiet"));
         Ok(())
@@ -83,7 +84,7 @@ impl Global {
 
 /// Why parsing ended without a task, and the text to print.
 #[derive(Debug)]
-pub enum Stop {
+pub enum ParseExit {
     /// Help or the version was requested: print to stdout and exit 0.
     Shown(String),
     /// No subcommand was given: print the short help.
@@ -95,7 +96,7 @@ pub enum Stop {
 }
 
 /// Parses a command line. Options that have an environment variable fall back to it.
-pub fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, Stop> {
+pub fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, ParseExit> {
     let mut words: Vec<OsString> = words.into_iter().map(Into::into).collect();
     if let Some(cli) = parse_run(&words) {
         return Ok(cli);
@@ -111,7 +112,7 @@ pub fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli
     if words.get(1).and_then(|word| word.to_str()).is_some_and(|w| w.starts_with("-k") || w.starts_with("--key")) {
         let wrong = if named.is_some() { "must come" } else { "is missing" };
         let line = format!("the subcommand {wrong} before -k, as in: rlock run -k KEY -- COMMAND; try: {help}");
-        return Err(Stop::Usage(line));
+        return Err(ParseExit::Usage(line));
     }
     let near = nearest(&command, &words);
     let help = near.map_or(help, |name| format!("rlock {name} (a similar subcommand), or rlock --help"));
@@ -165,7 +166,7 @@ fn nearest(command: &clap::Command, words: &[OsString]) -> Option<String> {
 
 /// Explains an option whose value is missing because the next word begins with a dash. Either the user forgot the
 /// value, or meant that word.
-fn dashed(command: &clap::Command, words: &[OsString], error: &clap::Error, help: &str) -> Option<Stop> {
+fn dashed(command: &clap::Command, words: &[OsString], error: &clap::Error, help: &str) -> Option<ParseExit> {
     let Some(ContextValue::String(named)) = error.get(ContextKind::InvalidArg) else { return None };
     let is_meant = |arg: &Arg, word: &str| match error.kind() {
         ErrorKind::InvalidValue => *named == arg.to_string(),
@@ -180,7 +181,7 @@ fn dashed(command: &clap::Command, words: &[OsString], error: &clap::Error, help
     })?;
     let bare = word.trim_start_matches('-');
     let word = format!("{}{}", &word[..word.len() - bare.len()], quoted(bare));
-    Some(Stop::Usage(format!(
+    Some(ParseExit::Usage(format!(
         "{option} has no value, because {word} begins with a dash and is taken for an option; if it is the value, write \
          {option}={word}; try: {help}"
     )))
@@ -206,19 +207,19 @@ fn spelling(arg: &Arg) -> String {
 }
 
 /// Condenses clap's message into one line that ends with what to try.
-fn stop(error: &clap::Error, help: &str) -> Stop {
+fn stop(error: &clap::Error, help: &str) -> ParseExit {
     let text = error.render().to_string();
     match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return Stop::Shown(text),
+        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return ParseExit::Shown(text),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
-            return Stop::Nothing(Cli::command().render_help().to_string());
+            return ParseExit::Nothing(Cli::command().render_help().to_string());
         }
         ErrorKind::UnknownArgument => {
             if let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg)
                 && let Some(hint) =
                     options::flock_hint(option).filter(|_| matches!(help, "rlock --help" | "rlock run --help"))
             {
-                return Stop::Usage(format!("{option} is a flock option: {hint}; try: rlock run --help"));
+                return ParseExit::Usage(format!("{option} is a flock option: {hint}; try: rlock run --help"));
             }
         }
         _ => {}
@@ -233,9 +234,11 @@ fn stop(error: &clap::Error, help: &str) -> Stop {
     let line = said.split_whitespace().collect::<Vec<_>>().join(" ").replace(" ; ", "; ");
     // clap blames the option when its environment variable is empty.
     if line.contains("'--config <FILE>'") && std::env::var_os("RLOCK_CONFIG").is_some_and(|path| path.is_empty()) {
-        return Stop::Config("RLOCK_CONFIG is empty; give a file, or unset it to use /etc/rlock/config.toml".into());
+        return ParseExit::Config(
+            "RLOCK_CONFIG is empty; give a file, or unset it to use /etc/rlock/config.toml".into(),
+        );
     }
-    Stop::Usage(format!("{line}; try: {help}"))
+    ParseExit::Usage(format!("{line}; try: {help}"))
 }
 
 #[cfg(test)]
@@ -244,12 +247,12 @@ mod tests {
 
     use super::*;
 
-    fn parsed(line: &str) -> Result<Cli, Stop> {
+    fn parsed(line: &str) -> Result<Cli, ParseExit> {
         parse(["rlock"].into_iter().chain(line.split_whitespace()))
     }
 
     fn usage(line: &str) -> String {
-        let Err(Stop::Usage(message)) = parsed(line) else { panic!("`{line}` is not a usage error") };
+        let Err(ParseExit::Usage(message)) = parsed(line) else { panic!("`{line}` is not a usage error") };
         assert!(!message.contains('\n'), "{message}");
         message
     }
@@ -373,7 +376,7 @@ mod tests {
         assert!(count > 100, "{count}");
         assert!(usage("--config -x list").contains("--config has no value, because -x"));
         let spaced = parse(["rlock", "run", "-k", "-a b", "x"]);
-        assert!(matches!(spaced, Err(Stop::Usage(line)) if line.contains("write --key=-'a b'")));
+        assert!(matches!(spaced, Err(ParseExit::Usage(line)) if line.contains("write --key=-'a b'")));
         assert_eq!(run("-c=-x").shell.unwrap(), "-x");
         for line in ["inspect -x", "list -x", "ttl -x", "force-release -x"].map(usage) {
             assert!(line.contains("found; to pass '-x' as a value, use '-- -x'; try: rlock"), "{line}");
@@ -456,11 +459,11 @@ mod tests {
 
     #[test]
     fn help_is_shown_on_request_and_without_a_subcommand() {
-        let shown = |line| if let Err(Stop::Shown(text)) = parsed(line) { text } else { panic!("{line}") };
+        let shown = |line| if let Err(ParseExit::Shown(text)) = parsed(line) { text } else { panic!("{line}") };
         assert!(["--help", "run -h", "--version"].map(shown).iter().all(|text| !text.is_empty()));
         assert_eq!(["help", "help run"].map(shown), ["--help", "run --help"].map(shown));
         for line in ["", "-v", "--json"] {
-            let Err(Stop::Nothing(help)) = parsed(line) else { panic!("{line}") };
+            let Err(ParseExit::Nothing(help)) = parsed(line) else { panic!("{line}") };
             assert_eq!(help, Cli::command().render_help().to_string());
         }
     }

@@ -8,11 +8,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use nix::poll::PollTimeout;
 use nix::time::{ClockId, clock_gettime};
 
+#[doc(hidden)]
+pub use crate::compat::in_clock::*;
+
 /// An instant of `CLOCK_BOOTTIME`, as the time since boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Boot(Duration);
+pub struct BootInstant(Duration);
 
-impl Boot {
+impl BootInstant {
     /// The current instant.
     pub fn now() -> Self {
         // Every supported kernel has this clock; a zero would only end leases early.
@@ -46,7 +49,7 @@ impl Boot {
     }
 }
 
-impl Add<Duration> for Boot {
+impl Add<Duration> for BootInstant {
     type Output = Self;
 
     fn add(self, by: Duration) -> Self {
@@ -85,17 +88,17 @@ mod tests {
 
     #[test]
     fn differences_never_go_below_zero() {
-        let (a, b) = (Boot::at(Duration::from_secs(5)), Boot::at(Duration::from_secs(7)));
+        let (a, b) = (BootInstant::at(Duration::from_secs(5)), BootInstant::at(Duration::from_secs(7)));
         assert_eq!(b.since(a), Duration::from_secs(2));
         assert_eq!(a.since(b), Duration::ZERO);
-        assert_eq!(a.before(Duration::from_secs(9)), Boot::at(Duration::ZERO));
-        assert_eq!(a + Duration::MAX, Boot::at(Duration::MAX));
+        assert_eq!(a.before(Duration::from_secs(9)), BootInstant::at(Duration::ZERO));
+        assert_eq!(a + Duration::MAX, BootInstant::at(Duration::MAX));
     }
 
     #[test]
     fn the_clock_runs() {
-        let first = Boot::now();
+        let first = BootInstant::now();
         assert!(first.since_boot() > Duration::ZERO);
-        assert!(Boot::now() >= first);
+        assert!(BootInstant::now() >= first);
     }
 }

@@ -1,14 +1,136 @@
-//! The top-level modules of earlier releases, rebuilt from their items' present paths. `tests/compat.rs` uses them all.
+//! The public paths of earlier releases, as re-exports of the present items. `tests/compat.rs` uses them all.
 //!
-//! An old name in a module that still exists is a hidden `pub use` in that module, so that no layer depends on this file.
+//! Each `in_x` holds the old names of module `x`, which re-exports them with one hidden line. No other code uses them.
 
-/// Now [`crate::exit`].
-pub mod error {
-    pub use crate::exit::Error;
+#![allow(missing_docs, reason = "each item is documented under its present name")]
+
+pub(crate) mod in_root {
+    pub use crate::{history as log, registry as stores, subcommand as command};
+
+    pub mod error {
+        pub use crate::exit::Error;
+    }
+
+    pub mod hold {
+        pub use crate::lock::{claim_file as gate, claimant, lease, lock_set as party, message as words};
+    }
+
+    pub mod lease {
+        pub use crate::keeper::Deadlines as Instants;
+        pub use crate::lock::lease::{Lease, LeaseAction as Act, LeaseConfig as Plan, Loss, OnLost};
+    }
+
+    pub mod nest {
+        pub use crate::lock::inherited::{CLAIM, ClaimList as Nest, enclosing_runs};
+    }
 }
 
-/// Now [`crate::hold::lease`].
-pub mod lease {
-    pub use crate::hold::lease::{Act, Lease, Loss, OnLost, Plan};
-    pub use crate::keeper::Instants;
+pub(crate) mod in_child {
+    pub use crate::child::{
+        BlockReason as Hindrance, ChildStatus as Ending, FreezeStatus as Sighting, Freezer as Halt,
+        PauseBlocker as Holdout, SurvivalReason as Why, Survivor as Left,
+    };
+}
+
+pub(crate) mod in_claim {
+    pub use crate::claim::{
+        AcquireRequest as Ask, AcquireResult as Answer, EventKind as What, OpResult as Said, ReleaseResult as Dropped,
+        RenewRequest as Renew, RenewResult as Renewal, RevokeResult as Condemnation, Tombstone as Trace,
+        Transaction as Step,
+    };
+}
+
+pub(crate) mod in_cli {
+    pub use crate::cli::{OnLostArg as OnLost, ParseExit as Stop};
+}
+
+pub(crate) mod in_clock {
+    pub use crate::clock::BootInstant as Boot;
+}
+
+pub(crate) mod in_exit {
+    pub use crate::exit::ExitKind as Code;
+}
+
+pub(crate) mod in_keeper {
+    pub use crate::keeper::{Deadlines as Instants, KeeperEvent as Event, reap_exited as bury};
+}
+
+pub(crate) mod in_claim_file {
+    pub use crate::lock::claim_file::{ClaimFile as Gate, ClaimInfo as Charter};
+}
+
+pub(crate) mod in_claimant {
+    pub use crate::lock::claimant::{ClaimAction as Due, ClaimConfig as Terms, Response as Heard};
+}
+
+pub(crate) mod in_lease {
+    pub use crate::lock::lease::{LeaseAction as Act, LeaseConfig as Plan};
+}
+
+pub(crate) mod in_lock_set {
+    pub use crate::lock::lock_set::{LockSet as Party, LockSetAction as Wants};
+}
+
+pub(crate) mod in_message {
+    pub use crate::lock::message::{AcquireFailure as End, ClaimCommand as Order, ClaimEvent as News};
+}
+
+pub(crate) mod in_report {
+    pub use crate::report::{
+        ClaimNotice as Detached, DoctorView as CheckupView, ForceReleaseNotice as Eviction, Logger as Voice,
+        Owner as Who, RunNotice as Incident,
+    };
+}
+
+pub(crate) mod in_run {
+    pub mod hold {
+        pub use crate::lock::message::Release;
+    }
+
+    pub mod next {
+        pub use crate::run::events::Policy as Manner;
+        pub use crate::run::supervisor::Supervisor as Run;
+    }
+
+    pub mod worker {
+        pub use crate::lock::message::ClaimCommand as Order;
+    }
+}
+
+pub(crate) mod in_events {
+    pub use crate::run::events::Action as Do;
+}
+
+pub(crate) mod in_store {
+    pub use crate::store::{
+        Capabilities as Can, ClaimOutcome as Aftermath, ConnectionState as Line, KeyStatus as Look,
+        Requirement as Wanted, SearchEvent as Find, StoreResult as Reply, StoreUrl as Site,
+    };
+
+    pub mod exam {
+        pub use crate::store::doctor::{
+            DoctorReport as Checkup, DoctorRequest as Exam, Finding, Offset, ServerReport as Examined, Tie,
+        };
+    }
+
+    pub mod members {
+        pub use crate::store::endpoints::Endpoints as Members;
+    }
+}
+
+pub(crate) mod in_consul {
+    pub use crate::store::consul::ConsulUrl as Datacenter;
+}
+
+pub(crate) mod in_contender {
+    pub use crate::store::quorum::contender::Broadcast as Motion;
+}
+
+pub(crate) mod in_zk {
+    pub use crate::store::zk::ZkUrl as ZkSite;
+}
+
+pub(crate) mod in_sys {
+    pub use crate::sys::{prepare_heap as share_heap, raise_priority as run_before_others};
 }

@@ -1,13 +1,16 @@
-//! How rlock ends. One enum, [`Code`], is the exit code, the kind of an error and the outcome in a report.
+//! How rlock ends. One enum, [`ExitKind`], is the exit code, the kind of an error and the outcome in a report.
 
 use std::fmt;
 
 use serde::{Serialize, Serializer};
 
+#[doc(hidden)]
+pub use crate::compat::in_exit::*;
+
 /// An outcome of rlock's own, numbered after `sysexits.h`, `timeout` and `env`. A command's code passes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`TABLE` describes each code, for users too")]
-pub enum Code {
+pub enum ExitKind {
     Ok = 0,
     No = 1,
     Usage = 64,
@@ -27,34 +30,34 @@ pub enum Code {
 }
 
 /// Every code in order, with its `outcome` in a report and its meaning. The README and the man pages are made from it.
-pub const TABLE: &[(Code, &str, &str)] = &[
-    (Code::Ok, "ran", "done; for `run`, the command ended with 0"),
+pub const TABLE: &[(ExitKind, &str, &str)] = &[
+    (ExitKind::Ok, "ran", "done; for `run`, the command ended with 0"),
     (
-        Code::No,
+        ExitKind::No,
         "ran",
         "`inspect`, `ttl`: one of the keys is free; `check`: not in order; `force-release`: left alone; `doctor`: problems",
     ),
-    (Code::Usage, "config", "a usage error, a wait that could never end, or no terminal to confirm on"),
-    (Code::Unavailable, "unavailable", "the store is unreachable or failing"),
-    (Code::Software, "failed", "an internal error in rlock"),
-    (Code::Os, "failed", "the operating system refused something that rlock needs"),
-    (Code::CannotCreate, "failed", "the report cannot be opened; `metrics`: --output cannot be written"),
+    (ExitKind::Usage, "config", "a usage error, a wait that could never end, or no terminal to confirm on"),
+    (ExitKind::Unavailable, "unavailable", "the store is unreachable or failing"),
+    (ExitKind::Software, "failed", "an internal error in rlock"),
+    (ExitKind::Os, "failed", "the operating system refused something that rlock needs"),
+    (ExitKind::CannotCreate, "failed", "the report cannot be opened; `metrics`: --output cannot be written"),
     (
-        Code::Busy,
+        ExitKind::Busy,
         "busy",
         "busy: not obtained at once or within --wait (-E changes it); `force-release`, `release`, `fence`: still in use after -w",
     ),
-    (Code::Stale, "stale", "`fence`: the token is too old"),
-    (Code::Refused, "refused", "refused by the store: login or permission"),
-    (Code::Config, "config", "bad configuration, or a store that cannot do what was asked"),
-    (Code::Lost, "lost", "the lease was lost; the command was stopped"),
-    (Code::MaxRuntime, "max_runtime", "--max-runtime expired, and the command was stopped"),
-    (Code::CannotRun, "cannot_run", "the command cannot be run"),
-    (Code::NotFound, "cannot_run", "the command was not found"),
-    (Code::Interrupted, "interrupted", "a signal ended the wait"),
+    (ExitKind::Stale, "stale", "`fence`: the token is too old"),
+    (ExitKind::Refused, "refused", "refused by the store: login or permission"),
+    (ExitKind::Config, "config", "bad configuration, or a store that cannot do what was asked"),
+    (ExitKind::Lost, "lost", "the lease was lost; the command was stopped"),
+    (ExitKind::MaxRuntime, "max_runtime", "--max-runtime expired, and the command was stopped"),
+    (ExitKind::CannotRun, "cannot_run", "the command cannot be run"),
+    (ExitKind::NotFound, "cannot_run", "the command was not found"),
+    (ExitKind::Interrupted, "interrupted", "a signal ended the wait"),
 ];
 
-impl Code {
+impl ExitKind {
     /// The kind of `error`. One without an [`Error`] inside is a bug in rlock.
     pub fn of(error: &anyhow::Error) -> Self {
         error.downcast_ref::<Error>().map_or(Self::Software, |error| error.code)
@@ -76,7 +79,7 @@ impl Code {
     }
 }
 
-impl Serialize for Code {
+impl Serialize for ExitKind {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         TABLE.iter().find(|(code, ..)| code == self).map(|(_, outcome, _)| outcome).serialize(serializer)
     }
@@ -86,7 +89,7 @@ impl Serialize for Code {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
     /// The kind of error.
-    pub code: Code,
+    pub code: ExitKind,
     text: String,
 }
 
@@ -112,7 +115,7 @@ impl Exit {
     pub fn shown(self) -> u8 {
         match self {
             Self::Code(code) => code,
-            Self::Signal(number) => Code::Interrupted.number().saturating_add(u8::try_from(number).unwrap_or(127)),
+            Self::Signal(number) => ExitKind::Interrupted.number().saturating_add(u8::try_from(number).unwrap_or(127)),
         }
     }
 }

@@ -8,8 +8,8 @@
 //! This file is rlock's side; `keeper/serve.rs` is the keeper's.
 
 mod pause;
-mod serve;
-mod slot;
+mod process;
+mod shared;
 
 use std::ffi::CStr;
 use std::fs;
@@ -30,23 +30,23 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use self::pause::{PAUSED_MODE, PauseEvent, PauseRule, PauseSpec, PauseStep};
-use self::slot::Slot;
-use crate::child::{Ending, Program, Survivor, Tree};
-use crate::clock::Boot;
-use crate::exit::{Code, Error};
+use self::shared::SharedState;
+use crate::child::{ChildStatus, Program, Survivor, Tree};
+use crate::clock::BootInstant;
+use crate::exit::{Error, ExitKind};
 use crate::signal::AtEntry;
 use crate::{proc, sys};
 
 #[doc(hidden)]
-pub use self::{KeeperEvent as Event, reap_exited as bury};
+pub use crate::compat::in_keeper::*;
 
 /// When the command's tree must be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Instants {
+pub struct Deadlines {
     /// When the first signal is due; `None` with `--on-lost kill`, or once it has been sent.
-    pub signal_at: Option<Boot>,
+    pub signal_at: Option<BootInstant>,
     /// When KILL is due.
-    pub kill_at: Boot,
+    pub kill_at: BootInstant,
 }
 
 /// The keeper's name in `ps`, by which a nested rlock recognises the runs around it.
@@ -100,7 +100,7 @@ pub enum KeeperEvent {
     /// The first process was resumed.
     Continued,
     /// The first process exited or was killed.
-    Ended(Ending),
+    Ended(ChildStatus),
     /// The first instant passed: the keeper has sent the first signal to the whole tree.
     Signalled {
         /// The processes that the keeper is not permitted to signal.
@@ -131,7 +131,7 @@ pub struct Keeper {
     socket: OwnedFd,
     /// A pipe that closes when the keeper dies and then resumes us if we are stopped: only we can still kill the tree.
     _lifeline: OwnedFd,
-    slot: Slot,
+    slot: SharedState,
     first: Option<Pid>,
     /// The first process is dead.
     has_ended: bool,
@@ -151,11 +151,11 @@ impl Keeper {
         let (ours, theirs) =
             socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC).map_err(failed)?;
         let (our_pipe, their_pipe) = pipe2(OFlag::O_CLOEXEC).map_err(failed)?;
-        let slot = Slot::new().map_err(failed)?;
+        let slot = SharedState::new().map_err(failed)?;
         let unrelated_children = if sys::has_live_children() { proc::children_of(getpid()) } else { Vec::new() };
         let Some(pid) = sys::fork().map_err(failed)? else {
             drop((ours, our_pipe));
-            serve::serve(spec, theirs, their_pipe, slot);
+            process::serve(spec, theirs, their_pipe, slot);
         };
         drop((theirs, their_pipe));
         sys::sigcont_on_hangup(our_pipe.as_fd()).map_err(failed)?;
@@ -175,7 +175,7 @@ impl Keeper {
     /// Waits until the keeper is ready. Call it before any other method.
     pub fn wait_ready(&self) -> Result<(), Error> {
         let mut fds = [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)];
-        let by = Boot::now() + READY_WITHIN;
+        let by = BootInstant::now() + READY_WITHIN;
         while poll(&mut fds, PollTimeout::from(100_u8)).map_err(failed)? == 0 {
             // Nothing else would wake a keeper that was stopped this early.
             self.resume();
@@ -201,7 +201,7 @@ impl Keeper {
     /// Sets or clears the instants, and the end of the lease: if rlock dies, a keeper that cannot kill the whole tree
     /// stays until then. Never blocks, and the latest values win however long the keeper was stopped. Once rlock has
     /// sent the first signal itself, `signal_at` must be `None`.
-    pub fn set_instants(&self, instants: Option<Instants>, ends_at: Option<Boot>) {
+    pub fn set_instants(&self, instants: Option<Deadlines>, ends_at: Option<BootInstant>) {
         self.slot.set_end(ends_at);
         // Without a command there is nothing to wake the keeper for: it reads the slot before it starts one.
         let is_idle = !self.is_starting && self.first.is_none();
@@ -337,7 +337,7 @@ pub fn reap_exited(pid: Pid) -> bool {
 }
 
 fn failed(error: impl Into<io::Error>) -> Error {
-    Code::Os
+    ExitKind::Os
         .error(format!("cannot start the process that guards the command: {} (see ulimit -u, -n and -i)", error.into()))
 }
 
@@ -347,7 +347,7 @@ fn check_proc() -> Result<(), Error> {
     if own.is_some_and(|own| own.as_os_str() == getpid().to_string().as_str()) {
         return Ok(());
     }
-    Err(Code::Os.error(
+    Err(ExitKind::Os.error(
         "/proc is not mounted, or belongs to another PID namespace; rlock needs it to track the command: mount it \
          (docker and `unshare --mount-proc` do)",
     ))

@@ -2,45 +2,45 @@
 //!
 //! Text that did not originate in rlock is escaped and cut, and each line is escaped again as a whole when written.
 
-mod checkup;
-mod eviction;
-mod incident;
+mod doctor;
 pub mod metrics;
-mod nesting;
 mod notice;
 mod outcome;
+mod owner;
 mod pause;
 mod phrases;
 mod progress;
 mod screen;
 mod servers;
+mod stderr;
 mod terminal;
 mod view;
-mod voice;
-mod who;
 
 use std::io::{self, ErrorKind, Write as _};
 use std::sync::mpsc::channel;
 use std::thread::Builder;
 use std::time::Duration;
 
-use crate::exit::{Code, Error};
+use crate::exit::{Error, ExitKind};
 
-pub use checkup::{CheckupView, TimelineView};
-pub use eviction::Eviction;
-pub use incident::Incident;
-pub use nesting::{Deadlock, Detached};
+pub use doctor::{DoctorView, TimelineView};
+pub use notice::claim::{ClaimNotice, Deadlock};
+pub use notice::force_release::ForceReleaseNotice;
+pub use notice::run::RunNotice;
 pub use notice::{Level, Notice};
 pub use outcome::{ClaimView, Report, ReportFile};
+pub use owner::Owner;
 pub use pause::{PauseNotice, PausedView};
 pub use phrases::{and_more, inspect_hint, revoked_by, ticked};
 pub use progress::WaitProgress;
 pub use screen::Screen;
 pub use servers::ServerView;
+pub use stderr::Logger;
 pub use terminal::Terminal;
 pub use view::{ForeignView, HolderView, KeyView, WaiterView, aligned};
-pub use voice::Voice;
-pub use who::Who;
+
+#[doc(hidden)]
+pub use crate::compat::in_report::*;
 
 /// Runs `work`, which may block for ever, on a thread that is abandoned after `limit`.
 pub fn within<T: Send + 'static>(
@@ -62,7 +62,7 @@ pub fn print(text: &str) -> Result<(), Error> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(Code::Os.error(format!("cannot write to stdout: {error}; check whether its disk is full")))
+            Err(ExitKind::Os.error(format!("cannot write to stdout: {error}; check whether its disk is full")))
         }
         _ => Ok(()),
     }

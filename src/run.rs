@@ -6,29 +6,27 @@
 mod account;
 mod acquire;
 mod claims;
-mod compat;
 mod event_loop;
 mod parent;
 mod setup;
 // Public for the simulator.
-#[doc(hidden)]
 pub mod events;
-#[doc(hidden)]
 pub mod supervisor;
 
 use std::time::Duration;
 
 use crate::exit::{Error, Exit};
 use crate::net::cancel::Cancel;
-use crate::report::{Notice, ReportFile, Who, metrics, within};
+use crate::report::{Notice, Owner, ReportFile, metrics, within};
 use crate::settings::{RunSettings, Settings};
 use crate::store::Store;
 
 use account::Account;
 pub use acquire::acquire;
-#[doc(hidden)]
-pub use compat::{hold, next, worker};
 use event_loop::EventLoop;
+
+#[doc(hidden)]
+pub use crate::compat::in_run::*;
 
 /// How long a blocked stderr may delay the exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -54,7 +52,7 @@ pub fn run_on(
     let report = &mut account.report;
     if let Some(error) = exit.as_ref().err().and_then(anyhow::Error::downcast_ref::<Error>) {
         (report.outcome, report.code, report.why) = (error.code, error.code.number(), Some(error.to_string()));
-        report.who = Who::here(run);
+        report.who = Owner::here(run);
     }
     if let Some(Err(error)) = file.map(|file| file.write(report)) {
         account.voice.say(&Notice::ReportNotWritten(&error));

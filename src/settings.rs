@@ -17,12 +17,12 @@ use std::time::Duration;
 use crate::claim::{ClaimId, Limit};
 use crate::cli::{Cli, Format};
 use crate::exit::Error;
-use crate::hold::lease::OnLost;
 use crate::key::Key;
-use crate::nest::Nest;
+use crate::lock::inherited::ClaimList;
+use crate::lock::lease::OnLost;
 use crate::net::cancel::Cancel;
+use crate::registry::Url;
 use crate::store::{Options, Store};
-use crate::stores::Url;
 use file::File;
 pub use file::{DEFAULT_PATH, file_keys};
 pub use monitoring::{Monitor, Selection, Thresholds};
@@ -87,11 +87,11 @@ pub enum Task {
     /// Take the lock, print the claim in this format, and leave it held.
     Acquire(Box<RunSettings>, Format),
     /// Renew these claims, for this long or for their own ttl.
-    Renew(Nest, Option<Duration>),
+    Renew(ClaimList, Option<Duration>),
     /// Release these claims.
-    Release(Nest),
+    Release(ClaimList),
     /// Release these claims, unless their adopters run for longer than this.
-    ReleaseWithin(Nest, Duration),
+    ReleaseWithin(ClaimList, Duration),
     /// Examine the store.
     Doctor(DoctorSettings),
     /// Print the ACL rule for the keys that match this glob, and for these subcommands (all, if empty).

@@ -12,7 +12,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, getpid, getsid};
 
-use crate::exit::{Code, Error};
+use crate::exit::{Error, ExitKind};
 use crate::sys;
 
 /// The signal mask and the ignored signals that rlock started with, which the command inherits.
@@ -119,7 +119,7 @@ fn initialise_threads() {
 }
 
 fn failed(what: &str, error: impl Into<io::Error>) -> Error {
-    Code::Os.error(format!("cannot {what}: {}", error.into()))
+    ExitKind::Os.error(format!("cannot {what}: {}", error.into()))
 }
 
 /// Parses a signal: `TERM`, `SIGTERM` or `15`, case-insensitively.

@@ -4,14 +4,14 @@
 //! operation may or may not have happened. Every operation may be repeated with the same claim id.
 
 pub mod consul;
+pub mod doctor;
+pub mod endpoints;
 pub mod etcd;
-pub mod exam;
 mod glob;
 pub mod local;
-mod look;
-pub mod members;
 pub mod quorum;
 pub mod redis;
+mod status;
 pub mod zk;
 
 use std::fmt;
@@ -22,19 +22,20 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 
-use self::exam::{Checkup, Exam};
-pub use self::look::{Aftermath, Foreign, Look};
-use crate::claim::{ClaimId, Limit, Op, Said};
-use crate::clock::Boot;
-use crate::exit::{Code, Error};
-#[doc(hidden)]
+use self::doctor::{DoctorReport, DoctorRequest};
+pub use self::status::{ClaimOutcome, Foreign, KeyStatus};
+use crate::claim::{ClaimId, Limit, Op, OpResult};
+use crate::clock::BootInstant;
+use crate::exit::{Error, ExitKind};
+use crate::history::{History, LogEntry, Retention};
 pub use crate::key::Key;
-use crate::log::{History, LogEntry, Retention};
-#[doc(hidden)]
 pub use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::text::short;
 use crate::timing;
+
+#[doc(hidden)]
+pub use crate::compat::in_store::*;
 
 /// The maximum length of a claim's record, in bytes.
 pub const LONGEST_RECORD: usize = 1024;
@@ -45,7 +46,7 @@ pub const PAUSE_MEMBER: &str = "pause_at_most_ms";
 /// What a store can do.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent capabilities")]
-pub struct Can {
+pub struct Capabilities {
     /// The shortest lease.
     pub least_ttl: Duration,
     /// The longest lease.
@@ -83,7 +84,7 @@ pub enum Limits {
 
 /// What a subcommand needs from a store.
 #[derive(Clone, Copy, Debug)]
-pub enum Wanted {
+pub enum Requirement {
     /// To hold a claim.
     Claim {
         /// Its limit.
@@ -101,13 +102,13 @@ pub enum Wanted {
     Queue,
 }
 
-impl Can {
+impl Capabilities {
     /// Why the store cannot provide `wanted`, and what to do instead; `None` if it can.
-    pub fn refusal(&self, wanted: Wanted) -> Option<String> {
-        if matches!(wanted, Wanted::Queue) {
+    pub fn refusal(&self, wanted: Requirement) -> Option<String> {
+        if matches!(wanted, Requirement::Queue) {
             return (!self.ordered).then(|| "this store has no queue to count; omit --max-queue".into());
         }
-        let Wanted::Claim { limit, ttl, detached, replicas } = wanted else {
+        let Requirement::Claim { limit, ttl, detached, replicas } = wanted else {
             return (!self.condemn)
                 .then(|| "this store cannot stop a holder; wait for the lease to end, or give --now".into());
         };
@@ -163,13 +164,13 @@ impl StoreError {
     }
 
     /// How rlock ends if this error is final.
-    pub fn code(&self) -> Code {
+    pub fn code(&self) -> ExitKind {
         match self {
-            Self::Indeterminate(_) | Self::Unavailable(_) | Self::NotReplicated(_) => Code::Unavailable,
-            Self::HostExhausted(_) | Self::ProcessLimit(_) => Code::Os,
-            Self::Refused(_) => Code::Refused,
-            Self::Config(_) => Code::Config,
-            Self::Cancelled => Code::Interrupted,
+            Self::Indeterminate(_) | Self::Unavailable(_) | Self::NotReplicated(_) => ExitKind::Unavailable,
+            Self::HostExhausted(_) | Self::ProcessLimit(_) => ExitKind::Os,
+            Self::Refused(_) => ExitKind::Refused,
+            Self::Config(_) => ExitKind::Config,
+            Self::Cancelled => ExitKind::Interrupted,
         }
     }
 
@@ -206,7 +207,7 @@ impl fmt::Display for StoreError {
 }
 
 /// The answer of a store, or why there is none.
-pub type Reply<T> = Result<T, StoreError>;
+pub type StoreResult<T> = Result<T, StoreError>;
 
 /// One key of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -214,12 +215,12 @@ pub struct Listed {
     /// The key.
     pub key: Key,
     /// Its state.
-    pub look: Look,
+    pub look: KeyStatus,
 }
 
 /// One result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Find {
+pub enum SearchEvent {
     /// A key that somebody holds or waits for.
     Key(Box<Listed>),
     /// Progress: roughly how many keys were scanned, and the total if known.
@@ -268,14 +269,14 @@ pub struct Ballot {
 
 /// The state of a store's connection to its server.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Line {
+pub struct ConnectionState {
     /// The last measured time from a request to its answer.
     pub round_trip: Option<Duration>,
     /// Whether the next request goes over a connection that has answered before.
     pub is_up: bool,
     /// The server's clock in its last reply, in milliseconds since 1970, and when that reply arrived. `None` if the
     /// store uses this host's clock.
-    pub clock: Option<(u64, Boot)>,
+    pub clock: Option<(u64, BootInstant)>,
     /// An estimate of the store's clock now, in milliseconds since 1970, for display.
     pub now_ms: u64,
     /// The length of the lease in the last answer to an ask, if the server has a say in it.
@@ -283,7 +284,7 @@ pub struct Line {
 }
 
 /// A parsed URL of one kind of store. `Display` names the store for messages; neither it nor `Debug` shows a secret.
-pub trait Site: fmt::Debug + fmt::Display + Send + Sync {
+pub trait StoreUrl: fmt::Debug + fmt::Display + Send + Sync {
     /// Opens the store, which connects at its first request. `cancel` ends its requests and waits.
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store>;
 
@@ -324,7 +325,7 @@ pub trait Site: fmt::Debug + fmt::Display + Send + Sync {
 
     /// The server's command that grants what `subcommands` (all, if empty) need on the keys that match the glob.
     fn acl(&self, _pattern: &str, _subcommands: &[String], _options: &Options) -> Result<String, Error> {
-        Err(Code::Config.error(format!("{self} has no ACL; name a Redis server with --url")))
+        Err(ExitKind::Config.error(format!("{self} has no ACL; name a Redis server with --url")))
     }
 
     /// A shell command that deletes a foreign key which rlock will not remove.
@@ -339,43 +340,48 @@ pub trait Store: Send {
     /// The name for messages and reports, without secrets.
     fn name(&self) -> String;
 
-    /// The store's capabilities. Only [`crate::stores`] reads them.
-    fn can(&self) -> Can;
+    /// The store's capabilities. Only [`crate::registry`] reads them.
+    fn can(&self) -> Capabilities;
 
-    /// [`Can::refusal`], which a store may put more exactly.
-    fn refusal(&self, wanted: Wanted) -> Option<String> {
+    /// [`Capabilities::refusal`], which a store may put more exactly.
+    fn refusal(&self, wanted: Requirement) -> Option<String> {
         self.can().refusal(wanted)
     }
 
     /// The state of the connection.
-    fn line(&self) -> Line;
+    fn line(&self) -> ConnectionState;
 
     /// Carries out one operation of the rule. An unanswered drop is also sent on every connection that has an
     /// unanswered request for the key, so that the server sees the drop last.
-    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said>;
+    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult>;
 
     /// Blocks until one of these claims is woken, and returns it, or until `until`. A wake-up is only a hint. After an
     /// error, wake-ups may have been missed.
-    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>>;
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>>;
 
     /// Reads the key's state. Changes nothing and needs no write permission.
-    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look>;
+    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus>;
 
     /// Calls `each` with progress and, in any order, with every held or awaited key that matches the glob `pattern`,
     /// until it returns false. Fails if one request takes longer than `step`.
-    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()>;
+    fn search(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()>;
 
     /// Removes another program's lock if it still equals `shown`. Returns false if it has changed.
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool>;
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool>;
 
     /// Like [`Self::obey`], and adds `note`, which has a result, to the key's log in the same request. The note of an ask
     /// is added only if the answer is busy. Best effort: a log that cannot be written is no error.
-    fn obey_noted(&mut self, key: &Key, op: &Op, _note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+    fn obey_noted(&mut self, key: &Key, op: &Op, _note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
         self.obey(key, op, by)
     }
 
     /// For each of at most 16 keys, the totals and the `newest` entries of its log. Needs no write permission.
-    fn history(&mut self, _keys: &[Key], _newest: usize, _by: Boot) -> Reply<Vec<History>> {
+    fn history(&mut self, _keys: &[Key], _newest: usize, _by: BootInstant) -> StoreResult<Vec<History>> {
         Err(StoreError::Config(format!("{} keeps no log; give your runs --report or --metrics", self.name())))
     }
 
@@ -384,9 +390,9 @@ pub trait Store: Send {
         &mut self,
         _pattern: Option<&str>,
         step: Duration,
-        _each: &mut dyn FnMut(Find) -> bool,
-    ) -> Reply<()> {
-        self.history(&[], 0, Boot::now() + step).map(drop)
+        _each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
+        self.history(&[], 0, BootInstant::now() + step).map(drop)
     }
 
     /// For a store without a log: what became of claim `id`, which no longer holds; `None` if it has nothing to add to
@@ -396,20 +402,20 @@ pub trait Store: Send {
         _key: &Key,
         _id: ClaimId,
         _grant: Option<(Limit, u64)>,
-        _by: Boot,
-    ) -> Reply<Option<Aftermath>> {
+        _by: BootInstant,
+    ) -> StoreResult<Option<ClaimOutcome>> {
         Ok(None)
     }
 
     /// Like [`Self::obey`], as one server of a quorum.
-    fn vote(&mut self, _key: &Key, _op: &Op, _ballot: &Ballot, _by: Boot) -> Reply<Said> {
+    fn vote(&mut self, _key: &Key, _op: &Op, _ballot: &Ballot, _by: BootInstant) -> StoreResult<OpResult> {
         Err(StoreError::Config(format!("{} cannot be one of a quorum; give its URL alone", self.name())))
     }
 
     /// Finds out what puts locks at risk here. Fails if the store as a whole cannot be reached, allowing `step` for
     /// each request.
-    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
-        exam::trial(self, exam, step)
+    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        doctor::trial(self, exam, step)
     }
 
     /// Registers a claim before the keeper is forked. A store that learns from the kernel when a claim's processes are
@@ -450,7 +456,7 @@ mod tests {
 
     #[test]
     fn an_unsupported_request_is_refused_with_the_reason() {
-        let can = Can {
+        let can = Capabilities {
             least_ttl: Duration::from_secs(10),
             greatest_ttl: Duration::from_secs(60),
             limits: Limits::Exclusive,
@@ -464,7 +470,7 @@ mod tests {
         };
         let claim = |limit, secs, detached, replicas| {
             let ttl = Duration::from_secs(secs);
-            can.refusal(Wanted::Claim { limit, ttl, detached, replicas }).unwrap_or_default()
+            can.refusal(Requirement::Claim { limit, ttl, detached, replicas }).unwrap_or_default()
         };
         assert_eq!(claim(Limit::EXCLUSIVE, 30, false, 0), "");
         for (why, refusal) in [
@@ -474,13 +480,13 @@ mod tests {
             ("over 1m", claim(Limit::EXCLUSIVE, 61, false, 0)),
             ("--hold-at-least", claim(Limit::EXCLUSIVE, 30, true, 0)),
             ("--wait-replicas", claim(Limit::EXCLUSIVE, 30, false, 1)),
-            ("--now", can.refusal(Wanted::Condemn).unwrap_or_default()),
+            ("--now", can.refusal(Requirement::Condemn).unwrap_or_default()),
         ] {
             assert!(refusal.contains(why), "{refusal}");
         }
-        let both = Can { limits: Limits::ExclusiveAndShared, ..can };
+        let both = Capabilities { limits: Limits::ExclusiveAndShared, ..can };
         let ttl = Duration::from_secs(30);
-        let refused = |limit| both.refusal(Wanted::Claim { limit, ttl, detached: false, replicas: 0 }).is_some();
+        let refused = |limit| both.refusal(Requirement::Claim { limit, ttl, detached: false, replicas: 0 }).is_some();
         assert_eq!([Limit::EXCLUSIVE, Limit::SHARED, Limit::of(2)].map(refused), [false, false, true]);
     }
 }

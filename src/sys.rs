@@ -21,6 +21,9 @@ pub use self::launch::Launch;
 #[expect(deprecated, reason = "a released path")]
 pub use self::launch::environment;
 
+#[doc(hidden)]
+pub use crate::compat::in_sys::*;
+
 /// The highest signal number.
 pub const LAST_SIGNAL: i32 = 64;
 
@@ -60,9 +63,6 @@ pub fn prepare_heap() {
         libc::mallopt(libc::M_ARENA_MAX, 1);
     }
 }
-
-#[doc(hidden)]
-pub use self::{prepare_heap as share_heap, raise_priority as run_before_others};
 
 /// The bit of `signal` in a set of signals.
 pub const fn bit(signal: i32) -> u64 {

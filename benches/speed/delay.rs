@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 /// The delay in each direction.
 pub(crate) const DELAY: Duration = Duration::from_millis(5);
@@ -32,13 +32,13 @@ fn forward(mut from: UnixStream, mut to: UnixStream) {
     thread::spawn(move || {
         let mut buffer = [0; 16 << 10];
         while let Ok(count @ 1..) = from.read(&mut buffer) {
-            sender.send((Boot::now() + DELAY, buffer[..count].to_vec())).unwrap();
+            sender.send((BootInstant::now() + DELAY, buffer[..count].to_vec())).unwrap();
         }
     });
     // Errors only mean that the peer has left.
     thread::spawn(move || {
         for (due, bytes) in in_flight {
-            thread::sleep(due.since(Boot::now()));
+            thread::sleep(due.since(BootInstant::now()));
             let _ = to.write_all(&bytes);
         }
         let _ = to.shutdown(Shutdown::Write);
@@ -49,9 +49,9 @@ fn forward(mut from: UnixStream, mut to: UnixStream) {
 pub(crate) fn round_trip(socket: &Path) -> Duration {
     let mut server = UnixStream::connect(socket).unwrap();
     let mut times = [(); 9].map(|()| {
-        let began = Boot::now();
+        let began = BootInstant::now();
         server.write_all(b"PING\r\n").and_then(|()| server.read_exact(&mut [0; "+PONG\r\n".len()])).unwrap();
-        Boot::now().since(began)
+        BootInstant::now().since(began)
     });
     times.sort_unstable();
     times[times.len() / 2]

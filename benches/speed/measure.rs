@@ -11,7 +11,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use nix::time::ClockId;
 use nix::unistd::Pid;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 use crate::contenders::{COPIES, Field, Lock};
 use crate::delay;
@@ -47,9 +47,9 @@ pub(crate) fn wraps(field: &Field, percent: usize) -> Samples {
     nix::sys::prctl::set_child_subreaper(true).unwrap();
     let (servers, mut commands) = (children("self"), HashMap::new());
     let run = |command: &mut std::process::Command| {
-        let (cpu, began) = (children_cpu_ms(), Boot::now());
+        let (cpu, began) = (children_cpu_ms(), BootInstant::now());
         assert!(command.status().unwrap().success(), "{command:?}");
-        let wall = ms(Boot::now().since(began));
+        let wall = ms(BootInstant::now().since(began));
         for orphan in children("self").iter().filter(|pid| !servers.contains(pid)) {
             nix::sys::wait::waitpid(Pid::from_raw(orphan.parse().unwrap()), None).unwrap();
         }
@@ -138,11 +138,11 @@ impl Queue {
 
     /// From the end of the holder's command until all have exited; NaN if one failed.
     fn drain_ms(mut self) -> f64 {
-        let began = Boot::now();
+        let began = BootInstant::now();
         drop(self.fifo);
         // The last one first, so that this process sleeps while the others work.
         let failed = self.runs.iter_mut().rev().map(|run| run.0.wait().unwrap()).filter(|end| !end.success()).count();
-        if failed == 0 { ms(Boot::now().since(began)) } else { f64::NAN }
+        if failed == 0 { ms(BootInstant::now().since(began)) } else { f64::NAN }
     }
 }
 

@@ -3,7 +3,7 @@
 //! A process cannot escape by leaving its parent, group or session, because the root is a subreaper and inherits all
 //! orphans. The tree is therefore exactly the root's descendants in /proc.
 
-pub(super) mod halt;
+pub(super) mod freeze;
 mod listing;
 
 use std::collections::{HashSet, VecDeque};
@@ -15,7 +15,7 @@ use nix::unistd::{Pid, getpid};
 use serde::{Deserialize, Serialize};
 
 use self::listing::TreeListing;
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::proc::{
     Stat, all_by_parent, children_of, children_of_first_thread, has_children_files, is_exiting, listed_children,
 };
@@ -47,19 +47,19 @@ pub struct Survivor {
     /// The kernel's name for it, or `?`.
     pub comm: String,
     /// Why it survives.
-    pub why: Why,
+    pub why: SurvivalReason,
 }
 
 /// Why a process survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Why {
+pub enum SurvivalReason {
     /// It belongs to another user, so we may not signal it.
     NotPermitted,
     /// It was signalled but has not died yet, for example in uninterruptible sleep.
     NotDead,
 }
 
-impl Why {
+impl SurvivalReason {
     /// Why a process may still be there after a signal was `sent`; `None` if it is gone.
     fn after(sent: &io::Result<()>) -> Option<Self> {
         match sent {
@@ -133,9 +133,9 @@ impl Tree {
         let listed = self.listed(members.iter().copied());
         for pid in members {
             match listed.send(pid, signal) {
-                Some(Why::NotPermitted) => left.push(Survivor::of(pid, Why::NotPermitted)),
+                Some(SurvivalReason::NotPermitted) => left.push(Survivor::of(pid, SurvivalReason::NotPermitted)),
                 // The process may have exited meanwhile.
-                Some(Why::NotDead) => _ = listed.send(pid, libc::SIGCONT),
+                Some(SurvivalReason::NotDead) => _ = listed.send(pid, libc::SIGCONT),
                 None => {}
             }
         }
@@ -158,20 +158,20 @@ impl Tree {
 
     /// Sends KILL repeatedly until only processes that we may not signal remain, or until `until`. Scans at least once.
     /// Returns the survivors.
-    pub fn kill(&self, until: Boot) -> Vec<Survivor> {
+    pub fn kill(&self, until: BootInstant) -> Vec<Survivor> {
         self.kill_in_bulk(until);
         let mut history = ScanHistory::default();
         loop {
-            let began = Boot::now();
+            let began = BootInstant::now();
             let left = self.send_all(libc::SIGKILL, &mut history);
             self.reap();
-            let is_done = history.is_complete && left.iter().all(|(_, why)| *why == Why::NotPermitted);
-            if is_done || Boot::now() >= until {
+            let is_done = history.is_complete && left.iter().all(|(_, why)| *why == SurvivalReason::NotPermitted);
+            if is_done || BootInstant::now() >= until {
                 return left.into_iter().map(|(pid, why)| Survivor::of(pid, why)).collect();
             }
             // Dying takes CPU time: yield for at least as long as the scan took.
             if history.is_settled {
-                thread::sleep(PAUSE.max(Boot::now().since(began)));
+                thread::sleep(PAUSE.max(BootInstant::now().since(began)));
             }
         }
     }
@@ -179,12 +179,12 @@ impl Tree {
     /// Kills a large tree and lets it die undisturbed: reading /proc for thousands of dying processes takes the locks
     /// and CPU time that they need (1,000 processes of 9 threads died in 850 ms, or 150 ms undisturbed). Returns once
     /// the tree is small or stops shrinking.
-    fn kill_in_bulk(&self, until: Boot) {
+    fn kill_in_bulk(&self, until: BootInstant) {
         let (mut least, mut in_vain) = (usize::MAX, 0);
         while in_vain < MOST_IN_VAIN {
             let signalled = self.quick_kill();
             self.reap();
-            if signalled.len() <= FEW || Boot::now() >= until {
+            if signalled.len() <= FEW || BootInstant::now() >= until {
                 return;
             }
             in_vain = if signalled.len() < least { 0 } else { in_vain + 1 };
@@ -194,7 +194,7 @@ impl Tree {
     }
 
     /// Sends `signal` to the whole tree and returns the live processes.
-    fn send_all(&self, signal: i32, history: &mut ScanHistory) -> Vec<(Pid, Why)> {
+    fn send_all(&self, signal: i32, history: &mut ScanHistory) -> Vec<(Pid, SurvivalReason)> {
         let (mut left, mut dead, mut is_steady) = (Vec::new(), HashSet::new(), true);
         // Signal them all before reading any state: reading takes the CPU time that they need to die, and a short-lived
         // process would be gone by then.
@@ -309,14 +309,14 @@ impl Tree {
 
     /// A quick count of processes and threads: the kernel's workload if the tree is killed. Returns `most` if there are
     /// more, or if a tree of more than a few has not been counted by `until`.
-    pub fn tasks(&self, most: usize, until: Boot) -> usize {
+    pub fn tasks(&self, most: usize, until: BootInstant) -> usize {
         let mut listed = self.listed([]);
         let mut tasks = 0;
         let mut parents: VecDeque<_> = self.roots().collect();
         let list = if has_children_files() { children_of_first_thread } else { |pid| Ok(children_of(pid)) };
         while let Some(parent) = parents.pop_front() {
             for pid in list(parent).unwrap_or_default() {
-                if tasks >= most || tasks > FEW && Boot::now() >= until {
+                if tasks >= most || tasks > FEW && BootInstant::now() >= until {
                     return most;
                 }
                 if !self.except.contains(&pid) && listed.add(pid) {
@@ -330,30 +330,30 @@ impl Tree {
 }
 
 /// A process and the result of [`send`].
-type Signalled = (Pid, Option<Why>);
+type Signalled = (Pid, Option<SurvivalReason>);
 
 impl Survivor {
-    fn of(pid: Pid, why: Why) -> Self {
+    fn of(pid: Pid, why: SurvivalReason) -> Self {
         let comm = Stat::of(pid).map_or_else(|| "?".to_owned(), |stat| stat.comm);
         Self { pid: pid.as_raw(), comm, why }
     }
 }
 
 /// Waits until a sample of the killed processes is dead, at most as long as all of them should need, or until `until`.
-fn let_die(signalled: &[Pid], until: Boot) {
+fn let_die(signalled: &[Pid], until: BootInstant) {
     let sample: Vec<Pid> = signalled.iter().step_by(signalled.len().div_ceil(SAMPLE)).copied().collect();
     let alive = || sample.iter().filter_map(|pid| Stat::of(*pid)).filter(|stat| !stat.is_dead());
     let threads: u32 = alive().map(|stat| stat.threads).sum();
     let each = u32::try_from(signalled.len() / sample.len()).unwrap_or(u32::MAX);
-    let by = until.min(Boot::now() + DYING.saturating_mul(threads.saturating_mul(each)));
-    while Boot::now() < by && alive().next().is_some() {
+    let by = until.min(BootInstant::now() + DYING.saturating_mul(threads.saturating_mul(each)));
+    while BootInstant::now() < by && alive().next().is_some() {
         thread::sleep(PAUSE);
     }
 }
 
 /// Sends `signal` to `pid`. Returns why the process may still be there, or `None` if it is gone.
-fn send(pid: Pid, signal: i32) -> Option<Why> {
-    Why::after(&sys::kill(pid, signal))
+fn send(pid: Pid, signal: i32) -> Option<SurvivalReason> {
+    SurvivalReason::after(&sys::kill(pid, signal))
 }
 
 fn is_dead(pid: Pid) -> bool {
@@ -366,7 +366,7 @@ fn reap_one(pid: Pid) -> Option<Pid> {
 
 /// Sends `signal` to `pid` only. Returns the process if we may not signal it.
 pub(crate) fn signal(pid: Pid, signal: i32) -> Option<Survivor> {
-    (send(pid, signal) == Some(Why::NotPermitted)).then(|| Survivor::of(pid, Why::NotPermitted))
+    (send(pid, signal) == Some(SurvivalReason::NotPermitted)).then(|| Survivor::of(pid, SurvivalReason::NotPermitted))
 }
 
 #[cfg(test)]
@@ -393,7 +393,7 @@ mod tests {
         let tree = Tree::below(pid);
         assert_eq!(tree.members().len(), 2);
         assert_eq!(tree.clone().without(&listed[..1]).members(), &listed[1..]);
-        assert_eq!(tree.kill(Boot::now() + Duration::from_secs(5)), []);
+        assert_eq!(tree.kill(BootInstant::now() + Duration::from_secs(5)), []);
         assert_eq!(tree.members(), []);
         shell.wait().unwrap();
     }

@@ -4,7 +4,7 @@ use super::entry::{ClaimId, Entry, Limit};
 
 /// The arguments of an ask.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Ask {
+pub struct AcquireRequest {
     /// The claim.
     pub id: ClaimId,
     /// Its limit.
@@ -21,7 +21,7 @@ pub struct Ask {
 
 /// The answer to an ask.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum AcquireResult {
     /// The claim holds the key.
     Granted {
         /// The key's number at the grant.
@@ -53,7 +53,7 @@ pub enum Answer {
 
 /// The arguments of a renewal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Renew {
+pub struct RenewRequest {
     /// The claim.
     pub id: ClaimId,
     /// Its limit, in case it must be restored.
@@ -70,7 +70,7 @@ pub struct Renew {
 
 /// The answer to a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Renewal {
+pub enum RenewResult {
     /// The claim still holds the key.
     Renewed {
         /// The remaining lease.
@@ -86,7 +86,7 @@ pub enum Renewal {
 
 /// The answer to a drop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Dropped {
+pub enum ReleaseResult {
     /// The claim was a holder.
     Held(Box<Entry>),
     /// The claim was a waiter.
@@ -97,7 +97,7 @@ pub enum Dropped {
 
 /// The answer to a condemnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Condemnation {
+pub enum RevokeResult {
     /// The claim holds the key for at most `left_ms` more.
     Marked {
         /// The remaining lease.
@@ -112,18 +112,18 @@ pub enum Condemnation {
 /// One operation on one claim. All are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Op {
-    /// See [`crate::claim::Step::ask`].
-    Ask(Ask),
-    /// See [`crate::claim::Step::renew`].
-    Renew(Renew),
-    /// See [`crate::claim::Step::drop_claim`].
+    /// See [`crate::claim::Transaction::ask`].
+    Ask(AcquireRequest),
+    /// See [`crate::claim::Transaction::renew`].
+    Renew(RenewRequest),
+    /// See [`crate::claim::Transaction::drop_claim`].
     Drop {
         /// The claim.
         id: ClaimId,
         /// The lease that a delayed request could still obtain; 0 from an owner that has none under way.
         ttl_ms: u64,
     },
-    /// See [`crate::claim::Step::finish`].
+    /// See [`crate::claim::Transaction::finish`].
     Finish {
         /// The claim.
         id: ClaimId,
@@ -132,7 +132,7 @@ pub enum Op {
         /// The lease that a delayed request could still obtain; 0 from an owner that has none under way.
         ttl_ms: u64,
     },
-    /// See [`crate::claim::Step::condemn`].
+    /// See [`crate::claim::Transaction::condemn`].
     Condemn {
         /// The claim.
         id: ClaimId,
@@ -145,8 +145,8 @@ impl Op {
     /// The claim that the operation applies to.
     pub fn id(&self) -> ClaimId {
         match self {
-            Self::Ask(Ask { id, .. })
-            | Self::Renew(Renew { id, .. })
+            Self::Ask(AcquireRequest { id, .. })
+            | Self::Renew(RenewRequest { id, .. })
             | Self::Drop { id, .. }
             | Self::Finish { id, .. }
             | Self::Condemn { id, .. } => *id,
@@ -156,13 +156,13 @@ impl Op {
 
 /// The answer to an [`Op`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum OpResult {
     /// To an ask.
-    Ask(Answer),
+    Ask(AcquireResult),
     /// To a renewal, and to a finish.
-    Renew(Renewal),
+    Renew(RenewResult),
     /// To a drop.
-    Drop(Dropped),
+    Drop(ReleaseResult),
     /// To a condemnation.
-    Condemn(Condemnation),
+    Condemn(RevokeResult),
 }

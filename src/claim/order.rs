@@ -34,7 +34,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::claim::{Ask, ClaimId, State};
+    use crate::claim::{AcquireRequest, ClaimId, State};
 
     proptest! {
         #[test]
@@ -46,7 +46,7 @@ mod tests {
                     state.at(1).drop_claim(id, 2000);
                 } else {
                     let (id, limit) = (ClaimId::from_bits(bits), Limit::of(limit));
-                    state.at(1).ask(&Ask { id, limit, ttl_ms: 2000, process: true, wait: true, record: String::new() });
+                    state.at(1).ask(&AcquireRequest { id, limit, ttl_ms: 2000, process: true, wait: true, record: String::new() });
                     list.push((id, limit));
                 }
                 let holders: Vec<_> = state.holders.iter().map(|held| (held.id, held.limit)).collect();

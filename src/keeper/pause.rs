@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Instants;
-use crate::child::{Holdout, Sighting};
-use crate::clock::Boot;
+use super::Deadlines;
+use crate::child::{FreezeStatus, PauseBlocker};
+use crate::clock::BootInstant;
 use crate::timing;
 
 /// The mode of a gate while its run is paused; otherwise it is 0600.
@@ -37,7 +37,7 @@ pub enum PauseEvent {
     /// The tree was continued at this instant.
     Resumed(Duration),
     /// The tree will be killed unless the lease is renewed first.
-    Failed(Holdout),
+    Failed(PauseBlocker),
 }
 
 /// What the keeper must do to the tree.
@@ -46,7 +46,7 @@ pub enum PauseStep {
     /// Let it run, continuing it if necessary.
     Run,
     /// Stop whatever runs and call [`PauseRule::saw`]. The pause was due at this instant.
-    Stop(Boot),
+    Stop(BootInstant),
     /// Leave it as it is.
     Wait,
     /// Kill it.
@@ -58,9 +58,9 @@ enum PauseState {
     Running,
     /// Whatever still runs at `by` gets the tree killed.
     Pausing {
-        since: Boot,
-        by: Boot,
-        look_at: Boot,
+        since: BootInstant,
+        by: BootInstant,
+        look_at: BootInstant,
     },
     /// The tree is treated as with `--on-lost kill`.
     Failed,
@@ -80,8 +80,8 @@ impl PauseRule {
     }
 
     /// What is due at `now`.
-    pub fn next(&mut self, Instants { signal_at, kill_at }: Instants, now: Boot) -> PauseStep {
-        let is_due = |at: Boot| now >= at + timing::KEEPER_LATER;
+    pub fn next(&mut self, Deadlines { signal_at, kill_at }: Deadlines, now: BootInstant) -> PauseStep {
+        let is_due = |at: BootInstant| now >= at + timing::KEEPER_LATER;
         match (signal_at, self.state) {
             (Some(stop_at), _) if now < stop_at => {
                 self.state = PauseState::Running;
@@ -103,21 +103,21 @@ impl PauseRule {
     }
 
     /// Takes the result of a look that `began` then and ended `now`. Returns false if the pause has failed.
-    pub fn saw(&mut self, sighting: &Sighting, began: Boot, now: Boot) -> bool {
+    pub fn saw(&mut self, sighting: &FreezeStatus, began: BootInstant, now: BootInstant) -> bool {
         let PauseState::Pausing { since, by, look_at } = &mut self.state else { return false };
         // Looking takes at most half of a CPU from a large tree that is stopping, and a tenth afterwards.
         match sighting {
-            Sighting::Halted => {
+            FreezeStatus::Halted => {
                 *look_at = (now + WATCHING.max(now.since(began) * 9)).min(*since + self.at_most + timing::KEEPER_LATER);
             }
-            Sighting::Moving(_) if now < *by => *look_at = (now + STOPPING.max(now.since(began))).min(*by),
-            Sighting::Moving(_) | Sighting::Unfit(_) => self.state = PauseState::Failed,
+            FreezeStatus::Moving(_) if now < *by => *look_at = (now + STOPPING.max(now.since(began))).min(*by),
+            FreezeStatus::Moving(_) | FreezeStatus::Unfit(_) => self.state = PauseState::Failed,
         }
         !matches!(self.state, PauseState::Failed)
     }
 
     /// When to call [`PauseRule::next`] again, unless the instants change first.
-    pub fn next_at(&self, instants: Instants) -> Boot {
+    pub fn next_at(&self, instants: Deadlines) -> BootInstant {
         match (instants.signal_at, self.state) {
             (None, _) | (_, PauseState::Failed) => instants.kill_at + timing::KEEPER_LATER,
             (Some(stop_at), PauseState::Running) => stop_at,

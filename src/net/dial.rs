@@ -13,7 +13,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::cancel::Cancel;
 use super::stream::{Abort, Stream, ready};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 
 /// How long one address is tried alone before the next is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -52,7 +52,7 @@ impl Dialer {
     }
 
     /// Connects before `by`, which also becomes the stream's deadline. The error may carry an [`Abort`].
-    pub(crate) fn dial(&mut self, by: Boot) -> io::Result<Stream> {
+    pub(crate) fn dial(&mut self, by: BootInstant) -> io::Result<Stream> {
         let socket = match self.endpoint.clone() {
             Endpoint::Unix(path) => connect_unix(&path, &self.cancel, by)?,
             Endpoint::Tcp { host, port } => {
@@ -61,7 +61,7 @@ impl Dialer {
                     Err(_) if self.known.is_empty() => self.resolve(host, port, by)?,
                     // With addresses to fall back on, a dead resolver costs no more than a silent address.
                     Err(_) => {
-                        let soon = Boot::now() + HEAD_START.min(by.left() / 2);
+                        let soon = BootInstant::now() + HEAD_START.min(by.left() / 2);
                         self.resolve(host, port, soon).unwrap_or_else(|_| self.known.clone())
                     }
                 };
@@ -72,7 +72,7 @@ impl Dialer {
     }
 
     /// Tries the last good address first, in whatever order the resolver has listed them this time.
-    fn connect(&mut self, mut found: Vec<SocketAddr>, by: Boot) -> io::Result<Socket> {
+    fn connect(&mut self, mut found: Vec<SocketAddr>, by: BootInstant) -> io::Result<Socket> {
         // A new address ranks behind the one in use, but before those that have failed.
         found.sort_by_key(|address| match self.known.iter().position(|known| known == address) {
             Some(0) if self.is_first_in_use => 0,
@@ -88,7 +88,7 @@ impl Dialer {
     }
 
     /// Returns at least one address.
-    fn resolve(&mut self, host: String, port: u16, by: Boot) -> io::Result<Vec<SocketAddr>> {
+    fn resolve(&mut self, host: String, port: u16, by: BootInstant) -> io::Result<Vec<SocketAddr>> {
         let lookup = self.lookup.take().map_or_else(|| Lookup::start(host, port), Ok)?;
         let is_done = ready(&[(&self.lookup.insert(lookup).done, PollFlags::POLLIN)], &self.cancel, by)?;
         let why = match self.lookup.take_if(|_| is_done).and_then(|lookup| lookup.result.try_recv().ok()) {
@@ -123,14 +123,14 @@ impl Lookup {
     }
 }
 
-fn connect_unix(path: &Path, cancel: &Cancel, by: Boot) -> io::Result<Socket> {
+fn connect_unix(path: &Path, cancel: &Cancel, by: BootInstant) -> io::Result<Socket> {
     loop {
         match start_connect(&SockAddr::unix(path)?) {
             Err(err) if err.kind() == io::ErrorKind::WouldBlock && by.left().is_zero() => {
                 return Err(Abort::Late.into());
             }
             Err(err) if err.kind() == io::ErrorKind::WouldBlock => {
-                ready(&[], cancel, by.min(Boot::now() + BACKLOG_PAUSE))?
+                ready(&[], cancel, by.min(BootInstant::now() + BACKLOG_PAUSE))?
             }
             result => return result,
         };
@@ -138,7 +138,7 @@ fn connect_unix(path: &Path, cancel: &Cancel, by: Boot) -> io::Result<Socket> {
 }
 
 /// Returns the first connection to succeed. Attempts overlap, so a silent address costs only its head start.
-fn connect_tcp(addresses: &[SocketAddr], cancel: &Cancel, by: Boot) -> io::Result<Socket> {
+fn connect_tcp(addresses: &[SocketAddr], cancel: &Cancel, by: BootInstant) -> io::Result<Socket> {
     let head_start = HEAD_START.min(by.left() / u32::try_from(addresses.len() + 1).unwrap_or(u32::MAX));
     let mut pending = Vec::new();
     let mut last_error = Errno::EADDRNOTAVAIL.into();
@@ -148,7 +148,7 @@ fn connect_tcp(addresses: &[SocketAddr], cancel: &Cancel, by: Boot) -> io::Resul
             Err(err) => last_error = err,
         }
         let is_last = at + 1 == addresses.len();
-        let until = if is_last { by } else { by.min(Boot::now() + head_start) };
+        let until = if is_last { by } else { by.min(BootInstant::now() + head_start) };
         while !pending.is_empty() {
             let polled: Vec<_> = pending.iter().map(|socket| (socket as &dyn AsFd, PollFlags::POLLOUT)).collect();
             if !ready(&polled, cancel, until)? {
@@ -196,8 +196,8 @@ mod tests {
 
     use super::*;
 
-    fn in_ms(ms: u64) -> Boot {
-        Boot::now() + Duration::from_millis(ms)
+    fn in_ms(ms: u64) -> BootInstant {
+        BootInstant::now() + Duration::from_millis(ms)
     }
 
     /// A listener with room for one connection in its backlog.
@@ -224,7 +224,7 @@ mod tests {
         // Alone, it takes all the time and no more.
         let by = in_ms(200);
         assert_eq!(Abort::of(&connect_tcp(&[silent], &cancel, by).unwrap_err()), Some(Abort::Late));
-        assert!(by.left().is_zero() && Boot::now().since(by) < Duration::from_secs(1));
+        assert!(by.left().is_zero() && BootInstant::now().since(by) < Duration::from_secs(1));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use super::cancel::Cancel;
 use super::dial::{Dialer, Endpoint};
 use super::stream::{Abort, Stream, ready};
 use super::tls::{TlsClient, TlsFiles};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 
 /// One request.
 #[derive(Clone, Copy)]
@@ -98,19 +98,19 @@ impl HttpClient {
     }
 
     /// Sends a request and reads the whole response before `by`. The connection is kept for the next call.
-    pub fn call(&mut self, request: &HttpRequest<'_>, by: Boot) -> Result<HttpResponse, HttpError> {
+    pub fn call(&mut self, request: &HttpRequest<'_>, by: BootInstant) -> Result<HttpResponse, HttpError> {
         let stream = self.idle.take().filter(|idle| !idle.is_stale()).map_or_else(|| self.connect(by), Ok)?;
-        let sent = Boot::now();
+        let sent = BootInstant::now();
         let mut exchange = self.send(stream, request, by).map_err(|err| self.failed(err, true))?;
         let response = exchange.response(by).and_then(|whole| whole.ok_or_else(|| exchange.error(Abort::Late.into())));
         let response = response.map_err(|error| self.failed(error.cause, true))?;
-        self.round_trip = Some(Boot::now().since(sent));
+        self.round_trip = Some(BootInstant::now().since(sent));
         self.idle = exchange.decoder.is_reusable().then_some(exchange.stream);
         Ok(response)
     }
 
     /// Sends a request whose response takes long, on a connection of its own.
-    pub fn begin(&mut self, request: &HttpRequest<'_>, by: Boot) -> Result<Exchange, HttpError> {
+    pub fn begin(&mut self, request: &HttpRequest<'_>, by: BootInstant) -> Result<Exchange, HttpError> {
         if self.idle.as_ref().is_none_or(Stream::is_stale) {
             let stream = self.connect(by)?;
             return self.send(stream, request, by).map_err(|err| self.failed(err, true));
@@ -120,7 +120,7 @@ impl HttpClient {
         exchange.map_err(|cause| HttpError { member: self.members[0].authority.clone(), is_sent: true, cause })
     }
 
-    fn send(&self, mut stream: Stream, request: &HttpRequest<'_>, by: Boot) -> io::Result<Exchange> {
+    fn send(&self, mut stream: Stream, request: &HttpRequest<'_>, by: BootInstant) -> io::Result<Exchange> {
         let member = self.members[0].authority.clone();
         stream.set_deadline(by);
         stream.write_all(&encode(request, &member)?)?;
@@ -128,7 +128,7 @@ impl HttpClient {
     }
 
     /// Tries each member once. One that is silent uses up the time, and is the last to be tried next time.
-    fn connect(&mut self, by: Boot) -> Result<Stream, HttpError> {
+    fn connect(&mut self, by: BootInstant) -> Result<Stream, HttpError> {
         let mut untried = self.members.len();
         loop {
             untried -= 1;
@@ -139,7 +139,7 @@ impl HttpClient {
         }
     }
 
-    fn dial(&mut self, by: Boot) -> io::Result<Stream> {
+    fn dial(&mut self, by: BootInstant) -> io::Result<Stream> {
         let Origin { host, dialer, .. } = &mut self.members[0];
         let session = self.tls.as_mut().map(|tls| tls.session(host, by)).transpose()?;
         let mut stream = dialer.dial(by)?;
@@ -183,16 +183,20 @@ pub struct Exchange {
 
 impl Exchange {
     /// The whole response; `None` if it is not complete at `by`.
-    pub fn response(&mut self, by: Boot) -> Result<Option<HttpResponse>, HttpError> {
+    pub fn response(&mut self, by: BootInstant) -> Result<Option<HttpResponse>, HttpError> {
         self.read(by, |decoder| Ok(decoder.take_response()))
     }
 
     /// The next line of the body, whatever the status; `None` if there is none at `by`. The body's end is an error.
-    pub fn line(&mut self, by: Boot) -> Result<Option<Vec<u8>>, HttpError> {
+    pub fn line(&mut self, by: BootInstant) -> Result<Option<Vec<u8>>, HttpError> {
         self.read(by, Decoder::take_line)
     }
 
-    fn read<T>(&mut self, by: Boot, take: fn(&mut Decoder) -> io::Result<Option<T>>) -> Result<Option<T>, HttpError> {
+    fn read<T>(
+        &mut self,
+        by: BootInstant,
+        take: fn(&mut Decoder) -> io::Result<Option<T>>,
+    ) -> Result<Option<T>, HttpError> {
         let mut buffer = [0; 8192];
         self.stream.set_deadline(by);
         loop {
@@ -212,7 +216,7 @@ impl Exchange {
 }
 
 /// The index of an exchange that has something to read or has ended; `None` at `until`. Fails only on a cancel.
-pub fn first_ready(exchanges: &[&Exchange], cancel: &Cancel, until: Boot) -> io::Result<Option<usize>> {
+pub fn first_ready(exchanges: &[&Exchange], cancel: &Cancel, until: BootInstant) -> io::Result<Option<usize>> {
     let polled: Vec<_> = exchanges.iter().map(|one| (&one.stream as &dyn AsFd, PollFlags::POLLIN)).collect();
     loop {
         let first = exchanges.iter().position(|one| one.decoder.has_line() || one.stream.is_stale());

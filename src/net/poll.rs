@@ -8,9 +8,9 @@ use nix::poll::{PollFd, PollFlags, poll, ppoll};
 use nix::sys::time::TimeSpec;
 
 use super::cancel::Cancel;
-use crate::clock::{Boot, poll_timeout};
+use crate::clock::{BootInstant, poll_timeout};
 
-/// The longest single `ppoll`: its clock stops during suspend, while [`Boot`] keeps running.
+/// The longest single `ppoll`: its clock stops during suspend, while [`BootInstant`] keeps running.
 const SLICE: Duration = Duration::from_millis(500);
 
 /// Why a wait ended.
@@ -53,7 +53,7 @@ impl From<Abort> for io::Error {
 
 /// Waits until one of `fds` is ready, the cancel fires or the deadline passes. The cancel takes precedence, then the
 /// deadline: otherwise a peer that always has one more byte could extend the wait forever.
-pub fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: Boot) -> Woken {
+pub fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: BootInstant) -> Woken {
     let mut polled: Vec<_> = fds.iter().map(|(fd, events)| PollFd::new(fd.as_fd(), *events)).collect();
     polled.push(PollFd::new(cancel.as_fd(), PollFlags::POLLIN));
     loop {
@@ -88,14 +88,14 @@ mod tests {
         let cancel = Cancel::new().unwrap();
         let (ours, theirs) = nix::unistd::pipe().unwrap();
         let wait_until = |deadline| wait(&[(&ours, PollFlags::POLLIN)], &cancel, deadline);
-        assert_eq!(wait_until(Boot::now() + Duration::from_millis(20)), Woken::Late);
+        assert_eq!(wait_until(BootInstant::now() + Duration::from_millis(20)), Woken::Late);
         nix::unistd::write(&theirs, b"x").unwrap();
-        assert_eq!(wait_until(Boot::now() + LONG), Woken::Ready);
-        assert_eq!(wait_until(Boot::now()), Woken::Late, "the deadline comes before readiness");
+        assert_eq!(wait_until(BootInstant::now() + LONG), Woken::Ready);
+        assert_eq!(wait_until(BootInstant::now()), Woken::Late, "the deadline comes before readiness");
         cancel.fire();
-        assert_eq!(wait_until(Boot::now()), Woken::Cancelled, "and the cancel before both");
+        assert_eq!(wait_until(BootInstant::now()), Woken::Cancelled, "and the cancel before both");
         cancel.clear();
-        assert_eq!(wait_until(Boot::now() + LONG), Woken::Ready);
+        assert_eq!(wait_until(BootInstant::now() + LONG), Woken::Ready);
     }
 
     #[test]
@@ -103,7 +103,7 @@ mod tests {
         let cancel = Cancel::new().unwrap();
         let other = cancel.clone();
         let firing = thread::spawn(move || other.fire());
-        assert_eq!(wait(&[], &cancel, Boot::at(Duration::MAX)), Woken::Cancelled);
+        assert_eq!(wait(&[], &cancel, BootInstant::at(Duration::MAX)), Woken::Cancelled);
         firing.join().unwrap();
     }
 
@@ -112,6 +112,6 @@ mod tests {
         let (ours, theirs) = nix::unistd::pipe().unwrap();
         drop(theirs);
         let cancel = Cancel::new().unwrap();
-        assert_eq!(wait(&[(&ours, PollFlags::empty())], &cancel, Boot::now() + LONG), Woken::Ready);
+        assert_eq!(wait(&[(&ours, PollFlags::empty())], &cancel, BootInstant::now() + LONG), Woken::Ready);
     }
 }

@@ -10,7 +10,7 @@ use nix::poll::PollFlags;
 
 use super::cancel::Cancel;
 use super::poll::{self, Abort, Woken};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::file::{HUNG, read_password};
 
 /// How long a file is waited for if its last good content can serve instead.
@@ -39,7 +39,7 @@ impl<T: Clone + Send + 'static> Rereader<T> {
     pub(super) fn read(
         &mut self,
         what: &str,
-        by: Boot,
+        by: BootInstant,
         load: impl FnOnce() -> Result<T, String> + Clone + Send + 'static,
     ) -> io::Result<T> {
         // A result that came late may be hours old by now, so it serves only as a fallback.
@@ -50,7 +50,7 @@ impl<T: Clone + Send + 'static> Rereader<T> {
             // A holder that is out of threads must still be able to reconnect.
             return self.keep(load());
         };
-        let by = if self.last_good.is_some() { Boot::now() + PATIENCE.min(by.left() / 4) } else { by };
+        let by = if self.last_good.is_some() { BootInstant::now() + PATIENCE.min(by.left() / 4) } else { by };
         let woken = poll::wait(&[(&self.pending.insert(read).done, PollFlags::POLLIN)], &self.cancel, by);
         if woken == Woken::Cancelled {
             return Err(Abort::Cancelled.into());
@@ -71,7 +71,7 @@ impl<T: Clone + Send + 'static> Rereader<T> {
 
 impl Rereader<String> {
     /// The password in the file at `path`.
-    pub(crate) fn password(&mut self, path: &Path, by: Boot) -> io::Result<String> {
+    pub(crate) fn password(&mut self, path: &Path, by: BootInstant) -> io::Result<String> {
         let owned = path.to_owned();
         self.read(&format!("the password file {}", path.display()), by, move || read_password(&owned))
     }

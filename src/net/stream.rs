@@ -15,10 +15,10 @@ use super::cancel::Cancel;
 pub(crate) use super::poll::Abort;
 use super::poll::{self, Woken};
 use super::tls::{TlsFailure, TlsSession};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 
 /// Waits until one of `fds` is ready (true) or `by` has passed (false). Fails only with [`Abort::Cancelled`].
-pub(crate) fn ready(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, by: Boot) -> Result<bool, Abort> {
+pub(crate) fn ready(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, by: BootInstant) -> Result<bool, Abort> {
     match poll::wait(fds, cancel, by) {
         Woken::Cancelled => Err(Abort::Cancelled),
         woken => Ok(woken == Woken::Ready),
@@ -31,14 +31,14 @@ pub(crate) struct Stream {
     /// In a cell, because checking for unread data has to decrypt it.
     tls: Option<Box<RefCell<TlsSession>>>,
     cancel: Cancel,
-    deadline: Boot,
+    deadline: BootInstant,
     /// Why a read or write gave up under the current deadline: for callers whose protocol library hides the error.
     pub(crate) aborted: Option<Abort>,
 }
 
 impl Stream {
     /// Wraps a connected, non-blocking socket.
-    pub(crate) fn new(socket: Socket, cancel: Cancel, deadline: Boot) -> Self {
+    pub(crate) fn new(socket: Socket, cancel: Cancel, deadline: BootInstant) -> Self {
         Self { socket, tls: None, cancel, deadline, aborted: None }
     }
 
@@ -48,7 +48,7 @@ impl Stream {
     }
 
     /// Performs the TLS handshake, or resumes it after a timeout. The error may carry an [`Abort`] or a [`TlsFailure`].
-    pub(crate) fn handshake(&mut self, deadline: Boot) -> io::Result<()> {
+    pub(crate) fn handshake(&mut self, deadline: BootInstant) -> io::Result<()> {
         self.set_deadline(deadline);
         self.flush()?;
         while self.tls.as_ref().is_some_and(|tls| tls.borrow().is_handshaking()) {
@@ -69,7 +69,7 @@ impl Stream {
     }
 
     /// Sets the deadline for later reads and writes. Past it, a write still sends as much as fits without waiting.
-    pub(crate) fn set_deadline(&mut self, deadline: Boot) {
+    pub(crate) fn set_deadline(&mut self, deadline: BootInstant) {
         (self.deadline, self.aborted) = (deadline, None);
     }
 

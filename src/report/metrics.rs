@@ -8,8 +8,8 @@ use std::path::Path;
 
 use super::{KeyView, Report};
 use crate::clock::{self, wall_ms};
+use crate::history::{BUCKETS_MS, Histogram, RunResult, Totals, word};
 use crate::key::Key;
-use crate::log::{BUCKETS_MS, Histogram, RunResult, Totals, word};
 
 const UNPROVEN_HELP: &str = "How often a lost lock was taken again although another run may have held it meanwhile.";
 

@@ -1,16 +1,20 @@
 //! Every line that rlock says on stderr, with its level. The text follows the prefix `rlock: `.
 
+pub(super) mod claim;
+pub(super) mod force_release;
+pub(super) mod run;
+
 use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
 
-use super::eviction::Eviction;
-use super::incident::Incident;
-use super::nesting::{Deadlock, Detached};
+use self::claim::{ClaimNotice, Deadlock};
+use self::force_release::ForceReleaseNotice;
+use self::run::RunNotice;
 use super::phrases::{MOST_NAMED, and_more, held_by, inspect_hint, is_held, operand, ticked};
-use crate::child::{Survivor, Why};
+use crate::child::{SurvivalReason, Survivor};
 use crate::settings::DEFAULT_PATH;
-use crate::store::{Look, StoreError};
+use crate::store::{KeyStatus, StoreError};
 use crate::text::{local_time, short, shown};
 use crate::{signal, timing};
 
@@ -40,8 +44,8 @@ pub enum Notice<'a> {
     NotAPattern(&'a str),
     /// A key, and what one server of a quorum says about it.
     OnServer(&'a str, &'a str),
-    Run(&'a str, Incident<'a>),
-    ForceRelease(&'a str, Eviction<'a>),
+    Run(&'a str, RunNotice<'a>),
+    ForceRelease(&'a str, ForceReleaseNotice<'a>),
     Searching {
         searched: u64,
         all: Option<u64>,
@@ -55,7 +59,7 @@ pub enum Notice<'a> {
     },
     Queued {
         key: &'a str,
-        held: &'a Look,
+        held: &'a KeyStatus,
         position: usize,
         waited: Duration,
         is_live: bool,
@@ -63,12 +67,12 @@ pub enum Notice<'a> {
     WaitSuspended(&'a str),
     Busy {
         key: &'a str,
-        held: &'a Look,
+        held: &'a KeyStatus,
         waited: Option<Duration>,
         is_first_level: bool,
     },
     SelfDeadlock(&'a str, Deadlock),
-    Claim(&'a str, Detached<'a>),
+    Claim(&'a str, ClaimNotice<'a>),
     StoreSilent {
         error: &'a str,
         tried: Duration,
@@ -90,12 +94,12 @@ pub enum Notice<'a> {
     MetricsNotWritten(&'a Path, &'a io::Error),
     QueueFull {
         key: &'a str,
-        held: &'a Look,
+        held: &'a KeyStatus,
         waiting: usize,
     },
     HeldTooLong {
         key: &'a str,
-        held: &'a Look,
+        held: &'a KeyStatus,
         most: Duration,
     },
     EmptyLog(&'a str, Option<u64>),
@@ -111,16 +115,16 @@ pub enum Notice<'a> {
 impl Notice<'_> {
     /// When this notice is printed.
     pub fn level(&self) -> Level {
-        use Incident::{Delayed, HoldingTree, Kept, NotRenewed, Obtained, Restored};
+        use RunNotice::{Delayed, HoldingTree, Kept, NotRenewed, Obtained, Restored};
         match self {
             Self::Run(_, Delayed(_) | HoldingTree(_) | Restored | NotRenewed(_) | Kept { .. })
-            | Self::ForceRelease(_, Eviction::Condemned { .. }) => Level::Verbose,
+            | Self::ForceRelease(_, ForceReleaseNotice::Condemned { .. }) => Level::Verbose,
             Self::Queued { .. }
             | Self::StoreSilent { .. }
             | Self::FenceLocked(_)
             | Self::Run(_, Obtained(_))
-            | Self::Claim(_, Detached::Waiting)
-            | Self::ForceRelease(_, Eviction::Waiting { .. }) => Level::Waiting,
+            | Self::Claim(_, ClaimNotice::Waiting)
+            | Self::ForceRelease(_, ForceReleaseNotice::Waiting { .. }) => Level::Waiting,
             Self::Busy { .. } | Self::QueueFull { .. } => Level::Busy,
             _ => Level::Always,
         }
@@ -221,7 +225,7 @@ fn advised(advice: Option<&str>) -> String {
     advice.map(|advice| format!(": {advice}")).unwrap_or_default()
 }
 
-fn queued(key: &str, held: &Look, position: usize, waited: Duration, is_live: bool) -> String {
+fn queued(key: &str, held: &KeyStatus, position: usize, waited: Duration, is_live: bool) -> String {
     let position = if position == 0 { String::new() } else { format!(", position {position}") };
     if is_live {
         // The terminal may cut the line, so the holder comes first and the key, which may be long, last.
@@ -236,14 +240,15 @@ const NEXT_TIME: &str =
 
 fn cannot_stop(survivors: &[Survivor]) -> String {
     let named: Vec<String> = survivors.iter().take(MOST_NAMED).map(process).collect();
-    let then = if survivors.iter().any(|survivor| survivor.why == Why::NotPermitted) { NEXT_TIME } else { "" };
+    let then =
+        if survivors.iter().any(|survivor| survivor.why == SurvivalReason::NotPermitted) { NEXT_TIME } else { "" };
     format!("cannot stop {}{}; stop it by hand{then}", named.join(", "), and_more(survivors.len() - named.len()))
 }
 
 fn process(survivor: &Survivor) -> String {
     let why = match survivor.why {
-        Why::NotPermitted => "not ours to signal",
-        Why::NotDead => "does not die",
+        SurvivalReason::NotPermitted => "not ours to signal",
+        SurvivalReason::NotDead => "does not die",
     };
     format!("pid {} ({}, {why})", survivor.pid, shown(&survivor.comm, 32))
 }
@@ -252,16 +257,16 @@ fn process(survivor: &Survivor) -> String {
 mod tests {
     use super::*;
     use crate::claim::{ClaimId, Entry, Limit};
-    use crate::hold::lease::{Loss, OnLost};
+    use crate::lock::lease::{Loss, OnLost};
     use crate::text::fitted;
 
     const HELD: &str = "held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left";
 
-    fn held(holders: usize) -> Look {
+    fn held(holders: usize) -> KeyStatus {
         let record = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump""#.into();
         let (id, limit, until_ms) = (ClaimId::from_bits(1), Limit::EXCLUSIVE, 741_000);
         let entry = Entry { id, limit, process: true, number: 7, since_ms: 0, until_ms, ttl_ms: 30_000, record };
-        Look { holders: vec![entry; holders], now_ms: 720_000, ..Look::default() }
+        KeyStatus { holders: vec![entry; holders], now_ms: 720_000, ..KeyStatus::default() }
     }
 
     #[test]
@@ -298,7 +303,8 @@ mod tests {
     #[test]
     fn a_loss_says_why_and_what_follows() {
         let (error, look) = (Some("no answer"), &held(0));
-        let lost = |loss, then| Notice::Run("k", Incident::Lost { loss, error, look, on_lost: Some(then) }).to_string();
+        let lost =
+            |loss, then| Notice::Run("k", RunNotice::Lost { loss, error, look, on_lost: Some(then) }).to_string();
         assert_eq!(
             lost(Loss::Late, OnLost::Terminate),
             "`k`: the lease is lost: not renewed in time (no answer); the command is stopped (see: rlock inspect k)"
@@ -309,7 +315,7 @@ mod tests {
 
     #[test]
     fn survivors_are_named_and_counted() {
-        let survivor = |pid| Survivor { pid, comm: "x\u{1b}y".into(), why: Why::NotPermitted };
+        let survivor = |pid| Survivor { pid, comm: "x\u{1b}y".into(), why: SurvivalReason::NotPermitted };
         let line = cannot_stop(&(1..=7).map(survivor).collect::<Vec<_>>());
         assert!(line.starts_with(r"cannot stop pid 1 (x\x1by, not ours to signal), pid 2 "), "{line}");
         assert!(line.contains("and 2 more"), "{line}");

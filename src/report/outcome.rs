@@ -10,10 +10,10 @@ use std::time::Duration;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use serde::Serialize;
 
-use super::{HolderView, Who, within};
+use super::{HolderView, Owner, within};
 use crate::claim::ClaimId;
 use crate::clock::wall_ms;
-use crate::exit::{Code, Error};
+use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::settings::ReportTarget;
 use crate::sys;
@@ -28,7 +28,7 @@ pub struct Report {
     /// The format version.
     pub v: u8,
     /// How the run ended. With --on-lost warn it can be lost although `code` is the command's own.
-    pub outcome: Code,
+    pub outcome: ExitKind,
     /// The exit code, as a shell shows it.
     pub code: u8,
     /// The signal that ended the command or the wait.
@@ -73,7 +73,7 @@ pub struct Report {
     pub ended_at: Option<String>,
     /// Who ran it.
     #[serde(flatten)]
-    pub who: Who,
+    pub who: Owner,
 }
 
 /// A run's claim on one key.
@@ -94,8 +94,8 @@ impl Report {
     pub fn new(key: &Key, store: String) -> Self {
         Self {
             v: 1,
-            outcome: Code::Software,
-            code: Code::Software.number(),
+            outcome: ExitKind::Software,
+            code: ExitKind::Software.number(),
             signal: None,
             key: key.to_string(),
             claim: None,
@@ -116,7 +116,7 @@ impl Report {
             holder: None,
             began_at: instant(wall_ms()),
             ended_at: None,
-            who: Who::default(),
+            who: Owner::default(),
         }
     }
 }
@@ -135,7 +135,7 @@ impl ReportFile {
             }
         };
         opened.map(Self).map_err(|error| {
-            Code::CannotCreate
+            ExitKind::CannotCreate
                 .error(format!("cannot open the report {name}: {error}; nothing was run, correct --report"))
         })
     }
@@ -217,7 +217,7 @@ mod tests {
         let file = |path: &Path| ReportTarget::File(path.into());
         for target in [file(dir.path()), file(Path::new("/proc/nonexistent/r")), file(&fifo), ReportTarget::Fd(987)] {
             let error = ReportFile::open(&target).unwrap_err();
-            assert_eq!(error.code, Code::CannotCreate);
+            assert_eq!(error.code, ExitKind::CannotCreate);
             assert!(error.to_string().contains("nothing was run, correct --report"), "{error}");
         }
     }

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::Who;
-use super::incident::STARVED;
-use crate::child::{Hindrance, Holdout};
+use super::Owner;
+use super::notice::run::STARVED;
+use crate::child::{BlockReason, PauseBlocker};
 use crate::claim::ClaimId;
 use crate::clock::ms;
-use crate::hold::gate::Gate;
-use crate::log::{LogEntry, LogEvent};
+use crate::history::{LogEntry, LogEvent};
+use crate::lock::claim_file::ClaimFile;
 use crate::signal;
-use crate::store::Look;
+use crate::store::KeyStatus;
 use crate::text::{escape, short, short_ms};
 
 /// Something that concerns a pause. `error` is the store's last error.
@@ -23,7 +23,7 @@ pub enum PauseNotice<'a> {
     Paused { at_most: Duration, error: Option<&'a str> },
     Resumed(Duration),
     Expired { at_most: Duration, error: Option<&'a str> },
-    Failed(&'a Holdout),
+    Failed(&'a PauseBlocker),
     Signal(i32),
     Suspended(Duration),
     Overran,
@@ -46,12 +46,12 @@ impl PauseNotice<'_> {
                 short(at_most),
                 error.unwrap_or(STARVED)
             ),
-            Self::Failed(Holdout { pid, comm, why }) => {
+            Self::Failed(PauseBlocker { pid, comm, why }) => {
                 let why = match why {
-                    Hindrance::NotPermitted => "belongs to another user",
-                    Hindrance::Guards => "guards the command of a nested rlock",
-                    Hindrance::StoppedByOther => "was stopped by somebody else, who could continue it",
-                    Hindrance::Runs => "does not stop, or was continued",
+                    BlockReason::NotPermitted => "belongs to another user",
+                    BlockReason::Guards => "guards the command of a nested rlock",
+                    BlockReason::StoppedByOther => "was stopped by somebody else, who could continue it",
+                    BlockReason::Runs => "does not stop, or was continued",
                 };
                 format!("the command cannot be paused: pid {pid} ({}) {why} (see: man rlock-hosts)", escape(comm))
             }
@@ -86,32 +86,32 @@ pub struct PausedView {
     pub paused_ms: Option<u64>,
     /// The owner.
     #[serde(flatten)]
-    pub who: Who,
+    pub who: Owner,
 }
 
 impl PausedView {
     /// This user's paused runs on this host. They cannot tell the store: they are paused because they do not reach it.
     pub fn here(key: &str, store: &str) -> Vec<Self> {
-        let ours = Gate::paused().filter(|(_, charter, _)| charter.key == key && charter.store == store);
+        let ours = ClaimFile::paused().filter(|(_, charter, _)| charter.key == key && charter.store == store);
         ours.map(|(claim, charter, [held, paused])| Self {
             claim,
             token: charter.limit.is_exclusive().then_some(charter.number),
             limit: charter.limit.into(),
             held_ms: ms(held),
             paused_ms: Some(ms(paused)),
-            who: Who::from_members(&charter.record.unwrap_or_default()),
+            who: Owner::from_members(&charter.record.unwrap_or_default()),
         })
         .collect()
     }
 
     /// The runs that could still resume, going by the `log` of a free key.
-    pub fn in_log(log: &[LogEntry], look: &Look) -> Vec<Self> {
+    pub fn in_log(log: &[LogEntry], look: &KeyStatus) -> Vec<Self> {
         let is_open =
             |entry: &&LogEntry| matches!(entry.event, LogEvent::Acquired | LogEvent::Restored | LogEvent::Lost);
         let mut done: HashSet<_> = log.iter().filter(|entry| !is_open(entry)).map(|entry| entry.id).collect();
         let open = log.iter().filter(|entry| entry.token >= Some(look.number) && done.insert(entry.id));
         open.filter_map(|entry| {
-            let (limit, who) = (entry.limit?, Who::from_members(&entry.record));
+            let (limit, who) = (entry.limit?, Owner::from_members(&entry.record));
             who.pause_at_most_ms?;
             let (token, held_ms) =
                 (entry.token.filter(|_| limit.is_exclusive()), look.now_ms.saturating_sub(entry.at_ms));

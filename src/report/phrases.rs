@@ -1,9 +1,9 @@
 //! Phrases that several lines share.
 
-use super::who::Who;
+use super::owner::Owner;
 use crate::claim::Limit;
-use crate::log::LogEntry;
-use crate::store::{Foreign, Look};
+use crate::history::LogEntry;
+use crate::store::{Foreign, KeyStatus};
 use crate::text::{instant, quoted, short, short_ms, shown};
 
 /// How much of a key or a foreign value is shown, in columns.
@@ -49,7 +49,7 @@ pub(super) fn operand(word: &str) -> String {
 }
 
 /// `` `key` is held by …``, and for a foreign holder what would free the key.
-pub(super) fn is_held(key: &str, held: &Look) -> String {
+pub(super) fn is_held(key: &str, held: &KeyStatus) -> String {
     let end = match held.foreign.as_ref().map(|foreign| foreign.left) {
         _ if held.foreign.as_ref().is_some_and(|foreign| foreign.kind == Foreign::DELAY) => " at most".into(),
         Some(Some(_)) => " unless its program renews it".into(),
@@ -62,11 +62,11 @@ pub(super) fn is_held(key: &str, held: &Look) -> String {
 }
 
 /// `held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
-pub(super) fn held_by(held: &Look) -> String {
+pub(super) fn held_by(held: &KeyStatus) -> String {
     let Some(first) = held.holders.first() else {
         return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
     };
-    let owner = Who::from_members(&first.record);
+    let owner = Owner::from_members(&first.record);
     let (who, more) = (owner.shown(), and_more(held.holders.len() - 1 + held.more));
     let left = short_ms(first.until_ms.saturating_sub(held.now_ms));
     if !first.process && !owner.acquired {
@@ -87,5 +87,5 @@ pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
 /// `by root@db2 pid 77 (on call): disk full`, if the entry names who condemned a claim.
 pub fn revoked_by(entry: &LogEntry) -> Option<String> {
     let reason = entry.reason.as_ref().map(|reason| format!(": {}", shown(reason, 256))).unwrap_or_default();
-    Some(format!("by {}{reason}", Who::from_members(entry.by.as_ref()?).shown()))
+    Some(format!("by {}{reason}", Owner::from_members(entry.by.as_ref()?).shown()))
 }

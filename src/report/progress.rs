@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use super::{Notice, Voice};
+use super::{Logger, Notice};
 use crate::claim::ClaimId;
-use crate::clock::{Boot, ms};
-use crate::store::Look;
+use crate::clock::{BootInstant, ms};
+use crate::store::KeyStatus;
 
 /// A shorter wait is not reported.
 const FIRST: Duration = Duration::from_secs(1);
@@ -21,15 +21,15 @@ pub struct WaitProgress {
     latest: Option<Latest>,
     lines: QueueLines,
     /// When the last line about a silent store was printed.
-    silence_said: Option<Boot>,
+    silence_said: Option<BootInstant>,
     was_live: bool,
 }
 
 /// The last news of the wait.
 #[derive(Debug)]
 enum Latest {
-    Queued { key: String, began: Boot, position: usize, held: Box<Look>, at: Boot },
-    Silent { error: String, since: Boot, until: Boot },
+    Queued { key: String, began: BootInstant, position: usize, held: Box<KeyStatus>, at: BootInstant },
+    Silent { error: String, since: BootInstant, until: BootInstant },
 }
 
 impl WaitProgress {
@@ -39,12 +39,12 @@ impl WaitProgress {
     }
 
     /// The store has just answered a wait that started at `began`.
-    pub fn queued(&mut self, key: &str, began: Boot, position: usize, held: Box<Look>) {
-        self.latest = Some(Latest::Queued { key: key.into(), began, position, held, at: Boot::now() });
+    pub fn queued(&mut self, key: &str, began: BootInstant, position: usize, held: Box<KeyStatus>) {
+        self.latest = Some(Latest::Queued { key: key.into(), began, position, held, at: BootInstant::now() });
     }
 
     /// The store has not answered `since`; rlock retries `until`.
-    pub fn silent(&mut self, error: String, since: Boot, until: Boot) {
+    pub fn silent(&mut self, error: String, since: BootInstant, until: BootInstant) {
         self.latest = Some(Latest::Silent { error, since, until });
     }
 
@@ -59,8 +59,8 @@ impl WaitProgress {
     }
 
     /// When to call [`Self::show`] if no news arrives.
-    pub fn next_at(&self, voice: &Voice) -> Option<Boot> {
-        let next_second = |from: Boot| from + Duration::from_secs(Boot::now().since(from).as_secs() + 1);
+    pub fn next_at(&self, voice: &Logger) -> Option<BootInstant> {
+        let next_second = |from: BootInstant| from + Duration::from_secs(BootInstant::now().since(from).as_secs() + 1);
         match *self.latest.as_ref().filter(|_| voice.output().quiet == 0)? {
             Latest::Silent { since, .. } if voice.can_be_live() => Some(next_second(since)),
             Latest::Silent { since, .. } => Some(silence_due(self.silence_said, since, self.lines.interval)),
@@ -72,8 +72,8 @@ impl WaitProgress {
     }
 
     /// Prints whatever is due.
-    pub fn show(&mut self, voice: &Voice) {
-        let now = Boot::now();
+    pub fn show(&mut self, voice: &Logger) {
+        let now = BootInstant::now();
         match &self.latest {
             None => {}
             Some(Latest::Silent { error, since, until }) => {
@@ -135,7 +135,7 @@ impl QueueLines {
 }
 
 /// When the next line is due about a store that has been silent `since`, even if it answered after the last one.
-fn silence_due(said: Option<Boot>, since: Boot, interval: Option<Duration>) -> Boot {
+fn silence_due(said: Option<BootInstant>, since: BootInstant, interval: Option<Duration>) -> BootInstant {
     if let Some((said, interval)) = said.zip(interval) {
         return (said + interval).max(since + 2 * FIRST);
     }
@@ -195,7 +195,7 @@ mod tests {
             });
             assert_eq!(told.take(3).collect::<Vec<_>>(), expected.map(second));
         }
-        let at = |seconds| Boot::at(second(seconds));
+        let at = |seconds| BootInstant::at(second(seconds));
         assert_eq!([None, Some(at(2))].map(|said| silence_due(said, at(0), Some(second(5)))), [at(2), at(7)]);
     }
 
@@ -228,7 +228,7 @@ mod tests {
 
     #[test]
     fn a_store_that_comes_and_goes_is_reported_at_most_once_a_minute() {
-        let at = |seconds| Boot::at(Duration::from_secs(seconds));
+        let at = |seconds| BootInstant::at(Duration::from_secs(seconds));
         let told = |is_silent_since: fn(u64) -> Option<u64>| {
             let mut said = None;
             let is_told = |now: &u64| {

@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 
-use super::Who;
+use super::Owner;
 use super::phrases::{self, and_more};
 use crate::claim::ClaimId;
 use crate::clock::ms;
-use crate::store::{Look, Reply};
+use crate::store::{KeyStatus, StoreResult};
 use crate::text::{escape, short_ms};
 
 /// One server's view of a key.
@@ -28,14 +28,14 @@ pub struct ServerView {
 }
 
 impl ServerView {
-    pub(super) fn new((server, reply): &(String, Reply<Look>)) -> Self {
-        let nothing = Look::default();
+    pub(super) fn new((server, reply): &(String, StoreResult<KeyStatus>)) -> Self {
+        let nothing = KeyStatus::default();
         let (look, error) = (reply.as_ref().unwrap_or(&nothing), reply.as_ref().err().map(ToString::to_string));
         let left_ms = look.left().map(ms);
         let (state, text) = match (&error, &look.holders[..], &look.foreign) {
             (Some(error), ..) => ("unknown", error.trim_start_matches(server).trim_start_matches([':', ' ']).into()),
             (_, [first, more @ ..], _) => {
-                let who = Who::from_members(&first.record).shown() + &and_more(more.len());
+                let who = Owner::from_members(&first.record).shown() + &and_more(more.len());
                 ("held", format!("{who}, {} left", short_ms(left_ms.unwrap_or_default())))
             }
             (.., Some(foreign)) => ("foreign", phrases::foreign(foreign)),

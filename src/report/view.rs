@@ -8,10 +8,10 @@ use serde::Serialize;
 
 use super::phrases::{self, MOST_SHOWN, and_more, kind, kind_name};
 use super::servers::ServerView;
-use super::{PausedView, Who};
+use super::{Owner, PausedView};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
-use crate::store::{Foreign, Look};
+use crate::store::{Foreign, KeyStatus};
 use crate::text::{columns, escape, instant, short_ms, shown, shown_bytes};
 use crate::timing;
 
@@ -84,7 +84,7 @@ pub struct HolderView {
     pub process: bool,
     /// The owner.
     #[serde(flatten)]
-    pub who: Who,
+    pub who: Owner,
 }
 
 /// A claim that waits.
@@ -104,7 +104,7 @@ pub struct WaiterView {
     pub waited_ms: u64,
     /// The owner.
     #[serde(flatten)]
-    pub who: Who,
+    pub who: Owner,
 }
 
 /// Another program's lock.
@@ -135,7 +135,7 @@ pub struct ForeignWaiterView {
 impl HolderView {
     /// A holder at `now_ms` of the store's clock.
     pub fn new(entry: &Entry, condemned: bool, now_ms: u64) -> Self {
-        let (ttl, who) = (Duration::from_millis(entry.ttl_ms), Who::from_members(&entry.record));
+        let (ttl, who) = (Duration::from_millis(entry.ttl_ms), Owner::from_members(&entry.record));
         // Nothing renews a condemned claim or one without a process; an acquired one has no schedule.
         let every = (entry.process && !condemned && !who.acquired).then(|| timing::renew_every(ttl));
         // A grant from the queue lasts only a window until its owner confirms it.
@@ -196,7 +196,7 @@ impl ForeignView {
 
 impl KeyView {
     /// What `look` found at `key`.
-    pub fn new(key: &str, store: &str, look: &Look) -> Self {
+    pub fn new(key: &str, store: &str, look: &KeyStatus) -> Self {
         let holders =
             look.holders.iter().map(|entry| HolderView::new(entry, look.condemned.contains(&entry.id), look.now_ms));
         let foreign_queue = look
@@ -211,7 +211,7 @@ impl KeyView {
             claim: entry.id,
             since_at: instant(entry.since_ms),
             waited_ms: look.now_ms.saturating_sub(entry.since_ms),
-            who: Who::from_members(&entry.record),
+            who: Owner::from_members(&entry.record),
         });
         let limit = look.holders.iter().map(|holder| holder.limit).reduce(Limit::stricter);
         Self {
@@ -328,7 +328,7 @@ impl KeyView {
 }
 
 /// The keys that a claim's owner takes together, if there are several.
-fn set(who: &Who) -> Option<String> {
+fn set(who: &Owner) -> Option<String> {
     let keys: Vec<String> = who.set.iter().map(|key| shown(key, MOST_SHOWN)).collect();
     match who.set_size {
         0 => None,

@@ -8,16 +8,18 @@ use std::time::Duration;
 use super::claims::Claims;
 use super::events::Input;
 use crate::child::Survivor;
-use crate::clock::{Boot, ms};
-use crate::exit::{Code, Exit};
-use crate::hold::gate::Charter;
-use crate::hold::handle::Handle;
-use crate::hold::lease::{Loss, OnLost};
-use crate::hold::words::{End, News, Order, Release};
-use crate::log::{LogEntry, RunResult};
-use crate::report::{Deadlock, HolderView, Incident, Notice, PauseNotice, Report, Terminal, Voice, WaitProgress, Who};
+use crate::clock::{BootInstant, ms};
+use crate::exit::{Exit, ExitKind};
+use crate::history::{LogEntry, RunResult};
+use crate::lock::claim_file::ClaimInfo;
+use crate::lock::handle::LockHandle;
+use crate::lock::lease::{Loss, OnLost};
+use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
+use crate::report::{
+    Deadlock, HolderView, Logger, Notice, Owner, PauseNotice, Report, RunNotice, Terminal, WaitProgress,
+};
 use crate::settings::{RunSettings, Settings};
-use crate::store::Look;
+use crate::store::KeyStatus;
 use crate::text::instant;
 use crate::timing;
 
@@ -32,24 +34,24 @@ pub(super) struct Account<'a> {
     listed: Option<usize>,
     /// The ttl in force, which is an adopted claim's own.
     pub(super) ttl: Duration,
-    pub(super) voice: Voice,
+    pub(super) voice: Logger,
     pub(super) report: Report,
     pub(super) progress: WaitProgress,
     /// When the wait for the key began, after any `--jitter`.
-    pub(super) began: Boot,
-    pub(super) granted: Option<Boot>,
+    pub(super) began: BootInstant,
+    pub(super) granted: Option<BootInstant>,
     /// The keeper was told to start the command, which may run from then on.
     pub(super) is_spawned: bool,
     /// The keeper confirmed the start.
     pub(super) is_started: bool,
     /// When the command, if there was one, was over.
-    closed: Option<Boot>,
+    closed: Option<BootInstant>,
     /// When the current pause began.
-    paused: Option<Boot>,
+    paused: Option<BootInstant>,
     /// The members whose last renewal failed, and why.
     renewal_errors: BTreeMap<usize, String>,
     /// The state of the key when the store reported the lease lost.
-    look_at_loss: Option<Box<Look>>,
+    look_at_loss: Option<Box<KeyStatus>>,
     /// The terminal as it was before the command.
     terminal: Option<Terminal>,
     /// Moved here from `terminal` once rlock ends the command, which then cannot restore the terminal itself.
@@ -67,10 +69,10 @@ impl<'a> Account<'a> {
             subject: 0,
             listed: None,
             ttl: run.ttl,
-            voice: Voice::new(settings.output),
+            voice: Logger::new(settings.output),
             report: Report { limit: run.limit.into(), ..Report::new(&run.keys[0], settings.store.url.name()) },
             progress: WaitProgress::every(run.wait_log),
-            began: Boot::now(),
+            began: BootInstant::now(),
             granted: None,
             is_spawned: false,
             is_started: false,
@@ -93,12 +95,12 @@ impl<'a> Account<'a> {
             self.voice.say(&Notice::Unconfigured(&self.report.store));
         }
         if !delay.is_zero() {
-            let notice = Notice::Run(self.key(), Incident::Delayed(delay));
+            let notice = Notice::Run(self.key(), RunNotice::Delayed(delay));
             if self.voice.has_terminal() { self.voice.live(&notice) } else { self.voice.say(&notice) }
         }
-        self.report.who = Who::here(self.run);
+        self.report.who = Owner::here(self.run);
         self.report_claims();
-        self.began = Boot::now() + delay;
+        self.began = BootInstant::now() + delay;
     }
 
     pub(super) fn key(&self) -> &'a str {
@@ -106,18 +108,18 @@ impl<'a> Account<'a> {
         keys[keys.binary_search(subject).unwrap_or_default()].as_str()
     }
 
-    pub(super) fn say(&self, incident: Incident<'_>) {
+    pub(super) fn say(&self, incident: RunNotice<'_>) {
         self.voice.say(&Notice::Run(self.key(), incident));
     }
 
     /// Says `notice` and records it as the reason for `outcome`.
-    pub(super) fn conclude(&mut self, outcome: Code, notice: &Notice<'_>) {
+    pub(super) fn conclude(&mut self, outcome: ExitKind, notice: &Notice<'_>) {
         self.voice.say(notice);
         (self.report.outcome, self.report.why) = (outcome, Some(notice.to_string()));
     }
 
     /// Reads the carriers' news up to the next that concerns the supervisor.
-    pub(super) fn next_input(&mut self, carrier: &mut Handle) -> Option<Input> {
+    pub(super) fn next_input(&mut self, carrier: &mut LockHandle) -> Option<Input> {
         loop {
             let Ok((member, news)) = carrier.next()? else { return Some(self.thread_gone()) };
             self.subject = member;
@@ -128,55 +130,55 @@ impl<'a> Account<'a> {
         }
     }
 
-    fn hear(&mut self, news: News, carrier: &mut Handle) -> Option<Input> {
+    fn hear(&mut self, news: ClaimEvent, carrier: &mut LockHandle) -> Option<Input> {
         if self.granted.is_none() {
-            self.report.waited_ms = ms(Boot::now().since(self.began));
+            self.report.waited_ms = ms(BootInstant::now().since(self.began));
         }
         match news {
-            News::Waiting { held, .. } if self.is_deadlocked(&held) => return Some(Input::SelfDeadlock),
-            News::Waiting { position, held } => {
+            ClaimEvent::Waiting { held, .. } if self.is_deadlocked(&held) => return Some(Input::SelfDeadlock),
+            ClaimEvent::Waiting { position, held } => {
                 if held.more > 0 && self.listed.replace(self.subject) != Some(self.subject) && self.claims.is_nested() {
-                    carrier.order_members([self.subject], Order::ListHolders);
+                    carrier.order_members([self.subject], ClaimCommand::ListHolders);
                 }
                 self.progress.queued(self.key(), self.began, position, held);
             }
             // A release that succeeds in the end leaves nothing in a log.
-            News::Silent { .. } if self.closed.is_some() && !self.voice.can_be_live() => {}
-            News::Silent { error, since, until } => self.progress.silent(error, since, until),
-            News::NotAdopted => {
+            ClaimEvent::Silent { .. } if self.closed.is_some() && !self.voice.can_be_live() => {}
+            ClaimEvent::Silent { error, since, until } => self.progress.silent(error, since, until),
+            ClaimEvent::NotAdopted => {
                 self.claims.all[self.subject].outer.take()?.gate.leave();
                 self.report_claims();
             }
-            News::Granted { sent, left, ttl, .. } => {
+            ClaimEvent::Granted { sent, left, ttl, .. } => {
                 self.ttl = ttl;
                 self.obtained(carrier.party.numbers());
                 return Some(Input::Granted { sent, left });
             }
-            News::NotObtained(end) => return Some(Input::NotObtained(self.not_obtained(&end))),
+            ClaimEvent::NotObtained(end) => return Some(Input::NotObtained(self.not_obtained(&end))),
             // Every member on the configured store notices these; one line is enough.
-            News::ShortTtl(_) | News::ClockJumped(_) if self.subject != self.claims.first_level => {}
-            News::ShortTtl(round_trip) => self.voice.say(&Notice::ShortTtl { ttl: self.ttl, round_trip }),
-            News::Warning(text) => self.voice.say(&Notice::Warning(&text)),
-            News::ClockJumped(ms) => self.say(Incident::ClockJumped { store: &self.report.store, ms }),
-            News::Renewed { sent, left, restored } => {
+            ClaimEvent::ShortTtl(_) | ClaimEvent::ClockJumped(_) if self.subject != self.claims.first_level => {}
+            ClaimEvent::ShortTtl(round_trip) => self.voice.say(&Notice::ShortTtl { ttl: self.ttl, round_trip }),
+            ClaimEvent::Warning(text) => self.voice.say(&Notice::Warning(&text)),
+            ClaimEvent::ClockJumped(ms) => self.say(RunNotice::ClockJumped { store: &self.report.store, ms }),
+            ClaimEvent::Renewed { sent, left, restored } => {
                 self.report.renewals += 1;
                 self.renewal_errors.remove(&self.subject);
                 if restored {
-                    self.say(Incident::Restored);
+                    self.say(RunNotice::Restored);
                 }
                 return Some(Input::Renewed { sent, left });
             }
             // An outage may last hours: report only a change of the error.
-            News::NotRenewed(error) if self.renewal_errors.get(&self.subject) == Some(&error) => {}
-            News::NotRenewed(error) => {
-                self.say(Incident::NotRenewed(&error));
+            ClaimEvent::NotRenewed(error) if self.renewal_errors.get(&self.subject) == Some(&error) => {}
+            ClaimEvent::NotRenewed(error) => {
+                self.say(RunNotice::NotRenewed(&error));
                 self.renewal_errors.insert(self.subject, error);
             }
-            News::Lost(loss, look) => {
+            ClaimEvent::Lost(loss, look) => {
                 self.look_at_loss = look;
                 return Some(Input::Lost(loss));
             }
-            News::Released(release) => {
+            ClaimEvent::Released(release) => {
                 self.claims.may_still_hold = matches!(release, Release::Unanswered(_));
                 self.progress.end();
                 self.released(&release);
@@ -196,7 +198,7 @@ impl<'a> Account<'a> {
     fn obtained(&mut self, numbers: Vec<u64>) {
         let (limit, ttl_ms, acquired) = (self.run.limit, ms(self.run.ttl), self.report.who.acquired);
         let record = self.report.who.pause_at_most_ms.map(|_| self.report.who.to_members());
-        let charter = |key, number| Charter {
+        let charter = |key, number| ClaimInfo {
             store: self.report.store.clone(),
             key,
             limit,
@@ -207,79 +209,79 @@ impl<'a> Account<'a> {
         };
         self.claims.granted(numbers, charter);
         self.report_claims();
-        self.granted = Some(Boot::now());
+        self.granted = Some(BootInstant::now());
         self.progress.end();
         if self.run.hold_at_least.is_some()
             && let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted)
         {
-            self.voice.say(&Notice::Run(&claim.key, Incident::AdopterCannotKeep));
+            self.voice.say(&Notice::Run(&claim.key, RunNotice::AdopterCannotKeep));
         }
         if self.progress.was_shown() {
-            self.say(Incident::Obtained(Duration::from_millis(self.report.waited_ms)));
+            self.say(RunNotice::Obtained(Duration::from_millis(self.report.waited_ms)));
         }
     }
 
     /// Whether one of the holders is waiting for this run to end. Says so once.
-    fn is_deadlocked(&mut self, held: &Look) -> bool {
+    fn is_deadlocked(&mut self, held: &KeyStatus) -> bool {
         let (key, is_open) =
-            (&self.claims.all[self.subject].key, self.run.reenter && self.report.outcome != Code::Usage);
+            (&self.claims.all[self.subject].key, self.run.reenter && self.report.outcome != ExitKind::Usage);
         let mut holders = held.holders.iter().filter(|_| is_open);
         if let Some(why) = holders.find_map(|holder| self.claims.deadlock(key, holder, &self.report.who)) {
-            self.conclude(Code::Usage, &Notice::SelfDeadlock(self.key(), why));
+            self.conclude(ExitKind::Usage, &Notice::SelfDeadlock(self.key(), why));
         }
-        self.report.outcome == Code::Usage
+        self.report.outcome == ExitKind::Usage
     }
 
-    fn not_obtained(&mut self, end: &End) -> Exit {
+    fn not_obtained(&mut self, end: &AcquireFailure) -> Exit {
         self.progress.end();
         let (code, notice) = match end {
             // The supervisor gave the order and knows the exit; the reason has been said.
-            End::GivenUp => return Code::Software.exit(),
-            End::Busy { held, .. } | End::QueueFull { held, .. } if self.is_deadlocked(held) => {
-                return Code::Usage.exit();
+            AcquireFailure::GivenUp => return ExitKind::Software.exit(),
+            AcquireFailure::Busy { held, .. } | AcquireFailure::QueueFull { held, .. } if self.is_deadlocked(held) => {
+                return ExitKind::Usage.exit();
             }
-            End::HeldAround => {
+            AcquireFailure::HeldAround => {
                 let outer = self.claims.all[self.subject].outer.as_ref().filter(|_| self.run.command.is_some());
                 let upgrade =
                     outer.map(|outer| Deadlock::Upgrade { held: outer.charter.limit, wanted: self.run.limit });
-                (Code::Usage, Notice::SelfDeadlock(self.key(), upgrade.unwrap_or(Deadlock::AcquiredAgain)))
+                (ExitKind::Usage, Notice::SelfDeadlock(self.key(), upgrade.unwrap_or(Deadlock::AcquiredAgain)))
             }
-            End::Lost(loss, look) => {
+            AcquireFailure::Lost(loss, look) => {
                 self.look_at_loss.clone_from(look);
                 return self.lost(*loss);
             }
-            End::Busy { held, waited } => {
+            AcquireFailure::Busy { held, waited } => {
                 let is_first_level = self.subject < self.claims.first_level;
                 self.busy(held, Notice::Busy { key: self.key(), held, waited: *waited, is_first_level })
             }
-            End::QueueFull { held, waiting } => {
+            AcquireFailure::QueueFull { held, waiting } => {
                 self.busy(held, Notice::QueueFull { key: self.key(), held, waiting: *waiting })
             }
-            End::Removed => (Code::Busy, Notice::Run(self.key(), Incident::Removed)),
-            End::Silent { after, last } => {
-                let code = if last.is_transient() { last.code() } else { Code::Unavailable };
+            AcquireFailure::Removed => (ExitKind::Busy, Notice::Run(self.key(), RunNotice::Removed)),
+            AcquireFailure::Silent { after, last } => {
+                let code = if last.is_transient() { last.code() } else { ExitKind::Unavailable };
                 let advice = self.settings.store.url.advice(last).filter(|_| self.subject >= self.claims.first_level);
                 (code, Notice::StoreTimedOut { last, after: *after, advice })
             }
-            End::Failed(error) => (error.code(), Notice::StoreFailed(error)),
+            AcquireFailure::Failed(error) => (error.code(), Notice::StoreFailed(error)),
         };
         self.conclude(code, &notice);
-        if code == Code::Busy { Exit::Code(self.run.busy_code) } else { code.exit() }
+        if code == ExitKind::Busy { Exit::Code(self.run.busy_code) } else { code.exit() }
     }
 
     /// Records the oldest holder. If it exceeds `--warn-held`, a line that cannot be silenced replaces `notice`.
-    fn busy<'b>(&mut self, held: &'b Look, notice: Notice<'b>) -> (Code, Notice<'b>)
+    fn busy<'b>(&mut self, held: &'b KeyStatus, notice: Notice<'b>) -> (ExitKind, Notice<'b>)
     where
         'a: 'b,
     {
         self.report.holder = held.holders.first().map(|holder| HolderView::new(holder, false, held.now_ms));
         let exceeded = self.run.warn_held.filter(|most| held.is_held_longer_than(*most));
-        (Code::Busy, exceeded.map_or(notice, |most| Notice::HeldTooLong { key: self.key(), held, most }))
+        (ExitKind::Busy, exceeded.map_or(notice, |most| Notice::HeldTooLong { key: self.key(), held, most }))
     }
 
     /// A failed release is only a warning: the command's status stands. After a loss there is nothing to add.
     fn released(&mut self, release: &Release) {
-        if self.report.outcome == Code::Lost || !self.is_started {
+        if self.report.outcome == ExitKind::Lost || !self.is_started {
             return;
         }
         let keep = self.run.hold_at_least.is_some();
@@ -287,21 +289,21 @@ impl<'a> Account<'a> {
             Release::Done => return,
             Release::Kept { until_ms } => {
                 self.report.kept_until_at = Some(instant(*until_ms));
-                return self.say(Incident::Kept { until_ms: *until_ms });
+                return self.say(RunNotice::Kept { until_ms: *until_ms });
             }
-            Release::NotOurs => Incident::WasNotHeld { keep },
+            Release::NotOurs => RunNotice::WasNotHeld { keep },
             Release::Unanswered(error) => self.not_released(keep, error),
         };
         self.remark(incident);
     }
 
-    fn not_released<'b>(&self, keep: bool, error: &'b str) -> Incident<'b> {
+    fn not_released<'b>(&self, keep: bool, error: &'b str) -> RunNotice<'b> {
         if let Some(blocks) = self.blocks_after_outage() {
-            return Incident::NotReleasedInOutage { keep, error, blocks };
+            return RunNotice::NotReleasedInOutage { keep, error, blocks };
         }
         // A renewal may have reached the store just before the release, and gone unanswered.
-        let left = (self.closed.unwrap_or_else(Boot::now) + self.ttl).left();
-        Incident::NotReleased { keep, error, left }
+        let left = (self.closed.unwrap_or_else(BootInstant::now) + self.ttl).left();
+        RunNotice::NotReleased { keep, error, left }
     }
 
     /// How long the lease can outlast an outage of the store, if the outage restarts it.
@@ -321,10 +323,10 @@ impl<'a> Account<'a> {
         Some(error.clone())
     }
 
-    pub(super) fn at_risk(&mut self, since: Boot, ends: Boot) {
+    pub(super) fn at_risk(&mut self, since: BootInstant, ends: BootInstant) {
         let error = self.blame_renewal();
         let (error, on_lost) = (error.as_deref(), self.run.on_lost);
-        self.say(Incident::AtRisk { silent: Boot::now().since(since), left: ends.left(), error, on_lost });
+        self.say(RunNotice::AtRisk { silent: BootInstant::now().since(since), left: ends.left(), error, on_lost });
     }
 
     pub(super) fn lost(&mut self, loss: Loss) -> Exit {
@@ -337,36 +339,36 @@ impl<'a> Account<'a> {
         let own = self.claims.all[self.subject].in_force();
         let is_given_up = self.report.unproven_reclaims > 0 && look.holders.iter().any(|holder| holder.id == own);
         let incident = if loss == Loss::Gone && is_given_up {
-            Incident::LostTooOften { on_lost }
+            RunNotice::LostTooOften { on_lost }
         } else {
-            Incident::Lost { loss, error: error.as_deref(), look: &look, on_lost }
+            RunNotice::Lost { loss, error: error.as_deref(), look: &look, on_lost }
         };
-        let incident = self.lost_in_pause(loss, error.as_deref()).map_or(incident, Incident::Pause);
-        self.conclude(Code::Lost, &Notice::Run(self.key(), incident));
+        let incident = self.lost_in_pause(loss, error.as_deref()).map_or(incident, RunNotice::Pause);
+        self.conclude(ExitKind::Lost, &Notice::Run(self.key(), incident));
         let other = look.holders.iter().find(|holder| holder.id != own);
         self.report.holder = other.map(|other| HolderView::new(other, false, look.now_ms));
-        Code::Lost.exit()
+        ExitKind::Lost.exit()
     }
 
     /// Says `incident` and notes it in the report, without changing the outcome.
-    pub(super) fn remark(&mut self, incident: Incident<'_>) {
+    pub(super) fn remark(&mut self, incident: RunNotice<'_>) {
         self.conclude(self.report.outcome, &Notice::Run(self.key(), incident));
     }
 
     pub(super) fn overran(&mut self) {
         self.before_kill();
         let in_force = RunSettings { grace: self.grace(), ..self.run.clone() };
-        let incident = self.paused.map_or(Incident::Overran(&in_force), |_| Incident::Pause(PauseNotice::Overran));
-        self.conclude(Code::MaxRuntime, &Notice::Run(self.key(), incident));
+        let incident = self.paused.map_or(RunNotice::Overran(&in_force), |_| RunNotice::Pause(PauseNotice::Overran));
+        self.conclude(ExitKind::MaxRuntime, &Notice::Run(self.key(), incident));
     }
 
     pub(super) fn keeper_gone(&mut self) -> Input {
         self.before_kill();
-        let notice = Notice::Run(self.key(), Incident::KeeperGone { is_spawned: self.is_spawned });
+        let notice = Notice::Run(self.key(), RunNotice::KeeperGone { is_spawned: self.is_spawned });
         // An earlier loss remains the outcome.
         match self.report.outcome {
-            Code::Lost => self.voice.say(&notice),
-            _ => self.conclude(Code::Software, &notice),
+            ExitKind::Lost => self.voice.say(&notice),
+            _ => self.conclude(ExitKind::Software, &notice),
         }
         Input::KeeperGone
     }
@@ -374,7 +376,7 @@ impl<'a> Account<'a> {
     /// Once the account is closed, the carrier is expected to end.
     fn thread_gone(&mut self) -> Input {
         if self.closed.is_none() {
-            self.remark(Incident::ThreadGone { is_held: self.granted.is_some() });
+            self.remark(RunNotice::ThreadGone { is_held: self.granted.is_some() });
         }
         Input::ThreadGone
     }
@@ -414,20 +416,20 @@ impl<'a> Account<'a> {
     pub(super) fn outlived(&self) {
         // This state may last hours, so the line cannot wait for the terminal to be restored.
         self.voice.resume(None);
-        self.say(Incident::Outlived(&self.report.unkilled));
+        self.say(RunNotice::Outlived(&self.report.unkilled));
     }
 
     /// The first process ended by itself, or of a signal that rlock forwarded.
     pub(super) fn ran(&mut self) {
-        if self.report.outcome == Code::Software {
-            self.report.outcome = Code::Ok;
+        if self.report.outcome == ExitKind::Software {
+            self.report.outcome = ExitKind::Ok;
         }
     }
 
     /// The command, if there was one, is over.
     pub(super) fn close(&mut self) {
-        self.closed = Some(Boot::now());
-        self.end_pause(Boot::now());
+        self.closed = Some(BootInstant::now());
+        self.end_pause(BootInstant::now());
         if let Some(terminal) = self.to_restore.take() {
             self.voice.resume(Some(terminal));
         }
@@ -435,7 +437,7 @@ impl<'a> Account<'a> {
     }
 
     fn held_ms(&self) -> Option<u64> {
-        self.report.held_ms.or(self.granted.map(|granted| ms(Boot::now().since(granted))))
+        self.report.held_ms.or(self.granted.map(|granted| ms(BootInstant::now().since(granted))))
     }
 
     /// Ends the wait or the hold, and returns the log entry of a run that ends in `exit`.
@@ -443,11 +445,11 @@ impl<'a> Account<'a> {
         self.progress.end();
         self.report.held_ms = self.held_ms();
         let Report { outcome, held_ms, waited_ms, renewals, .. } = self.report;
-        let outcome = if matches!(exit, Exit::Signal(_)) && !self.is_spawned { Code::Interrupted } else { outcome };
-        let waited_ms = Some(if held_ms.is_some() { waited_ms } else { ms(Boot::now().since(self.began)) });
+        let outcome = if matches!(exit, Exit::Signal(_)) && !self.is_spawned { ExitKind::Interrupted } else { outcome };
+        let waited_ms = Some(if held_ms.is_some() { waited_ms } else { ms(BootInstant::now().since(self.began)) });
         let mut entry =
             LogEntry { held_ms, waited_ms, renewals: Some(renewals), ..LogEntry::finished(outcome, exit.shown()) };
-        if outcome == Code::Lost && self.look_at_loss.as_ref().is_some_and(|look| look.revocation.is_some()) {
+        if outcome == ExitKind::Lost && self.look_at_loss.as_ref().is_some_and(|look| look.revocation.is_some()) {
             entry.result = Some(RunResult::ForceReleased);
         }
         entry
@@ -459,13 +461,13 @@ impl<'a> Account<'a> {
         report.code = exit.shown();
         let Exit::Signal(number) = exit else { return };
         report.signal = Some(number);
-        if report.outcome != Code::Software || report.why.is_some() || self.is_started {
+        if report.outcome != ExitKind::Software || report.why.is_some() || self.is_started {
             return;
         }
         if self.is_spawned {
             report.why = Some("a signal came before the keeper confirmed the start; the command may have run".into());
         } else {
-            (report.outcome, report.why) = (Code::Interrupted, Some("a signal ended the wait".into()));
+            (report.outcome, report.why) = (ExitKind::Interrupted, Some("a signal ended the wait".into()));
         }
     }
 }

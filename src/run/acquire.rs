@@ -12,13 +12,13 @@ use super::event_loop::sleep;
 use super::events::Input;
 use super::{FLUSH_TIMEOUT, setup};
 use crate::cli::Format;
-use crate::clock::{Boot, ms};
-use crate::exit::{Code, Exit};
-use crate::hold::handle::Handle;
-use crate::hold::lease::Loss;
-use crate::hold::words::Order;
+use crate::clock::{BootInstant, ms};
+use crate::exit::{Exit, ExitKind};
 use crate::keeper::Environment;
-use crate::report::{self, ClaimView, Detached, Notice};
+use crate::lock::handle::LockHandle;
+use crate::lock::lease::Loss;
+use crate::lock::message::ClaimCommand;
+use crate::report::{self, ClaimNotice, ClaimView, Notice};
 use crate::settings::{RunSettings, Settings};
 use crate::signal::{self, Signals};
 use crate::text::safe_json;
@@ -60,24 +60,24 @@ fn obtain(account: &mut Account<'_>, format: Format) -> anyhow::Result<Exit> {
     let mut carrier = setup::ask(account, levels)?;
     let failure = wait(account, &mut carrier, &signals).transpose().or_else(|| print(account, format).err().map(Err));
     let Some(failure) = failure else {
-        carrier.order(Order::Leave);
-        return Ok(Code::Ok.exit());
+        carrier.order(ClaimCommand::Leave);
+        return Ok(ExitKind::Ok.exit());
     };
     if account.claims.close() {
-        carrier.give_up(account.run.keys.iter().fold(Boot::now() + timing::LONGEST_TRY, |by, _| by + PER_KEY));
+        carrier.give_up(account.run.keys.iter().fold(BootInstant::now() + timing::LONGEST_TRY, |by, _| by + PER_KEY));
     }
     if !carrier.party.has_released_all() {
-        account.voice.say(&Notice::Claim(account.key(), Detached::LeftHeld(&account.claims.word())));
+        account.voice.say(&Notice::Claim(account.key(), ClaimNotice::LeftHeld(&account.claims.word())));
     }
     failure
 }
 
 /// Returns `None` once every key is held, or else the exit.
-fn wait(account: &mut Account<'_>, carrier: &mut Handle, signals: &Signals) -> anyhow::Result<Option<Exit>> {
+fn wait(account: &mut Account<'_>, carrier: &mut LockHandle, signals: &Signals) -> anyhow::Result<Option<Exit>> {
     let (timer, count) = (setup::timer()?, account.claims.all.len());
     loop {
         sleep(&timer, account.progress.next_at(&account.voice), &[Some(signals.as_fd()), carrier.fd()])
-            .context(Code::Os.error("cannot wait for events"))?;
+            .context(ExitKind::Os.error("cannot wait for events"))?;
         account.progress.show(&account.voice);
         while let Some(received) = signals.read() {
             if received.signal == libc::SIGTSTP {
@@ -93,24 +93,24 @@ fn wait(account: &mut Account<'_>, carrier: &mut Handle, signals: &Signals) -> a
             return Ok(match input {
                 // No renewal follows that would reveal an earlier key's removal, so confirm them all now.
                 Input::Granted { .. } if count > 1 => {
-                    carrier.order_members(0..count, Order::Renew);
+                    carrier.order_members(0..count, ClaimCommand::Renew);
                     continue;
                 }
                 Input::Renewed { sent, .. } if count > 1 && Some(sent) < account.granted => continue,
                 // This process was stopped after the reply: wait for the renewal, which is due.
                 Input::Granted { sent, .. } | Input::Renewed { sent, .. }
-                    if Boot::now().since(sent) >= timing::renew_every(account.run.ttl) =>
+                    if BootInstant::now().since(sent) >= timing::renew_every(account.run.ttl) =>
                 {
                     continue;
                 }
                 Input::Granted { .. } | Input::Renewed { .. } => None,
                 Input::NotObtained(exit) => Some(exit),
-                Input::SelfDeadlock => Some(Code::Usage.exit()),
+                Input::SelfDeadlock => Some(ExitKind::Usage.exit()),
                 Input::Lost(loss) => Some(account.lost(loss)),
-                _ => Some(Code::Software.exit()),
+                _ => Some(ExitKind::Software.exit()),
             });
         }
-        if account.granted.is_some_and(|at| Boot::now().since(at) > account.settings.store.timeout) {
+        if account.granted.is_some_and(|at| BootInstant::now().since(at) > account.settings.store.timeout) {
             return Ok(Some(account.lost(Loss::Late)));
         }
     }
@@ -140,5 +140,5 @@ fn print(account: &Account<'_>, format: Format) -> anyhow::Result<()> {
     account.voice.finish(FLUSH_TIMEOUT);
     let printed =
         report::within(timing::LONGEST_TRY, move || io::stdout().write_all((lines.join("\n") + "\n").as_bytes()));
-    Ok(printed.map_err(|error| Code::Os.error(format!("cannot print the claim: {error}; the lock is released")))?)
+    Ok(printed.map_err(|error| ExitKind::Os.error(format!("cannot print the claim: {error}; the lock is released")))?)
 }

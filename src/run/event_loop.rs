@@ -15,17 +15,17 @@ use nix::sys::timerfd::{Expiration, TimerFd};
 use nix::unistd::Pid;
 
 use super::account::Account;
-use super::events::{Do, Input, Policy};
+use super::events::{Action, Input, Policy};
 use super::parent::Parent;
 use super::supervisor::Supervisor;
-use crate::child::{self, Program, Survivor, Why};
-use crate::clock::Boot;
-use crate::exit::{Code, Exit};
-use crate::hold::handle::Handle;
-use crate::hold::lease::{Lease, Plan};
-use crate::hold::words::Order;
+use crate::child::{self, Program, SurvivalReason, Survivor};
+use crate::clock::BootInstant;
+use crate::exit::{Exit, ExitKind};
 use crate::keeper::{self, Keeper, KeeperEvent};
-use crate::report::{Incident, Notice, PauseNotice};
+use crate::lock::handle::LockHandle;
+use crate::lock::lease::{Lease, LeaseConfig};
+use crate::lock::message::ClaimCommand;
+use crate::report::{Notice, PauseNotice, RunNotice};
 use crate::settings::RunSettings;
 use crate::signal::{self, Signals};
 use crate::timing;
@@ -40,13 +40,13 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 const DYING: Duration = Duration::from_millis(200);
 
 /// The resources that the loop acts on.
-pub(super) struct Parts {
+pub(super) struct Resources {
     pub(super) program: Program,
     pub(super) signals: Signals,
     pub(super) timer: TimerFd,
     /// `None` once dismissed.
     pub(super) keeper: Option<Keeper>,
-    pub(super) carrier: Handle,
+    pub(super) carrier: LockHandle,
     /// With `--die-with-parent`, until it dies.
     pub(super) parent: Option<Parent>,
 }
@@ -54,7 +54,7 @@ pub(super) struct Parts {
 /// The loop's state.
 pub(super) struct EventLoop<'a, 'b> {
     account: &'a mut Account<'b>,
-    parts: Parts,
+    parts: Resources,
     supervisor: Supervisor,
     exiting_keeper: Option<Pid>,
     /// The command's first process.
@@ -66,14 +66,14 @@ pub(super) struct EventLoop<'a, 'b> {
     is_asked_to_stop: bool,
     is_releasing: bool,
     /// When the running command's tree is counted next.
-    count_at: Option<Boot>,
+    count_at: Option<BootInstant>,
 }
 
 impl<'a, 'b> EventLoop<'a, 'b> {
-    pub(super) fn new(account: &'a mut Account<'b>, parts: Parts) -> Self {
+    pub(super) fn new(account: &'a mut Account<'b>, parts: Resources) -> Self {
         let RunSettings { ttl, grace, on_lost, signal, forward, max_runtime, hold_at_least, hold_tree, .. } =
             *account.run;
-        let plan = Plan { ttl, grace, on_lost };
+        let plan = LeaseConfig { ttl, grace, on_lost };
         let supervisor = Supervisor::new(Policy { plan, signal, forward, max_runtime, hold_at_least, hold_tree });
         Self {
             account,
@@ -95,7 +95,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             // The keeper first, because its events are ordered; then the deadline; then signals before the store, so
             // that nothing is spawned after a stop signal.
             self.hear_keeper();
-            if self.count_at.is_some_and(|at| Boot::now() >= at) {
+            if self.count_at.is_some_and(|at| BootInstant::now() >= at) {
                 self.count_tree();
                 self.hear_keeper();
             }
@@ -123,13 +123,13 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let keeper = self.parts.keeper.as_ref().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
         let fds = [Some(self.parts.signals.as_fd()), self.parts.carrier.fd(), keeper];
         sleep(&self.parts.timer, due.into_iter().flatten().min(), &fds)
-            .context(Code::Os.error("cannot wait for events"))
+            .context(ExitKind::Os.error("cannot wait for events"))
     }
 
     /// The loop cannot go on: kills the command, then releases the key.
     fn abort(&mut self) {
         self.account.before_kill();
-        let now = Boot::now();
+        let now = BootInstant::now();
         let survivors = self.kill(self.deadline().unwrap_or(now + DYING).min(now + DYING));
         self.account.cannot_stop(&survivors);
         if let Some(keeper) = self.parts.keeper.take().filter(|_| survivors.is_empty() && self.account.claims.close()) {
@@ -141,8 +141,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn reap_keeper(&self) {
         let Some(pid) = self.exiting_keeper else { return };
-        let by = Boot::now() + KEEPER_EXIT_TIMEOUT;
-        while !keeper::reap_exited(pid) && Boot::now() < by {
+        let by = BootInstant::now() + KEEPER_EXIT_TIMEOUT;
+        while !keeper::reap_exited(pid) && BootInstant::now() < by {
             // On error, just loop again.
             let _ = sleep(&self.parts.timer, Some(by), &[Some(self.parts.signals.as_fd())]);
             while self.parts.signals.read().is_some() {}
@@ -230,74 +230,74 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     /// A larger tree must be killed earlier, and it may grow while no renewal succeeds.
     fn count_tree(&mut self) {
         if let Some(keeper) = &self.parts.keeper {
-            self.feed(Input::TreeSize(keeper.tree().tasks(timing::MOST_TASKS, Boot::now() + timing::COUNTING)));
+            self.feed(Input::TreeSize(keeper.tree().tasks(timing::MOST_TASKS, BootInstant::now() + timing::COUNTING)));
         }
         self.plan_count();
     }
 
     /// Past the deadline a command lives on only paused or with `--on-lost warn`, and a renewal plans the next count.
     fn plan_count(&mut self) {
-        let left = self.deadline().map(Boot::left).filter(|left| !left.is_zero() && self.parts.keeper.is_some());
-        self.count_at = left.map(|left| Boot::now() + timing::count_every(left));
+        let left = self.deadline().map(BootInstant::left).filter(|left| !left.is_zero() && self.parts.keeper.is_some());
+        self.count_at = left.map(|left| BootInstant::now() + timing::count_every(left));
     }
 
     fn feed(&mut self, input: Input) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
-            for todo in self.supervisor.next(input, Boot::now()) {
+            for todo in self.supervisor.next(input, BootInstant::now()) {
                 inputs.extend(self.carry_out(todo));
             }
         }
     }
 
     /// Performs `todo` and returns its immediate result, if it has one.
-    fn carry_out(&mut self, todo: Do) -> Option<Input> {
-        let (keeper, now) = (self.parts.keeper.as_ref(), Boot::now());
+    fn carry_out(&mut self, todo: Action) -> Option<Input> {
+        let (keeper, now) = (self.parts.keeper.as_ref(), BootInstant::now());
         match todo {
-            Do::GiveUp => self.end_claims(Order::give_up(now)),
-            Do::Spawn => return self.spawn(),
-            Do::ArmKeeper(instants) => {
+            Action::GiveUp => self.end_claims(ClaimCommand::give_up(now)),
+            Action::Spawn => return self.spawn(),
+            Action::ArmKeeper(instants) => {
                 keeper?.set_instants(instants, self.supervisor.lease().map(Lease::ends_at));
                 keeper.filter(|_| self.account.is_spawned)?.resume();
             }
-            Do::CheckPause => return (!keeper?.has_paused()).then_some(Input::NotPaused),
-            Do::SaySignalInPause(number) => self.account.say(Incident::Pause(PauseNotice::Signal(number))),
-            Do::Forward(number) => {
+            Action::CheckPause => return (!keeper?.has_paused()).then_some(Input::NotPaused),
+            Action::SaySignalInPause(number) => self.account.say(RunNotice::Pause(PauseNotice::Signal(number))),
+            Action::Forward(number) => {
                 // The process may have ended, but it is not reaped yet, so its pid cannot have been reused.
                 let first = child::signal(self.first?, number)?;
                 self.account.report_once(slice::from_ref(&first), &Notice::NotForwarded(number, &first));
             }
-            Do::SignalTree(number) => self.account.cannot_stop(&keeper?.tree().signal(number)),
-            Do::KillTree { by } => return Some(self.kill_tree(by)),
-            Do::CheckTree if keeper.is_some_and(|keeper| crate::proc::has_live_child(keeper.pid())) => {}
-            Do::CountSurvivors | Do::CheckTree => {
+            Action::SignalTree(number) => self.account.cannot_stop(&keeper?.tree().signal(number)),
+            Action::KillTree { by } => return Some(self.kill_tree(by)),
+            Action::CheckTree if keeper.is_some_and(|keeper| crate::proc::has_live_child(keeper.pid())) => {}
+            Action::CountSurvivors | Action::CheckTree => {
                 self.account.report.left_running = keeper.map_or(0, Keeper::count);
                 return Some(Input::Survivors(self.account.report.left_running));
             }
-            Do::SayLost(loss) => _ = self.account.lost(loss),
-            Do::SayAdoptersStopped(number) => self.account.remark(Incident::AdoptersStopped(number)),
-            Do::SayHoldingTree(count) => self.account.say(Incident::HoldingTree(count)),
-            Do::SayTreeStopped(number) => self.account.remark(Incident::TreeStopped(number)),
-            Do::SayParentDied(signal) => self.account.say(Incident::ParentDied(signal)),
-            Do::SayLeftToAdopter => self.account.say(Incident::LeftToAdopter),
-            Do::SayAtRisk { since, ends } => self.account.at_risk(since, ends),
-            Do::SayOverrun => self.account.overran(),
-            Do::SayOutlived => self.account.outlived(),
-            Do::StopSelf(number) => return self.suspend(number),
-            Do::Release { .. } if !self.account.claims.close() => return Some(Input::Adopted),
-            Do::Release { keep_until } => self.release(keep_until, now),
-            Do::Abandon => self.dismiss(Order::Leave),
-            Do::LeaveToKeeper => {
+            Action::SayLost(loss) => _ = self.account.lost(loss),
+            Action::SayAdoptersStopped(number) => self.account.remark(RunNotice::AdoptersStopped(number)),
+            Action::SayHoldingTree(count) => self.account.say(RunNotice::HoldingTree(count)),
+            Action::SayTreeStopped(number) => self.account.remark(RunNotice::TreeStopped(number)),
+            Action::SayParentDied(signal) => self.account.say(RunNotice::ParentDied(signal)),
+            Action::SayLeftToAdopter => self.account.say(RunNotice::LeftToAdopter),
+            Action::SayAtRisk { since, ends } => self.account.at_risk(since, ends),
+            Action::SayOverrun => self.account.overran(),
+            Action::SayOutlived => self.account.outlived(),
+            Action::StopSelf(number) => return self.suspend(number),
+            Action::Release { .. } if !self.account.claims.close() => return Some(Input::Adopted),
+            Action::Release { keep_until } => self.release(keep_until, now),
+            Action::Abandon => self.dismiss(ClaimCommand::Leave),
+            Action::LeaveToKeeper => {
                 // Closing the socket tells the keeper that it is on its own.
                 self.parts.keeper = None;
-                self.dismiss(Order::Leave);
+                self.dismiss(ClaimCommand::Leave);
             }
-            Do::Finish(exit) => self.exit = Some(exit),
+            Action::Finish(exit) => self.exit = Some(exit),
         }
         None
     }
 
-    fn deadline(&self) -> Option<Boot> {
+    fn deadline(&self) -> Option<BootInstant> {
         self.supervisor.lease().map(Lease::deadline)
     }
 
@@ -339,9 +339,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn stop(&mut self, number: i32) {
         match self.deadline() {
             Some(deadline) if self.account.run.on_lost.pause_at_most().is_some() => {
-                self.account.say(Incident::Pause(PauseNotice::Suspended(deadline.left())));
+                self.account.say(RunNotice::Pause(PauseNotice::Suspended(deadline.left())));
             }
-            Some(deadline) => self.account.say(Incident::Suspended(deadline.left())),
+            Some(deadline) => self.account.say(RunNotice::Suspended(deadline.left())),
             None => self.account.voice.say(&Notice::WaitSuspended(self.account.key())),
         }
         self.account.voice.finish(FLUSH_TIMEOUT);
@@ -350,27 +350,27 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     /// Retries for as long as the lease lasts, within `--store-timeout`: until then a failure blocks the key.
-    fn release(&mut self, keep_until: Option<Boot>, now: Boot) {
+    fn release(&mut self, keep_until: Option<BootInstant>, now: BootInstant) {
         let timeout = self.account.settings.store.timeout;
         let mut by = now + if self.is_asked_to_stop { timeout.min(timing::BRIEF_RELEASE) } else { timeout };
-        if self.account.blocks_after_outage().is_none() || self.account.report.outcome == Code::Lost {
+        if self.account.blocks_after_outage().is_none() || self.account.report.outcome == ExitKind::Lost {
             by = by.min(self.deadline().unwrap_or(now));
         }
         self.is_releasing = true;
-        self.dismiss(Order::release(by, now, keep_until));
+        self.dismiss(ClaimCommand::release(by, now, keep_until));
     }
 
     /// Notes that rlock should end soon, and leaves a release that is under way only one more try.
     fn hurry(&mut self) {
         self.is_asked_to_stop = true;
         if self.is_releasing {
-            let now = Boot::now();
-            self.parts.carrier.order(Order::release(now, now, None));
+            let now = BootInstant::now();
+            self.parts.carrier.order(ClaimCommand::release(now, now, None));
         }
     }
 
     /// Gives the carrier its last order first, because others wait for the key; the keeper has nothing left to guard.
-    fn dismiss(&mut self, order: Order) {
+    fn dismiss(&mut self, order: ClaimCommand) {
         self.end_claims(order);
         if let Some(keeper) = self.parts.keeper.take() {
             self.exiting_keeper = Some(keeper.done());
@@ -379,25 +379,28 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     /// The log entry goes first, so that it can travel with the last word.
-    fn end_claims(&mut self, order: Order) {
+    fn end_claims(&mut self, order: ClaimCommand) {
         self.parts.carrier.summarise(self.account.summarise(self.supervisor.exit()));
         self.parts.carrier.order(order);
     }
 
     fn is_first_stopped(&self) -> bool {
         // A pause hides whether the process was stopped before it.
-        self.first.is_some_and(|first| crate::proc::is_stopped(first) || self.supervisor.is_paused(Boot::now()))
+        self.first.is_some_and(|first| crate::proc::is_stopped(first) || self.supervisor.is_paused(BootInstant::now()))
     }
 
-    fn kill(&self, by: Boot) -> Vec<Survivor> {
+    fn kill(&self, by: BootInstant) -> Vec<Survivor> {
         self.parts.keeper.as_ref().map(|keeper| keeper.tree().kill(by)).unwrap_or_default()
     }
 
-    fn kill_tree(&mut self, by: Boot) -> Input {
+    fn kill_tree(&mut self, by: BootInstant) -> Input {
         let mut survivors = self.kill(by);
         // Do not send the operator after a process that is about to die.
-        if survivors.iter().any(|survivor| survivor.why == Why::NotDead && !self.account.has_reported(survivor)) {
-            survivors = self.kill(Boot::now() + DYING);
+        if survivors
+            .iter()
+            .any(|survivor| survivor.why == SurvivalReason::NotDead && !self.account.has_reported(survivor))
+        {
+            survivors = self.kill(BootInstant::now() + DYING);
         }
         self.account.cannot_stop(&survivors);
         Input::Killed { all: survivors.is_empty() }
@@ -415,7 +418,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 }
 
 /// Waits until one of `fds` is readable, or for `until`. Unlike poll's timeout, the timer counts suspend.
-pub(super) fn sleep(timer: &TimerFd, until: Option<Boot>, fds: &[Option<BorrowedFd<'_>>]) -> nix::Result<()> {
+pub(super) fn sleep(timer: &TimerFd, until: Option<BootInstant>, fds: &[Option<BorrowedFd<'_>>]) -> nix::Result<()> {
     match until {
         Some(at) => timer.set(Expiration::OneShot(at.since_boot().into()), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?,
         None => timer.unset()?,

@@ -2,17 +2,20 @@
 
 use std::time::Duration;
 
-use crate::child::Ending;
-use crate::clock::Boot;
+use crate::child::ChildStatus;
+use crate::clock::BootInstant;
 use crate::exit::Exit;
-use crate::hold::lease::{Loss, Plan};
-use crate::keeper::Instants;
+use crate::keeper::Deadlines;
+use crate::lock::lease::{LeaseConfig, Loss};
+
+#[doc(hidden)]
+pub use crate::compat::in_events::*;
 
 /// What the user asked for on loss, signals and limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     /// The timing of the lease.
-    pub plan: Plan,
+    pub plan: LeaseConfig,
     /// The first signal when the lease is lost.
     pub signal: i32,
     /// Whether signals are forwarded to the command.
@@ -43,13 +46,13 @@ pub enum Input {
     /// The ttl of the grant that follows. An adopted claim brings its own.
     Ttl(Duration),
     /// The key is ours: the request was sent at `sent` and answered with `left`.
-    Granted { sent: Boot, left: Duration },
+    Granted { sent: BootInstant, left: Duration },
     /// The wait could never end: an enclosing rlock holds the key.
     SelfDeadlock,
     /// The wait ended without the key.
     NotObtained(Exit),
     /// The lease was renewed.
-    Renewed { sent: Boot, left: Duration },
+    Renewed { sent: BootInstant, left: Duration },
     /// The number of processes and threads in the command's tree.
     TreeSize(usize),
     /// The store confirmed that the lease is lost.
@@ -67,7 +70,7 @@ pub enum Input {
     /// The command was stopped by this signal.
     Stopped(i32),
     /// The first process ended.
-    Ended(Ending),
+    Ended(ChildStatus),
     /// The keeper signalled or killed the tree because rlock was late.
     KeeperActed,
     /// The keeper has not paused the tree in time.
@@ -82,13 +85,13 @@ pub enum Input {
 
 /// An action for the event loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Do {
+pub enum Action {
     /// Leave the queue; [`Input::NotObtained`] or [`Input::Released`] follows.
     GiveUp,
     /// Have the keeper start the command; [`Input::Started`] or [`Input::NotStarted`] follows.
     Spawn,
     /// Tell the keeper when to act.
-    ArmKeeper(Option<Instants>),
+    ArmKeeper(Option<Deadlines>),
     /// Find out whether the keeper has paused the tree; if not, [`Input::NotPaused`] follows.
     CheckPause,
     /// Say that a paused command cannot act on this signal.
@@ -98,10 +101,10 @@ pub enum Do {
     /// Send the signal, then CONT, to the whole tree.
     SignalTree(i32),
     /// Kill the tree until it is empty or `by` has passed; [`Input::Killed`] follows.
-    KillTree { by: Boot },
+    KillTree { by: BootInstant },
     /// Count the remaining processes; [`Input::Survivors`] follows.
     CountSurvivors,
-    /// Like [`Do::CountSurvivors`], unless a quick check finds a live process; then nothing follows.
+    /// Like [`Action::CountSurvivors`], unless a quick check finds a live process; then nothing follows.
     CheckTree,
     /// Say that `--hold-tree` waits for this many processes.
     SayHoldingTree(usize),
@@ -110,7 +113,7 @@ pub enum Do {
     /// Say that the parent has died, and which signal the command gets if there is one.
     SayParentDied(Option<i32>),
     /// Warn that the lease has not been renewed `since`, and that the `--on-lost` action is due at `ends`.
-    SayAtRisk { since: Boot, ends: Boot },
+    SayAtRisk { since: BootInstant, ends: BootInstant },
     /// Say that the lease is lost.
     SayLost(Loss),
     /// Say that `--max-runtime` expired.
@@ -125,7 +128,7 @@ pub enum Do {
     StopSelf(i32),
     /// Dismiss the keeper and release the key, or keep it until this instant; [`Input::Released`] or
     /// [`Input::Adopted`] follows.
-    Release { keep_until: Option<Boot> },
+    Release { keep_until: Option<BootInstant> },
     /// Dismiss the keeper and leave the key as it is.
     Abandon,
     /// Leave the key as it is, and the survivors to the keeper.

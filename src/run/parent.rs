@@ -8,7 +8,7 @@ use nix::sys::prctl;
 use nix::sys::signal::Signal;
 use nix::unistd::getppid;
 
-use crate::exit::{Code, Error};
+use crate::exit::{Error, ExitKind};
 use crate::signal::Received;
 use crate::sys;
 
@@ -21,7 +21,7 @@ impl Parent {
     /// Call it on the main thread, with signals blocked.
     pub(super) fn watch() -> Result<Self, Error> {
         prctl::set_pdeathsig(Signal::SIGCHLD).map_err(|errno| {
-            Code::Os.error(format!("cannot watch the parent process: {}; omit --die-with-parent", errno.desc()))
+            ExitKind::Os.error(format!("cannot watch the parent process: {}; omit --die-with-parent", errno.desc()))
         })?;
         Ok(Self { has_lost_a_thread: false })
     }

@@ -8,23 +8,23 @@ use nix::sys::timerfd::{ClockId, TimerFd, TimerFlags};
 
 use super::account::Account;
 use super::claims::{Outer, RunClaim};
-use super::event_loop::Parts;
+use super::event_loop::Resources;
 use super::parent::Parent;
 use crate::child::Program;
-use crate::claim::{Ask, ClaimId};
-use crate::clock::{Boot, ms};
-use crate::exit::{Code, Error};
-use crate::hold::claimant::{Adoption, Claimant, Terms};
-use crate::hold::gate::Gate;
-use crate::hold::handle::Handle;
-use crate::hold::party::Party;
+use crate::claim::{AcquireRequest, ClaimId};
+use crate::clock::{BootInstant, ms};
+use crate::exit::{Error, ExitKind};
 use crate::keeper::{Keeper, PauseSpec, Spec};
 use crate::key::Key;
+use crate::lock::claim_file::ClaimFile;
+use crate::lock::claimant::{Adoption, ClaimConfig, Claimant};
+use crate::lock::handle::LockHandle;
+use crate::lock::lock_set::LockSet;
 use crate::net::cancel::Cancel;
 use crate::settings::Command;
 use crate::signal::Signals;
-use crate::store::{Options, Store, Wanted};
-use crate::{stores, sys};
+use crate::store::{Options, Requirement, Store};
+use crate::{registry, sys};
 
 /// How long a run that cannot begin waits for the store to drop its claim.
 const DROP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -33,7 +33,10 @@ const DROP_TIMEOUT: Duration = Duration::from_millis(500);
 type Opened = (Box<dyn Store>, Cancel);
 
 /// Finds the command, forks the keeper and starts the carriers, which ask for the keys.
-pub(super) fn start(account: &mut Account<'_>, open: impl FnOnce(&Cancel) -> Box<dyn Store>) -> anyhow::Result<Parts> {
+pub(super) fn start(
+    account: &mut Account<'_>,
+    open: impl FnOnce(&Cancel) -> Box<dyn Store>,
+) -> anyhow::Result<Resources> {
     let program = match account.run.command.clone().context("a run needs a command")? {
         Command::Shell(line) => Program::shell(line)?,
         Command::Argv(words) => Program::find(words)?,
@@ -48,13 +51,13 @@ pub(super) fn start(account: &mut Account<'_>, open: impl FnOnce(&Cancel) -> Box
     let (keeper, timer) = (Keeper::fork(spec)?, timer()?);
     let mut carrier = ask(account, levels)?;
     // The keeper got ready while the first request was in flight.
-    keeper.wait_ready().inspect_err(|_| carrier.give_up(Boot::now() + DROP_TIMEOUT))?;
-    Ok(Parts { program, signals, timer, keeper: Some(keeper), carrier, parent })
+    keeper.wait_ready().inspect_err(|_| carrier.give_up(BootInstant::now() + DROP_TIMEOUT))?;
+    Ok(Resources { program, signals, timer, keeper: Some(keeper), carrier, parent })
 }
 
 pub(super) fn timer() -> anyhow::Result<TimerFd> {
     TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK)
-        .context(Code::Os.error("cannot open a timer (see ulimit -n)"))
+        .context(ExitKind::Os.error("cannot open a timer (see ulimit -n)"))
 }
 
 /// Opens the stores and makes the claims. Returns the stores in the order of taking, and the descriptors that the keeper
@@ -66,16 +69,16 @@ pub(super) fn enrol(
     let (run, replicas, claims) = (account.run, account.settings.store.options.replicas, &mut account.claims);
     let (mut store, cancel) = with_cancel(open)?;
     let detached = run.hold_at_least.is_some() || run.command.is_none();
-    stores::check(store.as_ref(), Wanted::Claim { limit: run.limit, ttl: run.ttl, detached, replicas })?;
+    registry::check(store.as_ref(), Requirement::Claim { limit: run.limit, ttl: run.ttl, detached, replicas })?;
     if run.max_queue.is_some() {
-        stores::check(store.as_ref(), Wanted::Queue)?;
+        registry::check(store.as_ref(), Requirement::Queue)?;
     }
     let (mut levels, mut keep) = (Vec::new(), Vec::new());
     for key in &run.keys {
         let claim = new_claim(key, store.as_mut(), &mut keep)?;
         let outer = run.reenter.then(|| claims.enter(key, &store.name())).flatten();
         keep.extend(outer.as_ref().and_then(|outer| store.join(outer.id)).map(|fd| fd.as_raw_fd()));
-        claims.all.push(RunClaim { gate: Gate::create(claim.id), outer, ..claim });
+        claims.all.push(RunClaim { gate: ClaimFile::create(claim.id), outer, ..claim });
     }
     // An adopter skips the host's queue, which may be waiting for the very claim that it adopts. So does a run
     // that might have to be refused, which only the holders on the server can tell.
@@ -86,7 +89,7 @@ pub(super) fn enrol(
         .map(|claim| claim.key.clone())
         .collect();
     if !queued.is_empty()
-        && let Some(url) = stores::first_level(store.as_ref())
+        && let Some(url) = registry::first_level(store.as_ref())
     {
         let options = Options { log: account.settings.store.options.log, ..Options::default() };
         let (mut local, cancel) = with_cancel(|cancel| url.open(&options, cancel))?;
@@ -107,7 +110,7 @@ fn with_cancel(open: impl FnOnce(&Cancel) -> Box<dyn Store>) -> anyhow::Result<O
 }
 
 fn new_cancel() -> anyhow::Result<Cancel> {
-    Cancel::new().context(Code::Os.error("cannot open a descriptor (see ulimit -n)"))
+    Cancel::new().context(ExitKind::Os.error("cannot open a descriptor (see ulimit -n)"))
 }
 
 fn new_claim(key: &Key, store: &mut dyn Store, keep: &mut Vec<RawFd>) -> Result<RunClaim, Error> {
@@ -117,10 +120,10 @@ fn new_claim(key: &Key, store: &mut dyn Store, keep: &mut Vec<RawFd>) -> Result<
 }
 
 /// Starts a carrier for each store, which asks for the first key.
-pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>) -> anyhow::Result<Handle> {
+pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>) -> anyhow::Result<LockHandle> {
     account.begin(random_delay(account.run.jitter)?);
     let (count, first_level) = (account.claims.all.len(), account.claims.first_level);
-    let party = Party::of(count, account.settings.store.timeout).with_first_level(first_level);
+    let party = LockSet::of(count, account.settings.store.timeout).with_first_level(first_level);
     let party = party.sorted_by(|at| &account.claims.all[at].key);
     let first = party.first();
     let ranges = [0..first_level, first_level..count].into_iter().filter(|range| !range.is_empty());
@@ -128,14 +131,21 @@ pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>) -> anyhow::Res
         let members = range.map(|at| member(account, at, at == first, store.name())).collect();
         (store, cancel, members)
     });
-    Handle::start(party, loads.collect(), new_cancel()?)
-        .context(Code::Os.error("cannot start a thread (see ulimit -u and -v)"))
+    LockHandle::start(party, loads.collect(), new_cancel()?)
+        .context(ExitKind::Os.error("cannot start a thread (see ulimit -u and -v)"))
 }
 
 fn member(account: &Account<'_>, at: usize, is_first: bool, store: String) -> (Key, Claimant) {
     let (run, claim) = (account.run, &account.claims.all[at]);
     let (wait, record) = (run.wait != Some(Duration::ZERO), account.report.who.to_members());
-    let ask = Ask { id: claim.id, limit: run.limit, ttl_ms: ms(run.ttl), process: run.command.is_some(), wait, record };
+    let ask = AcquireRequest {
+        id: claim.id,
+        limit: run.limit,
+        ttl_ms: ms(run.ttl),
+        process: run.command.is_some(),
+        wait,
+        record,
+    };
     let adoption = claim.outer.as_ref().map(|Outer { id, charter, .. }| Adoption {
         id: *id,
         number: charter.number,
@@ -144,14 +154,14 @@ fn member(account: &Account<'_>, at: usize, is_first: bool, store: String) -> (K
         // `acquire` cannot adopt: its `release` would drop the enclosing claim.
         is_enough: ask.process && charter.limit.stricter(run.limit) == charter.limit,
     });
-    let terms = Terms { ask, wait: run.wait, store_timeout: account.settings.store.timeout, store };
+    let terms = ClaimConfig { ask, wait: run.wait, store_timeout: account.settings.store.timeout, store };
     let claimant = if is_first { Claimant::new } else { Claimant::ahead };
     (claim.key.clone(), claimant(terms, account.began).adopting(adoption).when_busy(run.max_queue, run.busy_code))
 }
 
 fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|error| Code::Os.error(format!("cannot get random numbers: {error}")))?;
+    getrandom::fill(&mut bytes).map_err(|error| ExitKind::Os.error(format!("cannot get random numbers: {error}")))?;
     Ok(bytes)
 }
 

@@ -1,20 +1,20 @@
 //! Decides what happens next to the command.
 //!
-//! An [`Input`] and the current instant go in, [`Do`]s come out. Nothing here reads a clock, a socket or a process.
+//! An [`Input`] and the current instant go in, [`Action`]s come out. Nothing here reads a clock, a socket or a process.
 
+mod hold_tree;
 mod pause;
-mod relatives;
 mod stage;
 
 use std::mem;
 use std::time::Duration;
 
 use self::stage::{Stage, StopCause, Stopping};
-use super::events::{Do, Input, Policy};
-use crate::child::Ending;
-use crate::clock::Boot;
-use crate::exit::{Code, Exit};
-use crate::hold::lease::{Act, Lease, Loss};
+use super::events::{Action, Input, Policy};
+use crate::child::ChildStatus;
+use crate::clock::BootInstant;
+use crate::exit::{Exit, ExitKind};
+use crate::lock::lease::{Lease, LeaseAction, Loss};
 use crate::{signal, timing};
 
 /// How often a tree that was signalled is counted.
@@ -29,7 +29,7 @@ pub struct Supervisor {
     lease: Option<Lease>,
     stopping: Option<Stopping>,
     /// When the keeper was told to start the command.
-    spawned_at: Option<Boot>,
+    spawned_at: Option<BootInstant>,
     is_started: bool,
     /// Signals to forward once the command has started, or resumed.
     early_signals: Vec<i32>,
@@ -39,7 +39,7 @@ pub struct Supervisor {
     has_outlived: bool,
     exit: Exit,
     /// The answer to the current input.
-    todo: Vec<Do>,
+    todo: Vec<Action>,
 }
 
 impl Supervisor {
@@ -55,7 +55,7 @@ impl Supervisor {
             early_signals: Vec::new(),
             skip_release: false,
             has_outlived: false,
-            exit: Code::Software.exit(),
+            exit: ExitKind::Software.exit(),
             todo: Vec::new(),
         }
     }
@@ -76,7 +76,7 @@ impl Supervisor {
     }
 
     /// When the next [`Input::Tick`] is due.
-    pub fn wake_at(&self) -> Option<Boot> {
+    pub fn wake_at(&self) -> Option<BootInstant> {
         let lease = self.lease.as_ref().filter(|_| self.stage.has_command()).and_then(Lease::next_at);
         let stage = match self.stage {
             Stage::Draining { count_at: at } | Stage::Late { until: at } | Stage::Lingering { retry_at: at } => {
@@ -88,13 +88,13 @@ impl Supervisor {
     }
 
     /// When `--max-runtime` expires. A command whose first process has ended was in time, unless rlock waits for others.
-    fn overrun_at(&self) -> Option<Boot> {
+    fn overrun_at(&self) -> Option<BootInstant> {
         let applies =
             matches!(self.stage, Stage::Starting | Stage::Running | Stage::Lingering { .. }) && !self.is_cut_short();
         Some(self.spawned_at.filter(|_| applies || self.is_holding_tree())? + self.policy.max_runtime?)
     }
 
-    fn kill_at(&self) -> Option<Boot> {
+    fn kill_at(&self) -> Option<BootInstant> {
         match self.stage {
             Stage::Starting | Stage::Running | Stage::Draining { .. } => self.stopping?.kill_at,
             Stage::Outlived { kill_at } => Some(kill_at),
@@ -116,7 +116,7 @@ impl Supervisor {
     }
 
     /// What to do about `input` at `now`.
-    pub fn next(&mut self, input: Input, now: Boot) -> Vec<Do> {
+    pub fn next(&mut self, input: Input, now: BootInstant) -> Vec<Action> {
         // Check the deadline first: after a pause the input may be stale. The keeper's events are exempt, as is anything
         // read along with them: an end reported before the keeper's own signals happened in time. A tick follows them.
         match input {
@@ -125,7 +125,7 @@ impl Supervisor {
             _ => self.tick(now),
         }
         match input {
-            Input::Stopped(number) if signal::is_job_control(number) => self.todo.push(Do::StopSelf(number)),
+            Input::Stopped(number) if signal::is_job_control(number) => self.todo.push(Action::StopSelf(number)),
             Input::Signal { number, from_terminal, from_command } => {
                 self.signalled(number, from_terminal, from_command, now);
             }
@@ -140,12 +140,12 @@ impl Supervisor {
             }
             Input::Adopted => self.linger(now),
             Input::Granted { sent, left } => self.granted(sent, left, now),
-            Input::SelfDeadlock if self.stage == Stage::Asking => self.give_up(Code::Usage.exit()),
+            Input::SelfDeadlock if self.stage == Stage::Asking => self.give_up(ExitKind::Usage.exit()),
             Input::NotObtained(exit) => {
                 if self.stage == Stage::Asking {
                     self.exit = exit;
                 }
-                self.finish(Some(Do::Abandon));
+                self.finish(Some(Action::Abandon));
             }
             Input::Renewed { sent, left } => self.renewed(sent, left, now),
             Input::TreeSize(tasks) => self.sized(tasks, now),
@@ -173,7 +173,7 @@ impl Supervisor {
         mem::take(&mut self.todo)
     }
 
-    fn tick(&mut self, now: Boot) {
+    fn tick(&mut self, now: BootInstant) {
         match self.stage {
             stage if stage.has_command() && stage != Stage::Counting => {}
             Stage::Late { until } if now >= until => {
@@ -198,51 +198,51 @@ impl Supervisor {
     }
 
     /// Starts the command only if the lease is still good: this process may have been stopped since the reply.
-    fn granted(&mut self, sent: Boot, left: Duration, now: Boot) {
+    fn granted(&mut self, sent: BootInstant, left: Duration, now: BootInstant) {
         let lease = self.lease.insert(Lease::granted(self.policy.plan, sent, left));
         if self.stage == Stage::Asking && lease.is_held(now) {
-            self.todo.push(Do::ArmKeeper(lease.instants()));
+            self.todo.push(Action::ArmKeeper(lease.instants()));
             self.spawn(now);
         } else if self.stage == Stage::Asking {
             self.stage = Stage::Late { until: (now + timing::LONGEST_TRY).max(lease.deadline()) };
         }
     }
 
-    fn renewed(&mut self, sent: Boot, left: Duration, now: Boot) {
+    fn renewed(&mut self, sent: BootInstant, left: Duration, now: BootInstant) {
         let Some(lease) = &mut self.lease else { return };
         lease.renewed(sent, left);
-        self.todo.push(Do::ArmKeeper(lease.instants()));
+        self.todo.push(Action::ArmKeeper(lease.instants()));
         if lease.resume(now) && self.stage == Stage::Running {
-            self.todo.extend(self.early_signals.drain(..).map(Do::Forward));
+            self.todo.extend(self.early_signals.drain(..).map(Action::Forward));
         }
         if matches!(self.stage, Stage::Late { .. }) && lease.is_held(now) {
             self.spawn(now);
         }
     }
 
-    fn sized(&mut self, tasks: usize, now: Boot) {
+    fn sized(&mut self, tasks: usize, now: BootInstant) {
         // Later instants would make the keeper resume a paused tree.
         let Some(lease) = self.lease.as_mut().filter(|lease| !lease.is_paused(now)) else { return };
         let before = lease.instants();
         lease.counted(tasks);
         if lease.instants() != before {
-            self.todo.push(Do::ArmKeeper(lease.instants()));
+            self.todo.push(Action::ArmKeeper(lease.instants()));
         }
     }
 
-    fn spawn(&mut self, now: Boot) {
+    fn spawn(&mut self, now: BootInstant) {
         (self.stage, self.spawned_at) = (Stage::Starting, Some(now));
-        self.todo.push(Do::Spawn);
+        self.todo.push(Action::Spawn);
     }
 
     fn started(&mut self) {
         (self.stage, self.is_started) = (Stage::Running, true);
         // The start did not hang, so the command may take its time over a stop signal.
         self.stopping.iter_mut().for_each(|stopping| stopping.kill_at = None);
-        self.todo.extend(self.early_signals.drain(..).map(Do::Forward));
+        self.todo.extend(self.early_signals.drain(..).map(Action::Forward));
     }
 
-    fn lost(&mut self, loss: Loss, now: Boot) {
+    fn lost(&mut self, loss: Loss, now: BootInstant) {
         if matches!(self.stage, Stage::Late { .. }) {
             self.mark_lost(loss);
             self.release();
@@ -253,11 +253,11 @@ impl Supervisor {
     }
 
     fn mark_lost(&mut self, loss: Loss) -> &mut Stopping {
-        self.exit = Code::Lost.exit();
+        self.exit = ExitKind::Lost.exit();
         let stopping = match self.stopping {
             Some(stopping) if self.is_lost() => stopping,
             earlier => {
-                self.todo.push(Do::SayLost(loss));
+                self.todo.push(Action::SayLost(loss));
                 Stopping { why: StopCause::Lost, signalled: false, kill_at: earlier.and_then(|it| it.kill_at) }
             }
         };
@@ -265,34 +265,34 @@ impl Supervisor {
     }
 
     /// Does what the lease demands.
-    fn act(&mut self, act: Act, now: Boot) {
+    fn act(&mut self, act: LeaseAction, now: BootInstant) {
         match act {
-            Act::Warn(loss) => {
-                self.todo.push(Do::SayLost(loss));
+            LeaseAction::Warn(loss) => {
+                self.todo.push(Action::SayLost(loss));
                 if matches!(self.stage, Stage::Outlived { .. }) {
-                    self.finish(Some(Do::LeaveToKeeper));
+                    self.finish(Some(Action::LeaveToKeeper));
                 }
             }
             _ if !self.stage.has_command() => {}
-            Act::CheckPause => self.todo.push(Do::CheckPause),
-            Act::AtRisk { since, ends } => self.todo.push(Do::SayAtRisk { since, ends }),
+            LeaseAction::CheckPause => self.todo.push(Action::CheckPause),
+            LeaseAction::AtRisk { since, ends } => self.todo.push(Action::SayAtRisk { since, ends }),
             // A command that is still starting could miss the signal, and survivors have had KILL already.
-            Act::Signal(loss) if !matches!(self.stage, Stage::Starting | Stage::Outlived { .. }) => {
+            LeaseAction::Signal(loss) if !matches!(self.stage, Stage::Starting | Stage::Outlived { .. }) => {
                 if !mem::replace(&mut self.mark_lost(loss).signalled, true) {
-                    self.todo.push(Do::SignalTree(self.policy.signal));
+                    self.todo.push(Action::SignalTree(self.policy.signal));
                 }
-                self.todo.push(Do::ArmKeeper(self.lease.as_ref().and_then(Lease::instants)));
+                self.todo.push(Action::ArmKeeper(self.lease.as_ref().and_then(Lease::instants)));
             }
-            Act::Signal(loss) | Act::Kill(loss) => {
+            LeaseAction::Signal(loss) | LeaseAction::Kill(loss) => {
                 self.mark_lost(loss);
                 self.kill(now);
             }
         }
     }
 
-    fn overrun(&mut self, now: Boot) {
-        self.exit = Code::MaxRuntime.exit();
-        self.todo.push(Do::SayOverrun);
+    fn overrun(&mut self, now: BootInstant) {
+        self.exit = ExitKind::MaxRuntime.exit();
+        self.todo.push(Action::SayOverrun);
         match self.stage {
             Stage::Starting => self.kill(now),
             _ => self.signal_tree(StopCause::Overrun, self.policy.signal, now),
@@ -300,30 +300,32 @@ impl Supervisor {
     }
 
     /// Signals the whole tree now; KILL follows after the grace.
-    fn signal_tree(&mut self, why: StopCause, number: i32, now: Boot) {
+    fn signal_tree(&mut self, why: StopCause, number: i32, now: BootInstant) {
         self.stopping = Some(Stopping { why, signalled: true, kill_at: Some(now + self.policy.plan.grace) });
         // A paused tree could only handle the signal without its lease.
-        if self.is_paused(now) { self.kill(now) } else { self.todo.push(Do::SignalTree(number)) }
+        if self.is_paused(now) { self.kill(now) } else { self.todo.push(Action::SignalTree(number)) }
     }
 
     /// Notes that the rest of the tree gets `number` once the first process has ended. The first cause stands.
-    fn stop_later(&mut self, number: i32, kill_at: Option<Boot>) {
+    fn stop_later(&mut self, number: i32, kill_at: Option<BootInstant>) {
         self.stopping.get_or_insert(Stopping { why: StopCause::Signal(number), signalled: false, kill_at });
     }
 
-    fn signalled(&mut self, number: i32, from_terminal: bool, from_command: bool, now: Boot) {
+    fn signalled(&mut self, number: i32, from_terminal: bool, from_command: bool, now: BootInstant) {
         if self.is_paused(now) && self.signalled_in_pause(number, now) {
             return;
         }
         match self.stage {
-            Stage::Asking | Stage::Lingering { .. } if number == libc::SIGTSTP => self.todo.push(Do::StopSelf(number)),
+            Stage::Asking | Stage::Lingering { .. } if number == libc::SIGTSTP => {
+                self.todo.push(Action::StopSelf(number))
+            }
             Stage::Asking if signal::is_deadly(number) => self.give_up(Exit::Signal(number)),
             Stage::Late { .. } if signal::is_deadly(number) => {
                 self.exit = Exit::Signal(number);
                 self.release();
             }
             Stage::Lingering { .. } if signal::is_stop(number) && self.stopping.is_none() => {
-                self.todo.push(Do::SayAdoptersStopped(number));
+                self.todo.push(Action::SayAdoptersStopped(number));
                 self.stop_later(number, None);
             }
             _ if self.is_holding_tree() => self.signalled_holding_tree(number, now),
@@ -338,18 +340,18 @@ impl Supervisor {
                     // Even a signal from the terminal may have come before the command existed.
                     self.early_signals.push(number);
                 } else if forward && !from_terminal {
-                    self.todo.push(Do::Forward(number));
+                    self.todo.push(Action::Forward(number));
                 }
             }
             _ => {}
         }
     }
 
-    fn ended(&mut self, ending: Ending) {
+    fn ended(&mut self, ending: ChildStatus) {
         match ending {
             _ if self.is_cut_short() => {}
-            Ending::Code(code) => self.exit = Exit::Code(u8::try_from(code).unwrap_or(u8::MAX)),
-            Ending::Signal(number) => {
+            ChildStatus::Code(code) => self.exit = Exit::Code(u8::try_from(code).unwrap_or(u8::MAX)),
+            ChildStatus::Signal(number) => {
                 self.exit = Exit::Signal(number);
                 // A process killed by a signal had no chance to end its children.
                 self.stop_later(libc::SIGTERM, None);
@@ -360,11 +362,11 @@ impl Supervisor {
 
     fn count(&mut self) {
         self.stage = Stage::Counting;
-        self.todo.push(Do::CountSurvivors);
+        self.todo.push(Action::CountSurvivors);
     }
 
     /// After an ordinary exit the remaining processes run on; when stopping, they must end before the release.
-    fn counted(&mut self, count: usize, now: Boot) {
+    fn counted(&mut self, count: usize, now: BootInstant) {
         match (self.stage, self.cause()) {
             (Stage::Counting | Stage::Draining { .. } | Stage::Killing, _) if count == 0 => self.release(),
             (Stage::Killing, _) => self.outlived(now),
@@ -380,41 +382,41 @@ impl Supervisor {
         }
     }
 
-    fn kill(&mut self, now: Boot) {
+    fn kill(&mut self, now: BootInstant) {
         self.stage = Stage::Killing;
         // A slow tree gets until the deadline if the lease is lost. While it is held, the loop reads no renewals during
         // the kill, so take ttl/10 of the ttl/3 or more that they leave; survivors are killed again later.
         let (ttl, deadline) = (self.policy.plan.ttl, self.lease.as_ref().map_or(now, Lease::deadline));
         let by = if self.is_lost() { deadline } else { now + ttl / 10 }.max(now + timing::slack(ttl, 0));
-        self.todo.push(Do::KillTree { by: if self.has_outlived { now } else { by } });
+        self.todo.push(Action::KillTree { by: if self.has_outlived { now } else { by } });
     }
 
     /// The key is not released while a process that should be dead lives; if the lease is lost, the keeper takes over.
-    fn killed(&mut self, all: bool, now: Boot) {
+    fn killed(&mut self, all: bool, now: BootInstant) {
         match all {
-            true if self.has_outlived => self.todo.push(Do::CountSurvivors),
+            true if self.has_outlived => self.todo.push(Action::CountSurvivors),
             true => self.release(),
-            false if self.is_lost() => self.finish(Some(Do::LeaveToKeeper)),
+            false if self.is_lost() => self.finish(Some(Action::LeaveToKeeper)),
             false => self.outlived(now),
         }
     }
 
-    fn outlived(&mut self, now: Boot) {
+    fn outlived(&mut self, now: BootInstant) {
         self.stage = Stage::Outlived { kill_at: now + KILL_EVERY };
         if !mem::replace(&mut self.has_outlived, true) {
-            self.todo.push(Do::SayOutlived);
+            self.todo.push(Action::SayOutlived);
         }
     }
 
-    fn keeper_gone(&mut self, now: Boot) {
+    fn keeper_gone(&mut self, now: BootInstant) {
         match self.stage {
             Stage::Starting | Stage::Running | Stage::Counting | Stage::Draining { .. } | Stage::Lingering { .. } => {
                 if !self.is_lost() {
-                    self.exit = Code::Software.exit();
+                    self.exit = ExitKind::Software.exit();
                 }
                 self.kill(now);
             }
-            Stage::Asking | Stage::Late { .. } => self.give_up(Code::Software.exit()),
+            Stage::Asking | Stage::Late { .. } => self.give_up(ExitKind::Software.exit()),
             Stage::Killing | Stage::Outlived { .. } | Stage::Releasing | Stage::Over => {}
         }
     }
@@ -423,39 +425,39 @@ impl Supervisor {
     fn thread_gone(&mut self) {
         self.skip_release = true;
         if matches!(self.stage, Stage::Asking | Stage::Late { .. } | Stage::Releasing) {
-            self.finish(self.spawned_at.is_none().then_some(Do::Abandon));
+            self.finish(self.spawned_at.is_none().then_some(Action::Abandon));
         }
     }
 
     fn give_up(&mut self, exit: Exit) {
         (self.stage, self.exit) = (Stage::Releasing, exit);
-        self.todo.push(Do::GiveUp);
+        self.todo.push(Action::GiveUp);
     }
 
     fn release(&mut self) {
         if self.skip_release {
-            return self.finish(Some(Do::Abandon));
+            return self.finish(Some(Action::Abandon));
         }
         self.stage = Stage::Releasing;
         // `--hold-at-least` applies only to a command that ran, under a lease that is still held.
         let started = self.spawned_at.filter(|_| self.is_started && !self.is_lost());
         let keep_until = started.zip(self.policy.hold_at_least).map(|(started, least)| started + least);
-        self.todo.push(Do::Release { keep_until });
+        self.todo.push(Action::Release { keep_until });
     }
 
     /// Waits for the adopters. When stopping, the tree is dead by now, so they are outside it and renew for themselves.
-    fn linger(&mut self, now: Boot) {
+    fn linger(&mut self, now: BootInstant) {
         if self.stopping.is_none() {
             self.stage = Stage::Lingering { retry_at: now + timing::LINGER };
         } else {
-            self.todo.push(Do::SayLeftToAdopter);
-            self.finish(Some(Do::Abandon));
+            self.todo.push(Action::SayLeftToAdopter);
+            self.finish(Some(Action::Abandon));
         }
     }
 
-    fn finish(&mut self, last: Option<Do>) {
+    fn finish(&mut self, last: Option<Action>) {
         self.stage = Stage::Over;
-        self.todo.extend(last.into_iter().chain([Do::Finish(self.exit)]));
+        self.todo.extend(last.into_iter().chain([Action::Finish(self.exit)]));
     }
 }
 

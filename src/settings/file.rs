@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use toml::de::{DeTable, DeValue};
 
-use crate::exit::{Code, Error};
+use crate::exit::{Error, ExitKind};
 use crate::file::{HUNG, open_regular, read_within};
-use crate::stores;
+use crate::registry;
 use crate::text::short;
 
 /// The device number of `/dev/null` on Linux. `--config /dev/null` disables the config file.
@@ -97,7 +97,7 @@ impl File {
         }
         let chosen = chosen.map(Path::to_owned);
         read_within(limit, move || Self::read(chosen.as_deref())).ok_or_else(|| {
-            Code::Config.error(format!("cannot read {} within {}; {HUNG}", path.display(), short(limit)))
+            ExitKind::Config.error(format!("cannot read {} within {}; {HUNG}", path.display(), short(limit)))
         })?
     }
 
@@ -106,9 +106,8 @@ impl File {
         let error = match read(path) {
             Ok(text) if chosen.is_none() && text.is_empty() => {
                 let advice = "rewrite it, with url = \"local:\" to lock on this host only";
-                return Err(
-                    Code::Config.error(format!("{DEFAULT_PATH} is empty, perhaps because the disk was full; {advice}"))
-                );
+                return Err(ExitKind::Config
+                    .error(format!("{DEFAULT_PATH} is empty, perhaps because the disk was full; {advice}")));
             }
             Ok(text) => return Self::parse(path, &text),
             Err(_) if chosen.is_none() && is_absent(path) => return Ok(Self::default()),
@@ -119,12 +118,12 @@ impl File {
             Some(_) => "correct --config or RLOCK_CONFIG".into(),
             None => dangling(path).unwrap_or("let this user read it, or recreate it".into()),
         };
-        Err(Code::Config.error(format!("cannot read {}: {error}; {advice}", path.display())))
+        Err(ExitKind::Config.error(format!("cannot read {}: {error}; {advice}", path.display())))
     }
 
     /// Parses `text`, the contents of `path`.
     pub(super) fn parse(path: &Path, text: &str) -> Result<Self, Error> {
-        let at = |line: usize, why: &str| Code::Config.error(format!("{}:{line}: {why}", path.display()));
+        let at = |line: usize, why: &str| ExitKind::Config.error(format!("{}:{line}: {why}", path.display()));
         let table = DeTable::parse(text).map_err(|error| {
             let line = error.span().map_or(1, |span| line_of(text, span.start));
             let why = error.message().split_whitespace().collect::<Vec<_>>().join(" ");
@@ -211,7 +210,7 @@ fn text_of(kind: Kind, value: &DeValue<'_>) -> Result<String, &'static str> {
         (Kind::Switch, DeValue::Boolean(on)) => Ok(on.to_string()),
         (Kind::Url, DeValue::Array(urls)) => {
             let urls: Option<Vec<_>> = urls.iter().map(|url| url.get_ref().as_str()).collect();
-            urls.and_then(|urls| stores::joined(&urls)).ok_or("one URL, or a list of them for a quorum")
+            urls.and_then(|urls| registry::joined(&urls)).ok_or("one URL, or a list of them for a quorum")
         }
         (Kind::Text, _) => Err("a string in quotes"),
         (Kind::Duration, _) => Err("a duration, in quotes, or a number of seconds"),
@@ -249,7 +248,7 @@ mod tests {
 
     fn parse(text: &str) -> Result<File, String> {
         File::parse(Path::new("/f.toml"), text).map_err(|error| {
-            assert_eq!(error.code, Code::Config);
+            assert_eq!(error.code, ExitKind::Config);
             error.to_string()
         })
     }

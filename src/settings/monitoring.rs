@@ -8,9 +8,9 @@ use std::time::Duration;
 use super::duration::YEAR;
 use super::sources::{Setting, Sources};
 use crate::cli::{Global, MonitorArgs};
-use crate::exit::{Code, Error};
+use crate::exit::{Error, ExitKind};
+use crate::history::{MOST_ENTRIES, Retention};
 use crate::key::Key;
-use crate::log::{MOST_ENTRIES, Retention};
 
 /// Long enough to check a yearly job.
 const AGE: RangeInclusive<Duration> = Duration::from_millis(1)..=YEAR.saturating_mul(2);
@@ -69,7 +69,7 @@ pub(super) fn task(
                 queue: number("--max-queue", &args.max_queue)?,
             };
             if most == Thresholds::default() {
-                return Err(Code::Usage.error("nothing to check; give --max-age, --max-held or --max-queue"));
+                return Err(ExitKind::Usage.error("nothing to check; give --max-age, --max-held or --max-queue"));
             }
             Monitor::Check(parse_keys(&args.keys)?, most)
         }

@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::exit::{Code, Error};
+use crate::exit::{Error, ExitKind};
 use crate::file::{HUNG, open_regular, read_within, unreadable_password};
 use crate::text::short;
 
@@ -12,17 +12,21 @@ use crate::text::short;
 pub(super) fn check(path: &Path, limit: Duration) -> Result<Option<String>, Error> {
     let owned = path.to_owned();
     read_within(limit, move || examine(&owned)).ok_or_else(|| {
-        Code::Config.error(format!("cannot read the password file {} within {}; {HUNG}", path.display(), short(limit)))
+        ExitKind::Config.error(format!(
+            "cannot read the password file {} within {}; {HUNG}",
+            path.display(),
+            short(limit)
+        ))
     })?
 }
 
 fn examine(path: &Path) -> Result<Option<String>, Error> {
-    let unreadable = |error| Code::Config.error(unreadable_password(path, &error) + "; correct --password-file");
+    let unreadable = |error| ExitKind::Config.error(unreadable_password(path, &error) + "; correct --password-file");
     let metadata = open_regular(path).and_then(|file| file.metadata()).map_err(unreadable)?;
     let (file, mode) = (format!("the password file {}", path.display()), metadata.mode() & 0o7777);
     if metadata.len() == 0 {
         let advice = "write the password into it, or name another with --password-file";
-        return Err(Code::Config.error(format!("{file} is empty; {advice}")));
+        return Err(ExitKind::Config.error(format!("{file} is empty; {advice}")));
     }
     let is_searchable = |dir: &Path| dir.metadata().is_ok_and(|metadata| metadata.mode() & 0o001 != 0);
     let is_public = mode & 0o004 != 0 && path.canonicalize().is_ok_and(|p| p.ancestors().skip(1).all(is_searchable));

@@ -16,12 +16,12 @@ use super::{
 };
 use crate::claim::{ClaimId, Limit};
 use crate::cli::{AcquireArgs, Cli, DoctorArgs, ForceRelease, Format, Global, LockArgs, OnLostArg, RunArgs, TaskArgs};
-use crate::exit::{Code, Error};
-use crate::hold::lease::OnLost;
+use crate::exit::{Error, ExitKind};
 use crate::key::Key;
-use crate::nest::Nest;
+use crate::lock::inherited::ClaimList;
+use crate::lock::lease::OnLost;
+use crate::registry::Url;
 use crate::store::Options;
-use crate::stores::Url;
 use crate::text::{escape, short, shown};
 use crate::{signal, timing};
 
@@ -65,7 +65,7 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
         TaskArgs::Ttl { keys: words, ms } => Task::Ttl { keys: keys(words)?, ms: *ms },
         TaskArgs::ForceRelease(args) => Task::ForceRelease(force_release(args)?),
         TaskArgs::Completions { .. } | TaskArgs::Fence(_) => {
-            return Err(Code::Software.error("this subcommand has no settings"));
+            return Err(ExitKind::Software.error("this subcommand has no settings"));
         }
     };
     let store = store(cli, Sources { file })?;
@@ -93,7 +93,9 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
     if let Some(Setting { name, .. }) = given.as_ref().filter(|_| global.password_file.is_some() && url.has_password())
     {
         let advice = "remove it from the URL, or drop --password-file";
-        return Err(Code::Usage.error(format!("--password-file would not be used: {name} has a password; {advice}")));
+        return Err(
+            ExitKind::Usage.error(format!("--password-file would not be used: {name} has a password; {advice}"))
+        );
     }
     // The config file's password is sent only to the server and user in the file's own `url`, wherever `url` came from.
     let is_own = || {
@@ -152,7 +154,7 @@ fn lock(args: &LockArgs, ttl: Option<&String>, skip: bool, sources: Sources<'_>)
     if keys.len() > MOST_KEYS {
         let why =
             format!("{} keys are too many; give at most {MOST_KEYS}, or one key that stands for them all", keys.len());
-        return Err(Code::Usage.error(why));
+        return Err(ExitKind::Usage.error(why));
     }
     let ttl = sources.duration("ttl", ttl, &TTL)?.unwrap_or(DEFAULT_TTL);
     Ok(RunSettings {
@@ -164,9 +166,9 @@ fn lock(args: &LockArgs, ttl: Option<&String>, skip: bool, sources: Sources<'_>)
         wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
         wait_log: sources.duration("wait-log", args.wait_log.as_ref(), &WAIT_LOG)?,
         busy_code: match sources.get("conflict-exit-code", args.conflict_exit_code.as_ref()) {
-            _ if skip => Code::Ok.number(),
+            _ if skip => ExitKind::Ok.number(),
             Some(code) => code.parse(|text| text.parse().ok(), "is not an exit code; give 0 to 255")?,
-            None => Code::Busy.number(),
+            None => ExitKind::Busy.number(),
         },
         label: sources.get("label", args.label.as_ref()).map(|label| label.text.to_string_lossy().into_owned()),
         on_lost: OnLost::Terminate,
@@ -202,13 +204,13 @@ fn limit(args: &LockArgs) -> Result<Limit, Error> {
 fn acquire(args: &AcquireArgs, json: bool, sources: Sources<'_>) -> Result<Task, Error> {
     let mut lock = lock(&args.lock, args.ttl.as_ref(), false, sources)?;
     if args.lock.conflict_exit_code.is_none() {
-        lock.busy_code = Code::Busy.number();
+        lock.busy_code = ExitKind::Busy.number();
     }
     Ok(Task::Acquire(Box::new(lock), args.format.unwrap_or(if json { Format::Json } else { Format::Word })))
 }
 
-fn claims(word: &OsString, may_be_empty: bool) -> Result<Nest, Error> {
-    let parse = |word: &str| Nest::parse(word).filter(|claims| may_be_empty || !claims.0.is_empty());
+fn claims(word: &OsString, may_be_empty: bool) -> Result<ClaimList, Error> {
+    let parse = |word: &str| ClaimList::parse(word).filter(|claims| may_be_empty || !claims.0.is_empty());
     Setting::typed("the word", word).parse(parse, "is not a claim; give ID@KEY, as `rlock acquire` printed it")
 }
 
@@ -266,7 +268,7 @@ fn on_lost(args: &RunArgs, sources: Sources<'_>) -> Result<OnLost, Error> {
     Ok(match args.on_lost.map(Ok).or(in_file).transpose()? {
         Some(OnLostArg::Pause) => OnLost::Pause(at_most.unwrap_or(DEFAULT_PAUSE)),
         _ if args.pause_at_most.is_some() => {
-            return Err(Code::Usage.error("--pause-at-most would have no effect; add --on-lost pause"));
+            return Err(ExitKind::Usage.error("--pause-at-most would have no effect; add --on-lost pause"));
         }
         Some(OnLostArg::Terminate) | None => OnLost::Terminate,
         Some(OnLostArg::Kill) => OnLost::Kill,
@@ -281,7 +283,7 @@ fn grace(typed: Option<&String>, sources: Sources<'_>, ttl: Duration, is_ttl_typ
         return Ok(grace);
     }
     // If --ttl invalidates the file's value, the command line is at fault.
-    let code = if is_ttl_typed { Code::Usage } else { given.code };
+    let code = if is_ttl_typed { ExitKind::Usage } else { given.code };
     let [grace, ttl, most] = [grace, ttl, most].map(short);
     let why = format!("of {grace} is more than a third of the ttl of {ttl}; give {most} or less, or a longer --ttl");
     Err(Setting { code, ..given }.error(&why))

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::duration;
 use super::file::File;
-use crate::exit::{Code, Error};
+use crate::exit::{Error, ExitKind};
 use crate::text::unseen;
 
 /// An unparsed value from the command line, the environment or the config file.
@@ -15,13 +15,13 @@ pub(super) struct Setting<'a> {
     /// How errors refer to the value: by option, by variable, or by file and line.
     pub(super) name: String,
     /// The exit code if the value is invalid: 64 on the command line, otherwise 78.
-    pub(super) code: Code,
+    pub(super) code: ExitKind,
 }
 
 impl<'a> Setting<'a> {
     /// A value from the command line.
     pub(super) fn typed(name: &str, text: &'a impl AsRef<OsStr>) -> Self {
-        Self { text: text.as_ref(), name: name.into(), code: Code::Usage }
+        Self { text: text.as_ref(), name: name.into(), code: ExitKind::Usage }
     }
 
     /// The value of `--name`, which clap may have taken from `RLOCK_NAME`.
@@ -30,14 +30,14 @@ impl<'a> Setting<'a> {
             return Self {
                 text: text.as_ref(),
                 name: format!("RLOCK_{}", name.to_uppercase().replace('-', "_")),
-                code: Code::Config,
+                code: ExitKind::Config,
             };
         }
         Self::typed(&format!("--{name}"), text)
     }
 
     pub(super) fn is_typed(&self) -> bool {
-        self.code == Code::Usage
+        self.code == ExitKind::Usage
     }
 
     pub(super) fn error(&self, why: &str) -> Error {
@@ -75,7 +75,7 @@ impl<'a> Sources<'a> {
     }
 
     pub(super) fn in_file(self, name: &str) -> Option<Setting<'a>> {
-        self.file.get(name).map(|(text, name)| Setting { text: text.as_ref(), name, code: Code::Config })
+        self.file.get(name).map(|(text, name)| Setting { text: text.as_ref(), name, code: ExitKind::Config })
     }
 
     pub(super) fn duration(

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::resolve::key;
 use super::*;
 use crate::cli;
-use crate::exit::Code::{self, Config, Usage};
+use crate::exit::ExitKind::{self, Config, Usage};
 
 /// Parses the words after `rlock`. `RLOCK_URL=…` among them stands in for the environment variable.
 fn parsed(line: &str) -> Cli {
@@ -32,7 +32,7 @@ fn run(options: &str, file: &str) -> RunSettings {
 }
 
 /// Asserts that `run` fails with one line that starts with `text` and does not reveal the password.
-fn rejected(options: &str, file: &str, code: Code, text: &str) -> String {
+fn rejected(options: &str, file: &str, code: ExitKind, text: &str) -> String {
     let error = resolved(&format!("run -k k {options} -- cmd"), file).expect_err(text);
     let line = error.to_string();
     assert!(error.code == code && line.starts_with(text), "{options} {file:?}: {error:?}");

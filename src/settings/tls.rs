@@ -4,7 +4,7 @@ use super::sources::Sources;
 use crate::cli::Global;
 use crate::exit::Error;
 use crate::net::tls::TlsFiles;
-use crate::stores::Url;
+use crate::registry::Url;
 
 /// The files to use where `url` names none. An option that would have no effect is refused (64): whoever types it
 /// believes that it protects the connection.

@@ -18,21 +18,27 @@ use std::time::Duration;
 use self::api::Agent;
 use self::layout::Subtree;
 use self::lineup::LineupPlace;
-pub use self::site::Datacenter;
+pub use self::site::ConsulUrl;
 use self::wait::BlockingQuery;
-use super::exam::{Checkup, Exam};
-use super::{Aftermath, Can, Find, Foreign, Limits, Line, Look, Options, Reply, Store, Wanted};
-use crate::claim::{ClaimId, Limit, Op, Said};
-use crate::clock::{Boot, wall_ms};
+use super::doctor::{DoctorReport, DoctorRequest};
+use super::{
+    Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, Limits, Options, Requirement, SearchEvent, Store,
+    StoreResult,
+};
+use crate::claim::{ClaimId, Limit, Op, OpResult};
+use crate::clock::{BootInstant, wall_ms};
+use crate::history::{LogEntry, RunResult};
 use crate::key::Key;
-use crate::log::{LogEntry, RunResult};
 use crate::net::cancel::Cancel;
 use crate::timing;
+
+#[doc(hidden)]
+pub use crate::compat::in_consul::*;
 
 /// The store.
 struct Consul {
     agent: Agent,
-    claims: HashMap<(Key, ClaimId), ClaimMemory>,
+    claims: HashMap<(Key, ClaimId), ClaimState>,
     /// How long the last ask went unanswered. An ask takes several requests, and a crowd that retries a slow server
     /// with the same timeout never gets through.
     unanswered: Duration,
@@ -40,9 +46,9 @@ struct Consul {
 
 /// What this process remembers of a claim between operations.
 #[derive(Default)]
-struct ClaimMemory {
+struct ClaimState {
     /// Its session, and an instant no later than that session's last renewal.
-    session: Option<(String, Boot)>,
+    session: Option<(String, BootInstant)>,
     /// Whether one of its transactions went unanswered, and so may still arrive.
     has_stray: bool,
     /// The limit that it asks for, while it waits.
@@ -57,7 +63,7 @@ struct ClaimMemory {
     query: Option<BlockingQuery>,
 }
 
-impl ClaimMemory {
+impl ClaimState {
     fn saw(&mut self, tree: &Subtree) {
         self.seen = Some((tree.extent(), tree.index));
         self.lock_index = tree.lock().map(|lock| lock.modify_index);
@@ -66,7 +72,7 @@ impl ClaimMemory {
 }
 
 impl Consul {
-    fn new(site: &Datacenter, options: &Options, cancel: &Cancel) -> Self {
+    fn new(site: &ConsulUrl, options: &Options, cancel: &Cancel) -> Self {
         Self { agent: Agent::new(site.clone(), options, cancel), claims: HashMap::new(), unanswered: Duration::ZERO }
     }
 }
@@ -76,8 +82,8 @@ impl Store for Consul {
         self.agent.site.to_string()
     }
 
-    fn can(&self) -> Can {
-        Can {
+    fn can(&self) -> Capabilities {
+        Capabilities {
             least_ttl: self.agent.site.least_ttl,
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::ExclusiveAndPermits,
@@ -91,43 +97,54 @@ impl Store for Consul {
         }
     }
 
-    fn refusal(&self, wanted: Wanted) -> Option<String> {
-        let objection = if let Wanted::Claim { ttl, .. } = wanted { self.agent.site.objection(ttl) } else { None };
+    fn refusal(&self, wanted: Requirement) -> Option<String> {
+        let objection = if let Requirement::Claim { ttl, .. } = wanted { self.agent.site.objection(ttl) } else { None };
         objection.or_else(|| self.can().refusal(wanted))
     }
 
-    fn line(&self) -> Line {
+    fn line(&self) -> ConnectionState {
         let http = &self.agent.http;
         // A try on a new connection gets eight round trips, so this doubles it.
         let round_trip = http.round_trip().map(|measured| measured.max(self.unanswered / 4));
-        Line { round_trip, is_up: http.is_up(), now_ms: wall_ms(), ..Line::default() }
+        ConnectionState { round_trip, is_up: http.is_up(), now_ms: wall_ms(), ..ConnectionState::default() }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
         self.carry_out(key, op, false, by)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
         self.carry_out(key, op, note.is_some_and(|note| note.result == Some(RunResult::Released)), by)
     }
 
-    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.await_change(claims, until)
     }
 
-    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         looking::look(&mut self.agent, key, by)
     }
 
-    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         looking::search(&mut self.agent, pattern.unwrap_or("*"), step, each)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
         looking::remove_foreign(&mut self.agent, key, shown, by)
     }
 
-    fn retrace(&mut self, key: &Key, id: ClaimId, grant: Option<(Limit, u64)>, by: Boot) -> Reply<Option<Aftermath>> {
+    fn retrace(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        grant: Option<(Limit, u64)>,
+        by: BootInstant,
+    ) -> StoreResult<Option<ClaimOutcome>> {
         looking::retrace(&mut self.agent, key, id, grant, by)
     }
 
@@ -135,7 +152,7 @@ impl Store for Consul {
         lapse.unwrap_or(lineup::REST)
     }
 
-    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         examine::examine(self, exam, step)
     }
 }

@@ -24,13 +24,16 @@ use std::time::Duration;
 use self::gateway::Gateway;
 use self::layout::{EtcdTicket, TicketState};
 use self::watching::Vigil;
-use super::exam::{Checkup, Exam};
-use super::members::Members;
-use super::{Aftermath, Can, Find, Foreign, Limits, Line, Look, Options, Reply, Site, Store, StoreError};
-use crate::claim::{Answer, ClaimId, Limit, Op, Said};
-use crate::clock::{self, Boot};
+use super::doctor::{DoctorReport, DoctorRequest};
+use super::endpoints::Endpoints;
+use super::{
+    Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, Limits, Options, SearchEvent, Store, StoreError,
+    StoreResult, StoreUrl,
+};
+use crate::claim::{AcquireResult, ClaimId, Limit, Op, OpResult};
+use crate::clock::{self, BootInstant};
+use crate::history::{LogEntry, LogEvent};
 use crate::key::Key;
-use crate::log::{LogEntry, LogEvent};
 use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::timing;
@@ -42,12 +45,12 @@ const REST_PER_POSITION: Duration = Duration::from_millis(50);
 
 /// The URL of an etcd cluster.
 #[derive(Debug)]
-pub(crate) struct EtcdUrl(Members);
+pub(crate) struct EtcdUrl(Endpoints);
 
 impl EtcdUrl {
     /// Parses the part after `etcd://` or `etcds://`. The error completes the sentence "the URL …".
     pub(crate) fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
-        let members = Members::parse(rest, SCHEME_AND_PORT, is_tls, |_, _| Ok(false))?;
+        let members = Endpoints::parse(rest, SCHEME_AND_PORT, is_tls, |_, _| Ok(false))?;
         if members.path.len() > 1 {
             return Err("has a path, which means nothing to etcd; make it part of the key".into());
         }
@@ -61,7 +64,7 @@ impl fmt::Display for EtcdUrl {
     }
 }
 
-impl Site for EtcdUrl {
+impl StoreUrl for EtcdUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
         Box::new(Etcd {
             gateway: Gateway::new(self.0.clone(), options, cancel),
@@ -99,9 +102,9 @@ impl Site for EtcdUrl {
 
 /// What this process remembers of a claim. It saves requests; any process can renew or drop a claim without it.
 #[derive(Default)]
-struct Memo {
+struct ClaimState {
     /// The claim's key as last seen, and an instant after which its lease was renewed.
-    seen: Option<(EtcdTicket, Boot)>,
+    seen: Option<(EtcdTicket, BootInstant)>,
     /// This process asked for the claim and stands behind it.
     is_owner: bool,
     /// A request went unanswered, and may still arrive.
@@ -121,8 +124,8 @@ struct Memo {
 struct Etcd {
     gateway: Gateway,
     /// By the name of the claim's key.
-    claims: HashMap<Vec<u8>, Memo>,
-    /// See [`Line::ttl`].
+    claims: HashMap<Vec<u8>, ClaimState>,
+    /// See [`ConnectionState::ttl`].
     ttl: Option<Duration>,
     /// The length of the last waiter's lease.
     heartbeat: Duration,
@@ -135,26 +138,31 @@ struct Etcd {
 }
 
 impl Etcd {
-    fn memo(&mut self, key: &Key, id: ClaimId) -> &mut Memo {
+    fn memo(&mut self, key: &Key, id: ClaimId) -> &mut ClaimState {
         self.claims.entry(layout::ticket_name(key, id)).or_default()
     }
 
     /// Renewals wait while a request is under way, and an expired claim is not restored. So beside a held claim, nothing
     /// for a waiter may take longer than the interval between renewals.
-    fn sparing_holders(&self, waiter: ClaimId, by: Boot) -> Boot {
+    fn sparing_holders(&self, waiter: ClaimId, by: BootInstant) -> BootInstant {
         let tickets = self.claims.values().filter_map(|memo| Some(&memo.seen.as_ref()?.0));
         let held = tickets.filter(|ticket| ticket.claim.state == TicketState::Granted && ticket.claim.id != waiter);
-        held.map(|ticket| Boot::now() + timing::renew_every(ticket.ttl())).fold(by, Boot::min)
+        held.map(|ticket| BootInstant::now() + timing::renew_every(ticket.ttl())).fold(by, BootInstant::min)
     }
 
     /// The claim's key, and the header of the response.
-    fn ticket(&mut self, key: &Key, id: ClaimId, by: Boot) -> Reply<(Option<EtcdTicket>, api::ResponseHeader)> {
+    fn ticket(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        by: BootInstant,
+    ) -> StoreResult<(Option<EtcdTicket>, api::ResponseHeader)> {
         let found = self.gateway.range(&api::single(&layout::ticket_name(key, id)), by)?;
         Ok((found.kvs.first().and_then(EtcdTicket::parse).filter(|ticket| ticket.claim.id == id), found.header))
     }
 
     /// Stores a changed ticket; `None` if somebody else has changed or deleted it since it was read.
-    fn rewrite(&mut self, ticket: &EtcdTicket, by: Boot) -> Reply<Option<EtcdTicket>> {
+    fn rewrite(&mut self, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<Option<EtcdTicket>> {
         let done = self.gateway.txn(&api::txn(&[ticket.is_unchanged()], &[ticket.put()], &[]), by)?;
         Ok(done.succeeded.then(|| ticket.clone().written_at(done.header.revision)))
     }
@@ -165,8 +173,8 @@ impl Store for Etcd {
         self.gateway.members.to_string()
     }
 
-    fn can(&self) -> Can {
-        Can {
+    fn can(&self) -> Capabilities {
+        Capabilities {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::Any,
@@ -180,28 +188,28 @@ impl Store for Etcd {
         }
     }
 
-    fn line(&self) -> Line {
+    fn line(&self) -> ConnectionState {
         // A retry gets 8 round trips, so this doubles its time. Otherwise waiters that give up on a long list too soon
         // would keep a busy server from ever catching up.
         let round_trip =
             self.gateway.round_trip().map(|measured| measured.max(self.failed_after / 4).max(self.queued_after));
         let is_up = self.gateway.http.is_up();
-        Line { round_trip, is_up, clock: None, now_ms: clock::wall_ms(), ttl: self.ttl }
+        ConnectionState { round_trip, is_up, clock: None, now_ms: clock::wall_ms(), ttl: self.ttl }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
-        let began = Boot::now();
+    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
+        let began = BootInstant::now();
         let said = match op {
-            Op::Ask(ask) => self.ask(key, ask, self.sparing_holders(ask.id, by)).map(Said::Ask),
-            Op::Renew(renew) => self.renew(key, renew, by).map(Said::Renew),
-            &Op::Drop { id, ttl_ms } => self.drop_claim(key, id, ttl_ms, by).map(Said::Drop),
-            &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, by).map(Said::Renew),
-            &Op::Condemn { id, ttl_ms } => self.condemn(key, id, ttl_ms, by).map(Said::Condemn),
+            Op::Ask(ask) => self.ask(key, ask, self.sparing_holders(ask.id, by)).map(OpResult::Ask),
+            Op::Renew(renew) => self.renew(key, renew, by).map(OpResult::Renew),
+            &Op::Drop { id, ttl_ms } => self.drop_claim(key, id, ttl_ms, by).map(OpResult::Drop),
+            &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, by).map(OpResult::Renew),
+            &Op::Condemn { id, ttl_ms } => self.condemn(key, id, ttl_ms, by).map(OpResult::Condemn),
         };
         let is_failed_ask = matches!((op, &said), (Op::Ask(_), Err(_)));
-        self.failed_after = if is_failed_ask { Boot::now().since(began) } else { Duration::ZERO };
-        let is_queued = matches!(said, Ok(Said::Ask(Answer::Waiting { .. })));
-        self.queued_after = if is_queued { Boot::now().since(began) } else { Duration::ZERO };
+        self.failed_after = if is_failed_ask { BootInstant::now().since(began) } else { Duration::ZERO };
+        let is_queued = matches!(said, Ok(OpResult::Ask(AcquireResult::Waiting { .. })));
+        self.queued_after = if is_queued { BootInstant::now().since(began) } else { Duration::ZERO };
         if said.is_err() {
             self.memo(key, op.id()).is_unsure = true;
             self.close_watches();
@@ -209,26 +217,31 @@ impl Store for Etcd {
         said
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
         // `release` and `force-release` send the same operations. Only the note tells them apart.
         self.memo(key, op.id()).epitaph =
             note.filter(|note| note.event == LogEvent::Finished).map(|_| layout::RELEASED);
         self.obey(key, op, by)
     }
 
-    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.listen(claims, until)
     }
 
-    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         self.describe(key, by)
     }
 
-    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         self.scan(pattern.unwrap_or("*"), step, each)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
         let listing = self.listing(key, by)?;
         let Some((kv, _)) = listing.all.iter().find(|(kv, _)| layout::snapshot(kv) == shown.seen) else {
             return Ok(false);
@@ -237,15 +250,21 @@ impl Store for Etcd {
         Ok(self.gateway.txn(&removal, by)?.succeeded)
     }
 
-    fn retrace(&mut self, key: &Key, id: ClaimId, grant: Option<(Limit, u64)>, by: Boot) -> Reply<Option<Aftermath>> {
+    fn retrace(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        grant: Option<(Limit, u64)>,
+        by: BootInstant,
+    ) -> StoreResult<Option<ClaimOutcome>> {
         match self.trace_lapse(key, id, grant, by) {
             // A full database takes no mark, and waiting would not help.
-            Err(StoreError::Unavailable(_)) => Ok(grant.map(|_| Aftermath::Untraced)),
+            Err(StoreError::Unavailable(_)) => Ok(grant.map(|_| ClaimOutcome::Untraced)),
             verdict => verdict,
         }
     }
 
-    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         self.check_up(exam, step)
     }
 

@@ -43,18 +43,21 @@ use self::fifo::{Fifos, Liveness, OwnFifo, is_ready};
 use self::folder::{Access, Folder, key_in, name_of};
 use self::host::Host;
 use self::journal::FullLog;
-pub(crate) use self::location::Location;
+pub(crate) use self::location::LocalUrl;
 use self::newer::Newer;
 use self::reading::Decoded;
 use self::root::Root;
 use self::saved::Saved;
-use self::tracked::Tracked;
-use super::exam::{Checkup, Exam};
-use super::{Can, Find, Foreign, Limits, Line, Listed, Look, Options, Reply, Site, Store, glob};
-use crate::claim::{Answer, ClaimId, Dropped, Entry, Event, Op, Renewal, Said, State, What};
-use crate::clock::{self, Boot};
+use self::tracked::ClaimState;
+use super::doctor::{DoctorReport, DoctorRequest};
+use super::{
+    Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Listed, Options, SearchEvent, Store, StoreResult,
+    StoreUrl, glob,
+};
+use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State};
+use crate::clock::{self, BootInstant};
+use crate::history::{History, LogEntry, Retention};
 use crate::key::Key;
-use crate::log::{History, LogEntry, Retention};
 use crate::net::cancel::Cancel;
 use crate::net::poll::Woken;
 use crate::{text, timing};
@@ -72,7 +75,7 @@ const COMPACTION_WAIT: Duration = Duration::from_millis(10);
 
 /// One user's or one group's local store.
 pub(crate) struct Local {
-    location: Location,
+    location: LocalUrl,
     retention: Retention,
     cancel: Cancel,
     /// Read on first use.
@@ -81,7 +84,7 @@ pub(crate) struct Local {
     /// hurry: they walk it again, which checks the directories above.
     root: Option<Arc<Root>>,
     /// The claims that this store has enrolled or run an operation for.
-    claims: Vec<(ClaimId, Tracked)>,
+    claims: Vec<(ClaimId, ClaimState)>,
     /// Wake-ups that [`Store::wait`], which returns one at a time, has yet to report.
     pending: VecDeque<ClaimId>,
     /// The last operation failed because its key's directory had no record at all.
@@ -89,7 +92,7 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    pub(crate) fn new(location: Location, retention: Retention, cancel: Cancel) -> Self {
+    pub(crate) fn new(location: LocalUrl, retention: Retention, cancel: Cancel) -> Self {
         Self {
             location,
             retention,
@@ -103,7 +106,14 @@ impl Local {
     }
 
     /// Runs one operation on a key.
-    fn change(&mut self, key: &Key, by: Boot, op: &Op, note: Option<&LogEntry>, claim: &mut Tracked) -> Reply<Said> {
+    fn change(
+        &mut self,
+        key: &Key,
+        by: BootInstant,
+        op: &Op,
+        note: Option<&LogEntry>,
+        claim: &mut ClaimState,
+    ) -> StoreResult<OpResult> {
         let (id, host) = (op.id(), self.host()?);
         let folder = self.lock_or_create(key, by, &host)?;
         claim.directory = Some(folder.identity);
@@ -145,7 +155,7 @@ impl Local {
             }
         }
         // A claim without a process needs its FIFO only to wait; later it would look dead once an adopter had ended.
-        if matches!((op, &said), (Op::Ask(ask), Said::Ask(Answer::Granted { .. })) if !ask.process) {
+        if matches!((op, &said), (Op::Ask(ask), OpResult::Ask(AcquireResult::Granted { .. })) if !ask.process) {
             ended.push(id);
         }
         saved.upgrade_if_alone(claim.fifo.as_ref().map(|_| id));
@@ -162,8 +172,8 @@ impl Local {
         drop(fifos);
         self.compact(key, full, by);
         match &mut said {
-            Said::Ask(answer) => claim.note_answer(answer, place, &saved.state.holders),
-            Said::Renew(Renewal::Renewed { restored, .. }) => *restored |= is_rebuilt,
+            OpResult::Ask(answer) => claim.note_answer(answer, place, &saved.state.holders),
+            OpResult::Renew(RenewResult::Renewed { restored, .. }) => *restored |= is_rebuilt,
             _ => {}
         }
         to_wall_clock(entries_of(&mut said), saved.now_us(&host) / 1000, clock::wall_ms());
@@ -177,27 +187,27 @@ impl Local {
     }
 
     /// Best effort: a later writer makes up for a failure.
-    fn compact(&mut self, key: &Key, full: Option<FullLog>, by: Boot) {
+    fn compact(&mut self, key: &Key, full: Option<FullLog>, by: BootInstant) {
         let Some(full) = full else { return };
         let _ = full.compact(key, self.retention, || {
-            self.lock(&name_of(key), Access::Change, by.min(Boot::now() + COMPACTION_WAIT)).ok()?
+            self.lock(&name_of(key), Access::Change, by.min(BootInstant::now() + COMPACTION_WAIT)).ok()?
         });
     }
 
-    fn tracked(&self, id: ClaimId) -> Option<&Tracked> {
+    fn tracked(&self, id: ClaimId) -> Option<&ClaimState> {
         self.claims.iter().find(|(known, _)| *known == id).map(|(_, claim)| claim)
     }
 
     /// Like [`Self::tracked`], but adds a claim that is new.
-    fn track(&mut self, id: ClaimId) -> &mut Tracked {
+    fn track(&mut self, id: ClaimId) -> &mut ClaimState {
         let at = self.claims.iter().position(|(known, _)| *known == id).unwrap_or_else(|| {
-            self.claims.push((id, Tracked::default()));
+            self.claims.push((id, ClaimState::default()));
             self.claims.len() - 1
         });
         &mut self.claims[at].1
     }
 
-    fn lock_or_create(&mut self, key: &Key, by: Boot, host: &Host) -> Reply<Folder> {
+    fn lock_or_create(&mut self, key: &Key, by: BootInstant, host: &Host) -> StoreResult<Folder> {
         let name = name_of(key);
         loop {
             if let Some(folder) = self.lock(&name, Access::Change, by)? {
@@ -213,21 +223,21 @@ impl Local {
     }
 
     /// Call this before opening anything else: descriptors may be scarce.
-    fn host(&mut self) -> Reply<Host> {
+    fn host(&mut self) -> StoreResult<Host> {
         let host = self.host.map_or_else(|| Host::read(&self.location), Ok)?;
         Ok(*self.host.insert(host))
     }
 
     /// Whether other processes can still find the claim's FIFO, and the key's directory has not been replaced.
     fn can_be_woken(&self, key: &Key, id: ClaimId) -> bool {
-        let Some(Tracked { fifo: Some(fifo), directory, .. }) = self.tracked(id) else { return false };
+        let Some(ClaimState { fifo: Some(fifo), directory, .. }) = self.tracked(id) else { return false };
         let current = || Folder::identity_of(self.root.as_ref().filter(|root| root.is_at(&self.location))?, key);
         !fifo.is_unlinked() && (directory.is_none() || current() == *directory)
     }
 
     /// Blocks until some of `claims` should check their key, or until `until`. Returns all of those: a claim whose FIFO
     /// was deleted qualifies every time, and must not hide the others.
-    fn listen(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<VecDeque<ClaimId>> {
+    fn listen(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<VecDeque<ClaimId>> {
         let fifos = self.root(false)?.as_ref().map(Fifos::new);
         let (mut fds, mut watched) = (Vec::new(), Vec::new());
         for (id, claim) in claims.iter().filter_map(|(_, id)| Some((*id, self.tracked(*id)?))) {
@@ -246,7 +256,7 @@ impl Local {
         let polled: Vec<_> = fds.iter().map(|(_, fd)| (fd as &dyn AsFd, PollFlags::POLLIN)).collect();
         let is_woken = |id| fds.iter().any(|(owner, fd)| *owner == id && is_ready(*fd));
         loop {
-            let is_any = folder::wait(&polled, &self.cancel, until.min(Boot::now() + RECHECK))? == Woken::Ready;
+            let is_any = folder::wait(&polled, &self.cancel, until.min(BootInstant::now() + RECHECK))? == Woken::Ready;
             if let (true, [(_, id)]) = (is_any, claims) {
                 return Ok([*id].into());
             }
@@ -259,14 +269,15 @@ impl Local {
     }
 
     /// The key stored in directory `name` and its state; `None` if there is no such directory.
-    fn look_in(&mut self, name: &str, key: Option<&Key>, by: Boot) -> Reply<Option<(String, Look)>> {
+    fn look_in(&mut self, name: &str, key: Option<&Key>, by: BootInstant) -> StoreResult<Option<(String, KeyStatus)>> {
         let host = self.host()?;
         let Some(folder) = self.lock(name, Access::Look, by)? else { return Ok(None) };
         let (record, fifos) = self.read(&folder, Access::Look)?;
         let mut saved = match self.decode(&folder, &record, key, &fifos)? {
             Decoded::Known(saved) => saved,
             Decoded::Foreign(Newer { key, number, foreign }) => {
-                let look = Look { number, foreign: Some(foreign), now_ms: clock::wall_ms(), ..Look::default() };
+                let look =
+                    KeyStatus { number, foreign: Some(foreign), now_ms: clock::wall_ms(), ..KeyStatus::default() };
                 return Ok(Some((key.or_else(|| text::decode(name)).unwrap_or_else(|| name.to_owned()), look)));
             }
         };
@@ -281,7 +292,7 @@ impl Local {
         }
         let marked = traces.iter().filter(|trace| trace.condemned && trace.until_ms > store_ms).map(|trace| trace.id);
         let condemned = marked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
-        Ok(Some((saved.key, Look { holders, queue, condemned, number, now_ms, ..Look::default() })))
+        Ok(Some((saved.key, KeyStatus { holders, queue, condemned, number, now_ms, ..KeyStatus::default() })))
     }
 
     /// Removes the directories of idle keys and the FIFOs of dead claims. Best effort: a later sweep gets the rest.
@@ -293,7 +304,7 @@ impl Local {
             Folder::names(Some(&root), &self.location).unwrap_or_default().into_iter().filter(|name| name != dropped)
         {
             // The deadline is now, which skips directories that are in use.
-            let locked = self.lock(&name, Access::Change, Boot::now());
+            let locked = self.lock(&name, Access::Change, BootInstant::now());
             let Ok(Some(folder)) = locked else { continue };
             let Ok((record, fifos)) = self.read(&folder, Access::Look) else { continue };
             let Ok(Decoded::Known(mut saved)) = self.decode(&folder, &record, None, &fifos) else { continue };
@@ -316,15 +327,15 @@ impl Local {
     }
 }
 
-impl Site for Location {
+impl StoreUrl for LocalUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
         Box::new(Local::new(self.clone(), options.log, cancel.clone()))
     }
 }
 
 impl Store for Local {
-    fn can(&self) -> Can {
-        Can {
+    fn can(&self) -> Capabilities {
+        Capabilities {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::Any,
@@ -356,15 +367,15 @@ impl Store for Local {
         self.location.to_string()
     }
 
-    fn line(&self) -> Line {
-        Line { round_trip: None, is_up: true, clock: None, now_ms: clock::wall_ms(), ttl: None }
+    fn line(&self) -> ConnectionState {
+        ConnectionState { round_trip: None, is_up: true, clock: None, now_ms: clock::wall_ms(), ttl: None }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
         self.obey_noted(key, op, None, by)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
         if matches!(op, Op::Renew(_)) {
             self.root = None;
         }
@@ -377,14 +388,20 @@ impl Store for Local {
         said
     }
 
-    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         self.root = None;
         let found = self.retry_if_empty(by, |store| store.look_in(&name_of(key), Some(key), by))?;
-        let look = found.map_or_else(|| Look { now_ms: clock::wall_ms(), ..Look::default() }, |(_, look)| look);
-        Ok(Look { whose: Some(self.location.whose()), ..look })
+        let look =
+            found.map_or_else(|| KeyStatus { now_ms: clock::wall_ms(), ..KeyStatus::default() }, |(_, look)| look);
+        Ok(KeyStatus { whose: Some(self.location.whose()), ..look })
     }
 
-    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         let is_wanted = |key: &str| pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
         self.root = None;
         let mut names = Folder::names(self.root(false)?.as_deref(), &self.location)?;
@@ -392,14 +409,14 @@ impl Store for Local {
         names.retain(|name| key_in(name).is_none_or(|key| is_wanted(&key)));
         let all = names.len() as u64;
         for (name, searched) in names.into_iter().zip(0..) {
-            if !each(Find::Searched(searched, Some(all))) {
+            if !each(SearchEvent::Searched(searched, Some(all))) {
                 break;
             }
-            let by = Boot::now() + step;
+            let by = BootInstant::now() + step;
             let found = self.retry_if_empty(by, |store| store.look_in(&name, None, by))?;
             let Some((key, look)) = found else { continue };
             if let (true, Ok(key)) = (is_wanted(&key) && !look.is_unknown(), Key::parse(&key))
-                && !each(Find::Key(Box::new(Listed { key, look })))
+                && !each(SearchEvent::Key(Box::new(Listed { key, look })))
             {
                 break;
             }
@@ -407,19 +424,24 @@ impl Store for Local {
         Ok(())
     }
 
-    fn history(&mut self, keys: &[Key], newest: usize, _: Boot) -> Reply<Vec<History>> {
+    fn history(&mut self, keys: &[Key], newest: usize, _: BootInstant) -> StoreResult<Vec<History>> {
         keys.iter().map(|key| journal::history(&self.location, key, newest)).collect()
     }
 
-    fn search_logs(&mut self, pattern: Option<&str>, _: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search_logs(
+        &mut self,
+        pattern: Option<&str>,
+        _: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         journal::search(&self.location, pattern, each)
     }
 
-    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         self.checkup(exam, step)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
         let host = self.host()?;
         let locked = self.lock(&name_of(key), Access::Change, by)?;
         let Some(folder) = locked else { return Ok(false) };
@@ -432,7 +454,7 @@ impl Store for Local {
         }
     }
 
-    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.pending.retain(|pending| claims.iter().any(|(_, id)| id == pending));
         if self.pending.is_empty() {
             self.pending = self.listen(claims, until)?;
@@ -457,21 +479,22 @@ impl Store for Local {
 /// Wakes the claims that an operation for claim `id` has condemned, and the others that it has served.
 fn wake_affected(fifos: &Fifos, events: Vec<Event>, id: ClaimId) {
     for Event { what, entry } in events {
-        if what == What::Condemned || what == What::Served && entry.id != id {
+        if what == EventKind::Condemned || what == EventKind::Served && entry.id != id {
             fifos.wake(entry.id);
         }
     }
 }
 
 /// Whether an operation with this answer ends its claim.
-fn is_last(op: &Op, said: &Said) -> bool {
-    matches!(said, Said::Ask(Answer::Busy { .. } | Answer::Gone)) || matches!(op, Op::Drop { .. } | Op::Finish { .. })
+fn is_last(op: &Op, said: &OpResult) -> bool {
+    matches!(said, OpResult::Ask(AcquireResult::Busy { .. } | AcquireResult::Gone))
+        || matches!(op, Op::Drop { .. } | Op::Finish { .. })
 }
 
-fn entries_of(said: &mut Said) -> &mut [Entry] {
+fn entries_of(said: &mut OpResult) -> &mut [Entry] {
     match said {
-        Said::Ask(Answer::Waiting { holders, .. } | Answer::Busy { holders, .. }) => holders,
-        Said::Drop(Dropped::Held(entry) | Dropped::Waited(entry)) => std::slice::from_mut(entry),
+        OpResult::Ask(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => holders,
+        OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => std::slice::from_mut(entry),
         _ => &mut [],
     }
 }

@@ -30,17 +30,18 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use self::contender::Contender;
-use self::crew::{Crew, STRAGGLER};
-pub(crate) use self::site::Electorate;
-use self::worker::Errand;
-use super::exam::{Checkup, Exam};
+use self::crew::{STRAGGLER, WorkerPool};
+pub(crate) use self::site::QuorumUrl;
+use self::worker::JobKind;
+use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Ballot, Can, Find, Foreign, Limits, Line, Listed, Look, Options, Recovery, Reply, Store, StoreError, Wanted,
+    Ballot, Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Listed, Options, Recovery, Requirement,
+    SearchEvent, Store, StoreError, StoreResult,
 };
-use crate::claim::{Answer, Ask, ClaimId, Limit, Op, Renew, Said};
-use crate::clock::{self, Boot};
+use crate::claim::{AcquireRequest, AcquireResult, ClaimId, Limit, Op, OpResult, RenewRequest};
+use crate::clock::{self, BootInstant};
+use crate::history::{History, LogEntry};
 use crate::key::Key;
-use crate::log::{History, LogEntry};
 use crate::net::cancel::Cancel;
 use crate::text::short;
 use crate::timing;
@@ -49,37 +50,37 @@ use crate::timing;
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 
 /// [`Store::search`] or [`Store::search_logs`].
-type MemberSearch = fn(&mut dyn Store, Option<&str>, Duration, &mut dyn FnMut(Find) -> bool) -> Reply<()>;
+type MemberSearch = fn(&mut dyn Store, Option<&str>, Duration, &mut dyn FnMut(SearchEvent) -> bool) -> StoreResult<()>;
 
 /// A store on several servers.
 struct Quorum {
-    site: Electorate,
+    site: QuorumUrl,
     options: Options,
     cancel: Cancel,
     /// Started by the first request: a store is opened before the keeper is forked, when no thread may exist.
-    crew: Option<Arc<Crew>>,
+    crew: Option<Arc<WorkerPool>>,
     contenders: HashMap<(Key, ClaimId), Contender>,
     /// The claims whose last ask was answered with `Waiting`, and the pause for the latest.
     waiting: HashSet<ClaimId>,
     pause: Duration,
     /// When each holder was last sent to renew because it could not listen.
-    nudged: HashMap<ClaimId, Boot>,
+    nudged: HashMap<ClaimId, BootInstant>,
     woken: HashSet<ClaimId>,
     /// Why the last ask failed, if only because servers sit out.
     recovery: Option<Recovery>,
 }
 
 impl Quorum {
-    fn new(site: Electorate, options: Options, cancel: Cancel) -> Self {
+    fn new(site: QuorumUrl, options: Options, cancel: Cancel) -> Self {
         let (contenders, waiting, pause, nudged, woken) = Default::default();
         Self { site, options, cancel, crew: None, contenders, waiting, pause, nudged, woken, recovery: None }
     }
 
-    fn crew(&mut self) -> Reply<Arc<Crew>> {
+    fn crew(&mut self) -> StoreResult<Arc<WorkerPool>> {
         if self.cancel.is_fired() {
             return Err(StoreError::Cancelled);
         }
-        let start = || Crew::start(&self.site.servers, &self.options, self.cancel.clone()).map(Arc::new);
+        let start = || WorkerPool::start(&self.site.servers, &self.options, self.cancel.clone()).map(Arc::new);
         let crew = self.crew.take().map_or_else(start, Ok).map_err(|error| {
             StoreError::HostExhausted(format!(
                 "cannot start a thread for each server: {error} (see ulimit -n, -u and -v)"
@@ -90,7 +91,7 @@ impl Quorum {
 
     fn contender(&mut self, key: &Key, id: ClaimId) -> &mut Contender {
         let sit_out = self.site.max_ttl.unwrap_or_default();
-        self.contenders.entry((key.clone(), id)).or_insert_with(|| Contender::new(sit_out, Boot::now()))
+        self.contenders.entry((key.clone(), id)).or_insert_with(|| Contender::new(sit_out, BootInstant::now()))
     }
 
     /// Why a quorum could not keep its promise for such a claim.
@@ -108,22 +109,29 @@ impl Quorum {
         ))
     }
 
-    fn ask(&mut self, crew: &Crew, key: &Key, ask: &Ask, note: Option<&LogEntry>, by: Boot) -> Reply<Answer> {
+    fn ask(
+        &mut self,
+        crew: &WorkerPool,
+        key: &Key,
+        ask: &AcquireRequest,
+        note: Option<&LogEntry>,
+        by: BootInstant,
+    ) -> StoreResult<AcquireResult> {
         self.waiting.remove(&ask.id);
         let mut recovery = None;
         let answer = crew.ask(key, ask, self.contender(key, ask.id), &mut recovery, by);
         self.recovery = recovery;
         let contender = self.contender(key, ask.id);
         Ok(match answer? {
-            Answer::Busy { count, holders } if ask.wait => {
+            AcquireResult::Busy { count, holders } if ask.wait => {
                 self.pause = crew.backoff(contender);
                 self.waiting.insert(ask.id);
                 let lapse_ms = holders.iter().map(|held| held.until_ms.saturating_sub(clock::wall_ms())).min();
-                Answer::Waiting { position: 0, lapse_ms, count, holders }
+                AcquireResult::Waiting { position: 0, lapse_ms, count, holders }
             }
-            busy @ Answer::Busy { .. } => {
+            busy @ AcquireResult::Busy { .. } => {
                 // No single server knows that the answer is busy, so the note follows with an undo. Best effort.
-                if let Some((undo, ballot)) = note.and_then(|_| contender.undo(ask, Boot::now())) {
+                if let Some((undo, ballot)) = note.and_then(|_| contender.undo(ask, BootInstant::now())) {
                     let _ = crew.end(key, &(undo, Ballot { note: note.cloned(), ..ballot }), true, by);
                 }
                 busy
@@ -138,25 +146,27 @@ impl Quorum {
         one: MemberSearch,
         pattern: Option<&str>,
         step: Duration,
-        each: &mut dyn FnMut(Find) -> bool,
-    ) -> Reply<()> {
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         let (crew, pattern, (progress, reports)) = (self.crew()?, pattern.map(str::to_owned), channel());
         let search = move |store: &mut dyn Store, _| {
             let mut found = BTreeMap::new();
             one(store, pattern.as_deref(), step, &mut |find| match find {
-                Find::Searched(searched, all) => progress.send((searched, all)).is_ok(),
-                Find::Key(listed) => {
+                SearchEvent::Searched(searched, all) => progress.send((searched, all)).is_ok(),
+                SearchEvent::Key(listed) => {
                     found.insert(listed.key, listed.look);
                     true
                 }
             })?;
             Ok(found)
         };
-        let mut round = crew.send((Errand::Other, Boot::at(Duration::MAX)), |_| true, search);
+        let mut round = crew.send((JobKind::Other, BootInstant::at(Duration::MAX)), |_| true, search);
         let mut furthest = (0, None);
-        while !round.gather(Boot::now() + PROGRESS_EVERY, |all| tally::is_quorate(all) || tally::is_hopeless(all))? {
+        while !round
+            .gather(BootInstant::now() + PROGRESS_EVERY, |all| tally::is_quorate(all) || tally::is_hopeless(all))?
+        {
             furthest = reports.try_iter().fold(furthest, Ord::max);
-            if !each(Find::Searched(furthest.0, furthest.1)) {
+            if !each(SearchEvent::Searched(furthest.0, furthest.1)) {
                 return Ok(());
             }
         }
@@ -170,10 +180,10 @@ impl Quorum {
             });
             let mut look = merge::look(views.collect());
             // The key may have changed between the searches, and a search misses a value that is only foreign.
-            if !look.is_free() && look.servers.iter().flat_map(|(_, view)| view).any(Look::is_free) {
-                look = crew.look(key, Boot::now() + step)?;
+            if !look.is_free() && look.servers.iter().flat_map(|(_, view)| view).any(KeyStatus::is_free) {
+                look = crew.look(key, BootInstant::now() + step)?;
             }
-            if !each(Find::Key(Box::new(Listed { key: key.clone(), look }))) {
+            if !each(SearchEvent::Key(Box::new(Listed { key: key.clone(), look }))) {
                 break;
             }
         }
@@ -182,7 +192,7 @@ impl Quorum {
 
     /// The pauses between a waiter's tries are too short to listen in, so the holders beside it renew every second.
     fn nudge(&mut self, claims: &[(&Key, ClaimId)]) -> Option<ClaimId> {
-        let now = Boot::now();
+        let now = BootInstant::now();
         let mut holders = claims.iter().map(|(_, id)| *id).filter(|id| !self.waiting.contains(id));
         let due = holders.find(|id| now.since(*self.nudged.entry(*id).or_insert(now)) >= timing::REFRESH)?;
         self.nudged.remove(&due);
@@ -195,8 +205,8 @@ impl Store for Quorum {
         self.site.to_string()
     }
 
-    fn can(&self) -> Can {
-        Can {
+    fn can(&self) -> Capabilities {
+        Capabilities {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: self.site.max_ttl.unwrap_or(timing::GREATEST_TTL),
             limits: Limits::ExclusiveAndShared,
@@ -210,14 +220,15 @@ impl Store for Quorum {
         }
     }
 
-    fn refusal(&self, wanted: Wanted) -> Option<String> {
-        let objection = if let Wanted::Claim { limit, ttl, .. } = wanted { self.objection(limit, ttl) } else { None };
+    fn refusal(&self, wanted: Requirement) -> Option<String> {
+        let objection =
+            if let Requirement::Claim { limit, ttl, .. } = wanted { self.objection(limit, ttl) } else { None };
         objection.or_else(|| self.can().refusal(wanted))
     }
 
-    fn line(&self) -> Line {
+    fn line(&self) -> ConnectionState {
         let up = self.crew.iter().flat_map(|crew| &crew.workers).filter(|worker| worker.desk().line.is_up);
-        Line {
+        ConnectionState {
             ttl: None,
             round_trip: self.crew.as_ref().and_then(|crew| crew.round_trip(STRAGGLER)),
             is_up: up.count() >= tally::majority(&self.site.servers),
@@ -226,22 +237,22 @@ impl Store for Quorum {
         }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
         self.obey_noted(key, op, None, by)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
-        if let Op::Ask(Ask { limit, ttl_ms, .. }) | Op::Renew(Renew { limit, ttl_ms, .. }) = op
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
+        if let Op::Ask(AcquireRequest { limit, ttl_ms, .. }) | Op::Renew(RenewRequest { limit, ttl_ms, .. }) = op
             && let Some(why) = self.objection(*limit, Duration::from_millis(*ttl_ms))
         {
             return Err(StoreError::Config(format!("{}: {why}", self.site)));
         }
         let (crew, id) = (self.crew()?, op.id());
         let said = match op {
-            Op::Ask(ask) => self.ask(&crew, key, ask, note, by).map(Said::Ask),
+            Op::Ask(ask) => self.ask(&crew, key, ask, note, by).map(OpResult::Ask),
             Op::Renew(renew) => {
                 let was_woken = self.woken.remove(&id);
-                crew.renew(key, renew, self.contender(key, id), was_woken, by).map(Said::Renew)
+                crew.renew(key, renew, self.contender(key, id), was_woken, by).map(OpResult::Renew)
             }
             _ => {
                 let is_own = self.contenders.remove(&(key.clone(), id)).is_some();
@@ -255,7 +266,7 @@ impl Store for Quorum {
         said
     }
 
-    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         let crew = self.crew()?;
         if claims.iter().any(|(_, id)| self.waiting.contains(id)) {
             return crew.sleep(until).map(|()| self.nudge(claims));
@@ -264,7 +275,7 @@ impl Store for Quorum {
         let listen = move |store: &mut dyn Store, until| {
             store.wait(&claims.iter().map(|(key, id)| (key, *id)).collect::<Vec<_>>(), until)
         };
-        let mut round = crew.send((Errand::Listen, until), |_| true, listen);
+        let mut round = crew.send((JobKind::Listen, until), |_| true, listen);
         let woken = |replies: &tally::Replies<Option<ClaimId>>| tally::answers(replies).find_map(|woken| *woken);
         round.gather(until, |replies| woken(replies).is_some() || tally::is_hopeless(replies))?;
         self.woken.extend(woken(&round.replies));
@@ -274,32 +285,42 @@ impl Store for Quorum {
         }
     }
 
-    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         self.crew()?.look(key, by)
     }
 
-    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         self.search_all(|store, pattern, step, each| store.search(pattern, step, each), pattern, step, &mut |find| {
-            matches!(&find, Find::Key(listed) if listed.look.is_free()) || each(find)
+            matches!(&find, SearchEvent::Key(listed) if listed.look.is_free()) || each(find)
         })
     }
 
-    fn search_logs(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search_logs(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         self.search_all(|store, pattern, step, each| store.search_logs(pattern, step, each), pattern, step, each)
     }
 
-    fn history(&mut self, keys: &[Key], newest: usize, by: Boot) -> Reply<Vec<History>> {
+    fn history(&mut self, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
         let (wanted, most) = (keys.to_vec(), newest.saturating_add(logs::SPARE_ENTRIES));
         let servers = self.crew()?.survey(by, move |store, by| store.history(&wanted, most, by))?;
         let of_key = |at| servers.iter().filter_map(|(_, all)| all.as_ref().ok()?.get(at)).collect::<Vec<_>>();
         Ok((0..keys.len()).map(|at| logs::history(&of_key(at), servers.len(), newest)).collect())
     }
 
-    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         self.checkup(exam, step)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
         let (key, shown) = (key.clone(), shown.clone());
         let servers = self.crew()?.survey(by, move |store, by| store.remove_foreign(&key, &shown, by))?;
         Ok(servers.iter().any(|(_, removed)| *removed == Ok(true)))
@@ -311,7 +332,7 @@ impl Store for Quorum {
 
     fn warning(&mut self) -> Option<String> {
         let desks = || self.crew.iter().flat_map(|crew| &crew.workers).map(|worker| worker.desk());
-        let now = Boot::now();
+        let now = BootInstant::now();
         if !desks().any(|desk| desk.health.is_newly_dead(now)) {
             return desks().find_map(|mut desk| desk.warning.take());
         }

@@ -48,16 +48,19 @@ use self::rights::Purpose;
 use self::round_trips::RoundTrips;
 use self::script::Call;
 use self::topology::Redirect;
-pub(crate) use self::url::Address;
+pub(crate) use self::url::RedisUrl;
 use self::watch::Watch;
 use self::wire::Wire;
-use super::exam::{Checkup, Exam};
-use super::{Ballot, Can, Find, Foreign, Limits, Line, Look, Options, Recovery, Reply, Site, Store, StoreError};
-use crate::claim::{ClaimId, Entry, Op, Said};
-use crate::clock::{self, Boot, ms};
+use super::doctor::{DoctorReport, DoctorRequest};
+use super::{
+    Ballot, Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Options, Recovery, SearchEvent, Store,
+    StoreError, StoreResult, StoreUrl,
+};
+use crate::claim::{ClaimId, Entry, Op, OpResult};
+use crate::clock::{self, BootInstant, ms};
 use crate::exit::Error;
+use crate::history::{History, LogEntry, Retention};
 use crate::key::Key;
-use crate::log::{History, LogEntry, Retention};
 use crate::net::cancel::Cancel;
 use crate::net::stream::Abort;
 use crate::net::tls::TlsFiles;
@@ -91,9 +94,9 @@ pub(crate) struct Redis {
     /// How long a server that has just started or been promoted grants nothing new.
     grace: Duration,
     /// When the grace ends that an ask has met on the present connection. Further keys need not wait for it again.
-    grace_ends: Option<Boot>,
+    grace_ends: Option<BootInstant>,
     /// When the server was last found loading its data, which its uptime does not tell.
-    loading_at: Option<Boot>,
+    loading_at: Option<BootInstant>,
     /// What the last operation has shown of a recovery.
     recovery: Option<Recovery>,
     fallback: wait::Fallback,
@@ -117,7 +120,7 @@ pub(crate) struct Redis {
     retention: Retention,
     round_trips: RoundTrips,
     /// The server's clock in its last reply, in milliseconds, and when that reply arrived.
-    clock: Option<(u64, Boot)>,
+    clock: Option<(u64, BootInstant)>,
 }
 
 /// Whether the server is used as a node of a cluster.
@@ -139,7 +142,7 @@ enum ClaimState {
 
 impl Redis {
     /// A store that connects at its first request.
-    pub(crate) fn new(address: Address, options: &Options, cancel: Cancel) -> Self {
+    pub(crate) fn new(address: RedisUrl, options: &Options, cancel: Cancel) -> Self {
         Self {
             connector: Connector::new(address, options.clone(), cancel.clone()),
             cancel,
@@ -176,9 +179,9 @@ impl Redis {
     fn request<T>(
         &mut self,
         what: (Purpose, Option<&Key>),
-        by: Boot,
+        by: BootInstant,
         mut send: impl FnMut(&mut Wire) -> RedisResult<T>,
-    ) -> Reply<T> {
+    ) -> StoreResult<T> {
         // The server may have closed it meanwhile (restart, idle timeout).
         if let Some(wire) = self.wire.take().filter(|wire| !wire.is_stale()) {
             return self.request_on(wire, what, by, &mut send);
@@ -208,7 +211,7 @@ impl Redis {
     }
 
     /// Returns the newest unanswered connection whose overdue reply arrives before `by`.
-    fn recover(&mut self, by: Boot) -> Reply<Option<Wire>> {
+    fn recover(&mut self, by: BootInstant) -> StoreResult<Option<Wire>> {
         while let Some((_, wire)) = self.unanswered.first_mut() {
             match (wire.until(by).drain(), wire.aborted()) {
                 (true, _) => return Ok(Some(self.unanswered.remove(0).1)),
@@ -226,14 +229,14 @@ impl Redis {
         &mut self,
         mut wire: Wire,
         (purpose, key): (Purpose, Option<&Key>),
-        by: Boot,
+        by: BootInstant,
         send: &mut dyn FnMut(&mut Wire) -> RedisResult<T>,
-    ) -> Reply<T> {
+    ) -> StoreResult<T> {
         wire.is_asking = self.membership == Membership::Importing;
         let result = send(wire.until(by));
         let (purpose, key) = if wire.is_login_refused() { (Purpose::Login, None) } else { (purpose, key) };
         if result.as_ref().is_err_and(|err| err.code() == Some("LOADING")) {
-            self.loading_at = Some(Boot::now());
+            self.loading_at = Some(BootInstant::now());
         }
         self.redirect = result.as_ref().err().and_then(|err| self.redirect_in(err));
         if wire.is_open() && !matches!(purpose, Purpose::Wait | Purpose::Replicate) {
@@ -273,9 +276,9 @@ impl Redis {
     fn look_at<T>(
         &mut self,
         what: (Purpose, Option<&Key>),
-        by: Boot,
+        by: BootInstant,
         look: impl Fn(&mut Wire, &mut ReadMode) -> RedisResult<T>,
-    ) -> Reply<T> {
+    ) -> StoreResult<T> {
         let once = |store: &mut Self| {
             let mut mode = store.mode;
             let reply = store.request(what, by, |wire| {
@@ -298,7 +301,7 @@ impl Redis {
     }
 }
 
-impl Site for Address {
+impl StoreUrl for RedisUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
         Box::new(Redis::new(self.clone(), options, cancel.clone()))
     }
@@ -338,8 +341,8 @@ impl Site for Address {
 }
 
 impl Store for Redis {
-    fn can(&self) -> Can {
-        Can {
+    fn can(&self) -> Capabilities {
+        Capabilities {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::Any,
@@ -357,9 +360,10 @@ impl Store for Redis {
         self.connector.address.to_string()
     }
 
-    fn line(&self) -> Line {
-        let advanced = |(then_ms, heard): (u64, Boot)| then_ms.saturating_add(ms(Boot::now().since(heard)));
-        Line {
+    fn line(&self) -> ConnectionState {
+        let advanced =
+            |(then_ms, heard): (u64, BootInstant)| then_ms.saturating_add(ms(BootInstant::now().since(heard)));
+        ConnectionState {
             ttl: None,
             round_trip: self.round_trips.shorter(),
             is_up: self.wire.as_ref().is_some_and(|wire| !wire.is_stale()),
@@ -368,15 +372,15 @@ impl Store for Redis {
         }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
         self.obey_noted(key, op, None, by)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
         self.operate(key, op, note, by)
     }
 
-    fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, by: Boot) -> Reply<Said> {
+    fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, by: BootInstant) -> StoreResult<OpResult> {
         let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
         let said = self.call(key, op, &call, by).map(|(_, reply)| reply.said);
         self.note(key, op, &call, &said);
@@ -384,29 +388,39 @@ impl Store for Redis {
         said
     }
 
-    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         self.look_at((Purpose::Look, Some(key)), by, |wire, mode| {
             look::look(wire, mode, std::slice::from_ref(key))?.remove(0)
         })
     }
 
-    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         list::search(self, pattern, step, each)
     }
 
-    fn history(&mut self, keys: &[Key], newest: usize, by: Boot) -> Reply<Vec<History>> {
+    fn history(&mut self, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
         history::history(self, keys, newest, by)
     }
 
-    fn search_logs(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search_logs(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         history::search(self, pattern, step, each)
     }
 
-    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         self.checkup(exam, step)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
         if shown.seen.is_empty() {
             let what = format!("{}: rlock does not remove a {}; remove it with redis-cli", self.name(), shown.kind);
             return Err(StoreError::Config(what));
@@ -414,12 +428,12 @@ impl Store for Redis {
         self.request((Purpose::Remove, Some(key)), by, |wire| foreign::remove(wire, key, shown))
     }
 
-    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.await_wake_up(claims, until)
     }
 
     fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
-        let polls = self.is_old || self.fallback.is_on(Boot::now());
+        let polls = self.is_old || self.fallback.is_on(BootInstant::now());
         if polls { timing::rest(position, lapse) } else { timing::rest_in_crowd(position, lapse) }
     }
 

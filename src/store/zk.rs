@@ -22,14 +22,20 @@ use self::jute::{Packet, Znode};
 use self::reading::NodeData;
 use self::recipe::Recipe;
 use self::session::{LONGEST_MS, ZkSession};
-pub use self::site::ZkSite;
-use super::exam::{Checkup, Exam};
-use super::{Can, Find, Foreign, Limits, Line, Look, Options, Reply, Store, StoreError, Wanted};
-use crate::claim::{Ask, ClaimId, Op, Renew, Renewal, Said};
-use crate::clock::{Boot, ms, wall_ms};
+pub use self::site::ZkUrl;
+use super::doctor::{DoctorReport, DoctorRequest};
+use super::{
+    Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Options, Requirement, SearchEvent, Store, StoreError,
+    StoreResult,
+};
+use crate::claim::{AcquireRequest, ClaimId, Op, OpResult, RenewRequest, RenewResult};
+use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::timing;
+
+#[doc(hidden)]
+pub use crate::compat::in_zk::*;
 
 const NOT_DETACHED: &str =
     "a claim cannot outlive its process, which keeps its ZooKeeper session alive; use `run` without --hold-at-least";
@@ -50,9 +56,9 @@ struct OwnNode {
     /// The claim is woken when the watch on one of these paths has fired or was lost.
     watching: Vec<String>,
     /// A holder is also woken then, if its lease counts from before its last request.
-    renew_at: Option<Boot>,
+    renew_at: Option<BootInstant>,
     /// When the lease of a condemned claim is over.
-    expires: Option<Boot>,
+    expires: Option<BootInstant>,
 }
 
 impl OwnNode {
@@ -67,10 +73,10 @@ impl OwnNode {
     }
 
     /// The answer for a lease of `timeout` from `extended`, as it stood when the operation `began`.
-    fn renewed(&mut self, timeout: Duration, (began, extended): (Boot, Boot)) -> Renewal {
+    fn renewed(&mut self, timeout: Duration, (began, extended): (BootInstant, BootInstant)) -> RenewResult {
         self.watching = self.path.iter().cloned().collect();
         self.renew_at = (extended < began).then(|| extended + timing::renew_every(timeout));
-        Renewal::Renewed { left_ms: ms((extended.min(began) + timeout).since(began)), restored: false }
+        RenewResult::Renewed { left_ms: ms((extended.min(began) + timeout).since(began)), restored: false }
     }
 }
 
@@ -88,7 +94,7 @@ struct Zk {
 }
 
 impl Zk {
-    fn new(site: &ZkSite, options: &Options, cancel: &Cancel) -> Self {
+    fn new(site: &ZkUrl, options: &Options, cancel: &Cancel) -> Self {
         Self {
             session: ZkSession::new(site, options, cancel),
             claims: BTreeMap::new(),
@@ -125,8 +131,8 @@ impl Store for Zk {
         self.session.site.to_string()
     }
 
-    fn can(&self) -> Can {
-        Can {
+    fn can(&self) -> Capabilities {
+        Capabilities {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::Any,
@@ -140,18 +146,18 @@ impl Store for Zk {
         }
     }
 
-    fn refusal(&self, wanted: Wanted) -> Option<String> {
+    fn refusal(&self, wanted: Requirement) -> Option<String> {
         match wanted {
-            Wanted::Claim { detached: true, .. } => Some(NOT_DETACHED.into()),
-            Wanted::Claim { replicas: 1.., .. } => {
+            Requirement::Claim { detached: true, .. } => Some(NOT_DETACHED.into()),
+            Requirement::Claim { replicas: 1.., .. } => {
                 Some("a majority has every grant anyway; omit --wait-replicas".into())
             }
             _ => self.can().refusal(wanted),
         }
     }
 
-    fn line(&self) -> Line {
-        Line {
+    fn line(&self) -> ConnectionState {
+        ConnectionState {
             round_trip: self.session.slowest_step(),
             is_up: self.session.channel.is_some(),
             // Sessions are timed by a monotonic clock, so a step of the server's wall clock is harmless.
@@ -161,9 +167,9 @@ impl Store for Zk {
         }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
         let claim = (key.clone(), op.id());
-        if let Op::Ask(Ask { ttl_ms, .. }) | Op::Renew(Renew { ttl_ms, .. }) = op {
+        if let Op::Ask(AcquireRequest { ttl_ms, .. }) | Op::Renew(RenewRequest { ttl_ms, .. }) = op {
             self.choose_session(&claim, Some(*ttl_ms));
             self.expire(by)?;
         } else {
@@ -171,10 +177,10 @@ impl Store for Zk {
         }
         let mut own = self.claims.remove(&claim).unwrap_or_default();
         let said = match op {
-            Op::Ask(ask) => self.ask(key, ask, &mut own, by).map(Said::Ask),
-            Op::Renew(renew) => self.renew(key, renew, &mut own, by).map(Said::Renew),
-            Op::Drop { id, .. } => self.drop_claim(key, *id, &own, by).map(Said::Drop),
-            Op::Condemn { id, .. } => self.condemn(key, *id, by).map(Said::Condemn),
+            Op::Ask(ask) => self.ask(key, ask, &mut own, by).map(OpResult::Ask),
+            Op::Renew(renew) => self.renew(key, renew, &mut own, by).map(OpResult::Renew),
+            Op::Drop { id, .. } => self.drop_claim(key, *id, &own, by).map(OpResult::Drop),
+            Op::Condemn { id, .. } => self.condemn(key, *id, by).map(OpResult::Condemn),
             Op::Finish { .. } => Err(StoreError::Config(format!("{}: {NOT_DETACHED}", self.name()))),
         };
         let is_over = match (op, &said) {
@@ -191,15 +197,15 @@ impl Store for Zk {
         said
     }
 
-    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         // Adopters do not listen, so these share a session.
         if let Some(&(key, id)) = claims.first() {
             self.choose_session(&(key.clone(), id), None);
         }
-        let mut next = Boot::now();
+        let mut next = BootInstant::now();
         loop {
             self.session.on_channel(|channel| channel.listen(next))?;
-            let now = Boot::now();
+            let now = BootInstant::now();
             next = until;
             for &(key, id) in claims {
                 let Some(own) = self.claims.get_mut(&(key.clone(), id)) else { continue };
@@ -221,15 +227,20 @@ impl Store for Zk {
         }
     }
 
-    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         self.see(key, by)
     }
 
-    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         self.walk(pattern.unwrap_or("*"), step, each)
     }
 
-    fn remove_foreign(&mut self, _: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+    fn remove_foreign(&mut self, _: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
         let [path, czxid] = &shown.seen[..] else { return Ok(false) };
         let path = &*String::from_utf8_lossy(path);
         self.session.connect(by)?;
@@ -240,7 +251,7 @@ impl Store for Zk {
         Ok(self.session.found(response, path)?.is_some())
     }
 
-    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         self.examine_members(exam, step)
     }
 

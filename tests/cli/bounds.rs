@@ -2,10 +2,10 @@ use std::time::Duration;
 
 use kit::{is_alive, until};
 use nix::sys::signal::Signal;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use super::Stage;
+use super::Fixture;
 
 /// Logs TERM and keeps running; its child ignores TERM.
 const STUBBORN: &str = "trap 'echo TERM >> got' TERM; (trap '' TERM; echo $BASHPID > child; exec sleep 100) & \
@@ -13,7 +13,7 @@ const STUBBORN: &str = "trap 'echo TERM >> got' TERM; (trap '' TERM; echo $BASHP
 
 #[test]
 fn a_command_that_runs_too_long_is_stopped_with_its_tree_and_then_the_key_passes() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let args = ["--max-runtime", "1s", "--kill-after", "500ms", "--report", "report", "--", "bash", "-c", STUBBORN];
     let run = stage.run("job", &args).start();
     let (pid, child) = (stage.written("pid"), stage.written("child"));
@@ -30,7 +30,7 @@ fn a_command_that_runs_too_long_is_stopped_with_its_tree_and_then_the_key_passes
 
 #[test]
 fn an_overrun_is_124_even_after_a_clean_exit_and_a_timely_command_keeps_its_code() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "trap 'exit 0' TERM; while :; do sleep 0.1; done";
     stage.run("job", &["--max-runtime", "500ms", "--", "sh", "-c", line]).done().tells(124, &["--max-runtime"]);
     let line = "trap 'exit 0' INT; while :; do sleep 0.1; done";
@@ -43,12 +43,12 @@ fn an_overrun_is_124_even_after_a_clean_exit_and_a_timely_command_keeps_its_code
 
 #[test]
 fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
-    let began = Boot::now();
+    let began = BootInstant::now();
     let args = ["--hold-at-least", "3s", "--ttl", "20s", "--", "sh", "-c", "exit 4"];
     stage.run("job", &args).done().is(4, "");
-    assert!(Boot::now().since(began) < Duration::from_secs(3), "rlock stayed for the lock's sake");
+    assert!(BootInstant::now().since(began) < Duration::from_secs(3), "rlock stayed for the lock's sake");
     assert!(!stage.held("job").process);
     let busy = stage.run("job", &["-n", "--", "true"]).done();
     busy.says(75, &["`job` is kept until ", " after a run of ", " that ended"]);
@@ -56,14 +56,14 @@ fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
     assert!(inspect.stdout.contains("a run that ended"), "{}", inspect.stdout);
     // A waiter gets the key as soon as the time is up, and not before.
     stage.run("job", &["-q", "--", "sh", "-c", "exit 5"]).done().is(5, "");
-    let took = Boot::now().since(began);
+    let took = BootInstant::now().since(began);
     assert!((3_000..5_000).contains(&took.as_millis()), "the next one ran after {took:?}");
     assert!(!stage.is_held("job"));
 }
 
 #[test]
 fn a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     stage.run("long", &["--ttl", "2s", "--hold-at-least", "1h", "--", "true"]).done().is(0, "");
     assert!(stage.left("long") > Duration::from_secs(3_590));
@@ -78,7 +78,7 @@ fn a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run() {
 
 #[test]
 fn the_report_of_a_kept_lock_says_until_when_it_is_kept() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let args = ["-v", "--hold-at-least", "1h", "--report", "report", "--", "true"];
     let said = stage.run("job", &args).done().code(0).stderr;
@@ -109,15 +109,15 @@ fn millis(instant: &str) -> u64 {
 /// The timeout starts after the delay. The report measures both on the same clock as the timeout.
 #[test]
 fn a_wait_does_not_count_the_random_delay() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder("job", &["--ttl", "1h", "--", "sleep", "1000"]);
     let mut longest = Duration::ZERO;
     // Only a delay at least as long as the timeout is conclusive; two in three are.
     for at in 1.. {
-        let began = Boot::now();
+        let began = BootInstant::now();
         let args = ["-v", "--jitter", "4s", "-w", "1200ms", "--report", "report", "--", "touch", "ran"];
         let said = stage.run("job", &args).done().code(75).stderr;
-        let took = Boot::now().since(began);
+        let took = BootInstant::now().since(began);
         let delay = said.split("asking for it in ").nth(1).unwrap().split(' ').next().unwrap();
         let delay = match delay.strip_suffix("ms") {
             Some(ms) => Duration::from_millis(ms.parse().unwrap()),
@@ -138,7 +138,7 @@ fn a_wait_does_not_count_the_random_delay() {
 
 #[test]
 fn a_signal_ends_the_random_delay_before_any_ask() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let run = stage.run("job", &["-v", "--jitter", "24h", "--report", "report", "--", "true"]).start();
     until("the report exists", || std::fs::exists(stage.path("report")).unwrap());
     until("its signals are blocked", || {
@@ -156,7 +156,7 @@ fn a_signal_ends_the_random_delay_before_any_ask() {
 
 #[test]
 fn bounds_that_make_no_sense_are_refused() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for (option, value) in
         [("--max-runtime", "x"), ("--hold-at-least", "25h"), ("--jitter", "-1"), ("--wait-replicas", "-1")]
     {
@@ -167,7 +167,7 @@ fn bounds_that_make_no_sense_are_refused() {
 #[test]
 fn under_an_adopted_claim_a_chosen_grace_stays_and_the_message_has_the_one_in_force() {
     for (outer, inner, in_force) in [("30m", "--ttl=6s --kill-after=1s", "1s"), ("12s", "--ttl=30s", "2s")] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let command = "trap \"\" TERM; sleep 5; touch late";
         let line = format!("exec \"$R\" run -k job {inner} --max-runtime 0.3s -c '{command}'");
         let run = stage.run("job", &["--ttl", outer, "-c", &line]).env("R", kit::binary());

@@ -1,11 +1,11 @@
 use kit::{Running, children, dies, is_alive, send, until};
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 
 /// Starts a run through `exec` from a shell whose background job then leaves an orphan, which rlock inherits. Returns
 /// the run and the orphan's pid. The command begins with `before`.
-fn with_an_orphan(stage: &Stage, options: &str, before: &str) -> (Running, String) {
+fn with_an_orphan(stage: &Fixture, options: &str, before: &str) -> (Running, String) {
     stage.fifo("go");
     stage.fifo("orphan.go");
     stage.write("job", "read x < orphan.go; setsid sleep 100 & echo $! > orphan");
@@ -30,7 +30,7 @@ fn assert_spared(orphan: &str) {
 
 #[test]
 fn a_stop_signal_spares_what_the_command_did_not_start() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, orphan) = with_an_orphan(&stage, "", "");
     run.signal(Signal::SIGTERM);
     run.done().died(Signal::SIGTERM);
@@ -39,7 +39,7 @@ fn a_stop_signal_spares_what_the_command_did_not_start() {
 
 #[test]
 fn so_does_a_lost_lease() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, orphan) = with_an_orphan(&stage, "--on-lost kill", "");
     stage.rlock(["force-release", "--yes", "job"]).done().code(0);
     run.done().code(79);
@@ -48,7 +48,7 @@ fn so_does_a_lost_lease() {
 
 #[test]
 fn so_does_the_death_of_the_keeper() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, orphan) = with_an_orphan(&stage, "", "");
     // rlock notes the orphan just after it has reaped the parent, and before it reads a later signal.
     let pid = stage.written("pid");
@@ -67,7 +67,7 @@ fn has_pending_signals(pid: &str) -> bool {
 
 #[test]
 fn hold_tree_does_not_wait_for_it() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.fifo("daemon.go");
     // The tree must outlive the first process, or rlock has no need to look at it.
     let (run, orphan) = with_an_orphan(&stage, "--hold-tree", "(read x < daemon.go) &");
@@ -81,7 +81,7 @@ fn hold_tree_does_not_wait_for_it() {
 
 #[test]
 fn killing_rlock_by_name_misses_the_keeper() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let run = stage.run("job", &["-c", "sleep 100 & echo $! > child; wait"]).start();
     let child = stage.written("child");
     let keeper = run.keeper();

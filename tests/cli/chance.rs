@@ -9,9 +9,9 @@ use std::time::Duration;
 use kit::{PATIENCE, Random, Running, children, is_alive, tagged, until, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-use super::Stage;
+use super::Fixture;
 
 /// Enough cases for a few seconds.
 const FEW: usize = 24;
@@ -112,13 +112,13 @@ impl Case {
         }
     }
 
-    fn play(&self, stage: &Stage) {
+    fn play(&self, stage: &Fixture) {
         let key = self.tag.as_str();
         let tagged = format!("RLOCK_TEST_TAG={key}");
         let command = ["--ttl", "2s", "--", "env", &tagged, "sh", "-c", &self.line];
         let mut run = stage.run(key, &[&self.args[..], &command].concat());
         run.0.process_group(0);
-        let began = Boot::now();
+        let began = BootInstant::now();
         let mut run = run.start();
         let mut keeper = Vec::new();
         let mut faults = self.faults.iter().peekable();
@@ -129,12 +129,12 @@ impl Case {
             for (pid, claim) in &before {
                 let is_held = value.as_ref().is_some_and(|value| value.contains(claim));
                 if !is_held && is_alive(pid) {
-                    let seen = Boot::now();
-                    let dies = within(PATIENCE, || !is_alive(pid)).map(|()| Boot::now().since(seen));
+                    let seen = BootInstant::now();
+                    let dies = within(PATIENCE, || !is_alive(pid)).map(|()| BootInstant::now().since(seen));
                     panic!("{pid} runs under {claim} (and dies after {dies:?}), the key is {value:?}: {self:?}");
                 }
             }
-            let at = Boot::now().since(began);
+            let at = BootInstant::now().since(began);
             let is_over = run.is_over();
             if let Some(fault) = faults.next_if(|fault| is_over || at >= fault.after)
                 && !is_over
@@ -165,7 +165,7 @@ impl Case {
 }
 
 /// Text that contains the holder's claim id.
-fn holder(stage: &Stage, key: &str) -> Option<String> {
+fn holder(stage: &Fixture, key: &str) -> Option<String> {
     if stage.speaks_redis() {
         return stage.redis(&["GET", key]);
     }
@@ -184,7 +184,7 @@ fn after_any_signal_at_any_time_the_tree_is_dead_before_the_key_passes() {
     std::thread::scope(|scope| {
         for lane in 0..LANES {
             scope.spawn(move || {
-                let stage = Stage::new();
+                let stage = Fixture::new();
                 for at in (lane..count).step_by(LANES) {
                     let mut random = Random::of(&[seed, at as u64]);
                     let case = Case::new(&mut random, format!("chance:{seed}:{at}"));

@@ -3,14 +3,14 @@ use std::path::Path;
 
 use kit::{Directory, Running};
 
-use super::Stage;
+use super::Fixture;
 use crate::RLOCK;
 use crate::tmux::Terminal;
 
 /// Keys that each need different quoting.
 const KEYS: [&str; 5] = ["job:backup", "job:my key", "it's", r#"q"uo\te"#, "鍵"];
 
-fn held(stage: &Stage) -> [Running; 5] {
+fn held(stage: &Fixture) -> [Running; 5] {
     KEYS.map(|key| stage.holder(key, &["--", "sleep", "100"]))
 }
 
@@ -26,7 +26,7 @@ fn path() -> OsString {
 }
 
 /// A shell with the completions, at an empty prompt.
-fn shell<'a>(stage: &'a Stage, start: &str, load: &str) -> Terminal<'a, Directory> {
+fn shell<'a>(stage: &'a Fixture, start: &str, load: &str) -> Terminal<'a, Directory> {
     stage.write("load", load);
     stage.write("some file", "");
     let terminal = Terminal::running(stage, &format!("PATH='{}' exec {start}", path().display()));
@@ -79,7 +79,7 @@ const IN_EACH: [(&str, &str); 26] = [
 
 #[test]
 fn bash_completes_options_held_keys_and_the_command() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _runs = held(&stage);
     let load =
         format!("bind 'set show-all-if-ambiguous on'; bind 'set bell-style none'; . '{}/rlock.bash'", completions());
@@ -106,7 +106,7 @@ fn bash_completes_options_held_keys_and_the_command() {
 
 #[test]
 fn zsh_completes_options_held_keys_and_the_command() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _runs = held(&stage);
     let load = format!(
         "fpath=('{}' $fpath); autoload -U compinit; compinit -D -u; setopt no_beep no_list_beep",
@@ -133,7 +133,7 @@ fn zsh_completes_options_held_keys_and_the_command() {
 
 #[test]
 fn fish_completes_options_held_keys_and_the_command() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _runs = held(&stage);
     stage.write("some file", "");
     let complete = |line: &str, url: Option<&str>| {

@@ -11,9 +11,9 @@ use kit::{Cmd, Done, pasted, until};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-use super::Stage;
+use super::Fixture;
 use super::directory::stage_with_go;
 use crate::RLOCK;
 
@@ -94,9 +94,9 @@ fn a_directory_that_is_removed_while_it_is_held_and_waited_for_changes_nothing()
     until("the first is inside", || stage.lines("order").len() == 1);
     for _ in 0..3 {
         fs::remove_dir_all(stage.place.path()).unwrap();
-        let removed = Boot::now();
+        let removed = BootInstant::now();
         let again = stage.held("job");
-        let took = Boot::now().since(removed);
+        let took = BootInstant::now().since(removed);
         println!("taken again after {took:?}");
         assert_eq!((again.id, again.number), (held.id, held.number));
         stage.waiting("job", 1);
@@ -133,7 +133,7 @@ const CORRUPTIONS: [&str; 4] = ["removed", "empty", "zeros", "noise"];
 #[test]
 fn a_corrupt_record_is_not_a_free_key() {
     for how in CORRUPTIONS {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let holder = stage.holder_until_go(&["--ttl", "1h"]);
         let waiter = stage.waiter("job", 1, &["-q", "--", "touch", "ran"]);
         let folder = stage.place.path().join("keys/job");
@@ -155,7 +155,7 @@ fn a_corrupt_record_is_not_a_free_key() {
 #[test]
 fn a_corrupt_record_is_78_however_short_the_timeouts() {
     for how in CORRUPTIONS {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let claim = stage.rlock(["acquire", "-k", "job", "--ttl", "1h", "--json"]).done().code(0).json().remove(0);
         let claim = claim["claim"].as_str().unwrap();
         corrupt(&stage.place.path().join("keys/job"), how);
@@ -184,7 +184,7 @@ fn a_corrupt_record_is_78_however_short_the_timeouts() {
 fn a_record_that_is_found_corrupt_as_the_wait_ends_is_78() {
     // A busy machine may let a short wait end before the record is damaged.
     for seconds in [1, 4, 16, 50] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let _holder = stage.holder_until_go(&["--ttl", "1h"]);
         let mut waiter = stage.run("job", &["-q", "-w", &seconds.to_string(), "--", "true"]).start();
         until("it waits or has given up", || stage.look("job").queue.len() == 1 || waiter.is_over());
@@ -207,7 +207,7 @@ fn a_record_that_is_found_corrupt_as_the_wait_ends_is_78() {
 fn a_record_survives_one_corrupt_copy() {
     for how in CORRUPTIONS {
         for name in ["a", "b"] {
-            let stage = Stage::new();
+            let stage = Fixture::new();
             let holder = stage.holder_until_go(&["--ttl", "1h"]);
             let held = stage.held("job");
             corrupt_files(&stage.place.path().join("keys/job"), how, &[name]);
@@ -223,7 +223,7 @@ fn a_record_survives_one_corrupt_copy() {
 #[test]
 fn a_holder_rewrites_a_corrupt_record_at_its_next_renewal() {
     for how in CORRUPTIONS {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let holder = stage.holder_until_go(&["-v", "--ttl", "2s"]);
         let held = stage.held("job");
         corrupt(&stage.place.path().join("keys/job"), how);
@@ -240,7 +240,7 @@ fn a_holder_rewrites_a_corrupt_record_at_its_next_renewal() {
 
 #[test]
 fn the_advice_for_a_corrupt_record_works() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for how in CORRUPTIONS {
         stage.run("job", &["--", "true"]).done().is(0, "");
         let folder = stage.place.path().join("keys/job");
@@ -256,13 +256,13 @@ fn the_advice_for_a_corrupt_record_works() {
 /// A key's directory appears atomically with its record.
 #[test]
 fn a_kill_while_a_key_is_created_leaves_no_corrupt_record() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for at in 0..100_u64 {
         let key = format!("key{at}");
         let run = stage.run(&key, &["--", "true"]).start();
         let wait = Duration::from_micros(at * 60);
-        let end = Boot::now() + wait;
-        while Boot::now() < end {}
+        let end = BootInstant::now() + wait;
+        while BootInstant::now() < end {}
         run.signal(Signal::SIGKILL);
         run.ended();
         stage.run(&key, &["-q", "-w", "20s", "--", "true"]).done().is(0, "");
@@ -273,7 +273,7 @@ fn a_kill_while_a_key_is_created_leaves_no_corrupt_record() {
 
 #[test]
 fn a_directory_that_rlock_may_not_use_is_78_and_one_line() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let root = stage.place.path();
     fs::create_dir_all(&root).unwrap();
     fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).unwrap();
@@ -288,7 +288,7 @@ fn a_directory_that_rlock_may_not_use_is_78_and_one_line() {
 
 #[test]
 fn a_file_size_limit_is_one_line_and_corrupts_no_record() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let limited = |wait: &[&str]| {
         let run = [&["--fsize=512", RLOCK, "run", "-k", "job"], wait, &["--", "touch", "ran"]].concat();
         stage.through("prlimit", &run).done()
@@ -312,7 +312,7 @@ fn a_file_size_limit_is_one_line_and_corrupts_no_record() {
 
 #[test]
 fn too_few_descriptors_are_one_line_and_sixteen_are_enough() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let mut codes = Vec::new();
     for most in 9..=16 {
         // Close the descriptors inherited from the test runner.
@@ -335,7 +335,7 @@ fn too_few_descriptors_are_one_line_and_sixteen_are_enough() {
 #[test]
 fn after_a_read_only_remount_inspect_works_and_the_command_ends_with_its_lease() {
     let Some(disk) = Disk::mount() else { return };
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let url = format!("local:{}", disk.path().join("locks").display());
     let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", &url);
     let holder = rlock(&["run", "-k", "job", "--ttl", "2s", "--", "sh", "-c", "echo in > in; exec sleep 100"]).start();
@@ -421,7 +421,7 @@ fn serve(mut device: File) {
 #[test]
 fn a_network_file_system_is_refused() {
     let Some(fuse) = Fuse::mount("fuse.sshfs") else { return };
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let url = format!("local:{}", fuse.dir.path().display());
     for args in [&["run", "-k", "job", "--", "touch", "ran"][..], &["list"], &["inspect", "job"]] {
         stage.rlock(args).env("RLOCK_URL", &url).done().says(78, &[&url, "fuse.sshfs", "local disk, or a server"]);
@@ -431,7 +431,7 @@ fn a_network_file_system_is_refused() {
 
 #[test]
 fn an_unusable_path_fails_at_once_with_one_line() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let long = format!("/{}", "x".repeat(300));
     for (path, words) in [
         ("/dev/null/locks", "`null` is not a directory"),
@@ -459,7 +459,7 @@ fn an_unusable_path_fails_at_once_with_one_line() {
 
 #[test]
 fn the_suggested_fuser_commands_name_the_directory() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let dir = stage.path("it's; a $HOME #~\u{200b}");
     let url = format!("local:{}", dir.display().to_string().replace('#', "%23"));
     stage.rlock(["--url", &url, "run", "-k", "k", "--", "true"]).done().is(0, "");

@@ -6,13 +6,13 @@ use std::time::Duration;
 use kit::{Cmd, Random, Running, children, dies, is_alive, state, stubborn_tree, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-use super::Stage;
+use super::Fixture;
 use super::kills::hand_over;
 
-pub(super) fn stage_with_go() -> Stage {
-    let stage = Stage::new();
+pub(super) fn stage_with_go() -> Fixture {
+    let stage = Fixture::new();
     stage.fifo("go");
     stage
 }
@@ -38,17 +38,17 @@ fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_50_ms() {
 
 /// The time from SIGKILL of the holding rlock to the next command, which checks that the old tree is dead.
 fn passed_on() -> Duration {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.run("job", &["--ttl", "1h", "--", "sh", "-c", &stubborn_tree()]).start();
     let pids = ["first", "child", "session"].map(|name| stage.written(name)).join(" ");
     let next = format!(
         "for pid in {pids}; do grep -qs '^State:.[^ZX]' /proc/$pid/status && echo overlap $pid; done; echo in > in"
     );
     let next = stage.waiter("job", 1, &["--", "sh", "-c", &next]);
-    let killed = Boot::now();
+    let killed = BootInstant::now();
     holder.signal(Signal::SIGKILL);
     stage.written("in");
-    let took = Boot::now().since(killed);
+    let took = BootInstant::now().since(killed);
     next.done().is(0, "");
     took
 }
@@ -61,21 +61,21 @@ fn when_the_holding_rlock_is_killed_its_tree_is_dead_first_and_the_next_runs_wit
 
 #[test]
 fn a_condemned_holder_notices_within_a_second() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "trap 'echo TERM > got; exit 0' TERM; echo $$ > pid; while :; do sleep 0.01; done";
     let holder = stage.run("job", &["--ttl", "1h", "--", "sh", "-c", line]).start();
     stage.written("pid");
-    let told = Boot::now();
+    let told = BootInstant::now();
     let release = stage.rlock(["force-release", "job", "--yes"]).start();
     stage.written("got");
-    let took = Boot::now().since(told);
+    let took = BootInstant::now().since(told);
     assert!(took < Duration::from_secs(1), "{took:?}");
     release.done().code(0);
     holder.done().tells(79, &["force-release"]);
 }
 
 /// A run that stops when it has locked the directory for the `at`-th time.
-fn stopped_at(stage: &Stage, at: u32, args: &[&str]) -> Running {
+fn stopped_at(stage: &Fixture, at: u32, args: &[&str]) -> Running {
     if !stage.path("stopper").exists() {
         stage.write("stopper.c", include_str!("stopper.c"));
         stage.through("cc", &["-o", "stopper", "stopper.c"]).done().is(0, "");
@@ -93,7 +93,7 @@ fn stopped_at(stage: &Stage, at: u32, args: &[&str]) -> Running {
 
 #[test]
 fn a_waiter_and_a_look_that_are_stopped_in_the_middle_hold_nobody_up() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder_until_go(&[]);
     let waiter = stopped_at(&stage, 1, &["run", "-q", "-k", "job", "--", "sh", "-c", "echo in > in"]);
     let looker = stopped_at(&stage, 1, &["inspect", "job"]);
@@ -109,16 +109,16 @@ fn a_waiter_and_a_look_that_are_stopped_in_the_middle_hold_nobody_up() {
 
 #[test]
 fn a_holder_that_is_stopped_in_the_middle_of_a_renewal_keeps_the_key_no_longer_than_its_lease() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "trap '' TERM; echo $$ > pid; while :; do sleep 0.01; done";
     let holder = stopped_at(&stage, 2, &["run", "-k", "job", "--ttl", "2s", "--", "sh", "-c", line]);
     let pid = stage.written("pid");
     dies(&pid);
     // Nobody has asked since, so the holder is still stopped with the directory locked.
     assert_eq!(state(&holder.pid().to_string()), Some('T'));
-    let asked = Boot::now();
+    let asked = BootInstant::now();
     stage.run("job", &["-q", "-w", "5s", "--", "true"]).done().is(0, "");
-    let took = Boot::now().since(asked);
+    let took = BootInstant::now().since(asked);
     assert!(took < Duration::from_secs(4), "{took:?}");
     holder.done().tells(79, &["`job`", "lease"]);
     assert!(!stage.is_held("job"));
@@ -166,7 +166,7 @@ fn kill_whole_tree(rlock: &String, keepers: &[String]) {
 #[test]
 fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
     const KILLS: usize = 1_000;
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.fifo("never");
     let kills = AtomicUsize::new(0);
     let victim = |command: Cmd, seed: u64| {
@@ -196,10 +196,15 @@ fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
             });
         }
     });
-    let began = Boot::now();
+    let began = BootInstant::now();
     stage.run("job", &["-w", "20s", "--", "bash", "-c", INSIDE]).done().is(0, "");
     let lines = stage.lines("log");
-    println!("{} killed, {} were inside, free after {:?}", kills.into_inner(), lines.len(), Boot::now().since(began));
+    println!(
+        "{} killed, {} were inside, free after {:?}",
+        kills.into_inner(),
+        lines.len(),
+        BootInstant::now().since(began)
+    );
     assert!(lines.len() > 100, "hardly any was inside");
     let mut last = 0;
     for line in &lines {
@@ -213,7 +218,7 @@ fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
 
 #[test]
 fn the_command_does_not_inherit_the_claims_descriptor() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "echo $$ > pid; for fd in /proc/$$/fd/*; do readlink $fd; done > fds; echo end >> fds; read x < never";
     stage.fifo("never");
     let run = stage.run("job", &["--", "sh", "-c", line]).start();
@@ -234,7 +239,7 @@ fn the_command_does_not_inherit_the_claims_descriptor() {
 
 #[test]
 fn wait_replicas_is_refused() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.run("job", &["--wait-replicas", "1", "--", "true"]).done().says(78, &["local:", "--wait-replicas"]);
     stage.run("job", &["--wait-replicas", "0", "--", "true"]).done().is(0, "");
 }

@@ -1,12 +1,12 @@
 use kit::send;
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 use crate::RLOCK;
 
 #[test]
 fn every_code_of_the_command_comes_through() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for code in 0..=255 {
         stage.run(&format!("code:{code}"), &["--", "sh", "-c", &format!("exit {code}")]).done().is(code, "");
     }
@@ -15,7 +15,7 @@ fn every_code_of_the_command_comes_through() {
 
 #[test]
 fn rlock_dies_of_the_commands_signal() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for signal in [Signal::SIGTERM, Signal::SIGKILL, Signal::SIGSEGV, Signal::SIGINT, Signal::SIGABRT] {
         let line = format!("kill -{} $$", signal as i32);
         let done = stage.run("job", &["--", "sh", "-c", &line]).done().died(signal);
@@ -25,7 +25,7 @@ fn rlock_dies_of_the_commands_signal() {
 
 #[test]
 fn the_output_is_the_commands_alone() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.run("job", &["--", "echo", "a  b", "$HOME", "--key"]).done().is(0, "a  b $HOME --key\n");
     stage.run("job", &["-c", "echo one; exit 3"]).done().is(3, "one\n");
     stage.run("job", &["echo", "-n", "no dashes"]).done().is(0, "no dashes");
@@ -33,7 +33,7 @@ fn the_output_is_the_commands_alone() {
 
 #[test]
 fn a_command_that_cannot_run_is_126_or_127_and_the_store_is_not_asked() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.run("job", &["--", "no-such-command-anywhere"]).done().says(127, &["no-such-command-anywhere", "PATH"]);
     stage.run("job", &["--", "./missing"]).done().says(127, &["./missing"]);
     stage.write("plain", "text");
@@ -44,7 +44,7 @@ fn a_command_that_cannot_run_is_126_or_127_and_the_store_is_not_asked() {
 
 #[test]
 fn busy_is_75_with_the_holder_named() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder("job:backup", &["--label", "nightly", "--", "sleep", "100"]);
     let pid = holder.pid().to_string();
     let done = stage.run("job:backup", &["-n", "--", "touch", "ran"]).done();
@@ -60,7 +60,7 @@ fn busy_is_75_with_the_holder_named() {
 
 #[test]
 fn the_report_tells_a_commands_own_75_from_a_busy_lock() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.run("job", &["--report", "report", "--", "sh", "-c", "exit 75"]).done().is(75, "");
     let holder = stage.holder("job", &["--", "sleep", "100"]);
     stage.run("job", &["-n", "--report", "report", "--", "true"]).done().code(75);
@@ -80,7 +80,7 @@ fn the_report_tells_a_commands_own_75_from_a_busy_lock() {
 
 #[test]
 fn the_report_records_user_host_and_times() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.run("job", &["--label", "nightly", "--report", "report", "--", "true"]).done().is(0, "");
     stage.run("job", &["--label", "nightly", "--report", "report", "--", "./none"]).done().code(127);
     let reports = stage.reports("report");
@@ -98,7 +98,7 @@ fn the_report_records_user_host_and_times() {
 
 #[test]
 fn the_report_tells_rlocks_own_70_and_64_from_the_commands() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let report = |name| stage.reports(name).remove(0);
     let run = stage.run("job", &["--report", "killed", "--", "sh", "-c", "echo in > in; exec sleep 100"]).start();
     stage.written("in");
@@ -115,7 +115,7 @@ fn the_report_tells_rlocks_own_70_and_64_from_the_commands() {
 
 #[test]
 fn a_report_that_cannot_be_opened_is_73() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.run("job", &["--report", "no/such/dir", "--", "touch", "ran"]).done().says(73, &["no/such/dir"]);
     stage.run("job", &["--report", "fd:77", "--", "touch", "ran"]).done().says(73, &["77"]);
     assert!(!stage.path("ran").exists());
@@ -123,7 +123,7 @@ fn a_report_that_cannot_be_opened_is_73() {
 
 #[test]
 fn the_report_may_go_to_a_descriptor_that_the_command_does_not_see() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "exec 7>report; exec \"$R\" run -k job --report fd:7 -- sh -c 'ls /proc/self/fd > fds'";
     stage.through("sh", &["-c", line]).done().is(0, "");
     assert!(!stage.lines("fds").contains(&"7".to_owned()), "{:?}", stage.lines("fds"));

@@ -5,20 +5,20 @@ use kit::{Cmd, Running, children, copied, dies, is_alive, send, state, until};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 use crate::tmux::Terminal;
 
-/// Runs until [`Stage::go`].
+/// Runs until [`Fixture::go`].
 const UNTIL_GO: &str = "echo $$ > pid; read x < go";
 /// Closes the command's copy of the lock, as ssh and sudo do.
 const CLOSE_LOCK: &str = "for fd in $(ls /proc/$$/fd); do [ /proc/$$/fd/$fd -ef state ] && exec {fd}<&-; done";
 
-fn fence(stage: &Stage, token: u64, line: &str) -> Cmd {
+fn fence(stage: &Fixture, token: u64, line: &str) -> Cmd {
     stage.fifo("go");
     stage.rlock(["fence", "-q", "--state", "state", "--token", &token.to_string(), "--", "bash", "-c", line])
 }
 
-fn is_locked(stage: &Stage) -> bool {
+fn is_locked(stage: &Fixture) -> bool {
     Flock::lock(File::open(stage.path("state")).unwrap(), FlockArg::LockSharedNonblock).is_err()
 }
 
@@ -31,7 +31,7 @@ fn opened(command: Cmd) -> Running {
 
 #[test]
 fn only_a_lower_token_is_refused() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for token in [0, 9, 10, 10] {
         fence(&stage, token, "echo ran; exit 3").done().is(3, "ran\n");
     }
@@ -43,7 +43,7 @@ fn only_a_lower_token_is_refused() {
 
 #[test]
 fn it_needs_no_store_and_passes_on_stdin() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.write("input", "text");
     let run = fence(&stage, 1, "cat").env("RLOCK_URL", "nonsense").env("RLOCK_CONFIG", "/proc/none");
     run.stdin(File::open(stage.path("input")).unwrap()).done().is(0, "text");
@@ -51,7 +51,7 @@ fn it_needs_no_store_and_passes_on_stdin() {
 
 #[test]
 fn mistakes_are_explained_and_record_nothing() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.fifo("fifo");
     symlink("unmounted/state", stage.path("dangling")).unwrap();
     for (file, token, command, code, part) in [
@@ -73,7 +73,7 @@ fn mistakes_are_explained_and_record_nothing() {
 
 #[test]
 fn a_damaged_file_is_refused_and_left_alone() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     fence(&stage, 7, "true").done().code(0);
     let good = stage.written("state") + "\n";
     for bad in ["", "0\n", &good[..40], &"\0".repeat(good.len()), &good.replacen('7', "3", 1), &good.repeat(2)] {
@@ -85,7 +85,7 @@ fn a_damaged_file_is_refused_and_left_alone() {
 
 #[test]
 fn racing_commands_run_one_at_a_time_and_never_go_back() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let start = |token| fence(&stage, token, &format!("mkdir in && echo {token} >> log && rmdir in")).start();
     for run in (0..40).map(|token| start(token ^ 3)).collect::<Vec<_>>() {
         let done = run.done();
@@ -97,7 +97,7 @@ fn racing_commands_run_one_at_a_time_and_never_go_back() {
 
 #[test]
 fn a_newer_token_waits_for_the_command_and_an_older_one_does_not() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _first = opened(fence(&stage, 5, UNTIL_GO));
     stage.written("pid");
     fence(&stage, 4, "true").done().code(76);
@@ -113,7 +113,7 @@ fn a_newer_token_waits_for_the_command_and_an_older_one_does_not() {
 
 #[test]
 fn a_waiter_does_not_trust_a_file_that_was_replaced() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _first = opened(fence(&stage, 5, UNTIL_GO));
     stage.written("pid");
     let waiter = opened(fence(&stage, 6, "echo ran"));
@@ -125,7 +125,7 @@ fn a_waiter_does_not_trust_a_file_that_was_replaced() {
 
 #[test]
 fn the_token_is_on_disk_before_the_command_starts() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let strace = ["strace", "-fqqo", "trace", "-e", "signal=none", "-e", "trace=pwrite64,fsync,linkat,flock,execve"];
     for creation in ["pwrite64 fsync linkat ", ""] {
         fence(&stage, 1, "true").under(&strace).done().is(0, "");
@@ -141,7 +141,7 @@ fn a_crash_or_an_error_at_any_step_runs_nothing_and_leaves_a_usable_file() {
     let updating = [("flock", 1), ("pwrite64", 1), ("fsync", 1), ("fsync", 2)].map(|step| (true, step));
     for (exists, (call, nth)) in creating.into_iter().chain(updating) {
         for (fault, code) in [("signal=KILL", None), ("error=EIO", Some(71))] {
-            let stage = Stage::new();
+            let stage = Fixture::new();
             if exists {
                 fence(&stage, 5, "true").done().code(0);
             }
@@ -160,7 +160,7 @@ fn whichever_process_is_killed_the_tree_dies_before_the_file_is_unlocked() {
     let tree = "echo $$ > first; \
                 setsid sh -c 'trap \"\" TERM; echo $$ > pid; exec sleep 100' & wait";
     for (victim, code) in [(0, None), (1, Some(70)), (2, None)] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let run = fence(&stage, 1, &format!("{CLOSE_LOCK}; {tree}")).start();
         let pid = stage.written("pid");
         let all = [run.pid().to_string(), run.keeper(), stage.written("first")];
@@ -177,7 +177,7 @@ fn a_process_that_rlock_may_not_kill_keeps_the_file_locked() {
     if !nix::unistd::geteuid().is_root() {
         return println!("left out: only root can start a process as another user");
     }
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "setpriv --reuid 65534 sh -c 'echo $$; exec sleep 100' > pid; true";
     let run = fence(&stage, 1, &format!("{CLOSE_LOCK}; {line}"))
         .under(&["setpriv", "--bounding-set=-kill", "--inh-caps=-kill"])
@@ -192,7 +192,7 @@ fn a_process_that_rlock_may_not_kill_keeps_the_file_locked() {
 
 #[test]
 fn a_process_that_outlives_rlock_and_the_keeper_keeps_the_file_locked() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     fence(&stage, 1, &format!("exec 3<&- 4<&- 9<&-; sh -c '{UNTIL_GO}' &")).done().is(0, "");
     assert!(is_alive(&stage.written("pid")) && is_locked(&stage));
     stage.go();
@@ -201,7 +201,7 @@ fn a_process_that_outlives_rlock_and_the_keeper_keeps_the_file_locked() {
 
 #[test]
 fn a_wait_can_be_limited_and_names_what_an_earlier_command_left_behind() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     fence(&stage, 5, &format!("sh -c '{UNTIL_GO}' &")).done().is(0, "");
     let daemon = format!("locked by pid {} (sh)", stage.written("pid"));
     let next = |options: &[&str]| stage.rlock([&["fence", "--state=state"], options, &["echo", "ran"]].concat()).done();
@@ -225,8 +225,8 @@ fn a_wait_can_be_limited_and_names_what_an_earlier_command_left_behind() {
     next(&["--token=6", "-n"]).is(0, "ran\n");
 }
 
-/// A fence and its first process, whose exec hangs as on a dead file server until [`Stage::go`].
-fn hanging(stage: &Stage) -> (Running, String, Running) {
+/// A fence and its first process, whose exec hangs as on a dead file server until [`Fixture::go`].
+fn hanging(stage: &Fixture) -> (Running, String, Running) {
     copied("/bin/sleep", &stage.path("sleep"));
     stage.fifo("go");
     // `F_SETLEASE` with `F_WRLCK` holds up every open for 45 s.
@@ -241,7 +241,7 @@ fn hanging(stage: &Stage) -> (Running, String, Running) {
 
 #[test]
 fn a_stop_signal_ends_an_exec_that_hangs() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, first, _lease) = hanging(&stage);
     run.signal(Signal::SIGTERM);
     assert_eq!(run.done().died(Signal::SIGTERM).stderr, "");
@@ -252,7 +252,7 @@ fn a_stop_signal_ends_an_exec_that_hangs() {
 
 #[test]
 fn a_signal_during_a_slow_exec_reaches_the_command() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, _, _lease) = hanging(&stage);
     run.signal(Signal::SIGUSR1);
     stage.go();
@@ -261,7 +261,7 @@ fn a_signal_during_a_slow_exec_reaches_the_command() {
 
 #[test]
 fn signals_are_forwarded_and_a_stop_signal_ends_the_whole_tree() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "trap 'echo USR1 > got' USR1; trap 'exit 9' TERM; sh -c 'echo $$ > pid; exec sleep 100' & \
                 while :; do sleep 0.01; done";
     let run = fence(&stage, 1, line).start();
@@ -276,7 +276,7 @@ fn signals_are_forwarded_and_a_stop_signal_ends_the_whole_tree() {
 
 #[test]
 fn job_control_works_on_a_terminal() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     terminal.line("$R fence --state state --token 1 -c 'echo $$ > pid; exec sleep 100'");
     let pid = stage.written("pid");

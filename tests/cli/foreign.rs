@@ -7,15 +7,15 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use kit::{Server, until};
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-use super::Stage;
+use super::Fixture;
 
 const MS: fn(u64) -> Duration = Duration::from_millis;
 
 /// A server without change notifications, like a proxy or Redis before 6.0.
-fn without_tracking() -> Stage {
-    Stage::on(Server::with(&["rename-command HELLO \"\""]))
+fn without_tracking() -> Fixture {
+    Fixture::on(Server::with(&["rename-command HELLO \"\""]))
 }
 
 /// Takes the key repeatedly like a string-based lock library: poll, hold, compare and delete.
@@ -38,7 +38,7 @@ fn contend(server: &Server, name: &str, taken: &AtomicUsize, enough: usize) {
 
 /// Against three plain clients, rlock gets at least half its fair quarter. It asks again only once a rival has the key,
 /// so uncontended grants do not count.
-fn gets_its_share(stage: &Stage) {
+fn gets_its_share(stage: &Fixture) {
     let (taken, enough) = (AtomicUsize::new(0), 60);
     let mut own = 0;
     thread::scope(|scope| {
@@ -60,7 +60,7 @@ fn gets_its_share(stage: &Stage) {
 
 #[test]
 fn rlock_gets_its_share_beside_three_that_poll() {
-    gets_its_share(&Stage::new());
+    gets_its_share(&Fixture::new());
 }
 
 #[test]
@@ -70,13 +70,13 @@ fn rlock_gets_its_share_without_change_notifications() {
 
 #[test]
 fn the_first_waiter_asks_whenever_the_key_has_changed() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().ordered);
     let is_tracking = || stage.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t");
     stage.redis::<()>(&["SET", "job", "0"]);
     let waiter = stage.waiter("job", 1, &["--", "true"]);
     until("it watches", || is_tracking() && stage.server().calls("pttl") >= 5);
-    let began = Boot::now();
+    let began = BootInstant::now();
     for value in 1..=20 {
         let (asked, looked) = (stage.server().calls("evalsha"), stage.server().calls("pttl"));
         stage.redis::<()>(&["SET", "job", &value.to_string()]);
@@ -85,7 +85,7 @@ fn the_first_waiter_asks_whenever_the_key_has_changed() {
         until("tracking is re-armed", || stage.server().calls("pttl") >= looked + 4);
     }
     // Without notifications the waiter would ask only once a second.
-    let took = Boot::now().since(began);
+    let took = BootInstant::now().since(began);
     assert!(took < MS(10_000), "{took:?}");
     stage.redis::<()>(&["DEL", "job"]);
     waiter.done().code(0);
@@ -94,7 +94,7 @@ fn the_first_waiter_asks_whenever_the_key_has_changed() {
 
 #[test]
 fn a_key_that_stays_held_costs_little_and_only_its_first_waiter_watches() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().ordered);
     stage.redis::<()>(&["SET", "job", "x"]);
     let waiters: Vec<_> = (0..4).map(|_| stage.run("job", &["--", "true"]).start()).collect();
@@ -120,9 +120,9 @@ fn without_notifications_only_the_first_waiter_polls_and_pauses_in_between() {
     stage.waiting("job", 4);
     // The counter includes the script's reads, so subtract two per ask.
     let looks = || stage.server().calls("pttl").saturating_sub(stage.server().calls("evalsha") * 2) / 2;
-    let (began, before) = (Boot::now(), looks());
+    let (began, before) = (BootInstant::now(), looks());
     until("it has looked", || looks() >= before + 60);
-    let took = Boot::now().since(began);
+    let took = BootInstant::now().since(began);
     assert!(took >= MS(60 * 20), "60 looks in {took:?}");
     stage.redis::<()>(&["DEL", "job"]);
     for waiter in waiters {
@@ -132,7 +132,7 @@ fn without_notifications_only_the_first_waiter_polls_and_pauses_in_between() {
 
 #[test]
 fn the_first_waiter_takes_a_key_that_expires() {
-    for stage in [Stage::new(), without_tracking()] {
+    for stage in [Fixture::new(), without_tracking()] {
         stage.redis::<()>(&["SET", "job", "x", "PX", "1500"]);
         stage.run("job", &["-w", "30s", "--", "true"]).done().code(0);
         // If the key is renewed, the wait continues.
@@ -146,7 +146,7 @@ fn the_first_waiter_takes_a_key_that_expires() {
 
 #[test]
 fn a_watch_reconnects() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().ordered);
     stage.redis::<()>(&["SET", "job", "x"]);
     let waiter = stage.run("job", &["--", "true"]).start();

@@ -7,18 +7,18 @@ use kit::{Cmd, Running, copied, until};
 use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
-use super::Stage;
+use super::Fixture;
 use crate::RLOCK;
 
 const USERS: [&str; 3] = ["daemon", "bin", "root"];
 
 /// A group's store, and a copy of rlock that everybody can reach; `None` unless we are root.
-fn shared() -> Option<Stage> {
+fn shared() -> Option<Fixture> {
     if !geteuid().is_root() {
         println!("skipped: only root can act as other users");
         return None;
     }
-    let stage = Stage::new();
+    let stage = Fixture::new();
     if !stage.place.path().exists() {
         group::create(&stage.place.path());
     }
@@ -28,17 +28,17 @@ fn shared() -> Option<Stage> {
 
 /// A shell line as `user`, with the strictest umask. The group is a supplementary one, which root and nobody lack.
 /// `$S` is the store's directory.
-fn shell(stage: &Stage, user: &str, line: &str) -> Cmd {
+fn shell(stage: &Fixture, user: &str, line: &str) -> Cmd {
     let groups = if ["root", "nobody"].contains(&user) { "--clear-groups".into() } else { format!("--groups={GROUP}") };
     let words = ["--reuid", user, "--regid=65534", &groups, "bash", "-ec", &format!("umask 777; {line}")];
     stage.through("setpriv", &words).env("S", stage.place.path())
 }
 
-fn rlock(stage: &Stage, user: &str, args: &str) -> Cmd {
+fn rlock(stage: &Fixture, user: &str, args: &str) -> Cmd {
     shell(stage, user, &format!("exec ./rlock {args}"))
 }
 
-fn holder(stage: &Stage, user: &str) -> Running {
+fn holder(stage: &Fixture, user: &str) -> Running {
     let run = rlock(stage, user, "run -k job --ttl 1h sleep 1000").start();
     until("the command runs", || stage.is_held("job") && !kit::children(&run.keeper()).is_empty());
     run

@@ -6,12 +6,12 @@ use kit::{copied, dies, is_alive, until};
 use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
-use super::Stage;
+use super::Fixture;
 use crate::RLOCK;
 
 #[test]
 fn sixteen_descriptors_are_enough() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // Close the descriptors inherited from the test runner.
     let line = "for fd in 3 4 5 6 7 8 9; do eval \"exec $fd>&-\"; done; ulimit -n $0; exec \"$R\" run -k job -- sh -c 'exit 3'";
     // Each server of a quorum adds a connection and an eventfd.
@@ -21,7 +21,7 @@ fn sixteen_descriptors_are_enough() {
 #[test]
 fn a_system_that_refuses_processes_and_threads_is_71() {
     assert!(geteuid().is_root(), "this test must run as root: it limits another user");
-    let stage = Stage::new();
+    let stage = Fixture::new();
     copied(RLOCK, &stage.path("rlock"));
     fs::set_permissions(stage.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     // This user has no other processes, so 1 is rlock, 2 its keeper, 3 and 4 its threads.
@@ -40,7 +40,7 @@ fn a_system_that_refuses_processes_and_threads_is_71() {
 #[test]
 fn rlock_can_be_pid_1_of_a_container() {
     assert!(geteuid().is_root(), "this test must run as root: it makes a PID namespace");
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let unshare = |args: &[&str]| stage.run("job", args).under(&["unshare", "-pf", "--mount-proc", "--kill-child"]);
     unshare(&["--", "sh", "-c", "sleep 0.1 & exit 6"]).done().is(6, "");
     // PID 1 cannot kill itself with a signal, so the exit code reports it.
@@ -57,7 +57,7 @@ fn rlock_can_be_pid_1_of_a_container() {
 #[test]
 fn no_zombie_is_left_to_an_init_that_does_not_reap() {
     assert!(geteuid().is_root(), "this test must run as root: it makes a PID namespace");
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // This init waits only for rlock, then lists the zombies.
     let line = "system($ENV{R}, 'run', '-k', 'job', @ARGV); for (glob '/proc/[0-9]*/stat') { \
                 open my $f, '<', $_ or next; my $line = <$f>; print $line if $line =~ /\\) Z /; }";
@@ -70,7 +70,7 @@ fn no_zombie_is_left_to_an_init_that_does_not_reap() {
 
 #[test]
 fn nesting_adopts_the_claim_on_the_same_key_and_appends_one_on_another() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let inner = |key: &str, args: &[&str]| stage.run("outer", &[&["--", RLOCK, "run", "-k", key], args].concat());
     inner("outer", &["--", "echo", "adopted"]).done().is(0, "adopted\n");
     let done = inner("inner", &["--", "sh", "-c", "echo $RLOCK_CLAIM; echo $RLOCK_KEY"]).done().code(0);
@@ -81,7 +81,7 @@ fn nesting_adopts_the_claim_on_the_same_key_and_appends_one_on_another() {
 
 #[test]
 fn an_environment_that_is_too_long_for_the_command_is_126() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // 256 claims of 512 bytes, less 20: about the longest value the kernel accepts. Blanks triple when encoded, which is
     // too much even for the message to the keeper.
     for filling in ["a", " "] {
@@ -95,7 +95,7 @@ fn an_environment_that_is_too_long_for_the_command_is_126() {
 
 #[test]
 fn a_command_that_is_gone_when_its_turn_comes_frees_the_key_for_the_next() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
     copied("/bin/true", &stage.path("command"));
     let waiter = stage.waiter("job", 1, &["--", "./command"]);
@@ -109,7 +109,7 @@ fn a_command_that_is_gone_when_its_turn_comes_frees_the_key_for_the_next() {
 
 #[test]
 fn a_command_that_kills_its_parents_dies_with_them() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "echo $$ > first; sh -c 'trap \"\" TERM; echo $$ > child; while :; do sleep 0.01; done' & \
                 while ! [ -s child ]; do sleep 0.01; done;";
     // The keeper is its parent, rlock the keeper's.
@@ -126,7 +126,7 @@ fn a_command_that_kills_its_parents_dies_with_them() {
 
 #[test]
 fn a_script_without_an_interpreter_line_gets_its_arguments_and_the_lock() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.write("text", "echo \"$0|$1|$2|$RLOCK_KEY\"; exit 3\n");
     stage.through("install", &["-D", "text", "bin/script"]).done().is(0, "");
     stage.run("job", &["script", "a b", "-c"]).env("PATH", "bin").done().is(3, "bin/script|a b|-c|job\n");
@@ -135,7 +135,7 @@ fn a_script_without_an_interpreter_line_gets_its_arguments_and_the_lock() {
 #[test]
 fn the_first_and_last_real_time_signals_are_forwarded_and_passed_back() {
     for number in [34, 35, 64] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let run = stage.run("job", &["--report=report", "-c", "echo $$ > pid; exec sleep 100"]).start();
         stage.written("pid");
         rlock::sys::kill(run.pid(), number).unwrap();
@@ -146,7 +146,7 @@ fn the_first_and_last_real_time_signals_are_forwarded_and_passed_back() {
 
 #[test]
 fn the_keeper_runs_at_real_time_priority_where_that_is_permitted() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let may = stage.through("chrt", &["-r", "1", "grep", "^Seccomp:.0", "/proc/self/status"]).done().status.success();
     let run = stage.holder_until_go(&[]);
     let policy = if may { "SCHED_RR" } else { "SCHED_OTHER" };

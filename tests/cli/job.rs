@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::Write as _;
 
-use kit::{Cmd, Place, Stage, is_alive};
+use kit::{Cmd, Fixture, Place, is_alive};
 
 /// Notes its surroundings, then exits with the code that it reads from a FIFO. The kernel is the witness: a command
 /// named `stranger*` locks a file exclusively, all others share it, and whoever cannot exits 99.
@@ -16,7 +16,7 @@ exit "$code"
 
 /// The command `sh NAME`. Names that end in different numbers have different witnesses.
 pub(crate) struct Job<'a, P> {
-    stage: &'a Stage<P>,
+    stage: &'a Fixture<P>,
     name: String,
     fifo: File,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Inside {
 }
 
 impl<'a, P: Place> Job<'a, P> {
-    pub(crate) fn new(stage: &'a Stage<P>, name: &str) -> Self {
+    pub(crate) fn new(stage: &'a Fixture<P>, name: &str) -> Self {
         stage.write(name, SCRIPT);
         stage.fifo(&format!("{name}.go"));
         let fifo = File::options().read(true).write(true).open(stage.path(&format!("{name}.go"))).unwrap();

@@ -5,9 +5,9 @@ use std::time::Duration;
 use kit::{Killed, Running, TREE, children, dies, is_alive, send, state, stubborn_tree, until, within};
 use nix::sys::signal::Signal;
 use rlock::claim::ClaimId;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-use super::Stage;
+use super::Fixture;
 
 struct Tree {
     run: Running,
@@ -15,7 +15,7 @@ struct Tree {
 }
 
 impl Tree {
-    fn start(stage: &Stage, args: &[&str], line: &str) -> Self {
+    fn start(stage: &Fixture, args: &[&str], line: &str) -> Self {
         let run = stage.run("job", &[args, &["--", "sh", "-c", line]].concat()).start();
         let pids = ["first", "child", "session"].map(|name| stage.written(name)).to_vec();
         Self { run, pids }
@@ -42,7 +42,7 @@ impl Tree {
 /// Polls until the tree is dead. Fails if the claim was gone while some process was alive both before and after that
 /// look.
 #[track_caller]
-fn dies_before_the_key_passes(stage: &Stage, tree: &Tree, id: ClaimId) {
+fn dies_before_the_key_passes(stage: &Fixture, tree: &Tree, id: ClaimId) {
     until("the tree dies", || {
         let before: Vec<_> = tree.pids.iter().filter(|pid| is_alive(pid)).collect();
         let holders = stage.look("job").holders;
@@ -55,7 +55,7 @@ fn dies_before_the_key_passes(stage: &Stage, tree: &Tree, id: ClaimId) {
 
 #[test]
 fn when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let tree = Tree::start(&stage, &["--ttl", "3s"], &stubborn_tree());
     let pids = tree.pids.join(" ");
     let next = format!(
@@ -63,12 +63,12 @@ fn when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs() 
     );
     let next = stage.waiter("job", 1, &["--", "sh", "-c", &next]);
     let left = stage.left("job");
-    let killed = Boot::now();
+    let killed = BootInstant::now();
     tree.run.signal(Signal::SIGKILL);
     tree.is_dead_within(Duration::from_millis(100));
     stage.written("next");
-    let took = Boot::now().since(killed);
-    if Stage::detects_death() {
+    let took = BootInstant::now().since(killed);
+    if Fixture::detects_death() {
         assert!(took < Duration::from_secs(1), "it ran only after {took:?}");
     } else {
         assert!(took + Duration::from_millis(50) >= left, "it ran before the lease ended");
@@ -78,7 +78,7 @@ fn when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs() 
 
 #[test]
 fn when_the_keeper_is_killed_the_tree_is_dead_within_100_ms_and_rlock_ends_with_70() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let tree = Tree::start(&stage, &[], &stubborn_tree());
     send(&tree.keeper(), Signal::SIGKILL);
     tree.is_dead_within(Duration::from_millis(100));
@@ -88,7 +88,7 @@ fn when_the_keeper_is_killed_the_tree_is_dead_within_100_ms_and_rlock_ends_with_
 
 #[test]
 fn a_stopped_rlock_whose_keeper_is_killed_resumes_and_ends_the_tree() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let tree = Tree::start(&stage, &["--ttl", "60s"], &stubborn_tree());
     tree.run.signal(Signal::SIGSTOP);
     send(&tree.keeper(), Signal::SIGKILL);
@@ -99,7 +99,7 @@ fn a_stopped_rlock_whose_keeper_is_killed_resumes_and_ends_the_tree() {
 
 #[test]
 fn when_both_are_killed_the_first_process_is_dead() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let run = stage.run("job", &["--", "sh", "-c", "echo $$ > first; exec sleep 100"]).start();
     let first = stage.written("first");
     let keeper = run.keeper();
@@ -116,7 +116,7 @@ fn when_both_are_killed_the_first_process_is_dead() {
 #[test]
 fn a_stopped_rlock_loses_its_tree_before_its_lease() {
     for line in [TREE.to_owned(), stubborn_tree()] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let tree = Tree::start(&stage, &["--ttl", "2s"], &line);
         let id = stage.held("job").id;
         tree.run.signal(Signal::SIGSTOP);
@@ -131,7 +131,7 @@ fn a_stopped_rlock_loses_its_tree_before_its_lease() {
 
 #[test]
 fn with_on_lost_kill_a_stopped_rlock_ends_with_79_and_not_with_the_keepers_kill() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let tree = Tree::start(&stage, &["--ttl", "2s", "--on-lost", "kill"], TREE);
     let id = stage.held("job").id;
     tree.run.signal(Signal::SIGSTOP);
@@ -142,7 +142,7 @@ fn with_on_lost_kill_a_stopped_rlock_ends_with_79_and_not_with_the_keepers_kill(
 
 #[test]
 fn a_timely_exit_is_not_a_loss_even_if_rlock_was_stopped() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "echo $$ > first; while ! [ -e go ]; do sleep 0.01; done; exit 6";
     // Long enough for the command to end in time on a busy machine.
     let run = stage.run("job", &["--ttl", "6s", "--", "sh", "-c", line]).start();
@@ -158,7 +158,7 @@ fn a_timely_exit_is_not_a_loss_even_if_rlock_was_stopped() {
 
 #[test]
 fn a_stopped_rlock_and_keeper_lose_their_tree_before_the_lease() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
     let id = stage.held("job").id;
     let keeper = tree.keeper();
@@ -171,7 +171,7 @@ fn a_stopped_rlock_and_keeper_lose_their_tree_before_the_lease() {
 
 #[test]
 fn a_wholly_stopped_tree_is_dead_before_the_lease() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
     let id = stage.held("job").id;
     let keeper = tree.keeper();
@@ -213,7 +213,7 @@ pub(super) fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed 
 #[test]
 fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
     for args in [&["--ttl", "2s"][..], &["--ttl", "2s", "--on-lost", "kill"]] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let tree = Tree::start(&stage, args, &stubborn_tree());
         let (rlock, keeper) = (tree.run.pid().to_string(), tree.keeper());
         let suspended = suspend(tree.pids.iter().chain([&rlock, &keeper]));
@@ -228,7 +228,7 @@ fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
 
 #[test]
 fn a_short_suspend_costs_nothing() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let mut tree = Tree::start(&stage, &["--ttl", "20s"], TREE);
     let (rlock, keeper, before) = (tree.run.pid().to_string(), tree.keeper(), stage.held("job"));
     let suspended = suspend(tree.pids.iter().chain([&rlock, &keeper]));
@@ -243,7 +243,7 @@ fn a_short_suspend_costs_nothing() {
 
 #[test]
 fn a_stop_signal_aborts_a_start_that_a_frozen_keeper_never_carries_out() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
     let report = stage.path("report");
     let args = ["--ttl", "5s", "--kill-after", "100ms", "--report", report.to_str().unwrap(), "--", "touch", "wrong"];
@@ -275,16 +275,16 @@ fn a_stop_signal_aborts_a_start_that_a_frozen_keeper_never_carries_out() {
 
 #[test]
 fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let mut tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
     let id = stage.held("job").id;
     let keeper = tree.keeper();
     send(&keeper, Signal::SIGSTOP);
-    let end = Boot::now() + Duration::from_secs(5);
+    let end = BootInstant::now() + Duration::from_secs(5);
     until("two and a half leases have passed", || {
         assert!(stage.held("job").id == id && !tree.run.is_over());
         assert!(tree.pids.iter().all(|pid| is_alive(pid)), "one of the tree died");
-        Boot::now() >= end
+        BootInstant::now() >= end
     });
     send(&keeper, Signal::SIGCONT);
     tree.run.signal(Signal::SIGTERM);
@@ -297,31 +297,31 @@ fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
 
 #[test]
 fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s() {
-    kit::needs!(Stage::new().can().grant_window);
+    kit::needs!(Fixture::new().can().grant_window);
     let took = hand_over(1);
     assert!(took <= Duration::from_secs(4), "{took:?}");
 }
 
 #[test]
 fn ten_dead_waiters_cost_the_next_at_most_15_s() {
-    kit::needs!(Stage::new().can().grant_window);
+    kit::needs!(Fixture::new().can().grant_window);
     let took = hand_over(10);
     assert!(took <= Duration::from_secs(15), "{took:?}");
 }
 
 /// How long a hand-over takes if the first `count` waiters were killed just before it.
 pub(super) fn hand_over(count: usize) -> Duration {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder_until_go(&[]);
     let dead: Vec<_> = (1..=count).map(|at| stage.waiter("job", at, &["--", "touch", "wrong"])).collect();
     let next = stage.waiter("job", count + 1, &["--", "sh", "-c", "echo next > next"]);
     for waiter in &dead {
         waiter.signal(Signal::SIGKILL);
     }
-    let freed = Boot::now();
+    let freed = BootInstant::now();
     stage.go();
     stage.written("next");
-    let took = Boot::now().since(freed);
+    let took = BootInstant::now().since(freed);
     holder.done().code(0);
     next.done().code(0);
     assert!(!stage.path("wrong").exists());
@@ -330,7 +330,7 @@ pub(super) fn hand_over(count: usize) -> Duration {
 
 #[test]
 fn a_keeper_that_is_stopped_before_it_is_ready_is_resumed() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // Only the keeper creates a timer.
     let stopper = ["strace", "-fo", "trace", "-e", "timer_create", "-e", "inject=timer_create:signal=STOP"];
     stage.run("job", &["-q", "echo", "ran"]).under(&stopper).done().is(0, "ran\n");
@@ -339,7 +339,7 @@ fn a_keeper_that_is_stopped_before_it_is_ready_is_resumed() {
 
 #[test]
 fn a_stopped_keeper_hides_neither_the_start_nor_the_exit() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e over ]; do sleep 0.01; done"]);
     // Stop the keeper during the wait, and again while the command runs.
     let line = "echo in > in; while ! [ -e end ]; do sleep 0.01; done; exit 5";

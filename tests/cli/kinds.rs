@@ -3,12 +3,12 @@ use std::thread;
 
 use kit::{Random, Running, promptly, until};
 use nix::sys::signal::Signal;
-use rlock::claim::{Answer, Ask, Entry, Limit, State};
-use rlock::report::Who;
+use rlock::claim::{AcquireRequest, AcquireResult, Entry, Limit, State};
+use rlock::report::Owner;
 use rlock::store::Limits;
 use serde_json::{Value, json};
 
-use super::Stage;
+use super::Fixture;
 
 /// The option that asks for `limit`, where 0 is no limit.
 fn option(limit: u32) -> String {
@@ -20,13 +20,13 @@ fn option(limit: u32) -> String {
 }
 
 /// Starts a run labelled `name`, whose command writes its pid to the file `name` and stays.
-fn start(stage: &Stage, name: &str, options: &[&str]) -> Running {
+fn start(stage: &Fixture, name: &str, options: &[&str]) -> Running {
     let line = format!("echo $$ > {name}; exec sleep 600");
     stage.run("job", &[options, &["-q", "--label", name, "-c", &line]].concat()).start()
 }
 
 /// Like [`start`], and waits until the command runs.
-fn enter(stage: &Stage, name: &str, options: &[&str]) -> Running {
+fn enter(stage: &Fixture, name: &str, options: &[&str]) -> Running {
     let run = start(stage, name, options);
     stage.written(name);
     run
@@ -43,7 +43,7 @@ fn logged(limit: u32, body: &str) -> String {
 }
 
 /// The most commands that ran at once according to `log`. Fails if they ever exceeded the limit of one of them.
-fn most_at_once(stage: &Stage) -> usize {
+fn most_at_once(stage: &Fixture) -> usize {
     let (mut inside, mut most) = (Vec::<usize>::new(), 0);
     for line in stage.lines("log") {
         let (way, limit) = line.split_once(' ').unwrap();
@@ -61,7 +61,7 @@ fn most_at_once(stage: &Stage) -> usize {
 
 #[test]
 fn a_stream_of_readers_does_not_starve_a_writer() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().ordered);
     // A reader leaves only after another has entered, or once a writer waits: the key is never free by chance.
     let relay = "echo $$ > last; while [ \"$(cat last)\" = $$ ] && [ ! -e queued ]; do sleep 0.01; done";
@@ -91,7 +91,7 @@ fn a_stream_of_readers_does_not_starve_a_writer() {
 
 #[test]
 fn two_hundred_contenders_use_all_permits_and_no_more() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.has_permits());
     stage.write("closed", "");
     let line = logged(7, "while [ -e closed ]; do sleep 0.1; done; sleep 0.02");
@@ -107,7 +107,7 @@ fn two_hundred_contenders_use_all_permits_and_no_more() {
 
 #[test]
 fn racing_kinds_keep_every_limit() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let limits = match stage.can().limits {
         Limits::ExclusiveAndPermits => vec![1, 1, 3, 3, 3, 3, 3, 3],
         _ => vec![0, 0, 0, 0, 1, 2, 2, 3, 3, 5, 5, 5],
@@ -124,7 +124,7 @@ fn racing_kinds_keep_every_limit() {
 
 #[test]
 fn the_smallest_limit_governs_while_its_claim_holds() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().limits == Limits::Any);
     let _five = enter(&stage, "five", &["--permits", "5"]);
     let two = enter(&stage, "two", &["--permits", "2"]);
@@ -140,12 +140,12 @@ fn the_smallest_limit_governs_while_its_claim_holds() {
 /// `RLOCK_SEED` repeats a history; `RLOCK_OPS` sets its length.
 #[test]
 fn real_runs_follow_the_model() {
-    let (stage, seed) = (Stage::new(), kit::seed());
+    let (stage, seed) = (Fixture::new(), kit::seed());
     kit::needs!(stage.can().ordered);
     println!("RLOCK_SEED={seed}");
     let (mut rng, mut model, mut runs) = (Random::new(seed), State::default(), BTreeMap::new());
     let labels = |entries: &[Entry]| -> Vec<_> {
-        entries.iter().map(|entry| Who::from_members(&entry.record).label.unwrap()).collect()
+        entries.iter().map(|entry| Owner::from_members(&entry.record).label.unwrap()).collect()
     };
     for step in 0..kit::env_number("RLOCK_OPS").unwrap_or(150) {
         if rng.index(12) < runs.len() {
@@ -156,8 +156,8 @@ fn real_runs_follow_the_model() {
             let (name, limit, wait) = (format!("run{step:07}"), rng.pick(&[0, 0, 0, 1, 2, 3, 3, 5]), rng.percent(70));
             let run = start(&stage, &name, &[&option(limit), if wait { "-w1h" } else { "-n" }]);
             let record = format!(r#""label":"{name}""#);
-            let ask = Ask { limit: Limit::of(limit), record, ..kit::ask(step.into(), wait) };
-            if let Answer::Busy { .. } = model.at(0).ask(&ask) {
+            let ask = AcquireRequest { limit: Limit::of(limit), record, ..kit::ask(step.into(), wait) };
+            if let AcquireResult::Busy { .. } = model.at(0).ask(&ask) {
                 run.done().code(75);
             } else {
                 runs.insert(ask.id, run);
@@ -177,7 +177,7 @@ fn real_runs_follow_the_model() {
 
 #[test]
 fn a_killed_holder_frees_its_permit_and_no_other() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.has_permits());
     let [lives, dies] = ["lives", "dies"].map(|name| enter(&stage, name, &["--permits=2", "--ttl=2s"]));
     let _next = start(&stage, "next", &["--permits=2"]);
@@ -191,7 +191,7 @@ fn a_killed_holder_frees_its_permit_and_no_other() {
 
 #[test]
 fn only_an_exclusive_run_gets_a_token() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for (option, limit) in [("-x", 1), ("--permits=1", 1), ("-s", 0), ("--permits=3", 3)] {
         if !stage.takes(option) {
             stage.run("job", &[option, "true"]).done().says(78, &["not supported"]);
@@ -207,7 +207,7 @@ fn only_an_exclusive_run_gets_a_token() {
 
 #[test]
 fn inspect_and_list_show_every_claim_and_the_limit_in_force() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().ordered);
     let view = |command| stage.rlock([command, "--json", "job"]).done().json().remove(0);
     let kind = |view: &Value| json!([view["kind"], view["limit"]]);
@@ -233,7 +233,7 @@ fn inspect_and_list_show_every_claim_and_the_limit_in_force() {
 
 #[test]
 fn force_release_stops_one_named_holder_or_all_before_the_next_starts() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.takes("-s"));
     let mut readers: Vec<_> = (0..40).map(|at| enter(&stage, &format!("reader{at}"), &["-s"])).collect();
     let alive = "for pid in $(cat reader*); do [ ! -e /proc/$pid/exe ] || echo $pid lives; done";
@@ -252,7 +252,7 @@ fn force_release_stops_one_named_holder_or_all_before_the_next_starts() {
 
 #[test]
 fn force_release_now_spares_the_waiters_that_take_the_freed_permits() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.has_permits());
     let old = ["a", "b", "c"].map(|name| enter(&stage, name, &["--permits=3"]));
     let new = ["d", "e", "f"].map(|name| (name, start(&stage, name, &["--permits=3"])));

@@ -4,11 +4,11 @@ use std::time::Duration;
 use kit::{is_alive, within};
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 
 #[test]
 fn a_command_four_times_as_long_as_its_ttl_keeps_the_lock() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let mut run = stage.run("job", &["--ttl", "2s", "--", "sh", "-c", "echo $$ > pid; exec sleep 8"]).start();
     let pid = stage.written("pid");
     let held = stage.held("job");
@@ -31,7 +31,7 @@ fn a_command_four_times_as_long_as_its_ttl_keeps_the_lock() {
 
 #[test]
 fn the_key_is_gone_within_100_ms_of_the_commands_end() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let run = stage.run("job", &["--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
     let pid = stage.written("pid");
     kit::send(&pid, Signal::SIGTERM);

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use kit::{Calls as _, Fate, PATIENCE, Proxy, Running, until};
 use nix::sys::signal::Signal;
-use rlock::claim::{Ask, ClaimId};
-use rlock::clock::Boot;
+use rlock::claim::{AcquireRequest, ClaimId};
+use rlock::clock::BootInstant;
 use rlock::timing;
 
-use super::Stage;
+use super::Fixture;
 use super::open::{DENIALS, listening};
 
 /// A queue position far enough back for the longest polling interval.
@@ -34,19 +34,21 @@ fn others() -> impl Iterator<Item = ClaimId> {
 }
 
 /// Whether a real rlock is queued besides the dummy waiters.
-fn is_queued(stage: &Stage) -> bool {
+fn is_queued(stage: &Fixture) -> bool {
     stage.look("job").queue.iter().any(|one| others().all(|other| other != one.id))
 }
 
 /// Queues the dummy waiters.
-fn queue_up(stage: &Stage) {
+fn queue_up(stage: &Fixture) {
     let (mut store, _) = kit::open(&stage.url());
     for id in others() {
-        store.ask(&kit::key("job"), &Ask { id, ..kit::ask(0, true) }, Boot::now() + PATIENCE).unwrap();
+        store
+            .ask(&kit::key("job"), &AcquireRequest { id, ..kit::ask(0, true) }, BootInstant::now() + PATIENCE)
+            .unwrap();
     }
 }
 
-fn waiter(stage: &Stage) -> Running {
+fn waiter(stage: &Fixture) -> Running {
     let waiter = stage.run("job", &["-q", "--", "touch", "ran"]).start();
     until("it waits", || is_queued(stage));
     listening(stage, 2);
@@ -55,13 +57,13 @@ fn waiter(stage: &Stage) -> Running {
 
 /// Terminates the waiter and returns how long it took to exit.
 fn leaves(waiter: Running) -> Duration {
-    let told = Boot::now();
+    let told = BootInstant::now();
     waiter.signal(Signal::SIGTERM);
     waiter.done().died(Signal::SIGTERM);
-    Boot::now().since(told)
+    BootInstant::now().since(told)
 }
 
-fn holder(stage: &Stage) -> Running {
+fn holder(stage: &Fixture) -> Running {
     let holder = stage.holder("job", &["--ttl", "1h", "--", "sleep", "1000"]);
     listening(stage, 1);
     holder
@@ -70,7 +72,7 @@ fn holder(stage: &Stage) -> Running {
 #[test]
 fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
     for (deny, allow) in DENIALS {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         kit::needs!(stage.can().ordered);
         let _holder = holder(&stage);
         is_once_below(MOST, || {
@@ -89,7 +91,7 @@ fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
 /// Checked with MONITOR: each BLPOP times out early enough for a drop to follow on the same connection.
 #[test]
 fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().ordered);
     let _holder = holder(&stage);
     queue_up(&stage);
@@ -114,7 +116,7 @@ fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
 
 #[test]
 fn a_waiter_leaves_a_frozen_store_in_time() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().ordered);
     let _holder = holder(&stage);
     is_once_below(MOST, || {
@@ -130,7 +132,7 @@ fn a_waiter_leaves_a_frozen_store_in_time() {
 /// The store goes silent behind a proxy after replying to the waiter's BLPOP, so the connection looks healthy.
 #[test]
 fn a_wait_behind_a_silent_proxy_times_out_on_time() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let _holder = holder(&stage);
     let wait = Duration::from_millis(500);
     is_once_below(wait + MOST, || {
@@ -138,10 +140,10 @@ fn a_wait_behind_a_silent_proxy_times_out_on_time() {
         let proxy = Proxy::on_replies(stage.server().port(), move |reply| {
             if is_silent.fetch_or(reply.starts_with(b"*-1\r\n"), Ordering::SeqCst) { Fate::Drop } else { Fate::Pass }
         });
-        let began = Boot::now();
+        let began = BootInstant::now();
         let done = stage.run("job", &["-q", "-w", "500ms", "--", "touch", "ran"]).env("RLOCK_URL", proxy.url()).done();
         done.says(69, &["not run"]);
-        Boot::now().since(began)
+        BootInstant::now().since(began)
     });
     assert!(!stage.path("ran").exists());
 }

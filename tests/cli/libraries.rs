@@ -4,7 +4,7 @@
 use nix::sys::signal::Signal;
 use redis::Value;
 
-use super::Stage;
+use super::Fixture;
 
 /// How nearly all libraries release.
 const COMPARE_AND_DELETE: &str =
@@ -17,7 +17,7 @@ const DELETE_AND_TAKE: &str =
 
 #[test]
 fn library_requests_see_a_held_key() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let run = stage.holder("lock:job", &["--", "sleep", "100"]);
     let held = || stage.redis::<i64>(&["EXISTS", "lock:job"]) == 1;
     assert_eq!(stage.redis::<Value>(&["SET", "lock:job", "x", "NX", "PX", "9000"]), Value::Nil);
@@ -34,7 +34,7 @@ fn library_requests_see_a_held_key() {
 
 #[test]
 fn a_release_that_does_not_compare_takes_the_key_from_its_next_holder() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.redis::<()>(&["SET", "job", "theirs", "NX", "PX", "300"]);
     let run = stage.run("job", &["-q", "--", "sh", "-c", "echo x > began; exec sleep 100"]).start();
     stage.written("began");

@@ -9,17 +9,17 @@ use std::path::Path;
 use kit::{Cmd, Done, copied, is_alive, until};
 use nix::unistd::geteuid;
 
-use super::Stage;
+use super::Fixture;
 use crate::RLOCK;
 
 /// `rlock run` of a command that creates `ran`, started by the wrapper command `through`.
-fn run(stage: &Stage, through: &[&str], rlock: &str) -> Cmd {
+fn run(stage: &Fixture, through: &[&str], rlock: &str) -> Cmd {
     let run = [rlock, "run", "-k", "job", "--ttl", "5s", "--store-timeout", "0.4", "--", "touch", "ran"];
     stage.through(through[0], &[&through[1..], &run].concat())
 }
 
 /// The processes that work in the stage's directory: rlock, its keeper and its command.
-fn processes(stage: &Stage) -> Vec<String> {
+fn processes(stage: &Fixture) -> Vec<String> {
     let all = fs::read_dir("/proc").unwrap().flatten().filter_map(|name| name.file_name().into_string().ok());
     let here = |pid: &String| fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == stage.dir.path());
     all.filter(|pid| here(pid) && is_alive(pid)).collect()
@@ -27,7 +27,7 @@ fn processes(stage: &Stage) -> Vec<String> {
 
 /// Asserts that nothing is left and that the exit status matches what happened. Returns whether the command ran.
 #[track_caller]
-fn is_clean(stage: &Stage, done: &Done, limit: u64) -> bool {
+fn is_clean(stage: &Fixture, done: &Done, limit: u64) -> bool {
     until("all its processes end", || processes(stage).is_empty());
     let look = stage.look("job");
     assert!(look.is_free() && look.queue.is_empty(), "{limit}: {look:?} is left by {done:?}");
@@ -38,7 +38,7 @@ fn is_clean(stage: &Stage, done: &Done, limit: u64) -> bool {
 
 /// The run works, or names the missing resource in one line.
 #[track_caller]
-fn works_or_says(stage: &Stage, done: Done, limit: u64) -> bool {
+fn works_or_says(stage: &Fixture, done: Done, limit: u64) -> bool {
     // The dynamic loader may hit the limit before rlock starts.
     let is_ours = !done.stderr.contains("shared libraries");
     let worked = is_clean(stage, &done, limit);
@@ -52,7 +52,7 @@ fn works_or_says(stage: &Stage, done: Done, limit: u64) -> bool {
 
 #[test]
 fn out_of_descriptors() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let works = |limit: &u64| works_or_says(&stage, under(&stage, "nofile", *limit), *limit);
     // Each server of a quorum has two connections and an eventfd.
     let most = 20 + 3 * stage.quorum_size();
@@ -66,12 +66,12 @@ fn out_of_descriptors() {
 fn out_of_processes() {
     assert!(geteuid().is_root(), "this test must run as root: it limits another user");
     // Each server of a quorum has a thread.
-    let most = 8 + Stage::new().quorum_size();
+    let most = 8 + Fixture::new().quorum_size();
     let worked: Vec<u64> = (1..=most)
         .filter(|limit| {
             // A fresh user for each run: the kernel counts dead processes a little longer.
-            let user = 64_400 + u32::try_from(*limit).unwrap() + if Stage::detects_death() { 20 } else { 0 };
-            let stage = Stage::new();
+            let user = 64_400 + u32::try_from(*limit).unwrap() + if Fixture::detects_death() { 20 } else { 0 };
+            let stage = Fixture::new();
             fs::set_permissions(stage.dir.path(), Permissions::from_mode(0o777)).unwrap();
             copied(RLOCK, &stage.path("rlock"));
             give_store(&stage, user);
@@ -88,7 +88,7 @@ fn out_of_processes() {
 }
 
 /// Gives a local store's directory to this user.
-fn give_store(stage: &Stage, user: u32) {
+fn give_store(stage: &Fixture, user: u32) {
     let url = stage.url();
     let Some(directory) = url.strip_prefix("local:").map(Path::new) else { return };
     if !directory.exists() {
@@ -102,7 +102,7 @@ fn give_store(stage: &Stage, user: u32) {
 /// while a thread starts, and then rlock prints nothing.
 #[test]
 fn out_of_memory() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let kib = 1 << 10;
     // Find a sufficient limit, then cross the threshold in small steps.
     let enough = (1..200)
@@ -127,6 +127,6 @@ fn out_of_memory() {
     assert!(told > 10, "too few limits had an effect: {told}");
 }
 
-fn under(stage: &Stage, kind: &str, limit: u64) -> Done {
+fn under(stage: &Fixture, kind: &str, limit: u64) -> Done {
     run(stage, &["prlimit", &format!("--{kind}={limit}")], RLOCK).done()
 }

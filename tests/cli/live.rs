@@ -1,10 +1,10 @@
 use kit::{PATIENCE, Place, Running, until, within};
 
-use super::Stage;
+use super::Fixture;
 use crate::tmux::{Terminal, raw};
 
 /// Holds `key` until `go` exists.
-fn holder(stage: &Stage, key: &str) -> Running {
+fn holder(stage: &Fixture, key: &str) -> Running {
     stage.holder(key, &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"])
 }
 
@@ -24,7 +24,7 @@ const WORDS: &[&str] = &["waited", "held by", "position", "lease", "left,"];
 
 #[test]
 fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     let holder = holder(&stage, "job");
     let pid = holder.pid().to_string();
@@ -43,7 +43,7 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
 
 #[test]
 fn a_wait_stays_one_line_across_resizes() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     // Wide characters, and one that is shown escaped.
     let key = "鍵\u{202e}備份".repeat(8);
@@ -77,7 +77,7 @@ fn a_wait_stays_one_line_across_resizes() {
 
 #[test]
 fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     let holder = holder(&stage, "job");
     terminal.line("$R run -k job -- echo it runs &");
@@ -91,7 +91,7 @@ fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
 
 #[test]
 fn output_follows_term_and_no_color() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _holder = holder(&stage, "job");
     let (wipe, colour, no_wrap) = ("\x1b[J\r", "\x1b[33mrlock:\x1b[0m ", "\x1b[?7l");
     let wait = |setting: &str, options: &str| {

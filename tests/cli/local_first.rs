@@ -1,17 +1,17 @@
 use kit::{Directory, Machine, Running, promptly};
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 
-type Host = kit::Stage<Machine>;
+type Host = kit::Fixture<Machine>;
 
-fn start(stage: &Stage, host: &Host, args: &[&str]) -> Running {
+fn start(stage: &Fixture, host: &Host, args: &[&str]) -> Running {
     host.hosting(stage.run("job", &[&["-q", "--local-first"], args].concat())).start()
 }
 
 #[test]
 fn one_waiter_per_host_stands_in_the_servers_queue_and_each_host_keeps_its_order() {
-    let (stage, [Some(one), Some(two)]) = (Stage::new(), [Host::boot(), Host::boot()]) else { return };
+    let (stage, [Some(one), Some(two)]) = (Fixture::new(), [Host::boot(), Host::boot()]) else { return };
     let mut runs = vec![stage.holder_until_go(&[])];
     for (name, host) in [("one", &one), ("two", &two)] {
         for at in 0..10 {
@@ -40,7 +40,7 @@ fn one_waiter_per_host_stands_in_the_servers_queue_and_each_host_keeps_its_order
 
 #[test]
 fn the_command_and_the_report_see_only_the_servers_claims() {
-    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    let (stage, Some(host)) = (Fixture::new(), Host::boot()) else { return };
     stage.fifo("go");
     let line = "echo $RLOCK_KEY $RLOCK_TOKEN $RLOCK_CLAIM > seen; read x < go";
     let run = start(&stage, &host, &["-ka", "--report=report", "-c", line]);
@@ -56,7 +56,7 @@ fn the_command_and_the_report_see_only_the_servers_claims() {
 
 #[test]
 fn permits_count_across_hosts() {
-    let (stage, [Some(one), Some(two)]) = (Stage::new(), [Host::boot(), Host::boot()]) else { return };
+    let (stage, [Some(one), Some(two)]) = (Fixture::new(), [Host::boot(), Host::boot()]) else { return };
     kit::needs!(stage.has_permits());
     let four = |host| [(); 4].map(|()| start(&stage, host, &["--permits=3", "sleep", "600"]));
     let _runs = [&one, &two].map(four);
@@ -68,7 +68,7 @@ fn permits_count_across_hosts() {
 
 #[test]
 fn busy_at_either_level_leaves_nothing_at_the_other() {
-    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    let (stage, Some(host)) = (Fixture::new(), Host::boot()) else { return };
     let holder = host.holder_until_go(&[]);
     for wait in ["-n", "-w0.3"] {
         // The advice must lead to the store that is busy.
@@ -88,7 +88,7 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
 
 #[test]
 fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
-    let (stage, Some(host)) = (Stage::alone(), Host::boot()) else { return };
+    let (stage, Some(host)) = (Fixture::alone(), Host::boot()) else { return };
     stage.freeze();
     let done = start(&stage, &host, &["--store-timeout=1s", "touch", "ran"]).done();
     // Of several servers, the silent one is named.
@@ -100,7 +100,7 @@ fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
 
 #[test]
 fn the_next_on_the_host_steps_in_for_a_killed_waiter() {
-    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    let (stage, Some(host)) = (Fixture::new(), Host::boot()) else { return };
     kit::needs!(stage.can().ordered);
     let _holder = stage.holder_until_go(&[]);
     let first = start(&stage, &host, &["--ttl=1h", "true"]);
@@ -113,7 +113,7 @@ fn the_next_on_the_host_steps_in_for_a_killed_waiter() {
 
 #[test]
 fn losing_either_level_stops_the_command_and_frees_both() {
-    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    let (stage, Some(host)) = (Fixture::new(), Host::boot()) else { return };
     for (name, url) in [("server", stage.url()), ("host", host.url())] {
         let run = start(&stage, &host, &["--ttl=1h", "-c", &format!("echo > {name}; exec sleep 600")]);
         stage.written(name);
@@ -125,14 +125,14 @@ fn losing_either_level_stops_the_command_and_frees_both() {
 
 #[test]
 fn a_nested_run_does_not_wait_for_its_parents_local_claim() {
-    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    let (stage, Some(host)) = (Fixture::new(), Host::boot()) else { return };
     let inner = [crate::RLOCK, "run", "-n", "--local-first", "-kjob", "-kother", "echo", "in"];
     start(&stage, &host, &inner).done().is(0, "in\n");
 }
 
 #[test]
 fn a_nested_run_that_comes_too_late_to_adopt_waits_for_its_parents_local_claim() {
-    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    let (stage, Some(host)) = (Fixture::new(), Host::boot()) else { return };
     stage.fifo("go");
     let line = "(read x < go; $R run -q --local-first -k job true; echo $? > code) &";
     let outer = stage.run("job", &["-q", "--local-first", "-c", line]).env("R", crate::RLOCK);
@@ -149,7 +149,7 @@ fn a_nested_run_that_comes_too_late_to_adopt_waits_for_its_parents_local_claim()
 
 #[test]
 fn it_has_no_effect_if_the_store_is_local() {
-    let (stage, Some(host)) = (kit::Stage::<Directory>::new(), Host::boot()) else { return };
+    let (stage, Some(host)) = (kit::Fixture::<Directory>::new(), Host::boot()) else { return };
     host.hosting(host.run("job", &["-n", "--local-first", "--url=local:", "true"])).done().is(0, "");
     let _holder = host.holder_until_go(&[]);
     host.hosting(stage.run("job", &["-n", "--local-first", "true"])).done().is(0, "");
@@ -157,7 +157,7 @@ fn it_has_no_effect_if_the_store_is_local() {
 
 #[test]
 fn a_waiter_on_the_host_deadlocks_no_nested_run() {
-    let (stage, Some(host)) = (Stage::new(), Host::boot()) else { return };
+    let (stage, Some(host)) = (Fixture::new(), Host::boot()) else { return };
     stage.fifo("go");
     let line =
         "read x < go; $R run -n --local-first -k later echo in; RLOCK_CLAIM= $R run -n --local-first -k job true";

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::fs;
 use std::time::Duration;
 
-use kit::{Directory, Proxy, Redis, Server, Stage, Way, ample, ask, id, key, until};
-use rlock::claim::{Ask, Op};
-use rlock::clock::Boot;
+use kit::{Directory, Fixture, Proxy, Redis, Server, Way, ample, ask, id, key, until};
+use rlock::claim::{AcquireRequest, Op};
+use rlock::clock::BootInstant;
 use serde_json::json;
 
 use crate::tmux::Terminal;
@@ -16,20 +16,20 @@ pub(crate) trait Tombstones {
     fn forget_tombstones(&self);
 }
 
-impl Tombstones for Stage<Directory> {
+impl Tombstones for Fixture<Directory> {
     fn forget_tombstones(&self) {
         fs::remove_dir_all(self.place.path().join("keys/job")).unwrap();
     }
 }
 
-impl Tombstones for Stage<Redis> {
+impl Tombstones for Fixture<Redis> {
     fn forget_tombstones(&self) {
         self.redis::<()>(&["DEL", "job:rlock1:gone:{job}"]);
     }
 }
 
-fn on_a_server() -> Stage<Redis> {
-    Stage::on(Server::start())
+fn on_a_server() -> Fixture<Redis> {
+    Fixture::on(Server::start())
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn logging_a_run_takes_no_request_of_its_own() {
 
 #[test]
 fn a_quorum_counts_each_run_once_and_has_no_queue_to_bound() {
-    let stage = Stage::<kit::Quorum<3>>::new();
+    let stage = Fixture::<kit::Quorum<3>>::new();
     stage.run("job", &["true"]).done().is(0, "");
     let holder = stage.holder("job", &["-c", "echo > up; exec sleep 600"]);
     stage.written("up");
@@ -85,7 +85,7 @@ fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
         stage.run("job", &["-n", "true"]).done().is(0, "");
     }
     stage.rlock(["history", "job"]).done().notes(78, "WRONGTYPE");
-    let stage = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
     for damage in ["true", "echo junk > job", "rm job; mkfifo job", "rm job; ln -s ../../target job", "true"] {
         stage
             .run("job", &["-n", "-c", &format!("cd {}/logs; {damage}", stage.place.path().display())])
@@ -98,7 +98,7 @@ fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
 /// Runs a script with the local store on a disk of its own.
 fn on_a_small_disk(limit: &str, script: &str) -> kit::Done {
     let line = format!("mkdir d; mount -t tmpfs -o {limit},mode=700 none d; export RLOCK_URL=local:$PWD/d; {script}");
-    Stage::<Directory>::new().through("unshare", &["--mount", "sh", "-ec", &line]).done()
+    Fixture::<Directory>::new().through("unshare", &["--mount", "sh", "-ec", &line]).done()
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn logs_leave_the_last_of_the_disk_to_the_locks() {
 
 #[test]
 fn a_damaged_key_does_not_stop_the_metrics_of_others() {
-    let stage = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
     stage.run("job", &["-k", "other", "true"]).done().is(0, "");
     for copy in ["a", "b"] {
         fs::write(stage.place.path().join("keys/other").join(copy), "junk").unwrap();
@@ -148,7 +148,7 @@ fn dead_waiters_behind_a_live_one_do_not_count_for_max_queue() {
 
 #[test]
 fn stats_adds_up_and_fits_eighty_columns() {
-    let stage = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
     stage.through("sh", &["-c", "$R release $($R acquire -k job:backup)"]).done().is(0, "");
     let terminal = Terminal::open(&stage);
     terminal.resize(80, 24);
@@ -176,9 +176,9 @@ fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted(
         redis.call('DUMP', 'job:rlock1:' .. side .. ':{job}')) end end";
     stage.redis::<()>(&["EVAL", copy, "0"]);
     stage.redis::<()>(&["CONFIG", "RESETSTAT"]);
-    let began = Boot::now();
+    let began = BootInstant::now();
     let done = stage.through("bash", &["-c", "time $R stats 'k*' > table"]).done().code(0);
-    let took = Boot::now().since(began);
+    let took = BootInstant::now().since(began);
     let reads: u64 = stage.redis::<redis::InfoDict>(&["INFO", "stats"]).get("total_reads_processed").unwrap();
     println!("{took:?}, {reads} requests; {}", done.stderr);
     assert_eq!((stage.lines("table").len(), stage.server().calls("xrevrange")), (1001, 1000));
@@ -198,7 +198,7 @@ fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted(
 
 #[test]
 fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean() {
-    let (stage, mut server) = (Stage::<Directory>::new(), Server::start());
+    let (stage, mut server) = (Fixture::<Directory>::new(), Server::start());
     let terminal = Terminal::open(&stage);
     let modes = || terminal.tmux(&["display", "-p", "#{alternate_on} #{cursor_flag}"]).output().unwrap().stdout;
     terminal.resize(80, 24);
@@ -207,7 +207,9 @@ fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean(
     assert_eq!(modes(), b"1 0\n");
     let mut store = kit::open(&server.url()).0;
     for at in 0..200 {
-        store.obey(&key(&format!("job{at:03}")), &Op::Ask(Ask { ttl_ms: 600_000, ..ask(1, false) }), ample()).unwrap();
+        store
+            .obey(&key(&format!("job{at:03}")), &Op::Ask(AcquireRequest { ttl_ms: 600_000, ..ask(1, false) }), ample())
+            .unwrap();
     }
     terminal.shows("and 180 more lines");
     terminal.shows("job000");
@@ -238,7 +240,7 @@ fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean(
 
 #[test]
 fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader() {
-    let stage = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
     let lines = ["exec $R inspect --watch job > text", "exec $R list --watch --json > json"];
     let _watches = lines.map(|line| stage.through("sh", &["-c", line]).start());
     let printed =

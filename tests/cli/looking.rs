@@ -1,8 +1,8 @@
-use super::Stage;
+use super::Fixture;
 
 #[test]
 fn inspect_list_and_ttl_show_a_held_key() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder("job:backup", &["--label", "nightly", "--", "sleep", "100"]);
     let _waiter = stage.waiter("job:backup", 1, &["-q", "--", "true"]);
     let pid = holder.pid().as_raw();
@@ -30,7 +30,7 @@ fn inspect_list_and_ttl_show_a_held_key() {
 
 #[test]
 fn escape_sequences_never_reach_the_terminal() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _holder = stage.holder("job", &["--label", "a\u{1b}[31mb\u{202e}c", "--", "sleep", "100"]);
     for args in [&["inspect", "job"][..], &["inspect", "--json", "job"], &["list"], &["ttl", "job"]] {
         let done = stage.rlock(args).done().code(0);

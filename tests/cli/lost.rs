@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use kit::{OBEYS, dies, full_pipe, is_alive, until, within};
 use nix::sys::signal::Signal;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use super::Stage;
+use super::Fixture;
 use super::risen::{RISE, install_rise, risen};
 
 const BEATS: &str = "echo $$ > pid; while :; do sleep 0.1; done";
@@ -15,7 +15,7 @@ const BEATS: &str = "echo $$ > pid; while :; do sleep 0.1; done";
 const IGNORES: &str = "trap 'echo TERM >> got' TERM; echo $$ > pid; while :; do sleep 0.1; done";
 
 /// Only on Redis can another program overwrite a holder.
-fn take_away(stage: &Stage) {
+fn take_away(stage: &Fixture) {
     if stage.speaks_redis() {
         stage.redis::<()>(&["SET", "job", "theirs"]);
     } else {
@@ -26,7 +26,7 @@ fn take_away(stage: &Stage) {
 #[test]
 fn a_key_that_another_took_stops_the_tree_and_is_left_alone() {
     for (line, args) in [(OBEYS, &[][..]), (IGNORES, &["--kill-after", "300ms"])] {
-        let stage = Stage::alone();
+        let stage = Fixture::alone();
         let args = [&["--ttl", "2s", "--report", "report"], args, &["--", "sh", "-c", line]].concat();
         let run = stage.run("job", &args).start();
         let pid = stage.written("pid");
@@ -45,14 +45,14 @@ fn a_key_that_another_took_stops_the_tree_and_is_left_alone() {
 
 #[test]
 fn on_lost_kill_skips_the_signal_and_warn_lets_it_run() {
-    let stage = Stage::alone();
+    let stage = Fixture::alone();
     let run = stage.run("job", &["--ttl", "2s", "--on-lost", "kill", "--", "sh", "-c", IGNORES]).start();
     stage.written("pid");
     take_away(&stage);
     run.done().code(79);
     assert!(!stage.path("got").exists());
 
-    let stage = Stage::alone();
+    let stage = Fixture::alone();
     let line = "echo $$ > pid; while ! [ -e stop ]; do sleep 0.01; done; exit 7";
     let run =
         stage.run("job", &["--ttl", "2s", "--on-lost", "warn", "--report", "report", "--", "sh", "-c", line]).start();
@@ -66,8 +66,8 @@ fn on_lost_kill_skips_the_signal_and_warn_lets_it_run() {
 }
 
 /// Freezes the server, and checks that the tree dies before the lease expires on the server's clock.
-fn frozen(args: &[&str], line: &str) -> Stage {
-    let stage = Stage::alone();
+fn frozen(args: &[&str], line: &str) -> Fixture {
+    let stage = Fixture::alone();
     let args = [&["--ttl", "3s"], args, &["--", "sh", "-c", line]].concat();
     let run = stage.run("job", &args).start();
     let pid = stage.written("pid");
@@ -108,16 +108,16 @@ fn a_command_that_ignores_the_signal_is_killed_in_time() {
 
 #[test]
 fn a_command_that_ignores_the_signal_is_killed_although_renewing_works_again() {
-    let stage = Stage::alone();
+    let stage = Fixture::alone();
     let args = ["--ttl", "3s", "--kill-after", "1s", "--", "sh", "-c", IGNORES];
     let run = stage.run("job", &args).start();
     let pid = stage.written("pid");
     stage.freeze();
     stage.written("got");
-    let signalled = Boot::now();
+    let signalled = BootInstant::now();
     stage.thaw();
     dies(&pid);
-    let took = Boot::now().since(signalled);
+    let took = BootInstant::now().since(signalled);
     assert!(took < Duration::from_millis(1_500), "killed {took:?} after the signal");
     run.done().code(79);
     assert!(!stage.is_held("job"));
@@ -126,7 +126,7 @@ fn a_command_that_ignores_the_signal_is_killed_although_renewing_works_again() {
 #[test]
 fn an_outage_below_the_tolerance_is_not_noticed() {
     // At 12 s: 2/3 of 12 s, less 2 s of grace, 0.12 s of slack, 0.122 s of margin and a try of 0.8 s leave 4.9 s.
-    let stage = Stage::alone();
+    let stage = Fixture::alone();
     let run = stage.run("job", &["--ttl", "12s", "--", "sh", "-c", "echo $$ > pid; exec sleep 11"]).start();
     stage.written("pid");
     stage.freeze();
@@ -137,27 +137,27 @@ fn an_outage_below_the_tolerance_is_not_noticed() {
 
 #[test]
 fn a_server_that_died_ends_the_command_in_time() {
-    let mut stage = Stage::alone();
+    let mut stage = Fixture::alone();
     let run = stage.run("job", &["--ttl", "2s", "--", "sh", "-c", BEATS]).start();
     let pid = stage.written("pid");
     stage.stop();
-    let stopped = Boot::now();
+    let stopped = BootInstant::now();
     dies(&pid);
-    assert!(Boot::now().since(stopped) < Duration::from_secs(2), "the lease was over");
+    assert!(BootInstant::now().since(stopped) < Duration::from_secs(2), "the lease was over");
     run.done().after_a_warning().says(79, &["`job`", "lease"]);
 }
 
 #[test]
 fn a_blocked_stderr_does_not_delay_the_stop() {
-    let stage = Stage::alone();
+    let stage = Fixture::alone();
     let (_reader, writer) = full_pipe();
     let mut command = stage.run("job", &["-v", "--ttl", "2s", "--", "sh", "-c", BEATS]);
     let mut child = command.0.stdout(std::process::Stdio::null()).stderr(writer).spawn().unwrap();
     let pid = stage.written("pid");
     stage.freeze();
-    let frozen = Boot::now();
+    let frozen = BootInstant::now();
     dies(&pid);
-    assert!(Boot::now().since(frozen) < Duration::from_secs(2), "the lease was over");
+    assert!(BootInstant::now().since(frozen) < Duration::from_secs(2), "the lease was over");
     let status = within(Duration::from_secs(10), || child.try_wait().unwrap());
     assert_eq!(status.and_then(|status| status.code()), Some(79));
     stage.thaw();
@@ -165,7 +165,7 @@ fn a_blocked_stderr_does_not_delay_the_stop() {
 
 #[test]
 fn a_frozen_acquire_leaves_no_ghost() {
-    let stage = Stage::alone();
+    let stage = Fixture::alone();
     stage.freeze();
     stage.run("job", &["-n", "--store-timeout", "700ms", "--", "touch", "ran"]).done().code(69);
     let waiter = stage.run("job", &["--", "touch", "ran"]).start();
@@ -181,7 +181,7 @@ fn a_frozen_acquire_leaves_no_ghost() {
 
 #[test]
 fn force_release_now_passes_the_key_at_once_and_removes_foreign_ones() {
-    let stage = Stage::alone();
+    let stage = Fixture::alone();
     let holder = stage.run("job", &["--ttl", "3s", "--", "sh", "-c", OBEYS]).start();
     stage.written("pid");
     let done = stage.rlock(["force-release", "job", "--yes", "--now"]).done().code(0);
@@ -200,7 +200,7 @@ fn force_release_now_passes_the_key_at_once_and_removes_foreign_ones() {
 /// Like `rlock run -- sudo cmd`: the command becomes a user whom rlock may not signal.
 #[test]
 fn a_privileged_process_is_named_and_rlock_exits_anyway() {
-    let stage = Stage::alone();
+    let stage = Fixture::alone();
     install_rise(&stage);
     for (line, how) in [(format!("exec {RISE}"), "first"), (format!("{RISE} & echo $$ > below; wait"), "child")] {
         let own =

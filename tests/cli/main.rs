@@ -24,7 +24,7 @@ const RLOCK: &str = match option_env!("RLOCK_TEST_BINARY") {
 /// On a Redis server.
 #[path = "."]
 mod redis {
-    pub(crate) type Stage = kit::Stage<kit::Redis>;
+    pub(crate) type Fixture = kit::Fixture<kit::Redis>;
 
     /// Time bounds: `--max-runtime`, `--hold-at-least`, `--jitter`.
     mod bounds;
@@ -121,7 +121,7 @@ mod redis {
 /// On a directory of this host.
 #[path = "."]
 mod local {
-    pub(crate) type Stage = kit::Stage<kit::Directory>;
+    pub(crate) type Fixture = kit::Fixture<kit::Directory>;
 
     mod bounds;
     mod bystanders;

@@ -2,15 +2,15 @@ use std::os::unix::process::CommandExt as _;
 
 use kit::{Calls as _, PATIENCE};
 use nix::sys::signal::Signal;
-use rlock::claim::Ask;
-use rlock::clock::Boot;
+use rlock::claim::AcquireRequest;
+use rlock::clock::BootInstant;
 
-use super::Stage;
+use super::Fixture;
 use crate::tmux::{Terminal, raw};
 
 /// A server with a million unrelated keys.
-fn many() -> Stage {
-    let stage = Stage::new();
+fn many() -> Fixture {
+    let stage = Fixture::new();
     for part in 0..4 {
         let fill = "for n = 1, 250000 do redis.call('SET', KEYS[1] .. ':' .. n, '') end";
         stage.redis::<()>(&["EVAL", fill, "1", &format!("{{job}}{part}")]);
@@ -49,12 +49,12 @@ fn ctrl_c_ends_a_long_search_at_once_and_erases_its_progress() {
 
 #[test]
 fn a_reader_that_has_seen_enough_ends_a_list_quietly() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (mut store, _) = kit::open(&stage.url());
     // More than a pipe holds.
     for number in 0..300 {
-        let ask = Ask { ttl_ms: 600_000, ..kit::ask(number, false) };
-        store.ask(&kit::key(&format!("{number:0500}")), &ask, Boot::now() + PATIENCE).unwrap();
+        let ask = AcquireRequest { ttl_ms: 600_000, ..kit::ask(number, false) };
+        store.ask(&kit::key(&format!("{number:0500}")), &ask, BootInstant::now() + PATIENCE).unwrap();
     }
     for line in ["$R list | head -1", "$R list --json | head -1 | cut -c 1-6"] {
         let done = stage.through("bash", &["-c", &format!("{line}; echo ${{PIPESTATUS[0]}}")]).done().code(0);

@@ -8,29 +8,29 @@ use kit::{Running, until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::Stage;
+use super::Fixture;
 use super::nested::ELSEWHERE;
 use super::steps::acquire;
 use crate::logs::Tombstones as _;
 
 const LANES: u64 = 20;
 
-fn rlock(stage: &Stage, line: &str) -> kit::Done {
+fn rlock(stage: &Fixture, line: &str) -> kit::Done {
     stage.rlock(line.split(' ')).done()
 }
 
 /// The output, which may be larger than a pipe.
-fn output(stage: &Stage, line: &str) -> String {
+fn output(stage: &Fixture, line: &str) -> String {
     stage.through("sh", &["-c", &format!("$R {line} > output")]).done().is(0, "");
     fs::read_to_string(stage.path("output")).unwrap()
 }
 
-fn passes_promtool(stage: &Stage, file: &str) {
+fn passes_promtool(stage: &Fixture, file: &str) {
     stage.through("promtool", &["check", "metrics"]).stdin(fs::File::open(stage.path(file)).unwrap()).done().is(0, "");
 }
 
 /// Ten runs in each lane, all lanes at once: 4 succeed, 1 fails, 2 are busy, 2 are lost and 1 is force-released.
-fn round(stage: &Stage) {
+fn round(stage: &Fixture) {
     let start = |line: &str| -> Vec<Running> {
         let words = |lane: u64| format!("--config=config {}", line.replace('#', &lane.to_string()));
         (0..LANES).map(|lane| stage.rlock(words(lane).split(' ')).start()).collect()
@@ -66,7 +66,7 @@ fn round(stage: &Stage) {
 
 #[test]
 fn stats_history_metrics_and_reports_agree_with_what_was_done() {
-    let (stage, rounds) = (Stage::new(), kit::env_number("RLOCK_RUNS").unwrap_or(1).div_ceil(10 * LANES));
+    let (stage, rounds) = (Fixture::new(), kit::env_number("RLOCK_RUNS").unwrap_or(1).div_ceil(10 * LANES));
     kit::needs!(stage.keeps_log());
     stage.write("config", "log-entries = 10000\nreport = 'report'\nquiet = true");
     stage.write("hold", "touch $RLOCK_KEY; exec sleep 600");
@@ -102,7 +102,7 @@ fn stats_history_metrics_and_reports_agree_with_what_was_done() {
 
 #[test]
 fn history_selects_entries_and_shows_local_times() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.keeps_log());
     rlock(&stage, "history job").notes(0, "`job` has no log entries");
     stage.run("job", &["-c", "exit 3"]).done().is(3, "");
@@ -127,7 +127,7 @@ fn history_selects_entries_and_shows_local_times() {
 
 #[test]
 fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.keeps_log());
     let check = |options: &str, code, part: &str| {
         let done = rlock(&stage, &format!("check job {options}")).code(code);
@@ -156,7 +156,7 @@ fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
 
 #[test]
 fn a_long_queue_and_an_old_holder_are_reported() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().ordered);
     let _holder = stage.holder_until_go(&[]);
     let _first = stage.waiter("job", 1, &["--max-queue=0", "true"]);
@@ -172,9 +172,9 @@ fn a_long_queue_and_an_old_holder_are_reported() {
 
 #[test]
 fn the_holder_and_the_log_learn_who_forced_the_release() {
-    kit::needs!(Stage::new().keeps_log());
+    kit::needs!(Fixture::new().keeps_log());
     for option in ["-q", "--now"] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let holder = stage.holder("job", &["--metrics=run.prom", "-c", "echo > up; exec sleep 600"]);
         stage.written("up");
         let force =
@@ -190,7 +190,7 @@ fn the_holder_and_the_log_learn_who_forced_the_release() {
 
 #[test]
 fn renew_and_release_say_who_forced_the_release() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.keeps_log());
     for code in [0, 79] {
         let claim = acquire(&stage, &[]);
@@ -205,7 +205,7 @@ fn renew_and_release_say_who_forced_the_release() {
 
 #[test]
 fn metrics_files_are_valid_and_replaced_in_one_step() {
-    let (stage, key) = (Stage::new(), r#"a"\ü"#);
+    let (stage, key) = (Fixture::new(), r#"a"\ü"#);
     let _holder = stage.holder(key, &["sleep", "600"]);
     stage.run(key, &["--skip", "--metrics=m.prom", "true"]).done().is(0, "");
     assert!(stage.written("m.prom").contains(r#"rlock_run_result{key="a\"\\ü",result="busy"} 1"#));
@@ -224,7 +224,7 @@ fn metrics_files_are_valid_and_replaced_in_one_step() {
 
 #[test]
 fn bad_options_are_named() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for (line, part) in [
         ("check job", "give --max-age"),
         ("check job --max-queue -1", "--max-queue `-1`"),
@@ -242,7 +242,7 @@ fn bad_options_are_named() {
 
 #[test]
 fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.keeps_log());
     // The kind of the claim, that of the run that comes and goes, and the code.
     let cases = [
@@ -271,9 +271,9 @@ fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
 
 #[test]
 fn a_second_release_from_another_host_is_0_when_only_the_log_remembers_the_first() {
-    kit::needs!(Stage::new().keeps_log());
+    kit::needs!(Fixture::new().keeps_log());
     for others in [0, 40] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let claim = acquire(&stage, &[]);
         let release = || stage.rlock(["release", &claim]).under(&ELSEWHERE).done().is(0, "");
         release();

@@ -2,9 +2,9 @@ use std::time::Duration;
 
 use kit::{Cmd, Running, dies, promptly, send, until};
 use nix::sys::signal::Signal;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-use super::Stage;
+use super::Fixture;
 use crate::RLOCK;
 use crate::job::Job;
 
@@ -13,18 +13,18 @@ pub(super) const ELSEWHERE: [&str; 6] =
     ["unshare", "--mount", "sh", "-c", "mount -t tmpfs none /dev/shm && exec \"$@\"", "sh"];
 
 /// A run of `job` whose shell line can start rlock as `$R`.
-fn around(stage: &Stage, options: &[&str], line: &str) -> Cmd {
+fn around(stage: &Fixture, options: &[&str], line: &str) -> Cmd {
     stage.run("job", &[options, &["-c", line]].concat()).env("R", RLOCK)
 }
 
 /// Queues `sh stranger` for `job`.
-fn queue_stranger(stage: &Stage) -> Running {
+fn queue_stranger(stage: &Fixture) -> Running {
     stage.waiter("job", 1, &["-q", "--", "sh", "stranger"])
 }
 
 /// Asserts that the present claim still holds `job` after its present lease has ended.
 #[track_caller]
-pub(super) fn outlasts_its_lease(stage: &Stage) {
+pub(super) fn outlasts_its_lease(stage: &Fixture) {
     let before = stage.held("job");
     until("the lease is over", || {
         let look = stage.look("job");
@@ -35,7 +35,7 @@ pub(super) fn outlasts_its_lease(stage: &Stage) {
 
 #[test]
 fn three_deep_and_across_another_key_there_is_one_claim_and_one_token() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.write("show", "echo $RLOCK_KEY $RLOCK_TOKEN $RLOCK_CLAIM; \"$@\"");
     let level = |key| format!("$R run -n -k {key} --report report -- sh show ");
     let line = format!("sh show {} sh -c 'exit 7'", ["job", "job", "other", "job", "other"].map(level).concat());
@@ -54,7 +54,7 @@ fn three_deep_and_across_another_key_there_is_one_claim_and_one_token() {
 
 #[test]
 fn an_adopter_neither_drops_the_claim_nor_changes_its_ttl_or_owner() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let outer = Job::new(&stage, "outer");
     let _owner = outer.run("job", &["--ttl", "1m"]).start();
     let (claim, before) = (outer.inside().claim, stage.held("job"));
@@ -76,7 +76,7 @@ fn an_adopter_neither_drops_the_claim_nor_changes_its_ttl_or_owner() {
 
 #[test]
 fn the_same_or_less_is_adopted_and_an_upgrade_is_refused() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let strongest_first = ["-x", "--permits=2", "--permits=3", "-s"].into_iter().filter(|kind| stage.takes(kind));
     for (held, outer) in strongest_first.clone().enumerate() {
         for (wanted, inner) in strongest_first.clone().enumerate() {
@@ -99,7 +99,7 @@ fn the_same_or_less_is_adopted_and_an_upgrade_is_refused() {
 #[test]
 fn the_owner_lingers_for_its_last_adopter_and_then_gives_its_commands_code() {
     let case = |kind| {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         kit::needs!(stage.takes(kind));
         let [outer, inner, outside, stranger] = ["outer", "inner", "outside", "stranger"].map(|n| Job::new(&stage, n));
         let line = format!("$R run -k job {kind} -- sh inner & exec sh outer");
@@ -126,7 +126,7 @@ fn the_owner_lingers_for_its_last_adopter_and_then_gives_its_commands_code() {
 
 #[test]
 fn the_targets_of_a_parallel_make_run_side_by_side_before_any_stranger() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
     let targets = names.map(|name| Job::new(&stage, name));
     let [outer, stranger] = ["outer", "stranger"].map(|name| Job::new(&stage, name));
@@ -149,7 +149,7 @@ fn the_targets_of_a_parallel_make_run_side_by_side_before_any_stranger() {
 #[test]
 fn adopters_in_the_tree_of_a_stopped_or_killed_owner_die_before_the_key_passes() {
     let case = |(signal, lingers)| {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
         let line = "$R run -k job -- $R run -k job -c 'trap \"\" TERM; sh inner' & exec sh outer";
         let owner = around(&stage, &["--ttl", "3s"], line).start();
@@ -173,7 +173,7 @@ fn adopters_in_the_tree_of_a_stopped_or_killed_owner_die_before_the_key_passes()
 #[test]
 fn an_adopter_outside_the_tree_keeps_the_key_whatever_happens_to_the_owner() {
     let case = |(signal, to_keeper)| {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
         let mut owner = outer.run("job", &["--ttl", "3s"]).start();
         let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
@@ -199,7 +199,7 @@ fn an_adopter_outside_the_tree_keeps_the_key_whatever_happens_to_the_owner() {
 
 #[test]
 fn the_keeper_of_a_killed_adopter_holds_the_owner_back_until_the_tree_is_dead() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
     let owner = outer.run("job", &["--ttl", "3s"]).start();
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
@@ -217,7 +217,7 @@ fn the_keeper_of_a_killed_adopter_holds_the_owner_back_until_the_tree_is_dead() 
 
 #[test]
 fn a_frozen_adopter_loses_its_command_by_the_claims_ttl_and_not_by_its_own() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
     let owner = outer.run("job", &["--ttl", "3s"]).start();
     let options = ["--ttl", "1h", "--kill-after", "10m"];
@@ -233,7 +233,7 @@ fn a_frozen_adopter_loses_its_command_by_the_claims_ttl_and_not_by_its_own() {
 
 #[test]
 fn force_release_stops_the_owner_and_every_adopter_long_before_a_renewal_is_due() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let jobs = ["outer", "a", "b", "c"].map(|name| Job::new(&stage, name));
     let mut runs = vec![jobs[0].run("job", &["--ttl", "1h"]).start()];
     let claim = jobs[0].inside().claim;
@@ -252,7 +252,7 @@ fn force_release_stops_the_owner_and_every_adopter_long_before_a_renewal_is_due(
 
 #[test]
 fn a_stale_or_made_up_claim_gains_nothing() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let [removed, other, holder] = ["removed1", "other2", "holder3"].map(|name| Job::new(&stage, name));
     let released = around(&stage, &[], "printf $RLOCK_CLAIM").done().stdout;
     // This owner cannot notice its removal, so its gate stays open.
@@ -278,7 +278,7 @@ fn a_stale_or_made_up_claim_gains_nothing() {
 
 #[test]
 fn a_waiting_or_finished_claim_is_not_adopted() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let finished = around(&stage, &["--hold-at-least", "1h"], "printf $RLOCK_CLAIM").done().code(0).stdout;
     let _waiter = stage.waiter("job", 1, &["true"]);
@@ -290,7 +290,7 @@ fn a_waiting_or_finished_claim_is_not_adopted() {
 
 #[test]
 fn a_claim_in_another_store_is_not_adopted_and_not_forgotten() {
-    let (stage, other) = (Stage::new(), Stage::new());
+    let (stage, other) = (Fixture::new(), Fixture::new());
     let line = format!("$R --url '{}' run -n -k job -- $R run -n -k job -- echo ran", other.url());
     around(&stage, &[], &line).done().is(0, "ran\n");
     let _holder = other.holder("job", &["sleep", "100"]);
@@ -299,7 +299,7 @@ fn a_claim_in_another_store_is_not_adopted_and_not_forgotten() {
 
 #[test]
 fn waiting_for_an_ancestor_is_refused_at_once() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let bare = "env -i RLOCK_URL=\"$RLOCK_URL\" RLOCK_CONFIG=/dev/null RLOCK_RECOVERY_GRACE=0 $R";
     for (outer, inner) in [
         ("-x", "run -k job /bin/echo"),
@@ -315,9 +315,9 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
         if !stage.takes(outer) || is_refused {
             continue;
         }
-        let began = Boot::now();
+        let began = BootInstant::now();
         around(&stage, &[outer], &format!("{bare} {inner}")).done().notes(64, "RLOCK_CLAIM");
-        assert!(Boot::now().since(began) < Duration::from_secs(5) && stage.keys().is_empty(), "{inner}");
+        assert!(BootInstant::now().since(began) < Duration::from_secs(5) && stage.keys().is_empty(), "{inner}");
     }
     kit::needs!(stage.takes("-s"));
     // A reader does not wait for a reader.
@@ -326,7 +326,7 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
 
 #[test]
 fn waiting_for_an_ancestor_that_is_an_adopter_is_refused_too() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let adopter = around(&stage, &[], "env -u RLOCK_CLAIM $R run -qw 5 -k job echo");
     adopter.env("RLOCK_CLAIM", super::steps::acquire(&stage, &[])).done().notes(64, "RLOCK_CLAIM");
@@ -334,7 +334,7 @@ fn waiting_for_an_ancestor_that_is_an_adopter_is_refused_too() {
 
 #[test]
 fn a_claim_carried_to_another_host_is_refused() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let outer = Job::new(&stage, "outer");
     let _owner = outer.run("job", &[]).start();
     let carried = around(&stage, &[], "echo wrong").env("RLOCK_CLAIM", outer.inside().claim);
@@ -344,7 +344,7 @@ fn a_claim_carried_to_another_host_is_refused() {
 
 #[test]
 fn with_no_reenter_the_ancestor_is_a_holder_like_any_other() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     around(&stage, &[], "$R run --no-reenter -n -k job echo").done().notes(75, "is held by");
     around(&stage, &[], "env -u RLOCK_CLAIM $R run --no-reenter -qw 0.1 -k job echo").done().notes(75, "is held by");
     let [outer, stranger] = ["outer", "stranger"].map(|name| Job::new(&stage, name));
@@ -359,7 +359,7 @@ fn with_no_reenter_the_ancestor_is_a_holder_like_any_other() {
 
 #[test]
 fn the_command_does_not_inherit_the_gate_and_none_is_left_behind() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "$R run -k job -c 'ls -l /proc/$$/fd | grep /dev/shm; ls /dev/shm/rlock-*-${RLOCK_CLAIM%@*}'";
     let gate = around(&stage, &[], line).done().code(0).stdout;
     assert!(gate.lines().count() == 1 && !std::fs::exists(gate.trim_end()).unwrap(), "{gate}");
@@ -367,7 +367,7 @@ fn the_command_does_not_inherit_the_gate_and_none_is_left_behind() {
 
 #[test]
 fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
     let owner = outer.run("job", &["--ttl", "3s"]).start();
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
@@ -383,7 +383,7 @@ fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
 
 #[test]
 fn nothing_inside_a_run_can_prolong_its_lease() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     around(&stage, &[], "$R renew --ttl 24h $RLOCK_CLAIM").done().says(64, &["belongs to an `rlock run`"]);
     around(&stage, &[], "$R run -k job --hold-at-least 1h true").done().says(0, &["not kept", "outer run"]);

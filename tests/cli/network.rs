@@ -7,19 +7,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kit::{Fate, Killed, Proxy, Running, Server, Way, free_port, promptly, until};
 
-type Stage = kit::Stage<kit::Redis>;
+type Fixture = kit::Fixture<kit::Redis>;
 
 const NO_BLPOP: &str = "rename-command BLPOP \"\"";
 /// No proxy that lacks BLPOP lets a client track keys.
 const NO_TRACKING: &str = "rename-command CLIENT \"\"";
 
 /// Waits until a holder has opened the connection on which it listens.
-fn await_listener(stage: &Stage) {
+fn await_listener(stage: &Fixture) {
     until("it listens", || stage.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t"));
 }
 
 /// Waits until the holder of `job` has renewed `count` times.
-fn renewals(stage: &Stage, count: usize) {
+fn renewals(stage: &Fixture, count: usize) {
     for _ in 0..count {
         let before = stage.held("job").until_ms;
         until("it is renewed", || stage.held("job").until_ms > before);
@@ -27,7 +27,7 @@ fn renewals(stage: &Stage, count: usize) {
 }
 
 /// At `url`, waiters keep their order, and a holder hears of a `force-release` long before its renewal is due.
-fn the_key_passes(stage: &Stage, url: &str, meanwhile: impl Fn()) {
+fn the_key_passes(stage: &Fixture, url: &str, meanwhile: impl Fn()) {
     let holder = stage.holder("job", &["--url", url, "--ttl", "1h", "--", "sleep", "100"]);
     let waiters = [1, 2].map(|at| stage.waiter("job", at, &["--url", url, "-q", "-c", &format!("echo {at} >> ran")]));
     meanwhile();
@@ -41,13 +41,13 @@ fn the_key_passes(stage: &Stage, url: &str, meanwhile: impl Fn()) {
 
 #[test]
 fn without_blpop_everybody_polls() {
-    let stage = Stage::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
+    let stage = Fixture::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
     the_key_passes(&stage, &stage.url(), || renewals(&stage, 1));
 }
 
 #[test]
 fn without_blpop_a_holder_polls_for_each_of_its_keys() {
-    let stage = Stage::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
+    let stage = Fixture::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
     let _holder = stage.holder("job", &["-ka", "-kb", "--ttl", "1h", "--", "sleep", "100"]);
     for key in ["a", "b", "job"] {
         let before = stage.held(key).until_ms;
@@ -59,7 +59,7 @@ fn without_blpop_a_holder_polls_for_each_of_its_keys() {
 #[test]
 fn a_proxy_that_rejects_blpop_is_not_asked_again_and_again() {
     for (reply, tries) in [(Some("-unsupported command 'blpop'\r\n"), 1), (None, 3)] {
-        let (stage, pops) = (Stage::on(Server::with(&[NO_TRACKING])), Arc::new(AtomicUsize::new(0)));
+        let (stage, pops) = (Fixture::on(Server::with(&[NO_TRACKING])), Arc::new(AtomicUsize::new(0)));
         let counter = Arc::clone(&pops);
         let proxy = Proxy::on_requests(stage.server().port(), move |_, request| {
             if !request.windows(7).any(|word| word == b"\nBLPOP\r") {
@@ -76,7 +76,7 @@ fn a_proxy_that_rejects_blpop_is_not_asked_again_and_again() {
 /// The timeouts are shorter than any BLPOP and any pause between two requests.
 #[test]
 fn a_haproxy_may_cut_idle_connections_and_long_requests() {
-    let (stage, port) = (Stage::on(Server::start()), free_port());
+    let (stage, port) = (Fixture::on(Server::start()), free_port());
     let timeouts = "timeout connect 5s\ntimeout client 300ms\ntimeout server 300ms";
     let route = format!("bind 127.0.0.1:{port}\nserver one 127.0.0.1:{}", stage.server().port());
     stage.write("haproxy.cfg", format!("global\nmaxconn 100\nlisten redis\n{timeouts}\n{route}\n"));
@@ -89,7 +89,7 @@ fn a_haproxy_may_cut_idle_connections_and_long_requests() {
 /// Like a firewall that forgets connections without telling either end.
 #[test]
 fn a_release_gets_past_connections_that_died_silently() {
-    let stage = Stage::on(Server::start());
+    let stage = Fixture::on(Server::start());
     let forgotten = Arc::new(AtomicUsize::new(0));
     let last = Arc::clone(&forgotten);
     let proxy = Proxy::on_requests(stage.server().port(), move |connection, _| {
@@ -104,7 +104,7 @@ fn a_release_gets_past_connections_that_died_silently() {
 }
 
 /// A holder at `store:port` that looks names up in the stage's file `hosts`, then at the name server 127.0.53.53.
-fn holder_by_name(stage: &Stage, port: u16) -> Running {
+fn holder_by_name(stage: &Fixture, port: u16) -> Running {
     stage.write("hosts", "127.0.0.1 store\n");
     stage.write("nsswitch.conf", "hosts: files dns\npasswd: files\n");
     stage.write("resolv.conf", "nameserver 127.0.53.53\noptions timeout:30\n");
@@ -122,7 +122,7 @@ fn holder_by_name(stage: &Stage, port: u16) -> Running {
 
 #[test]
 fn a_silent_name_server_costs_a_holder_nothing() {
-    let (stage, dns) = (Stage::on(Server::start()), UdpSocket::bind("127.0.53.53:53").expect("this test needs root"));
+    let (stage, dns) = (Fixture::on(Server::start()), UdpSocket::bind("127.0.53.53:53").expect("this test needs root"));
     let holder = holder_by_name(&stage, stage.server().port());
     stage.write("hosts", "");
     for _ in 0..2 {
@@ -140,7 +140,7 @@ fn a_silent_name_server_costs_a_holder_nothing() {
 #[test]
 fn a_holder_follows_a_name_to_its_new_address() {
     for hosts in ["127.0.0.2 store\n", "127.0.0.1 store\n127.0.0.2 store\n"] {
-        let stage = Stage::on(Server::start());
+        let stage = Fixture::on(Server::start());
         let old = Proxy::before(stage.server().port());
         let holder = holder_by_name(&stage, old.port());
         stage.redis::<()>(&["CONFIG", "SET", "bind", "127.0.0.2"]);

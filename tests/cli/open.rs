@@ -8,11 +8,11 @@ use std::time::Duration;
 use kit::{Fate, Proxy, Running, copied, until};
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 use crate::RLOCK;
 
 /// A change to the server.
-pub(super) type Act = fn(&Stage);
+pub(super) type Act = fn(&Fixture);
 
 /// Ways for a server to deny new connections, each with its undo.
 pub(super) const DENIALS: [(Act, Act); 2] = [
@@ -29,7 +29,7 @@ pub(super) const DENIALS: [(Act, Act); 2] = [
     ),
 ];
 
-fn clients(stage: &Stage) -> Vec<String> {
+fn clients(stage: &Fixture) -> Vec<String> {
     stage.redis::<String>(&["CLIENT", "LIST"]).lines().map(Into::into).collect()
 }
 
@@ -39,28 +39,28 @@ fn listens(client: &str) -> bool {
 }
 
 /// Waits until a client listens; returns its connection id.
-fn listener(stage: &Stage) -> String {
+fn listener(stage: &Fixture) -> String {
     until("somebody listens", || {
         let client = clients(stage).into_iter().find(|client| listens(client))?;
         Some(client.split([' ', '=']).nth(1)?.to_owned())
     })
 }
 
-fn holder(stage: &Stage, words: &[&str]) -> Running {
+fn holder(stage: &Fixture, words: &[&str]) -> Running {
     let run = stage.holder_until_go(words);
     listener(stage);
     run
 }
 
 /// Waits until `count` clients listen.
-pub(super) fn listening(stage: &Stage, count: usize) {
+pub(super) fn listening(stage: &Fixture, count: usize) {
     until("they listen", || clients(stage).iter().filter(|client| listens(client)).count() == count);
 }
 
 #[test]
 fn a_release_needs_no_new_login_and_no_new_connection() {
     for (deny, allow) in DENIALS {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let run = holder(&stage, &[]);
         let is_peer = |client: &&String| client.contains(" flags=S ") || client.contains(" name=sentinel-");
         assert_eq!(clients(&stage).iter().filter(|client| !is_peer(client)).count(), 4, "two of rlock's, two of ours");
@@ -82,7 +82,7 @@ fn a_release_needs_no_new_login_and_no_new_connection() {
 #[test]
 fn a_renewal_needs_no_new_login_and_no_new_connection() {
     for (deny, allow) in DENIALS {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let run = holder(&stage, &["--ttl", "3s"]);
         deny(&stage);
         // Remove the freed connection slot before the next listener can take it.
@@ -106,7 +106,7 @@ fn a_renewal_needs_no_new_login_and_no_new_connection() {
 #[test]
 fn a_terminated_waiter_with_only_one_connection_leaves_no_ghost() {
     for (deny, allow) in DENIALS {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let run = holder(&stage, &[]);
         let waiter = stage.waiter("job", 1, &["-q", "--", "touch", "ran"]);
         listening(&stage, 1 + usize::from(stage.can().ordered));
@@ -124,7 +124,7 @@ fn a_terminated_waiter_with_only_one_connection_leaves_no_ghost() {
 /// Runs in a mount namespace in which `store` resolves to this host until `hosts` is emptied.
 #[test]
 fn the_last_good_address_is_used_while_lookups_fail() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     stage.write("hosts", "127.0.0.1 store\n");
     stage.write("nsswitch", "hosts: files\npasswd: files\n");
     let script = "mount --bind hosts /etc/hosts && mount --bind nsswitch /etc/nsswitch.conf && \
@@ -146,7 +146,7 @@ fn the_last_good_address_is_used_while_lookups_fail() {
 
 #[test]
 fn a_release_needs_no_new_thread() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     copied(RLOCK, &stage.path("rlock"));
     stage.fifo("go");
     for path in [stage.dir.path(), &stage.path("go"), &stage.path("rlock")] {
@@ -167,7 +167,7 @@ fn a_release_needs_no_new_thread() {
 
 #[test]
 fn a_condemned_grant_whose_reply_was_lost_is_released() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let swallows = Arc::new(AtomicBool::new(true));
     let switch = Arc::clone(&swallows);
     let filter = move |_: &[u8]| if switch.load(Ordering::SeqCst) { Fate::Drop } else { Fate::Pass };

@@ -1,6 +1,6 @@
 use kit::{Done, pasted};
 
-use super::Stage;
+use super::Fixture;
 
 /// Names that a shell would misread without quoting.
 const NAMES: [&str; 8] =
@@ -15,7 +15,7 @@ fn between<'a>(done: &'a Done, before: &str, after: &str) -> &'a str {
 
 #[test]
 fn suggested_rlock_commands_quote_the_key() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for name in NAMES {
         stage.redis::<()>(&["SET", name, "x"]);
         let busy = stage.rlock(["run", &format!("--key={name}"), "-n", "--", "true"]).done().code(75);
@@ -35,7 +35,7 @@ fn suggested_rlock_commands_quote_the_key() {
 
 #[test]
 fn a_line_for_redis_cli_names_the_user_and_the_key() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     for (user, encoded) in [("app", "app"), ("we;ird'&-", "we%3bird%27%26-")] {
         stage.redis::<()>(&["ACL", "SETUSER", user, "on", ">pw", "~*", "+@all"]);
         let file = stage.path("pw");
@@ -64,7 +64,7 @@ fn a_line_for_redis_cli_names_the_user_and_the_key() {
 
 #[test]
 fn a_rule_for_a_user_names_that_user() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     for (user, encoded) in [("we;ird'&#~", "we%3bird%27%26%23~"), ("$HOME", "$HOME"), ("*", "*")] {
         stage.redis::<()>(&["ACL", "SETUSER", user, "on", "nopass"]);
         let url = format!("redis://{encoded}@127.0.0.1:{}", stage.server().port());

@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 
-use super::Stage;
+use super::Fixture;
 use super::users::in_sandbox;
 
 /// Runs rlock on each of these store paths in a sandbox; returns each exit code and output.
@@ -126,7 +126,7 @@ fn a_store_that_was_made_under_a_strict_umask_works_later() {
 
 #[test]
 fn an_impossible_parent_is_reported_at_once() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for (path, words) in [
         ("/proc/rlock/locks", "no directory can be made in /proc;"),
         ("/proc/self/task/locks", "`self` is a symbolic link"),
@@ -142,7 +142,7 @@ fn an_impossible_parent_is_reported_at_once() {
 
 #[test]
 fn a_record_must_be_a_regular_file() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.run("job", &["--", "true"]).done().is(0, "");
     let folder = stage.place.path().join("keys/job");
     let null = std::path::Path::new("/dev/null");

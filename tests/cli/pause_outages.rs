@@ -5,7 +5,7 @@ use kit::{Proxy, Running, Server, Way, dies, env_number, is_alive, send, state, 
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 use rlock::clock::wall_ms;
 
-use super::Stage;
+use super::Fixture;
 use super::kills::suspend;
 use super::risen::{RISE, install_rise, risen};
 use crate::paused::{BEATER, Beating, OPTIONS, ends, pausing};
@@ -13,11 +13,11 @@ use crate::tmux::Terminal;
 
 type CutOff<'a> = (Running, Beating<'a, kit::Redis>, Proxy);
 
-fn cut_off<'a>(stage: &'a Stage, words: &[&str]) -> CutOff<'a> {
+fn cut_off<'a>(stage: &'a Fixture, words: &[&str]) -> CutOff<'a> {
     cut_off_under(stage, &["env"], words)
 }
 
-fn cut_off_under<'a>(stage: &'a Stage, wrapper: &[&str], words: &[&str]) -> CutOff<'a> {
+fn cut_off_under<'a>(stage: &'a Fixture, wrapper: &[&str], words: &[&str]) -> CutOff<'a> {
     let proxy = Proxy::before(stage.server().port());
     let (run, tree) = Beating::start(stage, pausing(stage, words).under(wrapper).env("RLOCK_URL", proxy.url()));
     proxy.set(Way::Lost, Way::Lost);
@@ -25,7 +25,7 @@ fn cut_off_under<'a>(stage: &'a Stage, wrapper: &[&str], words: &[&str]) -> CutO
 }
 
 /// Under a seccomp filter that allows everything, so that the keeper does not pin.
-fn cut_off_unpinned(stage: &Stage) -> CutOff<'_> {
+fn cut_off_unpinned(stage: &Fixture) -> CutOff<'_> {
     let line = "my ($call, $allow) = (shift() + 0, pack 'SCCL', 6, 0, 0, 0x7fff0000); syscall $call, 38, 1, 0, 0, 0; \
                 syscall($call, 22, 2, my $filter = pack 'S x![P] P', 1, $allow) == 0 or die $!; exec @ARGV";
     cut_off_under(stage, &["perl", "-e", line, &libc::SYS_prctl.to_string()], &[])
@@ -34,7 +34,7 @@ fn cut_off_unpinned(stage: &Stage) -> CutOff<'_> {
 /// The long form: `RLOCK_OUTAGE=90 cargo test --test cli jobs_outlive -- --nocapture`.
 fn outage(has_waiters: bool) {
     let (seconds, ttl, jobs) = env_number("RLOCK_OUTAGE").map_or((4, 3, 4), |seconds| (seconds, 9, 20));
-    let mut stage = Stage::on(Server::with(&["appendonly yes", "appendfsync always"]));
+    let mut stage = Fixture::on(Server::with(&["appendonly yes", "appendfsync always"]));
     stage.write("beater", BEATER);
     let (starter, lease) = (stage.starter(), format!("--ttl={ttl}"));
     let start = |key: usize, name: &str| {
@@ -92,7 +92,7 @@ fn jobs_outlive_an_outage_unless_a_waiter_comes_first() {
 
 #[test]
 fn a_pause_outlasts_a_suspend_and_a_loss_of_data_and_shows_without_the_store() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let (run, tree, proxy) = cut_off(&stage, &[]);
     let beats = tree.outlives_lease();
     let suspended = suspend([&run.pid().to_string(), &run.keeper()]);
@@ -107,7 +107,7 @@ fn a_pause_outlasts_a_suspend_and_a_loss_of_data_and_shows_without_the_store() {
 
 #[test]
 fn after_a_suspend_beyond_the_lease_the_tree_is_paused() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let (run, tree, proxy) = cut_off(&stage, &[]);
     let suspended = suspend(tree.pids.iter().chain([&run.pid().to_string(), &run.keeper()]));
     stage.freed("job");
@@ -121,15 +121,15 @@ fn after_a_suspend_beyond_the_lease_the_tree_is_paused() {
 
 #[test]
 fn hold_tree_pauses_what_the_command_left() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let (run, tree, proxy) = cut_off(&stage, &["--hold-tree", "setsid", "--fork"]);
     tree.outlives_lease();
     proxy.set(Way::Open, Way::Open);
     tree.completes(run);
 }
 
-fn ends_in_a_pause(words: &[&str], act: impl FnOnce(&Stage, &Running, &Proxy), code: i32, said: &str) {
-    let stage = Stage::single();
+fn ends_in_a_pause(words: &[&str], act: impl FnOnce(&Fixture, &Running, &Proxy), code: i32, said: &str) {
+    let stage = Fixture::single();
     let (run, tree, proxy) = cut_off(&stage, words);
     let beats = tree.outlives_lease();
     act(&stage, &run, &proxy);
@@ -144,7 +144,7 @@ fn term_kills_a_paused_command() {
 
 #[test]
 fn the_death_of_the_parent_kills_a_paused_command() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     // In a session of its own, rlock gets no HUP from the kernel.
     let parent = ["sh", "-c", "setsid \"$@\" 2> log; exit", "sh"];
     let (shell, tree, _proxy) = cut_off_under(&stage, &parent, &["--die-with-parent"]);
@@ -172,7 +172,7 @@ fn the_death_of_the_keeper_kills_a_paused_command() {
 /// The kernel sends HUP and CONT to the process group that this orphans.
 #[test]
 fn the_death_of_rlock_kills_a_paused_command() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let (run, tree, _proxy) = cut_off(&stage, &[]);
     let (beats, keeper) = (tree.outlives_lease(), run.keeper());
     run.signal(SIGKILL);
@@ -180,14 +180,14 @@ fn the_death_of_rlock_kills_a_paused_command() {
     dies(&keeper);
 }
 
-fn mark_outlasts_a_pause(stage: &Stage) {
+fn mark_outlasts_a_pause(stage: &Fixture) {
     assert!(stage.redis::<u64>(&["TTL", "job:rlock1:gone:{job}"]) > 3600);
 }
 
 /// The server has another name here, so only its log tells of the run, as on another host.
 #[test]
 fn force_release_reaches_a_paused_run_on_another_host() {
-    let force = |stage: &Stage, _: &Running, proxy: &Proxy| {
+    let force = |stage: &Fixture, _: &Running, proxy: &Proxy| {
         assert!(stage.rlock(["inspect", "job"]).done().stdout.contains("(perl), or dead"));
         stage.rlock(["force-release", "--yes", "job"]).done().says(0, &["was held by"]);
         mark_outlasts_a_pause(stage);
@@ -198,7 +198,7 @@ fn force_release_reaches_a_paused_run_on_another_host() {
 
 #[test]
 fn the_mark_on_a_holder_outlasts_its_longest_pause() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let _cut_off = cut_off(&stage, &[]);
     stage.rlock(["force-release", "--yes", "-w0", "job"]).done().code(75);
     mark_outlasts_a_pause(&stage);
@@ -206,7 +206,7 @@ fn the_mark_on_a_holder_outlasts_its_longest_pause() {
 
 #[test]
 fn rlock_kills_in_time_if_the_keeper_hangs() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let (run, tree, _proxy) = cut_off(&stage, &[]);
     let _suspended = suspend([&run.keeper()]);
     stage.freed("job");
@@ -216,7 +216,7 @@ fn rlock_kills_in_time_if_the_keeper_hangs() {
 
 #[test]
 fn a_process_of_another_user_prevents_the_pause() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     install_rise(&stage);
     let user = ["--reuid=64340", "--clear-groups", "./rlock", "run", "-kjob", "-c", RISE];
     let run = stage.through("setpriv", &[&user[..], &OPTIONS].concat()).start();
@@ -228,7 +228,7 @@ fn a_process_of_another_user_prevents_the_pause() {
 
 #[test]
 fn without_ptrace_a_pause_works_but_a_stray_sigcont_kills() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let (run, tree, proxy) = cut_off_unpinned(&stage);
     let beats = tree.outlives_lease();
     assert_eq!(state(&tree.pids[0]), Some('T'));
@@ -244,7 +244,7 @@ fn without_ptrace_a_pause_works_but_a_stray_sigcont_kills() {
 
 #[test]
 fn a_pause_is_not_ctrl_z_and_ignores_it() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let (terminal, proxy) = (Terminal::open(&stage), Proxy::before(stage.server().port()));
     stage.write("beater", BEATER);
     terminal.line(&format!("$R run --url {} -k job {} perl beater; echo rc=$?", proxy.url(), OPTIONS.join(" ")));

@@ -2,7 +2,7 @@
 
 use std::os::unix::process::CommandExt as _;
 
-use kit::{Cmd, Place, Running, Stage, dies, state, until};
+use kit::{Cmd, Fixture, Place, Running, dies, state, until};
 
 /// Two processes that log their pids, then beat until `stop` exists. They survive HUP and TERM, and beat at once on CONT.
 pub(crate) const BEATER: &str = r#"
@@ -17,24 +17,24 @@ pub(crate) const OPTIONS: [&str; 3] = ["--on-lost=pause", "--ttl=3s", "--report=
 
 /// The processes of a command.
 pub(crate) struct Beating<'a, P> {
-    stage: &'a Stage<P>,
+    stage: &'a Fixture<P>,
     pub(crate) pids: Vec<String>,
 }
 
 /// `rlock run` with these `words` in front of the command.
-pub(crate) fn pausing<P: Place>(stage: &Stage<P>, words: &[&str]) -> Cmd {
+pub(crate) fn pausing<P: Place>(stage: &Fixture<P>, words: &[&str]) -> Cmd {
     stage.write("beater", BEATER);
     stage.run("job", &[&OPTIONS, words, &["perl", "beater"]].concat())
 }
 
 impl<'a, P: Place> Beating<'a, P> {
     /// Starts the run in a process group of its own, as a shell does.
-    pub(crate) fn start(stage: &'a Stage<P>, mut run: Cmd) -> (Running, Self) {
+    pub(crate) fn start(stage: &'a Fixture<P>, mut run: Cmd) -> (Running, Self) {
         run.0.process_group(0);
         (run.start(), Self::of(stage))
     }
 
-    pub(crate) fn of(stage: &'a Stage<P>) -> Self {
+    pub(crate) fn of(stage: &'a Fixture<P>) -> Self {
         Self { stage, pids: until("it runs", || Some(stage.lines("pids")).filter(|pids| pids.len() == 2)) }
     }
 

@@ -2,13 +2,13 @@ use kit::{Running, dies, is_alive, send, state, until};
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 use nix::sys::signal::killpg;
 
-use super::Stage;
+use super::Fixture;
 use super::kills::suspend;
 use crate::RLOCK;
 use crate::paused::{BEATER, Beating, OPTIONS, ends, pausing};
 use crate::tmux::Terminal;
 
-fn stopped<'a, P: kit::Place>(stage: &'a kit::Stage<P>, words: &[&str]) -> (Running, Beating<'a, P>) {
+fn stopped<'a, P: kit::Place>(stage: &'a kit::Fixture<P>, words: &[&str]) -> (Running, Beating<'a, P>) {
     let (run, tree) = Beating::start(stage, pausing(stage, words));
     run.signal(SIGSTOP);
     (run, tree)
@@ -16,7 +16,7 @@ fn stopped<'a, P: kit::Place>(stage: &'a kit::Stage<P>, words: &[&str]) -> (Runn
 
 #[test]
 fn the_keeper_pauses_and_a_reader_in_between_does_no_harm() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().remembers);
     let (run, tree) = stopped(&stage, &["-k", "other"]);
     send(&run.keeper(), SIGSTOP);
@@ -33,7 +33,7 @@ fn the_keeper_pauses_and_a_reader_in_between_does_no_harm() {
 
 #[test]
 fn one_overtaken_key_kills_the_command_while_it_is_stopped() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, tree) = stopped(&stage, &["-k", "other"]);
     let beats = tree.outlives_lease();
     stage.run("other", &["true"]).done().code(0);
@@ -45,7 +45,7 @@ fn one_overtaken_key_kills_the_command_while_it_is_stopped() {
 
 #[test]
 fn force_release_keeps_a_paused_command_from_resuming() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, tree) = stopped(&stage, &[]);
     let beats = tree.outlives_lease();
     stage.rlock(["force-release", "--yes", "job"]).done().says(0, &["was held by"]);
@@ -56,7 +56,7 @@ fn force_release_keeps_a_paused_command_from_resuming() {
 
 #[test]
 fn the_keeper_ends_a_pause_that_lasts_too_long() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // Longer than the ttl, since Consul frees the key only after twice that.
     let (run, tree) = stopped(&stage, &["--pause-at-most=5s"]);
     tree.dies_after(tree.outlives_lease());
@@ -66,7 +66,7 @@ fn the_keeper_ends_a_pause_that_lasts_too_long() {
 
 #[test]
 fn a_paused_tree_dies_even_if_rlock_and_its_keeper_are_killed_together() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, tree) = stopped(&stage, &[]);
     let (beats, keeper) = (tree.outlives_lease(), run.keeper());
     let _suspended = suspend([&keeper]);
@@ -77,7 +77,7 @@ fn a_paused_tree_dies_even_if_rlock_and_its_keeper_are_killed_together() {
 
 #[test]
 fn a_process_that_was_stopped_before_stays_stopped() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().remembers);
     let (run, tree) = stopped(&stage, &[]);
     send(&tree.pids[1], SIGSTOP);
@@ -92,7 +92,7 @@ fn a_process_that_was_stopped_before_stays_stopped() {
 /// script reads a signalfd and stops itself along with its child; each perl fails if waitpid tells it of a stop.
 #[test]
 fn parents_do_not_notice_that_their_children_were_paused() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().remembers);
     stage.write("beater", BEATER);
     stage.write("parents", "for (1..8) { fork or next; waitpid -1, 2; exit !!${^CHILD_ERROR_NATIVE} } exec @ARGV");
@@ -108,7 +108,7 @@ fn parents_do_not_notice_that_their_children_were_paused() {
 
 #[test]
 fn a_command_with_a_nested_run_is_killed_in_time() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, tree) = stopped(&stage, &[RLOCK, "run", "-k", "inner"]);
     stage.freed("job");
     assert!(!tree.pids.iter().any(|pid| is_alive(pid)));
@@ -118,7 +118,7 @@ fn a_command_with_a_nested_run_is_killed_in_time() {
 
 #[test]
 fn ctrl_z_may_outlast_the_lease_and_fg_waits_for_the_store() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().remembers);
     let terminal = Terminal::open(&stage);
     stage.write("beater", BEATER);
@@ -153,7 +153,7 @@ fn threads_and_a_parent_in_vfork_are_paused_resumed_and_killed() {
             dprintf(fileno(fopen("returned", "a")), "\n");
             pause();
         }"#;
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().remembers);
     stage.write("forker.c", SOURCE);
     stage.through("cc", &["-pthread", "-o", "forker", "forker.c"]).done().code(0);
@@ -175,7 +175,7 @@ fn threads_and_a_parent_in_vfork_are_paused_resumed_and_killed() {
 
 #[test]
 fn a_limit_needs_a_pause_and_a_sane_length() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.run("job", &["--pause-at-most=1m", "true"]).done().says(64, &["add --on-lost pause"]);
     pausing(&stage, &["--pause-at-most=25h"]).done().says(64, &["--pause-at-most"]);
 }

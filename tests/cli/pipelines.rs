@@ -5,7 +5,7 @@ use std::path::Path;
 use kit::Done;
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 use super::nested::ELSEWHERE;
 use crate::RLOCK;
 
@@ -21,7 +21,7 @@ fn example(heading: &str) -> String {
 }
 
 /// Runs a line in a process group of its own, with the variables of `lock.env`.
-fn step(stage: &Stage, wrapper: &[&str], shell: &str, line: &str) -> Done {
+fn step(stage: &Fixture, wrapper: &[&str], shell: &str, line: &str) -> Done {
     let path = format!("bin:{}:{}", Path::new(RLOCK).parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut step = stage.through(shell, &["-c", line]).env("PATH", path).env("GITHUB_ENV", "lock.env");
     step.0.envs(stage.lines("lock.env").iter().map(|line| line.split_once('=').unwrap()));
@@ -37,10 +37,10 @@ fn pipeline(lines: &[&str], run: impl Fn(&str) -> Done) -> bool {
 }
 
 /// Plays a pattern that succeeds, fails, is cancelled, and cannot acquire. `play` returns whether it succeeded.
-fn always_releases(play: impl Fn(&Stage) -> bool) {
-    kit::needs!(Stage::new().can().detached);
+fn always_releases(play: impl Fn(&Fixture) -> bool) {
+    kit::needs!(Fixture::new().can().detached);
     for (then, works) in [("true", 2), ("false", 1), ("kill -TERM 0", 1), ("", 0)] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         stage.write("work", WORK);
         stage.write("then", then);
         stage.through("sh", &["-c", "install work migrate.sh; install work deploy.sh"]).done().is(0, "");
@@ -100,7 +100,7 @@ fn the_example_jobs_take_turns_and_release_when_their_shell_is_cancelled() {
         include_str!("../../examples/gitlab-ci.yml").split_once("script:").unwrap().1.replace("\n    - ", "\n");
     let path = format!("{}:{}", Path::new(RLOCK).parent().unwrap().display(), std::env::var("PATH").unwrap());
     for (script, id) in [(github, "GITHUB_RUN_ID"), (&gitlab, "CI_JOB_ID")] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         stage.write("script", script);
         stage.write("work", "#!/bin/sh\necho $$ >> pids\nexec $WORK\n");
         stage.through("install", &["work", "deploy.sh"]).done().is(0, "");

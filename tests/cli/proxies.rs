@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use kit::{Fate, Killed, Proxy, Server, free_port, until};
 
-use super::Stage;
+use super::Fixture;
 
 /// A twemproxy that shards keys across three servers.
 struct Twemproxy {
@@ -17,7 +17,7 @@ struct Twemproxy {
 
 impl Twemproxy {
     /// The stage's server is one of the three.
-    fn before(stage: &Stage) -> Self {
+    fn before(stage: &Fixture) -> Self {
         let servers = [Server::start(), Server::start()];
         let dir = tempfile::tempdir().unwrap();
         let ports = [stage.server().port(), servers[0].port(), servers[1].port()];
@@ -56,7 +56,7 @@ impl Twemproxy {
 }
 
 /// Inspecting and releasing work at `url`, and `list` explains what it needs.
-fn all_but_list_works(stage: &Stage, url: &str) {
+fn all_but_list_works(stage: &Fixture, url: &str) {
     let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", url);
     let run = |key: &str, args: &[&str]| stage.run(key, args).env("RLOCK_URL", url);
     let inspect = |key: &str| rlock(&["inspect", "--json", key]).done().json().remove(0);
@@ -83,7 +83,7 @@ fn all_but_list_works(stage: &Stage, url: &str) {
 
 #[test]
 fn all_but_list_works_through_a_twemproxy() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let proxy = Twemproxy::before(&stage);
     all_but_list_works(&stage, &proxy.url);
     let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", &proxy.url);
@@ -102,7 +102,7 @@ fn all_but_list_works_through_a_twemproxy() {
 /// twemproxy routes a direct request for a side key by that key's own name.
 #[test]
 fn a_side_key_is_read_where_its_lock_is_kept() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let proxy = Twemproxy::before(&stage);
     let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", &proxy.url);
     // Chosen to hash to different servers.
@@ -120,7 +120,7 @@ fn a_side_key_is_read_where_its_lock_is_kept() {
 #[test]
 fn all_but_list_works_without_multi_and_scan() {
     let lines = ["MULTI", "EXEC", "SCAN"].map(|word| format!("rename-command {word} \"\""));
-    let stage = Stage::on(Server::with(&lines.each_ref().map(String::as_str)));
+    let stage = Fixture::on(Server::with(&lines.each_ref().map(String::as_str)));
     let url = stage.url();
     all_but_list_works(&stage, &url);
 }
@@ -132,7 +132,7 @@ fn has(request: &[u8], word: &str) -> bool {
 /// A read-only user may be unable to run scripts, so a closed connection must not trigger the script fallback.
 #[test]
 fn a_closed_connection_is_not_mistaken_for_a_proxy() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let _holder = stage.holder("job", &["--", "sleep", "100"]);
     let rights = ["+@read", "+multi", "+exec", "+time", "+scan", "+ping", "-@scripting"];
     let user = ["ACL", "SETUSER", "looker", "on", ">pw", "~*"];
@@ -153,7 +153,7 @@ fn a_closed_connection_is_not_mistaken_for_a_proxy() {
 
 #[test]
 fn doctor_says_what_twemproxy_lacks_and_hides() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let proxy = Twemproxy::before(&stage);
     let done = stage.rlock(["doctor", "--url", &proxy.url]).done();
     done.says(78, &["INFO is missing", "name the server behind it"]);
@@ -165,7 +165,7 @@ fn doctor_says_what_twemproxy_lacks_and_hides() {
 fn a_server_older_than_redis_6_works_with_one_warning() {
     let (no_info, info) = ("-NOPERM no\r\n", "$37\r\n# Server\r\nredis_version:5.0.14\r\nx:y\r\n\r\n");
     for (about, name) in [(info, "is Redis 5.0.14, older than Redis 6.0: "), (no_info, "is older than Redis 6.0: ")] {
-        let stage = Stage::single();
+        let stage = Fixture::single();
         // How often each claim has listened.
         let pops: Arc<Mutex<BTreeMap<String, usize>>> = Arc::default();
         let counts = Arc::clone(&pops);
@@ -203,7 +203,7 @@ fn a_server_older_than_redis_6_works_with_one_warning() {
 /// One round of renewals takes 20 x 40 ms, but is due every 667 ms.
 #[test]
 fn a_set_that_cannot_be_renewed_in_time_is_given_up() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let proxy = Proxy::on_replies(stage.server().port(), |_| {
         std::thread::sleep(std::time::Duration::from_millis(40));
         Fate::Pass

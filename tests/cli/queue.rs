@@ -1,13 +1,13 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-use super::Stage;
+use super::Fixture;
 
 #[test]
 fn a_hundred_waiters_run_in_order_and_no_two_at_once() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().ordered);
     let holder = stage.holder_until_go(&[]);
     let waiters: Vec<_> = (1..=100)
@@ -33,7 +33,7 @@ fn a_hundred_waiters_run_in_order_and_no_two_at_once() {
 
 #[test]
 fn a_wait_says_who_is_in_the_way() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder("job", &["--", "sleep", "100"]);
     let pid = holder.pid().to_string();
     stage.run("job", &["-w", "1500ms", "-qq", "--", "true"]).done().is(75, "");
@@ -52,7 +52,7 @@ fn a_wait_says_who_is_in_the_way() {
 
 #[test]
 fn the_end_of_a_reported_wait_is_reported_too() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let wait = |args: &[&str]| {
         let holder = stage.holder_until_go(&[]);
         let waiter = stage.waiter("job", 1, &[args, &["--", "true"]].concat());
@@ -70,9 +70,9 @@ fn the_end_of_a_reported_wait_is_reported_too() {
 
 #[test]
 fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().ordered);
-    let began = Boot::now();
+    let began = BootInstant::now();
     let before: Vec<_> = (0..8)
         .map(|at| {
             let line = format!("echo in > {at}; until [ -e queued ]; do sleep 0.05; done; sleep 0.4");
@@ -87,7 +87,7 @@ fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
         .collect();
     stage.write("queued", "");
     let said = stage.run("job", &["--", "true"]).done().code(0).stderr;
-    let minutes = usize::try_from(Boot::now().since(began).as_secs() / 60).unwrap();
+    let minutes = usize::try_from(BootInstant::now().since(began).as_secs() / 60).unwrap();
     let waiting = said.lines().filter(|line| line.contains("; waiting for ")).count();
     assert!((1..=1 + minutes).contains(&waiting), "{said}");
     assert!(said.lines().last().unwrap().contains("obtained after ") && said.lines().count() == waiting + 1, "{said}");
@@ -99,7 +99,7 @@ fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
 
 #[test]
 fn a_short_store_timeout_does_not_fire_while_the_store_replies() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _holder = stage.holder("job", &["--", "sleep", "100"]);
     for timeout in ["1s", "1300ms"] {
         stage.run("job", &["--store-timeout", timeout, "-w", "2500ms", "-qq", "--", "touch", "ran"]).done().is(75, "");
@@ -108,7 +108,7 @@ fn a_short_store_timeout_does_not_fire_while_the_store_replies() {
 
 #[test]
 fn wait_log_sets_the_interval_between_lines() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _holder = stage.holder_until_go(&[]);
     stage.write("config", "wait-log = 2");
     let waiters = [("--wait-log=1s", 3), ("--config=config", 2), ("--wait-log=1h", 1)]

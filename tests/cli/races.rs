@@ -5,7 +5,7 @@ use std::fs::File;
 use std::process::Command;
 use std::time::Duration;
 
-use kit::{Cmd, Killed, Place, Running, Stage, until, within};
+use kit::{Cmd, Fixture, Killed, Place, Running, until, within};
 use nix::sys::signal::Signal;
 
 use crate::job::Job;
@@ -25,7 +25,7 @@ enum Paused {
 
 /// The end of an owner against the start of an adopter, with a stranger waiting, on a key of their own.
 struct Race<'a, P> {
-    stage: &'a Stage<P>,
+    stage: &'a Fixture<P>,
     step: usize,
     key: String,
     outer: Job<'a, P>,
@@ -36,7 +36,7 @@ struct Race<'a, P> {
 }
 
 impl<'a, P: Place> Race<'a, P> {
-    fn new(stage: &'a Stage<P>, step: usize) -> Self {
+    fn new(stage: &'a Fixture<P>, step: usize) -> Self {
         let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|n| Job::new(stage, &format!("{n}{step}")));
         Self { stage, step, key: format!("job{step}"), outer, inner, stranger, survivors: Vec::new() }
     }
@@ -125,7 +125,7 @@ fn on_cue(command: Cmd) -> (Running, std::io::PipeWriter) {
 fn at_every_step(paused: Paused, kills: bool) {
     // The traced run is root's, and a claim is adopted only by its own user.
     kit::group::only_root();
-    let stage = super::Stage::new();
+    let stage = super::Fixture::new();
     let mut races = Vec::new();
     for step in 1.. {
         races.push(Race::new(&stage, step));
@@ -163,6 +163,6 @@ fn an_adopter_starts_at_every_step_of_the_owners_end() {
 
 #[test]
 fn an_adopter_starts_at_every_step_of_a_release() {
-    kit::needs!(super::Stage::new().can().detached);
+    kit::needs!(super::Fixture::new().can().detached);
     resumed_and_killed(Paused::Release);
 }

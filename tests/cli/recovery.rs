@@ -6,23 +6,23 @@ use std::time::Duration;
 use kit::{Fate, Proxy, Running, Sentinel, Server, Way, until};
 use nix::sys::signal::Signal;
 use rlock::claim::ClaimId;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-type Stage = kit::Stage<kit::Redis>;
+type Fixture = kit::Fixture<kit::Redis>;
 
-/// A command that exits 7 on [`Stage::go`].
+/// A command that exits 7 on [`Fixture::go`].
 const UNTIL_GO: [&str; 4] = ["--", "sh", "-c", "echo in > in; read x < go; exit 7"];
 const UNPROVEN: &str = "another run may have held it meanwhile";
 
 /// Starts a holder of `job` whose first renewal is due long after the test has lost its patience.
-fn holder<P: kit::Place>(stage: &kit::Stage<P>, options: &[&str]) -> Running {
+fn holder<P: kit::Place>(stage: &kit::Fixture<P>, options: &[&str]) -> Running {
     stage.fifo("go");
     let run = stage.run("job", &[&["--ttl=1h"], options, &UNTIL_GO].concat()).start();
     stage.written("in");
     run
 }
 
-fn is_stored(stage: &Stage, id: ClaimId) -> bool {
+fn is_stored(stage: &Fixture, id: ClaimId) -> bool {
     stage.redis::<bool>(&["EXISTS", "job"]) && stage.look("job").holders.iter().any(|held| held.id == id)
 }
 
@@ -41,7 +41,7 @@ fn field(line: &str, name: &str) -> u64 {
 }
 
 /// Evicts every key that the server's policy allows.
-fn evict(stage: &Stage) {
+fn evict(stage: &Fixture) {
     stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
     until("no key with a TTL is left", || {
         let keyspace: String = stage.redis(&["INFO", "keyspace"]);
@@ -58,7 +58,7 @@ fn suspend(run: &Running) {
 
 #[test]
 fn a_run_that_would_not_wait_gets_the_lock_of_a_new_server_after_the_grace() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let uptime = format!("redis-cli -p {} INFO server | grep uptime_in_seconds; exit 7", stage.server().port());
     let start =
         |option: &str| stage.run(&format!("job{option}"), &[option, "-c", &uptime]).with_default_grace().start();
@@ -72,7 +72,7 @@ fn a_run_that_would_not_wait_gets_the_lock_of_a_new_server_after_the_grace() {
 
 #[test]
 fn the_store_timeout_bounds_the_grace() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     for wait in ["-n", "-w1h"] {
         let args = [wait, "--ttl=10m", "--recovery-grace=10m", "--store-timeout=1s", "touch", "ran"];
         // On a busy machine the last try may time out, and so give another reason.
@@ -82,7 +82,7 @@ fn the_store_timeout_bounds_the_grace() {
 }
 
 /// A holder with these options puts its claim back after each loss.
-fn notices_a_loss(stage: &Stage, options: &[&str], listens: impl Fn()) {
+fn notices_a_loss(stage: &Fixture, options: &[&str], listens: impl Fn()) {
     let run = holder(stage, options);
     let id = stage.held("job").id;
     for loss in [&["FLUSHALL"][..], &["DEL", "job"]] {
@@ -98,14 +98,14 @@ fn notices_a_loss(stage: &Stage, options: &[&str], listens: impl Fn()) {
 #[test]
 fn a_holder_that_tracks_its_key_notices_a_loss_before_its_renewal() {
     for kind in ["-x", "-s", "--permits=2"] {
-        let stage = Stage::single();
+        let stage = Fixture::single();
         notices_a_loss(&stage, &[kind], || await_tracking(stage.server()));
     }
 }
 
 #[test]
 fn a_holder_that_may_not_track_notices_a_loss_before_its_renewal() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     stage.redis::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-client", "-hello", "-info"]);
     stage.secret("pw", "pw");
     let url = format!("--url=redis://app@127.0.0.1:{}", stage.server().port());
@@ -119,7 +119,7 @@ fn sends(request: &[u8], command: &str) -> bool {
 
 #[test]
 fn a_holder_behind_a_proxy_notices_a_loss_before_its_renewal() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     // As twemproxy does.
     let proxy = Proxy::on_requests(stage.server().port(), |_, request| {
         if ["HELLO", "CLIENT", "BLPOP"].iter().any(|command| sends(request, command)) {
@@ -133,7 +133,7 @@ fn a_holder_behind_a_proxy_notices_a_loss_before_its_renewal() {
 
 #[test]
 fn a_holder_tracks_its_key_again_after_an_outage() {
-    let mut stage = Stage::single();
+    let mut stage = Fixture::single();
     let run = holder(&stage, &[]);
     await_tracking(stage.server());
     stage.stop();
@@ -147,7 +147,7 @@ fn a_holder_tracks_its_key_again_after_an_outage() {
 
 #[test]
 fn a_holder_that_cannot_reclaim_pauses_between_its_tries() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let tries = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&tries);
     let proxy = Proxy::on_replies(stage.server().port(), move |reply| {
@@ -156,12 +156,12 @@ fn a_holder_that_cannot_reclaim_pauses_between_its_tries() {
     });
     let run = holder(&stage, &["--url", &proxy.url()]);
     await_tracking(stage.server());
-    let began = Boot::now();
+    let began = BootInstant::now();
     let mut commands = redis::pipe();
     commands.del("job").cmd("CONFIG").arg(&["SET", "min-replicas-to-write", "1"]);
     commands.exec(&mut stage.server().connect()).unwrap();
     until("it has tried often", || tries.load(Ordering::SeqCst) >= 7);
-    assert!(Boot::now().since(began) > Duration::from_secs(1));
+    assert!(BootInstant::now().since(began) > Duration::from_secs(1));
     stage.redis::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     stage.value("job");
     stage.go();
@@ -170,7 +170,7 @@ fn a_holder_that_cannot_reclaim_pauses_between_its_tries() {
 
 #[test]
 fn a_holder_follows_the_sentinels_before_its_renewal() {
-    let stage = kit::Stage::<Sentinel>::new();
+    let stage = kit::Fixture::<Sentinel>::new();
     let servers = stage.place.servers();
     servers[0].await_replicas(2);
     // The old master goes on serving the holder, and is never told of its successor.
@@ -185,7 +185,7 @@ fn a_holder_follows_the_sentinels_before_its_renewal() {
 
 #[test]
 fn an_idle_timeout_closes_no_connection_of_a_holder() {
-    let stage = Stage::on(Server::with(&["timeout 3"]));
+    let stage = Fixture::on(Server::with(&["timeout 3"]));
     let run = holder(&stage, &[]);
     let old = || connections(stage.server()).iter().filter(|line| field(line, "age") > 5).count();
     until("both have outlived the timeout", || old() == 2);
@@ -195,7 +195,7 @@ fn an_idle_timeout_closes_no_connection_of_a_holder() {
 
 #[test]
 fn a_holder_uses_its_second_connection_if_the_first_is_lost_and_new_ones_are_refused() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let run = holder(&stage, &[]);
     await_tracking(stage.server());
     let others = connections(stage.server());
@@ -211,7 +211,7 @@ fn a_holder_uses_its_second_connection_if_the_first_is_lost_and_new_ones_are_ref
 
 #[test]
 fn a_stall_while_new_connections_are_refused_leaves_a_holder_one_for_its_release() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let proxy = Proxy::before(stage.server().port());
     let run = holder(&stage, &["--url", &proxy.url()]);
     await_tracking(stage.server());
@@ -226,7 +226,7 @@ fn a_stall_while_new_connections_are_refused_leaves_a_holder_one_for_its_release
 }
 
 /// Ends the holder, and checks how many unproven reclaims each output shows.
-fn reports_unproven(stage: &Stage, run: Running, count: usize) {
+fn reports_unproven(stage: &Fixture, run: Running, count: usize) {
     stage.go();
     let done = run.done().code(7);
     assert_eq!((done.stderr.matches(UNPROVEN).count(), done.stderr.lines().count()), (count, count), "{done:?}");
@@ -243,7 +243,7 @@ fn reports_unproven(stage: &Stage, run: Running, count: usize) {
 
 #[test]
 fn a_reclaim_after_a_flush_is_reported_everywhere() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let run = holder(&stage, &["--report=report", "--metrics=metrics"]);
     stage.redis::<()>(&["FLUSHALL"]);
     stage.value("job");
@@ -252,7 +252,7 @@ fn a_reclaim_after_a_flush_is_reported_everywhere() {
 
 #[test]
 fn a_reclaim_within_the_grace_is_quiet() {
-    let mut stage = Stage::on(Server::with_own_clock(&[]));
+    let mut stage = Fixture::on(Server::with_own_clock(&[]));
     // Ends the grace after the first start.
     stage.server().set_clock(3_600_000);
     let run = holder(&stage, &["--report=report", "--metrics=metrics", "--recovery-grace=10m"]);
@@ -262,7 +262,7 @@ fn a_reclaim_within_the_grace_is_quiet() {
 }
 
 /// Two runs that both hold `job` on an `allkeys-lru` server, with their claims. The first is suspended.
-fn two_holders(stage: &Stage) -> [(Running, ClaimId); 2] {
+fn two_holders(stage: &Fixture) -> [(Running, ClaimId); 2] {
     let first = stage.holder("job", &["--ttl=1h", "-c", "echo in > first; exec sleep 600"]);
     let first_id = stage.held("job").id;
     stage.written("first");
@@ -274,7 +274,7 @@ fn two_holders(stage: &Stage) -> [(Running, ClaimId); 2] {
 
 #[test]
 fn of_two_holders_that_meet_the_earlier_is_stopped() {
-    let stage = Stage::on(Server::with(&["maxmemory-policy allkeys-lru"]));
+    let stage = Fixture::on(Server::with(&["maxmemory-policy allkeys-lru"]));
     let [(first, _), (second, _)] = two_holders(&stage);
     first.signal(Signal::SIGCONT);
     first.done().tells(79, &["`job`", "the lease is lost"]);
@@ -284,7 +284,7 @@ fn of_two_holders_that_meet_the_earlier_is_stopped() {
 
 #[test]
 fn two_holders_that_never_meet_do_not_restore_in_turn_for_ever() {
-    let stage = Stage::on(Server::with(&["maxmemory-policy allkeys-lru"]));
+    let stage = Fixture::on(Server::with(&["maxmemory-policy allkeys-lru"]));
     let [mut next, mut last] = two_holders(&stage);
     let has_ended = |run: &Running| !kit::is_alive(&run.pid().to_string());
     until("one is stopped", || {
@@ -302,8 +302,8 @@ fn two_holders_that_never_meet_do_not_restore_in_turn_for_ever() {
     assert!(done.stderr.contains(UNPROVEN) && done.stderr.contains("taking turns"), "{done:?}");
 }
 
-fn pinning() -> Stage {
-    Stage::on(Server::with(&["maxmemory-policy volatile-lru"]))
+fn pinning() -> Fixture {
+    Fixture::on(Server::with(&["maxmemory-policy volatile-lru"]))
 }
 
 #[test]
@@ -358,7 +358,7 @@ fn the_pins_of_an_abandoned_key_are_swept_and_live_ones_stay() {
 
 #[test]
 fn a_free_lock_on_a_healthy_server_takes_one_round_trip() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     // Outlasts the grace, and loads the script.
     stage.run("other", &["true"]).with_default_grace().done().code(0);
     let requests = Arc::new(AtomicUsize::new(0));
@@ -375,8 +375,8 @@ fn a_free_lock_on_a_healthy_server_takes_one_round_trip() {
 }
 
 /// A server that was promoted just now, and has written too little to show how long ago.
-fn promoted() -> Stage {
-    let stage = Stage::single();
+fn promoted() -> Fixture {
+    let stage = Fixture::single();
     let master = Server::with(&["repl-diskless-sync-delay 0"]);
     stage.redis::<()>(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]);
     until("it replicates", || stage.redis::<String>(&["INFO", "replication"]).contains("master_link_status:up"));
@@ -384,7 +384,7 @@ fn promoted() -> Stage {
     stage
 }
 
-fn has_own_grace(stage: &Stage, key: &str) -> bool {
+fn has_own_grace(stage: &Fixture, key: &str) -> bool {
     stage.redis(&["EXISTS", &format!("{key}:rlock1:promoted:{{{key}}}")])
 }
 
@@ -413,7 +413,7 @@ fn the_grace_of_a_promotion_begins_with_a_request_that_needs_no_grant() {
 
 #[test]
 fn a_holder_hears_at_once_that_a_waiter_has_put_its_claim_back() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let run = holder(&stage, &[]);
     let id = stage.held("job").id;
     let waiter = stage.waiter("job", 1, &["-q", "true"]);

@@ -2,12 +2,12 @@ use std::fs;
 
 use kit::rlock;
 
-use super::Stage;
+use super::Fixture;
 use crate::RLOCK;
 
 #[test]
 fn times_out_of_range_are_refused_with_the_range() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for ttl in ["0", "500us", "1M", "99999999999999999999s", "1s", "25h", "-1", "soon", ""] {
         stage.run("job", &["--ttl", ttl, "--", "touch", "ran"]).done().says(64, &["ttl", "2s", "24h"]);
     }
@@ -24,7 +24,7 @@ fn times_out_of_range_are_refused_with_the_range() {
 
 #[test]
 fn invalid_keys_are_refused() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for key in ["", "a\nb", "a}b", "{}a", "x:rlock1:y", &"x".repeat(513)] {
         stage.run(key, &["--", "touch", "ran"]).done().says(64, &["key"]);
     }
@@ -36,7 +36,7 @@ fn invalid_keys_are_refused() {
 
 #[test]
 fn usage_errors_are_one_line_that_ends_in_what_to_try() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for args in [
         &["run"][..],
         &["run", "-k", "job"],
@@ -54,7 +54,7 @@ fn usage_errors_are_one_line_that_ends_in_what_to_try() {
 
 #[test]
 fn invisible_characters_in_a_url_or_path_are_named() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (url, dir) = (stage.url(), stage.path("d").display().to_string());
     let file = stage.path("config.toml");
     let in_file = |line: &str| {
@@ -97,7 +97,7 @@ fn invisible_characters_in_a_url_or_path_are_named() {
 
 #[test]
 fn the_last_of_a_repeated_option_wins() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.run("job", &["--", "sh", "-c", "echo in > in; exec sleep 60"]).start();
     stage.written("in");
     let twice =
@@ -114,7 +114,7 @@ fn the_last_of_a_repeated_option_wins() {
 
 #[test]
 fn several_urls_are_refused_on_both_sides_of_the_subcommand() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (url, other) = (stage.url(), stage.url());
     for sub in [&["run", "-k", "job"][..], &["list"], &["inspect", "job"]] {
         let words = [&["--url", &url], sub, &["--url", &other], &["touch", "ran"][..2 * usize::from(sub.len() == 3)]];
@@ -129,7 +129,7 @@ fn several_urls_are_refused_on_both_sides_of_the_subcommand() {
 
 #[test]
 fn a_value_with_a_leading_dash_gets_a_hint() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for (option, best) in [("-k", "--key"), ("--key", "--key"), ("--label", "--label"), ("-w", "--wait")] {
         for word in ["-x", "-n", "--no-such"] {
             let (what, way) =

@@ -1,14 +1,14 @@
 use kit::{OBEYS, Running, children, dies, is_alive, send, state, until};
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 
 /// Logs each TERM and USR1, and runs until `end` exists.
 const LOGS: &str = "trap 'echo TERM >> got' TERM; trap 'echo USR1 >> got' USR1; echo $$ > pid; \
                     while [ -e pid ] && ! [ -e end ]; do sleep 0.05; done 2> /dev/null";
 
 /// A run whose first process has exited with 3 and left `daemon` in a session of its own. Its stderr is in `log`.
-fn holding(stage: &Stage, options: &str, daemon: &str) -> Running {
+fn holding(stage: &Fixture, options: &str, daemon: &str) -> Running {
     stage.write("daemon", daemon);
     let line =
         format!("exec \"$R\" run -vkjob --hold-tree --report report {options} -c 'setsid sh daemon & exit 3' 2> log");
@@ -19,13 +19,13 @@ fn holding(stage: &Stage, options: &str, daemon: &str) -> Running {
 }
 
 #[track_caller]
-fn logged(stage: &Stage, text: &str) {
+fn logged(stage: &Fixture, text: &str) {
     until(text, || stage.lines("log").iter().any(|line| line.contains(text)));
 }
 
 #[test]
 fn hold_tree_renews_until_the_last_descendant_has_ended() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // The daemon ends in a chain of processes, each of which forks the next and exits.
     let chain = "hop() { if [ $1 = 300 ]; then \"$R\" ttl job && echo held > last; else hop $(($1 + 1)) & fi; }; hop 0";
     let run = holding(&stage, "--ttl 3s", &format!("{LOGS}; {chain}"));
@@ -41,7 +41,7 @@ fn hold_tree_renews_until_the_last_descendant_has_ended() {
 
 #[test]
 fn hold_tree_is_silent_and_can_be_set_in_the_file() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.write("config", "hold-tree = true");
     stage.run("job", &["--config=config", "-c", "(sleep 0.2; echo late) &"]).done().is(0, "late\n");
     stage.run("job", &["--hold-tree", "false"]).done().is(1, "");
@@ -50,7 +50,7 @@ fn hold_tree_is_silent_and_can_be_set_in_the_file() {
 #[test]
 fn a_held_tree_is_stopped_by_a_signal_by_max_runtime_and_by_a_lost_lease() {
     for (code, options, why) in [(3, "", "SIGTERM stops"), (124, "--max-runtime 2s", "has run for"), (79, "", "lost")] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let run = holding(&stage, &format!("--kill-after 0.5 {options}"), LOGS);
         match code {
             3 => run.signal(Signal::SIGTERM),
@@ -68,7 +68,7 @@ fn a_held_tree_is_stopped_by_a_signal_by_max_runtime_and_by_a_lost_lease() {
 #[test]
 fn a_held_tree_dies_with_rlock_or_its_keeper() {
     for victim in [Running::keeper, |run: &Running| run.pid().to_string()] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let run = holding(&stage, "", LOGS);
         send(&victim(&run), Signal::SIGKILL);
         dies(&stage.written("pid"));
@@ -77,7 +77,7 @@ fn a_held_tree_dies_with_rlock_or_its_keeper() {
 }
 
 /// A shell that is rlock's parent, and is killed on drop. `before` precedes rlock on its line.
-fn parent(stage: &Stage, before: &str, options: &str, command: &str) -> Running {
+fn parent(stage: &Fixture, before: &str, options: &str, command: &str) -> Running {
     let line = format!("{before} \"$R\" run -qkjob --report report {options} -c \"$0\" 2> log; exit");
     stage.through("sh", &["-c", &line, command]).start()
 }
@@ -90,7 +90,7 @@ fn the_death_of_the_parent_stops_the_command() {
         ("trap '' TERM CHLD;", "", 137, "KILL"),
         ("exec unshare -pf --mount-proc", "", 0, "TERM"),
     ] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let shell = parent(&stage, before, &format!("--die-with-parent {options}"), OBEYS);
         stage.written("pid");
         drop(shell);
@@ -104,7 +104,7 @@ fn the_death_of_the_parent_stops_the_command() {
 #[test]
 fn the_death_of_the_parent_ends_a_wait() {
     for before in ["", "trap '' TERM;"] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let _holder = stage.holder_until_go(&[]);
         let shell = parent(&stage, before, "--die-with-parent", "true");
         stage.waiting("job", 1);
@@ -118,7 +118,7 @@ fn the_death_of_the_parent_ends_a_wait() {
 
 #[test]
 fn the_death_of_the_parent_stops_a_held_tree() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let shell = parent(&stage, "", "-v --die-with-parent --hold-tree", "sleep 100 & echo $! > pid");
     logged(&stage, "the command has exited");
     drop(shell);
@@ -128,7 +128,7 @@ fn the_death_of_the_parent_stops_a_held_tree() {
 
 /// Asserts what [`LOGS`] has logged once rlock has handled all that came before, then ends it.
 #[track_caller]
-fn has_got(stage: &Stage, rlock: &str, signals: &[&str]) {
+fn has_got(stage: &Fixture, rlock: &str, signals: &[&str]) {
     // Twice, because rlock may read the first before an older signal with a higher number.
     for count in 1..=2 {
         send(rlock, Signal::SIGUSR1);
@@ -141,7 +141,7 @@ fn has_got(stage: &Stage, rlock: &str, signals: &[&str]) {
 
 #[test]
 fn the_end_of_the_thread_that_started_rlock_is_not_a_death() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (command, pid) = (stage.run("job", &["--die-with-parent", "-c", LOGS]), stage.path("pid"));
     let thread = std::thread::spawn(move || {
         let run = command.start();
@@ -157,7 +157,7 @@ fn the_end_of_the_thread_that_started_rlock_is_not_a_death() {
 #[test]
 fn the_death_of_the_parent_is_ignored_by_default_and_after_a_term() {
     for (options, signals) in [("", &[][..]), ("--die-with-parent", &["TERM"])] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let shell = parent(&stage, "", options, LOGS);
         stage.written("pid");
         let rlock = children(&shell.pid().to_string()).remove(0);

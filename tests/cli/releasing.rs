@@ -2,13 +2,13 @@ use std::time::Duration;
 
 use kit::{Running, Server, dies, promptly, until};
 use nix::sys::signal::Signal;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-use super::Stage;
+use super::Fixture;
 
 /// A run whose command has just exited with 3, while its server, which keeps its data, is down.
-fn ended_in_an_outage(options: &[&str]) -> (Stage, Running) {
-    let mut stage = Stage::on(Server::with(&["appendonly yes", "appendfsync always"]));
+fn ended_in_an_outage(options: &[&str]) -> (Fixture, Running) {
+    let mut stage = Fixture::on(Server::with(&["appendonly yes", "appendfsync always"]));
     stage.fifo("go");
     let run = stage.run("job", &[options, &["-c", "echo $$ > pid; read x < go; exit 3"]].concat()).start();
     let pid = stage.written("pid");
@@ -22,8 +22,8 @@ fn ended_in_an_outage(options: &[&str]) -> (Stage, Running) {
 fn the_release_outlasts_an_outage_within_the_lease() {
     for (options, is_kept) in [(&["--ttl=1m"][..], false), (&["--ttl=1m", "--hold-at-least=1h"], true)] {
         let (mut stage, run) = ended_in_an_outage(options);
-        let outage_ends = Boot::now() + Duration::from_secs(4);
-        until("the outage is over", || Boot::now() >= outage_ends);
+        let outage_ends = BootInstant::now() + Duration::from_secs(4);
+        until("the outage is over", || BootInstant::now() >= outage_ends);
         stage.restart();
         run.done().is(3, "");
         assert_eq!(stage.is_held("job"), is_kept);
@@ -54,7 +54,7 @@ fn a_stop_signal_cuts_the_retries_short() {
 
 #[test]
 fn where_an_outage_restarts_the_lease_the_message_says_so() {
-    let stage = kit::Stage::at(kit::ConsulPrefix::alone());
+    let stage = kit::Fixture::at(kit::ConsulPrefix::alone());
     // Twice the ttl: the URL of the tests asks for no lock delay.
     let run = stage.holder_until_go(&["--ttl=30s", "--store-timeout=3s"]);
     let server = kit::Place::own_server(&stage.place).unwrap().to_string();

@@ -7,7 +7,7 @@ use kit::{Running, copied, is_alive, send, until};
 use nix::sys::signal::Signal;
 use nix::unistd::{Uid, User, geteuid};
 
-use super::Stage;
+use super::Fixture;
 use crate::RLOCK;
 
 /// Becomes root, writes its pid to `risen` and sleeps.
@@ -18,7 +18,7 @@ const USER: u32 = 64340;
 
 /// Puts rlock and the setuid-root program `rise` into the stage's directory. Only [`USER`], which is nobody's account,
 /// may enter it, so a `rise` that a killed test leaves behind gives root to nobody.
-pub(super) fn install_rise(stage: &Stage) {
+pub(super) fn install_rise(stage: &Fixture) {
     assert!(geteuid().is_root(), "this test must run as root: it creates a setuid program");
     assert_eq!(User::from_uid(Uid::from_raw(USER)).unwrap(), None, "this test would give root to that user");
     fs::set_permissions(stage.dir.path(), Permissions::from_mode(0o700)).unwrap();
@@ -29,14 +29,14 @@ pub(super) fn install_rise(stage: &Stage) {
 }
 
 /// Runs a shell line under rlock as an unprivileged user, with stderr in the file `said`.
-fn run(stage: &Stage, args: &[&str], line: &str) -> Running {
+fn run(stage: &Fixture, args: &[&str], line: &str) -> Running {
     install_rise(stage);
     let user = format!("--reuid={USER}");
     let shell = [&user, "--clear-groups", "sh", "-c", "exec ./rlock \"$@\" 2> said", "sh"];
     stage.through("setpriv", &[&shell[..], &["run", "-kjob"], args, &["-c", line]].concat()).start()
 }
 
-pub(super) fn risen(stage: &Stage) -> String {
+pub(super) fn risen(stage: &Fixture) -> String {
     let risen = stage.written("risen");
     let name = || fs::read_to_string(format!("/proc/{risen}/comm")).ok();
     until("it is called sleep", || (name()? == "sleep\n").then_some(()));
@@ -44,7 +44,7 @@ pub(super) fn risen(stage: &Stage) -> String {
 }
 
 /// Waits for two more renewals, and asserts that `risen` is still alive.
-fn renewed(stage: &Stage, risen: &str) {
+fn renewed(stage: &Fixture, risen: &str) {
     for _ in 0..2 {
         let before = stage.held("job").until_ms;
         until("it is renewed", || stage.held("job").until_ms > before);
@@ -53,14 +53,14 @@ fn renewed(stage: &Stage, risen: &str) {
 }
 
 /// Waits until rlock prints a line that contains `part`.
-fn says(stage: &Stage, part: &str) {
+fn says(stage: &Fixture, part: &str) {
     let said = || stage.lines("said").iter().any(|line| line.contains(part));
     until(&format!("it says {part:?}"), said);
 }
 
 /// Asserts that rlock printed exactly one line for each of `parts`.
 #[track_caller]
-fn said(stage: &Stage, parts: &[&str]) {
+fn said(stage: &Fixture, parts: &[&str]) {
     let lines = stage.lines("said");
     let each = lines.iter().zip(parts).all(|(line, part)| line.starts_with("rlock: ") && line.contains(part));
     assert!(each && lines.len() == parts.len(), "{lines:#?}");
@@ -70,7 +70,7 @@ const KEPT: &str = "`job`: the key stays held, and its lease renewed, until thes
 
 #[test]
 fn no_other_user_can_run_the_setuid_program() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     install_rise(&stage);
     // Through a shell, because setpriv still has root's capabilities when it starts its program.
     let line = format!("{} --reuid=0 id -u", stage.path("rise").display());
@@ -83,7 +83,7 @@ fn no_other_user_can_run_the_setuid_program() {
 
 #[test]
 fn a_signal_that_cannot_be_forwarded_is_reported_once_with_advice() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let run = run(&stage, &[], &format!("exec {RISE}"));
     let risen = risen(&stage);
     for signal in [Signal::SIGUSR1, Signal::SIGTERM, Signal::SIGTERM, Signal::SIGINT] {
@@ -104,7 +104,7 @@ fn a_signal_that_cannot_be_forwarded_is_reported_once_with_advice() {
 #[test]
 fn after_max_runtime_the_key_is_held_until_unkillable_processes_exit() {
     for line in [format!("exec {RISE}"), format!("{RISE} & wait")] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let run = run(&stage, &["--ttl=2s", "--max-runtime=1s", "--kill-after=100ms"], &line);
         let risen = risen(&stage);
         says(&stage, KEPT);
@@ -119,7 +119,7 @@ fn after_max_runtime_the_key_is_held_until_unkillable_processes_exit() {
 
 #[test]
 fn after_a_stop_signal_the_key_is_held_until_unkillable_processes_exit() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let run = run(&stage, &["--ttl=2s", "--kill-after=100ms"], &format!("{RISE} & echo $$ > first; wait"));
     let (risen, first) = (risen(&stage), stage.written("first"));
     run.signal(Signal::SIGTERM);

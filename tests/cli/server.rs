@@ -5,14 +5,14 @@ use std::time::Duration;
 use kit::{Fate, Proxy, Server, dies, is_alive, rlock, until};
 use nix::sys::signal::Signal;
 use redis::Value;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-use super::Stage;
+use super::Fixture;
 use crate::tmux::Terminal;
 
 #[test]
 fn a_dead_store_is_69_within_the_store_timeout_and_never_75() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let dead = |args: &[&str]| rlock(["run", "-k", "job", "--store-timeout", "500ms"].iter().chain(args));
     for wait in [&["-n"][..], &["-w", "200ms"], &[]] {
         let args = [wait, &["--", "true"]].concat();
@@ -30,26 +30,26 @@ fn a_dead_store_is_69_within_the_store_timeout_and_never_75() {
 
 #[test]
 fn a_wait_that_expires_without_any_reply_is_69_and_on_time() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.freeze();
-    let began = Boot::now();
+    let began = BootInstant::now();
     let run = stage.run("job", &["-w", "1s", "--", "touch", "ran"]).start();
     // rlock has stopped asking and awaits the reply to its drop; it never held the key.
-    until("the wait has run out", || Boot::now().since(began) > Duration::from_millis(1_400));
+    until("the wait has run out", || BootInstant::now().since(began) > Duration::from_millis(1_400));
     stage.thaw();
     run.done().says(69, &["did not answer in time"]);
     assert!(!stage.path("ran").exists());
     stage.freeze();
-    let began = Boot::now();
+    let began = BootInstant::now();
     stage.run("job", &["-w", "3s", "--", "true"]).done().code(69);
-    let took = Boot::now().since(began);
+    let took = BootInstant::now().since(began);
     assert!(took < Duration::from_secs(6), "a wait of 3 s took {took:?}");
     stage.thaw();
 }
 
 #[test]
 fn nothing_is_left_without_a_ttl_and_no_queue() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder_until_go(&[]);
     let waiters: Vec<_> = (0..3).map(|_| stage.run("job", &["--", "true"]).start()).collect();
     stage.waiting("job", 3);
@@ -66,7 +66,7 @@ fn nothing_is_left_without_a_ttl_and_no_queue() {
 
 #[test]
 fn plain_set_excludes_rlock_and_is_excluded_by_it() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let run = stage.holder("job", &["--", "sleep", "100"]);
     assert_eq!(stage.redis::<Value>(&["SET", "job", "x", "NX", "PX", "1000"]), Value::Nil);
     drop(run);
@@ -94,7 +94,7 @@ fn plain_set_excludes_rlock_and_is_excluded_by_it() {
 
 #[test]
 fn a_deleted_key_is_taken_again_with_its_old_token() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let run = stage.run("job", &["--ttl", "3s", "--", "sh", "-c", "echo $RLOCK_TOKEN > token; exec sleep 4"]).start();
     let token = stage.written("token");
     stage.redis::<()>(&["DEL", "job"]);
@@ -110,7 +110,7 @@ fn a_deleted_key_is_taken_again_with_its_old_token() {
 
 #[test]
 fn a_free_key_is_1_and_one_without_expiry_is_minus_1() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.redis::<()>(&["SET", "theirs", "x"]);
     let free = stage.rlock(["inspect", "free"]).done().code(1);
     assert!(free.stdout.contains("free"), "{free:?}");
@@ -120,7 +120,7 @@ fn a_free_key_is_1_and_one_without_expiry_is_minus_1() {
 
 #[test]
 fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
-    let stage = Stage::on(Server::with(&["maxmemory-policy noeviction"]));
+    let stage = Fixture::on(Server::with(&["maxmemory-policy noeviction"]));
     let holder = stage.run("job:a", &["--ttl", "3s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
     let pid = stage.written("pid");
     stage.redis::<()>(&["RPUSH", "job:list", "x"]);
@@ -146,7 +146,7 @@ fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
 
 #[test]
 fn looking_needs_no_write_permission() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let _holder = stage.holder("job:a", &["--", "sleep", "100"]);
     stage.redis::<()>(&["ACL", "SETUSER", "looker", "on", ">pw", "~*", "+@read", "+multi", "+exec", "+time"]);
     stage.secret("pw", "pw");
@@ -161,7 +161,7 @@ fn looking_needs_no_write_permission() {
 
 #[test]
 fn a_lost_wake_up_costs_at_most_a_refresh() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     stage.fifo("go");
     // The holder may not RPUSH: the wake-up fails, but the release must succeed.
     stage.redis::<()>(&["ACL", "SETUSER", "mute", "on", ">pw", "~*", "+@all", "-rpush"]);
@@ -171,10 +171,10 @@ fn a_lost_wake_up_costs_at_most_a_refresh() {
     let holder = stage.rlock(args).start();
     stage.held("job");
     let waiter = stage.waiter("job", 1, &["--", "sh", "-c", "echo in > in"]);
-    let freed = rlock::clock::Boot::now();
+    let freed = rlock::clock::BootInstant::now();
     stage.go();
     stage.written("in");
-    let took = rlock::clock::Boot::now().since(freed);
+    let took = rlock::clock::BootInstant::now().since(freed);
     assert!(took < Duration::from_secs(3), "it took {took:?}: a window and its place");
     holder.done().code(0);
     waiter.done().code(0);
@@ -182,7 +182,7 @@ fn a_lost_wake_up_costs_at_most_a_refresh() {
 
 #[test]
 fn the_password_leaks_into_no_environment_command_line_or_output() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
     stage.secret("password", "geheim\n");
     let line = "env; cat /proc/$PPID/cmdline";
@@ -197,7 +197,7 @@ fn the_password_leaks_into_no_environment_command_line_or_output() {
 
 #[test]
 fn a_world_readable_password_file_causes_one_warning() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
     let outer = tempfile::tempdir().unwrap();
     let (dir, file) = (outer.path(), outer.path().join("password"));
@@ -222,7 +222,7 @@ fn a_world_readable_password_file_causes_one_warning() {
 
 #[test]
 fn a_failed_login_mentions_a_password_file_bound_to_another_url() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
     stage.secret("password", "geheim\n");
     let (file, port) = (stage.path("config.toml"), stage.server().port());
@@ -249,7 +249,7 @@ fn a_failed_login_mentions_a_password_file_bound_to_another_url() {
 
 #[test]
 fn escape_sequences_of_others_never_reach_the_terminal() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.redis::<()>(&["SET", "theirs", "x\u{1b}]0;title\u{7}\r\n"]);
     for args in [&["inspect", "theirs"][..], &["inspect", "--json", "theirs"], &["list"]] {
         let done = stage.rlock(args).done().code(0);
@@ -260,7 +260,7 @@ fn escape_sequences_of_others_never_reach_the_terminal() {
 }
 
 /// A replica of the stage's server that has caught up with it.
-fn replica(stage: &Stage) -> Server {
+fn replica(stage: &Fixture) -> Server {
     let replica = Server::start();
     let port = stage.server().port().to_string();
     redis::cmd("REPLICAOF").arg("127.0.0.1").arg(port).exec(&mut replica.connect()).unwrap();
@@ -275,7 +275,7 @@ fn replica(stage: &Stage) -> Server {
 /// WAIT covers only its own connection's writes, so it succeeds trivially on a new one.
 #[test]
 fn wait_is_sent_only_on_the_connection_that_got_the_grant() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let replica = replica(&stage);
     replica.freeze();
     let is_grant = |answer: &[u8]| answer.windows(7).any(|word| word == b"granted");
@@ -289,7 +289,7 @@ fn wait_is_sent_only_on_the_connection_that_got_the_grant() {
 
 #[test]
 fn a_grant_that_too_few_replicas_have_is_dropped_and_nothing_runs() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let args = ["--wait-replicas", "1", "--report", "report", "--", "touch", "ran"];
     stage.run("job", &args).done().says(69, &["0 of the 1 replicas", "--wait-replicas", "not run"]);
     assert!(!stage.is_held("job") && !stage.path("ran").exists());
@@ -302,7 +302,7 @@ fn a_grant_that_too_few_replicas_have_is_dropped_and_nothing_runs() {
 
 #[test]
 fn a_renewal_that_too_few_replicas_have_does_not_count() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let replica = replica(&stage);
     let args = ["--ttl", "3s", "--wait-replicas", "1", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"];
     let run = stage.run("job", &args).start();
@@ -319,11 +319,11 @@ fn a_renewal_that_too_few_replicas_have_does_not_count() {
 #[test]
 fn a_step_of_the_servers_clock_causes_a_warning() {
     for (ahead_ms, words) in [(3_000, "was set forward by at least 2."), (-3_000, "was set back by at least 2.")] {
-        let stage = Stage::on(Server::with_own_clock(&[]));
+        let stage = Fixture::on(Server::with_own_clock(&[]));
         let line = "echo $$ > pid; while ! [ -e stop ]; do sleep 0.01; done";
         let run = stage.run("job", &["--ttl", "6s", "--", "sh", "-c", line]).start();
         stage.written("pid");
-        let renewed = |stage: &Stage| stage.held("job").until_ms;
+        let renewed = |stage: &Fixture| stage.held("job").until_ms;
         let first = renewed(&stage);
         // Control: a renewal under an unchanged clock causes no warning.
         until("it is renewed", || renewed(&stage) > first);
@@ -337,7 +337,7 @@ fn a_step_of_the_servers_clock_causes_a_warning() {
 
 #[test]
 fn a_failed_renewal_is_reported_once_per_reason() {
-    let mut stage = Stage::new();
+    let mut stage = Fixture::new();
     let run = stage.holder("job", &["-v", "--ttl", "9s", "--", "sleep", "100"]);
     stage.stop();
     let said = run.done().code(79).stderr;
@@ -348,7 +348,7 @@ fn a_failed_renewal_is_reported_once_per_reason() {
 
 #[test]
 fn the_status_line_updates_while_the_server_is_silent() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _holder = stage.holder("job", &["--ttl", "1h", "--", "sleep", "100"]);
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job -- true");
@@ -364,13 +364,13 @@ fn the_status_line_updates_while_the_server_is_silent() {
 }
 
 /// How the first waiter's line ends.
-fn position(stage: &Stage) -> &'static str {
+fn position(stage: &Fixture) -> &'static str {
     if stage.can().ordered { ", position 1" } else { "" }
 }
 
 #[test]
 fn run_and_inspect_describe_a_foreign_key_alike() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.redis::<()>(&["SET", "timed", "2b8fd0a6c3f611ee8a6a0242ac120002", "PX", "600000"]);
     stage.redis::<()>(&["SET", "endless", "2b8fd0a6c3f611ee8a6a0242ac120002"]);
     stage.redis::<()>(&["RPUSH", "a b", "x"]);
@@ -399,11 +399,11 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
 
 #[test]
 fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.freeze();
-    let began = Boot::now();
+    let began = BootInstant::now();
     let done = stage.run("job", &["--store-timeout", "4s", "--", "touch", "ran"]).done().code(69);
-    assert!(Boot::now().since(began) >= Duration::from_secs(4));
+    assert!(BootInstant::now().since(began) >= Duration::from_secs(4));
     let lines: Vec<_> = done.stderr.lines().collect();
     let [while_tried, at_the_end] = lines[..] else { panic!("{done:?}") };
     assert!(while_tried.contains("did not answer in time; tried for 2s, "), "{while_tried}");
@@ -422,8 +422,8 @@ fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
 
 #[test]
 fn a_flapping_store_is_reported_once_a_minute() {
-    let stage = Stage::new();
-    let began = Boot::now();
+    let stage = Fixture::new();
+    let began = BootInstant::now();
     let holder = stage.holder("job", &["--ttl", "1h", "--", "sleep", "1000"]);
     let waiter = stage.through("sh", &["-c", "exec \"$R\" run -k job -- true 2> said"]).start();
     stage.waiting("job", 1);
@@ -442,13 +442,13 @@ fn a_flapping_store_is_reported_once_a_minute() {
     holder.signal(Signal::SIGTERM);
     holder.done().died(Signal::SIGTERM);
     waiter.done().is(0, "");
-    let minutes = usize::try_from(Boot::now().since(began).as_secs() / 60).unwrap();
+    let minutes = usize::try_from(BootInstant::now().since(began).as_secs() / 60).unwrap();
     assert!(silences() <= 1 + minutes, "{:?}", stage.lines("said"));
 }
 
 #[test]
 fn a_wait_that_never_ends_by_itself_says_so_at_once() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.redis::<()>(&["SET", "job", "x", "PX", "600000"]);
     let words = "never expires";
     let early = stage.run("job", &["-w", "500ms", "--", "true"]).done().code(75).stderr;
@@ -470,7 +470,7 @@ fn a_wait_that_never_ends_by_itself_says_so_at_once() {
 
 #[test]
 fn a_clock_that_is_set_back_keeps_nobody_out_for_longer_than_a_ttl() {
-    let stage = Stage::on(Server::with_own_clock(&[]));
+    let stage = Fixture::on(Server::with_own_clock(&[]));
     let line = "echo $$ > pid; exec sleep 1000";
     let run = stage.run("job", &["--ttl", "3s", "--", "sh", "-c", line]).start();
     let pid = stage.written("pid");

@@ -5,7 +5,7 @@ use kit::{Running, promptly, until};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::Stage;
+use super::Fixture;
 
 const STAYS: [&str; 4] = ["-q", "--", "sleep", "600"];
 
@@ -15,8 +15,8 @@ fn stop(run: Running) {
 }
 
 /// A holder of `b`, and a run of `a`, `b` and `c` that holds `a` and waits for `b`.
-fn halfway(options: &[&str]) -> (Stage, Running, Running) {
-    let stage = Stage::new();
+fn halfway(options: &[&str]) -> (Fixture, Running, Running) {
+    let stage = Fixture::new();
     let blocker = stage.holder("b", &STAYS);
     let set = stage.waiter("b", 1, &[options, &["-q", "-kc", "-ka", "--report=report", "touch", "ran"]].concat());
     assert!(stage.is_held("a") && !stage.is_held("c"));
@@ -25,7 +25,7 @@ fn halfway(options: &[&str]) -> (Stage, Running, Running) {
 
 /// Asserts that the command never ran, and that only the blocker's claim remains.
 #[track_caller]
-fn assert_undone(stage: &Stage) {
+fn assert_undone(stage: &Fixture) {
     assert_eq!(stage.keys(), ["b"]);
     assert!(stage.look("b").queue.is_empty() && !stage.path("ran").exists());
 }
@@ -33,7 +33,7 @@ fn assert_undone(stage: &Stage) {
 /// `RLOCK_OPS` sets the number of rounds.
 #[test]
 fn opposite_orders_never_deadlock() {
-    let (stage, rounds) = (Stage::new(), kit::env_number("RLOCK_OPS").unwrap_or(30));
+    let (stage, rounds) = (Fixture::new(), kit::env_number("RLOCK_OPS").unwrap_or(30));
     thread::scope(|scope| {
         for [first, second] in [["a", "b"], ["b", "a"], ["b", "c"], ["c", "a"]] {
             // mkdir fails if another command is inside one of the keys.
@@ -46,7 +46,7 @@ fn opposite_orders_never_deadlock() {
 
 #[test]
 fn the_environment_and_the_report_list_the_keys_sorted_and_once() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = r#"echo "$RLOCK_KEY|${RLOCK_TOKEN-unset}|$RLOCK_CLAIM""#;
     for kind in ["-x", "-s"] {
         kit::needs!(stage.takes(kind));
@@ -75,7 +75,7 @@ fn inspect_shows_the_set_of_a_holder_and_of_a_waiter() {
 
 #[test]
 fn the_largest_set_of_the_longest_keys_is_held_and_shown() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let keys: Vec<_> = (0..65).map(|at| format!("-k{at:\"<510}{at:02}")).collect();
     let run = |count, line| {
         let keys = keys[..count].iter().map(String::as_str);
@@ -95,7 +95,7 @@ fn the_largest_set_of_the_longest_keys_is_held_and_shown() {
 #[test]
 fn keys_are_released_in_reverse_after_a_run_and_after_a_failed_wait() {
     for is_blocked in [false, true] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         kit::needs!(stage.can().ordered);
         let _blocker = is_blocked.then(|| stage.holder("z", &STAYS));
         let set = stage.holder("d", &["-kb", "-kz", "-ka", "-kc", "-c", "echo > ran; exec sleep 600"]);
@@ -121,7 +121,7 @@ fn keys_are_released_in_reverse_after_a_run_and_after_a_failed_wait() {
 
 #[test]
 fn one_busy_key_is_named_and_undoes_the_set() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let blocker = stage.holder("b", &STAYS);
     for wait in ["-n", "-w0.5"] {
         let done = stage.run("c", &["-q", "-kb", "-ka", wait, "-E9", "--report=report", "touch", "ran"]).done();
@@ -134,7 +134,7 @@ fn one_busy_key_is_named_and_undoes_the_set() {
 
 #[test]
 fn one_wait_covers_the_whole_set() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let [first, _second] = ["a", "b"].map(|key| stage.holder(key, &STAYS));
     let set = stage.waiter("a", 1, &["-q", "-kb", "-w2.5", "--report=report", "touch", "ran"]);
     thread::sleep(Duration::from_millis(1200)); // Uses up part of the wait.
@@ -166,7 +166,7 @@ fn a_signal_halfway_leaves_nothing() {
 
 #[test]
 fn a_kill_halfway_leaves_nothing() {
-    let (stage, blocker, set) = halfway(&[if Stage::detects_death() { "--ttl=1h" } else { "--ttl=2s" }]);
+    let (stage, blocker, set) = halfway(&[if Fixture::detects_death() { "--ttl=1h" } else { "--ttl=2s" }]);
     set.signal(Signal::SIGKILL);
     set.ended();
     stop(blocker);
@@ -209,7 +209,7 @@ fn removal_from_the_queue_halfway_leaves_nothing() {
 #[test]
 fn losing_one_key_stops_the_command_before_any_key_passes() {
     for lost in ["a", "b", "c"] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let stubborn = "trap '' TERM; echo $$ > pid; exec sleep 600";
         let set = stage.run("a", &["-q", "-kb", "-kc", "--ttl=1h", "--kill-after=0.2", "-c", stubborn]).start();
         // A zombie has no `exe`.
@@ -225,7 +225,7 @@ fn losing_one_key_stops_the_command_before_any_key_passes() {
 
 #[test]
 fn hold_at_least_keeps_every_key_but_only_after_a_run() {
-    kit::needs!(Stage::new().can().detached);
+    kit::needs!(Fixture::new().can().detached);
     let (stage, blocker, set) = halfway(&["--hold-at-least=1h"]);
     stop(set);
     assert_undone(&stage);

@@ -6,7 +6,7 @@ use kit::{dies, is_alive, send, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::Stage;
+use super::Fixture;
 
 const TRAPS: &str = "for s in TERM INT HUP QUIT USR1 USR2 WINCH; do trap \"echo $s >> got\" $s; done; echo $$ > pid; \
                      while ! [ -e stop ]; do read -t 1 x < fifo 2>/dev/null || :; sleep 0.01; done";
@@ -15,7 +15,7 @@ const TRAPS: &str = "for s in TERM INT HUP QUIT USR1 USR2 WINCH; do trap \"echo 
 fn each_signal_reaches_the_command_once() {
     for name in ["TERM", "INT", "HUP", "QUIT", "USR1", "USR2", "WINCH"] {
         let signal: Signal = format!("SIG{name}").parse().unwrap();
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let run = stage.run("job", &["--", "bash", "-c", TRAPS]).start();
         stage.written("pid");
         run.signal(signal);
@@ -28,7 +28,7 @@ fn each_signal_reaches_the_command_once() {
 
 #[test]
 fn no_forward_leaves_it_to_the_sender() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let run = stage.run("job", &["--no-forward", "--", "bash", "-c", TRAPS]).start();
     let pid = stage.written("pid");
     run.signal(Signal::SIGUSR1);
@@ -50,7 +50,7 @@ fn after_term_the_whole_tree_is_gone_before_the_key_is_free() {
             "sh -c 'trap \"\" TERM; echo $$ > child; while :; do sleep 1; done' & echo $$ > pid; exec sleep 100",
         ),
     ] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let run = stage.run("job", &["--kill-after", "300ms", "--", "sh", "-c", line]).start();
         let pids = [stage.written("pid"), stage.written("child")];
         run.signal(Signal::SIGTERM);
@@ -66,7 +66,7 @@ fn after_term_the_whole_tree_is_gone_before_the_key_is_free() {
 
 #[test]
 fn leftover_processes_survive_a_normal_exit() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "sleep 100 >&- 2>&- & echo $! > child; echo $$ > pid";
     stage.run("job", &["--report", "report", "--", "sh", "-c", line]).done().is(0, "");
     let child = stage.written("child");
@@ -78,7 +78,7 @@ fn leftover_processes_survive_a_normal_exit() {
 
 #[test]
 fn a_signal_while_waiting_leaves_the_queue_and_runs_nothing() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _holder = stage.holder("job", &["--", "sleep", "100"]);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGUSR1] {
         let waiter = stage.waiter("job", 1, &["--", "touch", "ran"]);
@@ -91,7 +91,7 @@ fn a_signal_while_waiting_leaves_the_queue_and_runs_nothing() {
 
 #[test]
 fn a_command_that_ends_by_itself_after_a_stop_signal_is_not_killed() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // The command outlasts --kill-after, which applies only to its leftover processes.
     let line = "trap 'sleep 1; echo clean > end; exit 5' TERM; echo $$ > pid; while :; do sleep 0.05; done";
     let run = stage.run("job", &["--kill-after", "200ms", "--", "sh", "-c", line]).start();
@@ -102,7 +102,7 @@ fn a_command_that_ends_by_itself_after_a_stop_signal_is_not_killed() {
 }
 
 /// Starts a run in its own process group.
-fn in_a_group(stage: &Stage, args: &[&str]) -> kit::Running {
+fn in_a_group(stage: &Fixture, args: &[&str]) -> kit::Running {
     let mut run = stage.run("job", args);
     run.0.process_group(0);
     run.start()
@@ -114,7 +114,7 @@ fn to_the_group(run: &kit::Running, signal: Signal) {
 
 #[test]
 fn a_term_to_the_whole_group_lets_the_command_exit_cleanly() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "trap 'sleep 1; echo clean > end; exit 5' TERM; echo $$ > pid; while :; do sleep 0.05; done";
     let run = in_a_group(&stage, &["--kill-after", "200ms", "--", "bash", "-c", line]);
     stage.written("pid");
@@ -125,7 +125,7 @@ fn a_term_to_the_whole_group_lets_the_command_exit_cleanly() {
 
 #[test]
 fn a_term_to_the_whole_group_ends_those_outside_it_before_the_key_is_free() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "setsid sh -c 'echo $$ > session; exec sleep 100' & echo $$ > pid; exec sleep 100";
     let run = in_a_group(&stage, &["--", "sh", "-c", line]);
     let (session, first) = (stage.written("session"), stage.written("pid"));
@@ -143,7 +143,7 @@ fn a_term_to_the_whole_group_ends_those_outside_it_before_the_key_is_free() {
 
 #[test]
 fn a_signal_sent_by_the_command_is_not_forwarded_back() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // The command starts by signalling its group, which includes rlock.
     let line = "trap 'echo USR1 >> got' USR1; kill -USR1 0; echo $PPID > keeper; echo $$ > pid; \
                 while ! [ -e stop ]; do sleep 0.01; done";
@@ -156,7 +156,7 @@ fn a_signal_sent_by_the_command_is_not_forwarded_back() {
 
 #[test]
 fn a_signal_at_any_point_of_start_up_ends_the_run_cleanly() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // From before the first ask to after the command's start, so that some signals race the grant.
     for step in 0..160 {
         let report = stage.path(&format!("report{step}"));
@@ -176,7 +176,7 @@ fn a_signal_at_any_point_of_start_up_ends_the_run_cleanly() {
 #[test]
 fn leftovers_of_a_signalled_command_die_before_the_key_is_free() {
     for signal in [Signal::SIGUSR1, Signal::SIGALRM, Signal::SIGABRT, Signal::SIGSEGV, Signal::SIGKILL] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let line = "ulimit -c 0; sleep 100 & echo $! > child; echo $$ > pid; wait";
         let run = stage.run("job", &["--kill-after", "5s", "--", "sh", "-c", line]).start();
         let (pid, child) = (stage.written("pid"), stage.written("child"));

@@ -3,10 +3,10 @@ use std::process::{Command, Stdio};
 use kit::{Killed, Running, children, copied, is_alive, until};
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 
 /// A run and its first process, whose exec hangs as on a dead file server until the last result is dropped.
-fn hanging(stage: &Stage) -> (Running, String, Killed) {
+fn hanging(stage: &Fixture) -> (Running, String, Killed) {
     copied("/bin/touch", &stage.path("touch"));
     // `F_SETLEASE` with `F_WRLCK` holds up every open for 45 s.
     let line = "$SIG{IO} = 'IGNORE'; open F, '<', 'touch'; fcntl F, 1024, 1 or die $!; mkdir 'leased'; <STDIN>";
@@ -21,7 +21,7 @@ fn hanging(stage: &Stage) -> (Running, String, Killed) {
 
 #[test]
 fn an_exec_may_outlast_a_lease_that_is_renewed() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, _, lease) = hanging(&stage);
     stage.run("job", &["-qq", "--wait", "2.5s", "true"]).done().code(75);
     drop(lease);
@@ -32,7 +32,7 @@ fn an_exec_may_outlast_a_lease_that_is_renewed() {
 #[test]
 fn an_exec_that_hangs_is_killed_before_the_key_passes() {
     for signal in [Signal::SIGSTOP, Signal::SIGKILL, Signal::SIGTERM] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let (run, first, _lease) = hanging(&stage);
         run.signal(signal);
         stage.freed("job");
@@ -48,7 +48,7 @@ fn an_exec_that_hangs_is_killed_before_the_key_passes() {
 
 #[test]
 fn the_command_starts_in_memory_of_its_own_and_after_the_renewal_thread() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let strace = ["strace", "-f", "-o", "trace", "-e", "trace=clone,clone3,fork,vfork"];
     stage.run("job", &["true"]).under(&strace).done().is(0, "");
     let trace = stage.lines("trace");

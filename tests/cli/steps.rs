@@ -3,26 +3,26 @@ use std::time::Duration;
 use kit::{Done, promptly, until};
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 use super::nested::{ELSEWHERE, outlasts_its_lease};
 use crate::RLOCK;
 use crate::job::Job;
 
 /// Acquires `job` and returns the claim word.
 #[track_caller]
-pub(super) fn acquire(stage: &Stage, options: &[&str]) -> String {
+pub(super) fn acquire(stage: &Fixture, options: &[&str]) -> String {
     let done = stage.rlock([&["acquire", "-q", "-k", "job"], options].concat()).done().code(0);
     assert!(done.stderr.is_empty() && done.stdout.split_whitespace().count() == 1, "{done:?}");
     done.stdout.strip_suffix('\n').unwrap().to_owned()
 }
 
-fn release(stage: &Stage, claim: &str) -> Done {
+fn release(stage: &Fixture, claim: &str) -> Done {
     stage.rlock(["release", claim]).done()
 }
 
 #[test]
 fn a_key_is_held_from_acquire_to_release() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &[]);
     assert_eq!(claim, format!("{}@job", stage.held("job").id));
@@ -46,7 +46,7 @@ fn a_key_is_held_from_acquire_to_release() {
 
 #[test]
 fn renew_uses_the_claims_ttl_and_never_shortens_the_lease() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &["--ttl=20s"]);
     let before = stage.held("job");
@@ -62,8 +62,8 @@ fn renew_uses_the_claims_ttl_and_never_shortens_the_lease() {
 
 #[test]
 fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key() {
-    kit::needs!(Stage::new().can().detached);
-    let stages = [(); 3].map(|()| Stage::new());
+    kit::needs!(Fixture::new().can().detached);
+    let stages = [(); 3].map(|()| Fixture::new());
     let claims = stages.each_ref().map(|stage| acquire(stage, &["--ttl=2s"]));
     for (stage, claim) in stages.iter().zip(&claims) {
         stage.freed("job");
@@ -82,7 +82,7 @@ fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key()
 
 #[test]
 fn every_format_carries_the_claim_the_key_and_the_token() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     for key in ["job", "-it's a,b@c %41 $(touch wrong) `x` \"\\ 鍵"] {
         let script = |line: &str| {
@@ -108,7 +108,7 @@ fn every_format_carries_the_claim_the_key_and_the_token() {
 
 #[test]
 fn claims_add_up_in_the_environment_and_one_word_releases_them_all() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     kit::needs!(stage.takes("-s"));
     let line = "eval \"$($R acquire -k b -k a --format sh)\"; echo \"$RLOCK_KEY\"; \
@@ -124,7 +124,7 @@ fn claims_add_up_in_the_environment_and_one_word_releases_them_all() {
 
 #[test]
 fn losing_one_key_of_a_set_fails_renew_but_release_frees_the_others() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let claims = acquire(&stage, &["-k", "a", "-k", "z"]);
     stage.rlock(["force-release", "--yes", "-w", "5s", "job"]).done().code(0);
@@ -136,7 +136,7 @@ fn losing_one_key_of_a_set_fails_renew_but_release_frees_the_others() {
 
 #[test]
 fn odd_words_are_refused_and_touch_nothing() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &[]);
     let id = stage.held("job").id.to_string();
@@ -157,7 +157,7 @@ fn odd_words_are_refused_and_touch_nothing() {
     // Well-formed, but not this claim: neither it nor its gate may suffer.
     release(&stage, &format!("{:032}@job", 7)).notes(79, "`job`");
     release(&stage, &format!("{id}@jo")).notes(64, "another key");
-    release(&Stage::new(), &claim).notes(78, "--url");
+    release(&Fixture::new(), &claim).notes(78, "--url");
     stage.run("job", &["-n", "true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
     release(&stage, &format!("{claim},{claim}")).is(0, "");
     assert_eq!(stage.keys(), [""; 0]);
@@ -165,7 +165,7 @@ fn odd_words_are_refused_and_touch_nothing() {
 
 #[test]
 fn a_signal_ends_a_waiting_acquire_and_leaves_nothing() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &[]);
     let waiter = || stage.rlock(["acquire", "-k", "a", "-k", "job", "--ttl=1h"]);
@@ -187,7 +187,7 @@ fn a_signal_ends_a_waiting_acquire_and_leaves_nothing() {
 
 #[test]
 fn an_acquire_killed_in_the_queue_does_not_cost_its_ttl() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &[]);
     let killed = stage.rlock(["acquire", "-k", "job", "--ttl=1h"]).start();
@@ -199,7 +199,7 @@ fn an_acquire_killed_in_the_queue_does_not_cost_its_ttl() {
 
 #[test]
 fn a_claim_that_cannot_be_printed_is_dropped() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     stage.fifo("pipe");
     for line in ["$R acquire -k job > /dev/full", "exec 3<> pipe 4> pipe 3<&-; $R acquire -k job >&4"] {
@@ -210,7 +210,7 @@ fn a_claim_that_cannot_be_printed_is_dropped() {
 
 #[test]
 fn the_claim_outlives_a_step_that_adopted_it_however_that_ends() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &["--ttl=1h"]);
     for line in ["true", "kill -KILL $PPID", "read -r _ _ _ up _ < /proc/$PPID/stat; kill -KILL $up", "false"] {
@@ -224,7 +224,7 @@ fn the_claim_outlives_a_step_that_adopted_it_however_that_ends() {
 
 #[test]
 fn release_waits_for_adopters() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let inner = Job::new(&stage, "inner");
     let claim = acquire(&stage, &["--ttl=3s"]);
@@ -244,7 +244,7 @@ fn release_waits_for_adopters() {
 
 #[test]
 fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let inner = Job::new(&stage, "inner");
     let claims = acquire(&stage, &["-ka", "--ttl=1h"]);
@@ -276,7 +276,7 @@ fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact()
 
 #[test]
 fn a_claim_of_another_store_does_not_keep_the_others_held() {
-    let [stage, other] = [(); 2].map(|()| Stage::new());
+    let [stage, other] = [(); 2].map(|()| Fixture::new());
     kit::needs!(stage.can().detached);
     let claims = format!("{},{}", acquire(&other, &[]), acquire(&stage, &[]));
     release(&stage, &claims).notes(78, "--url");
@@ -285,7 +285,7 @@ fn a_claim_of_another_store_does_not_keep_the_others_held() {
 
 #[test]
 fn patterns_match_characters() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _holder = stage.holder("é", &["sleep", "100"]);
     for (pattern, count) in [("[à-ü]", 1), ("[^à-ü]", 0), ("*[^é]", 0), ("?", 1)] {
         assert_eq!(stage.rlock(["list", "--json", pattern]).done().code(0).json().len(), count, "{pattern}");
@@ -294,7 +294,7 @@ fn patterns_match_characters() {
 
 #[test]
 fn a_release_under_a_running_command_is_refused() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let line = "$R release $RLOCK_CLAIM; code=$?; $R ttl job > /dev/null && exit $code";
     let run = || stage.run("job", &["-c", line]).env("R", RLOCK);
@@ -307,7 +307,7 @@ fn a_release_under_a_running_command_is_refused() {
 
 #[test]
 fn another_host_can_renew_and_release_but_not_under_an_adopter() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &[]);
     for verb in ["renew", "release", "release"] {
@@ -322,7 +322,7 @@ fn another_host_can_renew_and_release_but_not_under_an_adopter() {
 
 #[test]
 fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let [inner, stranger] = ["inner", "stranger"].map(|name| Job::new(&stage, name));
     let claim = acquire(&stage, &["--ttl=3s"]);
@@ -344,7 +344,7 @@ fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
 
 #[test]
 fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let claim = acquire(&stage, &["--ttl=1h"]);
     stage.run("job", &["true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
@@ -354,15 +354,15 @@ fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
 
 #[test]
 fn a_released_claim_is_not_carried_into_the_next_acquire() {
-    kit::needs!(Stage::new().can().detached);
+    kit::needs!(Fixture::new().can().detached);
     let take = r#"eval "$($R acquire -k job --format sh)""#;
     let line = format!("{take}; $R release $RLOCK_CLAIM; {take}; $R renew $RLOCK_CLAIM && $R release $RLOCK_CLAIM");
-    Stage::new().through("sh", &["-c", &line]).done().is(0, "");
+    Fixture::new().through("sh", &["-c", &line]).done().is(0, "");
 }
 
 #[test]
 fn acquire_never_prints_a_set_whose_first_key_was_taken_away_during_the_wait() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     let first = acquire(&stage, &[]);
     let waiting = stage.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h"]).start();
@@ -375,7 +375,7 @@ fn acquire_never_prints_a_set_whose_first_key_was_taken_away_during_the_wait() {
 
 #[test]
 fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     kit::needs!(stage.can().detached);
     kit::needs!(stage.has_permits());
     let [one, two] = [(); 2].map(|()| acquire(&stage, &["--permits=2", "--ttl=2s"]));

@@ -8,7 +8,7 @@ use std::thread::spawn;
 
 use kit::{Done, Killed, free_port, rlock, until};
 
-use super::Stage;
+use super::Fixture;
 
 /// Runs against this port with a store timeout of a day.
 fn run(port: u16, database: &str) -> Done {
@@ -40,7 +40,7 @@ fn an_http_server_is_78_at_once() {
 /// Any OpenSSL server silently closes a connection that does not speak TLS.
 #[test]
 fn a_tls_server_is_78_at_once() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let words = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "key", "-out", "cert", "-subj", "/CN=db1"];
     let made =
         Command::new("openssl").args(words).current_dir(stage.dir.path()).stderr(Stdio::null()).status().unwrap();
@@ -98,7 +98,7 @@ fn silence_and_closing_are_69() {
 /// A server without a password denies all clients outside the loopback network.
 #[test]
 fn a_server_in_protected_mode_is_77() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let script = "ip link set lo up && ip address add 192.0.2.77/32 dev lo || exit 99; \
                   redis-server --port 6379 --bind 0.0.0.0 --protected-mode yes --save '' >log 2>&1 & \
                   until redis-cli ping >pong 2>&1; do sleep 0.02; done; \

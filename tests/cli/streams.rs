@@ -3,11 +3,11 @@ use std::process::Stdio;
 
 use kit::{Cmd, full_pipe, until};
 
-use super::Stage;
+use super::Fixture;
 
 #[test]
 fn streams_may_be_closed() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _holder = stage.holder("held", &["--", "sleep", "100"]);
     let runs = |line: &str| stage.through("sh", &["-c", line]).done();
     for closed in ["<&-", ">&-", "2>&-", "<&- >&-", "<&- 2>&-", ">&- 2>&-", "<&- >&- 2>&-"] {
@@ -30,7 +30,7 @@ fn streams_may_be_closed() {
 /// Asserts that commands that print messages still exit with the right code when given this stderr.
 #[track_caller]
 fn tolerates_stderr(stderr: &dyn Fn() -> Stdio) {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _holder = stage.holder("held", &["--", "sleep", "100"]);
     let exits_with = |mut command: Cmd, code| {
         let mut child = command.0.stdout(Stdio::null()).stderr(stderr()).spawn().unwrap();

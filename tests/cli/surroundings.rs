@@ -1,10 +1,10 @@
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 
 #[test]
 fn the_command_has_the_descriptors_that_rlock_was_given_and_no_more() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let listed = |command: &str| {
         let line = format!("exec 5</dev/null 9>/dev/null; exec {command} ls /proc/self/fd");
         stage.through("bash", &["-c", &line]).done().code(0).stdout
@@ -16,7 +16,7 @@ fn the_command_has_the_descriptors_that_rlock_was_given_and_no_more() {
 
 #[test]
 fn stdin_is_the_commands() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.write("in", "to the command\n");
     let input = std::fs::File::open(stage.path("in")).unwrap();
     stage.run("job", &["--", "cat"]).stdin(input).done().is(0, "to the command\n");
@@ -24,7 +24,7 @@ fn stdin_is_the_commands() {
 
 #[test]
 fn the_environment_is_as_given_plus_three() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let mut run = stage.run("job:a b", &["--", "env"]);
     run.0.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("RLOCK_URL", stage.url());
     run.0.env("RLOCK_TOKEN", "an outer one").env("RLOCK_CONFIG", "/dev/null").env("EMPTY", "");
@@ -43,7 +43,7 @@ fn the_environment_is_as_given_plus_three() {
 
 #[test]
 fn a_hang_up_that_was_ignored_at_entry_stays_ignored() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "echo $$ > pid; while ! [ -e stop ]; do sleep 0.01; done; grep -E 'Sig(Ign|Blk)' /proc/self/status";
     let run = stage.run("job", &["--", "sh", "-c", line]).under(&["nohup"]).start();
     stage.written("pid");
@@ -64,7 +64,7 @@ fn a_hang_up_that_was_ignored_at_entry_stays_ignored() {
 
 #[test]
 fn an_empty_environment_is_enough() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // Cron's environment, then an empty one.
     for given in ["HOME=/ LOGNAME=root SHELL=/bin/sh PATH=/usr/bin:/bin", ""] {
         let line = format!(
@@ -77,7 +77,7 @@ fn an_empty_environment_is_enough() {
 
 #[test]
 fn signals_are_forwarded_in_a_session_without_a_terminal() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let line = "trap 'echo TERM > got; exit 6' TERM; echo $$ > pid; while :; do sleep 0.01; done";
     let run = stage.run("job", &["--", "sh", "-c", line]).under(&["setsid", "-w"]).start();
     stage.written("pid");

@@ -3,11 +3,11 @@ use std::os::unix::process::CommandExt as _;
 use kit::{Running, dies, send, state, until};
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 
 /// A run that has stopped itself because its command alone got TSTP, and the command's pid. The command counts each
 /// CONT in `got`, and exits once `end` exists.
-fn suspended(stage: &Stage, ttl: &str) -> (Running, String) {
+fn suspended(stage: &Fixture, ttl: &str) -> (Running, String) {
     let command = "$SIG{CONT} = sub { system 'echo CONT >> got' }; system \"echo $$ > pid\"; \
                    select undef, undef, undef, 0.01 until -e 'end'";
     let mut run = stage.run("job", &["--ttl", ttl, "--report", "report", "--", "perl", "-e", command]);
@@ -22,7 +22,7 @@ fn suspended(stage: &Stage, ttl: &str) -> (Running, String) {
 
 #[test]
 fn rlock_resumes_with_a_command_that_alone_gets_cont() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, pid) = suspended(&stage, "6s");
     let end = stage.held("job").until_ms;
     send(&pid, Signal::SIGCONT);
@@ -34,7 +34,7 @@ fn rlock_resumes_with_a_command_that_alone_gets_cont() {
 
 #[test]
 fn rlock_ends_with_a_command_that_is_killed_while_stopped() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, pid) = suspended(&stage, "10m");
     send(&pid, Signal::SIGKILL);
     run.done().died(Signal::SIGKILL);
@@ -43,7 +43,7 @@ fn rlock_ends_with_a_command_that_is_killed_while_stopped() {
 
 #[test]
 fn a_command_that_ended_in_time_is_a_success_however_late_rlock_resumes() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (run, pid) = suspended(&stage, "6s");
     // The keeper's timer resumes it when the first signal is due, and only then does it resume rlock.
     let keeper = run.keeper();
@@ -58,7 +58,7 @@ fn a_command_that_ended_in_time_is_a_success_however_late_rlock_resumes() {
 
 #[test]
 fn fence_resumes_with_its_command_too() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let command = "echo $$ > pid; kill -TSTP $$; exit 3";
     let mut fence = stage.rlock(["fence", "--state", "state", "--token", "1", "-c", command]);
     fence.0.process_group(0);

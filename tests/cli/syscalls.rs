@@ -4,9 +4,9 @@
 use kit::{PATIENCE, Random, Running, children, is_alive, tagged, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-use super::Stage;
+use super::Fixture;
 
 /// Enough cases for a few seconds.
 const FEW: usize = 60;
@@ -79,7 +79,7 @@ impl Case {
     }
 
     /// Starts rlock under strace, which does not follow into the command.
-    fn start(&self, stage: &Stage) -> Running {
+    fn start(&self, stage: &Fixture) -> Running {
         let tag = format!("RLOCK_TEST_TAG={}", self.tag);
         let words = ["--ttl", "2s", "--store-timeout", "2s", "--", "env", &tag, "sh", "-c", self.line];
         let strace =
@@ -87,11 +87,11 @@ impl Case {
         stage.run(&self.tag, &words).under(&strace).start()
     }
 
-    fn play(&self, stage: &Stage) {
+    fn play(&self, stage: &Fixture) {
         let key = self.tag.as_str();
         let ran = stage.path("ran");
         let _ = std::fs::remove_file(&ran);
-        let began = Boot::now();
+        let began = BootInstant::now();
         let mut run = self.start(stage);
         until("everything has ended", || {
             for (pid, claim) in tagged(key) {
@@ -105,7 +105,7 @@ impl Case {
                     }
                 }
             }
-            assert!(Boot::now().since(began) < PATIENCE, "it does not end: {self:?}");
+            assert!(BootInstant::now().since(began) < PATIENCE, "it does not end: {self:?}");
             run.is_over() && tagged(key).is_empty()
         });
         let done = run.done();
@@ -137,7 +137,7 @@ fn after_any_syscall_error_the_tree_dies_before_the_key_passes_and_the_outcome_i
     std::thread::scope(|scope| {
         for lane in 0..LANES {
             scope.spawn(move || {
-                let stage = Stage::new();
+                let stage = Fixture::new();
                 for at in (lane..count).step_by(LANES) {
                     let mut random = Random::of(&[seed, at as u64]);
                     let store = stage.url().split_once(':').unwrap().0.to_owned();
@@ -151,7 +151,7 @@ fn after_any_syscall_error_the_tree_dies_before_the_key_passes_and_the_outcome_i
 /// The carrier waits in `ppoll`. If that keeps failing, it must still hear the order to release.
 #[test]
 fn a_run_ends_although_its_carrier_can_no_longer_wait() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let tag = format!("errors:{}", stage.dir.path().display());
     Case { tag, inject: "ppoll:error=ENOMEM:when=3+".into(), line: ENDS }.play(&stage);
 }

@@ -3,7 +3,7 @@ use std::fs;
 use kit::{Place, dies, is_alive, send, state, until};
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 use crate::tmux::Terminal;
 
 /// Writes its pid, logs signals, and exits with 5 once `stop` exists. Perl, because a shell merges two signals that
@@ -38,7 +38,7 @@ fn end(terminal: &Terminal<impl Place>, code: u8) {
 
 #[test]
 fn ctrl_c_reaches_the_command_once_and_kills_nobody() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     let (_, rlock) = logger(&terminal, "--kill-after 100ms");
     terminal.key("C-c");
@@ -51,7 +51,7 @@ fn ctrl_c_reaches_the_command_once_and_kills_nobody() {
 
 #[test]
 fn ctrl_c_kills_a_command_without_a_handler_and_rlock_too() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     // A shell leaves its loop only if the child dies of the signal, not for an exit code.
     terminal.line("for i in 1 2; do $R run -k job -- sh -c 'echo $$ > pid; exec sleep 100'; echo again; done");
@@ -65,7 +65,7 @@ fn ctrl_c_kills_a_command_without_a_handler_and_rlock_too() {
 
 #[test]
 fn a_stopped_job_resumes_within_its_lease() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     let (pid, rlock) = logger(&terminal, "--ttl 15s");
     terminal.key("C-z");
@@ -84,7 +84,7 @@ fn a_stopped_job_resumes_within_its_lease() {
 
 #[test]
 fn a_job_that_stays_stopped_is_ended_before_its_lease_and_fg_shows_79() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     let (pid, rlock) = logger(&terminal, "--ttl 2s");
     terminal.key("C-z");
@@ -107,7 +107,7 @@ fn a_job_that_stays_stopped_is_ended_before_its_lease_and_fg_shows_79() {
 
 #[test]
 fn the_command_reads_the_terminal_and_stops_in_the_background_until_fg() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     stage.write("reader", "echo $$ > pid; read -r x; echo \"$x\" > read; exit 4");
     terminal.line("$R run -k job --ttl 60s -- sh reader");
@@ -129,7 +129,7 @@ fn the_command_reads_the_terminal_and_stops_in_the_background_until_fg() {
 
 #[test]
 fn a_pager_beside_it_keeps_the_terminal() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job -- seq -f 'row %g' 1 100 | less; echo rc=${PIPESTATUS[0]}");
     terminal.shows("row 2");
@@ -142,7 +142,7 @@ fn a_pager_beside_it_keeps_the_terminal() {
 
 #[test]
 fn a_full_screen_program_stops_and_resumes() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     let rows: Vec<_> = (1..=300).map(|n| format!("row {n}")).collect();
     stage.write("rows", rows.join("\n"));
@@ -163,7 +163,7 @@ fn a_full_screen_program_stops_and_resumes() {
 fn a_hang_up_ends_the_command_and_frees_the_key() {
     let script = "trap 'echo HUP >> got; exit' HUP; echo $$ > pid; while :; do sleep 0.01; done";
     for leader in [false, true] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         stage.write("script", script);
         let terminal = if leader {
             Terminal::running(&stage, "exec $R run -k job -- bash script")
@@ -182,7 +182,7 @@ fn a_hang_up_ends_the_command_and_frees_the_key() {
 
 #[test]
 fn a_wait_ends_on_ctrl_c_and_survives_ctrl_z() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
     terminal.line("$R run -k job -- touch wrong");
@@ -208,7 +208,7 @@ fn a_wait_ends_on_ctrl_c_and_survives_ctrl_z() {
 
 #[test]
 fn a_resize_reaches_the_command_once() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     let (_, rlock) = logger(&terminal, "");
     terminal.resize(60, 20);
@@ -220,7 +220,7 @@ fn a_resize_reaches_the_command_once() {
 
 #[test]
 fn a_job_in_the_background_runs_and_is_waited_for() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job -- sh -c 'echo ran; exit 3' & wait $!; echo rc=$?");
     terminal.shows("rc=3");
@@ -230,7 +230,7 @@ fn a_job_in_the_background_runs_and_is_waited_for() {
 
 #[test]
 fn a_script_with_job_control_runs_it_in_foreground_and_background() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     // With job control each command has its own group, and the foreground one gets the terminal.
     let script = "set -m; $R run -k job -- sh -c 'exit 4' & wait $!; echo first=$?; \
@@ -279,7 +279,7 @@ fn after_a_kill_the_terminal_is_restored_and_the_message_is_visible() {
         ("", 79, "rlock: `job`: the lease is lost: "),
         ("--max-runtime 1s", 124, "rlock: `job`: the command has run for 1s (--max-runtime)"),
     ] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let terminal = Terminal::open(&stage);
         terminal.line("echo before");
         stage.write("draws", format!("trap '' TERM; {DRAWS} echo $$ > pid; sleep 100"));
@@ -302,7 +302,7 @@ fn after_a_kill_the_terminal_is_restored_and_the_message_is_visible() {
 
 #[test]
 fn terminal_settings_survive_a_normal_exit() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job -- stty -echo; stty -a > modes; echo >> modes");
     until("stty has written", || stage.lines("modes").last()?.is_empty().then_some(()));
@@ -311,7 +311,7 @@ fn terminal_settings_survive_a_normal_exit() {
 
 #[test]
 fn a_background_job_leaves_the_foreground_programs_terminal_alone() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     terminal.line("$R run -k job -- sleep 100 &");
     let holder = stage.held("job").id;
@@ -330,7 +330,7 @@ fn a_background_job_leaves_the_foreground_programs_terminal_alone() {
 
 #[test]
 fn the_shell_sees_why_a_background_job_stopped() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let terminal = Terminal::open(&stage);
     for (line, state) in
         [("read -r x; echo got $x", "(tty input)"), ("stty tostop; echo said; read -r x", "(tty output)")]

@@ -4,7 +4,7 @@ use std::fs;
 
 use kit::{Certificates, Cmd, Fate, Proxy, Tls, until};
 
-type Stage = kit::Stage<Tls>;
+type Fixture = kit::Fixture<Tls>;
 
 /// `rlock run` at `url`, in the directory of the certificates.
 fn run_at(tls: &Tls, url: &str, options: &str) -> Cmd {
@@ -179,7 +179,7 @@ fn the_config_files_password_for_tls_is_never_sent_in_plain_text() {
 
 #[test]
 fn a_holder_outlives_the_replacement_of_every_certificate() {
-    let (stage, new) = (Stage::new(), Certificates::new());
+    let (stage, new) = (Fixture::new(), Certificates::new());
     let (old, server) = (&stage.place.certificates, &stage.place.servers()[0]);
     let holder = stage.holder_until_go(&[]);
     let reconnects = || {
@@ -202,7 +202,7 @@ fn a_holder_outlives_the_replacement_of_every_certificate() {
 
 #[test]
 fn the_suggested_redis_cli_command_works() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     redis::cmd("RPUSH").arg(&["job", "x"]).exec(&mut stage.place.servers()[0].connect()).unwrap();
     let said = stage.rlock(["force-release", "--yes", "--now", "job"]).done().stderr;
     let line = said[said.find("redis-cli -u").expect(&said)..].trim_end_matches([')', '\n']);

@@ -3,21 +3,21 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use kit::{PATIENCE, Place, Stage, until, within};
+use kit::{Fixture, PATIENCE, Place, until, within};
 
 /// A shell on its own terminal, in which `$R` is rlock on the stage's store.
 pub(crate) struct Terminal<'a, P> {
-    pub(crate) stage: &'a Stage<P>,
+    pub(crate) stage: &'a Fixture<P>,
     socket: PathBuf,
 }
 
 impl<'a, P: Place> Terminal<'a, P> {
-    pub(crate) fn open(stage: &'a Stage<P>) -> Self {
+    pub(crate) fn open(stage: &'a Fixture<P>) -> Self {
         Self::running(stage, "exec bash --norc --noprofile")
     }
 
     /// Runs `line` instead of an interactive shell.
-    pub(crate) fn running(stage: &'a Stage<P>, line: &str) -> Self {
+    pub(crate) fn running(stage: &'a Fixture<P>, line: &str) -> Self {
         let terminal = Self { stage, socket: stage.path("tmux") };
         let mut tmux = terminal.tmux(&["-f", "/dev/null", "new-session", "-d", "-x", "180", "-y", "50", line]);
         assert!(tmux.env("TERM", "screen").status().unwrap().success(), "tmux is installed and starts");
@@ -84,7 +84,7 @@ impl<'a, P: Place> Terminal<'a, P> {
 
 /// The raw terminal output of a shell line, which must exit with `code`; `$R` is rlock.
 #[track_caller]
-pub(crate) fn raw<P: Place>(stage: &Stage<P>, line: &str, code: i32) -> String {
+pub(crate) fn raw<P: Place>(stage: &Fixture<P>, line: &str, code: i32) -> String {
     let script = stage.through("script", &["-qec", line, "typescript"]);
     script.env("SHELL", "/bin/sh").done().code(code);
     let text = std::fs::read(stage.path("typescript")).unwrap();

@@ -4,13 +4,13 @@ mod releases;
 use kit::{Proxy, Way, until};
 use nix::sys::signal::Signal;
 
-use super::Stage;
+use super::Fixture;
 use super::steps::acquire;
 use crate::job::Job;
 
 #[test]
 fn a_claim_whose_drop_is_still_on_its_way_is_not_adopted() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let proxy = Proxy::before(stage.server().port());
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
     let owner = outer.run("job", &["--url", &proxy.url()]).start();
@@ -32,7 +32,7 @@ fn a_claim_whose_drop_is_still_on_its_way_is_not_adopted() {
 
 #[test]
 fn an_adopter_does_not_start_without_the_stores_word_and_can_be_interrupted() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let claim = acquire(&stage, &[]);
     let proxy = Proxy::before(stage.server().port());
     proxy.set(Way::Open, Way::Held);
@@ -52,7 +52,7 @@ fn an_adopter_does_not_start_without_the_stores_word_and_can_be_interrupted() {
 
 #[test]
 fn a_release_that_failed_can_be_repeated() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let claim = acquire(&stage, &[]);
     let down = format!("redis://127.0.0.1:{}", kit::free_port());
     for verb in ["renew", "release"] {
@@ -65,7 +65,7 @@ fn a_release_that_failed_can_be_repeated() {
 /// On a quorum only the owner puts a claim back.
 #[test]
 fn an_adopter_reclaims_an_acquired_claim_that_the_server_lost() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let inner = Job::new(&stage, "inner");
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", acquire(&stage, &["--ttl=9s"])).start();
     let token = inner.inside().token;
@@ -81,7 +81,7 @@ fn an_adopter_reclaims_an_acquired_claim_that_the_server_lost() {
 
 #[test]
 fn an_adopter_outlasts_a_loss_while_its_owner_is_stopped() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let [outer, inner] = ["outer", "inner"].map(|name| Job::new(&stage, name));
     let owner = outer.run("job", &["--ttl=9s"]).start();
     let adopter = inner.run("job", &["-v"]).env("RLOCK_CLAIM", outer.inside().claim).start();
@@ -107,7 +107,7 @@ fn an_adopter_outlasts_a_loss_while_its_owner_is_stopped() {
 
 #[test]
 fn an_acquire_that_cannot_release_its_first_key_says_how() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let _holder = stage.holder_until_go(&[]);
     let proxy = kit::Proxy::before(stage.server().port());
     let waiting = stage.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h", "--url", &proxy.url()]).start();
@@ -123,7 +123,7 @@ fn an_acquire_that_cannot_release_its_first_key_says_how() {
 /// The main thread makes that ask, which would time out only after 0.6 s.
 #[test]
 fn a_signal_ends_the_first_ask_within_200_ms() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let is_prompt = |_| {
         let proxy = Proxy::before(stage.server().port());
         proxy.set(Way::Open, Way::Held);
@@ -142,7 +142,7 @@ fn a_signal_ends_the_first_ask_within_200_ms() {
 
 #[test]
 fn a_run_that_is_denied_its_thread_takes_no_lock_and_starts_nothing() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     // musl starts a thread with the first call, which glibc uses for the keeper.
     let ran = ["clone", "clone3"].into_iter().find_map(|call| {
         let strace = ["strace", "-otrace", &format!("--inject={call}:error=EAGAIN")];
@@ -155,7 +155,7 @@ fn a_run_that_is_denied_its_thread_takes_no_lock_and_starts_nothing() {
 
 #[test]
 fn a_harmless_signal_does_not_cost_a_short_wait_its_only_try() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let strace = ["strace", "-o/dev/null", "--inject=connect:signal=WINCH"];
     stage.run("job", &["--wait", "1ms", "echo"]).under(&strace).done().is(0, "\n");
 }

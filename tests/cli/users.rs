@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use kit::copied;
 
-use super::Stage;
+use super::Fixture;
 use crate::RLOCK;
 
 /// Runs a script as root in a new mount namespace, with a private /run and a user tom who has a home. Returns the exit
@@ -125,7 +125,7 @@ fn a_link_or_foreign_directory_at_the_default_path_is_never_used() {
 
 #[test]
 fn a_path_may_contain_anything_but_must_be_absolute() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let at = stage.dir.path().display();
     for (written, made) in
         [("a b", "a b"), ("c%20d", "c d"), ("e%25f", "e%f"), ("%C3%BC/g", "ü/g"), ("h;$(i)'", "h;$(i)'")]

@@ -1,7 +1,7 @@
 use kit::{Calls as _, Place as _, ample, id, key};
-use rlock::claim::{Answer, Ask, Limit};
+use rlock::claim::{AcquireRequest, AcquireResult, Limit};
 
-use super::Stage;
+use super::Fixture;
 
 /// Unknown members around the known ones, some of which would not survive being parsed and written again.
 const LATER: &str = r#""zone":{"id":"x","limit":9,"until_ms":1},"host":"db9","pid":77,"user":"eve","cmd":"next","acquired":true,"big":18446744073709551617,"odd":[1.50,null,{},[],"\u00fc\"}%s"]"#;
@@ -9,10 +9,10 @@ const LATER: &str = r#""zone":{"id":"x","limit":9,"until_ms":1},"host":"db9","pi
 #[test]
 fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
     for limit in [Limit::EXCLUSIVE, Limit::SHARED, Limit::of(2)] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         kit::needs!(stage.can().ordered);
         let (mut later, _) = kit::open(&stage.url());
-        let claim = Ask { limit, record: LATER.into(), ..kit::ask(1, true) };
+        let claim = AcquireRequest { limit, record: LATER.into(), ..kit::ask(1, true) };
         let assert_shown = || {
             let text = stage.rlock(["inspect", "job"]).done().code(0).stdout;
             assert!(text.contains("eve@db9 pid 77 (next)"), "{text}");
@@ -24,7 +24,7 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
         stage.go();
         holder.done().is(0, "");
         assert_eq!(stage.look("job").holders[0].record, LATER);
-        assert!(matches!(later.ask(&key("job"), &claim, ample()), Ok(Answer::Granted { .. })));
+        assert!(matches!(later.ask(&key("job"), &claim, ample()), Ok(AcquireResult::Granted { .. })));
 
         assert_shown();
         stage.run("job", &["-q", "-w0.2", "true"]).done().says(75, &["eve@db9 pid 77 (next)"]);
@@ -41,7 +41,7 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
 }
 
 /// Gives `job` to a later layout for `ms`, or without end. Returns a function that reads what is stored.
-fn hold_in_a_higher_layout(stage: &Stage, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
+fn hold_in_a_higher_layout(stage: &Fixture, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
     stage.run("job", &["true"]).done().is(0, "");
     stage.place.hold_in_a_higher_layout(ms)
 }
@@ -49,7 +49,7 @@ fn hold_in_a_higher_layout(stage: &Stage, ms: Option<u64>) -> Box<dyn Fn() -> Ve
 #[test]
 fn a_higher_layout_keeps_every_kind_out_until_it_is_removed_by_force() {
     for (ms, end) in [(Some(600_000), " left"), (None, "without end")] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let stored = hold_in_a_higher_layout(&stage, ms);
         let before = stored();
         for option in ["-nx", "-nka", "-qw0.1"].into_iter().chain(stage.grants(Limit::SHARED).then_some("-ns")) {
@@ -70,7 +70,7 @@ fn a_higher_layout_keeps_every_kind_out_until_it_is_removed_by_force() {
 
 #[test]
 fn a_higher_layout_is_waited_for() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let earliest = rlock::clock::wall_ms() + 1_000;
     drop(hold_in_a_higher_layout(&stage, Some(1_000)));
     let started = stage.run("job", &["-q", "date", "+%s%3N"]).done().code(0).stdout;

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use kit::{Cmd, Done, Etcd, Redis, Running, Stage, binary, dies, send, state, until};
+use kit::{Cmd, Done, Etcd, Fixture, Redis, Running, binary, dies, send, state, until};
 use nix::sys::signal::Signal;
 use nix::unistd::{User, geteuid};
 
@@ -30,7 +30,7 @@ fn blocks(heading: &str) -> [String; 2] {
 
 /// One example, set up in a directory of its own.
 struct Example {
-    stage: Stage<Redis>,
+    stage: Fixture<Redis>,
     /// Shell variables that lead to the resource.
     variables: String,
 }
@@ -38,7 +38,7 @@ struct Example {
 impl Example {
     fn new(heading: &str, variables: &str) -> Self {
         let [setup, script] = blocks(heading);
-        let example = Self { stage: Stage::new(), variables: variables.into() };
+        let example = Self { stage: Fixture::new(), variables: variables.into() };
         example.stage.write("set-version", script);
         example.shell(&setup).done().code(0);
         example

@@ -83,7 +83,7 @@ fn snake(name: &str) -> String {
 fn the_manual_lists_exactly_the_serialized_fields() {
     use rlock::key::Key;
     use rlock::report::{KeyView, Report};
-    use rlock::store::Look;
+    use rlock::store::KeyStatus;
 
     let names = |of| {
         let mut names: Vec<String> = documented(of).into_iter().map(|(name, _)| name).collect();
@@ -97,6 +97,6 @@ fn the_manual_lists_exactly_the_serialized_fields() {
     };
     let report = Report::new(&Key::parse("k").unwrap(), "local:".into());
     assert_eq!(names(REPORT), written(serde_json::to_value(&report).unwrap()));
-    assert_eq!(names(KEY), written(serde_json::to_value(KeyView::new("k", "local:", &Look::default())).unwrap()));
-    assert_eq!(serde_json::to_value(rlock::exit::Code::MaxRuntime).unwrap(), "max_runtime");
+    assert_eq!(names(KEY), written(serde_json::to_value(KeyView::new("k", "local:", &KeyStatus::default())).unwrap()));
+    assert_eq!(serde_json::to_value(rlock::exit::ExitKind::MaxRuntime).unwrap(), "max_runtime");
 }

@@ -112,7 +112,7 @@ fn it_fails_in_one_line() {
 
 #[test]
 fn the_example_config_is_valid_with_every_setting_uncommented() {
-    let stage = kit::Stage::<kit::Directory>::new();
+    let stage = kit::Fixture::<kit::Directory>::new();
     let example = include_str!("../../examples/config.toml");
     for text in [example.to_owned(), example.replace("\n# ", "\n## ").replace("\n#", "\n")] {
         stage.write("config", text);
@@ -123,7 +123,8 @@ fn the_example_config_is_valid_with_every_setting_uncommented() {
 #[test]
 fn the_scripts_are_clean() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let scripts = ["install.sh", "tests/run.sh", "benches/peers.sh", ".ci/run", "src/command/completions/words.bash"];
+    let scripts =
+        ["install.sh", "tests/run.sh", "benches/peers.sh", ".ci/run", "src/subcommand/completions/dynamic.bash"];
     let checked = Command::new("shellcheck").args(scripts).current_dir(root).output();
     let checked = checked.expect("shellcheck must be installed; tests/run.sh does that");
     assert!(checked.status.success(), "{}", said(&checked));

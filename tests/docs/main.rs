@@ -16,9 +16,9 @@ use std::process::Command;
 use clap::CommandFactory as _;
 use clap_mangen::Man;
 use rlock::cli::{Cli, Shell};
-use rlock::command::completions::script;
 use rlock::exit;
 use rlock::settings::{DEFAULT_PATH, file_keys};
+use rlock::subcommand::completions::script;
 
 const COMPLETIONS: [(Shell, &str, &str); 3] = [
     (Shell::Bash, "completions/rlock.bash", "bash"),

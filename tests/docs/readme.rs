@@ -10,7 +10,7 @@ mod world;
 use std::path::Path;
 use std::thread;
 
-use rlock::cli::{self, Stop};
+use rlock::cli::{self, ParseExit};
 
 use page::{Section, inline_code, sections};
 use world::{Place, follow};
@@ -69,7 +69,7 @@ fn every_inline_command_parses() {
     for (line, code) in commands {
         count += 1;
         let parsed = cli::parse(code.split_whitespace());
-        assert!(!matches!(parsed, Err(Stop::Usage(_))), "README.md, line {line}: {code}: {parsed:?}");
+        assert!(!matches!(parsed, Err(ParseExit::Usage(_))), "README.md, line {line}: {code}: {parsed:?}");
     }
     assert!(count > 5, "only {count} were found");
 }
@@ -109,7 +109,7 @@ fn a_process_that_the_self_locking_script_left_behind_does_not_run_it_unlocked()
     let page = file("README.md");
     let row = page.lines().find(|line| line.starts_with("| `exec 9>")).unwrap();
     let pattern = row.split('`').nth(3).unwrap().replace(r"\|", "|");
-    let stage = kit::Stage::<kit::Directory>::new();
+    let stage = kit::Fixture::<kit::Directory>::new();
     stage.fifo("again");
     let body = r#"[ "$1" = first ] || exit 0; (read x < again; ./script second; echo $? > code) > /dev/null 2>&1 &"#;
     stage.write("text", format!("#!/bin/sh\n{}\n", pattern.replace("rlock", "\"$R\"").replace("cmd", body)));

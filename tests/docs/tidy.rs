@@ -9,8 +9,8 @@ use std::path::Path;
 use items::Items;
 
 /// The layers, highest first. A file may use its own layer and those after it, so `net` cannot use any store.
-const LAYERS: &str = "main lib compat command run report settings cli stores hold nest keeper child signal \
-                      store/* store log claim key net exit clock timing text file proc sys";
+const LAYERS: &str = "main lib compat subcommand run report settings cli registry lock keeper child signal \
+                      store/* store history claim key net exit clock timing text file proc sys";
 
 /// Public items that src does not use, each with the reason to keep it.
 const KEPT_UNUSED: &[&str] = &[
@@ -74,7 +74,7 @@ fn store_of(module: &str) -> Option<&str> {
         .strip_prefix("store/")?
         .split('/')
         .next()
-        .filter(|name| !matches!(*name, "exam" | "glob" | "look" | "members"))
+        .filter(|name| !matches!(*name, "doctor" | "endpoints" | "glob" | "status"))
 }
 
 #[track_caller]
@@ -85,11 +85,13 @@ fn assert_none<T: std::fmt::Debug>(offenders: impl IntoIterator<Item = T>) {
 
 #[test]
 fn dependencies_point_down() {
-    assert!(["stores", "store/redis/url", "store/glob", "net/poll"].map(layer).is_sorted_by(|a, b| a < b));
+    assert!(["registry", "store/redis/url", "store/glob", "net/poll"].map(layer).is_sorted_by(|a, b| a < b));
     assert_none(paths::dependencies(&modules()).iter().flat_map(|(module, used)| {
         let own = layer(module);
         let is_sibling = move |used: &str| layer(used) == own && store_of(used) != store_of(module);
+        // A module re-exports its own old names from there.
         used.iter()
+            .filter(|used| *used != "compat")
             .filter(move |used| layer(used) < own || is_sibling(used))
             .map(move |used| format!("{module} uses {used}"))
     }));
@@ -97,7 +99,9 @@ fn dependencies_point_down() {
 
 #[test]
 fn dependencies_have_no_cycles() {
-    assert_none(paths::cycles(&paths::dependencies(&modules())));
+    let mut modules = modules();
+    modules.retain(|(module, _)| module != "compat");
+    assert_none(paths::cycles(&paths::dependencies(&modules)));
 }
 
 #[test]

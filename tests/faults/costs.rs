@@ -3,21 +3,21 @@ use std::time::Duration;
 use kit::{Fate, Proxy, until};
 use rlock::timing;
 
-use crate::Stage;
+use crate::Fixture;
 
 /// Counts all of rlock's requests.
-fn requests(stage: &Stage) -> u64 {
+fn requests(stage: &Fixture) -> u64 {
     ["eval", "evalsha", "blpop"].iter().map(|command| stage.server().calls(command)).sum()
 }
 
 /// Passes a key through `waiters` runs; returns the requests per hand-over, excluding refreshes.
 fn requests_per_hand_over(waiters: usize) -> f64 {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder_until_go(&["--ttl", "60s"]);
     let args = ["-q", "--ttl", "60s", "--", "sh", "-c", "read up rest < /proc/uptime; echo $up >> started"];
     let running: Vec<_> = (1..=waiters).map(|at| stage.waiter("job", at, &args)).collect();
     let before = requests(&stage);
-    let freed = rlock::clock::Boot::now().since_boot();
+    let freed = rlock::clock::BootInstant::now().since_boot();
     stage.go();
     for run in running.into_iter().chain([holder]) {
         run.done().is(0, "");
@@ -44,7 +44,7 @@ fn a_hand_over_costs_two_requests_or_three_however_many_wait() {
 
 #[test]
 fn on_a_busy_key_only_a_claim_that_may_come_back_gets_a_long_tombstone() {
-    let (stage, gone) = (Stage::single(), "job:rlock1:gone:{job}");
+    let (stage, gone) = (Fixture::single(), "job:rlock1:gone:{job}");
     for other in 0..rlock::claim::MANY_TRACES {
         stage.redis::<()>(&["ZADD", gone, "9000000000000", &other.to_string()]);
     }

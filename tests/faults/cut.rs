@@ -3,23 +3,23 @@ use std::time::Duration;
 
 use kit::{Done, Proxy, Running, Way, is_alive, send, stubborn_tree, until};
 use nix::sys::signal::Signal;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::Stage;
+use crate::Fixture;
 
 /// The next holder's command: logs any process of the old tree that is still alive.
 const NEXT: &str = "for name in first child session; do \
     grep -qs '^State:.[^ZX]' /proc/$(cat $name)/status && echo $name >> alive; done; echo next > next";
 
 /// Starts a run that connects through the proxy.
-fn behind(stage: &Stage, proxy: &Proxy, args: &[&str]) -> Running {
+fn behind(stage: &Fixture, proxy: &Proxy, args: &[&str]) -> Running {
     stage.run("job", args).env("RLOCK_URL", proxy.url()).start()
 }
 
 /// A holder that is cut off for good, and the next waiter, which is not.
 fn cut_off_for_good(to_server: Way, to_client: Way) -> Done {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     let holder = behind(&stage, &proxy, &["--ttl", "2s", "--report", "report", "--", "sh", "-c", &stubborn_tree()]);
     let pids = ["first", "child", "session"].map(|name| stage.written(name));
@@ -35,11 +35,11 @@ fn cut_off_for_good(to_server: Way, to_client: Way) -> Done {
     let done = holder.done();
     // Delivering the held requests changes nothing: the key stays free.
     proxy.set(Way::Open, Way::Open);
-    let free = Boot::now() + Duration::from_millis(500);
+    let free = BootInstant::now() + Duration::from_millis(500);
     until("half a second has passed", || {
         let held: Option<String> = stage.redis(&["GET", "job"]);
         // A late renewal may retake the free key until the drop behind it arrives.
-        Boot::now() >= free && held.is_none()
+        BootInstant::now() >= free && held.is_none()
     });
     done
 }
@@ -66,7 +66,7 @@ fn a_holder_that_is_cut_off_is_dead_before_the_key_passes() {
 
 #[test]
 fn a_keeper_that_is_killed_after_the_loss_does_not_hide_it() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     let line = "trap 'echo got > got' TERM; echo in > in; while :; do sleep 0.01; done";
     let args = ["--ttl", "6s", "--kill-after", "2s", "--report", "report", "--", "sh", "-c", line];
@@ -92,9 +92,9 @@ fn a_cut_below_the_tolerance_is_not_noticed() {
     std::thread::scope(|scope| {
         for (to_server, to_client) in cuts {
             scope.spawn(move || {
-                let stage = Stage::new();
+                let stage = Fixture::new();
                 let proxy = Proxy::before(stage.server().port());
-                let held = Boot::now();
+                let held = BootInstant::now();
                 let holder = behind(&stage, &proxy, &["--ttl", TTL, "--report", "report", "--", "sleep", "8"]);
                 stage.value("job");
                 // The worst time for a cut to begin is just before the renewal, 3 s after the grant.
@@ -113,7 +113,7 @@ fn a_cut_below_the_tolerance_is_not_noticed() {
 
 #[test]
 fn a_line_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     let holder = stage.holder_until_go(&[]);
     let first = behind(&stage, &proxy, &["--", "sh", "-c", "echo first >> order; echo in > in"]);
@@ -123,12 +123,12 @@ fn a_line_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
     proxy.set(Way::Lost, Way::Lost);
     until("the line is dead", || stage.server().listeners() <= 3);
     stage.go();
-    let freed = Boot::now();
+    let freed = BootInstant::now();
     // Later connections work again.
     sleep(Duration::from_millis(50));
     proxy.set(Way::Open, Way::Open);
     stage.written("in");
-    let took = Boot::now().since(freed);
+    let took = BootInstant::now().since(freed);
     assert!(took < Duration::from_secs(3), "it took {took:?}: a window and its place");
     for run in [holder, first, second] {
         run.done().code(0);
@@ -138,16 +138,16 @@ fn a_line_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
 
 #[test]
 fn a_holder_whose_connection_broke_still_notices_force_release_at_once() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     let line = "trap 'echo TERM > got; exit 0' TERM; echo in > in; while :; do sleep 0.05; done";
     let holder = behind(&stage, &proxy, &["--ttl", "10m", "--", "sh", "-c", line]);
     stage.written("in");
     until("it listens", || stage.server().listeners() == 1);
     proxy.cut();
-    let asked = Boot::now();
+    let asked = BootInstant::now();
     stage.rlock(["force-release", "job", "--yes"]).done().code(0);
-    let took = Boot::now().since(asked);
+    let took = BootInstant::now().since(asked);
     assert!(took < Duration::from_secs(10), "the holder noticed after {took:?}");
     assert_eq!(stage.written("got"), "TERM");
     holder.done().code(79);
@@ -155,23 +155,23 @@ fn a_holder_whose_connection_broke_still_notices_force_release_at_once() {
 
 #[test]
 fn a_server_that_drips_is_69_within_the_store_timeout() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     for way in [Way::Drip(Duration::from_millis(30)), Way::Held, Way::Lost] {
         proxy.set(Way::Open, way);
         for args in [&["run", "-k", "job", "-n", "--", "touch", "ran"][..], &["run", "-k", "job", "--", "touch", "ran"]]
         {
-            let began = Boot::now();
+            let began = BootInstant::now();
             let args = [&args[..3], &["--store-timeout", "1s"], &args[3..]].concat();
             stage.rlock(args).env("RLOCK_URL", proxy.url()).done().says(69, &["did not answer in time", "tried for"]);
-            let took = Boot::now().since(began);
+            let took = BootInstant::now().since(began);
             assert!(took < Duration::from_millis(1_700), "{way:?}: it took {took:?}");
         }
         for command in ["inspect", "ttl"] {
             let args = [command, "job", "--store-timeout", "1s"];
-            let began = Boot::now();
+            let began = BootInstant::now();
             stage.rlock(args).env("RLOCK_URL", proxy.url()).done().says(69, &["did not answer in time"]);
-            assert!(Boot::now().since(began) < Duration::from_millis(1_700));
+            assert!(BootInstant::now().since(began) < Duration::from_millis(1_700));
         }
     }
     assert!(!stage.path("ran").exists());
@@ -184,7 +184,7 @@ fn a_server_that_drips_is_69_within_the_store_timeout() {
 fn a_ttl_too_short_for_the_latency_warns_once_but_a_single_slow_reply_does_not() {
     let slow = Way::Slow(Duration::from_millis(40));
     for always in [true, false] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let proxy = Proxy::before(stage.server().port());
         proxy.set(slow, slow);
         let run = behind(&stage, &proxy, &["--ttl", "4s", "--", "sh", "-c", "echo in > in; sleep 5"]);

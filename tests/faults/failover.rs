@@ -1,7 +1,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use kit::{Cluster, OBEYS, Place, Running, Sentinel, Server, Stage, is_alive, until};
+use kit::{Cluster, Fixture, OBEYS, Place, Running, Sentinel, Server, is_alive, until};
 use nix::sys::signal::Signal;
 
 /// What happens to the master of `job`.
@@ -19,7 +19,7 @@ enum Fault {
 trait Replicated: Place + Sized {
     const REPLICAS: [usize; 2];
 
-    fn stage() -> Stage<Self>;
+    fn stage() -> Fixture<Self>;
     fn nodes(&mut self) -> &mut [Server];
     fn hand_over(&self);
     fn isolate(&self);
@@ -40,8 +40,8 @@ trait Replicated: Place + Sized {
 impl Replicated for Sentinel {
     const REPLICAS: [usize; 2] = [1, 2];
 
-    fn stage() -> Stage<Self> {
-        Stage::at(Self::with_failover())
+    fn stage() -> Fixture<Self> {
+        Fixture::at(Self::with_failover())
     }
 
     fn nodes(&mut self) -> &mut [Server] {
@@ -60,8 +60,8 @@ impl Replicated for Sentinel {
 impl Replicated for Cluster {
     const REPLICAS: [usize; 2] = [3, 6];
 
-    fn stage() -> Stage<Self> {
-        Stage::at(Self::with_failover())
+    fn stage() -> Fixture<Self> {
+        Fixture::at(Self::with_failover())
     }
 
     fn nodes(&mut self) -> &mut [Server] {
@@ -99,8 +99,8 @@ const WAITERS: usize = 20;
 /// Records an overlap, which the kernel detects, and then its first argument and its token; then runs its second.
 const JUDGED: &str = r#"exec 9>>judge; flock -n 9 || echo $1 >> overlaps; echo $1 $RLOCK_TOKEN >> served; eval "$2""#;
 
-/// Starts a holder that runs until [`Stage::go`], and the waiters behind it.
-fn crowd<P: Place>(stage: &Stage<P>, options: &[&str]) -> Vec<Running> {
+/// Starts a holder that runs until [`Fixture::go`], and the waiters behind it.
+fn crowd<P: Place>(stage: &Fixture<P>, options: &[&str]) -> Vec<Running> {
     stage.fifo("go");
     let start = |at: usize| {
         let command = ["-q", "--", "sh", "-c", JUDGED, "sh", &at.to_string(), if at == 0 { "read x < go" } else { "" }];
@@ -112,7 +112,7 @@ fn crowd<P: Place>(stage: &Stage<P>, options: &[&str]) -> Vec<Running> {
 }
 
 /// Ends the holder's command; all must succeed, one at a time, in order and with growing tokens.
-fn is_served_in_order<P: Place>(stage: &Stage<P>, mut runs: Vec<Running>) {
+fn is_served_in_order<P: Place>(stage: &Fixture<P>, mut runs: Vec<Running>) {
     assert!(!runs[0].is_over(), "{:?}", runs.remove(0).done());
     assert_eq!(stage.lines("served").len(), 1);
     stage.go();
@@ -164,7 +164,7 @@ fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
 fn overlaps_in_heavy_traffic<P: Replicated>(fault: Fault, replicas: &str, grace: &str) -> usize {
     let (mut stage, is_over) = (P::stage(), AtomicBool::new(false));
     let args = ["-q", "--ttl", "6s", "--wait-replicas", replicas, "--", "sh", "-c", JUDGED, "sh", "x", "sleep 0.05"];
-    let (starter, end) = (stage.starter(), rlock::clock::Boot::now() + kit::PATIENCE);
+    let (starter, end) = (stage.starter(), rlock::clock::BootInstant::now() + kit::PATIENCE);
     let client = || {
         let runs = (0..).take_while(|_| !is_over.load(Ordering::Relaxed) && !end.left().is_zero());
         runs.filter_map(|_| starter.run("job", &args).env("RLOCK_RECOVERY_GRACE", grace).done().status.code())
@@ -250,7 +250,7 @@ fn a_key_that_passes_during_a_failover_overlaps_only_where_the_manual_says_so() 
 
 #[test]
 fn resharding_keeps_the_holder_and_the_queue() {
-    let stage = Stage::<Cluster>::new();
+    let stage = Fixture::<Cluster>::new();
     let runs = crowd(&stage, &["--ttl", "5s"]);
     for (from, to) in [(0, 1), (1, 2)] {
         stage.place.migrate("job", from, to).finish();
@@ -264,7 +264,7 @@ fn resharding_keeps_the_holder_and_the_queue() {
 
 #[test]
 fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
-    let stage = Stage::<Cluster>::new();
+    let stage = Fixture::<Cluster>::new();
     let blocker = stage.holder("b", &["--", "sleep", "60"]);
     let run = stage.waiter("b", 1, &["-k", "c", "-k", "a", "-q", "--ttl", "10m", "--", "sh", "-c", OBEYS]);
     assert!(stage.is_held("a") && stage.look("c").is_unknown());
@@ -279,7 +279,7 @@ fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
 
 /// With renewals, a wake-up connection, and the connections to the sentinels.
 fn fits_in_16_descriptors<P: Replicated>() {
-    let mut stage = Stage::<P>::new();
+    let mut stage = Fixture::<P>::new();
     stage.through("sh", &["-c", r#"ulimit -n 16; exec "$R" run -k job --ttl 3s -- sleep 3"#]).done().is(0, "");
     assert!(stage.place.nodes()[0].calls("hello") > 0);
 }
@@ -289,7 +289,7 @@ fn a_run_fits_in_16_descriptors() {
     both(fits_in_16_descriptors::<Sentinel>, fits_in_16_descriptors::<Cluster>);
 }
 
-fn the_advised_command_removes<P: Place>(stage: &Stage<P>, master: &Server) {
+fn the_advised_command_removes<P: Place>(stage: &Fixture<P>, master: &Server) {
     master.query::<()>(&["RPUSH", "a", "x"]);
     let advice = stage.rlock(["force-release", "a", "--yes", "--now"]).done().stderr;
     let command = &advice[advice.find("redis-cli -u").expect(&advice)..advice.rfind(')').expect(&advice)];
@@ -298,7 +298,7 @@ fn the_advised_command_removes<P: Place>(stage: &Stage<P>, master: &Server) {
 
 #[test]
 fn the_advised_command_finds_the_master_of_a_foreign_key() {
-    let (sentinel, cluster) = (Stage::<Sentinel>::new(), Stage::<Cluster>::new());
+    let (sentinel, cluster) = (Fixture::<Sentinel>::new(), Fixture::<Cluster>::new());
     the_advised_command_removes(&sentinel, &sentinel.place.servers()[0]);
     the_advised_command_removes(&cluster, &cluster.place.servers()[2]);
 }

@@ -2,32 +2,32 @@ use std::time::Duration;
 
 use kit::{Proxy, Way, until};
 use nix::sys::signal::Signal;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::Stage;
+use crate::Fixture;
 
 /// The holder's id and the queue: everything that a late request could change.
-fn state(stage: &Stage) -> (Option<Value>, Vec<String>) {
+fn state(stage: &Fixture) -> (Option<Value>, Vec<String>) {
     let value: Option<String> = stage.redis(&["GET", "job"]);
     let id = value.map(|text| serde_json::from_str::<Value>(&text).unwrap()["id"].clone());
     (id, stage.redis(&["ZRANGE", "job:rlock1:queue:{job}", "0", "-1"]))
 }
 
 /// Delivers the held requests, and waits until the server has executed them.
-fn deliver(stage: &Stage, proxy: &Proxy) {
+fn deliver(stage: &Fixture, proxy: &Proxy) {
     let count = || stage.server().calls("eval") + stage.server().calls("evalsha");
     let before = count();
     proxy.set(Way::Open, Way::Open);
     until("something late arrives", || count() > before);
     // Then wait for a quiet period.
-    let mut last = (count(), Boot::now());
+    let mut last = (count(), BootInstant::now());
     until("all of it has arrived", || {
         let now = count();
         if now != last.0 {
-            last = (now, Boot::now());
+            last = (now, BootInstant::now());
         }
-        Boot::now().since(last.1) > Duration::from_millis(300)
+        BootInstant::now().since(last.1) > Duration::from_millis(300)
     });
 }
 
@@ -35,7 +35,7 @@ fn deliver(stage: &Stage, proxy: &Proxy) {
 fn an_ask_that_arrives_after_its_run_gave_up_admits_and_removes_nobody() {
     for (wait, refuses) in [(&["-n"][..], false), (&["-w", "300ms"], true), (&[], false), (&[], true)] {
         for held in [false, true] {
-            let stage = Stage::new();
+            let stage = Fixture::new();
             let proxy = Proxy::before(stage.server().port());
             proxy.set(Way::Held, Way::Open);
             let holder = held.then(|| {
@@ -61,7 +61,7 @@ fn an_ask_that_arrives_after_its_run_gave_up_admits_and_removes_nobody() {
 
 #[test]
 fn an_ask_that_arrives_after_its_run_was_told_to_stop_leaves_nothing() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     proxy.set(Way::Held, Way::Open);
     let run = stage.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", proxy.url()).start();
@@ -76,7 +76,7 @@ fn an_ask_that_arrives_after_its_run_was_told_to_stop_leaves_nothing() {
 #[test]
 fn a_renewal_that_arrives_after_the_end_revives_nothing() {
     for (next, refuses) in [(false, false), (false, true), (true, false), (true, true)] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let proxy = Proxy::before(stage.server().port());
         let args = ["--ttl", "2s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"];
         let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
@@ -103,7 +103,7 @@ fn a_renewal_that_arrives_after_the_end_revives_nothing() {
 
 #[test]
 fn a_release_whose_reply_is_lost_succeeds_silently() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     let args = ["--report", "report", "--", "sh", "-c", "echo in > in; while ! [ -e stop ]; do sleep 0.01; done"];
     let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
@@ -120,7 +120,7 @@ fn a_release_whose_reply_is_lost_succeeds_silently() {
 
 #[test]
 fn a_command_that_ends_while_a_renewal_is_under_way_is_released_without_a_false_alarm() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     let line = "echo in > in; while ! [ -e stop ]; do sleep 0.01; done";
     let args = ["--ttl", "6s", "--report", "report", "--", "sh", "-c", line];

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-type Stage = kit::Stage<kit::Redis>;
+type Fixture = kit::Fixture<kit::Redis>;
 
 /// Requests per hand-over and tombstones, as counted by the server.
 mod costs;

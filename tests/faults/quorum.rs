@@ -1,8 +1,10 @@
 use std::thread;
 use std::time::Duration;
 
-use kit::{Done, OBEYS, Proxy, Quorum, Server, Stage, Way, ample, is_alive, key, open, promptly, stubborn_tree, until};
-use rlock::store::Look;
+use kit::{
+    Done, Fixture, OBEYS, Proxy, Quorum, Server, Way, ample, is_alive, key, open, promptly, stubborn_tree, until,
+};
+use rlock::store::KeyStatus;
 
 /// Logs an overlap or its token.
 const GUARDED: &str = "mkdir inside || echo overlap >> tokens; echo $RLOCK_TOKEN >> tokens; rmdir inside";
@@ -14,7 +16,7 @@ enum Fault {
     CutOff,
 }
 
-fn on(server: &Server) -> Look {
+fn on(server: &Server) -> KeyStatus {
     open(&server.url()).0.look(&key("job"), ample()).unwrap()
 }
 
@@ -47,7 +49,7 @@ fn shortages(mut done: Done) -> (String, Done) {
 }
 
 fn five_servers_lose(count: usize, fault: Fault) {
-    let mut stage = Stage::<Quorum<5>>::new();
+    let mut stage = Fixture::<Quorum<5>>::new();
     let (proxies, url) = proxied(stage.place.servers());
     let script = if count == 2 { "read x < go".into() } else { stubborn_tree() };
     stage.fifo("go");
@@ -102,7 +104,7 @@ fn losing_three_of_five_ends_the_command_before_its_lease() {
 #[test]
 fn ten_contenders_all_get_their_turn() {
     for frozen in [0, 2] {
-        let stage = Stage::<Quorum<5>>::new();
+        let stage = Fixture::<Quorum<5>>::new();
         let (servers, starter, turns) =
             (stage.place.servers(), stage.starter(), kit::env_number("RLOCK_TURNS").unwrap_or(3));
         servers[..frozen].iter().for_each(Server::freeze);
@@ -121,7 +123,7 @@ fn ten_contenders_all_get_their_turn() {
 
 #[test]
 fn of_several_that_do_not_wait_exactly_one_wins() {
-    let stage = Stage::<Quorum<3>>::new();
+    let stage = Fixture::<Quorum<3>>::new();
     stage.place.servers()[0].freeze();
     for name in ["a", "b", "c", "d"] {
         let runs = [(); 6].map(|()| stage.rlock(["acquire", "-n", "-k", name]).start());
@@ -133,7 +135,7 @@ fn of_several_that_do_not_wait_exactly_one_wins() {
 
 #[test]
 fn a_frozen_server_finds_the_release_when_it_thaws() {
-    let stage = Stage::<Quorum<3>>::new();
+    let stage = Fixture::<Quorum<3>>::new();
     let (holder, servers) = (stage.holder_until_go(&[]), stage.place.servers());
     everywhere(servers);
     servers[0].freeze();
@@ -146,7 +148,7 @@ fn a_frozen_server_finds_the_release_when_it_thaws() {
 
 #[test]
 fn a_distant_server_outvotes_a_leftover() {
-    let stage = Stage::<Quorum<3>>::new();
+    let stage = Fixture::<Quorum<3>>::new();
     let ((proxies, url), slow) = (proxied(stage.place.servers()), Way::Slow(Duration::from_millis(40)));
     redis(&stage.place.servers()[0], &["SET", "job", "leftover"]);
     proxies[2].set(slow, slow);
@@ -163,7 +165,7 @@ fn renewals(server: &Server, count: usize) {
 
 #[test]
 fn a_distant_server_stands_in_for_a_near_one() {
-    let mut stage = Stage::<Quorum<3>>::new();
+    let mut stage = Fixture::<Quorum<3>>::new();
     // A round trip of 500 ms, where a try among the near servers gets 6 s / 15 = 400 ms.
     let ((proxies, url), slow) = (proxied(stage.place.servers()), Way::Slow(Duration::from_millis(250)));
     proxies[2].set(slow, slow);
@@ -179,7 +181,7 @@ fn a_distant_server_stands_in_for_a_near_one() {
 
 #[test]
 fn a_frozen_server_does_not_use_up_the_descriptors() {
-    let stage = Stage::<Quorum<3>>::new();
+    let stage = Fixture::<Quorum<3>>::new();
     let (holder, servers) = (stage.holder_until_go(&["--ttl", "2s"]), stage.place.servers());
     let descriptors = || std::fs::read_dir(format!("/proc/{}/fd", holder.pid())).unwrap().count();
     renewals(&servers[1], 2);
@@ -199,7 +201,7 @@ fn a_frozen_server_does_not_use_up_the_descriptors() {
 
 #[test]
 fn a_claim_acquired_on_a_bare_majority_survives_the_loss_of_a_server() {
-    let mut stage = Stage::<Quorum<3>>::new();
+    let mut stage = Fixture::<Quorum<3>>::new();
     stage.place.servers_mut()[0].stop();
     let [renewed, adopted, overtaken] =
         ["a", "b", "c"].map(|name| stage.rlock(["acquire", "-k", name]).done().code(0).stdout);
@@ -214,7 +216,7 @@ fn a_claim_acquired_on_a_bare_majority_survives_the_loss_of_a_server() {
 
 #[test]
 fn new_servers_sit_out_and_say_so() {
-    let stage = Stage::<Quorum<3>>::new();
+    let stage = Fixture::<Quorum<3>>::new();
     let url = stage.place.bare_url();
     let run = |wait| stage.run("job", &["-q", wait, "--store-timeout", "2s", "true"]).env("RLOCK_URL", &url).done();
     run("-n").says(69, &["has just started", "add ?quorum-max-ttl=0"]);
@@ -226,7 +228,7 @@ fn new_servers_sit_out_and_say_so() {
 
 #[test]
 fn a_sit_out_counts_against_the_wait_but_a_dead_majority_does_not() {
-    let mut stage = Stage::<Quorum<3>>::new();
+    let mut stage = Fixture::<Quorum<3>>::new();
     let url = stage.place.bare_url() + "?quorum-max-ttl=8s";
     let starter = stage.starter();
     let options = ["-q", "-w", "10m", "--ttl", "8s", "--store-timeout", "3s", "true"];
@@ -243,7 +245,7 @@ fn a_sit_out_counts_against_the_wait_but_a_dead_majority_does_not() {
 
 #[test]
 fn a_short_run_names_a_dead_minority_in_one_line() {
-    let mut stage = Stage::<Quorum<5>>::new();
+    let mut stage = Fixture::<Quorum<5>>::new();
     stage.place.servers_mut()[..2].iter_mut().for_each(Server::stop);
     for command in [&["run", "-nk", "job", "true"][..], &["acquire", "-sk", "job"]] {
         // No run waits for a minority, so on a busy host one may end before it has heard from them.
@@ -259,7 +261,7 @@ fn a_short_run_names_a_dead_minority_in_one_line() {
 
 #[test]
 fn a_slow_minority_is_not_named_but_one_that_stays_silent_is() {
-    let stage = Stage::<Quorum<5>>::new();
+    let stage = Fixture::<Quorum<5>>::new();
     let servers = stage.place.servers();
     let (proxies, url) = proxied(servers);
     proxies[0].set(Way::Slow(Duration::from_millis(50)), Way::Open);
@@ -273,7 +275,7 @@ fn a_slow_minority_is_not_named_but_one_that_stays_silent_is() {
 
 #[test]
 fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
-    let mut stage = Stage::<Quorum<3>>::new();
+    let mut stage = Fixture::<Quorum<3>>::new();
     let (url, starter) = (stage.place.bare_url() + "?quorum-max-ttl=3s", stage.starter());
     let run = |args: &[&str]| starter.run("job", &[&["-q", "--ttl", "3s"], args].concat()).env("RLOCK_URL", &url);
     stage.fifo("go");
@@ -289,7 +291,7 @@ fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
 
 #[test]
 fn renew_copies_an_acquired_claim_to_a_server_that_lacks_it() {
-    let mut stage = Stage::<Quorum<3>>::new();
+    let mut stage = Fixture::<Quorum<3>>::new();
     stage.place.servers_mut()[0].stop();
     let claim = stage.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
     stage.place.servers_mut()[0].restart();
@@ -302,7 +304,7 @@ fn renew_copies_an_acquired_claim_to_a_server_that_lacks_it() {
 
 #[test]
 fn every_kind_of_run_works_without_one_server() {
-    let stage = Stage::<Quorum<3>>::new();
+    let stage = Fixture::<Quorum<3>>::new();
     stage.place.servers()[1].freeze();
     let reader = stage.holder_until_go(&["-s"]);
     stage.run("job", &["-ns", "true"]).done().is(0, "");
@@ -320,7 +322,7 @@ fn every_kind_of_run_works_without_one_server() {
 
 #[test]
 fn the_commands_that_look_show_every_server() {
-    let mut stage = Stage::<Quorum<5>>::new();
+    let mut stage = Fixture::<Quorum<5>>::new();
     stage.place.servers_mut()[0].stop();
     let servers = stage.place.servers();
     redis(&servers[1], &["SET", "job", "other"]);
@@ -341,7 +343,7 @@ fn the_commands_that_look_show_every_server() {
 
 #[test]
 fn a_foreign_lock_on_a_majority_is_respected_and_can_be_removed() {
-    let stage = Stage::<Quorum<3>>::new();
+    let stage = Fixture::<Quorum<3>>::new();
     stage.place.servers()[1..].iter().for_each(|server| redis(server, &["SET", "job", "other"]));
     stage.run("job", &["-n", "true"]).done().says(75, &["another program"]);
     let waiter = stage.run("job", &["-q", "true"]).start();
@@ -351,7 +353,7 @@ fn a_foreign_lock_on_a_majority_is_respected_and_can_be_removed() {
 
 #[test]
 fn a_minority_that_refuses_the_login_is_warned_of() {
-    let stage = Stage::<Quorum<3>>::new();
+    let stage = Fixture::<Quorum<3>>::new();
     redis(&stage.place.servers()[0], &["CONFIG", "SET", "requirepass", "x"]);
     let holder =
         stage.through("sh", &["-c", r#""$R" run -k job --ttl 3s -c 'until [ -s err ]; do sleep 0.05; done' 2> err"#]);

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::thread;
 use std::time::Duration;
 
-use kit::{Cluster, Place, Sentinel, Server, Stage, until};
+use kit::{Cluster, Fixture, Place, Sentinel, Server, until};
 
 use self::round::{Round, Tally, repeat};
 
@@ -15,7 +15,7 @@ use self::round::{Round, Tally, repeat};
 const KEYS: [&str; 4] = ["{job}0", "{job}1", "{job}2", "{job}3"];
 
 /// Starts an exclusive holder on each key.
-fn holders<P: Place>(stage: &Stage<P>) -> Round {
+fn holders<P: Place>(stage: &Fixture<P>) -> Round {
     let mut round = Round::new(stage);
     for key in KEYS {
         round.hold(key, &[], "-x", key);
@@ -32,7 +32,7 @@ fn rivals(round: &mut Round) {
 }
 
 /// Kills the server, and starts it without its data a second later.
-fn crash(stage: &mut crate::Stage) {
+fn crash(stage: &mut crate::Fixture) {
     // A holder tries again no sooner than a second after its grant, which would be just as the server is back.
     thread::sleep(Duration::from_secs(1));
     stage.stop();
@@ -40,12 +40,12 @@ fn crash(stage: &mut crate::Stage) {
     stage.restart();
 }
 
-fn flush(stage: &mut crate::Stage) {
+fn flush(stage: &mut crate::Fixture) {
     stage.redis::<()>(&["FLUSHALL"]);
 }
 
-fn with_waiters(fault: fn(&mut crate::Stage)) -> Tally {
-    let mut stage = crate::Stage::single();
+fn with_waiters(fault: fn(&mut crate::Fixture)) -> Tally {
+    let mut stage = crate::Fixture::single();
     let mut round = holders(&stage);
     rivals(&mut round);
     round.await_waiters(stage.server());
@@ -54,7 +54,7 @@ fn with_waiters(fault: fn(&mut crate::Stage)) -> Tally {
 }
 
 fn restart_before_new_runs() -> Tally {
-    let mut stage = crate::Stage::single();
+    let mut stage = crate::Fixture::single();
     let mut round = holders(&stage);
     crash(&mut stage);
     rivals(&mut round);
@@ -89,7 +89,7 @@ fn turn_over(server: &Server) {
 
 fn eviction() -> Tally {
     let config = ["maxmemory 4mb", "maxmemory-policy volatile-lru", "notify-keyspace-events Ke"];
-    let stage = crate::Stage::on(Server::with(&config));
+    let stage = crate::Fixture::on(Server::with(&config));
     let mut round = holders(&stage);
     turn_over(stage.server());
     rivals(&mut round);
@@ -104,7 +104,7 @@ fn promoted<'a>(replicas: &[&'a Server]) -> &'a Server {
 /// The master dies, and its replicas know nothing of the locks. Half of the rivals wait already; the others arrive
 /// after the promotion.
 fn lagging_replica<P: Place>(place: P, servers: fn(&mut P) -> &mut [Server], replicas: [usize; 2]) -> Tally {
-    let mut stage = Stage::at(place);
+    let mut stage = Fixture::at(place);
     servers(&mut stage.place)[0].cut_replicas();
     let mut round = holders(&stage);
     let servers = servers(&mut stage.place);
@@ -124,7 +124,7 @@ fn lagging_replica<P: Place>(place: P, servers: fn(&mut P) -> &mut [Server], rep
 /// The holders start just after the promotion, and their rivals once every sentinel names the new master. rlock asks
 /// the first two sentinels, so it learns nothing from a `leader` that is the third.
 fn planned_failover(leader: usize) -> Tally {
-    let stage = Stage::<Sentinel>::new();
+    let stage = Fixture::<Sentinel>::new();
     let servers = stage.place.servers();
     // Otherwise the grace after the servers' start would cover the failover.
     stage.run("other", &["-q", "--", "true"]).with_default_grace().done().code(0);
@@ -161,7 +161,7 @@ fn no_command_overlaps_and_no_holder_is_stopped_in_a_failover() {
 #[test]
 fn acquire_takes_no_grant_from_a_master_that_any_sentinel_is_replacing() {
     let is_on_the_new_master = |_| {
-        let stage = Stage::<Sentinel>::new();
+        let stage = Fixture::<Sentinel>::new();
         let servers = stage.place.servers();
         servers[0].await_replicas(2);
         stage.place.fail_over_by(2);

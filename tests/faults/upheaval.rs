@@ -3,13 +3,13 @@ use std::time::Duration;
 
 use kit::{OBEYS, Server, within};
 use nix::sys::signal::Signal;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::Stage;
+use crate::Fixture;
 
 /// Injects a fault while one run holds for 5 s and another waits; neither may notice.
-fn is_not_noticed(mut stage: Stage, what: &str, meanwhile: impl FnOnce(&mut Stage)) {
+fn is_not_noticed(mut stage: Fixture, what: &str, meanwhile: impl FnOnce(&mut Fixture)) {
     let holder =
         stage.run("job", &["--ttl", "9s", "--report", "report", "--", "sh", "-c", "echo in > in; sleep 5"]).start();
     stage.written("in");
@@ -33,8 +33,8 @@ fn token(value: &str) -> u64 {
 #[test]
 fn brief_server_faults_go_unnoticed() {
     std::thread::scope(|scope| {
-        let case = |what, config: &'static [&str], fault: fn(&mut Stage)| {
-            scope.spawn(move || is_not_noticed(Stage::on(Server::with(config)), what, fault));
+        let case = |what, config: &'static [&str], fault: fn(&mut Fixture)| {
+            scope.spawn(move || is_not_noticed(Fixture::on(Server::with(config)), what, fault));
         };
         case("all connections are closed repeatedly", &[], |stage| {
             for _ in 0..60 {
@@ -59,13 +59,13 @@ fn brief_server_faults_go_unnoticed() {
             sleep(Duration::from_millis(2_500));
             stage.redis::<()>(&["REPLICAOF", "NO", "ONE"]);
         });
-        case("killed and restarted with its data", &["appendonly yes", "appendfsync always"], Stage::restart);
+        case("killed and restarted with its data", &["appendonly yes", "appendfsync always"], Fixture::restart);
     });
 }
 
 #[test]
 fn a_briefly_revoked_permission_goes_unnoticed() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.redis::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all"]);
     stage.secret("pw", "pw");
     let url = format!("redis://app@127.0.0.1:{}", stage.server().port());
@@ -84,7 +84,7 @@ fn a_briefly_revoked_permission_goes_unnoticed() {
 
 #[test]
 fn a_new_password_is_read_from_the_file_while_the_lock_is_held() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "old"]);
     stage.secret("pw", "old\n");
     let args = ["--password-file", "pw", "run", "-k", "job", "--ttl", "6s", "--"];
@@ -101,20 +101,20 @@ fn a_new_password_is_read_from_the_file_while_the_lock_is_held() {
 
 #[test]
 fn a_demoted_server_ends_the_command_in_time_and_says_why() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.run("job", &["--ttl", "2s", "--", "sh", "-c", OBEYS]).start();
     stage.written("pid");
     let lease = Duration::from_millis(stage.redis(&["PTTL", "job"]));
-    let demoted = Boot::now();
+    let demoted = BootInstant::now();
     stage.redis::<()>(&["REPLICAOF", "127.0.0.1", "1"]);
     holder.done().after_a_warning().tells(79, &["`job`", "READONLY"]);
-    assert!(Boot::now().since(demoted) < lease + Duration::from_secs(1));
+    assert!(BootInstant::now().since(demoted) < lease + Duration::from_secs(1));
     stage.run("job", &["-n", "--store-timeout", "500ms", "--", "true"]).done().says(69, &["READONLY", "server"]);
 }
 
 #[test]
 fn a_holder_restores_its_claim_at_once_after_an_empty_restart() {
-    let mut stage = Stage::new();
+    let mut stage = Fixture::new();
     let holder = stage.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
     stage.written("pid");
     let token_before = token(&stage.value("job"));
@@ -128,7 +128,7 @@ fn a_holder_restores_its_claim_at_once_after_an_empty_restart() {
 
 #[test]
 fn a_server_that_came_back_with_another_holder_stops_the_command_at_once() {
-    let mut stage = Stage::new();
+    let mut stage = Fixture::new();
     let holder = stage.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
     stage.written("pid");
     stage.server_mut().stop();
@@ -139,28 +139,28 @@ fn a_server_that_came_back_with_another_holder_stops_the_command_at_once() {
         stage.redis::<()>(&["SET", "job", "theirs"]);
         stage.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     }
-    let lost = Boot::now();
+    let lost = BootInstant::now();
     holder.done().tells(79, &["`job`", "the key is now"]);
-    assert!(Boot::now().since(lost) < Duration::from_secs(15), "the next renewal is due after 200 s");
+    assert!(BootInstant::now().since(lost) < Duration::from_secs(15), "the next renewal is due after 200 s");
     assert_eq!(stage.redis::<String>(&["GET", "job"]), "theirs");
 }
 
 #[test]
 fn force_release_now_is_noticed_at_once() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
     stage.written("pid");
-    let asked = Boot::now();
+    let asked = BootInstant::now();
     stage.rlock(["force-release", "job", "--yes", "--now"]).done().says(0, &["was held by", "two may run"]);
     holder.done().tells(79, &["`job`"]);
-    assert!(Boot::now().since(asked) < Duration::from_secs(15), "the next renewal is due after 200 s");
+    assert!(BootInstant::now().since(asked) < Duration::from_secs(15), "the next renewal is due after 200 s");
     assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
 }
 
 #[test]
 fn a_side_key_of_the_wrong_type_is_named() {
     for side in ["queue", "gone", "token"] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         stage.redis::<()>(&["RPUSH", &format!("job:rlock1:{side}:{{job}}"), "x"]);
         stage.run("job", &["--", "touch", "ran"]).done().says(78, &["job:rlock1:", "WRONGTYPE", "remove"]);
         assert!(!stage.redis::<bool>(&["EXISTS", "job"]) && !stage.path("ran").exists());
@@ -173,7 +173,7 @@ fn every_side_key_may_be_lost() {
     std::thread::scope(|scope| {
         for side in ["queue", "waiters", "holders", "token", "gone", "log"] {
             scope.spawn(move || {
-                let stage = Stage::new();
+                let stage = Fixture::new();
                 let line = "exec 9>>judge; flock -n 9 || echo overlap >> bad; echo $RLOCK_TOKEN >> tokens; sleep $1";
                 let args = |seconds| ["-q", "--ttl", "2s", "--", "sh", "-c", line, "sh", seconds];
                 let holder = stage.holder("job", &args("2.5"));

@@ -10,7 +10,7 @@ use kit::{Calls as _, TTL, after, ask, id, key, open, renew};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use rlock::store::{Foreign, Store, StoreError};
 
 use crate::{SECRET, assert_one_short_line, assert_printable, config, entry, mutated, number};
@@ -134,10 +134,14 @@ fn bound_memory() {
 fn every_request(store: &mut dyn Store) -> Vec<StoreError> {
     let key = key("k");
     let mut all = Vec::new();
-    let mut check = |what, request: &mut dyn FnMut(Boot) -> Option<StoreError>| {
+    let mut check = |what, request: &mut dyn FnMut(BootInstant) -> Option<StoreError>| {
         let by = after(10);
         all.extend(request(by));
-        assert!(Boot::now().since(by) < TOLERANCE, "{what} overran its deadline by {:?}", Boot::now().since(by));
+        assert!(
+            BootInstant::now().since(by) < TOLERANCE,
+            "{what} overran its deadline by {:?}",
+            BootInstant::now().since(by)
+        );
     };
     let shown =
         Foreign { kind: "string".into(), what: String::new(), value: vec![], left: None, seen: vec![b"x".to_vec()] };

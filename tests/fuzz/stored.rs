@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use kit::{Calls as _, Server, TTL, after, ample, ask, id, key, open, record, renew};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use rlock::claim::{Ask, Limit};
+use rlock::claim::{AcquireRequest, Limit};
 use rlock::store::{Store, StoreError};
 use serde_json::Value;
 
@@ -63,7 +63,7 @@ proptest! {
             redis::cmd("FLUSHALL").exec(&mut redis).unwrap();
             let (mut store, _) = open(&server.unix_url());
             for bits in 0..readers {
-                store.ask(&key("k"), &Ask { limit: Limit::SHARED, ..ask(bits, false) }, ample()).unwrap();
+                store.ask(&key("k"), &AcquireRequest { limit: Limit::SHARED, ..ask(bits, false) }, ample()).unwrap();
             }
             for words in &puts {
                 // One command may conflict with an earlier one.

@@ -3,10 +3,10 @@
 use proptest::prelude::*;
 use rlock::claim::{ClaimId, Entry, Limit};
 use rlock::key::Key;
-use rlock::nest::Nest;
-use rlock::report::Who;
+use rlock::lock::inherited::ClaimList;
+use rlock::registry::Url;
+use rlock::report::Owner;
 use rlock::store::redis::script::{Stored, entry_text, key_of, parse_entry, side_key};
-use rlock::stores::Url;
 
 use crate::{SECRET, assert_printable, config, entry, mutated};
 
@@ -76,7 +76,7 @@ proptest! {
         if let Stored::Holder(entry) = Stored::of(&bytes) {
             let text = entry_text(&entry);
             prop_assert_eq!(Some(*entry.clone()), parse_entry(&text));
-            let shown = Who::from_members(&entry.record).shown();
+            let shown = Owner::from_members(&entry.record).shown();
             prop_assert!(!shown.is_empty() && !shown.contains(char::is_control));
         }
     }
@@ -84,9 +84,9 @@ proptest! {
     #[test]
     fn enclosing_claims_are_passed_on(text in "([0-9a-f]{31,33}@[^,]{0,9},?|.{0,9},?){0,6}", bits: u128) {
         let (id, key) = (ClaimId::from_bits(bits), Key::parse("a b,c").unwrap());
-        let outer = text.split(',').filter_map(Nest::parse).flat_map(|nest| nest.0);
-        let value = Nest::default().with(outer).with([(id, key.clone())]).to_string();
-        let nest = Nest::parse(&value).unwrap();
+        let outer = text.split(',').filter_map(ClaimList::parse).flat_map(|nest| nest.0);
+        let value = ClaimList::default().with(outer).with([(id, key.clone())]).to_string();
+        let nest = ClaimList::parse(&value).unwrap();
         prop_assert_eq!(nest.on(&key).next(), Some(id));
         // Nesting again neither loses nor duplicates a claim.
         prop_assert_eq!(nest.with([(id, key)]).to_string(), value);

@@ -1,6 +1,6 @@
 //! The ACL rules that the releases gave out still suffice. An administrator does not revisit them at an upgrade.
 
-use kit::{Cluster, Cmd, Place, Quorum, Redis, Sentinel, Server, Stage, pasted, until};
+use kit::{Cluster, Cmd, Fixture, Place, Quorum, Redis, Sentinel, Server, pasted, until};
 
 use crate::facts::{Facts, fixture};
 use crate::{output, started, typed};
@@ -8,11 +8,11 @@ use crate::{output, started, typed};
 const SUBCOMMANDS: &str = "run acquire renew release force-release inspect ttl list history stats check metrics doctor";
 
 /// A store that has a user for each subcommand, of the same name.
-struct Limited<'a, P>(&'a Stage<P>);
+struct Limited<'a, P>(&'a Fixture<P>);
 
 impl<'a, P: Place> Limited<'a, P> {
     /// Gives each user the release's rule `name`, or without a name the rule for its own subcommand.
-    fn new(stage: &'a Stage<P>, servers: &[Server], release: &str, name: Option<&str>) -> Self {
+    fn new(stage: &'a Fixture<P>, servers: &[Server], release: &str, name: Option<&str>) -> Self {
         let rules = Facts::parse(&fixture(release, "acl.txt"));
         for user in SUBCOMMANDS.split(' ') {
             let rule = pasted(&rules.words(name.unwrap_or(user)).join(" "));
@@ -120,7 +120,7 @@ impl Limited<'_, Redis> {
     }
 }
 
-fn suffices_on_one_server<'a>(stage: &'a Stage<Redis>, release: &str, name: Option<&str>) -> Limited<'a, Redis> {
+fn suffices_on_one_server<'a>(stage: &'a Fixture<Redis>, release: &str, name: Option<&str>) -> Limited<'a, Redis> {
     let limited = Limited::new(stage, std::slice::from_ref(stage.server()), release, name);
     limited.locks_and_looks();
     limited.removes_foreign_locks();
@@ -130,24 +130,24 @@ fn suffices_on_one_server<'a>(stage: &'a Stage<Redis>, release: &str, name: Opti
 #[test]
 fn the_rule_in_the_first_readme_suffices() {
     // That release had no `doctor`.
-    suffices_on_one_server(&Stage::single(), "3073d74", Some("readme"));
+    suffices_on_one_server(&Fixture::single(), "3073d74", Some("readme"));
 }
 
 #[test]
 fn the_rule_in_the_second_readme_suffices() {
-    suffices_on_one_server(&Stage::single(), "2b857de", Some("readme")).satisfies_doctor();
+    suffices_on_one_server(&Fixture::single(), "2b857de", Some("readme")).satisfies_doctor();
 }
 
 #[test]
 fn doctors_rule_suffices() {
     for name in ["all", "no-star"] {
-        suffices_on_one_server(&Stage::single(), "2b857de", Some(name)).satisfies_doctor();
+        suffices_on_one_server(&Fixture::single(), "2b857de", Some(name)).satisfies_doctor();
     }
 }
 
 #[test]
 fn doctors_rule_for_each_subcommand_suffices() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let limited = suffices_on_one_server(&stage, "2b857de", None);
     assert_eq!(limited.rlock("doctor --json").done().json()[0]["nodes"][0]["facts"]["role"], "master");
     let holder = started(&stage, limited.rlock("run -k job:r --ttl 20s"));
@@ -157,7 +157,7 @@ fn doctors_rule_for_each_subcommand_suffices() {
     holder.done().code(0);
 }
 
-fn suffices<'a, P: Place>(stage: &'a Stage<P>, servers: &[Server], name: &str) -> Limited<'a, P> {
+fn suffices<'a, P: Place>(stage: &'a Fixture<P>, servers: &[Server], name: &str) -> Limited<'a, P> {
     let limited = Limited::new(stage, servers, "2b857de", Some(name));
     limited.locks_and_looks();
     limited.satisfies_doctor();
@@ -180,25 +180,25 @@ impl Place for ThirdDatabase {
 
 #[test]
 fn doctors_rule_suffices_in_another_database() {
-    let stage = Stage::<ThirdDatabase>::new();
+    let stage = Fixture::<ThirdDatabase>::new();
     suffices(&stage, std::slice::from_ref(&stage.place.0), "database");
 }
 
 #[test]
 fn doctors_rule_suffices_under_sentinel() {
-    let stage = Stage::<Sentinel>::new();
+    let stage = Fixture::<Sentinel>::new();
     stage.place.servers()[0].await_replicas(2);
     suffices(&stage, stage.place.servers(), "sentinel").works("run -k job:w --wait-replicas 1 true");
 }
 
 #[test]
 fn doctors_rule_suffices_in_a_cluster() {
-    let stage = Stage::<Cluster>::new();
+    let stage = Fixture::<Cluster>::new();
     suffices(&stage, stage.place.servers(), "cluster");
 }
 
 #[test]
 fn doctors_rule_suffices_on_a_quorum() {
-    let stage = Stage::<Quorum<3>>::new();
+    let stage = Fixture::<Quorum<3>>::new();
     suffices(&stage, stage.place.servers(), "quorum");
 }

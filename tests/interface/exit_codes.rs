@@ -2,7 +2,7 @@
 
 use std::os::unix::process::ExitStatusExt as _;
 
-use kit::{Done, Place, Redis, Stage};
+use kit::{Done, Fixture, Place, Redis};
 use nix::sys::signal::Signal;
 
 use crate::facts::Facts;
@@ -74,7 +74,7 @@ const ON_A_STORE: &[&str] = &[
 ];
 
 /// How the process ended, and the outcome in its report. Empties the report for the next one.
-fn ending<P: Place>(stage: &Stage<P>, done: &Done) -> Vec<String> {
+fn ending<P: Place>(stage: &Fixture<P>, done: &Done) -> Vec<String> {
     let signal = || format!("signal={}", done.status.signal().unwrap());
     let mut words = vec![done.status.code().map_or_else(signal, |code| code.to_string())];
     for report in stage.reports("report") {
@@ -90,7 +90,7 @@ fn reported(line: &str) -> String {
 
 #[test]
 fn exit_codes_remain() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let mut facts = Facts::default();
     let mut note = |subject: &str, done: Done| facts.add(subject, ending(&stage, &done));
     stage.write("plain", "text");
@@ -127,7 +127,7 @@ fn exit_codes_remain() {
     facts.include("exit-codes.txt");
 }
 
-fn claims(stage: &Stage<Redis>, note: &mut impl FnMut(&str, Done)) {
+fn claims(stage: &Fixture<Redis>, note: &mut impl FnMut(&str, Done)) {
     let claim = output(stage, "acquire -k job --ttl 1h");
     note("renew", typed(stage, &format!("renew {claim}")).done());
     note("release", typed(stage, &format!("release {claim}")).done());

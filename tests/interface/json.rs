@@ -1,6 +1,6 @@
 //! The fields of `--json` and `--report`, with their types.
 
-use kit::{ConsulPrefix, Directory, Etcd, Place, Quorum, Redis, Server, Stage, ZooKeeper, json_lines, until};
+use kit::{ConsulPrefix, Directory, Etcd, Fixture, Place, Quorum, Redis, Server, ZooKeeper, json_lines, until};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -46,14 +46,14 @@ impl Facts {
     }
 
     /// Runs `line` with `--json`, and adds its output to the facts of its subcommand.
-    fn add_output<P: Place>(&mut self, stage: &Stage<P>, line: &str) {
+    fn add_output<P: Place>(&mut self, stage: &Fixture<P>, line: &str) {
         let done = typed(stage, &format!("--json {line}")).done();
         assert_ne!(done.stdout, "", "{line}: {done:?}");
         self.add_json(line.split(' ').next().unwrap(), &done.json());
     }
 
     /// Leaves out the findings, which on most stores depend on the host.
-    fn add_doctor<P: Place>(&mut self, stage: &Stage<P>) {
+    fn add_doctor<P: Place>(&mut self, stage: &Fixture<P>) {
         let mut report = typed(stage, "doctor --json").done().json().remove(0);
         report["findings"].as_array_mut().unwrap().clear();
         self.add_json("doctor", &[report]);
@@ -63,7 +63,7 @@ impl Facts {
 /// Every optional field of an owner has a value. A holder that misses a wake-up renews before the test gives up.
 const OWNER: &str = "-k job -k other --ttl 1m --label note --on-lost pause --report report";
 
-fn a_holder_and_a_waiter<P: Place>(stage: &Stage<P>, facts: &mut Facts) {
+fn a_holder_and_a_waiter<P: Place>(stage: &Fixture<P>, facts: &mut Facts) {
     output(stage, &format!("run {OWNER} true"));
     let holder = started(stage, typed(stage, &format!("run {OWNER}")));
     let waiter = typed(stage, &format!("run {OWNER} true")).start();
@@ -83,7 +83,7 @@ fn a_holder_and_a_waiter<P: Place>(stage: &Stage<P>, facts: &mut Facts) {
     holder.done().code(79);
 }
 
-fn json_of<P: Place>(stage: &Stage<P>) -> Facts {
+fn json_of<P: Place>(stage: &Fixture<P>) -> Facts {
     let mut facts = Facts::default();
     a_holder_and_a_waiter(stage, &mut facts);
     output(stage, "run -k kept --hold-at-least 1h --report report true");
@@ -101,12 +101,12 @@ fn json_of<P: Place>(stage: &Stage<P>) -> Facts {
 
 #[test]
 fn fields_remain_in_a_directory() {
-    json_of(&Stage::<Directory>::new()).include("json-local.txt");
+    json_of(&Fixture::<Directory>::new()).include("json-local.txt");
 }
 
 #[test]
 fn fields_remain_on_redis() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let mut facts = json_of(&stage);
     stage.redis::<()>(&["SET", "foreign", "value", "EX", "3600"]);
     for line in
@@ -121,7 +121,7 @@ fn fields_remain_on_redis() {
 
 #[test]
 fn the_fields_of_a_quorum_remain() {
-    let mut stage = Stage::<Quorum<3>>::new();
+    let mut stage = Fixture::<Quorum<3>>::new();
     stage.place.servers_mut()[2].stop();
     let mut facts = Facts::default();
     output(&stage, "acquire -k job --ttl 1h");
@@ -133,7 +133,7 @@ fn the_fields_of_a_quorum_remain() {
 
 #[test]
 fn the_fields_of_etcd_remain() {
-    let stage = Stage::<Etcd>::new();
+    let stage = Fixture::<Etcd>::new();
     let mut facts = Facts::default();
     facts.add_doctor(&stage);
     output(&stage, "acquire -k job --ttl 1h");
@@ -145,7 +145,7 @@ fn the_fields_of_etcd_remain() {
 
 fn doctor_of<P: Place>() -> Facts {
     let mut facts = Facts::default();
-    facts.add_doctor(&Stage::<P>::new());
+    facts.add_doctor(&Fixture::<P>::new());
     facts
 }
 
@@ -161,7 +161,7 @@ fn the_fields_of_consul_remain() {
 
 #[test]
 fn the_fields_of_a_run_in_trouble_remain() {
-    let stage = Stage::<Redis>::on(Server::with_own_clock(&["user app on >pw ~* +@all"]));
+    let stage = Fixture::<Redis>::on(Server::with_own_clock(&["user app on >pw ~* +@all"]));
     let mut facts = Facts::default();
     let app = stage.url().replace("://", "://app:pw@");
     let _paused =

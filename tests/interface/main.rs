@@ -13,21 +13,21 @@ mod json;
 mod options;
 mod text;
 
-use kit::{Cmd, Place, Running, Stage, rlock};
+use kit::{Cmd, Fixture, Place, Running, rlock};
 
 /// rlock with the arguments in `line`.
-fn typed<P: Place>(stage: &Stage<P>, line: &str) -> Cmd {
+fn typed<P: Place>(stage: &Fixture<P>, line: &str) -> Cmd {
     stage.rlock(line.split_whitespace())
 }
 
 /// The output of a command line that must succeed.
 #[track_caller]
-fn output<P: Place>(stage: &Stage<P>, line: &str) -> String {
+fn output<P: Place>(stage: &Fixture<P>, line: &str) -> String {
     typed(stage, line).done().code(0).stdout
 }
 
-/// Starts `run` and waits until its command runs. The command ends on [`Stage::go`].
-fn started<P: Place>(stage: &Stage<P>, mut run: Cmd) -> Running {
+/// Starts `run` and waits until its command runs. The command ends on [`Fixture::go`].
+fn started<P: Place>(stage: &Fixture<P>, mut run: Cmd) -> Running {
     stage.fifo("go");
     stage.write("started", "");
     run.0.args(["-c", "echo yes > started; read x < go"]);

@@ -1,6 +1,6 @@
 //! Subcommands, options, config keys and environment variables.
 
-use kit::{Directory, Stage, rlock};
+use kit::{Directory, Fixture, rlock};
 
 use crate::facts::Facts;
 use crate::{output, typed};
@@ -71,7 +71,7 @@ fn subcommands_and_options_remain() {
 
 #[test]
 fn config_keys_take_the_same_types() {
-    let stage = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
     let list_with = |line: String| {
         stage.secret("config", &line);
         typed(&stage, "list --config config").done()
@@ -113,7 +113,7 @@ fn assignments(text: &str) -> Vec<String> {
 
 #[test]
 fn variables_are_set_as_before() {
-    let stage = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
     let mut facts = Facts::default();
     let print = r#"for name in KEY TOKEN CLAIM; do echo "RLOCK_$name=$(printenv RLOCK_$name | paste -sd '|')"; done"#;
     for line in ["run -k a", "run -k b -k a", "run -k a -s"] {
@@ -128,8 +128,8 @@ fn variables_are_set_as_before() {
 
 #[test]
 fn variables_are_read_as_before() {
-    let stage = Stage::<Directory>::new();
-    let other = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
+    let other = Fixture::<Directory>::new();
     stage.secret("config", &format!("url = '{}'\nttl = '1h'", other.url()));
     // RLOCK_CONFIG gives the ttl, and RLOCK_URL overrides the file.
     let claim = typed(&stage, "acquire -k job").env("RLOCK_CONFIG", "config").done().code(0).stdout;

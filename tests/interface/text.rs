@@ -1,6 +1,6 @@
 //! The columns of tables, the lines that monitoring reads, and the metrics.
 
-use kit::{Quorum, Stage};
+use kit::{Fixture, Quorum};
 
 use crate::facts::Facts;
 use crate::{output, typed};
@@ -12,7 +12,7 @@ fn cells(table: &str) -> Vec<&str> {
 
 #[test]
 fn columns_keep_their_order() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let mut facts = Facts::default();
     output(&stage, "run -k job true");
     output(&stage, "acquire -k job --ttl 1h");
@@ -29,7 +29,7 @@ fn columns_keep_their_order() {
     facts.add("check, performance data", data.split(' ').map(|datum| datum.split('=').next().unwrap()));
     facts.add("check, a problem", typed(&stage, "check free --max-age 1h").done().stdout.split(' ').take(4));
 
-    let quorum = Stage::<Quorum<3>>::new();
+    let quorum = Fixture::<Quorum<3>>::new();
     output(&quorum, "acquire -k job --ttl 1h");
     facts.add("list, on a quorum", cells(&output(&quorum, "list")));
     facts.begin_with("columns.txt");
@@ -50,7 +50,7 @@ fn add_metrics(facts: &mut Facts, source: &str, text: &str) {
 
 #[test]
 fn metrics_keep_their_names_and_labels() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let mut facts = Facts::default();
     output(&stage, "run -k job --metrics run.prom true");
     add_metrics(&mut facts, "run", &stage.written("run.prom"));

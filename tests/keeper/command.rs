@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use kit::promptly;
 use nix::unistd::{getpgid, getsid};
-use rlock::child::Ending;
+use rlock::child::ChildStatus;
 use rlock::keeper::{Environment, KeeperEvent};
 
 use crate::rig::{Rig, alive, signal, stop};
@@ -37,13 +37,13 @@ pub(crate) const TESTS: &[(&str, fn())] = named![
     the_parent_can_die_of_any_signal,
 ];
 
-fn ending_of(rig: Rig, command: &[&str]) -> Ending {
+fn ending_of(rig: Rig, command: &[&str]) -> ChildStatus {
     rig.run(command).0.ending()
 }
 
 fn every_exit_code_comes_through() {
     for code in 0..=255 {
-        assert_eq!(ending_of(Rig::new(), &["sh", "-c", &format!("exit {code}")]), Ending::Code(code));
+        assert_eq!(ending_of(Rig::new(), &["sh", "-c", &format!("exit {code}")]), ChildStatus::Code(code));
     }
 }
 
@@ -51,7 +51,7 @@ fn every_fatal_signal_comes_through() {
     for number in [1, 2, 3, 6, 9, 10, 11, 13, 14, 15, 34, 64] {
         let (mut parent, first) = Rig::new().run(&["sleep", "1000"]);
         signal(first, number);
-        assert_eq!(parent.ending(), Ending::Signal(number));
+        assert_eq!(parent.ending(), ChildStatus::Signal(number));
     }
 }
 
@@ -75,7 +75,7 @@ fn the_command_has_exactly_the_given_descriptors() {
     assert!(command.status().unwrap().success());
 
     let (mut parent, _) = rig.run(&list);
-    assert_eq!(parent.ending(), Ending::Code(0));
+    assert_eq!(parent.ending(), ChildStatus::Code(0));
     let read = |name: &str| fs::read_to_string(parent.path().join(name)).unwrap().replace("directly", "stdout");
     let (expected, given) = (descriptors(&read("directly")), descriptors(&read("stdout")));
     assert!(expected.iter().any(|(number, target)| *number == 7 && target.ends_with("/seven")), "{expected:?}");
@@ -101,7 +101,7 @@ fn the_environment_is_exact() {
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     let set = vec![pair("RLOCK_KEY", "inner\nschlüssel"), pair("RLOCK_CLAIM", "")];
     parent.spawn_with(&Environment { set, unset: vec!["RLOCK_TOKEN".into(), "NEVER_SET".into()] });
-    assert_eq!(parent.ending(), Ending::Code(0));
+    assert_eq!(parent.ending(), ChildStatus::Code(0));
     let given = fs::read_to_string(parent.path().join("stdout")).unwrap();
     let mut given: Vec<_> = given.split_terminator('\0').collect();
     given.sort_unstable();
@@ -118,7 +118,7 @@ fn mask_and_dispositions_are_those_at_entry() {
     for way in ways {
         let direct = Command::new(way[0]).args(&way[1..]).args(show).output().unwrap().stdout;
         let (mut parent, _) = Rig::new().through(way).run(&show);
-        assert_eq!(parent.ending(), Ending::Code(0));
+        assert_eq!(parent.ending(), ChildStatus::Code(0));
         assert_eq!(parent.lines_of("stdout", 2).join("\n") + "\n", String::from_utf8(direct).unwrap(), "{way:?}");
     }
 }
@@ -166,7 +166,7 @@ fn stops_and_continues_are_reported() {
         assert_eq!(parent.event(), KeeperEvent::Continued);
     }
     signal(first, libc::SIGTERM);
-    assert_eq!(parent.ending(), Ending::Signal(libc::SIGTERM));
+    assert_eq!(parent.ending(), ChildStatus::Signal(libc::SIGTERM));
     assert_eq!(crate::rig::state(first), Some('Z'), "the zombie reserves its pid");
     parent.order("done");
     assert_eq!(parent.end(), 0);
@@ -220,7 +220,7 @@ fn write_script(rig: &Rig, text: &str) {
 fn a_script_without_an_interpreter_line_runs() {
     let rig = Rig::new();
     write_script(&rig, "exit $(($# + 40))\n");
-    assert_eq!(ending_of(rig, &["./script", "a", "b c"]), Ending::Code(42));
+    assert_eq!(ending_of(rig, &["./script", "a", "b c"]), ChildStatus::Code(42));
 }
 
 fn a_failed_start_is_reported() {
@@ -247,7 +247,7 @@ fn a_missing_program_forks_no_keeper() {
 fn it_works_with_closed_streams() {
     let rig = Rig::new().through(&["sh", "-c", r#"exec "$0" "$@" <&- >&- 2>&-"#]);
     let (mut parent, _) = rig.run(&["sh", "-c", "ls -l /proc/$$/fd | cat >fds; exit 5"]);
-    assert_eq!(parent.ending(), Ending::Code(5));
+    assert_eq!(parent.ending(), ChildStatus::Code(5));
     let null = |number| (number, "/dev/null".to_owned());
     let listing = fs::read_to_string(parent.path().join("fds")).unwrap();
     let shell: Vec<_> = descriptors(&listing).into_iter().filter(|(number, _)| *number < 3).collect();
@@ -257,7 +257,7 @@ fn it_works_with_closed_streams() {
 fn it_works_with_few_descriptors() {
     let rig = Rig::new().through(&["sh", "-c", r#"ulimit -n 16; exec "$0" "$@""#]);
     let (mut parent, _) = rig.run(&["sh", "-c", "sleep 1000 & sleep 1000 & kill -9 $$"]);
-    assert_eq!(parent.ending(), Ending::Signal(9));
+    assert_eq!(parent.ending(), ChildStatus::Signal(9));
     assert_eq!(parent.kill_tree(5000), []);
     assert_eq!(parent.processes().len(), 2, "the parent and the keeper");
 }
@@ -266,7 +266,7 @@ fn it_works_as_pid_1() {
     let rig = Rig::new().through(&["unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc"]);
     let (mut parent, first) = rig.run(&["sh", "-c", "sleep 1000 & setsid sleep 1000 & kill -15 $$"]);
     assert!(parent.keeper.as_raw() < 10 && first.as_raw() < 10, "small numbers: a namespace of its own");
-    assert_eq!(parent.ending(), Ending::Signal(libc::SIGTERM));
+    assert_eq!(parent.ending(), ChildStatus::Signal(libc::SIGTERM));
     assert_eq!(parent.kill_tree(5000), []);
     parent.order(&format!("die {}", libc::SIGTERM));
     assert_eq!(parent.end(), 99, "PID 1 survives its own signal and exits instead");
@@ -280,7 +280,7 @@ fn a_foreign_proc_is_refused() {
 
 fn done_leaves_the_background_alone() {
     let (mut parent, _) = Rig::new().run(&["sh", "-c", "sleep 1000 & echo $! >pid; exit 3"]);
-    assert_eq!(parent.ending(), Ending::Code(3));
+    assert_eq!(parent.ending(), ChildStatus::Code(3));
     let background = parent.pids_of("pid", 1)[0];
     // The order reaches a stopped keeper too.
     stop(parent.keeper);

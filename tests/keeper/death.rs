@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use kit::promptly;
 use nix::unistd::Pid;
-use rlock::child::Ending;
-use rlock::clock::Boot;
+use rlock::child::ChildStatus;
+use rlock::clock::BootInstant;
 use rlock::keeper::KeeperEvent;
 
 use crate::rig::{Parent, Rig, alive, all_alive, all_die, signal, state, stop};
@@ -48,7 +48,7 @@ fn family() -> (Parent, Pid, Vec<Pid>) {
 }
 
 /// The family, with the keeper armed for these instants from the start.
-fn family_until(instants: Option<(Option<Boot>, Boot)>) -> (Parent, Pid, Vec<Pid>) {
+fn family_until(instants: Option<(Option<BootInstant>, BootInstant)>) -> (Parent, Pid, Vec<Pid>) {
     let mut parent = Rig::new().start(&["sh", "-c", FAMILY]);
     if let Some((signal_at, kill_at)) = instants {
         parent.instants(signal_at, kill_at);
@@ -109,7 +109,7 @@ fn both_are_killed() {
 
 /// Stops the given processes, and checks that TERM still comes after 1 s and KILL after 1.5 s.
 fn dies_on_time(stopped: impl Fn(&Parent) -> Vec<Pid>) {
-    let signal_at = Boot::now() + Duration::from_secs(1);
+    let signal_at = BootInstant::now() + Duration::from_secs(1);
     let kill_at = signal_at + Duration::from_millis(500);
     let (mut parent, _, pids) = family_until(Some((Some(signal_at), kill_at)));
     let all = tree(&parent);
@@ -117,16 +117,16 @@ fn dies_on_time(stopped: impl Fn(&Parent) -> Vec<Pid>) {
     for pid in &stopped {
         stop(*pid);
     }
-    assert!(Boot::now() < signal_at, "the machine is too slow for this test");
+    assert!(BootInstant::now() < signal_at, "the machine is too slow for this test");
 
     // The first signal is not early, and it resumes stopped processes. How soon it is logged is up to the shell.
     promptly("the first signal", || !parent.lines_of("signals", 0).is_empty());
-    let noted = Boot::now();
+    let noted = BootInstant::now();
     assert!(noted >= signal_at && noted < kill_at, "{:?} late", noted.since(signal_at));
     all_alive(&pids);
 
     promptly("the tree is dead", || !all.iter().any(|pid| alive(*pid)));
-    let dead = Boot::now();
+    let dead = BootInstant::now();
     assert!(dead >= kill_at && dead < kill_at + SLACK, "{:?} late", dead.since(kill_at));
     assert_eq!(tree(&parent), [], "processes forked later are dead too");
     assert_eq!(parent.lines_of("signals", 1), ["TERM"], "once");
@@ -143,7 +143,7 @@ fn dies_on_time(stopped: impl Fn(&Parent) -> Vec<Pid>) {
         }
     }
     assert_eq!(events[0], KeeperEvent::Signalled { left: vec![] });
-    assert!(events[1..].contains(&KeeperEvent::Ended(Ending::Signal(libc::SIGKILL))), "{events:?}");
+    assert!(events[1..].contains(&KeeperEvent::Ended(ChildStatus::Signal(libc::SIGKILL))), "{events:?}");
     assert!(events[1..].contains(&KeeperEvent::Killed { left: vec![] }), "{events:?}");
     parent.order("done");
     assert_eq!(parent.end(), 0);
@@ -163,17 +163,17 @@ fn everything_is_stopped() {
 }
 
 fn the_parent_is_killed_while_the_keeper_is_stopped() {
-    let kill_at = Boot::now() + Duration::from_secs(1);
+    let kill_at = BootInstant::now() + Duration::from_secs(1);
     let (parent, _, _) = family_until(Some((None, kill_at)));
     let all = tree(&parent);
     stop(parent.keeper);
     signal(parent.pid(), libc::SIGKILL);
     promptly("the tree is dead", || !all.iter().any(|pid| alive(*pid)));
-    assert!(Boot::now() < kill_at + SLACK);
+    assert!(BootInstant::now() < kill_at + SLACK);
 }
 
 fn a_stopped_keeper_misses_no_renewal() {
-    let first_kill = Boot::now() + Duration::from_secs(1);
+    let first_kill = BootInstant::now() + Duration::from_secs(1);
     let first_signal = first_kill.before(Duration::from_millis(100));
     let (mut parent, _, pids) = family_until(Some((Some(first_signal), first_kill)));
     stop(parent.keeper);
@@ -181,37 +181,37 @@ fn a_stopped_keeper_misses_no_renewal() {
     for step in 1..=3000 {
         parent.instants(Some(first_kill + Duration::from_millis(step)), first_kill + Duration::from_millis(step + 100));
     }
-    let last = Boot::now() + Duration::from_secs(3600);
+    let last = BootInstant::now() + Duration::from_secs(3600);
     parent.instants(Some(last), last + Duration::from_secs(1));
-    assert!(Boot::now() < first_signal, "the machine is too slow for this test");
+    assert!(BootInstant::now() < first_signal, "the machine is too slow for this test");
     promptly("its timer wakes the keeper", || state(parent.keeper) != Some('T'));
-    promptly("all old instants are past", || Boot::now() > first_kill + Duration::from_millis(3200));
+    promptly("all old instants are past", || BootInstant::now() > first_kill + Duration::from_millis(3200));
     all_alive(&pids);
     assert_eq!(parent.lines_of("signals", 0), [""; 0]);
     // The keeper still works.
-    let now = Boot::now();
+    let now = BootInstant::now();
     parent.instants(None, now);
     assert!(all_die(&pids, SLACK));
 }
 
 fn without_a_first_signal_there_is_only_kill() {
     let (mut parent, _, pids) = family();
-    let kill_at = Boot::now() + Duration::from_millis(300);
+    let kill_at = BootInstant::now() + Duration::from_millis(300);
     parent.instants(None, kill_at);
     promptly("the tree is dead", || !pids.iter().any(|pid| alive(*pid)));
-    assert!(Boot::now() >= kill_at);
+    assert!(BootInstant::now() >= kill_at);
     let events = [parent.event(), parent.event()];
-    assert!(events.contains(&KeeperEvent::Ended(Ending::Signal(libc::SIGKILL))), "{events:?}");
+    assert!(events.contains(&KeeperEvent::Ended(ChildStatus::Signal(libc::SIGKILL))), "{events:?}");
     assert!(events.contains(&KeeperEvent::Killed { left: vec![] }), "{events:?}");
     assert_eq!(parent.lines_of("signals", 0), [""; 0]);
 }
 
 fn instants_can_be_cancelled() {
     let (mut parent, _, pids) = family();
-    let kill_at = Boot::now() + Duration::from_millis(200);
+    let kill_at = BootInstant::now() + Duration::from_millis(200);
     parent.instants(None, kill_at);
     parent.obeyed("instants - -");
-    promptly("the instant is past", || Boot::now() > kill_at + SLACK);
+    promptly("the instant is past", || BootInstant::now() > kill_at + SLACK);
     all_alive(&pids);
 }
 
@@ -221,7 +221,7 @@ fn nothing_was_spawned() {
     promptly("the keeper exits", || !alive(parent.keeper));
 
     let mut parent = Rig::new().start(&["sleep", "1000"]);
-    parent.instants(None, Boot::now());
+    parent.instants(None, BootInstant::now());
     parent.order("done");
     assert_eq!(parent.end(), 0);
     promptly("the keeper exits", || !alive(parent.keeper));
@@ -232,18 +232,18 @@ fn a_command_that_stops_its_keeper_at_once_dies_in_time() {
     let mut parent = Rig::new().start(&["sh", "-c", "kill -STOP $PPID; echo $$ >pids; sleep 1000"]);
     // The keeper reads both orders in one iteration.
     stop(parent.keeper);
-    let kill_at = Boot::now() + Duration::from_secs(1);
+    let kill_at = BootInstant::now() + Duration::from_secs(1);
     parent.instants(None, kill_at);
     parent.obeyed("spawn {\"set\":[],\"unset\":[]}");
     signal(parent.keeper, libc::SIGCONT);
     let pids = parent.pids_of("pids", 1);
     promptly("it is dead", || !alive(pids[0]));
-    let late = Boot::now().since(kill_at);
+    let late = BootInstant::now().since(kill_at);
     assert!(late < SLACK, "dead {late:?} after the instant");
 }
 
 /// A parent whose stopped keeper has not yet read the order to start the command.
-fn ordered(instants: Option<(Option<Boot>, Boot)>) -> Parent {
+fn ordered(instants: Option<(Option<BootInstant>, BootInstant)>) -> Parent {
     let mut parent = Rig::new().start(&["sh", "-c", "echo ran >ran"]);
     stop(parent.keeper);
     if let Some((signal_at, kill_at)) = instants {
@@ -262,7 +262,7 @@ fn an_order_that_the_parent_did_not_survive_starts_nothing() {
 }
 
 fn an_order_that_outlived_the_lease_starts_nothing() {
-    let soon = Boot::now() + Duration::from_millis(200);
+    let soon = BootInstant::now() + Duration::from_millis(200);
     for instants in [(Some(soon), soon + Duration::from_secs(100)), (None, soon)] {
         let mut parent = ordered(Some(instants));
         promptly("the instant passes", || soon.left().is_zero());
@@ -280,7 +280,7 @@ fn a_keeper_that_was_not_ready_to_start_is_killed_too() {
 }
 
 fn a_keeper_that_has_killed_ends_with_its_parent() {
-    let kill_at = Boot::now() + Duration::from_millis(500);
+    let kill_at = BootInstant::now() + Duration::from_millis(500);
     let (parent, _, pids) = family_until(Some((None, kill_at)));
     stop(parent.pid());
     promptly("the tree is dead", || !pids.iter().any(|pid| alive(*pid)));
@@ -291,7 +291,7 @@ fn a_keeper_that_has_killed_ends_with_its_parent() {
 
 fn a_kill_is_reported_before_the_exit_it_causes() {
     let (mut parent, _) = Rig::new().run(&["sleep", "1000"]);
-    parent.instants(None, Boot::now());
+    parent.instants(None, BootInstant::now());
     assert_eq!(parent.event(), KeeperEvent::Killed { left: vec![] });
-    assert_eq!(parent.ending(), Ending::Signal(libc::SIGKILL));
+    assert_eq!(parent.ending(), ChildStatus::Signal(libc::SIGKILL));
 }

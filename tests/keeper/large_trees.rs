@@ -17,12 +17,12 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::stat::Mode;
 use nix::unistd::Pid;
-use rlock::clock::{Boot, wall_ms};
+use rlock::clock::{BootInstant, wall_ms};
 
 pub(crate) const TESTS: &[(&str, fn())] =
     named![large_trees_are_dead_before_their_lease_ends, so_are_trees_that_grew_after_the_last_renewal];
 
-type Stage = kit::Stage<Redis>;
+type Fixture = kit::Fixture<Redis>;
 
 /// Processes, threads per process, and whether they are orphans.
 const TREES: &[[&str; 3]] = &[["1000", "1", "0"], ["1000", "9", "0"], ["3000", "1", "1"]];
@@ -53,26 +53,26 @@ fn ready(out: impl Read) {
 }
 
 /// How long the tree that `command` starts takes to die once `send` has sent KILL.
-fn time_to_die(stage: &Stage, mut command: Command, send: fn(Pid, Signal) -> nix::Result<()>) -> Duration {
+fn time_to_die(stage: &Fixture, mut command: Command, send: fn(Pid, Signal) -> nix::Result<()>) -> Duration {
     let watch = Watch::new(&stage.path("fifo"));
     let mut child = command.spawn().unwrap();
     ready(child.stdout.take().unwrap());
-    let began = Boot::now();
+    let began = BootInstant::now();
     send(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGKILL).unwrap();
     watch.await_end();
-    let took = Boot::now().since(began);
+    let took = BootInstant::now().since(began);
     child.wait().unwrap();
     until("the key is free", || (!stage.is_held("job")).then_some(()));
     took
 }
 
-fn without_rlock(stage: &Stage, tree: &[&str; 3]) -> Command {
+fn without_rlock(stage: &Fixture, tree: &[&str; 3]) -> Command {
     let mut command = Command::new(stage.path("tree"));
     command.args(tree).arg(stage.path("fifo")).stdout(Stdio::piped()).process_group(0);
     command
 }
 
-fn run(stage: &Stage, tree: &[&str; 3]) -> Command {
+fn run(stage: &Fixture, tree: &[&str; 3]) -> Command {
     let mut words = vec!["--ttl", "3s", "--", "./tree"];
     words.extend(tree);
     words.push("fifo");
@@ -82,7 +82,7 @@ fn run(stage: &Stage, tree: &[&str; 3]) -> Command {
 }
 
 /// Freezes the server and returns how many milliseconds before the lease's expiry the tree is dead; negative if late.
-fn before_the_end(stage: &Stage, tree: &[&str; 3]) -> i64 {
+fn before_the_end(stage: &Fixture, tree: &[&str; 3]) -> i64 {
     let watch = Watch::new(&stage.path("fifo"));
     let mut child = run(stage, tree).spawn().unwrap();
     ready(child.stdout.take().unwrap());
@@ -102,8 +102,8 @@ fn before_the_end(stage: &Stage, tree: &[&str; 3]) -> i64 {
     spare
 }
 
-fn stage_with_tree() -> Stage {
-    let stage = Stage::new();
+fn stage_with_tree() -> Fixture {
+    let stage = Fixture::new();
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/keeper/tree.c");
     let built = Command::new("cc").args(["-O1", "-pthread", "-o"]).arg(stage.path("tree")).arg(source).status();
     assert!(built.unwrap().success());
@@ -126,7 +126,7 @@ fn large_trees_are_dead_before_their_lease_ends() {
 
 /// Freezes the server after a renewal that found one process, and only then lets the tree grow. Returns the same as
 /// [`before_the_end`].
-fn grown_in_an_outage(stage: &Stage, tree: &[&str; 3]) -> i64 {
+fn grown_in_an_outage(stage: &Fixture, tree: &[&str; 3]) -> i64 {
     let watch = Watch::new(&stage.path("fifo"));
     stage.fifo("go");
     let line = format!("read x < go; exec ./tree {} fifo", tree.join(" "));

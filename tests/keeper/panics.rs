@@ -7,11 +7,11 @@ use std::os::fd::BorrowedFd;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use rlock::claim::{ClaimId, Op, Said};
-use rlock::clock::Boot;
+use rlock::claim::{ClaimId, Op, OpResult};
+use rlock::clock::BootInstant;
 use rlock::key::Key;
 use rlock::settings::{Settings, Task};
-use rlock::store::{Can, Find, Foreign, Line, Look, Options, Reply, Store};
+use rlock::store::{Capabilities, ConnectionState, Foreign, KeyStatus, Options, SearchEvent, Store, StoreResult};
 
 /// The first argument that makes this program act as rlock.
 pub(crate) const ROLE: &str = "rlock-that-panics";
@@ -26,7 +26,7 @@ struct Panics {
 }
 
 impl Store for Panics {
-    fn can(&self) -> Can {
+    fn can(&self) -> Capabilities {
         self.store.can()
     }
 
@@ -38,11 +38,11 @@ impl Store for Panics {
         self.store.name()
     }
 
-    fn line(&self) -> Line {
+    fn line(&self) -> ConnectionState {
         self.store.line()
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
         match op {
             Op::Ask(_) => assert!(!self.at_once, "an ask\nthat failed"),
             Op::Renew(_) => panic!("a renewal\nthat failed"),
@@ -51,19 +51,24 @@ impl Store for Panics {
         self.store.obey(key, op, by)
     }
 
-    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         self.store.look(key, by)
     }
 
-    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         self.store.search(pattern, step, each)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
         self.store.remove_foreign(key, shown, by)
     }
 
-    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.store.wait(claims, until)
     }
 }

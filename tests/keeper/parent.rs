@@ -11,9 +11,9 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use rlock::child::Program;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use rlock::exit::Error;
-use rlock::keeper::Instants;
+use rlock::keeper::Deadlines;
 use rlock::keeper::{Keeper, KeeperEvent, Spec};
 use rlock::signal::{self, Signals};
 use rlock::sys;
@@ -101,9 +101,10 @@ impl Parent {
         match order {
             "spawn" => keeper.spawn(serde_json::from_str(rest).unwrap()).unwrap(),
             "instants" => {
-                let mut at = rest.split(' ').map(|ms| ms.parse().ok().map(|ms| Boot::at(Duration::from_millis(ms))));
+                let mut at =
+                    rest.split(' ').map(|ms| ms.parse().ok().map(|ms| BootInstant::at(Duration::from_millis(ms))));
                 let (signal_at, kill_at) = (at.next().unwrap(), at.next().unwrap());
-                keeper.set_instants(kill_at.map(|kill_at| Instants { signal_at, kill_at }), None);
+                keeper.set_instants(kill_at.map(|kill_at| Deadlines { signal_at, kill_at }), None);
             }
             "kill" | "kill-alone" => {
                 if order == "kill-alone" {
@@ -112,7 +113,7 @@ impl Parent {
                     let is_dead = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
                     waitid(Id::Pid(keeper.pid()), is_dead).unwrap();
                 }
-                let left = keeper.tree().kill(Boot::now() + Duration::from_millis(rest.parse().unwrap()));
+                let left = keeper.tree().kill(BootInstant::now() + Duration::from_millis(rest.parse().unwrap()));
                 writeln!(self.socket, "left {}", serde_json::to_string(&left).unwrap()).unwrap();
             }
             "die" => {
@@ -121,8 +122,8 @@ impl Parent {
             }
             "done" => {
                 let keeper = self.keeper.take().unwrap().done();
-                let by = Boot::now() + Duration::from_secs(5);
-                while !rlock::keeper::reap_exited(keeper) && Boot::now() < by {
+                let by = BootInstant::now() + Duration::from_secs(5);
+                while !rlock::keeper::reap_exited(keeper) && BootInstant::now() < by {
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 return Some(ExitCode::SUCCESS);

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use kit::promptly;
 use nix::unistd::Pid;
-use rlock::child::Ending;
-use rlock::clock::Boot;
+use rlock::child::ChildStatus;
+use rlock::clock::BootInstant;
 use rlock::keeper::{Environment, KeeperEvent};
 use rlock::sys;
 use tempfile::TempDir;
@@ -140,7 +140,7 @@ impl Parent {
 
     /// How the first process ended, which must be the next event.
     #[track_caller]
-    pub(crate) fn ending(&mut self) -> Ending {
+    pub(crate) fn ending(&mut self) -> ChildStatus {
         match self.event() {
             KeeperEvent::Ended(ending) => ending,
             other => panic!("{other:?}"),
@@ -175,8 +175,8 @@ impl Parent {
 
     /// Sets the keeper's instants.
     #[track_caller]
-    pub(crate) fn instants(&mut self, signal_at: Option<Boot>, kill_at: Boot) {
-        let ms = |at: Boot| at.since_boot().as_millis().to_string();
+    pub(crate) fn instants(&mut self, signal_at: Option<BootInstant>, kill_at: BootInstant) {
+        let ms = |at: BootInstant| at.since_boot().as_millis().to_string();
         self.obeyed(&format!("instants {} {}", signal_at.map_or("-".into(), ms), ms(kill_at)));
     }
 

@@ -2,8 +2,8 @@
 
 use kit::promptly;
 use nix::unistd::geteuid;
-use rlock::child::{Survivor, Why};
-use rlock::clock::Boot;
+use rlock::child::{SurvivalReason, Survivor};
+use rlock::clock::BootInstant;
 use rlock::keeper::KeeperEvent;
 
 use crate::rig::{Rig, alive, signal};
@@ -55,13 +55,13 @@ fn a_process_that_may_not_be_killed_is_reported() {
     let (mut parent, first) = rig.run(&["sh", "-c", script]);
     let pid = parent.pids_of("pid", 1)[0];
     promptly("it is called sleep", || std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap() == "sleep\n");
-    let left = vec![Survivor { pid: pid.as_raw(), comm: "sleep".into(), why: Why::NotPermitted }];
+    let left = vec![Survivor { pid: pid.as_raw(), comm: "sleep".into(), why: SurvivalReason::NotPermitted }];
     assert_eq!(parent.kill_tree(5000), left);
     assert!(!alive(first) && alive(pid));
 
     // The keeper reports the same survivor.
     parent.ending();
-    parent.instants(None, Boot::now());
+    parent.instants(None, BootInstant::now());
     assert_eq!(parent.event(), KeeperEvent::Killed { left });
     signal(pid, libc::SIGKILL);
 }

@@ -2,65 +2,81 @@
 
 use std::time::Duration;
 
-use rlock::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Op, Renew, Renewal, Said};
-use rlock::clock::{Boot, ms};
+use rlock::claim::{
+    AcquireRequest, AcquireResult, ClaimId, Op, OpResult, ReleaseResult, RenewRequest, RenewResult, RevokeResult,
+};
+use rlock::clock::{BootInstant, ms};
 use rlock::key::Key;
-use rlock::store::{Find, Listed, Reply, Store};
+use rlock::store::{Listed, SearchEvent, Store, StoreResult};
 
 macro_rules! answer {
     ($said:expr, $kind:ident) => {
         match $said? {
-            Said::$kind(answer) => Ok(answer),
+            OpResult::$kind(answer) => Ok(answer),
             other => panic!("another operation's answer: {other:?}"),
         }
     };
 }
 
-fn obey(store: &mut (impl Store + ?Sized), key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+fn obey(store: &mut (impl Store + ?Sized), key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
     crate::group::in_turn(&store.name(), || store.obey(key, op, by))
 }
 
 pub trait Calls {
-    fn ask(&mut self, key: &Key, ask: &Ask, by: Boot) -> Reply<Answer>;
-    fn renew(&mut self, key: &Key, renew: &Renew, by: Boot) -> Reply<Renewal>;
-    fn drop_claim(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: Boot) -> Reply<Dropped>;
-    fn finish(&mut self, key: &Key, id: ClaimId, left: Duration, ttl: Duration, by: Boot) -> Reply<Renewal>;
-    fn condemn(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: Boot) -> Reply<Condemnation>;
+    fn ask(&mut self, key: &Key, ask: &AcquireRequest, by: BootInstant) -> StoreResult<AcquireResult>;
+    fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult>;
+    fn drop_claim(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: BootInstant) -> StoreResult<ReleaseResult>;
+    fn finish(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        left: Duration,
+        ttl: Duration,
+        by: BootInstant,
+    ) -> StoreResult<RenewResult>;
+    fn condemn(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: BootInstant) -> StoreResult<RevokeResult>;
     /// Whether something may have changed for the claim.
-    fn hears(&mut self, key: &Key, id: ClaimId, until: Boot) -> Reply<bool>;
-    fn list(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Listed) -> bool) -> Reply<()>;
+    fn hears(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool>;
+    fn list(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Listed) -> bool) -> StoreResult<()>;
     fn is_up(&self) -> bool;
 }
 
 impl<S: Store + ?Sized> Calls for S {
-    fn ask(&mut self, key: &Key, ask: &Ask, by: Boot) -> Reply<Answer> {
+    fn ask(&mut self, key: &Key, ask: &AcquireRequest, by: BootInstant) -> StoreResult<AcquireResult> {
         answer!(obey(self, key, &Op::Ask(ask.clone()), by), Ask)
     }
 
-    fn renew(&mut self, key: &Key, renew: &Renew, by: Boot) -> Reply<Renewal> {
+    fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult> {
         answer!(obey(self, key, &Op::Renew(renew.clone()), by), Renew)
     }
 
-    fn drop_claim(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: Boot) -> Reply<Dropped> {
+    fn drop_claim(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: BootInstant) -> StoreResult<ReleaseResult> {
         answer!(obey(self, key, &Op::Drop { id, ttl_ms: ms(ttl) }, by), Drop)
     }
 
-    fn finish(&mut self, key: &Key, id: ClaimId, left: Duration, ttl: Duration, by: Boot) -> Reply<Renewal> {
+    fn finish(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        left: Duration,
+        ttl: Duration,
+        by: BootInstant,
+    ) -> StoreResult<RenewResult> {
         answer!(obey(self, key, &Op::Finish { id, left_ms: ms(left), ttl_ms: ms(ttl) }, by), Renew)
     }
 
-    fn condemn(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: Boot) -> Reply<Condemnation> {
+    fn condemn(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: BootInstant) -> StoreResult<RevokeResult> {
         answer!(obey(self, key, &Op::Condemn { id, ttl_ms: ms(ttl) }, by), Condemn)
     }
 
-    fn hears(&mut self, key: &Key, id: ClaimId, until: Boot) -> Reply<bool> {
+    fn hears(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool> {
         Ok(self.wait(&[(key, id)], until)?.is_some_and(|called| called == id))
     }
 
-    fn list(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Listed) -> bool) -> Reply<()> {
+    fn list(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Listed) -> bool) -> StoreResult<()> {
         self.search(pattern, step, &mut |find| match find {
-            Find::Key(listed) => each(*listed),
-            Find::Searched(..) => true,
+            SearchEvent::Key(listed) => each(*listed),
+            SearchEvent::Searched(..) => true,
         })
     }
 

@@ -8,9 +8,9 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
-use crate::{Cluster, PATIENCE, Place, Quorum, Sentinel, Server, Stage, Tls, until};
+use crate::{Cluster, Fixture, PATIENCE, Place, Quorum, Sentinel, Server, Tls, until};
 
 /// A waiter on a quorum pauses for at most a second between two tries; the rest is for a busy machine.
 const LONGEST_PAUSE: Duration = Duration::from_millis(1500);
@@ -157,10 +157,10 @@ impl Place for Redis {
         let mut monitor = UnixStream::connect(self.deployment.masters()[0].socket()).unwrap();
         monitor.write_all(b"MONITOR\r\n").unwrap();
         monitor.set_read_timeout(Some(LONGEST_PAUSE)).unwrap();
-        let (began, wake_list) = (Boot::now(), format!(" \"{key}:rlock1:wake:"));
-        let mut asks = HashMap::<String, (u32, Boot)>::new();
+        let (began, wake_list) = (BootInstant::now(), format!(" \"{key}:rlock1:wake:"));
+        let mut asks = HashMap::<String, (u32, BootInstant)>::new();
         for line in BufReader::new(monitor).lines() {
-            let (line, now) = (line.unwrap_or_default(), Boot::now());
+            let (line, now) = (line.unwrap_or_default(), BootInstant::now());
             if let Some((_, rest)) = line.split_once(&wake_list).filter(|_| line.contains(" \"ask ")) {
                 let seen = asks.entry(rest[..32].to_owned()).or_insert((0, now));
                 *seen = (seen.0 + 1, now);
@@ -175,7 +175,7 @@ impl Place for Redis {
     }
 }
 
-impl Stage<Redis> {
+impl Fixture<Redis> {
     /// A stage on one plain server whatever the deployment, for a test that puts a proxy before it or rewires it.
     pub fn single() -> Self {
         Self::on(Server::start())
@@ -189,7 +189,7 @@ impl Stage<Redis> {
         }
     }
 
-    /// Whether [`Stage::redis`] works.
+    /// Whether [`Fixture::redis`] works.
     pub fn speaks_redis(&self) -> bool {
         !self.place.deployment.masters().is_empty()
     }

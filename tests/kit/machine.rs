@@ -1,6 +1,6 @@
 //! Several hosts on one kernel, each with its own default local store.
 
-use crate::{Cmd, Place, Stage, rlock};
+use crate::{Cmd, Fixture, Place, rlock};
 
 /// Root's default local store on a host that has its own `/run`.
 pub struct Machine(tempfile::TempDir);
@@ -17,7 +17,7 @@ impl Place for Machine {
     }
 }
 
-impl Stage<Machine> {
+impl Fixture<Machine> {
     /// A new host; `None` if mounting is not allowed, which is an error in CI.
     #[allow(clippy::print_stdout, reason = "a skipped case")]
     pub fn boot() -> Option<Self> {

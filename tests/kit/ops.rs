@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use rlock::claim::{Ask, ClaimId, Limit, Renew};
-use rlock::clock::Boot;
+use rlock::claim::{AcquireRequest, ClaimId, Limit, RenewRequest};
+use rlock::clock::BootInstant;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
+use rlock::registry::Url;
 use rlock::store::{Options, Store, StoreError};
-use rlock::stores::Url;
 
 use crate::{Server, promptly};
 
@@ -32,22 +32,29 @@ pub fn id(bits: u128) -> ClaimId {
     ClaimId::from_bits(bits)
 }
 
-pub fn ask(bits: u128, wait: bool) -> Ask {
+pub fn ask(bits: u128, wait: bool) -> AcquireRequest {
     let record = r#""host":"db1","pid":7"#.to_owned();
-    Ask { id: id(bits), limit: Limit::EXCLUSIVE, ttl_ms: 30_000, process: true, wait, record }
+    AcquireRequest { id: id(bits), limit: Limit::EXCLUSIVE, ttl_ms: 30_000, process: true, wait, record }
 }
 
-pub fn renew(bits: u128) -> Renew {
-    Renew { id: id(bits), limit: Limit::EXCLUSIVE, ttl_ms: 30_000, process: true, number: None, record: String::new() }
+pub fn renew(bits: u128) -> RenewRequest {
+    RenewRequest {
+        id: id(bits),
+        limit: Limit::EXCLUSIVE,
+        ttl_ms: 30_000,
+        process: true,
+        number: None,
+        record: String::new(),
+    }
 }
 
 /// A deadline for a request that should succeed.
-pub fn ample() -> Boot {
-    Boot::now() + Duration::from_secs(10)
+pub fn ample() -> BootInstant {
+    BootInstant::now() + Duration::from_secs(10)
 }
 
-pub fn after(ms: u64) -> Boot {
-    Boot::now() + Duration::from_millis(ms)
+pub fn after(ms: u64) -> BootInstant {
+    BootInstant::now() + Duration::from_millis(ms)
 }
 
 /// Makes the server close the store's connection, so that the next request reconnects.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rlock::claim::{Answer, ClaimId, Entry, Event, Limit, Op, Renewal, Said, State, What};
+use rlock::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, OpResult, RenewResult, State};
 use rlock::clock::ms;
 use rlock::store::redis::recovery::{Envelope, Reclaim, Witness, WitnessKind};
 use rlock::timing;
@@ -100,7 +100,7 @@ pub struct Keys {
 /// What an operation answered and did.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    pub said: Said,
+    pub said: OpResult,
     pub envelope: Envelope,
     /// Those of the plain rule.
     pub events: Vec<Event>,
@@ -451,18 +451,18 @@ impl Script<'_> {
         let had_trace = self.has_trace();
         let before = self.keys.state.clone();
         let (said, events) = self.apply();
-        self.keys.has_token |= events.iter().any(|event| event.what == What::Served);
-        let is_restored = matches!(said, Said::Renew(Renewal::Renewed { restored: true, .. }));
+        self.keys.has_token |= events.iter().any(|event| event.what == EventKind::Served);
+        let is_restored = matches!(said, OpResult::Renew(RenewResult::Renewed { restored: true, .. }));
         let number = self.keys.state.number;
         let is_exclusive = matches!(self.op, Op::Renew(renew) if renew.limit.is_exclusive());
         let may_be_old = is_exclusive && number < self.began() * 1000;
         if is_restored && (!self.keys.has_token || before.number != number || may_be_old) {
             self.reclaimed();
         }
-        let is_renewed = matches!(said, Said::Renew(Renewal::Renewed { .. }));
+        let is_renewed = matches!(said, OpResult::Renew(RenewResult::Renewed { .. }));
         let is_finished = is_renewed && matches!(self.op, Op::Finish { .. });
-        let is_leased = is_renewed && !is_finished || matches!(said, Said::Ask(Answer::Granted { .. }));
-        let is_waiting = matches!(said, Said::Ask(Answer::Waiting { .. }));
+        let is_leased = is_renewed && !is_finished || matches!(said, OpResult::Ask(AcquireResult::Granted { .. }));
+        let is_waiting = matches!(said, OpResult::Ask(AcquireResult::Waiting { .. }));
         self.keys.has_token |= is_leased || is_waiting;
         self.follow_with_pins(&before, &events, is_leased.then_some(Role::Holds).or(is_finished.then_some(Role::Kept)));
         let has_pins = self.keys.pins.is_some();
@@ -471,7 +471,7 @@ impl Script<'_> {
             self.keys.pins.take_if(|pins| pins.claims.is_empty());
         }
         let left = self.awaited_left();
-        let is_refused = is_waiting || matches!(said, Said::Ask(Answer::Busy { .. }));
+        let is_refused = is_waiting || matches!(said, OpResult::Ask(AcquireResult::Busy { .. }));
         let put_off_ms = match self.op {
             Op::Ask(ask) if is_refused && self.fits(ask.limit) => self.grace_left(),
             Op::Renew(renew) if !is_renewed && !had_trace && self.find(self.id).is_none() && self.fits(renew.limit) => {
@@ -486,7 +486,7 @@ impl Script<'_> {
     }
 
     /// Runs the plain rule, which grants nothing during a recovery or behind a marker.
-    fn apply(&mut self) -> (Said, Vec<Event>) {
+    fn apply(&mut self) -> (OpResult, Vec<Event>) {
         let marker = self.keys.marker_until_ms;
         if self.is_on() || marker.is_some() {
             self.keys.state.holders.push(Entry {
@@ -510,13 +510,15 @@ impl Script<'_> {
             step.serve();
             events.extend(step.events);
         }
-        if let Said::Ask(Answer::Busy { count, holders } | Answer::Waiting { count, holders, .. }) = &mut said {
+        if let OpResult::Ask(AcquireResult::Busy { count, holders } | AcquireResult::Waiting { count, holders, .. }) =
+            &mut said
+        {
             holders.retain(|held| held.id != BLOCKER);
             *count = holders.len();
             holders.sort_by_key(|held| (held.since_ms, held.id));
             holders.truncate(MOST_SHOWN);
         }
-        if let Said::Ask(Answer::Waiting { lapse_ms, count: 0, .. }) = &mut said {
+        if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, count: 0, .. }) = &mut said {
             *lapse_ms = marker.map(|until| until - self.now);
         }
         (said, events)

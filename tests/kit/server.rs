@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 /// A redis-server on a unix socket and on a TCP port of 127.0.0.1.
 pub struct Server {
@@ -218,9 +218,9 @@ impl Server {
 
     /// Waits for PONG, or for the process to exit.
     fn answers(&mut self) -> bool {
-        let until = Boot::now() + Duration::from_secs(10);
+        let until = BootInstant::now() + Duration::from_secs(10);
         let client = self.client();
-        while Boot::now() < until {
+        while BootInstant::now() < until {
             let pong = client
                 .get_connection_with_timeout(Duration::from_secs(1))
                 .and_then(|mut connection| redis::cmd("PING").query::<String>(&mut connection));

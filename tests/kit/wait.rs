@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 /// Only a hang takes this long.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -44,10 +44,10 @@ pub fn promptly<F: Fact>(what: &str, check: impl FnMut() -> F) -> F::Value {
 
 /// Waits for a fact; `None` on timeout.
 pub fn within<F: Fact>(timeout: Duration, mut check: impl FnMut() -> F) -> Option<F::Value> {
-    let end = Boot::now() + timeout;
+    let end = BootInstant::now() + timeout;
     loop {
         let found = check().value();
-        if found.is_some() || Boot::now() >= end {
+        if found.is_some() || BootInstant::now() >= end {
             return found;
         }
         std::thread::sleep(Duration::from_millis(2));

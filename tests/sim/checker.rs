@@ -3,7 +3,7 @@
 
 use std::fmt::Arguments;
 
-use rlock::claim::{Entry, Event, Op, State, What};
+use rlock::claim::{Entry, Event, EventKind, Op, State};
 
 use crate::clock::{S, Time, seconds};
 use crate::plan::{Kind, Plan};
@@ -166,17 +166,17 @@ impl Checker {
         for event in events {
             let at = server::claim(event.entry.id);
             match event.what {
-                What::Acquired | What::Served => self.check_grant(at, &event.entry),
-                What::Restored => {
+                EventKind::Acquired | EventKind::Served => self.check_grant(at, &event.entry),
+                EventKind::Restored => {
                     self.check_restore(at, event.entry.number, state.queue.len());
                     for held in state.holders.iter().filter(|held| held.id != event.entry.id) {
                         self.claims[server::claim(held.id)].joined_by = event.entry.number;
                     }
                 }
-                What::Lost => self.count_if_missed(at),
+                EventKind::Lost => self.count_if_missed(at),
                 _ => {}
             }
-            if is_drop && event.what == What::Served {
+            if is_drop && event.what == EventKind::Served {
                 self.keys[key].released_at = Some(self.now);
             }
         }

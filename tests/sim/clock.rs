@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 /// True time, in nanoseconds since the start.
 pub(crate) type Time = u64;
@@ -37,12 +37,12 @@ impl Clock {
     }
 
     /// An owner's reading.
-    pub(crate) fn boot(self, at: Time) -> Boot {
-        Boot::at(Duration::from_nanos(self.read(at)))
+    pub(crate) fn boot(self, at: Time) -> BootInstant {
+        BootInstant::at(Duration::from_nanos(self.read(at)))
     }
 
     /// The inverse of [`Self::boot`].
-    pub(crate) fn when_boot(self, shown: Boot) -> Time {
+    pub(crate) fn when_boot(self, shown: BootInstant) -> Time {
         self.when(nanos(shown.since_boot()))
     }
 

@@ -1,8 +1,8 @@
 //! An owner's keeper and command, and the faults that hit its processes.
 
-use rlock::child::Ending;
-use rlock::clock::Boot;
-use rlock::keeper::{Instants, PauseRule};
+use rlock::child::ChildStatus;
+use rlock::clock::BootInstant;
+use rlock::keeper::{Deadlines, PauseRule};
 use rlock::run::events::Input;
 use rlock::timing;
 
@@ -28,7 +28,7 @@ pub(crate) enum Command {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Keeper {
     pub(crate) is_gone: bool,
-    pub(crate) instants: Option<Instants>,
+    pub(crate) instants: Option<Deadlines>,
     pub(crate) has_signalled: bool,
     pub(crate) has_killed: bool,
     pub(crate) rule: Option<PauseRule>,
@@ -36,7 +36,7 @@ pub(crate) struct Keeper {
     pub(crate) halts_at: Option<Time>,
     pub(crate) is_paused: bool,
     /// The instant that the timer is set to during a pause.
-    pub(crate) armed: Option<Boot>,
+    pub(crate) armed: Option<BootInstant>,
     /// What the command would have done had it not been paused.
     pub(crate) postponed: Vec<Happening>,
 }
@@ -62,7 +62,7 @@ impl World {
         if let Some(rule) = one.keeper.rule {
             return self.steer(owner, rule, instants);
         }
-        let is_due = |at: Boot| now >= at + timing::KEEPER_LATER;
+        let is_due = |at: BootInstant| now >= at + timing::KEEPER_LATER;
         if is_due(instants.kill_at) && !one.keeper.has_killed {
             one.keeper.has_killed = true;
             self.kill(owner);
@@ -90,7 +90,7 @@ impl World {
         self.checker.on_command_start(owner, one.number);
         let work = self.plan.owners[owner].work;
         let soon = self.random.below(LATE);
-        self.after(work, Happening::Dead(owner, Ending::Code(0)));
+        self.after(work, Happening::Dead(owner, ChildStatus::Code(0)));
         self.after(soon, Happening::Hears(owner, Input::Started));
         self.arm(owner);
         if !self.owners[owner].rlock_lives {
@@ -103,18 +103,18 @@ impl World {
             self.checker.require_lease(owner, &self.server, "was signalled in a pause");
         }
         if let Some(exits_in) = self.plan.owners[owner].exits_in {
-            self.after(exits_in, Happening::Dead(owner, Ending::Signal(number)));
+            self.after(exits_in, Happening::Dead(owner, ChildStatus::Signal(number)));
         }
     }
 
     pub(crate) fn kill(&mut self, owner: usize) {
         let dies_in = self.plan.owners[owner].dies_in;
-        self.after(dies_in, Happening::Dead(owner, Ending::Signal(KILL)));
+        self.after(dies_in, Happening::Dead(owner, ChildStatus::Signal(KILL)));
     }
 
-    pub(crate) fn dead(&mut self, owner: usize, ending: Ending) {
+    pub(crate) fn dead(&mut self, owner: usize, ending: ChildStatus) {
         let one = &mut self.owners[owner];
-        let (killed, one_pid) = (ending == Ending::Signal(KILL), self.bug == Some(Bug::SignalToOnePid));
+        let (killed, one_pid) = (ending == ChildStatus::Signal(KILL), self.bug == Some(Bug::SignalToOnePid));
         if one.command == Command::Orphans && killed && !one_pid {
             self.orphans_dead(owner);
             return;
@@ -124,7 +124,7 @@ impl World {
         }
         one.command = Command::Orphans;
         let tells = !one.keeper.is_gone;
-        if matches!(ending, Ending::Code(_)) || killed && !one_pid {
+        if matches!(ending, ChildStatus::Code(_)) || killed && !one_pid {
             self.orphans_dead(owner);
         } else {
             self.after(self.plan.owners[owner].rest, Happening::OrphansDead(owner));
@@ -169,7 +169,7 @@ impl World {
         // The keeper notices at once; without a keeper the first process dies with its parent.
         let soon = self.random.below(LATE);
         let dies_in = self.plan.owners[owner].dies_in;
-        self.after(soon + dies_in, Happening::Dead(owner, Ending::Signal(KILL)));
+        self.after(soon + dies_in, Happening::Dead(owner, ChildStatus::Signal(KILL)));
     }
 
     pub(crate) fn kill_keeper(&mut self, owner: usize) {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use rlock::claim::{Answer, Op, Said};
-use rlock::clock::Boot;
-use rlock::hold::claimant::Heard;
-use rlock::store::{self, Look, StoreError};
+use rlock::claim::{AcquireResult, Op, OpResult};
+use rlock::clock::BootInstant;
+use rlock::lock::claimant::Heard;
+use rlock::store::{self, KeyStatus, StoreError};
 use rlock::timing;
 
 use crate::owner::Owner;
@@ -28,7 +28,7 @@ pub(crate) enum Call {
 /// The server's reply.
 #[derive(Clone, Debug)]
 pub(crate) enum Response {
-    Said(Said),
+    Said(OpResult),
     Looked,
     WakeUp(bool),
 }
@@ -45,11 +45,11 @@ pub(crate) enum Woken {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Waits {
     /// The reply to a request.
-    Answer { sent: Boot },
+    Answer { sent: BootInstant },
     /// A wake-up, in BLPOP.
-    WakeUp { until: Boot },
+    WakeUp { until: BootInstant },
     /// The remainder of such a wait, too short for a BLPOP.
-    Remainder { until: Boot },
+    Remainder { until: BootInstant },
     /// An instant, or an order.
     Rest,
 }
@@ -60,7 +60,7 @@ pub(crate) struct Line {
     pub(crate) is_up: bool,
     round_trips: [Option<Duration>; 2],
     /// The position that the last ask found, and when it was answered.
-    queued: Option<(usize, Boot)>,
+    queued: Option<(usize, BootInstant)>,
 }
 
 impl Line {
@@ -81,7 +81,7 @@ impl Line {
 
 impl Owner {
     /// Tells the claimant how its wait ended. If the wait continues, returns its end instead.
-    pub(crate) fn hear(&mut self, now: Boot, woken: Woken, is_blind: bool) -> Option<Boot> {
+    pub(crate) fn hear(&mut self, now: BootInstant, woken: Woken, is_blind: bool) -> Option<BootInstant> {
         let Some(claimant) = &mut self.claimant else { return None };
         let is_cancelled = matches!(woken, Woken::Failed(StoreError::Cancelled));
         if !matches!(self.waits, Waits::Rest | Waits::Remainder { .. }) {
@@ -92,12 +92,12 @@ impl Owner {
             (Waits::Answer { sent }, Woken::Response(response, round_trip)) => {
                 self.line.round_trips = [Some(round_trip), self.line.round_trips[0]];
                 self.line.queued = match response {
-                    Response::Said(Said::Ask(Answer::Waiting { position, .. })) => Some((position, now)),
+                    Response::Said(OpResult::Ask(AcquireResult::Waiting { position, .. })) => Some((position, now)),
                     _ => None,
                 };
                 let heard = match response {
                     Response::Said(said) => Heard::Said(said),
-                    _ => Heard::Look(Look::default()),
+                    _ => Heard::Look(KeyStatus::default()),
                 };
                 claimant.heard((sent, now), &self.line.shown(), rest, Ok(heard));
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rlock::claim::{Answer, Op, Said};
+use rlock::claim::{AcquireResult, Op, OpResult};
 use rlock::store::StoreError;
 
 use crate::clock::{MS, S, Time, nanos};
@@ -172,7 +172,7 @@ impl World {
             (Response::Looked, Vec::new())
         };
         self.checker.on_reply(&self.server.keys[key], key);
-        if matches!(response, Response::Said(Said::Ask(Answer::Granted { .. }))) {
+        if matches!(response, Response::Said(OpResult::Ask(AcquireResult::Granted { .. }))) {
             self.checker.on_confirm(&self.server.keys[key], claim);
         }
         if self.trace {

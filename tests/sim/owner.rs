@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rlock::claim::{Ask, Limit, Op, Renewal, Said};
-use rlock::clock::Boot;
-use rlock::exit::Code;
-use rlock::hold::claimant::{Claimant, Due, Request, Terms};
-use rlock::hold::lease::{Lease, Loss};
-use rlock::hold::words::{End, News, Order};
+use rlock::claim::{AcquireRequest, Limit, Op, OpResult, RenewResult};
+use rlock::clock::BootInstant;
+use rlock::exit::ExitKind;
 use rlock::keeper::PauseRule;
-use rlock::run::events::{Do, Input, Policy};
+use rlock::lock::claimant::{ClaimAction, ClaimConfig, Claimant, Request};
+use rlock::lock::lease::{Lease, Loss};
+use rlock::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent};
+use rlock::run::events::{Action, Input, Policy};
 use rlock::run::supervisor::Supervisor;
 use rlock::store::StoreError;
 use rlock::timing;
@@ -31,8 +31,8 @@ pub(crate) struct Owner {
     pub(crate) line: Line,
     /// The carrier's cancel has fired: an order is pending.
     pub(crate) is_fired: bool,
-    pub(crate) orders: VecDeque<Order>,
-    news: Vec<News>,
+    pub(crate) orders: VecDeque<ClaimCommand>,
+    news: Vec<ClaimEvent>,
     /// Counts the carrier's waits, so that a wake-up for an earlier one is ignored.
     pub(crate) turn: u64,
     pub(crate) asked: Option<Asked>,
@@ -41,7 +41,7 @@ pub(crate) struct Owner {
     /// Until when messages to the server, and from it, are cut off.
     pub(crate) cut: (Time, Time),
     pub(crate) run: Supervisor,
-    tick_at: Option<Boot>,
+    tick_at: Option<BootInstant>,
     pub(crate) rlock_lives: bool,
     pub(crate) stopped_until: Time,
     pub(crate) machine_stopped_until: Time,
@@ -93,11 +93,11 @@ impl Owner {
 }
 
 impl World {
-    pub(crate) fn boot(&self, owner: usize) -> Boot {
+    pub(crate) fn boot(&self, owner: usize) -> BootInstant {
         self.plan.owners[owner].clock.boot(self.now)
     }
 
-    pub(crate) fn when(&self, owner: usize, shown: Boot) -> Time {
+    pub(crate) fn when(&self, owner: usize, shown: BootInstant) -> Time {
         self.plan.owners[owner].clock.when_boot(shown)
     }
 
@@ -116,10 +116,17 @@ impl World {
         (until > self.now).then_some(until)
     }
 
-    fn ask(&self, owner: usize) -> Ask {
+    fn ask(&self, owner: usize) -> AcquireRequest {
         let spec = &self.plan.owners[owner];
         let (ttl_ms, wait) = (nanos(spec.lease.ttl) / MS, spec.wait != Some(Duration::ZERO));
-        Ask { id: server::id(owner), limit: Limit::of(spec.limit), ttl_ms, process: true, wait, record: String::new() }
+        AcquireRequest {
+            id: server::id(owner),
+            limit: Limit::of(spec.limit),
+            ttl_ms,
+            process: true,
+            wait,
+            record: String::new(),
+        }
     }
 
     pub(crate) fn begin(&mut self, owner: usize) {
@@ -127,7 +134,7 @@ impl World {
         if !self.owners[owner].rlock_lives {
             return;
         }
-        let terms = Terms { ask, wait: spec.wait, store_timeout: spec.store_timeout, store: "sim".into() };
+        let terms = ClaimConfig { ask, wait: spec.wait, store_timeout: spec.store_timeout, store: "sim".into() };
         self.owners[owner].claimant = Some(Claimant::new(terms, self.boot(owner)));
         self.resume(owner, None);
     }
@@ -141,7 +148,10 @@ impl World {
             self.unanswered(owner, turn);
         }
         self.owners[owner].asked = None;
-        if matches!(woken, Woken::Response(Response::Said(Said::Renew(Renewal::Gone | Renewal::Condemned)), _)) {
+        if matches!(
+            woken,
+            Woken::Response(Response::Said(OpResult::Renew(RenewResult::Gone | RenewResult::Condemned)), _)
+        ) {
             self.expect_death(owner);
         }
         self.resume(owner, Some(woken));
@@ -155,21 +165,23 @@ impl World {
             one.turn += 1;
             let rests = woken.take().and_then(|woken| one.hear(now, woken, is_blind));
             let Some(claimant) = &mut one.claimant else { return };
-            let due = rests.map_or_else(|| claimant.next(now, &one.line.shown()), Due::Listen);
+            let due = rests.map_or_else(|| claimant.next(now, &one.line.shown()), ClaimAction::Listen);
             one.news.extend(claimant.news());
             let (turn, is_up, is_fired) = (one.turn, one.line.is_up, one.is_fired);
             match due {
-                Due::Send(Request::Op(Op::Drop { .. }), _) if self.bug == Some(Bug::NoDrop) && one.number == 0 => {
+                ClaimAction::Send(Request::Op(Op::Drop { .. }), _)
+                    if self.bug == Some(Bug::NoDrop) && one.number == 0 =>
+                {
                     one.waits = Waits::Answer { sent: now };
                     woken = Some(Woken::Failed(StoreError::Indeterminate("not sent".into())));
                     continue;
                 }
-                Due::Send(request, by) => {
+                ClaimAction::Send(request, by) => {
                     one.waits = Waits::Answer { sent: now };
                     let call = if let Request::Op(op) = request { Call::Op(op) } else { Call::Look };
                     self.send(owner, call, by, is_up);
                 }
-                Due::Listen(until) => {
+                ClaimAction::Listen(until) => {
                     if let Some(call) = one.line.listen(until.since(now)) {
                         one.waits = Waits::WakeUp { until };
                         self.send(owner, call, until, is_up);
@@ -182,17 +194,17 @@ impl World {
                     }
                     self.at(self.when(owner, until), Happening::Woken(owner, turn, Woken::Time));
                 }
-                Due::Rest(_) | Due::Await if is_fired => {
+                ClaimAction::Rest(_) | ClaimAction::Await if is_fired => {
                     one.waits = Waits::Rest;
                     woken = Some(Woken::Failed(StoreError::Cancelled));
                     continue;
                 }
-                Due::Rest(until) => {
+                ClaimAction::Rest(until) => {
                     one.waits = Waits::Rest;
                     self.at(self.when(owner, until), Happening::Woken(owner, turn, Woken::Time));
                 }
-                Due::Await => one.waits = Waits::Rest,
-                Due::Over => one.claim_is_over = true,
+                ClaimAction::Await => one.waits = Waits::Rest,
+                ClaimAction::Over => one.claim_is_over = true,
             }
             break;
         }
@@ -200,14 +212,14 @@ impl World {
         self.after(soon, Happening::Main(owner));
     }
 
-    fn send(&mut self, owner: usize, call: Call, by: Boot, is_up: bool) {
+    fn send(&mut self, owner: usize, call: Call, by: BootInstant, is_up: bool) {
         let late = Woken::Failed(StoreError::Indeterminate("no answer in time".into()));
         let turn = self.owners[owner].turn;
         self.at(self.when(owner, by), Happening::Woken(owner, turn, late));
         self.request(owner, call, is_up);
     }
 
-    fn order(&mut self, owner: usize, order: Order) {
+    fn order(&mut self, owner: usize, order: ClaimCommand) {
         let one = &mut self.owners[owner];
         one.orders.push_back(order);
         one.is_fired = true;
@@ -238,36 +250,36 @@ impl World {
         }
     }
 
-    fn input_for(&mut self, owner: usize, news: News) -> Option<Input> {
+    fn input_for(&mut self, owner: usize, news: ClaimEvent) -> Option<Input> {
         let now = self.boot(owner);
         let counted_from = |sent| if self.bug == Some(Bug::DeadlineFromReply) { now } else { sent };
         Some(match news {
-            News::Granted { number, sent, left, .. } => {
+            ClaimEvent::Granted { number, sent, left, .. } => {
                 self.owners[owner].number = number;
                 Input::Granted { sent: counted_from(sent), left }
             }
-            News::Renewed { sent, left, .. } => Input::Renewed { sent: counted_from(sent), left },
-            News::NotRenewed(_) if self.bug == Some(Bug::DeadlineFromUnanswered) => {
+            ClaimEvent::Renewed { sent, left, .. } => Input::Renewed { sent: counted_from(sent), left },
+            ClaimEvent::NotRenewed(_) if self.bug == Some(Bug::DeadlineFromUnanswered) => {
                 Input::Renewed { sent: self.boot(owner), left: self.plan.owners[owner].lease.ttl }
             }
-            News::NotObtained(end) => {
-                let is_true = !matches!(end, End::Removed) || self.checker.claims[owner].forced;
+            ClaimEvent::NotObtained(end) => {
+                let is_true = !matches!(end, AcquireFailure::Removed) || self.checker.claims[owner].forced;
                 self.checker.require(is_true, format_args!("{owner} was wrongly told that an operator removed it"));
-                Input::NotObtained(Code::Busy.exit())
+                Input::NotObtained(ExitKind::Busy.exit())
             }
-            News::Lost(loss, _) => {
+            ClaimEvent::Lost(loss, _) => {
                 self.checker.counts.gone += u64::from(loss == Loss::Gone);
                 self.checker.counts.condemned += u64::from(loss != Loss::Gone);
                 Input::Lost(loss)
             }
-            News::Released(_) => Input::Released,
-            News::Waiting { .. }
-            | News::Silent { .. }
-            | News::NotAdopted
-            | News::ShortTtl(_)
-            | News::Warning(_)
-            | News::ClockJumped(_)
-            | News::NotRenewed(_) => return None,
+            ClaimEvent::Released(_) => Input::Released,
+            ClaimEvent::Waiting { .. }
+            | ClaimEvent::Silent { .. }
+            | ClaimEvent::NotAdopted
+            | ClaimEvent::ShortTtl(_)
+            | ClaimEvent::Warning(_)
+            | ClaimEvent::ClockJumped(_)
+            | ClaimEvent::NotRenewed(_) => return None,
         })
     }
 
@@ -292,53 +304,53 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, owner: usize, todo: Do, now: Boot) -> Option<Input> {
+    fn carry_out(&mut self, owner: usize, todo: Action, now: BootInstant) -> Option<Input> {
         let soon = self.random.below(LATE);
         match todo {
-            Do::GiveUp => self.order(owner, Order::give_up(now)),
-            Do::Spawn => self.after(soon, Happening::Spawn(owner)),
-            Do::ArmKeeper(instants) => {
+            Action::GiveUp => self.order(owner, ClaimCommand::give_up(now)),
+            Action::Spawn => self.after(soon, Happening::Spawn(owner)),
+            Action::ArmKeeper(instants) => {
                 self.owners[owner].keeper.instants = instants;
                 self.arm(owner);
                 if self.owners[owner].keeper.rule.is_some() {
                     self.after(soon, Happening::Keeper(owner));
                 }
             }
-            Do::Forward(number) | Do::SignalTree(number) => self.signal(owner, number),
-            Do::CheckPause => return (!self.owners[owner].keeper.is_paused).then_some(Input::NotPaused),
-            Do::KillTree { .. } => {
+            Action::Forward(number) | Action::SignalTree(number) => self.signal(owner, number),
+            Action::CheckPause => return (!self.owners[owner].keeper.is_paused).then_some(Input::NotPaused),
+            Action::KillTree { .. } => {
                 let dies_in = self.plan.owners[owner].dies_in;
                 self.kill(owner);
                 self.after(dies_in, Happening::Hears(owner, Input::Killed { all: true }));
             }
-            Do::CountSurvivors | Do::CheckTree => {
+            Action::CountSurvivors | Action::CheckTree => {
                 let sees = self.owners[owner].runs() && self.bug != Some(Bug::SignalToOnePid);
                 return Some(Input::Survivors(usize::from(sees)));
             }
-            Do::SayLost(loss) => {
+            Action::SayLost(loss) => {
                 self.checker.counts.late += u64::from(loss == Loss::Late);
                 self.expect_death(owner);
             }
-            Do::StopSelf(_)
-            | Do::SayOverrun
-            | Do::SaySignalInPause(_)
-            | Do::SayAtRisk { .. }
-            | Do::SayOutlived
-            | Do::SayAdoptersStopped(_)
-            | Do::SayLeftToAdopter
-            | Do::SayHoldingTree(_)
-            | Do::SayTreeStopped(_)
-            | Do::SayParentDied(_) => {}
-            Do::Release { keep_until } => {
+            Action::StopSelf(_)
+            | Action::SayOverrun
+            | Action::SaySignalInPause(_)
+            | Action::SayAtRisk { .. }
+            | Action::SayOutlived
+            | Action::SayAdoptersStopped(_)
+            | Action::SayLeftToAdopter
+            | Action::SayHoldingTree(_)
+            | Action::SayTreeStopped(_)
+            | Action::SayParentDied(_) => {}
+            Action::Release { keep_until } => {
                 self.owners[owner].keeper.is_gone = true;
                 let deadline = self.owners[owner].run.lease().map_or(now, Lease::deadline);
-                self.order(owner, Order::release(deadline, now, keep_until));
+                self.order(owner, ClaimCommand::release(deadline, now, keep_until));
             }
-            Do::Abandon | Do::LeaveToKeeper => {
+            Action::Abandon | Action::LeaveToKeeper => {
                 self.owners[owner].keeper.is_gone = true;
-                self.order(owner, Order::Leave);
+                self.order(owner, ClaimCommand::Leave);
             }
-            Do::Finish(_) => self.finish(owner),
+            Action::Finish(_) => self.finish(owner),
         }
         None
     }
@@ -360,12 +372,13 @@ impl World {
     fn finish(&mut self, owner: usize) {
         self.owners[owner].is_over = true;
         self.checker.on_exit(owner);
-        let (Ask { id, limit, ttl_ms, process, record, .. }, number) = (self.ask(owner), self.owners[owner].number);
+        let (AcquireRequest { id, limit, ttl_ms, process, record, .. }, number) =
+            (self.ask(owner), self.owners[owner].number);
         let stray = match self.bug {
             Some(Bug::RenewAfterRelease) if number != 0 => {
-                Op::Renew(rlock::claim::Renew { id, limit, ttl_ms, process, number: Some(number), record })
+                Op::Renew(rlock::claim::RenewRequest { id, limit, ttl_ms, process, number: Some(number), record })
             }
-            Some(Bug::IdUsedAgain) => Op::Ask(Ask { id, limit, ttl_ms, process, wait: true, record }),
+            Some(Bug::IdUsedAgain) => Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait: true, record }),
             _ => return,
         };
         self.owners[owner].turn += 1;

@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kit::Random;
-use rlock::claim::{Ask, ClaimId, Limit, State};
-use rlock::clock::{Boot, ms};
-use rlock::hold::claimant::{Adoption, Claimant, Due, Heard, Request, Terms};
-use rlock::hold::party::{Party, Wants};
-use rlock::hold::words::{End, News, Order, Release};
-use rlock::store::{Line, Look, Reply, StoreError};
+use rlock::claim::{AcquireRequest, ClaimId, Limit, State};
+use rlock::clock::{BootInstant, ms};
+use rlock::lock::claimant::{Adoption, ClaimAction, ClaimConfig, Claimant, Request, Response};
+use rlock::lock::lock_set::{LockSet, LockSetAction};
+use rlock::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
+use rlock::store::{ConnectionState, KeyStatus, StoreError, StoreResult};
 use rlock::timing;
 
 const KEYS: usize = 4;
@@ -75,12 +75,12 @@ struct Set {
     /// The ttl and the members' numbers that the grant announced.
     granted_ttl: Duration,
     numbers: Vec<u64>,
-    party: Party,
+    party: LockSet,
     /// Set by the grant.
-    deadline: Option<Boot>,
-    work_until: Boot,
+    deadline: Option<BootInstant>,
+    work_until: BootInstant,
     /// Each member's own deadline; only the bugs use these.
-    deadlines: Vec<Boot>,
+    deadlines: Vec<BootInstant>,
     lost_at: Option<u64>,
     is_lost: bool,
     is_released: bool,
@@ -89,7 +89,7 @@ struct Set {
 }
 
 impl Set {
-    fn acts(&self, now: Boot) -> bool {
+    fn acts(&self, now: BootInstant) -> bool {
         !self.is_over && !self.is_released && self.deadline.is_some_and(|deadline| now < deadline.min(self.work_until))
     }
 
@@ -118,11 +118,11 @@ struct World {
     started: Counts,
 }
 
-fn at(ms: u64) -> Boot {
-    Boot::at(Duration::from_millis(1_000_000 + ms))
+fn at(ms: u64) -> BootInstant {
+    BootInstant::at(Duration::from_millis(1_000_000 + ms))
 }
 
-fn deadline(sent: Boot, left: Duration, ttl: Duration) -> Boot {
+fn deadline(sent: BootInstant, left: Duration, ttl: Duration) -> BootInstant {
     (sent + left.min(ttl)).before(timing::margin(ttl))
 }
 
@@ -206,7 +206,7 @@ impl World {
         stores.extend(keys);
         let released_last = if self.bug == Some(Bug::LevelsTogether) { 0 } else { first_level };
         let is_sorted = !matches!(self.bug, Some(Bug::Unsorted | Bug::LevelByLevel));
-        let party = Party::of(stores.len(), STORE_TIMEOUT).with_first_level(released_last);
+        let party = LockSet::of(stores.len(), STORE_TIMEOUT).with_first_level(released_last);
         let party = party.sorted_by(|at| is_sorted.then_some(stores[at] % KEYS));
         let limit = outer.map_or(self.random.pick(self.limits), |outer| self.sets[outer].limit);
         let ttl = Duration::from_secs(self.random.pick(if outer.is_some() { &[2, 5, 30] } else { &[3, 5, 5] }));
@@ -215,8 +215,8 @@ impl World {
             let id = ClaimId::from_bits((self.sets.len() * 10 + place) as u128);
             let limit = Limit::of(if place > 0 && self.bug == Some(Bug::LimitOfFirstOnly) { 0 } else { limit });
             let (record, queues) = (String::new(), wait != Some(Duration::ZERO));
-            let ask = Ask { id, limit, ttl_ms: ms(ttl), process: true, wait: queues, record };
-            let terms = Terms { ask, wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
+            let ask = AcquireRequest { id, limit, ttl_ms: ms(ttl), process: true, wait: queues, record };
+            let terms = ClaimConfig { ask, wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
             let begin = if place == party.first() { Claimant::new } else { Claimant::ahead };
             (store, begin(terms, now).adopting(outer.and_then(|outer| self.sets[outer].adoption(store))))
         };
@@ -252,7 +252,7 @@ impl World {
             return Ok(());
         }
         self.sets[one].is_released = true;
-        let wants = self.sets[one].party.order(Order::release(deadline, now, None));
+        let wants = self.sets[one].party.order(ClaimCommand::release(deadline, now, None));
         self.carry_out(one, wants)
     }
 
@@ -261,22 +261,22 @@ impl World {
         let now = at(self.now_ms);
         self.release_if_due(one)?;
         for member in 0..self.sets[one].members.len() {
-            let line = Line {
+            let line = ConnectionState {
                 round_trip: Some(Duration::from_millis(1)),
                 is_up: true,
                 now_ms: self.now_ms,
-                ..Line::default()
+                ..ConnectionState::default()
             };
             let is_called = self.random.one_in(4);
             let (_, claimant) = &mut self.sets[one].members[member];
             match claimant.next(now, &line) {
-                Due::Send(request, _) => {
+                ClaimAction::Send(request, _) => {
                     let reply = self.ask(self.sets[one].members[member].0, request);
                     let took = if reply.is_err() { Duration::from_millis(300) } else { Duration::ZERO };
                     let (_, claimant) = &mut self.sets[one].members[member];
                     claimant.heard((now, now + took), &line, timing::rest, reply);
                 }
-                Due::Listen(until) if is_called => claimant.listened(now, until, Ok(true)),
+                ClaimAction::Listen(until) if is_called => claimant.listened(now, until, Ok(true)),
                 _ => {}
             }
             self.hear(one, member)?;
@@ -286,15 +286,15 @@ impl World {
     }
 
     /// The store's reply. Either the request or the reply may be lost.
-    fn ask(&mut self, store: usize, request: Request) -> Reply<Heard> {
+    fn ask(&mut self, store: usize, request: Request) -> StoreResult<Response> {
         let is_frozen = self.frozen_until[store] > self.now_ms;
         let is_lost = is_frozen || self.has_faults && self.random.one_in(30);
         let arrives = !(is_frozen || is_lost && self.random.one_in(2));
         let heard = match request {
             Request::Op(op) if arrives => {
-                Heard::Said(self.states[store].at((1_000_000 + self.now_ms) * 1000).obey(&op))
+                Response::Said(self.states[store].at((1_000_000 + self.now_ms) * 1000).obey(&op))
             }
-            _ => Heard::Look(Look::default()),
+            _ => Response::Look(KeyStatus::default()),
         };
         if is_lost { Err(StoreError::Indeterminate("lost".into())) } else { Ok(heard) }
     }
@@ -303,41 +303,44 @@ impl World {
         let now = at(self.now_ms);
         for news in self.sets[one].members[member].1.news() {
             let set = &mut self.sets[one];
-            if let News::Granted { sent, left, .. } | News::Renewed { sent, left, .. } = news {
+            if let ClaimEvent::Granted { sent, left, .. } | ClaimEvent::Renewed { sent, left, .. } = news {
                 set.deadlines[member] = deadline(sent, left, set.ttl);
             }
-            let is_loss = matches!(news, News::Lost(..)) && set.deadline.is_none();
+            let is_loss = matches!(news, ClaimEvent::Lost(..)) && set.deadline.is_none();
             if is_loss {
                 set.lost_at.get_or_insert(self.now_ms);
             }
-            if self.bug == Some(Bug::StartsWithOne) && matches!(news, News::Granted { .. }) && set.deadline.is_none() {
+            if self.bug == Some(Bug::StartsWithOne)
+                && matches!(news, ClaimEvent::Granted { .. })
+                && set.deadline.is_none()
+            {
                 set.deadline = Some(set.deadlines[member]);
                 set.work_until = now + set.ttl;
             }
-            let is_end = matches!(news, News::NotObtained(_));
+            let is_end = matches!(news, ClaimEvent::NotObtained(_));
             if is_loss && self.bug == Some(Bug::LossUnheard) {
                 continue;
             }
             let told = if self.bug == Some(Bug::StaleStart) { at(0) } else { now };
             let mut wants = set.party.heard(member, news, told);
             if is_end && self.bug == Some(Bug::OthersKept) {
-                wants.retain(|want| !matches!(want, Wants::Order(..)));
+                wants.retain(|want| !matches!(want, LockSetAction::Order(..)));
             }
             self.carry_out(one, wants)?;
         }
         Ok(())
     }
 
-    fn carry_out(&mut self, one: usize, wants: Vec<Wants>) -> Result<(), String> {
+    fn carry_out(&mut self, one: usize, wants: Vec<LockSetAction>) -> Result<(), String> {
         let now = at(self.now_ms);
         for want in wants {
             let set = &mut self.sets[one];
             match want {
-                Wants::Order(member, order) => {
+                LockSetAction::Order(member, order) => {
                     set.members[member].1.interrupted(Some(order), now);
                     self.hear(one, member)?;
                 }
-                Wants::Tell(_, News::Granted { sent, left, ttl, .. }) => {
+                LockSetAction::Tell(_, ClaimEvent::Granted { sent, left, ttl, .. }) => {
                     let ends = deadline(sent, left, ttl);
                     if ends.since(now) < ttl / 2 {
                         return Err(format!("{one} starts with {:?} of {ttl:?} left", ends.since(now)));
@@ -346,18 +349,18 @@ impl World {
                     set.work_until = now + Duration::from_millis(1 + self.random.below(9000));
                     self.check_start(one)?;
                 }
-                Wants::Tell(_, News::Renewed { sent, left, .. }) => {
+                LockSetAction::Tell(_, ClaimEvent::Renewed { sent, left, .. }) => {
                     let ends = match self.bug {
-                        Some(Bug::LastDeadline) => set.deadlines.iter().copied().fold(now, Boot::max),
+                        Some(Bug::LastDeadline) => set.deadlines.iter().copied().fold(now, BootInstant::max),
                         Some(Bug::OwnTtl) => deadline(sent, set.ttl, set.ttl),
                         _ => deadline(sent, left, set.granted_ttl),
                     };
                     set.deadline = set.deadline.map(|old| old.max(ends));
                     self.check_deadline(one)?;
                 }
-                Wants::Tell(_, News::Lost(..)) => (set.work_until, set.is_lost) = (now, true),
-                Wants::Tell(_, News::NotObtained(_) | News::Released(_)) => set.is_over = true,
-                Wants::Tell(..) => {}
+                LockSetAction::Tell(_, ClaimEvent::Lost(..)) => (set.work_until, set.is_lost) = (now, true),
+                LockSetAction::Tell(_, ClaimEvent::NotObtained(_) | ClaimEvent::Released(_)) => set.is_over = true,
+                LockSetAction::Tell(..) => {}
             }
         }
         Ok(())
@@ -411,7 +414,7 @@ impl World {
         let set = &self.sets[one];
         let ends_early = |(store, claimant): &(usize, Claimant)| {
             let held = self.states[*store].holders.iter().find(|held| held.id == claimant.id());
-            held.is_some_and(|held| set.deadline > Some(Boot::at(Duration::from_millis(held.until_ms))))
+            held.is_some_and(|held| set.deadline > Some(BootInstant::at(Duration::from_millis(held.until_ms))))
         };
         if set.members.iter().any(ends_early) { Err(format!("{one} has a deadline beyond a lease")) } else { Ok(()) }
     }
@@ -480,15 +483,20 @@ fn every_bug_of_a_party_is_caught() {
 /// Three renewals of 400 ms take longer than a third of 3 s, so one of the leases is always overdue.
 #[test]
 fn a_set_that_is_never_fresh_gives_up() {
-    let (mut party, ttl) = (Party::of(3, STORE_TIMEOUT), Duration::from_secs(3));
+    let (mut party, ttl) = (LockSet::of(3, STORE_TIMEOUT), Duration::from_secs(3));
     let gave_up = (0..100).zip((0..3).cycle()).find_map(|(turn, member)| {
         let (sent, now) = (at(turn * 400), at(turn * 400 + 400));
-        let granted = News::Granted { number: 1, sent, left: ttl, ttl };
-        let news = if turn < 3 { granted } else { News::Renewed { sent, left: ttl, restored: false } };
-        matches!(party.heard(member, news, now)[..], [Wants::Order(_, Order::Release { .. }), _, _]).then_some(now)
+        let granted = ClaimEvent::Granted { number: 1, sent, left: ttl, ttl };
+        let news = if turn < 3 { granted } else { ClaimEvent::Renewed { sent, left: ttl, restored: false } };
+        matches!(party.heard(member, news, now)[..], [LockSetAction::Order(_, ClaimCommand::Release { .. }), _, _])
+            .then_some(now)
     });
     let now = at(3 * 400) + STORE_TIMEOUT;
     assert_eq!(gave_up, Some(now));
-    let told: Vec<_> = (0..3).flat_map(|member| party.heard(member, News::Released(Release::Done), now)).collect();
-    assert!(matches!(told[..], [Wants::Tell(_, News::NotObtained(End::Silent { .. }))]), "{told:?}");
+    let told: Vec<_> =
+        (0..3).flat_map(|member| party.heard(member, ClaimEvent::Released(Release::Done), now)).collect();
+    assert!(
+        matches!(told[..], [LockSetAction::Tell(_, ClaimEvent::NotObtained(AcquireFailure::Silent { .. }))]),
+        "{told:?}"
+    );
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rlock::child::{Ending, Sighting};
-use rlock::hold::lease::OnLost;
-use rlock::keeper::{Instants, PauseRule, PauseStep};
+use rlock::child::{ChildStatus, FreezeStatus};
+use rlock::keeper::{Deadlines, PauseRule, PauseStep};
+use rlock::lock::lease::OnLost;
 use rlock::run::events::Input;
 
 use crate::bug::Bug;
@@ -15,7 +15,7 @@ use crate::seeds::play;
 use crate::world::{Happening, World};
 
 impl World {
-    pub(crate) fn steer(&mut self, owner: usize, mut rule: PauseRule, instants: Instants) {
+    pub(crate) fn steer(&mut self, owner: usize, mut rule: PauseRule, instants: Deadlines) {
         let now = self.boot(owner);
         let one = &mut self.owners[owner];
         if one.keeper.has_killed || !one.rlock_lives {
@@ -28,7 +28,7 @@ impl World {
             if has_halted && !std::mem::replace(&mut one.keeper.is_paused, true) {
                 self.checker.on_pause(owner, &self.server);
             }
-            rule.saw(if has_halted { &Sighting::Halted } else { &Sighting::Moving(None) }, now, now);
+            rule.saw(if has_halted { &FreezeStatus::Halted } else { &FreezeStatus::Moving(None) }, now, now);
             if self.bug == Some(Bug::ResumeUnrenewed) && now > instants.kill_at + self.plan.owners[owner].lease.ttl {
                 step = PauseStep::Run;
             }
@@ -64,7 +64,7 @@ impl World {
     /// Postpones whatever a paused command would do, except dying of KILL.
     pub(crate) fn unless_paused(&mut self, what: Happening) -> Option<Happening> {
         match what {
-            Happening::Dead(_, Ending::Signal(KILL)) => Some(what),
+            Happening::Dead(_, ChildStatus::Signal(KILL)) => Some(what),
             Happening::Dead(owner, _) | Happening::OrphansDead(owner) if self.owners[owner].keeper.is_paused => {
                 self.owners[owner].keeper.postponed.push(what);
                 None

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kit::Random;
-use rlock::hold::lease::{OnLost, Plan as Lease};
+use rlock::lock::lease::{LeaseConfig as Lease, OnLost};
 use rlock::timing;
 
 use crate::clock::{Clock, MS, S, Time, nanos};

@@ -1,6 +1,6 @@
 //! The server: the real rule for each key, its own clock, and the wake lists.
 
-use rlock::claim::{ClaimId, Event, Op, Said, State, What};
+use rlock::claim::{ClaimId, Event, EventKind, Op, OpResult, State};
 use rlock::timing;
 
 use crate::bug::Bug;
@@ -45,7 +45,7 @@ impl Server {
     }
 
     /// Applies the rule, and the planted bug if it is the server's.
-    pub(crate) fn operate(&mut self, now: Time, key: usize, mut op: Op) -> (Said, Vec<Event>) {
+    pub(crate) fn operate(&mut self, now: Time, key: usize, mut op: Op) -> (OpResult, Vec<Event>) {
         let (now_us, state) = (self.clock.wall_us(now), &mut self.keys[key]);
         if let (Some(Bug::ReleaseOfAnybody), Op::Drop { id, .. }) = (self.bug, &mut op) {
             *id = state.holders.first().map_or(*id, |held| held.id);
@@ -62,7 +62,7 @@ impl Server {
 
     /// Pushes the event's wake-up. Returns the claim and turn that receive it, if any is listening.
     pub(crate) fn wake(&mut self, now: Time, event: &Event) -> Option<(usize, u64)> {
-        if !matches!(event.what, What::Served | What::Condemned) || self.bug == Some(Bug::NoWakeUp) {
+        if !matches!(event.what, EventKind::Served | EventKind::Condemned) || self.bug == Some(Bug::NoWakeUp) {
             return None;
         }
         let who = claim(event.entry.id);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kit::Random;
-use rlock::child::Ending;
+use rlock::child::ChildStatus;
 use rlock::claim::Op;
 use rlock::run::events::Input;
 
@@ -40,7 +40,7 @@ pub(crate) enum Happening {
     /// The keeper receives the order to start the command.
     Spawn(usize),
     /// The command's first process dies.
-    Dead(usize, Ending),
+    Dead(usize, ChildStatus),
     /// The command's descendants die.
     OrphansDead(usize),
     /// The grace after a lost lease is over.

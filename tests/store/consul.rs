@@ -13,13 +13,13 @@ use std::time::Duration;
 use kit::{
     Calls as _, ConsulPrefix, Fate, OBEYS, Place as _, Proxy, TTL, ample, ask, consul_url, id, key, open, until,
 };
-use rlock::claim::{Answer, Ask, Limit, Renew, Renewal};
-use rlock::clock::Boot;
+use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewRequest, RenewResult};
+use rlock::clock::BootInstant;
 use serde_json::{Value, json};
 
 use crate::steps::{Steps as _, WAKE_UP, runs};
 
-type Stage = kit::Stage<ConsulPrefix>;
+type Fixture = kit::Fixture<ConsulPrefix>;
 
 fn destroy(place: &ConsulPrefix, session: &str) {
     place.agent.call("PUT", &format!("session/destroy/{session}"), "");
@@ -35,13 +35,13 @@ fn the_token_is_the_index_of_the_lock_and_only_the_ttl_ends_the_session() {
     let place = ConsulPrefix::start();
     let mut store = open(place.url().split('?').next().unwrap()).0;
     let token = store.acquire("job", 1);
-    expect!(store.try_renew("job", 1), Ok(Renewal::Renewed { left_ms: 30_000, .. }));
+    expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms: 30_000, .. }));
     let lock = place.stored()[0].take();
     assert_eq!([&lock["ModifyIndex"], &lock["Flags"]], [token, 3_304_740_253_564_472_344]);
     let session = &place.agent.call("GET", &format!("session/info/{}", lock["Session"].as_str().unwrap()), "")[0];
     assert_eq!(json!([session["Behavior"], session["LockDelay"]]), json!(["release", 30_000_000_000_u64]));
     assert!(!session.to_string().contains("serfHealth"), "{session}");
-    expect!(store.try_acquire("job", 2), Ok(Answer::Busy { .. }));
+    expect!(store.try_acquire("job", 2), Ok(AcquireResult::Busy { .. }));
     store.release("job", 1);
     assert_nothing_is_left(&place);
     assert!(store.acquire("job", 3) > token, "a release starts no lock delay");
@@ -52,23 +52,23 @@ fn a_waiter_does_not_get_the_room_that_it_saw_once_another_has_taken_it() {
     for limit in [1, 2] {
         let place = ConsulPrefix::start();
         let [mut holder, mut first, mut second] = runs(&place.url());
-        let claim = |bits| Ask { limit: Limit::of(limit), ..ask(bits, true) };
+        let claim = |bits| AcquireRequest { limit: Limit::of(limit), ..ask(bits, true) };
         (0..limit.into()).for_each(|at| drop(holder.ask(&key("job"), &claim(10 + at), ample())));
-        expect!(first.ask(&key("job"), &claim(2), ample()), Ok(Answer::Waiting { position: 0, .. }));
-        expect!(second.ask(&key("job"), &claim(3), ample()), Ok(Answer::Waiting { .. }));
+        expect!(first.ask(&key("job"), &claim(2), ample()), Ok(AcquireResult::Waiting { position: 0, .. }));
+        expect!(second.ask(&key("job"), &claim(3), ample()), Ok(AcquireResult::Waiting { .. }));
         holder.try_renew("job", 10).unwrap();
         first.stays_asleep("job", 2);
         holder.release("job", 10);
         assert!(first.wakes("job", 2) < WAKE_UP);
-        expect!(second.ask(&key("job"), &claim(3), ample()), Ok(Answer::Granted { .. }));
-        expect!(first.ask(&key("job"), &claim(2), ample()), Ok(Answer::Waiting { .. }));
+        expect!(second.ask(&key("job"), &claim(3), ample()), Ok(AcquireResult::Granted { .. }));
+        expect!(first.ask(&key("job"), &claim(2), ample()), Ok(AcquireResult::Waiting { .. }));
     }
 }
 
 #[test]
 fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
     for kind in ["-x", "--permits=2"] {
-        let (stage, sent) = (Stage::new(), Arc::new(Mutex::new(Vec::new())));
+        let (stage, sent) = (Fixture::new(), Arc::new(Mutex::new(Vec::new())));
         let log = Arc::clone(&sent);
         let proxy = Proxy::on_requests(stage.place.agent.port, move |_, chunk| {
             log.lock().unwrap().push(String::from_utf8_lossy(chunk).into_owned());
@@ -93,7 +93,7 @@ fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
 
 #[test]
 fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let errors = [
         "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n",
         "HTTP/1.1 408 \r\nContent-Length: 0\r\n\r\n",
@@ -116,7 +116,7 @@ fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
 
 #[test]
 fn a_run_that_gives_up_after_an_unanswered_grant_leaves_no_ghost() {
-    let (stage, replies) = (Stage::new(), AtomicUsize::new(0));
+    let (stage, replies) = (Fixture::new(), AtomicUsize::new(0));
     // The read and the session are answered.
     let proxy = Proxy::on_replies(stage.place.agent.port, move |_| {
         if replies.fetch_add(1, Ordering::Relaxed) < 2 { Fate::Pass } else { Fate::Drop }
@@ -128,7 +128,7 @@ fn a_run_that_gives_up_after_an_unanswered_grant_leaves_no_ghost() {
 
 #[test]
 fn a_waiter_whose_session_ends_starts_over() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let mut holder = open(&stage.url()).0;
     holder.acquire("job", 1);
     let waiter = stage.waiter("job", 1, &["-q", "touch", "ran"]);
@@ -148,17 +148,17 @@ fn a_waiter_whose_session_ends_starts_over() {
 #[test]
 fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
     let case = |kind| {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let url = stage.url().replace("delay=0s", "delay=4s");
         let holder = stage.run("job", &[kind, "--ttl=1h", "--url", &url, "-c", OBEYS]).start();
         stage.written("pid");
-        let ended = Boot::now();
+        let ended = BootInstant::now();
         destroy(&stage.place, &stage.place.sessions("job")[0].0);
         holder.done().tells(79, &["`job`"]);
         stage.run("job", &["-n", "true"]).done().says(75, &["lock delay", "at most"]);
         let _other_permit = (kind != "-x").then(|| stage.holder_until_go(&["-n", kind]));
         stage.run("job", &["-q", kind, "true"]).done().is(0, "");
-        assert!(Boot::now().since(ended) >= Duration::from_secs(4), "{kind}");
+        assert!(BootInstant::now().since(ended) >= Duration::from_secs(4), "{kind}");
         assert!(kind != "-x" || stage.place.stored().is_null());
     };
     std::thread::scope(|scope| drop(["-x", "--permits=2"].map(|kind| scope.spawn(move || case(kind)))));
@@ -170,8 +170,8 @@ fn the_lock_delay_keeps_more_permits_than_one_transaction_can_test() {
         let place = ConsulPrefix::start();
         let mut store = open(&place.url().replace("delay=0s", delay)).0;
         let mut is_granted = |bits: &u128| {
-            let permit = Ask { limit: Limit::of(18), ..ask(*bits, false) };
-            matches!(store.ask(&key("job"), &permit, ample()).unwrap(), Answer::Granted { .. })
+            let permit = AcquireRequest { limit: Limit::of(18), ..ask(*bits, false) };
+            matches!(store.ask(&key("job"), &permit, ample()).unwrap(), AcquireResult::Granted { .. })
         };
         assert_eq!((1..20).filter(&mut is_granted).count(), 18);
         for (session, _) in place.sessions("job") {
@@ -197,8 +197,12 @@ fn one_lock_delay_among_many_dead_holders_keeps_out_every_other_limit() {
         let mut store = open(&place.url()).0;
         let is_free = store.see("job").is_free();
         for limit in [1, 2] {
-            let answer = store.ask(&key("job"), &Ask { limit: Limit::of(limit), ..ask(limit.into(), false) }, ample());
-            assert_eq!([matches!(answer, Ok(Answer::Granted { .. })), is_free], [!has_delay; 2], "{answer:?}");
+            let answer = store.ask(
+                &key("job"),
+                &AcquireRequest { limit: Limit::of(limit), ..ask(limit.into(), false) },
+                ample(),
+            );
+            assert_eq!([matches!(answer, Ok(AcquireResult::Granted { .. })), is_free], [!has_delay; 2], "{answer:?}");
             if !has_delay {
                 store.release("job", limit.into());
             }
@@ -225,7 +229,7 @@ fn confirming_an_unanswered_grant_takes_one_request_and_a_renewal_two() {
     store.try_acquire("job", 1).unwrap_err();
     store.acquire("job", 1);
     assert_eq!(sent.load(Ordering::Relaxed), 3 + 1);
-    expect!(store.try_renew("job", 1), Ok(Renewal::Renewed { .. }));
+    expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
     assert_eq!(sent.load(Ordering::Relaxed), 3 + 1 + 2);
 }
 
@@ -234,14 +238,14 @@ fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
     for limit in [Limit::EXCLUSIVE, Limit::of(2)] {
         let place = ConsulPrefix::start();
         let ([mut store, mut other], job) = (runs(&place.url()), key("job"));
-        let token = expect!(store.ask(&job, &Ask { limit, ..ask(1, false) }, ample()), Ok(Answer::Granted { number, .. }) => number);
-        other.renew(&job, &Renew { ttl_ms: 90_000, ..kit::renew(1) }, ample()).unwrap();
-        expect!(store.try_renew("job", 1), Ok(Renewal::Renewed { left_ms: 90_000, .. }));
+        let token = expect!(store.ask(&job, &AcquireRequest { limit, ..ask(1, false) }, ample()), Ok(AcquireResult::Granted { number, .. }) => number);
+        other.renew(&job, &RenewRequest { ttl_ms: 90_000, ..kit::renew(1) }, ample()).unwrap();
+        expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms: 90_000, .. }));
         assert_eq!((store.see("job").holders[0].number, place.sessions("job").len()), (token, 1));
-        let end = Boot::now() + Duration::from_millis(298);
+        let end = BootInstant::now() + Duration::from_millis(298);
         store.finish(&job, id(1), Duration::from_millis(300), TTL, ample()).unwrap();
-        assert_eq!(store.try_renew("job", 1), Ok(Renewal::Gone));
-        until("it passes", || matches!(other.try_acquire("job", 2), Ok(Answer::Granted { .. })));
+        assert_eq!(store.try_renew("job", 1), Ok(RenewResult::Gone));
+        until("it passes", || matches!(other.try_acquire("job", 2), Ok(AcquireResult::Granted { .. })));
         assert!(end.left().is_zero() && place.sessions("job").len() == 2, "it passes while the session still lives");
     }
 }
@@ -249,12 +253,12 @@ fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
 #[test]
 fn two_spellings_of_a_path_are_one_key() {
     let line = "$R run -n -k a//b printenv RLOCK_KEY";
-    Stage::new().run("/a/b/", &["-n", "-k", "a/./b", "-c", line]).env("R", kit::binary()).done().is(0, "a/b\n");
+    Fixture::new().run("/a/b/", &["-n", "-k", "a/./b", "-c", line]).env("R", kit::binary()).done().is(0, "a/b\n");
 }
 
 #[test]
 fn what_consul_cannot_do_is_refused_with_the_way_out() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _holder = stage.holder_until_go(&["--permits=3"]);
     for (line, code, part) in [
         ("run -k job --permits=2 true", 78, "give --permits 3"),
@@ -287,8 +291,8 @@ fn the_last_permit_removes_the_semaphore_unless_a_lock_delay_runs() {
         let place = ConsulPrefix::start();
         let mut store = open(place.url().split('?').next().unwrap()).0;
         let mut take = |bits| {
-            let claim = Ask { limit: Limit::of(2), ..ask(bits, false) };
-            expect!(store.ask(&key("job"), &claim, ample()), Ok(Answer::Granted { .. }));
+            let claim = AcquireRequest { limit: Limit::of(2), ..ask(bits, false) };
+            expect!(store.ask(&key("job"), &claim, ample()), Ok(AcquireResult::Granted { .. }));
         };
         take(1);
         let session = place.sessions("job").remove(0).0;

@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, ample, etcd_url, id, key, open, until};
-use rlock::claim::{Answer, Renew, Renewal};
-use rlock::store::Aftermath;
+use rlock::claim::{AcquireResult, RenewRequest, RenewResult};
+use rlock::store::ClaimOutcome;
 
 use crate::steps::{Steps as _, runs};
 
-type Stage = kit::Stage<Etcd>;
+type Fixture = kit::Fixture<Etcd>;
 
 fn revision(etcd: &Etcd) -> u64 {
     kit::json_lines(&etcd.tell("get none -w json"))[0]["header"]["revision"].as_u64().unwrap()
@@ -29,7 +29,7 @@ fn ticket(name: &str, claim: u64) -> String {
 
 #[test]
 fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder_until_go(&["-kj"]);
     let before = revision(&stage.place);
     assert_eq!(stage.held("job").number, before);
@@ -58,7 +58,7 @@ fn data_and_longer_keys_under_a_key_do_not_hold_it() {
 
 #[test]
 fn the_lease_in_force_is_told_and_can_grow() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let done = stage.rlock(["acquire", "-k", "job", "--ttl", "20.5"]).done();
     assert!(done.status.success() && done.stderr.contains("a lease of 21s, not 20.5s"), "{done:?}");
     let token = stage.held("job").number;
@@ -75,7 +75,7 @@ fn a_drop_on_the_wrong_key_leaves_the_claim_alone() {
     let [mut holder, mut other] = runs(&etcd.url());
     holder.acquire("job", 1);
     other.obey(&key("typo"), &rlock::claim::Op::Drop { id: id(1), ttl_ms: 2000 }, ample()).unwrap();
-    expect!(holder.try_renew("job", 1), Ok(Renewal::Renewed { .. }));
+    expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn a_waiter_whose_entry_vanished_starts_over() {
 
 #[test]
 fn a_holder_hears_that_any_of_its_keys_was_deleted() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // The first key has a watch; the last is polled.
     for name in ["a", "e"] {
         let script = format!("echo >{name}; exec sleep 600");
@@ -121,7 +121,7 @@ fn late_requests_revive_nothing() {
     store.try_acquire("job", 1).unwrap_err();
     store.acquire("job", 1);
     assert!(etcd.tell("lease list").starts_with("found 1 leases"), "the retry uses the first try's lease");
-    store.renew(&key("job"), &Renew { ttl_ms: 60_000, ..kit::renew(1) }, ample()).unwrap();
+    store.renew(&key("job"), &RenewRequest { ttl_ms: 60_000, ..kit::renew(1) }, ample()).unwrap();
     let late = sent.lock().unwrap().clone();
     store.release("job", 1);
     for request in late {
@@ -129,7 +129,7 @@ fn late_requests_revive_nothing() {
         stream.write_all(&request).and_then(|()| stream.read_exact(&mut [0])).unwrap();
         assert!(store.see("job").is_unknown());
     }
-    assert_eq!(store.try_acquire("job", 1), Ok(Answer::Gone));
+    assert_eq!(store.try_acquire("job", 1), Ok(AcquireResult::Gone));
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_late_revocation_does_not_end_a_later_grant() {
     let etcd = Etcd::start();
     let [mut first, mut second] = runs(&etcd.url());
     first.acquire("job", 1);
-    expect!(second.try_acquire("job", 2), Ok(Answer::Busy { .. }));
+    expect!(second.try_acquire("job", 2), Ok(AcquireResult::Busy { .. }));
     first.release("job", 1);
     second.acquire("job", 2);
     etcd.client(&["lease", "revoke", &ticket("", 2)[1..]]).done();
@@ -146,7 +146,7 @@ fn a_late_revocation_does_not_end_a_later_grant() {
 
 #[test]
 fn a_long_lease_begins_with_the_grant() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let holder = stage.holder_until_go(&[]);
     let waiter = stage.rlock(["acquire", "-q", "-k", "job", "--ttl=1h"]).start();
     stage.waiting("job", 1);
@@ -160,9 +160,13 @@ fn a_long_lease_begins_with_the_grant() {
 fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
     let etcd = Etcd::start();
     let [mut paused, mut other] = runs(&etcd.url());
-    let restored = Renewal::Renewed { left_ms: 30_000, restored: true };
-    let cases =
-        [("idle", restored), ("taken", Renewal::Gone), ("compacted", Renewal::Gone), ("condemned", Renewal::Condemned)];
+    let restored = RenewResult::Renewed { left_ms: 30_000, restored: true };
+    let cases = [
+        ("idle", restored),
+        ("taken", RenewResult::Gone),
+        ("compacted", RenewResult::Gone),
+        ("condemned", RenewResult::Condemned),
+    ];
     for (claim, (name, wanted)) in (1..).zip(cases) {
         let number = paused.acquire(name, claim.into());
         etcd.tell(&format!("lease revoke {}", &ticket("", claim)[1..]));
@@ -176,7 +180,7 @@ fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
             _ => {}
         }
         let renew =
-            Renew { number: Some(number), record: r#""pause_at_most_ms":9"#.into(), ..kit::renew(claim.into()) };
+            RenewRequest { number: Some(number), record: r#""pause_at_most_ms":9"#.into(), ..kit::renew(claim.into()) };
         assert_eq!(paused.renew(&key(name), &renew, ample()), Ok(wanted), "{name}");
         assert_eq!(other.see(name).holders.pop().map(|held| held.number), (wanted == restored).then_some(number));
     }
@@ -192,7 +196,7 @@ fn odd_replies_to_any_request_mean_look_again() {
         "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}",
         "HTTP/1.1 200 OK\r\nContent-Length: 29\r\n\r\n{\"result\":{\"canceled\":true}}\n",
     ];
-    let (stage, count) = (Stage::new(), Arc::new(AtomicUsize::new(0)));
+    let (stage, count) = (Fixture::new(), Arc::new(AtomicUsize::new(0)));
     let counted = Arc::clone(&count);
     let proxy = Proxy::on_requests(stage.place.port, move |_, request| match counted.fetch_add(1, Ordering::Relaxed) {
         at if at % 5 == 0 || request.starts_with(b"POST /v3/watch") => Fate::Reply(REPLIES[at / 5 % REPLIES.len()]),
@@ -209,7 +213,7 @@ fn odd_replies_to_any_request_mean_look_again() {
 
 #[test]
 fn a_late_release_finds_its_rivals_in_the_revisions() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     for (name, own, other, code) in
         [("a", "-x", "-s", 79), ("b", "-s", "-s", 0), ("c", "--permits=2", "-s", 0), ("compacted", "-s", "-x", 79)]
     {
@@ -226,7 +230,7 @@ fn a_late_release_finds_its_rivals_in_the_revisions() {
 
 #[test]
 fn another_host_tells_a_release_from_any_other_end() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let acquire = || stage.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
     let released = acquire();
     stage.rlock(["release", released.trim()]).done().is(0, "");
@@ -239,8 +243,8 @@ fn another_host_tells_a_release_from_any_other_end() {
     let verdicts = [&released, &revoked, &expired].map(|claim| {
         store.retrace(&key("job"), id(u128::from_str_radix(&claim[..32], 16).unwrap()), None, ample()).unwrap().unwrap()
     });
-    let [overtaken, alone] = [true, false].map(|was_overtaken| Aftermath::Expired { was_overtaken });
-    assert_eq!(verdicts, [Aftermath::Released, overtaken, alone]);
+    let [overtaken, alone] = [true, false].map(|was_overtaken| ClaimOutcome::Expired { was_overtaken });
+    assert_eq!(verdicts, [ClaimOutcome::Released, overtaken, alone]);
     stage.place.tell(&format!("compact {}", revision(&stage.place)));
     stage.rlock(["release", expired.trim()]).done().says(79, &["no longer shows how"]);
 }
@@ -250,9 +254,9 @@ fn an_unanswered_ask_leaves_time_to_renew_the_other_keys() {
     let etcd = Etcd::start();
     let proxy = Proxy::before(etcd.port);
     let mut store = open(&etcd_url(&[proxy.port()])).0;
-    store.ask(&key("a"), &rlock::claim::Ask { ttl_ms: 3000, ..kit::ask(1, false) }, ample()).unwrap();
+    store.ask(&key("a"), &rlock::claim::AcquireRequest { ttl_ms: 3000, ..kit::ask(1, false) }, ample()).unwrap();
     proxy.set(kit::Way::Lost, kit::Way::Open);
     store.try_acquire("b", 2).unwrap_err();
     proxy.set(kit::Way::Open, kit::Way::Open);
-    expect!(store.try_renew("a", 1), Ok(Renewal::Renewed { .. }));
+    expect!(store.try_renew("a", 1), Ok(RenewResult::Renewed { .. }));
 }

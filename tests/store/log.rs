@@ -4,11 +4,11 @@ use std::fs::File;
 use std::time::{Duration, SystemTime};
 
 use kit::{Directory, Place as _, ample, ask, id, key, open, until};
-use rlock::claim::{Ask, Op, Renew};
-use rlock::log::RunResult::{Busy, Failed, ForceReleased, Lost, Succeeded};
-use rlock::log::{History, LogEntry, LogEvent, MOST_ENTRIES, Retention, RunResult};
-use rlock::store::{Find, Options, Store};
-use rlock::stores::Url;
+use rlock::claim::{AcquireRequest, Op, RenewRequest};
+use rlock::history::RunResult::{Busy, Failed, ForceReleased, Lost, Succeeded};
+use rlock::history::{History, LogEntry, LogEvent, MOST_ENTRIES, Retention, RunResult};
+use rlock::registry::Url;
+use rlock::store::{Options, SearchEvent, Store};
 
 use crate::steps::Steps as _;
 
@@ -42,7 +42,7 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
     send(store, &Op::Ask(ask(1, false)), Busy);
     send(store, &Op::Ask(ask(2, false)), Busy);
     finish(store, 1, Succeeded);
-    store.obey(&key("job"), &Op::Ask(Ask { ttl_ms: 2000, ..ask(3, false) }), ample()).unwrap();
+    store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 2000, ..ask(3, false) }), ample()).unwrap();
     until("the lease has expired", || store.see("job").is_free());
     store.acquire("job", 4);
     expect!(history(store).totals.runs.get(&Lost), Some(1));
@@ -69,10 +69,10 @@ fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
     let (directory, server) = (Directory::start(), kit::Server::start());
     for url in [directory.url(), server.url()] {
         let store = &mut *open(&url).0;
-        store.obey(&key("job"), &Op::Ask(Ask { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
+        store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
         until("the lease has expired", || store.see("job").is_free());
         let number = Some(store.see("job").number);
-        store.obey(&key("job"), &Op::Renew(Renew { number, ..kit::renew(1) }), ample()).unwrap();
+        store.obey(&key("job"), &Op::Renew(RenewRequest { number, ..kit::renew(1) }), ample()).unwrap();
         finish(store, 1, Succeeded);
         assert_eq!(history(store).totals.runs, [(Succeeded, 1)].into(), "{url}");
     }
@@ -83,12 +83,12 @@ fn a_run_that_was_counted_as_lost_is_not_counted_again_after_it_resumes() {
     let (directory, server) = (Directory::start(), kit::Server::start());
     for url in [directory.url(), server.url()] {
         let store = &mut *open(&url).0;
-        store.obey(&key("job"), &Op::Ask(Ask { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
+        store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
         until("the lease has expired", || store.see("job").is_free());
         // Any other claim's request finds the expired lease.
         finish(store, 2, Busy);
         let number = Some(store.see("job").number);
-        store.obey(&key("job"), &Op::Renew(Renew { number, ..kit::renew(1) }), ample()).unwrap();
+        store.obey(&key("job"), &Op::Renew(RenewRequest { number, ..kit::renew(1) }), ample()).unwrap();
         finish(store, 1, Succeeded);
         let totals = history(store).totals;
         assert_eq!(totals.runs, [(Busy, 1), (Lost, 1)].into(), "{url}");
@@ -120,7 +120,7 @@ fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
 fn entries_that_are_appended_during_a_local_compaction_are_kept() {
     let place = Directory::start();
     let (url, store) = (&place.url(), &mut *open(&place.url()).0);
-    store.obey(&key("job"), &Op::Ask(Ask { ttl_ms: 3_600_000, ..ask(1, false) }), ample()).unwrap();
+    store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..ask(1, false) }), ample()).unwrap();
     std::thread::scope(|scope| {
         for first in [1000, 2000, 3000] {
             scope.spawn(move || {
@@ -160,7 +160,7 @@ pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
     for (pattern, wanted) in [("j*", &[key("job")][..]), ("k*", &[])] {
         let mut found = Vec::new();
         let mut add = |find| {
-            found.extend(if let Find::Key(listed) = find { Some(listed.key) } else { None });
+            found.extend(if let SearchEvent::Key(listed) = find { Some(listed.key) } else { None });
             true
         };
         store.search_logs(Some(pattern), ample().left(), &mut add).unwrap();

@@ -7,19 +7,19 @@
 use std::time::Duration;
 
 use kit::{Random, Server, ask, key};
-use rlock::claim::{Ask, Limit, Op, Renew, Renewal, Said};
-use rlock::clock::{Boot, ms, us};
+use rlock::claim::{AcquireRequest, Limit, Op, OpResult, RenewRequest, RenewResult};
+use rlock::clock::{BootInstant, ms, us};
+use rlock::history::Retention;
 use rlock::key::Key;
-use rlock::log::Retention;
-use rlock::store::quorum::contender::{Contender, Motion, try_ends};
+use rlock::store::quorum::contender::{Broadcast, Contender, try_ends};
 use rlock::store::quorum::tally::{self, Election};
 use rlock::store::redis::script::{self, Call};
-use rlock::store::{Ballot, Reply};
+use rlock::store::{Ballot, StoreResult};
 
 const TTL_MS: u64 = 2000;
 const STEPS: u32 = 3000;
 /// The year 2100, so that nothing expires by the real server's clock.
-const BEGINNING: Boot = Boot::at(Duration::from_secs(4_102_444_800));
+const BEGINNING: BootInstant = BootInstant::at(Duration::from_secs(4_102_444_800));
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -31,14 +31,14 @@ enum Phase {
 }
 
 struct Client {
-    ask: Ask,
+    ask: AcquireRequest,
     contender: Contender,
     phase: Phase,
     token: u64,
     round: u64,
-    sent: Boot,
-    by: Boot,
-    replies: Vec<Option<Reply<Said>>>,
+    sent: BootInstant,
+    by: BootInstant,
+    replies: Vec<Option<StoreResult<OpResult>>>,
 }
 
 /// A request or, once it has its answer, the reply.
@@ -47,13 +47,13 @@ struct Message {
     client: usize,
     server: usize,
     round: u64,
-    motion: Motion,
-    said: Option<Said>,
+    motion: Broadcast,
+    said: Option<OpResult>,
 }
 
 struct Voter {
     key: Key,
-    started: Boot,
+    started: BootInstant,
     ahead: Duration,
 }
 
@@ -62,7 +62,7 @@ struct World<'a> {
     sha: &'a str,
     seed: u64,
     rng: Random,
-    now: Boot,
+    now: BootInstant,
     loses_data: bool,
     servers: Vec<Voter>,
     clients: Vec<Client>,
@@ -114,7 +114,7 @@ fn a_late_undo_spares_a_claim_that_was_renewed() {
 
 impl World<'_> {
     fn run(mut self) -> u64 {
-        self.servers = (0..self.rng.pick(&[3, 3, 5])).map(|_| self.voter(Boot::at(Duration::ZERO))).collect();
+        self.servers = (0..self.rng.pick(&[3, 3, 5])).map(|_| self.voter(BootInstant::at(Duration::ZERO))).collect();
         self.clients = (0..self.rng.between(2, 3)).map(|_| self.client()).collect();
         let faults = self.rng.pick(&[5, 15, 30]);
         for _ in 0..STEPS {
@@ -149,19 +149,19 @@ impl World<'_> {
         }
     }
 
-    fn voter(&mut self, started: Boot) -> Voter {
+    fn voter(&mut self, started: BootInstant) -> Voter {
         let ahead = Duration::from_millis(self.rng.pick(&[0, 30, 3_600_000]));
         Voter { key: key(&self.rng.bits().to_string()), started, ahead }
     }
 
     fn client(&mut self) -> Client {
         let limit = if self.rng.one_in(5) { Limit::SHARED } else { Limit::EXCLUSIVE };
-        let ask = Ask { limit, ttl_ms: TTL_MS, ..ask(self.rng.bits().into(), false) };
+        let ask = AcquireRequest { limit, ttl_ms: TTL_MS, ..ask(self.rng.bits().into(), false) };
         let contender = Contender::new(Duration::from_millis(TTL_MS), self.now);
         Client { ask, contender, phase: Phase::Idle, token: 0, round: 0, sent: self.now, by: self.now, replies: vec![] }
     }
 
-    fn send(&mut self, client: usize, phase: Phase, motion: &Motion) {
+    fn send(&mut self, client: usize, phase: Phase, motion: &Broadcast) {
         let (one, round, count) = (&mut self.clients[client], self.rng.bits(), self.servers.len());
         (one.phase, one.round, one.sent, one.replies) = (phase, round, self.now, vec![None; count]);
         self.network.extend((0..count).map(|server| Message {
@@ -176,7 +176,7 @@ impl World<'_> {
     /// The client begins something, or loses patience.
     fn act(&mut self, at: usize) {
         let one = &mut self.clients[at];
-        let Ask { id, limit, ttl_ms, process, record, .. } = one.ask.clone();
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = one.ask.clone();
         match one.phase {
             Phase::Idle => {
                 one.by = try_ends(self.now);
@@ -191,7 +191,8 @@ impl World<'_> {
                 one.by = self.now + Duration::from_millis(600);
                 // An adopter renews without the number.
                 let number = self.rng.percent(70).then_some(one.token);
-                let renewal = one.contender.renewal(&Renew { id, limit, ttl_ms, process, number, record }, one.by);
+                let renewal =
+                    one.contender.renewal(&RenewRequest { id, limit, ttl_ms, process, number, record }, one.by);
                 self.send(at, Phase::Renewing, &renewal);
             }
             _ if self.rng.percent(70) => {}
@@ -233,7 +234,7 @@ impl World<'_> {
                 (one.token, motion) = one.contender.write_back(&one.ask, proposed, self.now);
                 self.send(at, Phase::WritingBack, &motion);
             }
-            (Phase::WritingBack | Phase::Renewing, _, Some(Renewal::Renewed { .. })) => self.leased(at),
+            (Phase::WritingBack | Phase::Renewing, _, Some(RenewResult::Renewed { .. })) => self.leased(at),
             (Phase::Voting, Some(_), _) | (Phase::WritingBack, _, Some(_)) => self.undo(at),
             _ => {}
         }
@@ -270,7 +271,8 @@ impl World<'_> {
             let texts: Vec<Option<String>> = reads.query(self.redis).unwrap();
             let mut entries = texts.iter().flatten().filter_map(|text| script::parse_entry(text));
             entries.any(|held| {
-                held.id == ask.id && !contender.holds(Boot::at(Duration::from_millis(held.until_ms - ms(*ahead))))
+                held.id == ask.id
+                    && !contender.holds(BootInstant::at(Duration::from_millis(held.until_ms - ms(*ahead))))
             })
         });
         assert!(copies.count() > self.servers.len() / 2, "RLOCK_SEED={}: a holder on a minority", self.seed);

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use kit::{Calls as _, Server, TTL, ample, ask, id, key, renew, until};
 use redis::FromRedisValue;
-use rlock::claim::{Answer, Ask, Limit, Renew, Renewal};
-use rlock::log::LogEvent;
+use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewRequest, RenewResult};
+use rlock::history::LogEvent;
 use rlock::store::redis::script::side_key;
-use rlock::store::{Recovery, Reply, Store, StoreError};
+use rlock::store::{Recovery, Store, StoreError, StoreResult};
 
 use crate::steps::{Steps as _, run};
 
@@ -43,22 +43,22 @@ fn evict_all(server: &Server) {
     }
 }
 
-fn ask_with(store: &mut dyn Store, claim: u128, limit: u32, wait: bool) -> Answer {
-    store.ask(&key(JOB), &Ask { limit: Limit::of(limit), ..ask(claim, wait) }, ample()).unwrap()
+fn ask_with(store: &mut dyn Store, claim: u128, limit: u32, wait: bool) -> AcquireResult {
+    store.ask(&key(JOB), &AcquireRequest { limit: Limit::of(limit), ..ask(claim, wait) }, ample()).unwrap()
 }
 
 #[track_caller]
 fn share(store: &mut dyn Store, claim: u128, limit: u32) {
-    expect!(ask_with(store, claim, limit, false), Answer::Granted { .. });
+    expect!(ask_with(store, claim, limit, false), AcquireResult::Granted { .. });
 }
 
 #[track_caller]
 fn reclaims(store: &mut dyn Store, claim: u128) {
-    expect!(store.try_renew(JOB, claim), Ok(Renewal::Renewed { restored: true, .. }));
+    expect!(store.try_renew(JOB, claim), Ok(RenewResult::Renewed { restored: true, .. }));
 }
 
 #[track_caller]
-fn is_put_off(reply: Reply<impl std::fmt::Debug>) {
+fn is_put_off(reply: StoreResult<impl std::fmt::Debug>) {
     expect!(reply, Err(StoreError::Unavailable(text)) if text.contains("--recovery-grace"));
 }
 
@@ -81,10 +81,10 @@ fn pinned_holders_outlast_the_eviction_of_every_key_with_a_ttl() {
         let holders = store.see(JOB).holders;
         assert_eq!(keys_without_ttl(&server), [side("pins")]);
         evict_all(&server);
-        expect!(ask_with(store, 3, limit, false), Answer::Busy { holders: found, .. } => assert_eq!(found, holders));
+        expect!(ask_with(store, 3, limit, false), AcquireResult::Busy { holders: found, .. } => assert_eq!(found, holders));
         assert!(query::<i64>(&server, &["PTTL", JOB]) > 0, "other clients see a key with a TTL");
         for claim in 1..=limit {
-            expect!(store.try_renew(JOB, claim.into()), Ok(Renewal::Renewed { restored: false, .. }));
+            expect!(store.try_renew(JOB, claim.into()), Ok(RenewResult::Renewed { restored: false, .. }));
             assert_eq!(store.recovery(), None);
             store.release(JOB, claim.into());
         }
@@ -99,7 +99,7 @@ fn a_kept_claim_stays_pinned() {
     store.acquire(JOB, 1);
     store.finish(&key(JOB), id(1), HOUR, TTL, ample()).unwrap();
     run(&server, &["DEL", JOB]);
-    expect!(store.try_acquire(JOB, 2), Ok(Answer::Busy { count: 1, .. }));
+    expect!(store.try_acquire(JOB, 2), Ok(AcquireResult::Busy { count: 1, .. }));
 }
 
 #[test]
@@ -111,10 +111,10 @@ fn a_shared_holder_whose_token_was_evicted_is_not_taken_for_overtaken() {
     share(store, 2, 0);
     run(&server, &["DEL", &side("token")]);
     until("the token's millisecond has passed", || store.see(JOB).now_ms > token / 1000);
-    expect!(ask_with(store, 3, 0, false), Answer::Granted { number: 0, .. });
+    expect!(ask_with(store, 3, 0, false), AcquireResult::Granted { number: 0, .. });
     store.try_renew(JOB, 2).unwrap();
     run(&server, &["DEL", JOB]);
-    expect!(store.try_acquire(JOB, 4), Ok(Answer::Busy { count: 2, .. }));
+    expect!(store.try_acquire(JOB, 4), Ok(AcquireResult::Busy { count: 2, .. }));
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn every_key_has_a_ttl_under_any_other_policy() {
     store.enqueue(JOB, 2);
     run(&server, &["FLUSHALL"]);
     store.enqueue(JOB, 2);
-    is_put_off(open(&server, HOUR).ask(&key(JOB), &Ask { limit: Limit::SHARED, ..ask(3, false) }, ample()));
+    is_put_off(open(&server, HOUR).ask(&key(JOB), &AcquireRequest { limit: Limit::SHARED, ..ask(3, false) }, ample()));
     assert_eq!(query::<u64>(&server, &["EXISTS", &side("awaited"), &side("promoted")]), 2);
     assert_eq!(keys_without_ttl(&server), [""; 0]);
 }
@@ -159,7 +159,7 @@ fn a_server_that_has_just_started_only_lets_holders_reclaim() {
     until("the holder has noticed", || !holder.is_up());
     reclaims(holder, 1);
     assert_eq!(holder.recovery(), None, "nobody else can have held the key");
-    expect!(new.try_acquire(JOB, 2), Ok(Answer::Busy { holders, .. }) => assert_eq!(holders[0].number, token));
+    expect!(new.try_acquire(JOB, 2), Ok(AcquireResult::Busy { holders, .. }) => assert_eq!(holders[0].number, token));
     holder.release(JOB, 1);
     is_put_off(new.try_acquire(JOB, 2));
     server.step_clock(4 * HOUR_MS);
@@ -215,14 +215,14 @@ fn holders_that_no_waiter_could_name_are_awaited_too() {
         }
         store.enqueue(JOB, 11);
         run(&server, &["FLUSHALL"]);
-        expect!(ask_with(store, 11, 1, true), Answer::Waiting { count: 8, .. });
+        expect!(ask_with(store, 11, 1, true), AcquireResult::Waiting { count: 8, .. });
         for claim in 1..=returning {
             reclaims(store, claim);
         }
         for claim in 1..=returning {
             store.release(JOB, claim);
         }
-        assert_eq!(matches!(ask_with(store, 11, 1, true), Answer::Granted { .. }), is_free, "{returning}");
+        assert_eq!(matches!(ask_with(store, 11, 1, true), AcquireResult::Granted { .. }), is_free, "{returning}");
     }
 }
 
@@ -234,7 +234,7 @@ fn a_shared_holder_reclaims_its_lost_hash_and_the_others_are_awaited() {
     share(store, 2, 2);
     run(&server, &["DEL", &side("holders")]);
     reclaims(store, 1);
-    expect!(ask_with(store, 3, 2, false), Answer::Busy { count: 1, .. });
+    expect!(ask_with(store, 3, 2, false), AcquireResult::Busy { count: 1, .. });
     reclaims(store, 2);
 }
 
@@ -248,7 +248,7 @@ fn a_grant_that_was_served_past_a_missing_holder_is_withdrawn_for_good() {
     // The newcomer's ask serves claim 2, which it then takes for the holder.
     for (claim, holder) in [(3, 2), (2, 1), (3, 1), (2, 1)] {
         let answer = ask_with(store, claim, 1, true);
-        expect!(answer, Answer::Waiting { holders, .. } => assert_eq!(holders[0].id, id(holder), "{claim}"));
+        expect!(answer, AcquireResult::Waiting { holders, .. } => assert_eq!(holders[0].id, id(holder), "{claim}"));
     }
     run(&server, &["DEL", JOB]);
     reclaims(store, 1);
@@ -258,16 +258,16 @@ fn a_grant_that_was_served_past_a_missing_holder_is_withdrawn_for_good() {
 fn a_permit_without_a_process_is_put_back_and_leaves_the_others_free() {
     let server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);
-    let acquired = Ask { limit: Limit::of(2), process: false, ttl_ms: 86_400_000, ..ask(1, false) };
+    let acquired = AcquireRequest { limit: Limit::of(2), process: false, ttl_ms: 86_400_000, ..ask(1, false) };
     store.ask(&key(JOB), &acquired, ample()).unwrap();
     share(store, 2, 2);
-    expect!(ask_with(store, 3, 2, true), Answer::Waiting { count: 2, .. });
+    expect!(ask_with(store, 3, 2, true), AcquireResult::Waiting { count: 2, .. });
     run(&server, &["FLUSHALL"]);
-    expect!(ask_with(store, 3, 2, true), Answer::Waiting { count: 2, .. });
+    expect!(ask_with(store, 3, 2, true), AcquireResult::Waiting { count: 2, .. });
     store.release(JOB, 2);
     server.step_clock(HOUR_MS);
     share(store, 4, 2);
-    expect!(ask_with(store, 5, 2, false), Answer::Busy { count: 2, .. });
+    expect!(ask_with(store, 5, 2, false), AcquireResult::Busy { count: 2, .. });
 }
 
 #[test]
@@ -297,8 +297,8 @@ fn an_expiry_or_a_release_is_no_loss() {
     store.enqueue(JOB, 3);
     server.step_clock(HOUR_MS);
     // The client still counts on its lease, like one whose request was delayed.
-    let late = store.renew(&key(JOB), &Renew { number, ..renew(2) }, ample());
-    expect!(late, Ok(Renewal::Renewed { restored: true, .. }));
+    let late = store.renew(&key(JOB), &RenewRequest { number, ..renew(2) }, ample());
+    expect!(late, Ok(RenewResult::Renewed { restored: true, .. }));
     assert_eq!(store.recovery(), None);
     server.step_clock(2 * HOUR_MS);
     store.acquire(JOB, 3);
@@ -309,7 +309,7 @@ fn after_a_rollback_a_permit_displaces_the_holder_that_had_left_and_not_one_with
     let mut server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);
     let day_ms = 86_400_000;
-    let permit = |claim, process| Ask { limit: Limit::of(2), process, ttl_ms: day_ms, ..ask(claim, false) };
+    let permit = |claim, process| AcquireRequest { limit: Limit::of(2), process, ttl_ms: day_ms, ..ask(claim, false) };
     store.ask(&key(JOB), &permit(1, false), ample()).unwrap();
     store.ask(&key(JOB), &permit(2, true), ample()).unwrap();
     run(&server, &["SAVE"]);

@@ -5,7 +5,7 @@ mod cluster;
 mod sentinel;
 
 use kit::{Certificates, Server};
-use rlock::claim::Renewal;
+use rlock::claim::RenewResult;
 use rlock::store::Store;
 
 use crate::steps::Steps as _;
@@ -17,7 +17,7 @@ fn only_tls(certificates: &Certificates) -> String {
 
 #[track_caller]
 fn still_holds(store: &mut dyn Store, name: &str, claim: u128) {
-    expect!(store.try_renew(name, claim), Ok(Renewal::Renewed { restored: false, .. }));
+    expect!(store.try_renew(name, claim), Ok(RenewResult::Renewed { restored: false, .. }));
 }
 
 /// The commands that the user `app` sends to these servers during `work`, from their slow logs.

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use kit::{Random, Server};
 use redis::{Cmd, Value};
-use rlock::claim::{Answer, ClaimId, Op, Renewal, Said};
-use rlock::log::Retention;
+use rlock::claim::{AcquireResult, ClaimId, Op, OpResult, RenewResult};
+use rlock::history::Retention;
 use rlock::store::redis::script::{self, Call};
 
 use crate::steps::with_expiry;
@@ -200,14 +200,16 @@ impl Player {
             return Err(format!("it answers at {now_ms}"));
         }
         by_the_tests_clock(&mut said, &step.said, looked.real_ms, now_ms, step.seen.foreign);
-        let is_restored = matches!(said, Said::Renew(Renewal::Renewed { restored: true, .. }));
+        let is_restored = matches!(said, OpResult::Renew(RenewResult::Renewed { restored: true, .. }));
         *self.counts.entry(if is_restored { "restored".into() } else { crate::steps::kind(&said) }).or_default() += 1;
         if said != step.said {
             return Err(format!("the rule answers  {:?}\nthe script answers {said:?}", step.said));
         }
         let stands = match (&step.op, &step.said) {
-            (Op::Ask(_), Said::Ask(answer)) => matches!(answer, Answer::Granted { .. } | Answer::Waiting { .. }),
-            (Op::Renew(_), Said::Renew(answer)) => matches!(answer, Renewal::Renewed { .. }),
+            (Op::Ask(_), OpResult::Ask(answer)) => {
+                matches!(answer, AcquireResult::Granted { .. } | AcquireResult::Waiting { .. })
+            }
+            (Op::Renew(_), OpResult::Renew(answer)) => matches!(answer, RenewResult::Renewed { .. }),
             _ => false,
         };
         if stands && !looked.listed {
@@ -227,9 +229,9 @@ impl Player {
 }
 
 /// A foreign value expires by the server's real clock: accepts a `lapse_ms` that is close to the expected one.
-fn by_the_tests_clock(said: &mut Said, expected: &Said, real_ms: u64, now_ms: u64, foreign: bool) {
-    if let Said::Ask(Answer::Waiting { lapse_ms: Some(lapse), .. }) = said
-        && let Said::Ask(Answer::Waiting { lapse_ms: Some(right), .. }) = expected
+fn by_the_tests_clock(said: &mut OpResult, expected: &OpResult, real_ms: u64, now_ms: u64, foreign: bool) {
+    if let OpResult::Ask(AcquireResult::Waiting { lapse_ms: Some(lapse), .. }) = said
+        && let OpResult::Ask(AcquireResult::Waiting { lapse_ms: Some(right), .. }) = expected
         && foreign
         && (*lapse + real_ms).abs_diff(*right + now_ms) < SLOW_MS
     {

@@ -2,7 +2,9 @@
 
 use kit::Server;
 use redis::{Cmd, Connection, RedisResult, Value};
-use rlock::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Limit, Op, Renew, Renewal, Said};
+use rlock::claim::{
+    AcquireRequest, AcquireResult, ClaimId, Limit, Op, OpResult, ReleaseResult, RenewRequest, RenewResult, RevokeResult,
+};
 use rlock::key::Key;
 use rlock::store::redis::script::{self, Call};
 
@@ -14,11 +16,11 @@ fn job() -> Key {
 }
 
 fn ask(id: ClaimId, limit: Limit) -> Op {
-    Op::Ask(Ask { id, limit, ..kit::ask(0, true) })
+    Op::Ask(AcquireRequest { id, limit, ..kit::ask(0, true) })
 }
 
 fn renew(id: ClaimId) -> Op {
-    Op::Renew(Renew { id, ..kit::renew(0) })
+    Op::Renew(RenewRequest { id, ..kit::renew(0) })
 }
 
 const fn drop_claim(id: ClaimId) -> Op {
@@ -29,7 +31,7 @@ fn run(connection: &mut Connection, key: &Key, op: &Op) -> RedisResult<Value> {
     Call::of(key, op).by_text().query(connection)
 }
 
-fn said(connection: &mut Connection, key: &Key, op: &Op) -> Said {
+fn said(connection: &mut Connection, key: &Key, op: &Op) -> OpResult {
     script::read(op, &run(connection, key, op).expect("an answer")).expect("a valid reply").said
 }
 
@@ -41,14 +43,14 @@ fn set(connection: &mut Connection, words: &[&str]) {
 /// One of each operation on `key`, with a hand-over and shared holders.
 fn everything(connection: &mut Connection, key: &Key) {
     let granted = said(connection, key, &ask(FIRST, Limit::EXCLUSIVE));
-    expect!(granted, Said::Ask(Answer::Granted { number: 1_700_000_000_000_000.., left_ms: 30_000 }));
+    expect!(granted, OpResult::Ask(AcquireResult::Granted { number: 1_700_000_000_000_000.., left_ms: 30_000 }));
     let waiting = said(connection, key, &ask(SECOND, Limit::SHARED));
-    expect!(waiting, Said::Ask(Answer::Waiting { position: 1, count: 1, .. }));
+    expect!(waiting, OpResult::Ask(AcquireResult::Waiting { position: 1, count: 1, .. }));
     let renewed = said(connection, key, &renew(FIRST));
-    assert_eq!(renewed, Said::Renew(Renewal::Renewed { left_ms: 30_000, restored: false }));
+    assert_eq!(renewed, OpResult::Renew(RenewResult::Renewed { left_ms: 30_000, restored: false }));
     let condemned = said(connection, key, &Op::Condemn { id: FIRST, ttl_ms: 30_000 });
-    expect!(condemned, Said::Condemn(Condemnation::Marked { .. }));
-    expect!(said(connection, key, &drop_claim(FIRST)), Said::Drop(Dropped::Held(_)));
+    expect!(condemned, OpResult::Condemn(RevokeResult::Marked { .. }));
+    expect!(said(connection, key, &drop_claim(FIRST)), OpResult::Drop(ReleaseResult::Held(_)));
     for id in [FIRST, SECOND] {
         let woken: u64 = redis::cmd("LLEN").arg(script::wake_key(key, id)).query(connection).expect("LLEN");
         assert_eq!(woken, 1, "{id}");
@@ -56,7 +58,7 @@ fn everything(connection: &mut Connection, key: &Key) {
     let events: u64 = redis::cmd("XLEN").arg(script::side_key(key, "log")).query(connection).expect("XLEN");
     assert_eq!(events, 4, "acquired, condemned, released, acquired");
     let finished = said(connection, key, &Op::Finish { id: SECOND, left_ms: 0, ttl_ms: 30_000 });
-    expect!(finished, Said::Renew(Renewal::Renewed { left_ms: 0, .. }));
+    expect!(finished, OpResult::Renew(RenewResult::Renewed { left_ms: 0, .. }));
     let left: u64 = redis::cmd("EXISTS").arg(key.as_str()).query(connection).expect("EXISTS");
     assert_eq!(left, 0);
 }
@@ -85,7 +87,10 @@ fn a_refused_log_or_wake_up_undoes_nothing() {
     run(&mut connection, &job(), &ask(FIRST, Limit::EXCLUSIVE)).expect("granted");
     run(&mut connection, &job(), &ask(SECOND, Limit::EXCLUSIVE)).expect("waiting");
     run(&mut connection, &job(), &drop_claim(FIRST)).expect("dropped");
-    expect!(said(&mut connection, &job(), &ask(SECOND, Limit::EXCLUSIVE)), Said::Ask(Answer::Granted { .. }));
+    expect!(
+        said(&mut connection, &job(), &ask(SECOND, Limit::EXCLUSIVE)),
+        OpResult::Ask(AcquireResult::Granted { .. })
+    );
 }
 
 #[test]
@@ -147,7 +152,7 @@ fn expiry_follows_the_servers_clock() {
     set(&mut connection, &["SET", "job:other", "somebody", "PX", "20000"]);
     let other = Key::parse("job:other").expect("a key");
     let waiting = said(&mut connection, &other, &ask(FIRST, Limit::SHARED));
-    expect!(waiting, Said::Ask(Answer::Waiting { lapse_ms: Some(1..=20_000), count: 0, .. }));
+    expect!(waiting, OpResult::Ask(AcquireResult::Waiting { lapse_ms: Some(1..=20_000), count: 0, .. }));
 }
 
 #[test]
@@ -176,7 +181,7 @@ fn commands_in_a_crowd(size: u32) -> u64 {
     for op in [ask(kit::id(0), limit), renew(FIRST), Op::Condemn { id: FIRST, ttl_ms: 30_000 }, drop_claim(FIRST)] {
         said(&mut connection, &job(), &op);
     }
-    expect!(said(&mut connection, &job(), &ask(first_waiter, limit)), Said::Ask(Answer::Granted { .. }));
+    expect!(said(&mut connection, &job(), &ask(first_waiter, limit)), OpResult::Ask(AcquireResult::Granted { .. }));
     let stats: redis::InfoDict = redis::cmd("INFO").arg("stats").query(&mut connection).expect("INFO");
     assert_eq!(server.calls("hvals"), 0, "an operation read a whole hash");
     stats.get("total_commands_processed").expect("a count")
@@ -200,7 +205,7 @@ fn an_index_that_disagrees_with_the_holders_is_rebuilt() {
         set(&mut connection, &["HSET", &holders, &FIRST.to_string(), &text]);
         said(&mut connection, &job(), &ask(kit::id(3), Limit::SHARED));
         let writer = said(&mut connection, &job(), &ask(kit::id(4), Limit::EXCLUSIVE));
-        expect!(writer, Said::Ask(Answer::Waiting { count, .. }) if count == holding);
+        expect!(writer, OpResult::Ask(AcquireResult::Waiting { count, .. }) if count == holding);
     }
 }
 

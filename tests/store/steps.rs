@@ -4,9 +4,9 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use kit::{Calls as _, TTL, after, ample, ask, id, key, renew};
-use rlock::claim::{Answer, Dropped, Renewal, Said};
-use rlock::clock::Boot;
-use rlock::store::{Listed, Look, Reply, Store, StoreError};
+use rlock::claim::{AcquireResult, OpResult, ReleaseResult, RenewResult};
+use rlock::clock::BootInstant;
+use rlock::store::{KeyStatus, Listed, Store, StoreError, StoreResult};
 
 /// Less than the second after which a local store looks by itself, so only a real wake-up is this fast.
 pub(crate) const WAKE_UP: Duration = Duration::from_millis(900);
@@ -23,33 +23,33 @@ macro_rules! expect {
 
 pub(crate) trait Steps: Store {
     /// Asks without waiting.
-    fn try_acquire(&mut self, name: &str, claim: u128) -> Reply<Answer> {
+    fn try_acquire(&mut self, name: &str, claim: u128) -> StoreResult<AcquireResult> {
         self.ask(&key(name), &ask(claim, false), ample())
     }
 
-    fn try_renew(&mut self, name: &str, claim: u128) -> Reply<Renewal> {
+    fn try_renew(&mut self, name: &str, claim: u128) -> StoreResult<RenewResult> {
         self.renew(&key(name), &renew(claim), ample())
     }
 
     /// Returns the token.
     #[track_caller]
     fn acquire(&mut self, name: &str, claim: u128) -> u64 {
-        expect!(self.try_acquire(name, claim), Ok(Answer::Granted { number, .. }) => number)
+        expect!(self.try_acquire(name, claim), Ok(AcquireResult::Granted { number, .. }) => number)
     }
 
     /// Returns the position in the queue, from 1.
     #[track_caller]
     fn enqueue(&mut self, name: &str, claim: u128) -> usize {
-        expect!(self.ask(&key(name), &ask(claim, true), ample()), Ok(Answer::Waiting { position, .. }) => position)
+        expect!(self.ask(&key(name), &ask(claim, true), ample()), Ok(AcquireResult::Waiting { position, .. }) => position)
     }
 
     #[track_caller]
     fn release(&mut self, name: &str, claim: u128) {
-        expect!(self.drop_claim(&key(name), id(claim), TTL, ample()), Ok(Dropped::Held(_)));
+        expect!(self.drop_claim(&key(name), id(claim), TTL, ample()), Ok(ReleaseResult::Held(_)));
     }
 
     #[track_caller]
-    fn see(&mut self, name: &str) -> Look {
+    fn see(&mut self, name: &str) -> KeyStatus {
         self.look(&key(name), ample()).unwrap()
     }
 
@@ -69,9 +69,9 @@ pub(crate) trait Steps: Store {
     /// Waits for a wake-up, and returns how long that took.
     #[track_caller]
     fn wakes(&mut self, name: &str, claim: u128) -> Duration {
-        let began = Boot::now();
+        let began = BootInstant::now();
         assert_eq!(self.hears(&key(name), id(claim), ample()), Ok(true));
-        Boot::now().since(began)
+        BootInstant::now().since(began)
     }
 
     #[track_caller]
@@ -92,12 +92,12 @@ pub(crate) fn runs<const N: usize>(url: &str) -> [Box<dyn Store>; N] {
 }
 
 #[track_caller]
-pub(crate) fn is_misconfigured(reply: Reply<impl Debug>, part: &str) {
+pub(crate) fn is_misconfigured(reply: StoreResult<impl Debug>, part: &str) {
     expect!(reply, Err(StoreError::Config(text)) => assert!(text.contains(part), "no {part:?} in: {text}"));
 }
 
 /// A reply's variant, without its data.
-pub(crate) fn kind(said: &Said) -> String {
+pub(crate) fn kind(said: &OpResult) -> String {
     format!("{said:?}").chars().take_while(|c| *c != ' ').collect()
 }
 

@@ -4,8 +4,8 @@ use std::thread;
 use std::time::Duration;
 
 use kit::{Calls as _, TTL, after, ample, ask, id, key, open};
-use rlock::claim::{Answer, Ask, Condemnation, Entry, Limit, Renewal};
-use rlock::store::{Store, StoreError, Wanted};
+use rlock::claim::{AcquireRequest, AcquireResult, Entry, Limit, RenewResult, RevokeResult};
+use rlock::store::{Requirement, Store, StoreError};
 
 use crate::log::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
 use crate::steps::{Steps as _, WAKE_UP, runs};
@@ -49,7 +49,7 @@ suite!(quorum_of_5, kit::Quorum<5>);
 suite!(tls, kit::Tls);
 
 fn supports(store: &dyn Store, limit: Limit, detached: bool) -> bool {
-    store.can().refusal(Wanted::Claim { limit, ttl: TTL, detached, replicas: 0 }).is_none()
+    store.can().refusal(Requirement::Claim { limit, ttl: TTL, detached, replicas: 0 }).is_none()
 }
 
 fn a_look_shows_the_holder_and_the_queue(url: &str) {
@@ -99,9 +99,9 @@ fn a_condemned_holder_is_woken_and_cannot_renew(url: &str) {
     let [mut holder, mut other] = runs(url);
     if other.can().condemn {
         holder.acquire("job", 1);
-        expect!(other.condemn(&key("job"), id(1), TTL, ample()), Ok(Condemnation::Marked { .. }));
+        expect!(other.condemn(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Marked { .. }));
         assert!(holder.wakes("job", 1) < WAKE_UP);
-        assert_eq!(holder.try_renew("job", 1), Ok(Renewal::Condemned));
+        assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
         assert_eq!(other.see("job").condemned, [id(1)]);
     }
 }
@@ -122,7 +122,7 @@ fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
         kit::promptly("the holder is woken", || ours.wait(&all, after(20)) == Ok(Some(id(1))));
         other.release("c", 13);
         ours.acquire("c", 3);
-        return assert_eq!(ours.try_renew("a", 1), Ok(Renewal::Condemned));
+        return assert_eq!(ours.try_renew("a", 1), Ok(RenewResult::Condemned));
     }
     thread::scope(|scope| {
         scope.spawn(|| other.release("c", 13));
@@ -140,15 +140,16 @@ fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
     // Releasing one claim leaves the others alone.
     ours.release("a", 1);
     other.acquire("a", 11);
-    expect!(ours.try_renew("b", 2), Ok(Renewal::Renewed { restored: false, .. }));
+    expect!(ours.try_renew("b", 2), Ok(RenewResult::Renewed { restored: false, .. }));
 }
 
 fn a_limit_admits_that_many_holders(url: &str) {
     let mut store = open(url).0;
     for (name, limit, holders) in [("one", Limit::EXCLUSIVE, 1), ("two", Limit::of(2), 2), ("all", Limit::SHARED, 3)] {
         if supports(&*store, limit, false) {
-            let answers = (1..=3).map(|claim| store.ask(&key(name), &Ask { limit, ..ask(claim, false) }, ample()));
-            let granted = answers.filter(|answer| matches!(answer, Ok(Answer::Granted { .. }))).count();
+            let answers =
+                (1..=3).map(|claim| store.ask(&key(name), &AcquireRequest { limit, ..ask(claim, false) }, ample()));
+            let granted = answers.filter(|answer| matches!(answer, Ok(AcquireResult::Granted { .. }))).count();
             assert_eq!((granted, store.see(name).holders.len()), (holders, holders), "{name}");
         }
     }
@@ -158,7 +159,10 @@ fn a_detached_claim_outlives_its_store(url: &str) {
     let [mut holder, mut other] = runs(url);
     if supports(&*holder, Limit::EXCLUSIVE, true) {
         holder.acquire("job", 1);
-        expect!(holder.finish(&key("job"), id(1), Duration::from_secs(5), TTL, ample()), Ok(Renewal::Renewed { .. }));
+        expect!(
+            holder.finish(&key("job"), id(1), Duration::from_secs(5), TTL, ample()),
+            Ok(RenewResult::Renewed { .. })
+        );
         drop(holder);
         assert!(!other.see("job").is_free());
     }

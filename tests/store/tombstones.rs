@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kit::{Calls as _, Directory, Place as _, Server, ample, id, key, record};
-use rlock::claim::{Answer, Ask, MANY_TRACES, Op, Renew, Renewal};
+use rlock::claim::{AcquireRequest, AcquireResult, MANY_TRACES, Op, RenewRequest, RenewResult};
 use rlock::store::Store;
 
 use crate::steps::Steps as _;
@@ -13,10 +13,10 @@ const DAY_MS: u64 = 86_400_000;
 /// Runs `jobs` with a ttl of a day, evenly over the `minutes` that `skip` moves the store's clock by, ten seconds at a
 /// time. Claim 0 is forced out when the key has many tombstones already.
 fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMut()) {
-    let (job, ask) = (key("job"), |claim| Ask { ttl_ms: DAY_MS, ..kit::ask(claim, false) });
+    let (job, ask) = (key("job"), |claim| AcquireRequest { ttl_ms: DAY_MS, ..kit::ask(claim, false) });
     for nth in 1..=jobs {
         let claim = if nth == MANY_TRACES + 2 { 0 } else { nth as u128 };
-        expect!(store.ask(&job, &ask(claim), ample()), Ok(Answer::Granted { .. }));
+        expect!(store.ask(&job, &ask(claim), ample()), Ok(AcquireResult::Granted { .. }));
         if claim == 0 {
             store.drop_claim(&job, id(0), Duration::from_millis(DAY_MS), ample()).unwrap();
         }
@@ -29,8 +29,8 @@ fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMu
     }
     let number = Some(store.see("job").number);
     for claim in [0, jobs as u128] {
-        assert_eq!(store.ask(&job, &ask(claim), ample()), Ok(Answer::Gone));
-        assert_eq!(store.renew(&job, &Renew { number, ..kit::renew(claim) }, ample()), Ok(Renewal::Gone));
+        assert_eq!(store.ask(&job, &ask(claim), ample()), Ok(AcquireResult::Gone));
+        assert_eq!(store.renew(&job, &RenewRequest { number, ..kit::renew(claim) }, ample()), Ok(RenewResult::Gone));
     }
 }
 

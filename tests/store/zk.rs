@@ -8,21 +8,21 @@ use std::sync::{Arc, Mutex};
 
 use kit::{Calls as _, Fate, Proxy, TTL, Way, ZkServer, ZooKeeper};
 use kit::{after, ample, ask, id, key, open, promptly, until};
-use rlock::claim::{Answer, Ask, Renewal};
+use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
 use rlock::store::{Store, StoreError};
 
 use crate::steps::{Steps as _, runs};
 
-type Stage = kit::Stage<ZooKeeper>;
+type Fixture = kit::Fixture<ZooKeeper>;
 
 /// Asks with a lease of two seconds.
-fn ask_briefly(store: &mut dyn Store, name: &str, claim: u128) -> Answer {
-    store.ask(&key(name), &Ask { ttl_ms: 2000, ..ask(claim, true) }, ample()).unwrap()
+fn ask_briefly(store: &mut dyn Store, name: &str, claim: u128) -> AcquireResult {
+    store.ask(&key(name), &AcquireRequest { ttl_ms: 2000, ..ask(claim, true) }, ample()).unwrap()
 }
 
 #[test]
 fn a_create_whose_response_is_lost_makes_one_node() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // Only the response to a create has a slash before the name.
     let is_created = |chunk: &[u8]| chunk.windows(4).any(|part| part == b"/_c_");
     let proxy =
@@ -34,7 +34,7 @@ fn a_create_whose_response_is_lost_makes_one_node() {
 
 #[test]
 fn a_late_create_is_followed_by_the_end_of_its_session() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let proxy = Proxy::before(stage.place.port);
     let (mut late, mut other) = (open(&stage.place.url_at(proxy.port())).0, open(&stage.url()).0);
     other.acquire("job", 1);
@@ -51,42 +51,42 @@ fn a_late_create_is_followed_by_the_end_of_its_session() {
 
 #[test]
 fn after_its_session_a_holder_is_lost_and_a_waiter_starts_over() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let [mut holder, mut waiter, mut next] = runs(&stage.url());
-    expect!(ask_briefly(&mut *holder, "job", 1), Answer::Granted { left_ms: 2000, .. });
-    expect!(ask_briefly(&mut *waiter, "job", 2), Answer::Waiting { position: 1, .. });
+    expect!(ask_briefly(&mut *holder, "job", 1), AcquireResult::Granted { left_ms: 2000, .. });
+    expect!(ask_briefly(&mut *waiter, "job", 2), AcquireResult::Waiting { position: 1, .. });
     next.enqueue("job", 3);
     until("both sessions have expired", || stage.held("job").id == id(3));
-    assert_eq!(until("an answer", || holder.try_renew("job", 1).ok()), Renewal::Gone);
+    assert_eq!(until("an answer", || holder.try_renew("job", 1).ok()), RenewResult::Gone);
     let again = until("an answer", || waiter.ask(&key("job"), &ask(2, true), ample()).ok());
-    expect!(again, Answer::Waiting { position: 1, .. });
+    expect!(again, AcquireResult::Waiting { position: 1, .. });
     // A node that somebody deletes stays deleted.
     next.drop_claim(&key("job"), id(2), TTL, ample()).unwrap();
     next.release("job", 3);
     waiter.wakes("job", 2);
-    assert_eq!(ask_briefly(&mut *waiter, "job", 2), Answer::Gone);
+    assert_eq!(ask_briefly(&mut *waiter, "job", 2), AcquireResult::Gone);
 }
 
 #[test]
 fn an_adopter_keeps_the_key_when_its_owners_session_ends() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let [mut owner, mut adopter, mut other] = runs(&stage.url());
-    let token = expect!(ask_briefly(&mut *owner, "job", 1), Answer::Granted { number, .. } => number);
+    let token = expect!(ask_briefly(&mut *owner, "job", 1), AcquireResult::Granted { number, .. } => number);
     ask_briefly(&mut *owner, "witness", 9);
     other.enqueue("job", 3);
-    expect!(adopter.try_renew("job", 1), Ok(Renewal::Renewed { left_ms: 30_000, .. }));
+    expect!(adopter.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms: 30_000, .. }));
     stage.freed("witness");
     assert_eq!((stage.held("job").number, other.enqueue("job", 3)), (token, 1));
 }
 
 #[test]
 fn a_condemned_claim_ends_although_its_session_lives_on() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let [mut holder, mut other] = runs(&stage.url());
     ask_briefly(&mut *holder, "job", 1);
     ask_briefly(&mut *holder, "kept", 2);
     other.condemn(&key("job"), id(1), TTL, ample()).unwrap();
-    assert_eq!(holder.try_renew("job", 1), Ok(Renewal::Condemned));
+    assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
     promptly("the key is free", || holder.try_renew("kept", 2).is_ok() && !stage.is_held("job"));
     assert!(stage.is_held("kept"));
 }
@@ -94,7 +94,7 @@ fn a_condemned_claim_ends_although_its_session_lives_on() {
 #[test]
 fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
     for is_condemned in [true, false] {
-        let (stage, barrier) = (Stage::new(), Arc::new(Mutex::new(())));
+        let (stage, barrier) = (Fixture::new(), Arc::new(Mutex::new(())));
         let writes = Arc::clone(&barrier);
         let proxy = Proxy::on_requests(stage.place.port, move |_, chunk| {
             drop(chunk.windows(6).any(|part| part == b"ttl_ms").then(|| writes.lock()));
@@ -113,13 +113,13 @@ fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
         }
         drop(no_writes);
         next.wakes("job", 2);
-        assert_eq!(next.try_renew("job", 2), Ok(if is_condemned { Renewal::Condemned } else { Renewal::Gone }));
+        assert_eq!(next.try_renew("job", 2), Ok(if is_condemned { RenewResult::Condemned } else { RenewResult::Gone }));
     }
 }
 
 #[test]
 fn a_key_is_the_same_with_and_without_its_first_slash() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let keys = stage.run("/b", &["-n", "-kb", "-k/c", "-ka", "printenv", "RLOCK_KEY"]).done().code(0).stdout;
     assert_eq!(keys, "a\nb\nc\n");
     stage.run("a", &["--", env!("CARGO_BIN_EXE_rlock"), "run", "-nk/a", "true"]).done().is(0, "");
@@ -136,7 +136,7 @@ fn what_zookeeper_lacks_is_refused_before_it_is_asked() {
 
 #[test]
 fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let url = |login: &str| stage.url().replace("://", &format!("://{login}@"));
     open(&url("ann:right")).0.acquire("job", 1);
     assert_eq!(stage.keys(), ["job"]);

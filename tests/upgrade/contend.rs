@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use kit::{Cluster, ConsulPrefix, Directory, Etcd, Place, Quorum, Redis, Sentinel, Stage, ZooKeeper};
+use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Place, Quorum, Redis, Sentinel, ZooKeeper};
 
 use crate::Build::{self, First, Present, Second};
 
@@ -24,7 +24,7 @@ fn refuses<P: Place>(build: Build) -> bool {
 }
 
 fn upgrade<P: Place>(release: Build, store: &str) {
-    let stage = Stage::<P>::new();
+    let stage = Fixture::<P>::new();
     stage.fifo("go");
     contend(&stage, release, store);
     for (one, other) in [(release, Present), (Present, release)] {
@@ -39,7 +39,7 @@ fn upgrade<P: Place>(release: Build, store: &str) {
 }
 
 /// Every round has a new key, so that the builds also race to create it.
-fn contend<P: Place>(stage: &Stage<P>, release: Build, store: &str) {
+fn contend<P: Place>(stage: &Fixture<P>, release: Build, store: &str) {
     std::fs::create_dir(stage.path("readers")).unwrap();
     let mut refused = 0;
     let mut builds = Vec::new();
@@ -84,7 +84,7 @@ fn contend<P: Place>(stage: &Stage<P>, release: Build, store: &str) {
 }
 
 /// `one` holds and renews while `other` waits.
-fn hand_over<P: Place>(stage: &Stage<P>, one: Build, other: Build) {
+fn hand_over<P: Place>(stage: &Fixture<P>, one: Build, other: Build) {
     let key = format!("held-by-{}", one.name());
     let holder = one.run(stage, &format!("-k {key} --ttl 6s"), HOLDER).start();
     let token: u64 = stage.written(&key).parse().unwrap();
@@ -112,7 +112,7 @@ fn hand_over<P: Place>(stage: &Stage<P>, one: Build, other: Build) {
 }
 
 /// `other` ends a run of `one`, politely and at once.
-fn force_release(stage: &Stage<impl Place>, one: Build, other: Build) {
+fn force_release(stage: &Fixture<impl Place>, one: Build, other: Build) {
     for option in ["--yes", "--now"] {
         let key = format!("forced-{}{option}", one.name());
         let holder = one.run(stage, &format!("-k {key} --ttl 6s"), HOLDER).start();
@@ -126,7 +126,7 @@ fn force_release(stage: &Stage<impl Place>, one: Build, other: Build) {
 }
 
 /// `one` acquires, and `other` does the rest.
-fn steps(stage: &Stage<impl Place>, one: Build, other: Build) {
+fn steps(stage: &Fixture<impl Place>, one: Build, other: Build) {
     let key = format!("steps-{}", one.name());
     let acquire = || {
         let acquired = one.on(stage, &format!("acquire --json -k {key} --ttl 1m")).done().code(0).json().remove(0);
@@ -183,7 +183,7 @@ on! {
 #[test]
 #[ignore = "needs the released binaries: tests/upgrades.sh"]
 fn all_three_builds_take_turns_in_one_directory() {
-    let stage = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
     stage.fifo("go");
     // The first release overwrites only one copy of the second's record.
     let mut tokens = vec![Second.token(&stage, "job")];
@@ -209,7 +209,7 @@ fn all_three_builds_take_turns_in_one_directory() {
 #[test]
 #[ignore = "needs the released binaries: tests/upgrades.sh"]
 fn a_holder_that_the_first_release_has_overtaken_says_so() {
-    let stage = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
     let holder = stage.holder_until_go(&["--ttl", "1h"]);
     Second.on(&stage, "run -w 100ms -k job true").done().code(75);
     let _beside = First.run(&stage, "-n -k job --ttl 1h", "echo in > in; exec sleep 1000").start();

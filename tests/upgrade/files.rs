@@ -2,19 +2,19 @@
 
 use std::fs;
 
-use kit::{Directory, Stage};
+use kit::{Directory, Fixture};
 
 use crate::Build::{self, First, Present, Second};
-use crate::fixture::Fixture;
+use crate::snapshot::Snapshot;
 
 const FIRST: &str = include_str!("fixtures/3073d74-files.txt");
 const SECOND: &str = include_str!("fixtures/2b857de-files.txt");
 
 #[test]
 fn the_fence_state_of_the_second_release_keeps_its_token() {
-    let fixture = Fixture::parse(SECOND);
+    let fixture = Snapshot::parse(SECOND);
     let section = fixture.get(&["fence"]);
-    let stage = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
     stage.secret("state", &section.text);
     let fence = |token: u64| Present.on(&stage, &format!("fence --state state --token {token} true")).done();
     fence(section.number(1) - 1).says(76, &[&section.words[1]]);
@@ -26,7 +26,7 @@ fn the_fence_state_of_the_second_release_keeps_its_token() {
 }
 
 /// Each setting is tried alone, since some contradict each other.
-fn accepts(build: Build, stage: &Stage<Directory>, setting: &str) -> bool {
+fn accepts(build: Build, stage: &Fixture<Directory>, setting: &str) -> bool {
     stage.secret("config.toml", setting);
     stage.secret("password", "secret");
     build.on(stage, "--config config.toml inspect job").done().status.code() == Some(1)
@@ -34,9 +34,9 @@ fn accepts(build: Build, stage: &Stage<Directory>, setting: &str) -> bool {
 
 #[test]
 fn every_setting_of_each_release_is_accepted() {
-    let stage = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
     for text in [FIRST, SECOND] {
-        for setting in Fixture::parse(text).get(&["config"]).text.lines() {
+        for setting in Snapshot::parse(text).get(&["config"]).text.lines() {
             assert!(accepts(Present, &stage, setting), "{setting}");
         }
     }
@@ -46,10 +46,10 @@ fn every_setting_of_each_release_is_accepted() {
 #[test]
 fn the_settings_of_each_release_take_effect() {
     for text in [FIRST, SECOND] {
-        let fixture = Fixture::parse(text);
+        let fixture = Snapshot::parse(text);
         let is_chosen = |line: &&str| ["label ", "ttl ", "nonblock "].iter().any(|name| line.starts_with(name));
         let settings: Vec<_> = fixture.get(&["config"]).text.lines().filter(is_chosen).collect();
-        let stage = Stage::<Directory>::new();
+        let stage = Fixture::<Directory>::new();
         stage.secret("config.toml", &settings.join("\n"));
         let holder = stage.holder_until_go(&["--config", "config.toml"]);
         let held = stage.held("job");
@@ -64,8 +64,8 @@ fn the_settings_of_each_release_take_effect() {
 #[ignore = "replaces the fixtures: tests/upgrades.sh --capture"]
 fn capture_files() {
     for release in [First, Second] {
-        let stage = Stage::<Directory>::new();
-        let mut fixture = Fixture::default();
+        let stage = Fixture::<Directory>::new();
+        let mut fixture = Snapshot::default();
         let settings = rlock::settings::file_keys().map(|(name, example)| format!("{name} = {example}"));
         let settings = settings.map(|setting| setting.replace("/etc/rlock/", ""));
         let settings: Vec<_> = settings.filter(|setting| accepts(release, &stage, setting)).collect();

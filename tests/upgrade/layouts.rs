@@ -3,30 +3,30 @@
 
 use std::fs;
 
-use kit::{Directory, Stage};
+use kit::{Directory, Fixture};
 use nix::fcntl::{Flock, FlockArg};
 use serde_json::Value;
 
 use crate::Build::Present;
-use crate::fixture::{Fixture, renumbered};
+use crate::snapshot::{Snapshot, renumbered};
 use crate::stored::Stored as _;
 use crate::stored::local::{Checksum, FIRST, RecordCopy, SECOND, edited, write_files};
 
 const OF_FIRST_RELEASE: (&str, Checksum) = ("rlock1", Checksum::First);
 const LAYOUT_2: (&str, Checksum) = ("rlock2", Checksum::Second);
 
-fn loaded(text: &str) -> Stage<Directory> {
-    let stage = Stage::<Directory>::new();
-    stage.place.load(&Fixture::parse(text));
+fn loaded(text: &str) -> Fixture<Directory> {
+    let stage = Fixture::<Directory>::new();
+    stage.place.load(&Snapshot::parse(text));
     stage
 }
 
-fn copy(stage: &Stage<Directory>, key: &str, name: &str) -> String {
+fn copy(stage: &Fixture<Directory>, key: &str, name: &str) -> String {
     fs::read_to_string(stage.place.path().join("keys").join(key).join(name)).unwrap()
 }
 
 #[track_caller]
-fn assert_format(stage: &Stage<Directory>, key: &str, format: (&str, Checksum)) {
+fn assert_format(stage: &Fixture<Directory>, key: &str, format: (&str, Checksum)) {
     for name in ["a", "b"] {
         let text = copy(stage, key, name);
         let copy = RecordCopy::parse(&text);
@@ -36,7 +36,7 @@ fn assert_format(stage: &Stage<Directory>, key: &str, format: (&str, Checksum)) 
 
 #[test]
 fn a_new_key_has_layout_2_while_it_is_held_and_afterwards() {
-    let stage = Stage::<Directory>::new();
+    let stage = Fixture::<Directory>::new();
     let holder = stage.holder_until_go(&["--ttl", "1h"]);
     assert_format(&stage, "job", LAYOUT_2);
     stage.go();
@@ -84,8 +84,8 @@ fn a_revoked_holder_of_the_first_release_can_still_read_the_record() {
 #[test]
 fn after_a_reboot_the_unchanged_bytes_of_each_release_give_their_last_token() {
     for text in [FIRST, SECOND] {
-        let fixture = Fixture::parse(text);
-        let stage = Stage::<Directory>::new();
+        let fixture = Snapshot::parse(text);
+        let stage = Fixture::<Directory>::new();
         write_files(&stage.place, &fixture, |_, text| text.to_owned());
         let then: Value = serde_json::from_str(&fixture.get(&["inspect", "kept"]).text).unwrap();
         assert_eq!(then["holders"][0]["token"], stage.look("kept").number);

@@ -8,14 +8,14 @@
 mod contend;
 /// Fence state and config files.
 mod files;
-/// The text format of the fixtures.
-mod fixture;
 /// The layouts and checksums of a local record.
 mod layouts;
+/// The text format of the fixtures.
+mod snapshot;
 /// What the releases stored on each kind of store.
 mod stored;
 
-use kit::{Cmd, Place, Stage};
+use kit::{Cmd, Fixture, Place};
 
 /// A build of rlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Build {
     }
 
     /// This build with these arguments, on the stage's store.
-    fn with(self, stage: &Stage<impl Place>, words: &[&str]) -> Cmd {
+    fn with(self, stage: &Fixture<impl Place>, words: &[&str]) -> Cmd {
         if self == Self::Present {
             return stage.rlock(words);
         }
@@ -45,19 +45,19 @@ impl Build {
     }
 
     /// Like [`Self::with`], for arguments that blanks separate.
-    fn on(self, stage: &Stage<impl Place>, line: &str) -> Cmd {
+    fn on(self, stage: &Fixture<impl Place>, line: &str) -> Cmd {
         self.with(stage, &line.split(' ').collect::<Vec<_>>())
     }
 
     /// `run` with these options and a shell command.
-    fn run(self, stage: &Stage<impl Place>, options: &str, script: &str) -> Cmd {
+    fn run(self, stage: &Fixture<impl Place>, options: &str, script: &str) -> Cmd {
         let words: Vec<_> = ["run"].into_iter().chain(options.split(' ')).chain(["-c", script]).collect();
         self.with(stage, &words)
     }
 
     /// Runs a command under `key`, and returns its token.
     #[track_caller]
-    fn token(self, stage: &Stage<impl Place>, key: &str) -> u64 {
+    fn token(self, stage: &Fixture<impl Place>, key: &str) -> u64 {
         let done = self.run(stage, &format!("-k {key}"), "echo $RLOCK_TOKEN").done().code(0);
         done.stdout.trim().parse().unwrap()
     }

@@ -11,12 +11,12 @@ mod zk;
 
 use std::collections::BTreeMap;
 
-use kit::{ConsulPrefix, Directory, Etcd, Place, Running, Stage, ZooKeeper, until};
+use kit::{ConsulPrefix, Directory, Etcd, Fixture, Place, Running, ZooKeeper, until};
 use serde_json::Value;
 
 use self::redis::Servers;
 use crate::Build::{self, First, Present, Second};
-use crate::fixture::Fixture;
+use crate::snapshot::Snapshot;
 
 /// A store's clock is set this far before the capture, so no heartbeat expires and the clock yields no greater token.
 const EARLIER_MS: u64 = 600_000;
@@ -33,12 +33,12 @@ pub(crate) trait Stored: Place {
     /// More waiters than this add nothing new.
     const WAITERS: usize = 2;
 
-    fn dump(&self, fixture: &mut Fixture);
-    fn load(&self, fixture: &Fixture) -> Tokens;
+    fn dump(&self, fixture: &mut Snapshot);
+    fn load(&self, fixture: &Snapshot) -> Tokens;
 }
 
 /// Runs the jobs. Returns their keys, and the runs that still hold or wait.
-fn run_jobs<P: Stored>(release: Build, stage: &Stage<P>) -> (Vec<&'static str>, Vec<Running>) {
+fn run_jobs<P: Stored>(release: Build, stage: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>) {
     let start = |options: &str| release.run(stage, &format!("{options} --ttl 1h"), "exec sleep 1000").start();
     let mut keys = vec![PAST, "job"];
     release.on(stage, &format!("run -k {PAST} true")).done().code(0);
@@ -73,9 +73,9 @@ fn run_jobs<P: Stored>(release: Build, stage: &Stage<P>) -> (Vec<&'static str>, 
 }
 
 fn capture<P: Stored>(release: Build, name: &str) {
-    let stage = Stage::<P>::new();
+    let stage = Fixture::<P>::new();
     let (keys, _runs) = run_jobs(release, &stage);
-    let mut fixture = Fixture::default();
+    let mut fixture = Snapshot::default();
     stage.place.dump(&mut fixture);
     for key in keys {
         fixture.add(&format!("inspect {key}"), &report(release, &stage, "inspect", key));
@@ -88,7 +88,7 @@ fn capture<P: Stored>(release: Build, name: &str) {
 }
 
 /// The JSON lines of a subcommand, without the members that vary or are empty.
-fn report(build: Build, stage: &Stage<impl Place>, subcommand: &str, key: &str) -> String {
+fn report(build: Build, stage: &Fixture<impl Place>, subcommand: &str, key: &str) -> String {
     let done = build.with(stage, &[subcommand, "--json", key]).done();
     assert!(matches!(done.status.code(), Some(0 | 1)), "{done:?}");
     let mut lines = done.json();
@@ -108,7 +108,7 @@ fn trim(value: &mut Value) {
 }
 
 /// The metrics that come from a log's totals and are not zero.
-fn totals(build: Build, stage: &Stage<impl Place>, key: &str) -> String {
+fn totals(build: Build, stage: &Fixture<impl Place>, key: &str) -> String {
     let all = build.with(stage, &["metrics", key]).done().code(0).stdout;
     let is_total = |line: &&str| ["_total{", "_sum{", "_count{"].iter().any(|part| line.contains(part));
     all.lines().filter(is_total).filter(|line| !line.ends_with(" 0")).collect::<Vec<_>>().join("\n")
@@ -129,9 +129,9 @@ fn covers(now: &Value, then: &Value, tokens: &Tokens) -> bool {
 }
 
 /// Loads a fixture into a new store and checks it. Returns the store as the checks left it.
-fn check<P: Stored>(text: &str) -> Stage<P> {
-    let fixture = Fixture::parse(text);
-    let stage = Stage::<P>::new();
+fn check<P: Stored>(text: &str) -> Fixture<P> {
+    let fixture = Snapshot::parse(text);
+    let stage = Fixture::<P>::new();
     let tokens = stage.place.load(&fixture);
     for section in fixture.all("inspect").chain(fixture.all("history")) {
         let now = report(Present, &stage, &section.words[0], &section.words[1]);
@@ -189,7 +189,7 @@ fn the_redis_keys_of_the_first_release_are_read_whole() {
     let events: Vec<_> = history.iter().map(|entry| entry["event"].as_str().unwrap()).collect();
     assert_eq!(events[..4], ["acquired", "released", "acquired", "released"]);
     let last =
-        Fixture::parse(text).get(&["redis", "0", "SET", &format!("{PAST}:rlock1:token:{{{PAST}}}")]).text.clone();
+        Snapshot::parse(text).get(&["redis", "0", "SET", &format!("{PAST}:rlock1:token:{{{PAST}}}")]).text.clone();
     assert_eq!(history[3]["token"].to_string(), last);
     assert_eq!(history[3]["cmd"], "false");
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use nix::unistd::Pid;
 
-use super::Why;
+use super::SurvivalReason;
 use crate::proc;
 use crate::sys::ProcessHandle;
 
@@ -27,7 +27,7 @@ impl TreeListing {
     }
 
     /// Sends `signal` to a member. Returns why the process may still be there, or `None` if it is gone.
-    pub(super) fn send(&self, pid: Pid, signal: i32) -> Option<Why> {
+    pub(super) fn send(&self, pid: Pid, signal: i32) -> Option<SurvivalReason> {
         if signal == 0 {
             return super::send(pid, signal);
         }
@@ -36,7 +36,7 @@ impl TreeListing {
         if !self.is_member(pid) {
             return None;
         }
-        Why::after(&handle.kill(signal))
+        SurvivalReason::after(&handle.kill(signal))
     }
 }
 
@@ -56,7 +56,7 @@ mod tests {
         let another_tree = TreeListing::of([pid]);
         assert_eq!(another_tree.send(pid, libc::SIGKILL), None);
         let its_tree = TreeListing::of([getpid(), pid]);
-        assert_eq!(its_tree.send(pid, libc::SIGTERM), Some(Why::NotDead));
+        assert_eq!(its_tree.send(pid, libc::SIGTERM), Some(SurvivalReason::NotDead));
         assert_eq!(sleep.wait().unwrap().signal(), Some(libc::SIGTERM));
     }
 }

@@ -1,28 +1,28 @@
 //! The supervisor's part in `--on-lost pause`. Only the keeper stops and continues the tree; rlock kills it, and takes
 //! care not to continue it by accident.
 
-use super::{Do, Supervisor};
-use crate::clock::Boot;
-use crate::hold::lease::Loss;
+use super::{Action, Supervisor};
+use crate::clock::BootInstant;
+use crate::lock::lease::Loss;
 use crate::signal;
 
 impl Supervisor {
     /// Whether the keeper may have paused the command.
-    pub fn is_paused(&self, now: Boot) -> bool {
+    pub fn is_paused(&self, now: BootInstant) -> bool {
         self.stage.has_command() && self.lease.as_ref().is_some_and(|lease| lease.is_paused(now))
     }
 
     /// Returns false if the signal can be forwarded as usual: it stays pending until the command resumes.
-    pub(super) fn signalled_in_pause(&mut self, number: i32, now: Boot) -> bool {
+    pub(super) fn signalled_in_pause(&mut self, number: i32, now: BootInstant) -> bool {
         match number {
             libc::SIGCONT if self.policy.forward && !self.early_signals.contains(&number) => {
                 self.early_signals.push(number);
             }
             libc::SIGCONT => {}
             // If rlock stopped, nothing would renew.
-            libc::SIGTSTP => self.todo.push(Do::SaySignalInPause(number)),
+            libc::SIGTSTP => self.todo.push(Action::SaySignalInPause(number)),
             _ if signal::is_stop(number) => {
-                self.todo.push(Do::SaySignalInPause(number));
+                self.todo.push(Action::SaySignalInPause(number));
                 self.lost(Loss::Late, now);
             }
             _ => return false,
@@ -37,8 +37,8 @@ mod tests {
 
     use super::super::tests::{TTL, at, running, signal};
     use super::*;
-    use crate::child::Ending;
-    use crate::hold::lease::OnLost;
+    use crate::child::ChildStatus;
+    use crate::lock::lease::OnLost;
     use crate::run::events::Input;
 
     const PAUSE: OnLost = OnLost::Pause(Duration::from_secs(100));
@@ -48,7 +48,7 @@ mod tests {
         let mut run = running(PAUSE);
         assert_eq!(run.next(Input::Tick, at(24_398)), []);
         assert_eq!(run.wake_at(), Some(at(29_398)));
-        assert_eq!(run.next(Input::Tick, at(29_398)), [Do::CheckPause]);
+        assert_eq!(run.next(Input::Tick, at(29_398)), [Action::CheckPause]);
         run
     }
 
@@ -60,30 +60,33 @@ mod tests {
     fn sigcont_waits_for_a_renewal_that_leaves_time_to_run() {
         let mut run = paused();
         assert_eq!(run.next(signal(libc::SIGCONT), at(40_000)), []);
-        assert!(matches!(run.next(renewed(10_000), at(50_000))[..], [Do::ArmKeeper(_)]));
+        assert!(matches!(run.next(renewed(10_000), at(50_000))[..], [Action::ArmKeeper(_)]));
         assert_eq!(run.wake_at(), Some(at(124_398)));
-        assert!(matches!(run.next(renewed(50_000), at(50_001))[..], [Do::ArmKeeper(_), Do::Forward(libc::SIGCONT)]));
+        assert!(matches!(
+            run.next(renewed(50_000), at(50_001))[..],
+            [Action::ArmKeeper(_), Action::Forward(libc::SIGCONT)]
+        ));
         assert_eq!(running(PAUSE).next(signal(libc::SIGCONT), at(40_000)), [], "even before the first tick");
     }
 
     #[test]
     fn a_paused_tree_gets_no_signal_but_kill() {
         for input in [Input::NotPaused, Input::Lost(Loss::Gone), Input::KeeperActed] {
-            assert!(matches!(paused().next(input, at(40_000))[..], [Do::SayLost(_), Do::KillTree { .. }]));
+            assert!(matches!(paused().next(input, at(40_000))[..], [Action::SayLost(_), Action::KillTree { .. }]));
         }
         let mut run = paused();
-        run.next(Input::Ended(Ending::Signal(libc::SIGKILL)), at(40_000));
-        assert!(matches!(run.next(Input::Survivors(1), at(40_000))[..], [Do::KillTree { .. }]));
+        run.next(Input::Ended(ChildStatus::Signal(libc::SIGKILL)), at(40_000));
+        assert!(matches!(run.next(Input::Survivors(1), at(40_000))[..], [Action::KillTree { .. }]));
     }
 
     #[test]
     fn a_renewal_after_the_longest_pause_resumes_nothing() {
         let todo = running(PAUSE).next(renewed(124_000), at(124_398));
-        assert!(matches!(todo[..], [Do::SayLost(_), Do::KillTree { .. }, Do::ArmKeeper(None)]), "{todo:?}");
+        assert!(matches!(todo[..], [Action::SayLost(_), Action::KillTree { .. }, Action::ArmKeeper(None)]), "{todo:?}");
     }
 
     #[test]
     fn a_running_tree_that_is_condemned_may_clean_up() {
-        assert!(running(PAUSE).next(Input::Lost(Loss::Condemned), at(9)).contains(&Do::SignalTree(libc::SIGTERM)));
+        assert!(running(PAUSE).next(Input::Lost(Loss::Condemned), at(9)).contains(&Action::SignalTree(libc::SIGTERM)));
     }
 }

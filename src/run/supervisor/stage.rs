@@ -1,13 +1,13 @@
 //! The stages of a run, and the reasons for stopping its command.
 
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// Waiting for the key.
     Asking,
     /// The key is ours, but too little of the lease remains: a renewal must arrive by `until`.
-    Late { until: Boot },
+    Late { until: BootInstant },
     /// The keeper was told to start the command.
     Starting,
     /// The command runs.
@@ -15,13 +15,13 @@ pub(super) enum Stage {
     /// The first process ended; the remaining processes are being counted.
     Counting,
     /// The remaining processes were signalled, or `--hold-tree` waits for them; they are counted again at `count_at`.
-    Draining { count_at: Boot },
+    Draining { count_at: BootInstant },
     /// The tree is being killed.
     Killing,
     /// Some processes survived KILL. The key stays held until they end; the next try is at `kill_at`.
-    Outlived { kill_at: Boot },
+    Outlived { kill_at: BootInstant },
     /// The command is over, but adopters still run; the release is tried again at `retry_at`.
-    Lingering { retry_at: Boot },
+    Lingering { retry_at: BootInstant },
     /// The claim is being dropped. If a grant arrives after rlock gave up waiting, the same order releases it.
     Releasing,
     /// The run has ended.
@@ -53,5 +53,5 @@ pub(super) struct Stopping {
     /// The whole tree has had its first signal.
     pub(super) signalled: bool,
     /// When KILL is due. After a loss the lease may demand it sooner.
-    pub(super) kill_at: Option<Boot>,
+    pub(super) kill_at: Option<BootInstant>,
 }

@@ -7,14 +7,14 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::Datacenter;
+use super::ConsulUrl;
 use super::layout::{KvOp, KvPair, LOCK, MOST_OPS, Subtree};
-use crate::clock::{Boot, ms};
+use crate::clock::{BootInstant, ms};
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
 use crate::net::reread::Rereader;
 use crate::store::StoreError::{self, Config, Indeterminate, Refused};
-use crate::store::{Options, Reply};
+use crate::store::{Options, StoreResult};
 use crate::text::shown;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
@@ -56,7 +56,7 @@ struct TxnError {
 
 /// The connection to one of the URL's agents.
 pub(super) struct Agent {
-    pub(super) site: Datacenter,
+    pub(super) site: ConsulUrl,
     pub(super) options: Options,
     pub(super) cancel: Cancel,
     pub(super) http: HttpClient,
@@ -71,7 +71,7 @@ fn target(path: &str, query: &str) -> String {
 }
 
 impl Agent {
-    pub(super) fn new(site: Datacenter, options: &Options, cancel: &Cancel) -> Self {
+    pub(super) fn new(site: ConsulUrl, options: &Options, cancel: &Cancel) -> Self {
         let http = site.members.client(options, cancel);
         Self {
             site,
@@ -94,8 +94,8 @@ impl Agent {
         method: &str,
         (path, query): (&str, &str),
         body: &str,
-        by: Boot,
-    ) -> Reply<HttpResponse> {
+        by: BootInstant,
+    ) -> StoreResult<HttpResponse> {
         if self.token.is_none() {
             self.reload_token(by)?;
         }
@@ -111,13 +111,13 @@ impl Agent {
     }
 
     /// Returns whether the token has changed.
-    fn reload_token(&mut self, by: Boot) -> Reply<bool> {
+    fn reload_token(&mut self, by: BootInstant) -> StoreResult<bool> {
         let token = self.site.members.password_by(&mut self.token_file, &self.options, self.has_answered, by)?;
         Ok(std::mem::replace(&mut self.token, token) != self.token)
     }
 
     /// The body of a response; `None` for "not found".
-    pub(super) fn parse<T: DeserializeOwned>(&mut self, response: &HttpResponse) -> Reply<Option<T>> {
+    pub(super) fn parse<T: DeserializeOwned>(&mut self, response: &HttpResponse) -> StoreResult<Option<T>> {
         let (status, text) = (response.status, String::from_utf8_lossy(&response.body));
         let parsed = match status {
             200 | 409 => serde_json::from_str(&text).ok().map(Some),
@@ -161,18 +161,23 @@ impl Agent {
         }
     }
 
-    pub(super) fn get<T: DeserializeOwned>(&mut self, path: &str, query: &str, by: Boot) -> Reply<Option<T>> {
+    pub(super) fn get<T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        query: &str,
+        by: BootInstant,
+    ) -> StoreResult<Option<T>> {
         let response = self.send("GET", (path, query), "", by)?;
         self.parse(&response)
     }
 
-    fn put<T: DeserializeOwned>(&mut self, path: &str, body: &str, by: Boot) -> Reply<Option<T>> {
+    fn put<T: DeserializeOwned>(&mut self, path: &str, body: &str, by: BootInstant) -> StoreResult<Option<T>> {
         let response = self.send("PUT", (path, ""), body, by)?;
         self.parse(&response)
     }
 
     /// The current state under `dir`. `extent` is that of an earlier state, if one is known.
-    pub(super) fn read(&mut self, dir: &str, extent: Option<String>, by: Boot) -> Reply<Subtree> {
+    pub(super) fn read(&mut self, dir: &str, extent: Option<String>, by: BootInstant) -> StoreResult<Subtree> {
         let prefix = extent.unwrap_or_else(|| format!("{dir}{LOCK}"));
         let response = self.send("GET", (&format!("kv/{prefix}"), "recurse&consistent"), "", by)?;
         let tree = self.subtree(dir, prefix, &response)?;
@@ -180,20 +185,26 @@ impl Agent {
     }
 
     /// Fails if `tree` is empty only because the token may not read it: Consul filters a listing without saying so.
-    pub(super) fn confirm(&mut self, tree: &Subtree, by: Boot) -> Reply<()> {
+    pub(super) fn confirm(&mut self, tree: &Subtree, by: BootInstant) -> StoreResult<()> {
         if tree.lock().is_none() {
             self.get::<Value>(&format!("kv/{}", tree.lock_key()), "", by)?;
         }
         Ok(())
     }
 
-    pub(super) fn subtree(&mut self, dir: &str, prefix: String, response: &HttpResponse) -> Reply<Subtree> {
+    pub(super) fn subtree(&mut self, dir: &str, prefix: String, response: &HttpResponse) -> StoreResult<Subtree> {
         let index = response.header("x-consul-index").and_then(|index| index.parse().ok());
         Ok(Subtree::new(dir, prefix, self.parse(response)?.unwrap_or_default(), index))
     }
 
     /// Starts a read that is answered when `prefix` has changed since `index`, or after `wait`.
-    pub(super) fn begin_read(&mut self, prefix: &str, index: u64, wait: Duration, by: Boot) -> Reply<Exchange> {
+    pub(super) fn begin_read(
+        &mut self,
+        prefix: &str,
+        index: u64,
+        wait: Duration,
+        by: BootInstant,
+    ) -> StoreResult<Exchange> {
         let path = &target(&format!("kv/{prefix}"), &format!("recurse&index={index}&wait={}ms", ms(wait)));
         let header = self.token.as_deref().map(|token| ("X-Consul-Token", token));
         let request = HttpRequest { method: "GET", path, headers: header.as_slice(), body: &[] };
@@ -201,7 +212,7 @@ impl Agent {
     }
 
     /// Runs `ops`, and reads `prefix` in the same transaction.
-    pub(super) fn commit(&mut self, dir: &str, prefix: String, ops: &[KvOp], by: Boot) -> Reply<Commit> {
+    pub(super) fn commit(&mut self, dir: &str, prefix: String, ops: &[KvOp], by: BootInstant) -> StoreResult<Commit> {
         // A transaction cannot read the root.
         let prefix = if prefix.is_empty() { LOCK.into() } else { prefix };
         let read = KvOp::new("get-tree", &prefix);
@@ -209,13 +220,13 @@ impl Agent {
     }
 
     /// Runs `ops`, and reads nothing.
-    pub(super) fn write(&mut self, ops: &[KvOp], by: Boot) -> Reply<Commit<()>> {
+    pub(super) fn write(&mut self, ops: &[KvOp], by: BootInstant) -> StoreResult<Commit<()>> {
         self.transact(ops, None, drop, by)
     }
 
     /// Those of `keys` on which a lock delay runs. No read shows that. An attempt to lock without a session always
     /// fails, and its error tells.
-    pub(super) fn delayed(&mut self, keys: &[String], by: Boot) -> Reply<Vec<String>> {
+    pub(super) fn delayed(&mut self, keys: &[String], by: BootInstant) -> StoreResult<Vec<String>> {
         let attempts: Vec<_> = keys.iter().map(|key| KvOp::new("lock", key).by(NO_SESSION)).collect();
         let mut delayed = Vec::new();
         for batch in attempts.chunks(MOST_OPS) {
@@ -231,8 +242,8 @@ impl Agent {
         ops: &[KvOp],
         read: Option<&KvOp>,
         take: impl FnOnce(Vec<KvPair>) -> T,
-        by: Boot,
-    ) -> Reply<Commit<T>> {
+        by: BootInstant,
+    ) -> StoreResult<Commit<T>> {
         let body: Value = ops.iter().chain(read).map(|op| json!({"KV": op})).collect();
         let TxnReply { results, errors } =
             self.put("txn", &body.to_string(), by)?.ok_or_else(|| self.failure(404, ""))?;
@@ -260,8 +271,8 @@ impl Agent {
         ttl: Duration,
         delay: Duration,
         deletes: bool,
-        by: Boot,
-    ) -> Reply<String> {
+        by: BootInstant,
+    ) -> StoreResult<String> {
         let mut session = json!({
             "Name": format!("rlock at '{}', pid {}", dir.trim_end_matches('/'), std::process::id()),
             "TTL": format!("{}ms", ms(ttl.max(self.site.least_ttl))),
@@ -278,13 +289,13 @@ impl Agent {
     }
 
     /// Returns false if the session has ended.
-    pub(super) fn renew_session(&mut self, session: &str, by: Boot) -> Reply<bool> {
+    pub(super) fn renew_session(&mut self, session: &str, by: BootInstant) -> StoreResult<bool> {
         Ok(self.put::<[Value; 1]>(&format!("session/renew/{session}"), "", by)?.is_some())
     }
 
     /// Ends a session that locks nothing. A refusal is no error: an operator may lack the permission for another
     /// host's node, and with ACLs Consul 1.7 objects to a session that has ended already.
-    pub(super) fn destroy_session(&mut self, session: &str, by: Boot) -> Reply<()> {
+    pub(super) fn destroy_session(&mut self, session: &str, by: BootInstant) -> StoreResult<()> {
         let response = self.send("PUT", (&format!("session/destroy/{session}"), ""), "", by)?;
         if response.status == 403 || String::from_utf8_lossy(&response.body).contains("Unknown session") {
             return Ok(());

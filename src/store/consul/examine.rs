@@ -6,23 +6,23 @@ use serde_json::Value;
 
 use super::api::{Agent, TTLS_TO_EXPIRY};
 use super::site::LONGEST_DELAY;
-use super::{Consul, Datacenter};
-use crate::clock::Boot;
+use super::{Consul, ConsulUrl};
+use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::exam::{Checkup, Exam, Examined, Finding, trial};
-use crate::store::{Reply, StoreError};
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial};
+use crate::store::{StoreError, StoreResult};
 use crate::text::short;
 
 /// Every version of Consul takes this name.
 const SCRATCH: &str = "rlock-doctor";
 
-pub(super) fn examine(store: &mut Consul, exam: &Exam, step: Duration) -> Reply<Checkup> {
+pub(super) fn examine(store: &mut Consul, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
     // The permission that a key needs covers what is below it.
     let scratch = exam.key.as_ref().map_or(SCRATCH.into(), |key| format!("{}/{SCRATCH}", key.as_str()));
     let scratch = Key::parse(&scratch).unwrap_or_else(|_| exam.scratch.clone());
-    trial(store, &Exam { scratch, ..exam.clone() }, step)?;
+    trial(store, &DoctorRequest { scratch, ..exam.clone() }, step)?;
     let agent = &mut store.agent;
-    let mut checkup = Checkup { findings: servers(agent, step)?, ..Checkup::default() };
+    let mut checkup = DoctorReport { findings: servers(agent, step)?, ..DoctorReport::default() };
     checkup.findings.push(lock_delay(&agent.site, exam.ttl));
     for host in &agent.site.members.hosts {
         let mut one = agent.site.clone();
@@ -35,19 +35,21 @@ pub(super) fn examine(store: &mut Consul, exam: &Exam, step: Duration) -> Reply<
 }
 
 /// The JSON of any response, or null: these need permissions that locks do not, and bad health comes with HTTP 429.
-fn optional(agent: &mut Agent, path: &str, step: Duration) -> Reply<Value> {
-    Ok(serde_json::from_slice(&agent.send("GET", (path, ""), "", Boot::now() + step)?.body).unwrap_or_default())
+fn optional(agent: &mut Agent, path: &str, step: Duration) -> StoreResult<Value> {
+    Ok(serde_json::from_slice(&agent.send("GET", (path, ""), "", BootInstant::now() + step)?.body).unwrap_or_default())
 }
 
-fn member(agent: &mut Agent, name: &str, step: Duration) -> Reply<Checkup> {
+fn member(agent: &mut Agent, name: &str, step: Duration) -> StoreResult<DoctorReport> {
     let own = optional(agent, "agent/self", step)?;
-    let leader = agent.get::<String>("status/leader", "", Boot::now() + step)?.filter(|leader| !leader.is_empty());
+    let leader =
+        agent.get::<String>("status/leader", "", BootInstant::now() + step)?.filter(|leader| !leader.is_empty());
     let leader = leader.ok_or_else(|| StoreError::Unavailable(format!("{name} knows no leader")))?;
     let fields = [("version", "Version"), ("node", "NodeName"), ("datacenter", "Datacenter"), ("server", "Server")];
     let facts = fields.into_iter().filter_map(|(fact, field)| Some((fact, own["Config"].get(field)?.clone())));
     let facts = facts.chain([("leader", leader.into())]).collect();
-    let node = Examined { name: name.into(), round_trip: agent.http.round_trip(), facts, ..Examined::default() };
-    let mut checkup = Checkup { nodes: vec![node], ..Checkup::default() };
+    let node =
+        ServerReport { name: name.into(), round_trip: agent.http.round_trip(), facts, ..ServerReport::default() };
+    let mut checkup = DoctorReport { nodes: vec![node], ..DoctorReport::default() };
     if own["DebugConfig"]["DevMode"] == true {
         let why = "a restart forgets every lock while its command still runs, and tokens start over";
         let fix = "run it with -server and a -data-dir";
@@ -56,9 +58,9 @@ fn member(agent: &mut Agent, name: &str, step: Duration) -> Reply<Checkup> {
     Ok(checkup)
 }
 
-fn servers(agent: &mut Agent, step: Duration) -> Reply<Vec<Finding>> {
+fn servers(agent: &mut Agent, step: Duration) -> StoreResult<Vec<Finding>> {
     let (mut findings, why) = (Vec::new(), "without a majority of the servers, every running command is stopped");
-    let peers = agent.get::<Vec<String>>("status/peers", "", Boot::now() + step)?.unwrap_or_default().len();
+    let peers = agent.get::<Vec<String>>("status/peers", "", BootInstant::now() + step)?.unwrap_or_default().len();
     if peers < 3 {
         let what = format!("a cluster of {peers} survives the loss of no server");
         findings.push(Finding::note("quorum", what, why, "run three or five servers"));
@@ -75,7 +77,7 @@ fn servers(agent: &mut Agent, step: Duration) -> Reply<Vec<Finding>> {
     Ok(findings)
 }
 
-fn lock_delay(site: &Datacenter, ttl: Duration) -> Finding {
+fn lock_delay(site: &ConsulUrl, ttl: Duration) -> Finding {
     let delay = site.lock_delay(ttl);
     if site.node.is_none() && delay < ttl {
         let what = format!("the lock delay of {} is shorter than the ttl of {}", short(delay), short(ttl));

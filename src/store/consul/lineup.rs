@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::api::{Agent, Commit};
 use super::layout::{KvOp, KvPair, MOST_OPS};
-use crate::clock::Boot;
-use crate::store::{Reply, StoreError};
+use crate::clock::BootInstant;
+use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 /// The time between a waiter's asks. A dead waiter delays the next by this and one try, which must stay within the
@@ -42,7 +42,7 @@ pub(super) struct LineupPlace {
 
 impl LineupPlace {
     /// Takes a ticket if `session` has none, finds the one before it, and removes those of ended sessions.
-    pub(super) fn settle(&mut self, agent: &mut Agent, dir: &str, session: &str, by: Boot) -> Reply<()> {
+    pub(super) fn settle(&mut self, agent: &mut Agent, dir: &str, session: &str, by: BootInstant) -> StoreResult<()> {
         let stem = if dir == agent.site.prefix { dir } else { dir.trim_end_matches('/') };
         let prefix = format!("{stem}.rlock-waiter-");
         let own = prefix.clone() + session;
@@ -90,7 +90,12 @@ impl LineupPlace {
 
     /// When to ask in a wait from `now` to `until`, if before its end. A dead waiter ahead wakes nobody, and `until`
     /// may be the end of `--wait`, which no ask follows.
-    pub(super) fn early_ask(&self, now: Boot, until: Boot, round_trip: Option<Duration>) -> Option<Boot> {
+    pub(super) fn early_ask(
+        &self,
+        now: BootInstant,
+        until: BootInstant,
+        round_trip: Option<Duration>,
+    ) -> Option<BootInstant> {
         let (left, lead) = (until.since(now), LEAST_LEAD.max(round_trip.unwrap_or_default() * GRANT_REQUESTS));
         (self.ahead.is_some() && left > lead).then(|| until.before(lead.min(left / 2)))
     }
@@ -108,7 +113,7 @@ impl LineupPlace {
     }
 
     /// Removes the ticket of a session that has ended. If that fails, the next waiter does it.
-    pub(super) fn leave(self, agent: &mut Agent, by: Boot) {
+    pub(super) fn leave(self, agent: &mut Agent, by: BootInstant) {
         if let Some(ticket) = self.ticket.filter(|_| !self.is_refused) {
             let _ = agent.write(&[KvOp::new("delete", &ticket)], by);
         }

@@ -8,9 +8,9 @@ use super::api::{Agent, Commit, TTLS_TO_EXPIRY};
 use super::layout::{KvPair, LOCK, Subtree, tombstone_key};
 use super::site::LONGEST_DELAY;
 use crate::claim::{ClaimId, Limit};
-use crate::clock::{Boot, wall_ms};
+use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Aftermath, Find, Foreign, Listed, Look, Reply, StoreError, glob};
+use crate::store::{ClaimOutcome, Foreign, KeyStatus, Listed, SearchEvent, StoreError, StoreResult, glob};
 use crate::text::{short, short_ms, shown};
 
 #[derive(Deserialize)]
@@ -24,10 +24,10 @@ struct SessionInfo {
     lock_delay: u64,
 }
 
-pub(super) fn look(agent: &mut Agent, key: &Key, by: Boot) -> Reply<Look> {
+pub(super) fn look(agent: &mut Agent, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
     let tree = agent.read(&agent.site.dir(key)?, None, by)?;
     agent.confirm(&tree, by)?;
-    let mut look = Look { now_ms: wall_ms(), is_unordered: true, ..Look::default() };
+    let mut look = KeyStatus { now_ms: wall_ms(), is_unordered: true, ..KeyStatus::default() };
     look.number =
         tree.tenures.iter().rfind(|tenure| tenure.claim.limit.is_exclusive()).map_or(0, |last| last.claim.number);
     look.facts.push(("path".into(), tree.lock_key()));
@@ -88,7 +88,7 @@ fn snapshot(tree: &Subtree, session: &str) -> Vec<Vec<u8>> {
 }
 
 /// The running lock delay, if the token may test for one.
-fn lock_delay(agent: &mut Agent, tree: &Subtree, by: Boot) -> Reply<Option<Foreign>> {
+fn lock_delay(agent: &mut Agent, tree: &Subtree, by: BootInstant) -> StoreResult<Option<Foreign>> {
     match agent.delayed(&tree.abandoned(), by) {
         Ok(keys) if !keys.is_empty() => Ok(Some(Foreign {
             kind: Foreign::DELAY.into(),
@@ -108,20 +108,20 @@ pub(super) fn retrace(
     key: &Key,
     id: ClaimId,
     grant: Option<(Limit, u64)>,
-    by: Boot,
-) -> Reply<Option<Aftermath>> {
+    by: BootInstant,
+) -> StoreResult<Option<ClaimOutcome>> {
     let dir = agent.site.dir(key)?;
     if agent.get::<Vec<KvPair>>(&format!("kv/{}", tombstone_key(&dir, id)), "consistent", by)?.is_some() {
-        return Ok(Some(Aftermath::Released));
+        return Ok(Some(ClaimOutcome::Released));
     }
     let tree = agent.read(&dir, None, by)?;
     let number = grant.map(|(_, number)| number);
     let was_last = tree.lapsed() == Some(id) || tree.lock().is_some_and(|lock| Some(lock.modify_index) == number);
-    Ok(Some(if was_last { Aftermath::Expired { was_overtaken: false } } else { Aftermath::Untraced }))
+    Ok(Some(if was_last { ClaimOutcome::Expired { was_overtaken: false } } else { ClaimOutcome::Untraced }))
 }
 
 /// Leaves the session alone, which may hold other locks.
-pub(super) fn remove_foreign(agent: &mut Agent, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+pub(super) fn remove_foreign(agent: &mut Agent, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
     loop {
         let tree = agent.read(&agent.site.dir(key)?, None, by)?;
         let alien = tree.lock().filter(|_| tree.is_alien()).map(|lock| &lock.session);
@@ -137,21 +137,21 @@ pub(super) fn search(
     agent: &mut Agent,
     pattern: &str,
     step: Duration,
-    each: &mut dyn FnMut(Find) -> bool,
-) -> Reply<()> {
+    each: &mut dyn FnMut(SearchEvent) -> bool,
+) -> StoreResult<()> {
     let prefix = agent.site.prefix.clone();
     let literal: String = pattern.chars().take_while(|c| c.is_ascii_alphanumeric() || "-_".contains(*c)).collect();
     let names: Vec<String> =
-        agent.get(&format!("kv/{prefix}{literal}"), "keys", Boot::now() + step)?.unwrap_or_default();
+        agent.get(&format!("kv/{prefix}{literal}"), "keys", BootInstant::now() + step)?.unwrap_or_default();
     for (done, name) in (1..).zip(&names) {
         let dir = name.strip_prefix(&prefix).and_then(|name| name.strip_suffix(LOCK));
         let key = dir.and_then(|dir| if dir.is_empty() { Some(".") } else { dir.strip_suffix('/') });
         let key =
             key.filter(|key| glob::matches(pattern.as_bytes(), key.as_bytes())).and_then(|key| Key::parse(key).ok());
         let Some(key) = key.filter(|key| agent.site.dir(key).is_ok_and(|dir| dir + LOCK == *name)) else { continue };
-        let look = look(agent, &key, Boot::now() + step)?;
-        let goes_on = look.is_free() || each(Find::Key(Box::new(Listed { key, look })));
-        if !goes_on || !each(Find::Searched(done, Some(names.len() as u64))) {
+        let look = look(agent, &key, BootInstant::now() + step)?;
+        let goes_on = look.is_free() || each(SearchEvent::Key(Box::new(Listed { key, look })));
+        if !goes_on || !each(SearchEvent::Searched(done, Some(names.len() as u64))) {
             break;
         }
     }

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use super::api::{Agent, Commit, TTLS_TO_EXPIRY};
 use super::layout::{Admission, KvOp, LAYOUT, MOST_SWEPT, Subtree, Tenure, tombstone_key};
-use super::{ClaimMemory, Consul};
-use crate::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Op, Renewal, Said};
-use crate::clock::{Boot, ms, wall_ms};
+use super::{ClaimState, Consul};
+use crate::claim::{
+    AcquireRequest, AcquireResult, ClaimId, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult,
+};
+use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
 use crate::store::StoreError::Config;
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::text::shown;
 use crate::timing;
 
@@ -23,27 +25,29 @@ const RETRIES: u32 = 1;
 
 impl Consul {
     /// `is_release`: the operation is that of `rlock release`, which a script may repeat.
-    pub(super) fn carry_out(&mut self, key: &Key, op: &Op, is_release: bool, by: Boot) -> Reply<Said> {
+    pub(super) fn carry_out(&mut self, key: &Key, op: &Op, is_release: bool, by: BootInstant) -> StoreResult<OpResult> {
         let (dir, id) = (self.agent.site.dir(key)?, op.id());
         let memory = self.claims.entry((key.clone(), id)).or_default();
-        let mut turn = ConsulOp { agent: &mut self.agent, memory, dir, id, is_release, began: Boot::now(), by };
+        let mut turn = ConsulOp { agent: &mut self.agent, memory, dir, id, is_release, began: BootInstant::now(), by };
         let said = match op {
-            Op::Ask(ask) => turn.ask(ask).map(Said::Ask),
-            Op::Renew(renew) => turn.renew(renew.ttl_ms, renew.process).map(Said::Renew),
-            Op::Drop { .. } => turn.drop_claim().map(Said::Drop),
-            Op::Finish { left_ms, .. } => turn.finish(*left_ms).map(Said::Renew),
-            Op::Condemn { .. } => turn.condemn().map(Said::Condemn),
+            Op::Ask(ask) => turn.ask(ask).map(OpResult::Ask),
+            Op::Renew(renew) => turn.renew(renew.ttl_ms, renew.process).map(OpResult::Renew),
+            Op::Drop { .. } => turn.drop_claim().map(OpResult::Drop),
+            Op::Finish { left_ms, .. } => turn.finish(*left_ms).map(OpResult::Renew),
+            Op::Condemn { .. } => turn.condemn().map(OpResult::Condemn),
         };
         if let (Op::Ask(_), Err(StoreError::Refused(_))) = (op, &said) {
             // No drop follows a refusal. If this fails too, the session expires.
             let _ = turn.end_session();
         }
         let is_unanswered = matches!((op, &said), (Op::Ask(_), Err(StoreError::Indeterminate(_))));
-        self.unanswered = if is_unanswered { Boot::now().since(turn.began) } else { Duration::ZERO };
+        self.unanswered = if is_unanswered { BootInstant::now().since(turn.began) } else { Duration::ZERO };
         match said {
             // The blocking queries went to the agent that has just failed.
             Err(StoreError::Indeterminate(_)) => self.claims.values_mut().for_each(|memory| memory.query = None),
-            Ok(Said::Drop(_) | Said::Ask(Answer::Busy { .. })) => drop(self.claims.remove(&(key.clone(), id))),
+            Ok(OpResult::Drop(_) | OpResult::Ask(AcquireResult::Busy { .. })) => {
+                drop(self.claims.remove(&(key.clone(), id)))
+            }
             _ => {}
         }
         said
@@ -53,16 +57,16 @@ impl Consul {
 /// One operation on one claim. Its loops end at `by`, since every round makes a request.
 struct ConsulOp<'a> {
     agent: &'a mut Agent,
-    memory: &'a mut ClaimMemory,
+    memory: &'a mut ClaimState,
     dir: String,
     id: ClaimId,
     is_release: bool,
-    began: Boot,
-    by: Boot,
+    began: BootInstant,
+    by: BootInstant,
 }
 
 impl ConsulOp<'_> {
-    fn read(&mut self) -> Reply<Subtree> {
+    fn read(&mut self) -> StoreResult<Subtree> {
         let tree = self.agent.read(&self.dir, self.memory.seen.clone().map(|(extent, _)| extent), self.by)?;
         self.memory.saw(&tree);
         Ok(tree)
@@ -73,14 +77,14 @@ impl ConsulOp<'_> {
     }
 
     /// The current state and the claim's part of it, if it holds.
-    fn find(&mut self) -> Reply<Option<(Tenure, Subtree)>> {
+    fn find(&mut self) -> StoreResult<Option<(Tenure, Subtree)>> {
         let tree = self.read()?;
         self.agent.confirm(&tree, self.by)?;
         Ok(self.own(&tree).map(|tenure| (tenure, tree)))
     }
 
     /// Like [`Self::find`], but trusts the last known state once. The write that follows must check it.
-    fn recall(&mut self) -> Reply<Option<(Tenure, Subtree)>> {
+    fn recall(&mut self) -> StoreResult<Option<(Tenure, Subtree)>> {
         let guess = self.memory.guess.take().and_then(|tree| Some((self.own(&tree)?, tree)));
         let found = match guess.filter(|(tenure, _)| !tenure.condemned) {
             None => self.find()?,
@@ -90,7 +94,7 @@ impl ConsulOp<'_> {
         Ok(found)
     }
 
-    fn commit(&mut self, extent: String, ops: &[KvOp]) -> Reply<Commit> {
+    fn commit(&mut self, extent: String, ops: &[KvOp]) -> StoreResult<Commit> {
         self.memory.guess = None;
         let commit =
             self.agent.commit(&self.dir, extent, ops, self.by).inspect_err(|_| self.memory.has_stray = true)?;
@@ -100,11 +104,11 @@ impl ConsulOp<'_> {
         Ok(commit)
     }
 
-    fn commits(&mut self, tree: &Subtree, ops: &[KvOp]) -> Reply<bool> {
+    fn commits(&mut self, tree: &Subtree, ops: &[KvOp]) -> StoreResult<bool> {
         Ok(matches!(self.commit(tree.extent(), ops)?, Commit::Done(_)))
     }
 
-    fn ask(&mut self, ask: &Ask) -> Reply<Answer> {
+    fn ask(&mut self, ask: &AcquireRequest) -> StoreResult<AcquireResult> {
         let mut delayed = Vec::new();
         let (mut current, mut losses) = (None, 0);
         if self.memory.has_stray {
@@ -122,8 +126,10 @@ impl ConsulOp<'_> {
             let tree = current.take().or(guess).map_or_else(|| self.read(), Ok)?;
             if let Some(held) = self.own(&tree) {
                 return Ok(match self.renew(ask.ttl_ms, false)? {
-                    Renewal::Renewed { left_ms, .. } => Answer::Granted { number: held.claim.number, left_ms },
-                    Renewal::Condemned | Renewal::Gone => Answer::Gone,
+                    RenewResult::Renewed { left_ms, .. } => {
+                        AcquireResult::Granted { number: held.claim.number, left_ms }
+                    }
+                    RenewResult::Condemned | RenewResult::Gone => AcquireResult::Gone,
                 });
             }
             if has_room(&tree) {
@@ -167,17 +173,17 @@ impl ConsulOp<'_> {
     }
 
     /// The grant that is stored as `held`, with the lease of `fresh`.
-    fn granted(&mut self, held: &Tenure, fresh: &Tenure) -> Answer {
+    fn granted(&mut self, held: &Tenure, fresh: &Tenure) -> AcquireResult {
         self.memory.awaits = None;
         self.memory.lineup.granted();
-        Answer::Granted { number: held.claim.number, left_ms: fresh.claim.until_ms - fresh.claim.since_ms }
+        AcquireResult::Granted { number: held.claim.number, left_ms: fresh.claim.until_ms - fresh.claim.since_ms }
     }
 
     /// What to store for a grant. Its lease is what the session had left when this operation began.
-    fn new_tenure(&mut self, ask: &Ask) -> Reply<Tenure> {
+    fn new_tenure(&mut self, ask: &AcquireRequest) -> StoreResult<Tenure> {
         // A run renews an older lease sooner. Nobody does that for `acquire`.
         let (session, renewed) = self.session(ask, if ask.process { GRANT_AGE } else { DETACHED_AGE })?;
-        let (Ask { id, limit, ttl_ms, process, record, .. }, since_ms) = (ask.clone(), wall_ms());
+        let (AcquireRequest { id, limit, ttl_ms, process, record, .. }, since_ms) = (ask.clone(), wall_ms());
         let until_ms = since_ms + ttl_ms.saturating_sub(ms(self.began.since(renewed)));
         let claim = Entry { id, limit, process, number: 0, since_ms, until_ms, ttl_ms, record };
         let lock_delay_ms = ms(self.agent.site.lock_delay(Duration::from_millis(ttl_ms)));
@@ -185,8 +191,8 @@ impl ConsulOp<'_> {
     }
 
     /// A contender's session, renewed no more than ttl / `share` ago. One that has ended is replaced.
-    fn session(&mut self, ask: &Ask, share: u32) -> Reply<(String, Boot)> {
-        let (ttl, now) = (Duration::from_millis(ask.ttl_ms), Boot::now());
+    fn session(&mut self, ask: &AcquireRequest, share: u32) -> StoreResult<(String, BootInstant)> {
+        let (ttl, now) = (Duration::from_millis(ask.ttl_ms), BootInstant::now());
         let session = match self.memory.session.clone() {
             Some(recent) if now.since(recent.1) < ttl / share => return Ok(recent),
             Some((session, _)) if self.agent.renew_session(&session, self.by)? => session,
@@ -199,12 +205,12 @@ impl ConsulOp<'_> {
     }
 
     /// A waiter keeps a session ready, so that a hand-over need not wait for one.
-    fn refuse(&mut self, ask: &Ask, tree: &Subtree) -> Reply<Answer> {
+    fn refuse(&mut self, ask: &AcquireRequest, tree: &Subtree) -> StoreResult<AcquireResult> {
         let now_ms = wall_ms();
         let holders = tree.holders(now_ms).map(|tenure| tenure.claim.clone()).collect();
         let count = tree.sessions(now_ms).count();
         if !ask.wait {
-            return self.end_session().map(|()| Answer::Busy { count, holders });
+            return self.end_session().map(|()| AcquireResult::Busy { count, holders });
         }
         self.session(ask, WAITER_AGE)?;
         self.memory.awaits = Some(ask.limit);
@@ -215,15 +221,15 @@ impl ConsulOp<'_> {
         let rest = if is_delayed { timing::REFRESH } else { self.memory.lineup.rest(self.agent.http.round_trip()) };
         let finished = tree.holders(now_ms).filter(|tenure| tenure.finished);
         let lapse_ms = finished.map(|tenure| tenure.claim.until_ms - now_ms).chain([ms(rest.min(renewal))]).min();
-        Ok(Answer::Waiting { position: 0, lapse_ms, count, holders })
+        Ok(AcquireResult::Waiting { position: 0, lapse_ms, count, holders })
     }
 
     /// A deposed leader also renews sessions. The write that follows proves that a majority knows the claim.
-    fn renew(&mut self, ttl_ms: u64, process: bool) -> Reply<Renewal> {
+    fn renew(&mut self, ttl_ms: u64, process: bool) -> StoreResult<RenewResult> {
         self.memory.awaits = None;
         while let Some((mut tenure, tree)) = self.recall()?.filter(|(tenure, _)| !tenure.finished) {
             if tenure.condemned {
-                return Ok(Renewal::Condemned);
+                return Ok(RenewResult::Condemned);
             }
             let (grows, left_ms) = (ttl_ms > tenure.claim.ttl_ms, ttl_ms.max(tenure.claim.ttl_ms));
             (tenure.claim.ttl_ms, tenure.claim.until_ms) = (left_ms, wall_ms().saturating_add(left_ms));
@@ -236,14 +242,14 @@ impl ConsulOp<'_> {
                     && matches!(self.commit(tree.extent(), &tree.update(&tenure))?, Commit::Done(left) if self.own(&left).is_some())
             };
             if is_done {
-                return Ok(Renewal::Renewed { left_ms, restored: false });
+                return Ok(RenewResult::Renewed { left_ms, restored: false });
             }
         }
-        Ok(Renewal::Gone)
+        Ok(RenewResult::Gone)
     }
 
     /// A session's ttl is fixed, so another length takes a new session.
-    fn transfer(&mut self, tree: &Subtree, mut tenure: Tenure, ttl_ms: u64) -> Reply<bool> {
+    fn transfer(&mut self, tree: &Subtree, mut tenure: Tenure, ttl_ms: u64) -> StoreResult<bool> {
         let ttl = Duration::from_millis(ttl_ms);
         let delay = if tenure.finished { Duration::ZERO } else { self.agent.site.lock_delay(ttl) };
         let new =
@@ -255,44 +261,44 @@ impl ConsulOp<'_> {
         Ok(is_done)
     }
 
-    fn finish(&mut self, left_ms: u64) -> Reply<Renewal> {
+    fn finish(&mut self, left_ms: u64) -> StoreResult<RenewResult> {
         let until_ms = wall_ms() + left_ms;
         while let Some((mut tenure, tree)) = self.find()? {
             if tenure.condemned {
-                return self.drop_claim().map(|_| Renewal::Condemned);
+                return self.drop_claim().map(|_| RenewResult::Condemned);
             }
             let is_repeated = std::mem::replace(&mut tenure.finished, true);
             (tenure.claim.until_ms, tenure.claim.process) = (until_ms, false);
             if is_repeated || self.transfer(&tree, tenure, left_ms)? {
-                return Ok(Renewal::Renewed { left_ms: until_ms.saturating_sub(wall_ms()), restored: false });
+                return Ok(RenewResult::Renewed { left_ms: until_ms.saturating_sub(wall_ms()), restored: false });
             }
         }
-        self.end_session().map(|()| Renewal::Gone)
+        self.end_session().map(|()| RenewResult::Gone)
     }
 
-    fn drop_claim(&mut self) -> Reply<Dropped> {
+    fn drop_claim(&mut self) -> StoreResult<ReleaseResult> {
         // A run that gives up on a silent store leaves no time. One request must still go out, to undo a late grant.
         if self.by.left().is_zero() && self.memory.session.is_some() {
-            self.by = Boot::now() + timing::FIRST_PAUSE;
-            return self.end_session().map(|()| Dropped::Unknown);
+            self.by = BootInstant::now() + timing::FIRST_PAUSE;
+            return self.end_session().map(|()| ReleaseResult::Unknown);
         }
         while let Some((tenure, tree)) = self.recall()? {
             if self.leave(&tree, &tenure, tree.vacate(&tenure.session))?
                 || tree.permits.is_some() && self.leave(&tree, &tenure, tree.withdraw(&tenure).into())?
             {
-                return Ok(Dropped::Held(Box::new(tenure.claim)));
+                return Ok(ReleaseResult::Held(Box::new(tenure.claim)));
             }
         }
-        self.end_session().map(|()| Dropped::Unknown)
+        self.end_session().map(|()| ReleaseResult::Unknown)
     }
 
     /// Commits `ops`, which remove the holder, and then ends its session.
-    fn leave(&mut self, tree: &Subtree, tenure: &Tenure, mut ops: Vec<KvOp>) -> Reply<bool> {
+    fn leave(&mut self, tree: &Subtree, tenure: &Tenure, mut ops: Vec<KvOp>) -> StoreResult<bool> {
         if self.is_release {
             ops.extend(self.bury(tenure)?);
         }
         // If the reply is lost, the repeated drop still has a session to end.
-        self.memory.session = Some((tenure.session.clone(), Boot::at(Duration::ZERO)));
+        self.memory.session = Some((tenure.session.clone(), BootInstant::at(Duration::ZERO)));
         let is_done = self.commits(tree, &ops)?;
         let ended = is_done.then(|| self.end_session());
         if tree.permits.is_some() && ended == Some(Ok(())) {
@@ -307,7 +313,7 @@ impl ConsulOp<'_> {
     }
 
     /// Holders that withdrew or died stay listed in `.lock`, and while that exists `consul lock KEY` fails.
-    fn clear_semaphore(&mut self) -> Reply<()> {
+    fn clear_semaphore(&mut self) -> StoreResult<()> {
         let tree = self.memory.guess.take().map_or_else(|| self.read(), Ok)?;
         if let Some(ops) = tree.dissolve()
             && self.agent.delayed(&tree.abandoned(), self.by)?.is_empty()
@@ -318,7 +324,7 @@ impl ConsulOp<'_> {
     }
 
     /// Writes a tombstone, which ends with a session of its own. A token that may create none can still release.
-    fn bury(&mut self, tenure: &Tenure) -> Reply<Option<KvOp>> {
+    fn bury(&mut self, tenure: &Tenure) -> StoreResult<Option<KvOp>> {
         let ttl = (Duration::from_millis(tenure.claim.ttl_ms) + timing::TOMBSTONE).min(timing::GREATEST_TTL);
         let tombstone = tombstone_key(&self.dir, self.id);
         match self.agent.create_session(&tombstone, ttl, Duration::ZERO, true, self.by) {
@@ -327,7 +333,7 @@ impl ConsulOp<'_> {
         }
     }
 
-    fn end_session(&mut self) -> Reply<()> {
+    fn end_session(&mut self) -> StoreResult<()> {
         if let Some((session, _)) = &self.memory.session {
             self.agent.destroy_session(session, self.by)?;
         }
@@ -337,17 +343,17 @@ impl ConsulOp<'_> {
     }
 
     /// An unknown claim needs no mark, since nothing restores it.
-    fn condemn(&mut self) -> Reply<Condemnation> {
+    fn condemn(&mut self) -> StoreResult<RevokeResult> {
         while let Some((tenure, tree)) = self.find()? {
             let left_ms = tenure.claim.ttl_ms.saturating_mul(TTLS_TO_EXPIRY.into());
             if !tenure.claim.process {
                 if self.leave(&tree, &tenure, tree.vacate(&tenure.session))? {
-                    return Ok(Condemnation::Dropped);
+                    return Ok(RevokeResult::Dropped);
                 }
             } else if self.commits(&tree, &tree.update(&Tenure { condemned: true, ..tenure }))? {
-                return Ok(Condemnation::Marked { left_ms });
+                return Ok(RevokeResult::Marked { left_ms });
             }
         }
-        Ok(Condemnation::Unknown)
+        Ok(RevokeResult::Unknown)
     }
 }

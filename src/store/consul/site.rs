@@ -8,8 +8,8 @@ use super::Consul;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
-use crate::store::members::Members;
-use crate::store::{Options, Reply, Site, Store, StoreError};
+use crate::store::endpoints::Endpoints;
+use crate::store::{Options, Store, StoreError, StoreResult, StoreUrl};
 use crate::text::{decode, short, shown};
 use crate::timing;
 
@@ -22,8 +22,8 @@ const LEAST_TTL: Duration = Duration::from_secs(10);
 
 /// The agents of one Consul datacenter, and how to lock there.
 #[derive(Clone, Debug)]
-pub struct Datacenter {
-    pub(super) members: Members,
+pub struct ConsulUrl {
+    pub(super) members: Endpoints,
     /// What every key starts with: nothing, or a path that ends in a slash.
     pub(super) prefix: String,
     /// The node that sessions belong to, if not the agent's.
@@ -32,11 +32,11 @@ pub struct Datacenter {
     lock_delay: Option<Duration>,
 }
 
-impl Datacenter {
+impl ConsulUrl {
     /// Parses the part after `consul://` or `consuls://`. The error completes the sentence "the URL …".
     pub fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
         let (mut node, mut least_ttl, mut lock_delay) = (None, LEAST_TTL, None);
-        let members = Members::parse(rest, ("consul", if is_tls { 8501 } else { 8500 }), is_tls, |name, value| {
+        let members = Endpoints::parse(rest, ("consul", if is_tls { 8501 } else { 8500 }), is_tls, |name, value| {
             match name {
                 "lock-delay" => lock_delay = Some(duration(name, value, Duration::ZERO..=LONGEST_DELAY)?),
                 "session-ttl-min" => least_ttl = duration(name, value, timing::LEAST_TTL..=timing::GREATEST_TTL)?,
@@ -70,7 +70,7 @@ impl Datacenter {
     }
 
     /// What the names of everything stored for `key` start with.
-    pub(super) fn dir(&self, key: &Key) -> Reply<String> {
+    pub(super) fn dir(&self, key: &Key) -> StoreResult<String> {
         folder(key.as_str()).map(|own| self.prefix.clone() + &own).ok_or_else(|| {
             let key = shown(key.as_str(), 120);
             StoreError::Config(format!("{self} takes a key as a path, and `{key}` leaves its root; omit the `..`"))
@@ -98,13 +98,13 @@ fn duration(name: &str, value: &str, range: RangeInclusive<Duration>) -> Result<
     })
 }
 
-impl fmt::Display for Datacenter {
+impl fmt::Display for ConsulUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.members, self.members.path.trim_end_matches('/'))
     }
 }
 
-impl Site for Datacenter {
+impl StoreUrl for ConsulUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
         Box::new(Consul::new(self, options, cancel))
     }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use super::Consul;
 use super::layout::{Admission, KvPair, LOCK};
 use crate::claim::ClaimId;
-use crate::clock::{Boot, wall_ms};
+use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::net::http::{Exchange, first_ready};
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 /// How long a query blocks: less than the 60 s after which common proxies close an idle connection.
@@ -26,40 +26,45 @@ pub(super) struct BlockingQuery {
     prefix: String,
     /// Whether it watches the waiter ahead, rather than the lock.
     is_on_ticket: bool,
-    began: Boot,
+    began: BootInstant,
 }
 
 impl Consul {
-    pub(super) fn await_change(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    pub(super) fn await_change(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
         let mut watched: Vec<_> = claims.iter().map(|&(key, id)| (key.clone(), id)).collect();
         watched.sort_by_key(|claim| (self.claims.get(claim).is_none_or(|memory| memory.awaits.is_none()), claim.1));
         watched.truncate(MOST_QUERIES);
         for (claim, memory) in &mut self.claims {
-            memory.query.take_if(|query| !watched.contains(claim) || Boot::now().since(query.began) > OVERDUE);
+            memory.query.take_if(|query| !watched.contains(claim) || BootInstant::now().since(query.began) > OVERDUE);
         }
         let waiter =
             watched.first().filter(|claim| self.claims.get(claim).is_some_and(|memory| memory.awaits.is_some()));
         let settled = waiter.map_or(Ok(()), |claim| self.line_up(claim, until));
         let round_trip = self.agent.http.round_trip();
-        let early = waiter.and_then(|claim| self.claims.get(claim)?.lineup.early_ask(Boot::now(), until, round_trip));
+        let early =
+            waiter.and_then(|claim| self.claims.get(claim)?.lineup.early_ask(BootInstant::now(), until, round_trip));
         match (settled.and_then(|()| self.listen(&watched, early.unwrap_or(until))), waiter) {
             (Ok(None), Some((_, id))) if early.is_some() => Ok(Some(*id)),
             // Without wake-ups, a waiter polls.
             (Err(error), Some((_, id))) if error.is_transient() => {
-                self.listen(&[], until.min(Boot::now() + timing::REFRESH)).map(|_| Some(*id))
+                self.listen(&[], until.min(BootInstant::now() + timing::REFRESH)).map(|_| Some(*id))
             }
             (heard, _) => heard,
         }
     }
 
-    fn line_up(&mut self, claim: &(Key, ClaimId), until: Boot) -> Reply<()> {
+    fn line_up(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<()> {
         let (dir, memory) = (self.agent.site.dir(&claim.0)?, self.claims.entry(claim.clone()).or_default());
         let Some((session, _)) = memory.session.as_ref().filter(|_| until.left() >= LINING_UP) else { return Ok(()) };
-        memory.lineup.settle(&mut self.agent, &dir, session, until.min(Boot::now() + timing::LONGEST_TRY))
+        memory.lineup.settle(&mut self.agent, &dir, session, until.min(BootInstant::now() + timing::LONGEST_TRY))
     }
 
-    fn listen(&mut self, watched: &[(Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
-        while Boot::now() < until {
+    fn listen(&mut self, watched: &[(Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
+        while BootInstant::now() < until {
             watched.iter().try_for_each(|claim| self.begin_query(claim, until))?;
             let queries = watched.iter().filter_map(|claim| self.claims.get(claim)?.query.as_ref());
             let exchanges: Vec<_> = queries.map(|query| &query.exchange).collect();
@@ -73,8 +78,8 @@ impl Consul {
         Ok(None)
     }
 
-    fn begin_query(&mut self, claim: &(Key, ClaimId), until: Boot) -> Reply<()> {
-        let (memory, began) = (self.claims.entry(claim.clone()).or_default(), Boot::now());
+    fn begin_query(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<()> {
+        let (memory, began) = (self.claims.entry(claim.clone()).or_default(), BootInstant::now());
         let ahead = memory.lineup.ahead.as_ref().filter(|_| memory.awaits.is_some());
         memory.query.take_if(|query| ahead.map_or(query.is_on_ticket, |(ticket, _)| *ticket != query.prefix));
         if memory.query.is_none() {
@@ -90,7 +95,7 @@ impl Consul {
 
     /// Takes the answer to the claim's query. A holder is woken if it must stop. A waiter is woken if there is room,
     /// if it has become the first, and if it has missed a hand-over, so that it finds its place again.
-    fn is_woken(&mut self, claim: &(Key, ClaimId), until: Boot) -> Reply<bool> {
+    fn is_woken(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<bool> {
         let memory = self.claims.entry(claim.clone()).or_default();
         let Some(mut query) = memory.query.take() else { return Ok(false) };
         let Some(response) = query.exchange.response(until).map_err(|error| self.agent.explain(&error))? else {

@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::layout::{self, EtcdTicket, LAYOUT, Listing, TicketState, TicketValue};
 use super::{Etcd, api, reading};
-use crate::claim::{Answer, Ask, Entry, Limit};
-use crate::clock::{Boot, ms, wall_ms};
+use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit};
+use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 /// A waiter does not renew a lease that is younger than the ttl divided by this: a tenth of the renewal interval.
@@ -23,17 +23,17 @@ const LONGEST_WAITING_MS: u64 = 60_000;
 const SHORT_WAITING_MS: u64 = 8_000;
 
 impl Etcd {
-    pub(super) fn ask(&mut self, key: &Key, ask: &Ask, by: Boot) -> Reply<Answer> {
-        let began = Boot::now();
+    pub(super) fn ask(&mut self, key: &Key, ask: &AcquireRequest, by: BootInstant) -> StoreResult<AcquireResult> {
+        let began = BootInstant::now();
         self.memo(key, ask.id).is_owner = ask.process;
         if let Some(granted) = self.accept(key, ask) {
             return Ok(granted);
         }
         loop {
-            let Some(listing) = self.find_place(key, ask, by)? else { return Ok(Answer::Gone) };
+            let Some(listing) = self.find_place(key, ask, by)? else { return Ok(AcquireResult::Gone) };
             let Some((at, ticket)) = listing.find(key, ask.id) else { return self.busy(&listing, by) };
             if matches!(ticket.claim.state, TicketState::Condemned | TicketState::Finished) {
-                return Ok(Answer::Gone);
+                return Ok(AcquireResult::Gone);
             }
             let holds = at < listing.holding;
             if !holds && !ask.wait {
@@ -43,7 +43,9 @@ impl Etcd {
             // A run renews in time whatever lease it is granted, so a hand-over needs no keep-alive.
             let fresh = if holds && ask.process { timing::renew_every(ticket.ttl()) } else { ticket.ttl() / FRESH };
             let (mut ticket, mut renewed) = match self.memo(key, ask.id).seen {
-                Some((EtcdTicket { lease, .. }, at)) if lease == ticket.lease && Boot::now().since(at) < fresh => {
+                Some((EtcdTicket { lease, .. }, at))
+                    if lease == ticket.lease && BootInstant::now().since(at) < fresh =>
+                {
                     (ticket, at)
                 }
                 _ => match self.prolong(ticket, listing.header, by)? {
@@ -67,20 +69,20 @@ impl Etcd {
             memo.seen = Some((ticket, renewed));
             memo.vigil.wait_behind(listing.blockers(at));
             if holds {
-                return Ok(Answer::Granted { number, left_ms: ttl_ms.saturating_sub(ms(began.since(renewed))) });
+                return Ok(AcquireResult::Granted { number, left_ms: ttl_ms.saturating_sub(ms(began.since(renewed))) });
             }
             if has_kept_place && listing.is_partial {
                 self.find_successor(key, ask.id, by)?;
             }
             let (count, holders) = (listing.holding, self.named_holders(&listing, by)?);
             let lapse_ms = holders.first().map(|first| first.until_ms.saturating_sub(wall_ms()));
-            return Ok(Answer::Waiting { position: at + listing.skipped - count + 1, lapse_ms, count, holders });
+            return Ok(AcquireResult::Waiting { position: at + listing.skipped - count + 1, lapse_ms, count, holders });
         }
     }
 
     /// The list with the claim in it, unless the key is busy and it does not wait; `None` if it has a tombstone. A waiter
     /// whose ticket has vanished starts over.
-    fn find_place(&mut self, key: &Key, ask: &Ask, by: Boot) -> Reply<Option<Listing>> {
+    fn find_place(&mut self, key: &Key, ask: &AcquireRequest, by: BootInstant) -> StoreResult<Option<Listing>> {
         let memo = self.memo(key, ask.id);
         let (is_called, is_unsure) = (memo.vigil.take_call(), memo.is_unsure);
         let is_ready = |ticket: &EtcdTicket| {
@@ -105,7 +107,7 @@ impl Etcd {
     }
 
     /// Confirms the grant if the ticket is the oldest, and reads the head of the list.
-    fn take_over(&mut self, key: &Key, ticket: EtcdTicket, by: Boot) -> Reply<api::RangeResponse> {
+    fn take_over(&mut self, key: &Key, ticket: EtcdTicket, by: BootInstant) -> StoreResult<api::RangeResponse> {
         let is_first = api::all_created(layout::tickets(key), "GREATER", ticket.created - 1);
         let (is_unchanged, head) = (ticket.is_unchanged(), api::get(&reading::head(key, ticket.claim.limit)));
         let confirm = [ticket.granted(wall_ms()).put(), api::get(&api::oldest(layout::tickets(key), 2))];
@@ -115,7 +117,13 @@ impl Etcd {
 
     /// Creates the claim's lease and ticket, and returns as [`Self::find_place`]. A claim that is to be `restored` has
     /// that number, and is not confirmed.
-    pub(super) fn enter(&mut self, key: &Key, ask: &Ask, restored: Option<u64>, by: Boot) -> Reply<Option<Listing>> {
+    pub(super) fn enter(
+        &mut self,
+        key: &Key,
+        ask: &AcquireRequest,
+        restored: Option<u64>,
+        by: BootInstant,
+    ) -> StoreResult<Option<Listing>> {
         let queued = self.new_ticket(key, ask, restored.unwrap_or(0), by)?;
         let holding = if restored.is_some() { queued.put() } else { queued.clone().granted(wall_ms()).put() };
         let mut waiting = queued.clone();
@@ -160,9 +168,9 @@ impl Etcd {
         }
     }
 
-    fn new_ticket(&mut self, key: &Key, ask: &Ask, number: u64, by: Boot) -> Reply<EtcdTicket> {
-        let Ask { id, limit, ttl_ms, process, record, .. } = ask.clone();
-        let sent = Boot::now();
+    fn new_ticket(&mut self, key: &Key, ask: &AcquireRequest, number: u64, by: BootInstant) -> StoreResult<EtcdTicket> {
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = ask.clone();
+        let sent = BootInstant::now();
         // A retry goes on where the last try was cut short, rather than burden a slow server with another lease.
         if let Some((unstored @ EtcdTicket { created: 0, .. }, leased)) = &self.memo(key, id).seen
             && sent.since(*leased) < timing::renew_every(unstored.ttl())
@@ -181,13 +189,13 @@ impl Etcd {
         Ok(ticket)
     }
 
-    fn busy(&mut self, listing: &Listing, by: Boot) -> Reply<Answer> {
-        Ok(Answer::Busy { count: listing.holding, holders: self.named_holders(listing, by)? })
+    fn busy(&mut self, listing: &Listing, by: BootInstant) -> StoreResult<AcquireResult> {
+        Ok(AcquireResult::Busy { count: listing.holding, holders: self.named_holders(listing, by)? })
     }
 
     /// Each holder's remaining lease costs a request, so an answer names only the first, and the one whose limit is in
     /// force. None if either is another program's.
-    fn named_holders(&mut self, listing: &Listing, by: Boot) -> Reply<Vec<Entry>> {
+    fn named_holders(&mut self, listing: &Listing, by: BootInstant) -> StoreResult<Vec<Entry>> {
         let holders = &listing.all[..listing.holding];
         let in_force = holders.iter().map(|(_, limit)| *limit).reduce(Limit::stricter);
         let strictest = holders.iter().position(|(_, limit)| Some(*limit) == in_force).filter(|at| *at > 0);

@@ -2,25 +2,31 @@
 
 use super::api::{self, RangeResponse};
 use super::layout::{self, CONDEMNED, EtcdTicket, TicketState};
-use super::{Etcd, Memo};
-use crate::claim::{ClaimId, Condemnation, Dropped, Renewal};
-use crate::clock::{Boot, ms, wall_ms};
+use super::{ClaimState, Etcd};
+use crate::claim::{ClaimId, ReleaseResult, RenewResult, RevokeResult};
+use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 impl Etcd {
     /// An owner whose requests were all answered leaves no tombstone, since nothing of it can arrive late.
-    pub(super) fn drop_claim(&mut self, key: &Key, id: ClaimId, ttl_ms: u64, by: Boot) -> Reply<Dropped> {
+    pub(super) fn drop_claim(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        ttl_ms: u64,
+        by: BootInstant,
+    ) -> StoreResult<ReleaseResult> {
         let name = layout::ticket_name(key, id);
-        let &mut Memo { is_owner, is_unsure, .. } = self.memo(key, id);
+        let &mut ClaimState { is_owner, is_unsure, .. } = self.memo(key, id);
         // Otherwise a waiter would take the missing ticket for an expiry, and start over.
         if !is_owner {
             self.bury(key, id, b"dropped", ttl_ms, by)?;
         }
         if !is_unsure && let Some(ticket) = self.pass_on(key, id, by)? {
             self.claims.remove(&name);
-            return Ok(Dropped::Held(Box::new(ticket.entry(wall_ms()))));
+            return Ok(ReleaseResult::Held(Box::new(ticket.entry(wall_ms()))));
         }
         let request = api::with(api::single(&name), [("prev_kv", true.into())]);
         let deleted: RangeResponse = self.gateway.call("kv/deleterange", &request, by)?;
@@ -40,55 +46,68 @@ impl Etcd {
         }
         Ok(match ticket {
             Some(ticket) if ticket.claim.state == TicketState::Queued => {
-                Dropped::Waited(Box::new(ticket.entry(wall_ms())))
+                ReleaseResult::Waited(Box::new(ticket.entry(wall_ms())))
             }
-            Some(ticket) => Dropped::Held(Box::new(ticket.entry(wall_ms()))),
-            None => Dropped::Unknown,
+            Some(ticket) => ReleaseResult::Held(Box::new(ticket.entry(wall_ms()))),
+            None => ReleaseResult::Unknown,
         })
     }
 
     /// Moves the ticket to a lease of the remaining time, which etcd rounds up.
-    pub(super) fn finish(&mut self, key: &Key, id: ClaimId, left_ms: u64, ttl_ms: u64, by: Boot) -> Reply<Renewal> {
+    pub(super) fn finish(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        left_ms: u64,
+        ttl_ms: u64,
+        by: BootInstant,
+    ) -> StoreResult<RenewResult> {
         let loss = loop {
-            let (Some(mut ticket), _) = self.ticket(key, id, by)? else { break Renewal::Gone };
+            let (Some(mut ticket), _) = self.ticket(key, id, by)? else { break RenewResult::Gone };
             match ticket.claim.state {
-                TicketState::Queued => break Renewal::Gone,
-                TicketState::Condemned => break Renewal::Condemned,
-                TicketState::Finished => return Ok(Renewal::Renewed { left_ms, restored: false }),
+                TicketState::Queued => break RenewResult::Gone,
+                TicketState::Condemned => break RenewResult::Condemned,
+                TicketState::Finished => return Ok(RenewResult::Renewed { left_ms, restored: false }),
                 TicketState::Granted => {}
             }
             let lease = self.gateway.grant(0, left_ms, by)?;
             (ticket.lease, ticket.claim.state, ticket.claim.process) = (lease.id, TicketState::Finished, false);
             if self.rewrite(&ticket, by)?.is_some() {
-                return Ok(Renewal::Renewed { left_ms: api::lease_ms(lease.ttl), restored: false });
+                return Ok(RenewResult::Renewed { left_ms: api::lease_ms(lease.ttl), restored: false });
             }
         };
         self.drop_claim(key, id, ttl_ms, by).map(|_| loss)
     }
 
     /// The tombstone outlasts the ticket. The ticket says so too, which wakes the holder that watches it.
-    pub(super) fn condemn(&mut self, key: &Key, id: ClaimId, ttl_ms: u64, by: Boot) -> Reply<Condemnation> {
+    pub(super) fn condemn(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        ttl_ms: u64,
+        by: BootInstant,
+    ) -> StoreResult<RevokeResult> {
         self.bury(key, id, CONDEMNED, ttl_ms, by)?;
         loop {
-            let (Some(mut ticket), _) = self.ticket(key, id, by)? else { return Ok(Condemnation::Unknown) };
+            let (Some(mut ticket), _) = self.ticket(key, id, by)? else { return Ok(RevokeResult::Unknown) };
             if ticket.claim.process && ticket.claim.state != TicketState::Queued {
                 ticket.claim.state = TicketState::Condemned;
                 if self.rewrite(&ticket, by)?.is_some() {
-                    return Ok(Condemnation::Marked { left_ms: self.gateway.time_to_live(ticket.lease, by)? });
+                    return Ok(RevokeResult::Marked { left_ms: self.gateway.time_to_live(ticket.lease, by)? });
                 }
             } else if self.delete(&ticket, by)? {
-                return Ok(Condemnation::Dropped);
+                return Ok(RevokeResult::Dropped);
             }
         }
     }
 
     /// Deletes a ticket unless it has changed, and returns whether it did.
-    pub(super) fn delete(&mut self, ticket: &EtcdTicket, by: Boot) -> Reply<bool> {
+    pub(super) fn delete(&mut self, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<bool> {
         Ok(self.gateway.txn(&api::txn(&[ticket.is_unchanged()], &[api::delete(&ticket.name)], &[]), by)?.succeeded)
     }
 
     /// Leaves a tombstone, unless the claim has one.
-    fn bury(&mut self, key: &Key, id: ClaimId, cause: &[u8], ttl_ms: u64, by: Boot) -> Reply<()> {
+    fn bury(&mut self, key: &Key, id: ClaimId, cause: &[u8], ttl_ms: u64, by: BootInstant) -> StoreResult<()> {
         // An owner names no ttl, but a repeated `release` looks for the tombstone.
         let ticket = if ttl_ms == 0 { self.ticket(key, id, by)?.0 } else { None };
         let ttl_ms = ticket.map_or(ttl_ms, |ticket| ticket.entry(wall_ms()).ttl_ms);

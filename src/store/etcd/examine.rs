@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use super::api::{ResponseHeader, as_number};
 use super::gateway::{Gateway, MAKE_SPACE};
 use super::{Etcd, SCHEME_AND_PORT};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::url::parse_host;
-use crate::store::exam::{self, Checkup, Exam, Examined, Finding};
-use crate::store::{Reply, StoreError};
+use crate::store::doctor::{self, DoctorReport, DoctorRequest, Finding, ServerReport};
+use crate::store::{StoreError, StoreResult};
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
@@ -25,11 +25,11 @@ fn advertised(member: &Value) -> Option<(String, u16)> {
 }
 
 /// Asks one member. It refuses to answer if it has no leader.
-fn question(member: &mut Gateway, step: Duration) -> Reply<(ResponseHeader, Examined)> {
-    let list: Value = member.call("cluster/member/list", &json!({}), Boot::now() + step)?;
+fn question(member: &mut Gateway, step: Duration) -> StoreResult<(ResponseHeader, ServerReport)> {
+    let list: Value = member.call("cluster/member/list", &json!({}), BootInstant::now() + step)?;
     let header = ResponseHeader::deserialize(&list["header"]).unwrap_or_default();
     // Newer versions show the status to root alone.
-    let status: Value = member.call("maintenance/status", &json!({}), Boot::now() + step).unwrap_or_default();
+    let status: Value = member.call("maintenance/status", &json!({}), BootInstant::now() + step).unwrap_or_default();
     let role = as_number(&status["leader"]).map(|id: u64| if id == header.member_id { "leader" } else { "follower" });
     let mut facts = vec![
         ("version", status["version"].clone()),
@@ -40,16 +40,21 @@ fn question(member: &mut Gateway, step: Duration) -> Reply<(ResponseHeader, Exam
     facts.retain(|(_, value)| !value.is_null());
     Ok((
         header,
-        Examined { name: member.members.to_string(), round_trip: member.round_trip(), facts, ..Examined::default() },
+        ServerReport {
+            name: member.members.to_string(),
+            round_trip: member.round_trip(),
+            facts,
+            ..ServerReport::default()
+        },
     ))
 }
 
 impl Etcd {
-    pub(super) fn check_up(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
-        let list: Value = self.gateway.call("cluster/member/list", &json!({}), Boot::now() + step)?;
+    pub(super) fn check_up(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        let list: Value = self.gateway.call("cluster/member/list", &json!({}), BootInstant::now() + step)?;
         let voters: Vec<_> = items(&list["members"]).filter(|member| member["isLearner"] != true).collect();
         let mut checkup = self.check_members(&voters, step);
-        let alarms: Value = match self.gateway.call("maintenance/alarm", &json!({}), Boot::now() + step) {
+        let alarms: Value = match self.gateway.call("maintenance/alarm", &json!({}), BootInstant::now() + step) {
             Err(StoreError::Refused(_)) => Value::Null,
             alarms => alarms?,
         };
@@ -64,9 +69,9 @@ impl Etcd {
     }
 
     /// Asks the URL's hosts, and then the members that were not among them.
-    fn check_members(&self, voters: &[&Value], step: Duration) -> Checkup {
+    fn check_members(&self, voters: &[&Value], step: Duration) -> DoctorReport {
         let (mut checkup, mut heard, hosts) =
-            (Checkup::default(), Vec::<ResponseHeader>::new(), &self.gateway.members.hosts);
+            (DoctorReport::default(), Vec::<ResponseHeader>::new(), &self.gateway.members.hosts);
         let others =
             voters.iter().filter_map(|member| Some((advertised(member)?, Some(as_number::<u64>(&member["ID"])?))));
         for (host, id) in hosts.iter().map(|host| (host.clone(), None)).chain(others) {
@@ -103,10 +108,10 @@ impl Etcd {
     }
 
     /// Takes and releases a scratch key, which begins with the user's so that the same permissions apply.
-    fn check_lock(&mut self, exam: &Exam, step: Duration) -> Reply<Option<Finding>> {
+    fn check_lock(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<Option<Finding>> {
         let beside = exam.key.as_ref().and_then(|key| Key::parse(&format!("{}:{}", key.as_str(), exam.scratch)).ok());
-        let exam = Exam { scratch: beside.unwrap_or_else(|| exam.scratch.clone()), ..exam.clone() };
-        match exam::trial(self, &exam, step) {
+        let exam = DoctorRequest { scratch: beside.unwrap_or_else(|| exam.scratch.clone()), ..exam.clone() };
+        match doctor::trial(self, &exam, step) {
             Err(StoreError::Refused(refusal)) if self.gateway.members.user.is_some() => {
                 let what = format!("`{}` cannot be locked (name a key of your jobs with --key)", exam.scratch);
                 return Ok(Some(Finding::problem("permissions", what, "a run on such a key exits 77", refusal)));

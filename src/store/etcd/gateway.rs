@@ -6,13 +6,13 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::api::{LeaseResponse, RangeResponse, TxnResponse, lease_ms};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
 use crate::net::reread::Rereader;
 use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
-use crate::store::members::Members;
-use crate::store::{Options, Reply};
+use crate::store::endpoints::Endpoints;
+use crate::store::{Options, StoreResult};
 use crate::text::shown;
 
 /// Makes a member without a leader refuse requests and end watches, rather than stay silent.
@@ -50,7 +50,7 @@ fn result_of(method: &str, HttpResponse { status, body, .. }: &HttpResponse) -> 
 
 /// A client of one cluster.
 pub(super) struct Gateway {
-    pub(super) members: Members,
+    pub(super) members: Endpoints,
     pub(super) http: HttpClient,
     pub(super) cancel: Cancel,
     options: Options,
@@ -65,7 +65,7 @@ pub(super) struct Gateway {
 }
 
 impl Gateway {
-    pub(super) fn new(members: Members, options: &Options, cancel: &Cancel) -> Self {
+    pub(super) fn new(members: Endpoints, options: &Options, cancel: &Cancel) -> Self {
         let (http, cancel, options) = (members.client(options, cancel), cancel.clone(), options.clone());
         let password_file = Rereader::new(&cancel);
         Self {
@@ -94,16 +94,16 @@ impl Gateway {
     }
 
     /// A linearizable read. Unlike a transaction of reads, it also works while the database is full.
-    pub(super) fn range(&mut self, range: &Value, by: Boot) -> Reply<RangeResponse> {
+    pub(super) fn range(&mut self, range: &Value, by: BootInstant) -> StoreResult<RangeResponse> {
         self.call("kv/range", range, by)
     }
 
-    pub(super) fn txn(&mut self, txn: &Value, by: Boot) -> Reply<TxnResponse> {
+    pub(super) fn txn(&mut self, txn: &Value, by: BootInstant) -> StoreResult<TxnResponse> {
         self.call("kv/txn", txn, by)
     }
 
     /// Creates a lease of at least `ttl_ms`. The server chooses its id if `id` is 0, or taken by an earlier try.
-    pub(super) fn grant(&mut self, id: i64, ttl_ms: u64, by: Boot) -> Reply<LeaseResponse> {
+    pub(super) fn grant(&mut self, id: i64, ttl_ms: u64, by: BootInstant) -> StoreResult<LeaseResponse> {
         let request = json!({"ID": id.to_string(), "TTL": ttl_ms.div_ceil(1000).to_string()});
         match self.send("lease/grant", &request, by)? {
             Err(rejection) if id != 0 && rejection.message.contains("already exists") => self.grant(0, ttl_ms, by),
@@ -112,20 +112,20 @@ impl Gateway {
     }
 
     /// Restarts a lease. Returns false if it has ended, or the member takes a deposed leader's word for that.
-    pub(super) fn keep_alive(&mut self, id: i64, by: Boot) -> Reply<bool> {
+    pub(super) fn keep_alive(&mut self, id: i64, by: BootInstant) -> StoreResult<bool> {
         Ok(self.call::<LeaseResponse>("lease/keepalive", &json!({"ID": id.to_string()}), by)?.ttl > 0)
     }
 
     /// The milliseconds that a lease has left. etcd says only the second; within it, the value nearest to where a
     /// renewal is due neither overstates a punctual holder's lease nor makes it look late.
-    pub(super) fn time_to_live(&mut self, id: i64, by: Boot) -> Reply<u64> {
+    pub(super) fn time_to_live(&mut self, id: i64, by: BootInstant) -> StoreResult<u64> {
         let lease: LeaseResponse = self.call("kv/lease/timetolive", &json!({"ID": id.to_string()}), by)?;
         let due_ms = lease_ms(lease.granted_ttl) / 3 * 2;
         Ok(due_ms.clamp(lease_ms(lease.ttl), lease_ms(lease.ttl.saturating_add(1))))
     }
 
     /// Ends a lease, if it exists, and deletes its keys.
-    pub(super) fn revoke(&mut self, id: i64, by: Boot) -> Reply<()> {
+    pub(super) fn revoke(&mut self, id: i64, by: BootInstant) -> StoreResult<()> {
         match self.send("kv/lease/revoke", &json!({"ID": id.to_string()}), by)? {
             Err(rejection) if !rejection.message.contains("lease not found") => Err(self.rejected(&rejection)),
             _ => Ok(()),
@@ -133,11 +133,16 @@ impl Gateway {
     }
 
     /// Starts a watch, with the token of the last request.
-    pub(super) fn watch(&mut self, watch: &Value, by: Boot) -> Reply<Exchange> {
+    pub(super) fn watch(&mut self, watch: &Value, by: BootInstant) -> StoreResult<Exchange> {
         self.post(HttpClient::begin, "watch", &json!({"create_request": watch}), by)
     }
 
-    pub(super) fn call<T: DeserializeOwned>(&mut self, method: &str, request: &Value, by: Boot) -> Reply<T> {
+    pub(super) fn call<T: DeserializeOwned>(
+        &mut self,
+        method: &str,
+        request: &Value,
+        by: BootInstant,
+    ) -> StoreResult<T> {
         let result = self.send(method, request, by)?;
         self.conclude(result)
     }
@@ -146,13 +151,13 @@ impl Gateway {
         self.members.explain(error, self.has_answered)
     }
 
-    fn conclude<T: DeserializeOwned>(&mut self, result: Result<Value, Rejection>) -> Reply<T> {
+    fn conclude<T: DeserializeOwned>(&mut self, result: Result<Value, Rejection>) -> StoreResult<T> {
         let result = result.map_err(|rejection| self.rejected(&rejection))?;
         T::deserialize(result).map_err(|_| Indeterminate(format!("{} sent a malformed reply", self.members)))
     }
 
     /// Logs in first if that is due, and once more if the token has expired.
-    fn send(&mut self, method: &str, request: &Value, by: Boot) -> Reply<Result<Value, Rejection>> {
+    fn send(&mut self, method: &str, request: &Value, by: BootInstant) -> StoreResult<Result<Value, Rejection>> {
         if self.token.is_some() {
             match self.exchange(method, request, by)? {
                 Err(rejection) if rejection.wants_login() => self.token = None,
@@ -163,7 +168,7 @@ impl Gateway {
         self.exchange(method, request, by)
     }
 
-    fn log_in(&mut self, by: Boot) -> Reply<String> {
+    fn log_in(&mut self, by: BootInstant) -> StoreResult<String> {
         let password = self.members.password_by(&mut self.password_file, &self.options, self.has_answered, by)?;
         // Whether it works without a login is for the server to say.
         let Some((user, password)) = self.members.user.clone().zip(password) else { return Ok(String::new()) };
@@ -177,7 +182,7 @@ impl Gateway {
         }
     }
 
-    fn exchange(&mut self, method: &str, request: &Value, by: Boot) -> Reply<Result<Value, Rejection>> {
+    fn exchange(&mut self, method: &str, request: &Value, by: BootInstant) -> StoreResult<Result<Value, Rejection>> {
         let mut result = result_of(method, &self.post(HttpClient::call, method, request, by)?);
         if result.as_ref().is_err_and(|rejection| rejection.status == 404 && !rejection.message.contains("etcdserver"))
         {
@@ -190,11 +195,11 @@ impl Gateway {
 
     fn post<T>(
         &mut self,
-        send: fn(&mut HttpClient, &HttpRequest<'_>, Boot) -> Result<T, HttpError>,
+        send: fn(&mut HttpClient, &HttpRequest<'_>, BootInstant) -> Result<T, HttpError>,
         method: &str,
         request: &Value,
-        by: Boot,
-    ) -> Reply<T> {
+        by: BootInstant,
+    ) -> StoreResult<T> {
         if self.cancel.is_fired() {
             return Err(Cancelled);
         }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::Etcd;
 use super::api::{self, KeyValue};
 use super::layout::{self, EtcdTicket, TicketState};
-use crate::clock::{Boot, wall_ms};
+use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Find, Foreign, Listed, Look, Reply, glob};
+use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreResult, glob};
 
 /// For how many holders the remaining lease is asked, at one request each. The others are shown with their whole ttl.
 const MOST_TIMED: usize = 16;
@@ -25,9 +25,9 @@ fn guess(kv: &KeyValue) -> String {
 }
 
 impl Etcd {
-    pub(super) fn describe(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+    pub(super) fn describe(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         let listing = self.listing(key, by)?;
-        let mut look = Look { now_ms: wall_ms(), ..Look::default() };
+        let mut look = KeyStatus { now_ms: wall_ms(), ..KeyStatus::default() };
         let api::ResponseHeader { cluster_id, revision, .. } = listing.header;
         look.facts.push(("etcd".into(), format!("cluster {cluster_id:x} at revision {revision}")));
         for (at, (kv, _)) in listing.all.iter().enumerate() {
@@ -47,7 +47,7 @@ impl Etcd {
         Ok(look)
     }
 
-    fn add_holder(&mut self, look: &mut Look, ticket: &EtcdTicket, by: Boot) -> Reply<()> {
+    fn add_holder(&mut self, look: &mut KeyStatus, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<()> {
         let (claim, is_timed) = (&ticket.claim, look.holders.len() < MOST_TIMED);
         let left_ms = if is_timed { self.gateway.time_to_live(ticket.lease, by)? } else { claim.ttl_ms };
         look.holders.push(ticket.entry(look.now_ms.saturating_add(left_ms)));
@@ -58,7 +58,7 @@ impl Etcd {
         Ok(())
     }
 
-    fn foreign(&mut self, kv: &KeyValue, by: Boot) -> Reply<Foreign> {
+    fn foreign(&mut self, kv: &KeyValue, by: BootInstant) -> StoreResult<Foreign> {
         let left =
             (kv.lease != 0).then(|| self.gateway.time_to_live(kv.lease, by)).transpose()?.map(Duration::from_millis);
         let kind = if left.is_some() { "lease" } else { "key" }.into();
@@ -66,22 +66,27 @@ impl Etcd {
     }
 
     /// Reads the names that begin like `pattern`, and values only where a name looks like a claim.
-    pub(super) fn scan(&mut self, pattern: &str, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    pub(super) fn scan(
+        &mut self,
+        pattern: &str,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         let literal = pattern.split(['*', '?', '[', '\\']).next().unwrap_or_default();
         let mut request = api::with(api::prefixed(literal), [("keys_only", true.into()), ("limit", PAGE.into())]);
         let (mut seen, mut count) = (HashSet::new(), 0);
         loop {
-            let page = self.gateway.range(&request, Boot::now() + step)?;
+            let page = self.gateway.range(&request, BootInstant::now() + step)?;
             for key in page.kvs.iter().filter_map(|kv| layout::claimed_key(&kv.key)) {
                 if glob::matches(pattern.as_bytes(), key.as_str().as_bytes()) && seen.insert(key.to_string()) {
-                    let look = self.describe(&key, Boot::now() + step)?;
-                    if !look.is_unknown() && !each(Find::Key(Box::new(Listed { key, look }))) {
+                    let look = self.describe(&key, BootInstant::now() + step)?;
+                    if !look.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look }))) {
                         return Ok(());
                     }
                 }
             }
             count += PAGE;
-            let Some(last) = page.kvs.last().filter(|_| page.more && each(Find::Searched(count, None))) else {
+            let Some(last) = page.kvs.last().filter(|_| page.more && each(SearchEvent::Searched(count, None))) else {
                 return Ok(());
             };
             request["key"] = api::encoded(&[&last.key[..], &[0]].concat());

@@ -7,17 +7,17 @@
 //! In any other case the holder's ticket is just deleted, and the next claim confirms its grant itself.
 
 use super::layout::{self, EtcdTicket, TicketState};
-use super::{Etcd, Memo, api};
-use crate::claim::{Answer, Ask, ClaimId};
-use crate::clock::{Boot, ms, wall_ms};
+use super::{ClaimState, Etcd, api};
+use crate::claim::{AcquireRequest, AcquireResult, ClaimId};
+use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 impl Etcd {
     /// Reads the entry behind an exclusive claim, unless it is known.
-    pub(super) fn find_successor(&mut self, key: &Key, id: ClaimId, by: Boot) -> Reply<()> {
-        let Memo { seen: Some((own, _)), successor: None, .. } = self.memo(key, id) else { return Ok(()) };
+    pub(super) fn find_successor(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<()> {
+        let ClaimState { seen: Some((own, _)), successor: None, .. } = self.memo(key, id) else { return Ok(()) };
         if own.created > 0 && own.claim.limit.is_exclusive() {
             let behind = api::created_between(layout::tickets(key), own.created + 1, 0);
             let next = self.gateway.range(&api::oldest(behind, 1), by)?.kvs.pop();
@@ -27,7 +27,7 @@ impl Etcd {
     }
 
     /// Releases the claim in favour of its successor and returns its ticket; `None` if nothing was done.
-    pub(super) fn pass_on(&mut self, key: &Key, id: ClaimId, by: Boot) -> Reply<Option<EtcdTicket>> {
+    pub(super) fn pass_on(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<Option<EtcdTicket>> {
         let memo = self.memo(key, id);
         let own = memo.seen.clone().map(|(own, _)| own);
         let own = own.filter(|own| own.claim.state == TicketState::Granted && own.claim.limit.is_exclusive());
@@ -48,10 +48,10 @@ impl Etcd {
     }
 
     /// The grant that the last wake-up has brought, if the lease is as good as a holder's before its renewal.
-    pub(super) fn accept(&mut self, key: &Key, ask: &Ask) -> Option<Answer> {
+    pub(super) fn accept(&mut self, key: &Key, ask: &AcquireRequest) -> Option<AcquireResult> {
         let memo = self.memo(key, ask.id);
         let (event, (ticket, renewed)) = (memo.vigil.take_event()?, memo.seen.as_mut()?);
-        let age = Boot::now().since(*renewed);
+        let age = BootInstant::now().since(*renewed);
         if event.value != ticket.receipt()
             || ticket.claim.ttl_ms < ask.ttl_ms
             || age >= timing::renew_every(ticket.ttl())
@@ -60,6 +60,6 @@ impl Etcd {
         }
         *ticket = ticket.clone().granted(wall_ms()).written_at(event.mod_revision);
         memo.vigil.wait_behind([].into());
-        Some(Answer::Granted { number: ticket.claim.number, left_ms: ticket.claim.ttl_ms - ms(age) })
+        Some(AcquireResult::Granted { number: ticket.claim.number, left_ms: ticket.claim.ttl_ms - ms(age) })
     }
 }

@@ -8,10 +8,10 @@ use serde_json::Value;
 use super::Etcd;
 use super::api::{self, RangeResponse};
 use super::layout::{self, Listing};
-use crate::claim::{Ask, Limit};
-use crate::clock::Boot;
+use crate::claim::{AcquireRequest, Limit};
+use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::Reply;
+use crate::store::StoreResult;
 
 /// How many entries one read takes beyond the claim's limit.
 const SPARE: u32 = 5;
@@ -35,11 +35,11 @@ impl Etcd {
     pub(super) fn complete(
         &mut self,
         key: &Key,
-        ask: &Ask,
+        ask: &AcquireRequest,
         head: RangeResponse,
         created: i64,
-        by: Boot,
-    ) -> Reply<Listing> {
+        by: BootInstant,
+    ) -> StoreResult<Listing> {
         let (read, last) = (head.kvs.len(), head.kvs.last().map_or(0, |kv| kv.create_revision));
         let mut listing = Listing { is_partial: head.more, ..Listing::new(key, head.kvs, head.header) };
         if !head.more || listing.find(key, ask.id).is_some() {
@@ -72,7 +72,7 @@ impl Etcd {
     }
 
     /// The whole list.
-    pub(super) fn listing(&mut self, key: &Key, by: Boot) -> Reply<Listing> {
+    pub(super) fn listing(&mut self, key: &Key, by: BootInstant) -> StoreResult<Listing> {
         let found = self.gateway.range(&layout::tickets(key), by)?;
         Ok(Listing::new(key, found.kvs, found.header))
     }

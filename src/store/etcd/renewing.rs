@@ -9,14 +9,14 @@
 use super::Etcd;
 use super::api::{self, ResponseHeader};
 use super::layout::{self, CONDEMNED, EtcdTicket, TicketState};
-use crate::claim::{Ask, Renew, Renewal};
-use crate::clock::{Boot, wall_ms};
+use crate::claim::{AcquireRequest, RenewRequest, RenewResult};
+use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{PAUSE_MEMBER, Reply};
+use crate::store::{PAUSE_MEMBER, StoreResult};
 
 impl Etcd {
-    pub(super) fn renew(&mut self, key: &Key, renew: &Renew, by: Boot) -> Reply<Renewal> {
-        let (began, mut restored) = (Boot::now(), false);
+    pub(super) fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult> {
+        let (began, mut restored) = (BootInstant::now(), false);
         loop {
             let (ticket, header) = self.ticket(key, renew.id, by)?;
             let Some(mut ticket) = ticket.filter(|ticket| ticket.claim.state != TicketState::Queued) else {
@@ -28,10 +28,10 @@ impl Etcd {
             };
             let claim = &mut ticket.claim;
             match claim.state {
-                TicketState::Condemned => return Ok(Renewal::Condemned),
+                TicketState::Condemned => return Ok(RenewResult::Condemned),
                 // With another number, a late ask has made the ticket anew.
                 TicketState::Granted if renew.number.is_none_or(|number| number == claim.number) => {}
-                _ => return Ok(Renewal::Gone),
+                _ => return Ok(RenewResult::Gone),
             }
             if renew.ttl_ms > claim.ttl_ms {
                 // A lease cannot grow. Retire it before its successor starts, or another process could renew it to
@@ -44,7 +44,7 @@ impl Etcd {
             } else if let Some(ticket) = self.prolong(ticket, header, by)? {
                 let (left_ms, memo) = (ticket.claim.ttl_ms, self.memo(key, renew.id));
                 (memo.seen, memo.held_at) = (Some((ticket, began)), header.revision);
-                return Ok(Renewal::Renewed { left_ms, restored });
+                return Ok(RenewResult::Renewed { left_ms, restored });
             }
         }
     }
@@ -54,8 +54,8 @@ impl Etcd {
         &mut self,
         mut ticket: EtcdTicket,
         read: ResponseHeader,
-        by: Boot,
-    ) -> Reply<Option<EtcdTicket>> {
+        by: BootInstant,
+    ) -> StoreResult<Option<EtcdTicket>> {
         if ticket.claim.term == read.raft_term {
             return Ok(self.gateway.keep_alive(ticket.lease, by)?.then_some(ticket));
         }
@@ -66,25 +66,26 @@ impl Etcd {
 
     /// Puts back the expired claim of a run that may pause, if nobody has had the key since; otherwise returns why it is
     /// lost. For any other run a missing ticket is final, since etcd loses no data by itself.
-    fn restore(&mut self, key: &Key, renew: &Renew, by: Boot) -> Reply<Option<Renewal>> {
-        let Renew { id, limit, ttl_ms, process, number, record } = renew.clone();
+    fn restore(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<Option<RenewResult>> {
+        let RenewRequest { id, limit, ttl_ms, process, number, record } = renew.clone();
         let tombstone = self.gateway.range(&api::single(&layout::tombstone_name(key, id)), by)?.kvs.pop();
         if let Some(tombstone) = tombstone {
-            return Ok(Some(if tombstone.value == CONDEMNED { Renewal::Condemned } else { Renewal::Gone }));
+            return Ok(Some(if tombstone.value == CONDEMNED { RenewResult::Condemned } else { RenewResult::Gone }));
         }
         if number.is_none() || !record.contains(&format!("\"{PAUSE_MEMBER}\":")) {
-            return Ok(Some(Renewal::Gone));
+            return Ok(Some(RenewResult::Gone));
         }
-        let listing = self.enter(key, &Ask { id, limit, ttl_ms, process, wait: false, record }, number, by)?;
+        let listing =
+            self.enter(key, &AcquireRequest { id, limit, ttl_ms, process, wait: false, record }, number, by)?;
         let Some((_, ticket)) = listing.and_then(|listing| listing.find(key, id)) else {
-            return Ok(Some(Renewal::Gone));
+            return Ok(Some(RenewResult::Gone));
         };
         if ticket.claim.state != TicketState::Queued {
             return Ok(None);
         }
         if Some(ticket.claim.number) != number || self.may_be_overtaken(key, &ticket, by)? {
             self.delete(&ticket, by)?;
-            return Ok(Some(Renewal::Gone));
+            return Ok(Some(RenewResult::Gone));
         }
         self.rewrite(&ticket.granted(wall_ms()), by).map(|_| None)
     }

@@ -6,9 +6,9 @@ use super::Etcd;
 use super::api::{self, WatchEvent, WatchResponse};
 use super::layout::{self, EtcdTicket, Listing};
 use crate::claim::{ClaimId, Limit, order};
-use crate::clock::{Boot, ms};
+use crate::clock::{BootInstant, ms};
 use crate::key::Key;
-use crate::store::{Aftermath, Reply, StoreError};
+use crate::store::{ClaimOutcome, StoreError, StoreResult};
 use crate::timing;
 
 /// How far a late release looks back. The server loads these revisions of all keys at once: 50 MB at 5 kB each.
@@ -16,7 +16,7 @@ const MOST_REVISIONS: i64 = 10_000;
 
 impl Etcd {
     /// Whether a claim that is being restored with this new ticket has met a rival. True also if history cannot tell.
-    pub(super) fn may_be_overtaken(&mut self, key: &Key, ticket: &EtcdTicket, by: Boot) -> Reply<bool> {
+    pub(super) fn may_be_overtaken(&mut self, key: &Key, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<bool> {
         // A compaction at the start revision would hide a deletion there, so start at one where the claim still held.
         let start = self.memo(key, ticket.claim.id).held_at.max(ticket.claim.number.cast_signed());
         let Ok(events) = self.replay(key, start..ticket.created, by)? else { return Ok(true) };
@@ -32,10 +32,10 @@ impl Etcd {
         key: &Key,
         id: ClaimId,
         grant: Option<(Limit, u64)>,
-        by: Boot,
-    ) -> Reply<Option<Aftermath>> {
+        by: BootInstant,
+    ) -> StoreResult<Option<ClaimOutcome>> {
         if self.was_released(key, id, 0, by)? {
-            return Ok(Some(Aftermath::Released));
+            return Ok(Some(ClaimOutcome::Released));
         }
         let end = self.mark_present(key, by)?;
         let mut start = grant.map_or(1, |(_, number)| number.cast_signed()).max(end - MOST_REVISIONS).min(end);
@@ -43,7 +43,7 @@ impl Etcd {
             match self.replay(key, start..end, by)? {
                 Ok(events) => break events,
                 Err(compacted) if start < compacted && compacted < end => start = compacted,
-                Err(_) => return Ok(grant.map(|_| Aftermath::Untraced)),
+                Err(_) => return Ok(grant.map(|_| ClaimOutcome::Untraced)),
             }
         };
         let then = self.gateway.range(&api::as_of(layout::tickets(key), start), by)?;
@@ -69,20 +69,20 @@ impl Etcd {
         Ok(match lapsed_at {
             None => None,
             // It had ended before the oldest revision.
-            Some(0) if !was_overtaken => Some(Aftermath::Untraced),
+            Some(0) if !was_overtaken => Some(ClaimOutcome::Untraced),
             // A release leaves its tombstone before it deletes the ticket.
-            Some(revision) if self.was_released(key, id, revision, by)? => Some(Aftermath::Released),
-            Some(_) => Some(Aftermath::Expired { was_overtaken }),
+            Some(revision) if self.was_released(key, id, revision, by)? => Some(ClaimOutcome::Released),
+            Some(_) => Some(ClaimOutcome::Expired { was_overtaken }),
         })
     }
 
-    fn was_released(&mut self, key: &Key, id: ClaimId, revision: i64, by: Boot) -> Reply<bool> {
+    fn was_released(&mut self, key: &Key, id: ClaimId, revision: i64, by: BootInstant) -> StoreResult<bool> {
         let tombstone = api::as_of(api::single(&layout::tombstone_name(key, id)), revision);
         Ok(self.gateway.range(&tombstone, by)?.kvs.iter().any(|kv| kv.value == layout::RELEASED))
     }
 
     /// A watch does not say when it has caught up, so this causes an event under the key and returns its revision.
-    fn mark_present(&mut self, key: &Key, by: Boot) -> Reply<i64> {
+    fn mark_present(&mut self, key: &Key, by: BootInstant) -> StoreResult<i64> {
         let lease = self.gateway.grant(0, ms(timing::LEAST_TTL), by)?.id;
         let mark = api::put(format!("{}/:rlock1:now", key.as_str()).as_bytes(), &[], lease);
         let revision = self.gateway.txn(&api::txn(&[], &[mark], &[]), by)?.header.revision;
@@ -90,7 +90,12 @@ impl Etcd {
     }
 
     /// The key's events at these revisions, at whose end there must be another; or how far history has been compacted.
-    fn replay(&mut self, key: &Key, revisions: Range<i64>, by: Boot) -> Reply<Result<Vec<WatchEvent>, i64>> {
+    fn replay(
+        &mut self,
+        key: &Key,
+        revisions: Range<i64>,
+        by: BootInstant,
+    ) -> StoreResult<Result<Vec<WatchEvent>, i64>> {
         let fields = [("start_revision", revisions.start.to_string().into()), ("prev_kv", true.into())];
         let (mut watch, mut events) = (self.gateway.watch(&api::with(layout::tickets(key), fields), by)?, Vec::new());
         while let Some(line) = watch.line(by).map_err(|error| self.gateway.explain(&error))? {

@@ -13,10 +13,10 @@ use super::Etcd;
 use super::api::{self, KeyValue, WatchResponse};
 use super::layout::{self, EtcdTicket, TicketState};
 use crate::claim::ClaimId;
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::http::{self, Exchange};
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 /// Each watch takes a connection, so holders get none beyond this many. A run waits for only one key at a time.
@@ -32,7 +32,7 @@ pub(super) struct Vigil {
     blockers: BTreeMap<i64, Vec<u8>>,
     watch: Option<Exchange>,
     /// Without a watch: when to try for one, and to read. `None` for at once.
-    next_poll: Option<Boot>,
+    next_poll: Option<BootInstant>,
     is_called: bool,
     /// The event that has woken it, if that is fresh.
     event: Option<KeyValue>,
@@ -87,7 +87,7 @@ fn is_granted(kv: &KeyValue) -> bool {
 }
 
 impl Etcd {
-    pub(super) fn listen(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    pub(super) fn listen(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         match self.next_call(claims, until) {
             Ok(Some((key, id))) => {
                 self.memo(key, id).vigil.is_called = true;
@@ -105,8 +105,12 @@ impl Etcd {
         }
     }
 
-    fn next_call<'a>(&mut self, claims: &[(&'a Key, ClaimId)], until: Boot) -> Reply<Option<(&'a Key, ClaimId)>> {
-        let mut quiet_at = Boot::now();
+    fn next_call<'a>(
+        &mut self,
+        claims: &[(&'a Key, ClaimId)],
+        until: BootInstant,
+    ) -> StoreResult<Option<(&'a Key, ClaimId)>> {
+        let mut quiet_at = BootInstant::now();
         while !until.left().is_zero() {
             let by = self.try_ends(until);
             let vigils = claims
@@ -114,9 +118,9 @@ impl Etcd {
                 .filter_map(|&(key, id)| Some(((key, id), &self.claims.get(&layout::ticket_name(key, id))?.vigil)));
             let (listeners, watches): (Vec<_>, Vec<_>) =
                 vigils.clone().filter_map(|(claim, vigil)| Some((claim, vigil.watch.as_ref()?))).unzip();
-            let nap = vigils.clone().any(|(_, vigil)| !vigil.blockers.is_empty()).then(|| Boot::now() + NAP);
+            let nap = vigils.clone().any(|(_, vigil)| !vigil.blockers.is_empty()).then(|| BootInstant::now() + NAP);
             let polled = vigils.filter(|(_, vigil)| vigil.watch.is_none()).min_by_key(|(_, vigil)| vigil.next_poll);
-            let due = polled.map_or(until, |(_, vigil)| vigil.next_poll.unwrap_or_else(Boot::now));
+            let due = polled.map_or(until, |(_, vigil)| vigil.next_poll.unwrap_or_else(BootInstant::now));
             let called = if let Some(((key, id), _)) = polled.filter(|_| due.left().is_zero()) {
                 self.poll(key, id, watches.len(), by).inspect_err(|_| self.close_watches())?.then_some((key, id))
             } else {
@@ -127,7 +131,7 @@ impl Etcd {
                     continue;
                 };
                 let is_woken = self.hear(key, id, until)?;
-                self.memo(key, id).vigil.event.take_if(|_| Boot::now() > quiet_at + NAP * 2);
+                self.memo(key, id).vigil.event.take_if(|_| BootInstant::now() > quiet_at + NAP * 2);
                 is_woken.then_some((key, id))
             };
             if called.is_some() {
@@ -138,9 +142,9 @@ impl Etcd {
     }
 
     /// Tries to start a watch beside the `open` ones, then reads. Returns whether the claim is woken.
-    fn poll(&mut self, key: &Key, id: ClaimId, open: usize, by: Boot) -> Reply<bool> {
+    fn poll(&mut self, key: &Key, id: ClaimId, open: usize, by: BootInstant) -> StoreResult<bool> {
         let vigil = &mut self.memo(key, id).vigil;
-        vigil.next_poll = Some(Boot::now() + timing::REFRESH);
+        vigil.next_poll = Some(BootInstant::now() + timing::REFRESH);
         let (range, waits) = (vigil.range(key, id), !vigil.blockers.is_empty());
         let [first, last] = [vigil.blockers.keys().next(), vigil.blockers.keys().next_back()]
             .map(|revision| revision.copied().unwrap_or(0));
@@ -148,7 +152,8 @@ impl Etcd {
             range.clone(),
             [("filters", (vigil.blockers.len() > 1).then_some("NOPUT").into_iter().collect())],
         );
-        let watch = (waits || open < MOST_WATCHES).then(|| self.start_watch(&request, Boot::now() + by.left() / 2));
+        let watch =
+            (waits || open < MOST_WATCHES).then(|| self.start_watch(&request, BootInstant::now() + by.left() / 2));
         let found = self.gateway.range(&api::created_between(range, first, last), by)?;
         let vigil = &mut self.memo(key, id).vigil;
         vigil.watch = watch.flatten();
@@ -156,17 +161,19 @@ impl Etcd {
     }
 
     /// A watch that the server has confirmed. Whatever prevents it, polling takes its place.
-    fn start_watch(&mut self, request: &Value, by: Boot) -> Option<Exchange> {
+    fn start_watch(&mut self, request: &Value, by: BootInstant) -> Option<Exchange> {
         let mut watch = self.gateway.watch(request, by).ok()?;
         let line = watch.line(by).ok()??;
         (!WatchResponse::parse(&line).canceled).then_some(watch)
     }
 
     /// Reads a line from the claim's watch, and returns whether that wakes it.
-    fn hear(&mut self, key: &Key, id: ClaimId, until: Boot) -> Reply<bool> {
+    fn hear(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool> {
         let vigil = &mut self.memo(key, id).vigil;
         let Some(watch) = &mut vigil.watch else { return Ok(false) };
-        let Some(line) = watch.line(until.min(Boot::now() + timing::FIRST_PAUSE)).transpose() else { return Ok(false) };
+        let Some(line) = watch.line(until.min(BootInstant::now() + timing::FIRST_PAUSE)).transpose() else {
+            return Ok(false);
+        };
         let response = WatchResponse::parse(&line.unwrap_or_default());
         vigil.watch.take_if(|_| response.canceled);
         let mut changes = response.events.iter().map(|event| &event.kv);
@@ -179,7 +186,7 @@ impl Etcd {
         Ok(is_woken)
     }
 
-    fn try_ends(&self, until: Boot) -> Boot {
-        until.min(Boot::now() + timing::waiter_try_limit(self.gateway.round_trip(), false))
+    fn try_ends(&self, until: BootInstant) -> BootInstant {
+        until.min(BootInstant::now() + timing::waiter_try_limit(self.gateway.round_trip(), false))
     }
 }

@@ -6,15 +6,15 @@ use std::time::Duration;
 use nix::sys::statvfs::statvfs;
 
 use super::Local;
-use crate::store::Reply;
-use crate::store::exam::{Checkup, Exam, Finding, trial};
+use crate::store::StoreResult;
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, trial};
 use crate::text::size;
 
 /// Room for a thousand keys of one 4 KiB block each.
 const LEAST_FREE: u64 = 4 << 20;
 
 impl Local {
-    pub(super) fn checkup(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+    pub(super) fn checkup(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         let mut checkup = trial(self, exam, step)?;
         let disk = statvfs(&self.location.path).map_err(self.location.cannot("stat the file system"))?;
         let free = u128::from(disk.blocks_available()) * u128::from(disk.fragment_size());

@@ -17,17 +17,17 @@ use nix::poll::PollFlags;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use super::Local;
-use super::location::Location;
+use super::location::LocalUrl;
 use super::path::{FileId, KEYS, READ_DIR, file_id, is_stale, names_in};
 use super::record::{Record, fnv1a};
 use super::resume;
 use super::root::Root;
 use super::sharing::temporary_name;
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::{sys, text, timing};
 
 /// Longer names are cut and end in a hash of the key: file systems allow 255 bytes.
@@ -59,7 +59,7 @@ pub(super) struct Folder {
 
 impl Local {
     /// Opens and locks the directory `name`, if it exists.
-    pub(super) fn lock(&mut self, name: &str, access: Access, by: Boot) -> Reply<Option<Folder>> {
+    pub(super) fn lock(&mut self, name: &str, access: Access, by: BootInstant) -> StoreResult<Option<Folder>> {
         if self.cancel.is_fired() {
             return Err(StoreError::Cancelled);
         }
@@ -82,7 +82,7 @@ impl Local {
 
 impl Folder {
     /// Creates the directory `name` with its first record. Losing a race with a creation or a removal is not an error.
-    pub(super) fn create(at: &Location, root: &Root, name: &str, first: &[u8]) -> Reply<()> {
+    pub(super) fn create(at: &LocalUrl, root: &Root, name: &str, first: &[u8]) -> StoreResult<()> {
         let sharing = root.sharing;
         let created = root.create_dir(KEYS).and_then(|keys| {
             let draft = temporary_name();
@@ -125,7 +125,7 @@ impl Folder {
     }
 
     /// The directory names of all keys.
-    pub(super) fn names(root: Option<&Root>, at: &Location) -> Reply<Vec<String>> {
+    pub(super) fn names(root: Option<&Root>, at: &LocalUrl) -> StoreResult<Vec<String>> {
         match root.map(|root| names_in(&root.dir(KEYS)?, ".")) {
             None | Some(Err(Errno::ENOENT)) => Ok(Vec::new()),
             Some(Err(errno)) => Err(at.failed("list the keys", errno)),
@@ -151,7 +151,14 @@ fn remove(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
 ///
 /// The lock is usually free within moments. For a longer wait a thread joins the kernel's queue, which is fair and
 /// wakes one waiter at a time: a thousand polling waiters would starve the lock's holder of CPU.
-fn lock(at: &Location, mut fd: OwnedFd, identity: FileId, access: Access, by: Boot, cancel: &Cancel) -> Reply<Locked> {
+fn lock(
+    at: &LocalUrl,
+    mut fd: OwnedFd,
+    identity: FileId,
+    access: Access,
+    by: BootInstant,
+    cancel: &Cancel,
+) -> StoreResult<Locked> {
     let failed = at.cannot("lock a key's directory");
     let (nonblocking, blocking) = match access {
         Access::Look => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
@@ -162,12 +169,12 @@ fn lock(at: &Location, mut fd: OwnedFd, identity: FileId, access: Access, by: Bo
             Err((back, Errno::EWOULDBLOCK | Errno::EINTR)) => fd = back,
             locked => return locked.map_err(|(_, errno)| failed(errno)),
         }
-        wait(&[], cancel, by.min(Boot::now() + pause))?;
+        wait(&[], cancel, by.min(BootInstant::now() + pause))?;
     }
     let (mut last_write, mut interval) = (Record::written_at(&fd), FIRST_CHECK);
     let (done, result) = lock_in_thread(&fd, blocking).map_err(|error| failed(sys::errno_of(&error)))?;
     loop {
-        wait(&[(&done, PollFlags::POLLIN)], cancel, by.min(Boot::now() + interval))?;
+        wait(&[(&done, PollFlags::POLLIN)], cancel, by.min(BootInstant::now() + interval))?;
         if let Ok(locked) = result.try_recv() {
             return locked.map_err(failed);
         }
@@ -196,7 +203,7 @@ fn lock_in_thread(fd: &OwnedFd, kind: FlockArg) -> io::Result<(Cancel, Receiver<
 }
 
 /// [`poll::wait`], with cancellation as an error.
-pub(super) fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, until: Boot) -> Reply<Woken> {
+pub(super) fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, until: BootInstant) -> StoreResult<Woken> {
     Some(poll::wait(fds, cancel, until)).filter(|woken| *woken != Woken::Cancelled).ok_or(StoreError::Cancelled)
 }
 

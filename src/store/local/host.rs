@@ -6,10 +6,10 @@
 
 use std::{fs, io};
 
-use super::location::Location;
-use crate::clock::{self, Boot};
+use super::location::LocalUrl;
+use crate::clock::{self, BootInstant};
 use crate::proc::{BOOT_ID, boot_id};
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::sys;
 
 /// The clock offsets of the time namespace for our children.
@@ -29,7 +29,7 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn read(location: &Location) -> Reply<Self> {
+    pub(super) fn read(location: &LocalUrl) -> StoreResult<Self> {
         let failed = |what: &str, path: &str, error: io::Error| {
             let exhausted = StoreError::of_os(location, what, sys::errno_of(&error));
             exhausted.unwrap_or_else(|| StoreError::Config(format!("{what}: {path}: {error}")))
@@ -41,7 +41,7 @@ impl Host {
 
     /// Microseconds since boot, the same in every time namespace.
     pub(super) fn uptime_us(&self) -> u64 {
-        clock::us(Boot::now().since_boot()).saturating_add_signed(self.ahead_us.saturating_neg())
+        clock::us(BootInstant::now().since_boot()).saturating_add_signed(self.ahead_us.saturating_neg())
     }
 }
 

@@ -21,14 +21,14 @@ use nix::unistd::{UnlinkatFlags, unlinkat};
 use serde::{Deserialize, Serialize};
 
 use super::folder::{Folder, key_in, name_of};
-use super::location::Location;
+use super::location::LocalUrl;
 use super::path::{file_id, lstat, names_in};
 use super::root::Root;
-use crate::claim::{Answer, ClaimId, Event, Limit, Op, Said, What};
+use crate::claim::{AcquireResult, ClaimId, Event, EventKind, Limit, Op, OpResult};
 use crate::clock::{self, ms, wall_ms};
+use crate::history::{History, LogEntry, LogEvent, Retention, RunResult, Totals};
 use crate::key::Key;
-use crate::log::{History, LogEntry, LogEvent, Retention, RunResult, Totals};
-use crate::store::{Find, Listed, Look, Reply, glob};
+use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob};
 use crate::{sys, timing};
 
 /// The subdirectory with one log per key.
@@ -124,15 +124,21 @@ impl FullLog {
 }
 
 /// The entries for one operation at `now_ms` of the store's clock, in the order that the Redis script writes them.
-pub(super) fn entries(op: &Op, said: &Said, note: Option<&LogEntry>, events: &[Event], now_ms: u64) -> Vec<LogEntry> {
-    let note = note.filter(|_| !matches!(op, Op::Ask(_)) || matches!(said, Said::Ask(Answer::Busy { .. })));
-    let own = events.iter().position(|event| matches!(event.what, What::Released | What::Condemned));
+pub(super) fn entries(
+    op: &Op,
+    said: &OpResult,
+    note: Option<&LogEntry>,
+    events: &[Event],
+    now_ms: u64,
+) -> Vec<LogEntry> {
+    let note = note.filter(|_| !matches!(op, Op::Ask(_)) || matches!(said, OpResult::Ask(AcquireResult::Busy { .. })));
+    let own = events.iter().position(|event| matches!(event.what, EventKind::Released | EventKind::Condemned));
     let (before, after) = events.split_at(own.unwrap_or(events.len()));
     // The note of a condemnation says the same, and by whom.
-    let after = after.iter().filter(|event| event.what != What::Condemned || note.is_none());
+    let after = after.iter().filter(|event| event.what != EventKind::Condemned || note.is_none());
     let is_kept = matches!(op, Op::Finish { .. });
     // A run whose expired claim is restored at once is not over.
-    let restored = events.iter().find(|event| event.what == What::Restored).map(|event| event.entry.id);
+    let restored = events.iter().find(|event| event.what == EventKind::Restored).map(|event| event.entry.id);
     let entry = |event| {
         let entry = entry(event, is_kept, now_ms);
         LogEntry { result: entry.result.filter(|_| entry.id != restored), ..entry }
@@ -144,13 +150,15 @@ fn entry(Event { what, entry }: &Event, is_kept: bool, now_ms: u64) -> LogEntry 
     let until = |end_ms: u64| Some(end_ms.saturating_sub(entry.since_ms));
     let held = |event, end_ms| LogEntry { held_ms: until(end_ms), ..LogEntry::about(event, entry) };
     match what {
-        What::Acquired | What::Served => {
+        EventKind::Acquired | EventKind::Served => {
             LogEntry { waited_ms: until(now_ms), ..LogEntry::about(LogEvent::Acquired, entry) }
         }
-        What::Restored => held(LogEvent::Restored, now_ms),
-        What::Condemned => held(LogEvent::Condemned, now_ms),
-        What::Released => held(LogEvent::Released, if is_kept && !entry.process { entry.until_ms } else { now_ms }),
-        What::Lost => {
+        EventKind::Restored => held(LogEvent::Restored, now_ms),
+        EventKind::Condemned => held(LogEvent::Condemned, now_ms),
+        EventKind::Released => {
+            held(LogEvent::Released, if is_kept && !entry.process { entry.until_ms } else { now_ms })
+        }
+        EventKind::Lost => {
             // A waiter that missed its grant window may queue again: its run is not over.
             let missed = until(entry.until_ms) == Some(ms(timing::WINDOW)) && entry.ttl_ms > ms(timing::WINDOW);
             LogEntry { result: (!missed).then_some(RunResult::Lost), ..held(LogEvent::Lost, entry.until_ms) }
@@ -231,7 +239,7 @@ fn open(root: &Root, logs: &OwnedFd, name: &str, access: OFlag) -> io::Result<(F
     Ok(root.sharing.open_file(logs, name, access)?)
 }
 
-fn read(at: &Location, name: &str) -> Reply<Snapshot> {
+fn read(at: &LocalUrl, name: &str) -> StoreResult<Snapshot> {
     let Some(root) = at.open(false)? else { return Ok(Snapshot::default()) };
     let opened = root.dir(LOGS).map_err(Into::into).and_then(|logs| open(&root, &logs, name, OFlag::O_RDONLY));
     match opened.and_then(|(file, size)| Snapshot::read(&file, size)) {
@@ -240,13 +248,17 @@ fn read(at: &Location, name: &str) -> Reply<Snapshot> {
     }
 }
 
-pub(super) fn history(at: &Location, key: &Key, newest: usize) -> Reply<History> {
+pub(super) fn history(at: &LocalUrl, key: &Key, newest: usize) -> StoreResult<History> {
     let Snapshot { mut entries, totals, .. } = read(at, &name_of(key))?;
     entries.drain(..entries.len().saturating_sub(newest));
     Ok(History { entries: entries.into(), totals, now_ms: wall_ms() })
 }
 
-pub(super) fn search(at: &Location, pattern: Option<&str>, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+pub(super) fn search(
+    at: &LocalUrl,
+    pattern: Option<&str>,
+    each: &mut dyn FnMut(SearchEvent) -> bool,
+) -> StoreResult<()> {
     let names = match at.open(false)?.map(|root| names_in(&root.dir(LOGS)?, ".")) {
         None | Some(Err(Errno::ENOENT)) => return Ok(()),
         Some(names) => names.map_err(at.cannot("list the logs"))?,
@@ -255,8 +267,8 @@ pub(super) fn search(at: &Location, pattern: Option<&str>, each: &mut dyn FnMut(
         let key = key_in(name).map_or_else(|| read(at, name).map(|log| log.key), Ok)?;
         let is_wanted = pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
         let key = Key::parse(&key).ok().filter(|_| is_wanted);
-        let find = key.map(|key| Find::Key(Box::new(Listed { key, look: Look::default() })));
-        if !find.into_iter().chain([Find::Searched(searched, Some(names.len() as u64))]).all(&mut *each) {
+        let find = key.map(|key| SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() })));
+        if !find.into_iter().chain([SearchEvent::Searched(searched, Some(names.len() as u64))]).all(&mut *each) {
             break;
         }
     }

@@ -29,7 +29,7 @@ pub(super) const QUEUE_FULL: Errno = Errno::EXFULL;
 
 /// The directory of a local store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Location {
+pub(crate) struct LocalUrl {
     pub(super) path: PathBuf,
     /// The user's home if `path` was derived from it, else empty.
     pub(super) home: PathBuf,
@@ -39,7 +39,7 @@ pub(crate) struct Location {
     pub(crate) no_home: Option<String>,
 }
 
-impl Location {
+impl LocalUrl {
     /// This user's default directory.
     pub(crate) fn own() -> Self {
         let (user, default) = (geteuid(), Self { is_default: true, ..Self::default() });
@@ -115,7 +115,7 @@ impl Location {
     }
 }
 
-impl Display for Location {
+impl Display for LocalUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "local:{}", self.path.display())
     }
@@ -155,11 +155,11 @@ mod tests {
     #[test]
     fn paths_are_parsed() {
         for (rest, path) in [("/x", "/x"), ("/a%20b/c", "/a b/c"), ("/x/", "/x/"), ("//x", "/x")] {
-            assert_eq!(Location::parse(rest).expect(rest).path, Path::new(path));
+            assert_eq!(LocalUrl::parse(rest).expect(rest).path, Path::new(path));
         }
         for rest in ["x", "/", "/x?db=1", "/x#y", "/%zz", "/a/../b", "./x", "/%00"] {
-            assert!(Location::parse(rest).is_err(), "{rest}");
+            assert!(LocalUrl::parse(rest).is_err(), "{rest}");
         }
-        assert_eq!(Location::parse(""), Ok(Location::own()));
+        assert_eq!(LocalUrl::parse(""), Ok(LocalUrl::own()));
     }
 }

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::host::Host;
 use super::record::Frame;
 use super::saved::GREATEST;
-use crate::claim::{Answer, Condemnation, Dropped, Op, Renewal, Said};
+use crate::claim::{AcquireResult, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{ms, wall_ms};
 use crate::store::Foreign;
 
@@ -63,14 +63,16 @@ impl Newer {
     }
 
     /// The answer to `op`. Nothing can be written, so there is no queue: every waiter polls as if it were the first.
-    pub(super) fn answer(&self, op: &Op) -> Said {
+    pub(super) fn answer(&self, op: &Op) -> OpResult {
         let (lapse_ms, holders) = (self.foreign.left.map(ms), Vec::new());
         match op {
-            Op::Ask(ask) if ask.wait => Said::Ask(Answer::Waiting { position: 1, lapse_ms, count: 0, holders }),
-            Op::Ask(_) => Said::Ask(Answer::Busy { count: 0, holders }),
-            Op::Renew(_) | Op::Finish { .. } => Said::Renew(Renewal::Gone),
-            Op::Drop { .. } => Said::Drop(Dropped::Unknown),
-            Op::Condemn { .. } => Said::Condemn(Condemnation::Unknown),
+            Op::Ask(ask) if ask.wait => {
+                OpResult::Ask(AcquireResult::Waiting { position: 1, lapse_ms, count: 0, holders })
+            }
+            Op::Ask(_) => OpResult::Ask(AcquireResult::Busy { count: 0, holders }),
+            Op::Renew(_) | Op::Finish { .. } => OpResult::Renew(RenewResult::Gone),
+            Op::Drop { .. } => OpResult::Drop(ReleaseResult::Unknown),
+            Op::Condemn { .. } => OpResult::Condemn(RevokeResult::Unknown),
         }
     }
 }

@@ -16,9 +16,9 @@ use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, open, openat, readlinkat};
 use nix::sys::stat::{FchmodatFlags, FileStat, Mode, SFlag, fchmodat, fstat, fstatat, mkdirat};
 use nix::unistd::{Gid, Group, Uid, User, geteuid};
 
-use super::location::{Location, USE_DEDICATED, advice_for, group_name, user_name};
+use super::location::{LocalUrl, USE_DEDICATED, advice_for, group_name, user_name};
 use crate::clock;
-use crate::store::Reply;
+use crate::store::StoreResult;
 
 /// The subdirectory with one directory per key.
 pub(super) const KEYS: &str = "keys";
@@ -40,7 +40,7 @@ pub(super) type FileId = (u64, u64);
 
 /// Opens the store's directory. If it is missing, creates it or returns `None`, depending on `create`. Components of
 /// the home, which the administrator chose, may be symbolic links and are never created.
-pub(super) fn walk(location: &Location, create: bool) -> Reply<Option<(OwnedFd, FileStat)>> {
+pub(super) fn walk(location: &LocalUrl, create: bool) -> StoreResult<Option<(OwnedFd, FileStat)>> {
     let home_depth = location.home.iter().count();
     let names = location.path.iter().enumerate().skip(1).map(|(depth, name)| (name.to_owned(), depth < home_depth));
     let mut todo: Vec<(OsString, bool)> = names.collect();
@@ -72,7 +72,7 @@ pub(super) fn walk(location: &Location, create: bool) -> Reply<Option<(OwnedFd, 
 }
 
 struct Walk<'a> {
-    location: &'a Location,
+    location: &'a LocalUrl,
     /// The current directory, and its path for messages.
     at: OwnedFd,
     path: PathBuf,
@@ -80,7 +80,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    fn open(&self, name: &OsStr, create: bool) -> Reply<Option<OwnedFd>> {
+    fn open(&self, name: &OsStr, create: bool) -> StoreResult<Option<OwnedFd>> {
         let open = |at: &OwnedFd| openat(at, name, TRAVERSE - OFlag::O_DIRECTORY, Mode::empty());
         let (location, path) = (self.location, self.path.display());
         let next = match self.with_repair(open) {
@@ -100,7 +100,7 @@ impl Walk<'_> {
     }
 
     /// The components of a link's target. The link's `owner` matters: they can replace it even in a sticky directory.
-    fn follow(&mut self, link: &OwnedFd, owner: u32) -> Reply<Vec<(OsString, bool)>> {
+    fn follow(&mut self, link: &OwnedFd, owner: u32) -> StoreResult<Vec<(OsString, bool)>> {
         let failed = self.location.cannot("read a link in the home's path");
         if !is_ours_or_roots(owner) {
             let (at, owner) = (self.path.display(), user_name(Uid::from_raw(owner)));
@@ -120,7 +120,7 @@ impl Walk<'_> {
     }
 
     /// Refuses the current directory if another user can replace its entries.
-    fn check_ancestor(&self, stat: &FileStat) -> Reply<()> {
+    fn check_ancestor(&self, stat: &FileStat) -> StoreResult<()> {
         let (mode, gid) = (Mode::from_bits_truncate(stat.st_mode), Gid::from_raw(stat.st_gid));
         let is_open_to = |others: Mode| mode.intersects(others) && !mode.contains(Mode::S_ISVTX);
         let who = if !is_ours_or_roots(stat.st_uid) {
@@ -145,7 +145,7 @@ impl Walk<'_> {
         }
     }
 
-    fn stat(&self, fd: &OwnedFd) -> Reply<FileStat> {
+    fn stat(&self, fd: &OwnedFd) -> StoreResult<FileStat> {
         fstat(fd).map_err(self.location.cannot("stat the directory"))
     }
 }

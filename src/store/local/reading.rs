@@ -10,9 +10,9 @@ use super::path::{CLAIMS, KEYS};
 use super::record::{Record, SELF_CONTAINED, WITH_QUEUE};
 use super::saved::Saved;
 use super::{Local, RECHECK, queue};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::Reply;
+use crate::store::StoreResult;
 use crate::text::shown;
 
 /// The pause before an empty directory is read again.
@@ -27,14 +27,14 @@ pub(super) enum Decoded {
 
 impl Local {
     /// Reads the record of a locked directory, along with the FIFOs that show which of its claims are alive.
-    pub(super) fn read(&self, folder: &Folder, access: Access) -> Reply<(Record, Fifos)> {
+    pub(super) fn read(&self, folder: &Folder, access: Access) -> StoreResult<(Record, Fifos)> {
         let record = Record::read(&folder.fd, folder.root.sharing, access == Access::Change);
         Ok((record.map_err(self.location.cannot("open a record"))?, Fifos::new(&folder.root)))
     }
 
     /// Replaces `record` by `saved`, unless they are equal. If `may_grow`, also reserves the room to grant all waiters,
     /// so that a release needs no disk space.
-    pub(super) fn write(&self, folder: &Folder, mut record: Record, saved: &Saved, may_grow: bool) -> Reply<()> {
+    pub(super) fn write(&self, folder: &Folder, mut record: Record, saved: &Saved, may_grow: bool) -> StoreResult<()> {
         let text = saved.encode();
         let layout = if saved.backlog.is_some() { WITH_QUEUE } else { SELF_CONTAINED };
         if text == record.frame.text && layout == record.frame.layout {
@@ -46,21 +46,31 @@ impl Local {
 
     /// Repeats `operation` for a while if it fails on a key's directory without a record: somebody may be removing it,
     /// or the first release creating it. The error comes before `by`, so that no caller takes it for a timeout.
-    pub(super) fn retry_if_empty<T>(&mut self, by: Boot, mut operation: impl FnMut(&mut Self) -> Reply<T>) -> Reply<T> {
-        let end = by.min(Boot::now() + RECHECK);
+    pub(super) fn retry_if_empty<T>(
+        &mut self,
+        by: BootInstant,
+        mut operation: impl FnMut(&mut Self) -> StoreResult<T>,
+    ) -> StoreResult<T> {
+        let end = by.min(BootInstant::now() + RECHECK);
         loop {
             self.found_empty = false;
             let reply = operation(self);
             if !self.found_empty || end.left() < 2 * EMPTY_PAUSE {
                 return reply;
             }
-            folder::wait(&[], &self.cancel, Boot::now() + EMPTY_PAUSE)?;
+            folder::wait(&[], &self.cancel, BootInstant::now() + EMPTY_PAUSE)?;
         }
     }
 
     /// Parses and validates a record. Of a record from an earlier boot, and of an expired one in a later layout,
     /// only the last token is kept.
-    pub(super) fn decode(&mut self, dir: &Folder, record: &Record, key: Option<&Key>, fifos: &Fifos) -> Reply<Decoded> {
+    pub(super) fn decode(
+        &mut self,
+        dir: &Folder,
+        record: &Record,
+        key: Option<&Key>,
+        fifos: &Fifos,
+    ) -> StoreResult<Decoded> {
         let (host, at) = (self.host()?, &self.location);
         let unreadable = |why: &str| {
             let (path, claims) = (at.quoted(&format!("{KEYS}/{}", dir.name)), at.quoted(CLAIMS));

@@ -9,10 +9,10 @@ use nix::sys::statfs::fstatfs;
 use nix::unistd::{Gid, Uid, getegid, geteuid, getgroups};
 
 use super::Local;
-use super::location::{Location, USE_DEDICATED, group_name, user_name};
+use super::location::{LocalUrl, USE_DEDICATED, group_name, user_name};
 use super::path::{DIR_MODE, TRAVERSE, is_ours_or_roots, repair_umask, walk};
 use super::sharing::{GROUP_DIR_MODE, Sharing};
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::text::quoted;
 
 /// The open directory of a store.
@@ -26,7 +26,7 @@ pub(super) struct Root {
 impl Root {
     /// Whether the path still leads to this directory, with the same owner and mode. While the directory is open, no
     /// other can get its inode number.
-    pub(super) fn is_at(&self, location: &Location) -> bool {
+    pub(super) fn is_at(&self, location: &LocalUrl) -> bool {
         let checked = |stat: &FileStat| (stat.st_dev, stat.st_ino, stat.st_mode, stat.st_uid, stat.st_gid);
         lstat(&location.path).is_ok_and(|now| checked(&now) == checked(&self.stat))
     }
@@ -43,8 +43,8 @@ impl Root {
 }
 
 impl Local {
-    /// [`Location::open`], unless the directory is still open and unchanged.
-    pub(super) fn root(&mut self, create: bool) -> Reply<Option<Arc<Root>>> {
+    /// [`LocalUrl::open`], unless the directory is still open and unchanged.
+    pub(super) fn root(&mut self, create: bool) -> StoreResult<Option<Arc<Root>>> {
         self.root.take_if(|root| !root.is_at(&self.location));
         if self.root.is_none() {
             self.root = self.location.open(create)?.map(Arc::new);
@@ -53,9 +53,9 @@ impl Local {
     }
 }
 
-impl Location {
+impl LocalUrl {
     /// Opens and checks the directory. If it is missing, creates it or returns `None`, depending on `create`.
-    pub(super) fn open(&self, create: bool) -> Reply<Option<Root>> {
+    pub(super) fn open(&self, create: bool) -> StoreResult<Option<Root>> {
         if let Some(why) = &self.no_home {
             return Err(StoreError::Config(why.clone()));
         }
@@ -84,7 +84,7 @@ impl Location {
         format!("{owner}'s directory {}", self.path.display())
     }
 
-    fn check_private(&self, stat: &FileStat) -> Reply<Sharing> {
+    fn check_private(&self, stat: &FileStat) -> StoreResult<Sharing> {
         let mode = stat.st_mode & 0o7777;
         let hint = if self.is_default || mode & 0o020 == 0 { "" } else { " (one for a group needs mode 2770)" };
         if stat.st_uid != geteuid().as_raw() {
@@ -102,7 +102,7 @@ impl Location {
         Ok(Sharing::Private)
     }
 
-    fn check_group(&self, stat: &FileStat) -> Reply<Sharing> {
+    fn check_group(&self, stat: &FileStat) -> StoreResult<Sharing> {
         let (user, group) = (geteuid(), Gid::from_raw(stat.st_gid));
         if !is_ours_or_roots(stat.st_uid) {
             let owner = user_name(Uid::from_raw(stat.st_uid));

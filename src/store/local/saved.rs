@@ -6,7 +6,7 @@ use super::backlog::Backlog;
 use super::extras::Extras;
 use super::fifo::{Fifos, Liveness};
 use super::host::Host;
-use crate::claim::{Ask, ClaimId, Entry, Event, Op, Renew, Said, State, What};
+use crate::claim::{AcquireRequest, ClaimId, Entry, Event, EventKind, Op, OpResult, RenewRequest, State};
 use crate::clock::{us, wall, wall_ms};
 use crate::store::PAUSE_MEMBER;
 use crate::timing;
@@ -121,8 +121,8 @@ impl Saved {
     }
 
     /// Runs the rule on the live claims. Returns its answer, its events, and the claims that were found dead.
-    pub(super) fn obey(&mut self, op: &Op, fifos: &Fifos, now_us: u64) -> (Said, Vec<Event>, Vec<ClaimId>) {
-        if let Op::Ask(Ask { record, .. }) | Op::Renew(Renew { record, .. }) = op
+    pub(super) fn obey(&mut self, op: &Op, fifos: &Fifos, now_us: u64) -> (OpResult, Vec<Event>, Vec<ClaimId>) {
+        if let Op::Ask(AcquireRequest { record, .. }) | Op::Renew(RenewRequest { record, .. }) = op
             && record.contains(PAUSE_MEMBER)
         {
             self.keep_until_us = Some(now_us + us(timing::GREATEST_TTL + timing::LONGEST_PAUSE));
@@ -132,7 +132,7 @@ impl Saved {
         let mut step = self.state.at(now_us);
         let (said, mut events) = (step.obey(op), step.events);
         // The rule may have granted the key to a dead process: repeat until the new holder is alive.
-        while events.last().is_some_and(|event| event.what == What::Served) {
+        while events.last().is_some_and(|event| event.what == EventKind::Served) {
             let dead = self.expire_dead(fifos, None, now_us);
             if dead.is_empty() {
                 break;

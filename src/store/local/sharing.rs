@@ -14,7 +14,7 @@ use nix::unistd::{Gid, UnlinkatFlags, geteuid, gettid, mkfifoat, unlinkat};
 
 use super::location::{NOT_A_FILE, NOT_SHARED};
 use super::path::{self, DIR_MODE, TRAVERSE, chmod, kind, lstat, names_in};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::sys;
 
 const FILE_MODE: Mode = Mode::from_bits_truncate(0o600);
@@ -108,7 +108,7 @@ impl Sharing {
 
 /// A unique name that no key has.
 pub(super) fn temporary_name() -> String {
-    format!(".{}.{}", gettid(), Boot::now().since_boot().as_nanos())
+    format!(".{}.{}", gettid(), BootInstant::now().since_boot().as_nanos())
 }
 
 fn open_private(parent: &OwnedFd, name: &str, expected: SFlag, access: OFlag) -> nix::Result<OwnedFd> {

@@ -2,76 +2,79 @@
 
 use std::time::Duration;
 
-use crate::claim::{Ask, Op, Renew};
-use crate::clock::{Boot, ms};
+use crate::claim::{AcquireRequest, Op, RenewRequest};
+use crate::clock::{BootInstant, ms};
 use crate::store::Ballot;
 use crate::timing;
 
+#[doc(hidden)]
+pub use crate::compat::in_contender::*;
+
 /// A request for every server.
-pub type Motion = (Op, Ballot);
+pub type Broadcast = (Op, Ballot);
 
 /// The state of one claim.
 #[derive(Clone, Copy, Debug)]
 pub struct Contender {
     sit_out: Duration,
-    began: Boot,
+    began: BootInstant,
     tries: u32,
     /// The greatest number written back so far. A server may still have it, and would refuse a smaller one.
     number: u64,
     /// Until when a majority is known to have the claim.
-    deadline: Boot,
+    deadline: BootInstant,
 }
 
 impl Contender {
     /// A claim that is first asked for at `began`, among servers that have no vote for `sit_out` after their start.
-    pub fn new(sit_out: Duration, began: Boot) -> Self {
+    pub fn new(sit_out: Duration, began: BootInstant) -> Self {
         Self { sit_out, began, tries: 0, number: 0, deadline: began }
     }
 
     /// Begins a try. Its lease is short, since a lost undo leaves it standing: with full leases and 1 % loss, four
     /// contenders got 7 grants a second instead of 43.
-    pub fn vote(&mut self, ask: &Ask, round_trip: Duration) -> Motion {
+    pub fn vote(&mut self, ask: &AcquireRequest, round_trip: Duration) -> Broadcast {
         self.tries += 1;
         let ttl_ms = ms(round_trip * 20).max(50).min(ask.ttl_ms);
-        (Op::Ask(Ask { ttl_ms, wait: false, ..ask.clone() }), self.ballot())
+        (Op::Ask(AcquireRequest { ttl_ms, wait: false, ..ask.clone() }), self.ballot())
     }
 
     /// The claim's number, given the greatest that a majority proposed, and the request that writes it back.
-    pub fn write_back(&mut self, ask: &Ask, proposed: u64, now: Boot) -> (u64, Motion) {
+    pub fn write_back(&mut self, ask: &AcquireRequest, proposed: u64, now: BootInstant) -> (u64, Broadcast) {
         self.number = self.number.max(proposed);
-        let Ask { id, limit, ttl_ms, process, record, .. } = ask.clone();
-        let renew = Renew { id, limit, ttl_ms, process, number: Some(self.number), record };
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = ask.clone();
+        let renew = RenewRequest { id, limit, ttl_ms, process, number: Some(self.number), record };
         (self.number, (Op::Renew(renew), Ballot { waited: now.since(self.began), ..self.ballot() }))
     }
 
     /// Ends a failed try. `None` while an earlier grant is in force: no ask may shorten a lease.
-    pub fn undo(&self, ask: &Ask, now: Boot) -> Option<Motion> {
+    pub fn undo(&self, ask: &AcquireRequest, now: BootInstant) -> Option<Broadcast> {
         let ballot = Ballot { attempt: self.tries, ..Ballot::default() };
         (!self.holds(now)).then_some((Op::Drop { id: ask.id, ttl_ms: ask.ttl_ms }, ballot))
     }
 
     /// A renewal whose replies count until `by`. While the lease is in force, no rival can hold what a restarted server
     /// has forgotten. So the claim may be restored there at once, and survives the restart of every server.
-    pub fn renewal(&self, renew: &Renew, by: Boot) -> Motion {
+    pub fn renewal(&self, renew: &RenewRequest, by: BootInstant) -> Broadcast {
         let sit_out = if renew.number.is_none() || self.holds(by) { Duration::ZERO } else { self.sit_out };
         (Op::Renew(renew.clone()), Ballot { sit_out, ..Ballot::default() })
     }
 
     /// A majority has confirmed a lease of `ttl_ms`, which was asked for at `sent`.
-    pub fn leased(&mut self, sent: Boot, ttl_ms: u64) {
+    pub fn leased(&mut self, sent: BootInstant, ttl_ms: u64) {
         let ttl = Duration::from_millis(ttl_ms);
         self.deadline = self.deadline.max((sent + ttl).before(timing::margin(ttl)));
     }
 
     /// Whether the lease is certain to be in force at `then`.
-    pub fn holds(&self, then: Boot) -> bool {
+    pub fn holds(&self, then: BootInstant) -> bool {
         then < self.deadline
     }
 
     /// The pause before the next try; `dice` must be uniformly random. Its bound doubles from 2 round trips to
     /// max(20 ms, 50 round trips), at most 1 s. In a long wait it grows to a tenth of the time waited, up to 200 ms: ten
     /// requests a second instead of a hundred.
-    pub fn backoff(&self, round_trip: Duration, now: Boot, dice: u32) -> Duration {
+    pub fn backoff(&self, round_trip: Duration, now: BootInstant, dice: u32) -> Duration {
         let millis = Duration::from_millis;
         let most = (round_trip * 50).clamp(millis(20), millis(1000));
         let doubled = round_trip.saturating_mul(2_u32.saturating_pow(self.tries)).min(most);
@@ -85,7 +88,7 @@ impl Contender {
 
 /// When a try that begins at `now` is given up. It is shorter than any lease, so no rival can be granted, lapse on some
 /// servers and be restored on others between two of its replies.
-pub fn try_ends(now: Boot) -> Boot {
+pub fn try_ends(now: BootInstant) -> BootInstant {
     (now + timing::LEAST_TTL).before(timing::margin(timing::LEAST_TTL))
 }
 
@@ -95,7 +98,7 @@ mod tests {
 
     #[test]
     fn the_backoff_doubles_to_its_bound_and_relaxes_in_a_long_wait() {
-        let (began, millis) = (Boot::at(Duration::ZERO), Duration::from_millis);
+        let (began, millis) = (BootInstant::at(Duration::ZERO), Duration::from_millis);
         for (tries, round_trip, waited, bound) in
             [(1, 1, 0, 2), (3, 1, 0, 8), (99, 1, 0, 50), (99, 80, 0, 1000), (99, 1, 900, 90), (99, 1, 60_000, 200)]
         {

@@ -8,11 +8,11 @@ use std::time::Duration;
 use nix::poll::PollFlags;
 
 use super::tally::{self, Replies};
-use super::worker::{Delivery, Desk, Errand, Worker, WorkerJob};
-use crate::clock::Boot;
+use super::worker::{Delivery, JobKind, Worker, WorkerJob, WorkerState};
+use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::store::{Options, Reply, Site, Store, StoreError};
+use crate::store::{Options, Store, StoreError, StoreResult, StoreUrl};
 
 /// Bytes: ample for a server's two connections and a few copies of the script.
 const HEAP_PER_SERVER: usize = 256 * 1024;
@@ -22,7 +22,7 @@ const HEAP_PER_SERVER: usize = 256 * 1024;
 pub(super) const STRAGGLER: Duration = Duration::from_millis(250);
 
 /// The workers, in the order of the servers.
-pub(super) struct Crew {
+pub(super) struct WorkerPool {
     pub(super) workers: Vec<Arc<Worker>>,
     pub(super) names: Vec<String>,
     /// Fires with each reply.
@@ -32,15 +32,15 @@ pub(super) struct Crew {
 
 /// One request, and the replies so far.
 pub(super) struct Round<'a, T> {
-    crew: &'a Crew,
-    inbox: Receiver<(usize, Reply<T>)>,
-    pub(super) sent: Boot,
-    by: Boot,
-    pub(super) replies: Vec<Option<Reply<T>>>,
+    crew: &'a WorkerPool,
+    inbox: Receiver<(usize, StoreResult<T>)>,
+    pub(super) sent: BootInstant,
+    by: BootInstant,
+    pub(super) replies: Vec<Option<StoreResult<T>>>,
 }
 
-impl Crew {
-    pub(super) fn start(servers: &[Arc<dyn Site>], options: &Options, cancel: Cancel) -> io::Result<Self> {
+impl WorkerPool {
+    pub(super) fn start(servers: &[Arc<dyn StoreUrl>], options: &Options, cancel: Cancel) -> io::Result<Self> {
         let names = servers.iter().map(ToString::to_string).collect();
         let mut crew = Self { workers: Vec::new(), names, bell: Cancel::new()?, cancel };
         for site in servers {
@@ -56,11 +56,11 @@ impl Crew {
     /// Sends `request` to the servers whose index is `chosen`. It goes on when the round is dropped.
     pub(super) fn send<T: Send + 'static>(
         &self,
-        (errand, by): (Errand, Boot),
+        (errand, by): (JobKind, BootInstant),
         chosen: impl Fn(usize) -> bool,
-        request: impl FnOnce(&mut dyn Store, Boot) -> Reply<T> + Clone + Send + 'static,
+        request: impl FnOnce(&mut dyn Store, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
     ) -> Round<'_, T> {
-        let ((outbox, inbox), sent) = (channel(), Boot::now());
+        let ((outbox, inbox), sent) = (channel(), BootInstant::now());
         for (at, worker) in self.workers.iter().enumerate().filter(|(at, _)| chosen(*at)) {
             let (request, outbox, bell) = (request.clone(), outbox.clone(), self.bell.clone());
             let work = move |store: &mut dyn Store, by| -> (Option<StoreError>, Delivery) {
@@ -75,10 +75,10 @@ impl Crew {
     /// The replies of all servers that are not [`STRAGGLER`]s, with their names. Fails without a majority.
     pub(super) fn survey<T: Send + 'static>(
         &self,
-        by: Boot,
-        request: impl FnOnce(&mut dyn Store, Boot) -> Reply<T> + Clone + Send + 'static,
-    ) -> Reply<Vec<(String, Reply<T>)>> {
-        self.send((Errand::Other, by), |_| true, request).into_survey()
+        by: BootInstant,
+        request: impl FnOnce(&mut dyn Store, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
+    ) -> StoreResult<Vec<(String, StoreResult<T>)>> {
+        self.send((JobKind::Other, by), |_| true, request).into_survey()
     }
 
     /// The time in which a majority answers, if it has been measured. If too few servers work, any may be needed: a
@@ -93,12 +93,12 @@ impl Crew {
         }
     }
 
-    pub(super) fn sleep(&self, until: Boot) -> Reply<()> {
+    pub(super) fn sleep(&self, until: BootInstant) -> StoreResult<()> {
         if poll::wait(&[], &self.cancel, until) == Woken::Cancelled { Err(StoreError::Cancelled) } else { Ok(()) }
     }
 }
 
-impl Drop for Crew {
+impl Drop for WorkerPool {
     fn drop(&mut self) {
         self.workers.iter().for_each(|worker| worker.close());
     }
@@ -106,7 +106,7 @@ impl Drop for Crew {
 
 impl<T> Round<'_, T> {
     /// Collects replies until they are `enough` or complete (true), or `until` has passed (false).
-    pub(super) fn gather(&mut self, until: Boot, enough: impl Fn(&Replies<T>) -> bool) -> Reply<bool> {
+    pub(super) fn gather(&mut self, until: BootInstant, enough: impl Fn(&Replies<T>) -> bool) -> StoreResult<bool> {
         loop {
             self.crew.bell.clear();
             self.inbox.try_iter().for_each(|(at, reply)| self.replies[at] = Some(reply));
@@ -123,17 +123,21 @@ impl<T> Round<'_, T> {
 
     /// Waits for `count` to reach a result: until a majority has answered, and then for at most `grace`. Fails if no
     /// majority answers.
-    pub(super) fn decide<R>(&mut self, grace: Duration, count: impl Fn(&Replies<T>) -> Option<R>) -> Reply<Option<R>> {
+    pub(super) fn decide<R>(
+        &mut self,
+        grace: Duration,
+        count: impl Fn(&Replies<T>) -> Option<R>,
+    ) -> StoreResult<Option<R>> {
         self.gather(self.by, |replies| tally::is_quorate(replies) || tally::is_hopeless(replies))?;
         if !tally::is_quorate(&self.replies) {
             return count(&self.replies).map(Some).ok_or_else(|| self.failure());
         }
-        self.gather(self.by.min(Boot::now() + grace), |replies| count(replies).is_some())?;
+        self.gather(self.by.min(BootInstant::now() + grace), |replies| count(replies).is_some())?;
         Ok(count(&self.replies))
     }
 
     /// Waits for each remaining server until it has been silent for its `patience`.
-    pub(super) fn settle(&mut self, patience: impl Fn(&Desk) -> Duration) -> Reply<()> {
+    pub(super) fn settle(&mut self, patience: impl Fn(&WorkerState) -> Duration) -> StoreResult<()> {
         for (at, worker) in self.crew.workers.iter().enumerate() {
             let desk = worker.desk();
             let until = self.by.min(desk.silent_since.unwrap_or(self.sent) + patience(&desk));
@@ -158,10 +162,10 @@ impl<T> Round<'_, T> {
         settled.err().unwrap_or_else(|| tally::failure(&self.crew.names, &self.replies))
     }
 
-    /// See [`Crew::survey`].
-    pub(super) fn into_survey(mut self) -> Reply<Vec<(String, Reply<T>)>> {
+    /// See [`WorkerPool::survey`].
+    pub(super) fn into_survey(mut self) -> StoreResult<Vec<(String, StoreResult<T>)>> {
         self.decide(Duration::ZERO, |_| None::<()>)?;
-        let took = Boot::now().since(self.sent);
+        let took = BootInstant::now().since(self.sent);
         self.settle(|_| STRAGGLER + took * 2)?;
         self.close();
         Ok(self.crew.names.iter().cloned().zip(self.replies.into_iter().flatten()).collect())

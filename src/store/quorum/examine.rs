@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Quorum, tally};
-use crate::store::Reply;
-use crate::store::exam::{Checkup, Exam, Examined, Finding, in_parallel};
+use crate::store::StoreResult;
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, in_parallel};
 
 impl Quorum {
     /// Fails unless a majority answers. Unlike a lock, it waits for the slowest server.
-    pub(super) fn checkup(&self, exam: &Exam, step: Duration) -> Reply<Checkup> {
-        let exam = Exam { sit_out: Some(self.site.max_ttl.unwrap_or_default()), ..exam.clone() };
+    pub(super) fn checkup(&self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        let exam = DoctorRequest { sit_out: Some(self.site.max_ttl.unwrap_or_default()), ..exam.clone() };
         let (servers, options, cancel) = (&self.site.servers, &self.options, &self.cancel);
         let replies = in_parallel(servers, |site| site.open(options, cancel).examine(&exam, step));
         let replies: Vec<_> = replies.into_iter().map(Some).collect();
@@ -18,7 +18,7 @@ impl Quorum {
         if !tally::is_quorate(&replies) {
             return Err(tally::failure(&names, &replies));
         }
-        let mut checkup = Checkup::default();
+        let mut checkup = DoctorReport::default();
         for (name, reply) in names.into_iter().zip(replies.iter().flatten()) {
             checkup.add(name, reply.as_ref().cloned());
         }
@@ -28,7 +28,7 @@ impl Quorum {
 }
 
 /// One finding for each group of servers that have something in common, naming the closest tie.
-fn dependences(nodes: &[Examined]) -> Vec<Finding> {
+fn dependences(nodes: &[ServerReport]) -> Vec<Finding> {
     let mut groups = BTreeMap::<_, Vec<String>>::new();
     for node in nodes {
         for tie in &node.ties {
@@ -50,7 +50,7 @@ fn dependences(nodes: &[Examined]) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::exam::Tie;
+    use crate::store::doctor::Tie;
 
     #[test]
     fn only_the_closest_tie_of_a_group_is_named() {
@@ -58,7 +58,8 @@ mod tests {
             let ties = |name: &str| {
                 [Tie::Process, Tie::Data, Tie::Machine].into_iter().zip(name.chars().map(Into::into)).collect()
             };
-            let nodes = nodes.map(|name| Examined { name: name.into(), ties: ties(name), ..Examined::default() });
+            let nodes =
+                nodes.map(|name| ServerReport { name: name.into(), ties: ties(name), ..ServerReport::default() });
             dependences(&nodes).into_iter().map(|finding| finding.what).collect::<String>()
         };
         assert_eq!(found(["abc", "bca", "cab"]), "");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::tally;
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::store::StoreError;
 
 /// A server is dead after this many refusals in a row: one may be a connection that broke. A grant takes two requests.
@@ -24,7 +24,7 @@ pub(super) struct ServerHealth {
 /// The failures since the last answer.
 #[derive(Debug)]
 struct FailureStreak {
-    since: Boot,
+    since: BootInstant,
     refusals: u32,
     timeouts: u32,
     last: StoreError,
@@ -32,7 +32,7 @@ struct FailureStreak {
 
 impl ServerHealth {
     /// Takes the result of a request that was to end `by` then.
-    pub(super) fn heard(&mut self, error: Option<StoreError>, by: Boot, now: Boot) {
+    pub(super) fn heard(&mut self, error: Option<StoreError>, by: BootInstant, now: BootInstant) {
         let Some(error) = error.filter(|error| !tally::sits_out(error)) else { return self.forget() };
         if matches!(error, StoreError::Cancelled | StoreError::HostExhausted(_)) {
             return;
@@ -53,7 +53,7 @@ impl ServerHealth {
     }
 
     /// Whether a warning is due.
-    pub(super) fn is_newly_dead(&self, now: Boot) -> bool {
+    pub(super) fn is_newly_dead(&self, now: BootInstant) -> bool {
         let is_dead = |streak: &FailureStreak| {
             streak.refusals >= REFUSALS || streak.timeouts >= TIMEOUTS && now.since(streak.since) >= SILENCE
         };
@@ -62,7 +62,7 @@ impl ServerHealth {
 
     /// What a warning that is due says of this server. One refusal is enough here, so that servers which died together
     /// share a line.
-    pub(super) fn take_complaint(&mut self, now: Boot) -> Option<String> {
+    pub(super) fn take_complaint(&mut self, now: BootInstant) -> Option<String> {
         let streak = self.streak.as_ref()?;
         let is_due = self.is_newly_dead(now) || !self.is_named && streak.refusals > 0;
         self.is_named |= is_due;
@@ -95,7 +95,7 @@ mod tests {
             ("ttat", 15, false),
         ] {
             let mut health = ServerHealth::default();
-            let mut now = Boot::at(Duration::ZERO);
+            let mut now = BootInstant::at(Duration::ZERO);
             for letter in letters.chars() {
                 now = now + Duration::from_secs(seconds_apart);
                 let error = match letter {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::log::{History, LogEntry, LogEvent, RunResult, Totals};
+use crate::history::{History, LogEntry, LogEvent, RunResult, Totals};
 
 /// How many more entries to read from each server, since each may have some that the merge leaves out.
 pub(super) const SPARE_ENTRIES: usize = 32;

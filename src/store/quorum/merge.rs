@@ -5,24 +5,24 @@ use std::collections::BTreeMap;
 
 use super::tally::{is_vote, majority};
 use crate::claim::Entry;
-use crate::store::{Look, Reply};
+use crate::store::{KeyStatus, StoreResult};
 
 /// Merges the looks of these servers, on the clock of the first that answered. A claim holds if a majority may have it:
 /// a silent server counts as having it, so that a held key is never shown as free.
-pub(super) fn look(mut servers: Vec<(String, Reply<Look>)>) -> Look {
+pub(super) fn look(mut servers: Vec<(String, StoreResult<KeyStatus>)>) -> KeyStatus {
     servers.iter_mut().flat_map(|(_, look)| look).for_each(|look| look.holders.retain(|held| !is_vote(held)));
-    let looks: Vec<&Look> = servers.iter().flat_map(|(_, look)| look).collect();
+    let looks: Vec<&KeyStatus> = servers.iter().flat_map(|(_, look)| look).collect();
     let needed = majority(&servers).saturating_sub(servers.len() - looks.len()).max(1);
     let mut merged = agreed(&looks, needed);
     // Different minorities can block a key together.
     if merged.is_free() && looks.iter().filter(|look| !look.is_free()).count() >= needed {
         merged = agreed(&looks, 1);
     }
-    Look { servers, ..merged }
+    KeyStatus { servers, ..merged }
 }
 
 /// What at least `needed` of the looks have. A lease lasts as long as that many have it.
-fn agreed(looks: &[&Look], needed: usize) -> Look {
+fn agreed(looks: &[&KeyStatus], needed: usize) -> KeyStatus {
     let now_ms = looks.iter().map(|look| look.now_ms).find(|now_ms| *now_ms > 0).unwrap_or_default();
     let mut claims = BTreeMap::<_, Vec<_>>::new();
     for look in looks {
@@ -33,7 +33,7 @@ fn agreed(looks: &[&Look], needed: usize) -> Look {
         }
     }
     let mut merged =
-        Look { now_ms, number: looks.iter().map(|look| look.number).max().unwrap_or(0), ..Look::default() };
+        KeyStatus { now_ms, number: looks.iter().map(|look| look.number).max().unwrap_or(0), ..KeyStatus::default() };
     for (id, mut copies) in claims.into_iter().filter(|(_, copies)| copies.len() >= needed) {
         copies.sort_by_key(|(copy, _)| Reverse(copy.until_ms));
         // `force-release` marks again until every copy has the mark.
@@ -48,7 +48,7 @@ fn agreed(looks: &[&Look], needed: usize) -> Look {
     merged.holders.sort_by_key(|held| held.since_ms);
     let mut foreign: Vec<_> = looks.iter().filter_map(|look| look.foreign.as_ref()).collect();
     foreign.sort_by_key(|found| found.left.map(Reverse));
-    Look { foreign: foreign.get(needed - 1).copied().cloned(), ..merged }
+    KeyStatus { foreign: foreign.get(needed - 1).copied().cloned(), ..merged }
 }
 
 #[cfg(test)]
@@ -58,13 +58,13 @@ mod tests {
     use crate::store::StoreError;
 
     /// A server at `now_ms` on which the claim `id` has `left_ms`.
-    fn holding(id: u128, now_ms: u64, left_ms: u64) -> Look {
+    fn holding(id: u128, now_ms: u64, left_ms: u64) -> KeyStatus {
         let (id, limit, record, until_ms) = (ClaimId::from_bits(id), Limit::EXCLUSIVE, String::new(), now_ms + left_ms);
         let held = Entry { id, limit, process: true, number: 1, since_ms: now_ms, until_ms, ttl_ms: 99, record };
-        Look { holders: vec![held], now_ms, ..Look::default() }
+        KeyStatus { holders: vec![held], now_ms, ..KeyStatus::default() }
     }
 
-    fn leases(looks: [Reply<Look>; 3]) -> Vec<(u128, u64)> {
+    fn leases(looks: [StoreResult<KeyStatus>; 3]) -> Vec<(u128, u64)> {
         let merged = look(looks.map(|look| (String::new(), look)).into());
         merged.holders.iter().map(|held| (held.id.bits(), held.until_ms - merged.now_ms)).collect()
     }
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_minority_is_shown_only_if_it_may_block_the_key() {
-        let (free, held) = (|| Ok(Look::default()), |id| Ok(holding(id, 5, 9)));
+        let (free, held) = (|| Ok(KeyStatus::default()), |id| Ok(holding(id, 5, 9)));
         assert_eq!(leases([held(1), free(), free()]), []);
         assert_eq!(leases([held(1), held(2), held(2)]), [(2, 9)]);
         assert_eq!(leases([held(1), free(), Err(StoreError::Cancelled)]), [(1, 9)]);

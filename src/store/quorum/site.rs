@@ -10,7 +10,7 @@ use crate::exit::Error;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
-use crate::store::{Options, Site, Store, StoreError};
+use crate::store::{Options, Store, StoreError, StoreUrl};
 use crate::timing;
 
 /// Ten times the default ttl, and still a bearable pause between the restarts of two servers.
@@ -18,17 +18,20 @@ const DEFAULT_MAX_TTL: Duration = Duration::from_secs(300);
 
 /// The URLs of a quorum.
 #[derive(Clone, Debug)]
-pub(crate) struct Electorate {
+pub(crate) struct QuorumUrl {
     /// Sorted by name, so that the order of the URLs does not matter.
-    pub(super) servers: Vec<Arc<dyn Site>>,
+    pub(super) servers: Vec<Arc<dyn StoreUrl>>,
     /// The longest lease, and how long a restarted server sits out. `None` if the servers keep their data.
     pub(super) max_ttl: Option<Duration>,
 }
 
-impl Electorate {
+impl QuorumUrl {
     /// Parses each of `urls` with `parse`. The error completes the sentence "the URL …".
-    pub(crate) fn parse(urls: &[&str], parse: impl Fn(&str) -> Result<Arc<dyn Site>, String>) -> Result<Self, String> {
-        let (mut servers, mut limits) = (Vec::<Arc<dyn Site>>::new(), Vec::new());
+    pub(crate) fn parse(
+        urls: &[&str],
+        parse: impl Fn(&str) -> Result<Arc<dyn StoreUrl>, String>,
+    ) -> Result<Self, String> {
+        let (mut servers, mut limits) = (Vec::<Arc<dyn StoreUrl>>::new(), Vec::new());
         for (url, at) in urls.iter().zip(1..) {
             let site = take_max_ttl(url, &mut limits).and_then(|url| parse(&url));
             let site = site.map_err(|why| format!("of server {at} {why}"))?;
@@ -74,13 +77,13 @@ fn take_max_ttl(url: &str, limits: &mut Vec<Duration>) -> Result<String, String>
     Ok(if others.is_empty() { server.into() } else { format!("{server}?{}", others.join("&")) })
 }
 
-impl fmt::Display for Electorate {
+impl fmt::Display for QuorumUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
     }
 }
 
-impl Site for Electorate {
+impl StoreUrl for QuorumUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
         Box::new(Quorum::new(self.clone(), options.clone(), cancel.clone()))
     }

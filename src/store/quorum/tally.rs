@@ -1,10 +1,10 @@
 //! What the replies of several servers amount to. No clock, no I/O.
 
-use crate::claim::{Answer, Condemnation, Dropped, Entry, Renewal, Said};
-use crate::store::{Reply, StoreError};
+use crate::claim::{AcquireResult, Entry, OpResult, ReleaseResult, RenewResult, RevokeResult};
+use crate::store::{StoreError, StoreResult};
 
 /// The reply of each server; `None` while it is outstanding.
-pub type Replies<T> = [Option<Reply<T>>];
+pub type Replies<T> = [Option<StoreResult<T>>];
 
 /// The result of asking for votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,21 +59,21 @@ pub(super) fn is_vote(entry: &Entry) -> bool {
 }
 
 /// Whether a vote was refused for a holder or a foreign value, rather than for another vote.
-pub(super) fn is_blocked(said: &Said) -> bool {
-    matches!(said, Said::Ask(Answer::Busy { holders, .. }) if holders.is_empty() || !holders.iter().all(is_vote))
+pub(super) fn is_blocked(said: &OpResult) -> bool {
+    matches!(said, OpResult::Ask(AcquireResult::Busy { holders, .. }) if holders.is_empty() || !holders.iter().all(is_vote))
 }
 
 /// Counts the votes. `None` if too few servers have answered to tell.
-pub fn election(replies: &Replies<Said>) -> Option<Election> {
+pub fn election(replies: &Replies<OpResult>) -> Option<Election> {
     let proposals = answers(replies).filter_map(|said| match said {
-        Said::Ask(Answer::Granted { number, .. }) => Some(*number),
+        OpResult::Ask(AcquireResult::Granted { number, .. }) => Some(*number),
         _ => None,
     });
     let (needed, won) = (majority(replies), proposals.clone().count());
     let blocked = answers(replies).filter(|said| is_blocked(said)).count();
     let outstanding = replies.iter().filter(|reply| reply.is_none()).count();
     match () {
-        () if answers(replies).any(|said| *said == Said::Ask(Answer::Gone)) => Some(Election::Gone),
+        () if answers(replies).any(|said| *said == OpResult::Ask(AcquireResult::Gone)) => Some(Election::Gone),
         () if won >= needed => proposals.max().map(Election::Won),
         () if !is_quorate(replies) => None,
         () if blocked + errors(replies).count() >= needed => {
@@ -86,28 +86,28 @@ pub fn election(replies: &Replies<Said>) -> Option<Election> {
 
 /// Counts the replies to a write-back, a renewal or a finish. `None` unless a majority agrees; but one condemned mark is
 /// enough, since somebody meant it for all servers.
-pub fn renewal(replies: &Replies<Said>) -> Option<Renewal> {
-    let count = |wanted| answers(replies).filter(|said| **said == Said::Renew(wanted)).count();
+pub fn renewal(replies: &Replies<OpResult>) -> Option<RenewResult> {
+    let count = |wanted| answers(replies).filter(|said| **said == OpResult::Renew(wanted)).count();
     let leases = answers(replies).filter_map(|said| match said {
-        Said::Renew(Renewal::Renewed { left_ms, restored }) => Some((*left_ms, *restored)),
+        OpResult::Renew(RenewResult::Renewed { left_ms, restored }) => Some((*left_ms, *restored)),
         _ => None,
     });
     let needed = majority(replies);
     let restored = leases.clone().filter(|(_, restored)| *restored).count() >= needed;
     match () {
-        () if count(Renewal::Condemned) > 0 => Some(Renewal::Condemned),
+        () if count(RenewResult::Condemned) > 0 => Some(RenewResult::Condemned),
         () if leases.clone().count() >= needed => {
-            leases.min().map(|(left_ms, _)| Renewal::Renewed { left_ms, restored })
+            leases.min().map(|(left_ms, _)| RenewResult::Renewed { left_ms, restored })
         }
-        () => (count(Renewal::Gone) >= needed).then_some(Renewal::Gone),
+        () => (count(RenewResult::Gone) >= needed).then_some(RenewResult::Gone),
     }
 }
 
 /// Counts the replies to a drop or a condemnation. Any majority includes a server that knew the claim, if it held.
-pub(super) fn removal(replies: &Replies<Said>) -> Option<Said> {
-    let weight = |said: &&Said| match said {
-        Said::Drop(Dropped::Unknown) | Said::Condemn(Condemnation::Unknown) => None,
-        Said::Condemn(Condemnation::Marked { left_ms }) => Some(left_ms.saturating_add(1)),
+pub(super) fn removal(replies: &Replies<OpResult>) -> Option<OpResult> {
+    let weight = |said: &&OpResult| match said {
+        OpResult::Drop(ReleaseResult::Unknown) | OpResult::Condemn(RevokeResult::Unknown) => None,
+        OpResult::Condemn(RevokeResult::Marked { left_ms }) => Some(left_ms.saturating_add(1)),
         _ => Some(0),
     };
     answers(replies).max_by_key(weight).filter(|_| is_quorate(replies)).cloned()
@@ -157,11 +157,11 @@ mod tests {
     use crate::claim::{ClaimId, Limit};
 
     /// A letter for each server. `.` is outstanding, `x` down, `!` refuses the login, `y` sits out.
-    fn replies(letters: &str) -> Vec<Option<Reply<Said>>> {
+    fn replies(letters: &str) -> Vec<Option<StoreResult<OpResult>>> {
         let busy = |ttl_ms| {
             let (id, limit, record) = (ClaimId::from_bits(1), Limit::EXCLUSIVE, String::new());
             let held = Entry { id, limit, process: true, number: 1, since_ms: 0, until_ms: 9, ttl_ms, record };
-            Said::Ask(Answer::Busy { count: 1, holders: vec![held] })
+            OpResult::Ask(AcquireResult::Busy { count: 1, holders: vec![held] })
         };
         let one = |(at, letter): (usize, char)| match letter {
             'x' => Err(StoreError::Indeterminate(format!("s{at} is down"))),
@@ -169,11 +169,13 @@ mod tests {
             'y' => Err(StoreError::Unavailable(format!("s{at} has just started, so it has no vote for another 5m"))),
             'h' => Ok(busy(9)),
             'v' => Ok(busy(0)),
-            't' => Ok(Said::Ask(Answer::Gone)),
-            'g' => Ok(Said::Renew(Renewal::Gone)),
-            'c' => Ok(Said::Renew(Renewal::Condemned)),
-            'r' | 'R' => Ok(Said::Renew(Renewal::Renewed { left_ms: 9, restored: letter == 'R' })),
-            digit => Ok(Said::Ask(Answer::Granted { number: digit.to_digit(10).unwrap().into(), left_ms: 9 })),
+            't' => Ok(OpResult::Ask(AcquireResult::Gone)),
+            'g' => Ok(OpResult::Renew(RenewResult::Gone)),
+            'c' => Ok(OpResult::Renew(RenewResult::Condemned)),
+            'r' | 'R' => Ok(OpResult::Renew(RenewResult::Renewed { left_ms: 9, restored: letter == 'R' })),
+            digit => {
+                Ok(OpResult::Ask(AcquireResult::Granted { number: digit.to_digit(10).unwrap().into(), left_ms: 9 }))
+            }
         };
         letters.char_indices().map(|letter| (letter.1 != '.').then(|| one(letter))).collect()
     }
@@ -205,9 +207,12 @@ mod tests {
 
     #[test]
     fn only_a_majority_renews_restores_or_loses() {
-        let renewed = |restored| Some(Renewal::Renewed { left_ms: 9, restored });
+        let renewed = |restored| Some(RenewResult::Renewed { left_ms: 9, restored });
         let results = ["rR.", "RRg", "gg.", "rrc", "rgx", "rr..."].map(|letters| renewal(&replies(letters)));
-        assert_eq!(results, [renewed(false), renewed(true), Some(Renewal::Gone), Some(Renewal::Condemned), None, None]);
+        assert_eq!(
+            results,
+            [renewed(false), renewed(true), Some(RenewResult::Gone), Some(RenewResult::Condemned), None, None]
+        );
     }
 
     #[test]

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::rights::{LOOK, SCRIPT, glob_rule};
-use super::url::Address;
-use crate::exit::{Code, Error};
+use super::url::RedisUrl;
+use crate::exit::{Error, ExitKind};
 use crate::store::Options;
 use crate::text::{quoted, shown};
 
@@ -62,7 +62,7 @@ fn listed_in(rights: &Rights, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<&'st
 /// The ACL SETUSER command for `subcommands`, or for all if there are none, and for the commands in `routing`. An
 /// unknown subcommand is a usage error.
 pub(super) fn command(
-    address: &Address,
+    address: &RedisUrl,
     routing: &'static str,
     glob: &str,
     subcommands: &[String],
@@ -71,9 +71,8 @@ pub(super) fn command(
     let known: Vec<_> = NEEDS.iter().map(|(name, _)| *name).collect();
     if let Some(unknown) = subcommands.iter().find(|name| !known.contains(&name.as_str())) {
         let (unknown, known) = (shown(unknown, 40), known.join(","));
-        return Err(
-            Code::Usage.error(format!("--for `{unknown}` is not a subcommand that uses a store; give any of {known}"))
-        );
+        return Err(ExitKind::Usage
+            .error(format!("--for `{unknown}` is not a subcommand that uses a store; give any of {known}")));
     }
     let is_wanted = |name: &str| subcommands.is_empty() || subcommands.iter().any(|wanted| wanted == name);
     let mut names = needed_by(is_wanted);

@@ -9,17 +9,23 @@ use super::rights::Purpose;
 use super::script::{self, Call, ScriptReply};
 use super::watch::Watch;
 use super::{ClaimState, Membership, Redis, probe, vote};
-use crate::claim::{Answer, Op, Renewal, Said};
-use crate::clock::{Boot, ms};
+use crate::claim::{AcquireResult, Op, OpResult, RenewResult};
+use crate::clock::{BootInstant, ms};
+use crate::history::LogEntry;
 use crate::key::Key;
-use crate::log::LogEntry;
-use crate::store::{Recovery, Reply, Store as _, StoreError};
+use crate::store::{Recovery, Store as _, StoreError, StoreResult};
 use crate::text::short_ms;
 
 impl Redis {
     /// [`Store::obey_noted`](crate::store::Store::obey_noted).
-    pub(super) fn operate(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
-        let sent = Boot::now();
+    pub(super) fn operate(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        by: BootInstant,
+    ) -> StoreResult<OpResult> {
+        let sent = BootInstant::now();
         let least_left = self.loading_at.map_or(Duration::ZERO, |at| (at + self.grace).since(sent));
         let call = Call::of(key, op).logging(self.retention, note);
         let call = call.recovering(key, self.grace_for(op, sent), least_left, self.witness(key, op, sent));
@@ -37,7 +43,10 @@ impl Redis {
             self.standing.remove(&op.id());
         }
         // A finish is answered like a renewal, but needs no replica.
-        let is_leased = matches!(said, Ok(Said::Ask(Answer::Granted { .. }) | Said::Renew(Renewal::Renewed { .. })));
+        let is_leased = matches!(
+            said,
+            Ok(OpResult::Ask(AcquireResult::Granted { .. }) | OpResult::Renew(RenewResult::Renewed { .. }))
+        );
         if is_leased && !matches!(op, Op::Finish { .. }) {
             self.replicate(key, by)?;
         }
@@ -49,17 +58,24 @@ impl Redis {
 
     /// A promoted server times its grace for each key, so the keys of one run would wait one after the other. A new
     /// connection may lead to another server.
-    fn grace_for(&self, op: &Op, now: Boot) -> Duration {
+    fn grace_for(&self, op: &Op, now: BootInstant) -> Duration {
         let is_over = matches!(op, Op::Ask(_)) && self.line().is_up && self.grace_ends.is_some_and(|ends| now >= ends);
         if is_over { Duration::ZERO } else { self.grace }
     }
 
-    fn take_reply(&mut self, key: &Key, op: &Op, sent: Boot, envelope: &Envelope, reply: ScriptReply) -> Reply<Said> {
+    fn take_reply(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        sent: BootInstant,
+        envelope: &Envelope,
+        reply: ScriptReply,
+    ) -> StoreResult<OpResult> {
         let name = self.name();
         if envelope.put_off_ms > 0 {
             self.recovery = Some(Recovery::Grace);
             if matches!(op, Op::Ask(_)) {
-                self.grace_ends = Some(Boot::now() + Duration::from_millis(envelope.put_off_ms));
+                self.grace_ends = Some(BootInstant::now() + Duration::from_millis(envelope.put_off_ms));
             }
             let left = short_ms(envelope.put_off_ms);
             let why = "has just started, been promoted or lost data, so holders get to reclaim their locks first";
@@ -82,12 +98,18 @@ impl Redis {
         Ok(said)
     }
 
-    fn witness(&self, key: &Key, op: &Op, sent: Boot) -> Option<&Witness> {
+    fn witness(&self, key: &Key, op: &Op, sent: BootInstant) -> Option<&Witness> {
         self.witnesses.get(key)?.of(op.id(), sent)
     }
 
     /// Runs the script.
-    pub(super) fn call(&mut self, key: &Key, op: &Op, call: &Call, by: Boot) -> Reply<(Envelope, ScriptReply)> {
+    pub(super) fn call(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        call: &Call,
+        by: BootInstant,
+    ) -> StoreResult<(Envelope, ScriptReply)> {
         self.await_overdue_pop(op, by)?;
         let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
         let undo = if let Op::Ask(ask) = op { Some(Op::Drop { id: ask.id, ttl_ms: ask.ttl_ms }) } else { None };
@@ -109,16 +131,16 @@ impl Redis {
         vote::abstention(&self.connector.address, &value).map_or(Ok(()), Err)?;
         let (envelope, inner) = Envelope::open(&value);
         let reply = script::read(op, inner).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
-        self.clock = Some((reply.now_ms, Boot::now()));
+        self.clock = Some((reply.now_ms, BootInstant::now()));
         Ok((envelope, reply))
     }
 
     /// Records the claim's state after `said`. A failed drop is sent again behind every request still in flight.
-    pub(super) fn note(&mut self, key: &Key, op: &Op, call: &Call, said: &Reply<Said>) {
+    pub(super) fn note(&mut self, key: &Key, op: &Op, call: &Call, said: &StoreResult<OpResult>) {
         let standing = match (op, said) {
-            (Op::Ask(_), Ok(Said::Ask(Answer::Granted { .. })))
-            | (Op::Renew(_), Ok(Said::Renew(Renewal::Renewed { .. }))) => Some(ClaimState::Holds),
-            (Op::Ask(_), Ok(Said::Ask(Answer::Waiting { position: 1, count: 0, .. }))) => {
+            (Op::Ask(_), Ok(OpResult::Ask(AcquireResult::Granted { .. })))
+            | (Op::Renew(_), Ok(OpResult::Renew(RenewResult::Renewed { .. }))) => Some(ClaimState::Holds),
+            (Op::Ask(_), Ok(OpResult::Ask(AcquireResult::Waiting { position: 1, count: 0, .. }))) => {
                 Some(ClaimState::BehindForeign)
             }
             (Op::Ask(_), Ok(_)) | (Op::Drop { .. }, _) => None,
@@ -144,7 +166,7 @@ impl Redis {
     }
 
     /// Waits until enough replicas have acknowledged this connection's writes.
-    fn replicate(&mut self, key: &Key, by: Boot) -> Reply<()> {
+    fn replicate(&mut self, key: &Key, by: BootInstant) -> StoreResult<()> {
         if self.replicas == 0 {
             return Ok(());
         }

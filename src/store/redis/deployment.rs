@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use super::rights::{CLUSTER, ROLE};
-use super::url::Address;
+use super::url::RedisUrl;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
 use crate::net::url::{UrlParts, parse_host};
@@ -18,11 +18,11 @@ const SENTINEL_FORM: &str = "write redis+sentinel://host1,host2,host3/SERVICE";
 #[derive(Clone, Debug)]
 pub(crate) struct Deployment {
     /// The sentinels or cluster nodes that the URL names; at least one.
-    pub(super) seeds: Vec<Address>,
+    pub(super) seeds: Vec<RedisUrl>,
     /// The name under which the sentinels monitor the master; `None` for a cluster.
     pub(super) service: Option<String>,
     /// The settings of every data server. Its endpoint is a placeholder.
-    pub(super) data: Address,
+    pub(super) data: RedisUrl,
     sentinel_password_file: Option<PathBuf>,
 }
 
@@ -91,7 +91,7 @@ impl Deployment {
         if !matches!(parts.path, "" | "0") {
             return Err("names a database, but rlock uses only database 0 of a cluster; leave it out".into());
         }
-        let seed = |hosts| Address::of(UrlParts { hosts, ..parts.clone() }, is_tls.then(TlsFiles::default));
+        let seed = |hosts| RedisUrl::of(UrlParts { hosts, ..parts.clone() }, is_tls.then(TlsFiles::default));
         let seeds: Vec<_> = parts.hosts.split(',').map(seed).collect::<Result<_, _>>()?;
         Ok(Self { data: seeds[0].clone(), seeds, service: None, sentinel_password_file: None })
     }
@@ -108,20 +108,20 @@ impl Deployment {
         let service = service.ok_or_else(|| format!("has no valid service name; {SENTINEL_FORM}"))?;
         let (own, query) = SentinelQuery::take(parts.query)?;
         let data = UrlParts { hosts: "master", path: db, query: &query, ..parts.clone() };
-        let data = Address::of(data, is_tls.then(TlsFiles::default))?;
+        let data = RedisUrl::of(data, is_tls.then(TlsFiles::default))?;
         let tls = own.tls(data.tls.as_ref())?;
         let seeds = parts.hosts.split(',').map(|host| {
             let (host, port) = parse_host(host, "redis+sentinel", SENTINEL_PORT)?;
             let (user, password) = (own.user.clone(), own.password.clone());
-            Ok(Address { endpoint: Endpoint::Tcp { host, port }, db: 0, user, password, tls: tls.clone() })
+            Ok(RedisUrl { endpoint: Endpoint::Tcp { host, port }, db: 0, user, password, tls: tls.clone() })
         });
         let seeds = seeds.collect::<Result<_, String>>()?;
         Ok(Self { seeds, service: Some(service), data, sentinel_password_file: own.password_file })
     }
 
     /// The address of the data server at `endpoint`.
-    pub(super) fn node(&self, endpoint: &Endpoint) -> Address {
-        Address { endpoint: endpoint.clone(), ..self.data.clone() }
+    pub(super) fn node(&self, endpoint: &Endpoint) -> RedisUrl {
+        RedisUrl { endpoint: endpoint.clone(), ..self.data.clone() }
     }
 
     /// The commands that data servers must allow beyond those of a single server.
@@ -141,7 +141,7 @@ impl Deployment {
 /// The form used in messages: without logins.
 impl fmt::Display for Deployment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seeds: Vec<_> = self.seeds.iter().map(Address::to_string).collect();
+        let seeds: Vec<_> = self.seeds.iter().map(RedisUrl::to_string).collect();
         let hosts: Vec<_> = seeds.iter().filter_map(|seed| Some(seed.split_once("://")?.1)).collect();
         let (data, hosts) = (self.data.to_string(), hosts.join(","));
         let scheme = data.split(':').next().unwrap_or_default();

@@ -11,9 +11,9 @@ use super::deployment::Deployment;
 use super::rights::Purpose;
 use super::topology::Topology;
 use super::wire::Wire;
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
-use crate::store::{Options, Reply, Store as _, StoreError};
+use crate::store::{Options, Store as _, StoreError, StoreResult};
 
 /// How long to wait for an answer before one more server is asked. It doubles each time, so that on a slow link not
 /// every node of a large cluster is asked.
@@ -36,7 +36,7 @@ pub(super) struct Discovery {
 }
 
 impl Discovery {
-    pub(super) fn new(deployment: &Deployment, options: &Options) -> Reply<Self> {
+    pub(super) fn new(deployment: &Deployment, options: &Options) -> StoreResult<Self> {
         let stop = Cancel::new().map_err(|err| exhausted(deployment, &err, "-n"))?;
         let options = deployment.seed_options(options);
         let peers = deployment.seeds.iter().map(|seed| Redis::new(seed.clone(), &options, stop.clone())).collect();
@@ -46,7 +46,7 @@ impl Discovery {
     /// Returns the newest view among a majority of the sentinels, since one that is cut off still names the old master;
     /// or among those that answer in time. In a cluster any view will do: nodes redirect. `asks_all` includes the
     /// sentinel that leads a failover, which is the first to know of it.
-    pub(super) fn topology(&mut self, asks_all: bool, cancel: &Cancel, by: Boot) -> Reply<Topology> {
+    pub(super) fn topology(&mut self, asks_all: bool, cancel: &Cancel, by: BootInstant) -> StoreResult<Topology> {
         let is_cluster = self.deployment.service.is_none();
         let needed = if is_cluster { 1 } else { self.peers.len() / 2 + 1 };
         let (mut views, errors) =
@@ -80,19 +80,19 @@ impl Discovery {
     }
 
     /// Asks until `needed` servers have answered, each on its own thread.
-    fn survey(&mut self, needed: usize, cancel: &Cancel, by: Boot) -> (Vec<Topology>, Vec<StoreError>) {
+    fn survey(&mut self, needed: usize, cancel: &Cancel, by: BootInstant) -> (Vec<Topology>, Vec<StoreError>) {
         let (mut views, mut errors, deployment) = (Vec::new(), Vec::new(), &self.deployment);
         let (sender, replies) = channel();
         let (total, mut idle) = (self.peers.len(), self.peers.iter_mut());
         let (mut wanted, mut head_start) = (needed, HEAD_START);
-        let (mut next, mut end) = (Boot::now() + head_start, None);
+        let (mut next, mut end) = (BootInstant::now() + head_start, None);
         thread::scope(|scope| {
             while views.len() < needed && views.len() + errors.len() < total && !cancel.is_fired() {
-                if end.is_some_and(|end| Boot::now() >= end) || (by.left().is_zero() && !errors.is_empty()) {
+                if end.is_some_and(|end| BootInstant::now() >= end) || (by.left().is_zero() && !errors.is_empty()) {
                     break;
                 }
-                if Boot::now() >= next {
-                    (wanted, head_start, next) = (wanted + 1, head_start * 2, Boot::now() + head_start * 2);
+                if BootInstant::now() >= next {
+                    (wanted, head_start, next) = (wanted + 1, head_start * 2, BootInstant::now() + head_start * 2);
                 }
                 let more = wanted + errors.len() - (total - idle.len());
                 for peer in idle.by_ref().take(more) {
@@ -103,7 +103,7 @@ impl Discovery {
                 }
                 match replies.recv_timeout(CANCEL_CHECK) {
                     Ok(Ok(view)) => {
-                        end.get_or_insert(Boot::now() + STRAGGLERS);
+                        end.get_or_insert(BootInstant::now() + STRAGGLERS);
                         views.push(view);
                     }
                     Ok(Err(error)) => errors.push(error),
@@ -137,7 +137,7 @@ fn exhausted(name: &Deployment, err: &io::Error, limits: &str) -> StoreError {
 }
 
 /// Asks a sentinel about `service`, or a cluster node about its slots.
-fn ask(peer: &mut Redis, service: Option<&str>, by: Boot) -> Reply<Topology> {
+fn ask(peer: &mut Redis, service: Option<&str>, by: BootInstant) -> StoreResult<Topology> {
     let (name, sender, mut detail) = (peer.name(), peer.connector.address.endpoint.clone(), String::new());
     let purpose = if service.is_some() { Purpose::FindMaster } else { Purpose::FindSlots };
     let view = peer.request((purpose, None), by, |wire| {

@@ -3,7 +3,7 @@
 use redis::{ErrorKind, RedisError};
 
 use super::rights::{self, Purpose};
-use super::url::Address;
+use super::url::RedisUrl;
 use crate::key::Key;
 use crate::net::stream::Abort;
 use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
@@ -111,7 +111,7 @@ pub(super) fn stops_every_command(err: &RedisError) -> bool {
 
 /// The circumstances of a failed request.
 pub(super) struct Context<'a> {
-    pub(super) address: &'a Address,
+    pub(super) address: &'a RedisUrl,
     pub(super) key: Option<&'a Key>,
     pub(super) purpose: Purpose,
     /// The password sent at the last login.
@@ -225,7 +225,7 @@ pub(super) fn is_from_old_server(err: &RedisError) -> bool {
 }
 
 /// The warning about a server older than 6.0; `info` is its reply to INFO.
-pub(super) fn old_server(address: &Address, info: &str) -> String {
+pub(super) fn old_server(address: &RedisUrl, info: &str) -> String {
     let version = info.lines().find_map(|line| line.strip_prefix("redis_version:")).unwrap_or_default().trim();
     let is_number = (1..20).contains(&version.len()) && version.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     let version = if is_number { format!("Redis {version}, ") } else { String::new() };
@@ -278,7 +278,7 @@ mod tests {
     }
 
     fn explain_line(purpose: Purpose, password: Option<&str>, answered: bool, line: &str) -> StoreError {
-        let (address, key) = (&Address::parse_tcp("app:hunter2@db1").unwrap(), Key::parse("job:b").unwrap());
+        let (address, key) = (&RedisUrl::parse_tcp("app:hunter2@db1").unwrap(), Key::parse("job:b").unwrap());
         let context = Context { address, key: Some(&key), purpose, password, hint: None, answered };
         let error = context.explain(&parse(line), None);
         assert!(!["hunter2", "\n", "@user_script"].iter().any(|part| error.to_string().contains(part)), "{error}");
@@ -358,7 +358,7 @@ mod tests {
 
     #[test]
     fn the_old_server_warning_shows_only_a_plausible_version() {
-        let address = Address::parse_tcp("db1").unwrap();
+        let address = RedisUrl::parse_tcp("db1").unwrap();
         let is = |info| old_server(&address, info).split(':').nth(2).unwrap_or_default().to_owned();
         let info = "# Server\r\nredis_version:5.0.14\r\nredis_mode:standalone\r\n";
         assert_eq!(is(info), "6379 is Redis 5.0.14, older than Redis 6.0");

@@ -11,10 +11,10 @@ use super::script::{items, text};
 use super::survey::{Survey, THIS_HOST};
 use super::wire::Wire;
 use super::{Redis, acl, look, probe};
-use crate::clock::{self, Boot, ms};
+use crate::clock::{self, BootInstant, ms};
 use crate::key::Key;
-use crate::store::exam::{Checkup, Exam, Offset};
-use crate::store::{Reply, StoreError};
+use crate::store::doctor::{DoctorReport, DoctorRequest, Offset};
+use crate::store::{StoreError, StoreResult};
 
 /// How many round trips are timed. Their median survives two slow ones.
 const SAMPLES: usize = 5;
@@ -23,7 +23,7 @@ const SETTINGS: [&str; 4] =
     ["appendfsync", "cluster-node-timeout", "min-replicas-to-write", "no-appendfsync-on-rewrite"];
 
 impl Redis {
-    pub(super) fn checkup(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+    pub(super) fn checkup(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         let user = self.connector.address.user.clone();
         let usage = Usage { exam, user, replicas: self.replicas, recovery_grace: self.grace, routing: None };
         Ok(self.survey(&usage, step)?.checkup(&usage))
@@ -36,7 +36,7 @@ impl Redis {
         Survey { name: address.to_string(), machine, is_tls: address.tls.is_some(), ..Survey::default() }
     }
 
-    pub(super) fn survey(&mut self, usage: &Usage<'_>, step: Duration) -> Reply<Survey> {
+    pub(super) fn survey(&mut self, usage: &Usage<'_>, step: Duration) -> StoreResult<Survey> {
         let key = usage.exam.key.as_ref().unwrap_or(&usage.exam.scratch);
         // Every server and proxy answers this, so from here on a closed connection is a refusal.
         let first = self.exchange(cmd("PTTL").arg(key.as_str()), step)?;
@@ -54,7 +54,7 @@ impl Redis {
     }
 
     /// Asks on the open connection. To any other request, a sentinel looks like a server that lacks a command.
-    pub(super) fn is_sentinel(&mut self, by: Boot) -> bool {
+    pub(super) fn is_sentinel(&mut self, by: BootInstant) -> bool {
         let role = self.wire.as_mut().and_then(|wire| wire.until(by).req_command(&cmd("ROLE")).ok());
         self.wire.take_if(|wire| !wire.is_open());
         role.is_some_and(|role| items(&role).first().and_then(text).as_deref() == Some("sentinel"))
@@ -70,8 +70,8 @@ impl Redis {
     }
 
     /// Sends one command. An error reply is an answer, unless it means that no command would be answered.
-    fn exchange(&mut self, command: &Cmd, step: Duration) -> Reply<RedisResult<Value>> {
-        self.request((Purpose::Examine, None), Boot::now() + step, |wire| {
+    fn exchange(&mut self, command: &Cmd, step: Duration) -> StoreResult<RedisResult<Value>> {
+        self.request((Purpose::Examine, None), BootInstant::now() + step, |wire| {
             match wire.req_command(command)?.extract_error() {
                 Err(err) if errors::stops_every_command(&err) => Err(err),
                 reply => Ok(reply),
@@ -80,8 +80,8 @@ impl Redis {
     }
 
     /// Sends a command that the server may lack or deny. Any other error reply counts as an empty one.
-    fn attempt(&mut self, command: &Cmd, step: Duration) -> Reply<Result<Value, Obstacle>> {
-        let by = Boot::now() + step;
+    fn attempt(&mut self, command: &Cmd, step: Duration) -> StoreResult<Result<Value, Obstacle>> {
+        let by = BootInstant::now() + step;
         let reply = match self.exchange(command, step) {
             // Some proxies refuse by hanging up. It was no accident if that recurs on a connection that works.
             Err(StoreError::Indeterminate(_)) if !by.left().is_zero() => {
@@ -96,7 +96,7 @@ impl Redis {
         Ok(reply.or_else(|err| errors::obstacle(&err).map_or(Ok(Value::Nil), Err)))
     }
 
-    pub(super) fn read_info(&mut self, survey: &mut Survey, step: Duration) -> Reply<()> {
+    pub(super) fn read_info(&mut self, survey: &mut Survey, step: Duration) -> StoreResult<()> {
         match self.attempt(&cmd("INFO"), step)? {
             Ok(reply) => survey.add_info(&text(&reply).unwrap_or_default()),
             Err(obstacle) => survey.is_info_denied = obstacle == Obstacle::Denied,
@@ -109,14 +109,14 @@ impl Redis {
     }
 
     /// Times a few requests, and compares the clocks during the fastest.
-    fn measure(&mut self, survey: &mut Survey, key: &Key, step: Duration) -> Reply<()> {
+    fn measure(&mut self, survey: &mut Survey, key: &Key, step: Duration) -> StoreResult<()> {
         let has_time = self.attempt(&cmd("TIME"), step)?.is_ok();
         let command = probe::sample(if has_time { "time" } else { "pttl" }, key);
         let mut samples = Vec::new();
         for _ in 0..SAMPLES {
-            let (start, wall_ms) = (Boot::now(), clock::wall_ms());
+            let (start, wall_ms) = (BootInstant::now(), clock::wall_ms());
             let there_ms = self.exchange(&command, step)?.ok().as_ref().and_then(look::now);
-            let took = Boot::now().since(start);
+            let took = BootInstant::now().since(start);
             let ahead = there_ms.map(|there_ms| i128::from(there_ms) - i128::from(wall_ms + ms(took / 2)));
             // Both clocks are rounded to a millisecond.
             let offset = |ahead_ms| Offset { ahead_ms, error_ms: ms(took / 2) + 2 };
@@ -127,7 +127,7 @@ impl Redis {
         Ok(())
     }
 
-    fn try_script_info(&mut self, survey: &Survey, key: &Key, step: Duration) -> Reply<Option<Obstacle>> {
+    fn try_script_info(&mut self, survey: &Survey, key: &Key, step: Duration) -> StoreResult<Option<Obstacle>> {
         let script = cmd("EVAL").arg("return type(redis.pcall('INFO', 'server'))").arg(1).arg(key.as_str()).clone();
         let kind = self.attempt(&script, step)?.ok().as_ref().and_then(text).map(|kind| kind == "string");
         // Where this user can run no script on this key, the plain call has to do.
@@ -135,7 +135,7 @@ impl Redis {
         Ok((!works).then_some(if survey.is_info_denied { Obstacle::Denied } else { Obstacle::Lacking }))
     }
 
-    fn try_tracking(&mut self, step: Duration) -> Reply<Option<Obstacle>> {
+    fn try_tracking(&mut self, step: Duration) -> StoreResult<Option<Obstacle>> {
         let mut obstacle = None;
         for command in [&*cmd("HELLO").arg(3), &*cmd("CLIENT").arg("TRACKING").arg("ON")] {
             obstacle = match self.attempt(command, step) {
@@ -152,7 +152,7 @@ impl Redis {
         Ok(obstacle)
     }
 
-    fn try_commands(&mut self, survey: &mut Survey, key: &Key, usage: &Usage<'_>, step: Duration) -> Reply<()> {
+    fn try_commands(&mut self, survey: &mut Survey, key: &Key, usage: &Usage<'_>, step: Duration) -> StoreResult<()> {
         let mut names = acl::outside_script();
         names.extend((usage.replicas > 0).then_some("wait"));
         names.extend(usage.routing.unwrap_or_default().split_whitespace());
@@ -165,7 +165,7 @@ impl Redis {
         if survey.obstacles.get("eval") == Some(&Obstacle::Lacking) {
             return Ok(());
         }
-        let by = Boot::now() + step;
+        let by = BootInstant::now() + step;
         for (name, err) in self.request((Purpose::Examine, None), by, |wire| probe::script_commands(wire, key))? {
             match errors::obstacle(&err) {
                 Some(obstacle) => drop(survey.obstacles.insert(name, obstacle)),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::survey::Survey;
 use crate::clock::ms;
-use crate::store::exam::{Exam, Finding};
+use crate::store::doctor::{DoctorRequest, Finding};
 use crate::text::{short, short_ms};
 use crate::timing;
 
@@ -18,7 +18,7 @@ const HEADROOM: u64 = 2;
 const TTL_STEP: u64 = 10;
 
 /// The findings about each master together with its replicas.
-pub(super) fn shard_findings(servers: &[Survey], exam: &Exam) -> Vec<Finding> {
+pub(super) fn shard_findings(servers: &[Survey], exam: &DoctorRequest) -> Vec<Finding> {
     let mut findings = Vec::new();
     for master in servers.iter().filter(|server| server.get("role") == Some("master")) {
         let replicas: Vec<_> = servers.iter().filter(|other| other.follows(master)).collect();
@@ -38,7 +38,7 @@ pub(super) fn shard_findings(servers: &[Survey], exam: &Exam) -> Vec<Finding> {
     findings
 }
 
-fn clock_gap(master: &Survey, replica: &Survey, exam: &Exam) -> Option<Finding> {
+fn clock_gap(master: &Survey, replica: &Survey, exam: &DoctorRequest) -> Option<Finding> {
     let (apart_ms, margin) = (master.clock?.apart_ms(replica.clock?), timing::margin(exam.ttl));
     let what =
         format!("a replica's clock is {} off its master's; the ttl allows {}", short_ms(apart_ms), short(margin));
@@ -47,7 +47,7 @@ fn clock_gap(master: &Survey, replica: &Survey, exam: &Exam) -> Option<Finding> 
     (apart_ms > ms(margin)).then(|| finding.on(&replica.name))
 }
 
-fn slow_failover(server: &Survey, setting: &str, exam: &Exam) -> Option<Finding> {
+fn slow_failover(server: &Survey, setting: &str, exam: &DoctorRequest) -> Option<Finding> {
     let takes_ms = server.number(setting)?.saturating_add(ELECTION_MS);
     let survived_ms = ms(timing::survived_outage(exam.ttl, exam.grace, None));
     let [takes, ttl, survived] = [takes_ms, ms(exam.ttl), survived_ms].map(short_ms);
@@ -61,7 +61,7 @@ fn slow_failover(server: &Survey, setting: &str, exam: &Exam) -> Option<Finding>
 }
 
 /// The shortest round ttl, in seconds, that survives this outage. A longer ttl may bring a longer `--kill-after`.
-fn ttl_surviving(outage_ms: u64, exam: &Exam) -> Option<u64> {
+fn ttl_surviving(outage_ms: u64, exam: &DoctorRequest) -> Option<u64> {
     let survives =
         |ttl: &Duration| ms(timing::survived_outage(*ttl, exam.grace.max(timing::grace(*ttl)), None)) >= outage_ms;
     let mut round = (1..=timing::GREATEST_TTL.as_secs() / TTL_STEP).map(|steps| Duration::from_secs(steps * TTL_STEP));
@@ -69,7 +69,7 @@ fn ttl_surviving(outage_ms: u64, exam: &Exam) -> Option<u64> {
 }
 
 /// The findings about the sentinels that answered, of `named` in the URL.
-pub(super) fn sentinel_findings(sentinels: &[Survey], named: usize, exam: &Exam) -> Vec<Finding> {
+pub(super) fn sentinel_findings(sentinels: &[Survey], named: usize, exam: &DoctorRequest) -> Vec<Finding> {
     let mut findings = Vec::new();
     for sentinel in sentinels {
         findings.extend(head_count(sentinel, named).map(|finding| finding.on(&sentinel.name)));
@@ -102,7 +102,7 @@ fn head_count(sentinel: &Survey, named: usize) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::exam::Offset;
+    use crate::store::doctor::Offset;
 
     fn server(info: &str, machine: &str, ahead_ms: i64) -> Survey {
         let clock = Some(Offset { ahead_ms, error_ms: 2 });
@@ -116,7 +116,7 @@ mod tests {
         let found = |id: &str, machine, ahead_ms| {
             let replica = server(&format!("role:slave master_replid:{id}"), machine, ahead_ms);
             let servers = [server("role:master master_replid:a connected_slaves:1", "db1", 100), replica];
-            shard_findings(&servers, &Exam::example()).iter().map(|finding| finding.check).collect::<Vec<_>>()
+            shard_findings(&servers, &DoctorRequest::example()).iter().map(|finding| finding.check).collect::<Vec<_>>()
         };
         // 100 + a margin of 302 + twice the error.
         assert!(found("a", "db2", 406).is_empty() && found("b", "db1", 407).is_empty());
@@ -127,7 +127,7 @@ mod tests {
     fn the_advised_ttl_ends_the_finding() {
         let fix = |detection_ms: u64, ttl| {
             let ttl = Duration::from_secs(ttl);
-            let exam = Exam { ttl, grace: timing::grace(ttl), ..Exam::example() };
+            let exam = DoctorRequest { ttl, grace: timing::grace(ttl), ..DoctorRequest::example() };
             slow_failover(&server(&format!("limit:{detection_ms}"), "", 0), "limit", &exam).map(|finding| finding.fix)
         };
         for (detection_ms, ttl) in [(1000, 20), (15_000, 70), (30_000, 110)] {
@@ -150,7 +150,7 @@ mod tests {
             ("down-after-milliseconds:30000", "a failover takes about 32s, and a ttl of 30s survives an outage of 12s"),
         ] {
             let sentinels = [server(GOOD, "", 0), server(&format!("{GOOD} {change}"), "", 0)];
-            let found = sentinel_findings(&sentinels, 3, &Exam::example());
+            let found = sentinel_findings(&sentinels, 3, &DoctorRequest::example());
             assert_eq!(found.into_iter().map(|finding| finding.what).collect::<String>(), expected);
         }
     }

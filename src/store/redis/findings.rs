@@ -8,7 +8,7 @@ use super::errors::{BYPASS_PROXY, Obstacle};
 use super::survey::{Survey, THIS_HOST};
 use super::{acl, rights};
 use crate::store::StoreError;
-use crate::store::exam::{Checkup, Exam, Finding};
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::text::{quoted, short, size};
 
 /// Memory or client slots are nearly used up when less than one part in this many is left.
@@ -16,7 +16,7 @@ const RESERVE: u64 = 10;
 
 /// How jobs use the store.
 pub(super) struct Usage<'a> {
-    pub(super) exam: &'a Exam,
+    pub(super) exam: &'a DoctorRequest,
     pub(super) user: Option<String>,
     /// `--wait-replicas`.
     pub(super) replicas: u32,
@@ -41,7 +41,7 @@ impl Survey {
         }
     }
 
-    pub(super) fn checkup(&self, usage: &Usage<'_>) -> Checkup {
+    pub(super) fn checkup(&self, usage: &Usage<'_>) -> DoctorReport {
         let sit_out = usage.exam.sit_out.filter(|time| !time.is_zero());
         let findings = [
             self.version(),
@@ -61,7 +61,7 @@ impl Survey {
         ];
         let findings = findings.into_iter().flatten().chain(self.missing_protections(usage));
         let findings = findings.map(|finding| finding.on(&self.name)).collect();
-        Checkup { nodes: vec![self.node()], findings, blind: self.blindness(usage) }
+        DoctorReport { nodes: vec![self.node()], findings, blind: self.blindness(usage) }
     }
 
     fn blindness(&self, usage: &Usage<'_>) -> Option<StoreError> {
@@ -218,7 +218,7 @@ mod tests {
     /// The names of the findings; notes are in parentheses.
     fn found(survey: &Survey, replicas: u32, grace_seconds: u64) -> String {
         let recovery_grace = Duration::from_secs(grace_seconds);
-        let usage = Usage { exam: &Exam::example(), user: None, replicas, recovery_grace, routing: None };
+        let usage = Usage { exam: &DoctorRequest::example(), user: None, replicas, recovery_grace, routing: None };
         let name = |one: &Finding| if one.is_problem { one.check.into() } else { format!("({})", one.check) };
         survey.checkup(&usage).findings.iter().map(name).collect::<Vec<_>>().join(" ")
     }

@@ -11,15 +11,15 @@ use super::rights::Purpose;
 use super::script::{items, key_of, side_key, text};
 use super::wire::Wire;
 use super::{Redis, list, look};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
+use crate::history::{History, LogEntry, LogEvent, RunResult};
 use crate::key::Key;
-use crate::log::{History, LogEntry, LogEvent, RunResult};
-use crate::store::{Find, Listed, Look, Reply, glob};
+use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob};
 
 /// The most entries per key in a shared exchange: 16 keys × 512 × 1.5 KiB are 12 MiB. A longer log is read alone.
 const TOGETHER: usize = 512;
 
-pub(super) fn history(store: &mut Redis, keys: &[Key], newest: usize, by: Boot) -> Reply<Vec<History>> {
+pub(super) fn history(store: &mut Redis, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
     let most = if keys.len() == 1 { newest } else { newest.min(TOGETHER) };
     let mut all = store.look_at((Purpose::History, keys.first()), by, |wire, mode| {
         let first = exchange(wire, *mode, keys, most);
@@ -93,8 +93,8 @@ pub(super) fn search(
     store: &mut Redis,
     pattern: Option<&str>,
     step: Duration,
-    each: &mut dyn FnMut(Find) -> bool,
-) -> Reply<()> {
+    each: &mut dyn FnMut(SearchEvent) -> bool,
+) -> StoreResult<()> {
     let (mut seen, mut cursor) = (HashSet::new(), "0".to_owned());
     let is_wanted = |key: &Key| pattern.is_none_or(|glob| glob::matches(glob.as_bytes(), key.as_str().as_bytes()));
     for searched in (0..).step_by(list::STEP) {
@@ -102,8 +102,8 @@ pub(super) fn search(
         let names = names.iter().filter_map(|name| str::from_utf8(name).ok());
         let keys = names.filter_map(|name| key_of(name, "log").or_else(|| key_of(name, "log-totals")));
         let fresh = keys.filter(|key| is_wanted(key) && seen.insert(key.clone()));
-        let finds = fresh.map(|key| Find::Key(Box::new(Listed { key, look: Look::default() })));
-        if !finds.chain([Find::Searched(searched, None)]).all(&mut *each) || next == "0" {
+        let finds = fresh.map(|key| SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() })));
+        if !finds.chain([SearchEvent::Searched(searched, None)]).all(&mut *each) || next == "0" {
             break;
         }
         cursor = next;

@@ -16,10 +16,10 @@ use super::watch::Watch;
 use super::wire::Wire;
 use super::{ClaimState, Redis};
 use crate::claim::{ClaimId, Entry};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::stream::Abort;
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::timing::HOLDER_CHECK;
 
 /// The rest after two reported changes within this time that left the claims in place: every shared holder hears of
@@ -49,9 +49,9 @@ impl PresenceRead {
 
 impl Redis {
     /// Whether [`Redis::track_holders`] can wait for these claims. Opens the tracking connection if need be.
-    pub(super) fn can_track(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<bool> {
+    pub(super) fn can_track(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<bool> {
         let all_hold = claims.iter().all(|(_, id)| self.holds(*id));
-        if claims.is_empty() || !all_hold || self.fallback.is_on(Boot::now()) {
+        if claims.is_empty() || !all_hold || self.fallback.is_on(BootInstant::now()) {
             return Ok(false);
         }
         if matches!(self.tracker, Watch::Unset) && self.has_time(until) {
@@ -62,16 +62,20 @@ impl Redis {
     }
 
     /// Waits until one of these holders is woken or is not stored any more, and returns it, or until `until`.
-    pub(super) fn track_holders(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    pub(super) fn track_holders(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
         let mut was_told = false;
-        let mut rests_until = Boot::now();
+        let mut rests_until = BootInstant::now();
         while self.has_time(until) {
             if let Some(id) = self.read_tracked(claims, until)? {
                 return Ok(Some(id));
             }
             if was_told {
-                let is_repeated = Boot::now() < rests_until;
-                rests_until = Boot::now() + AFTER_OTHERS_CHANGES;
+                let is_repeated = BootInstant::now() < rests_until;
+                rests_until = BootInstant::now() + AFTER_OTHERS_CHANGES;
                 if is_repeated {
                     sleep(&self.cancel, until.min(rests_until))?;
                 }
@@ -83,7 +87,7 @@ impl Redis {
                 }
             }
             let Watch::Tracking(wire, _) = &mut self.tracker else { return Ok(None) };
-            was_told = match wire.await_push(until.min(Boot::now() + HOLDER_CHECK)) {
+            was_told = match wire.await_push(until.min(BootInstant::now() + HOLDER_CHECK)) {
                 Ok(()) => true,
                 Err(Abort::Late) => false,
                 Err(Abort::Cancelled) => return Err(StoreError::Cancelled),
@@ -93,7 +97,11 @@ impl Redis {
     }
 
     /// The first of the holders among `claims` that is not stored any more.
-    pub(super) fn missing_holder(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    pub(super) fn missing_holder(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
         let reads = self.presence_reads(claims);
         if reads.is_empty() || !self.has_time(until) {
             return Ok(None);
@@ -110,7 +118,7 @@ impl Redis {
     }
 
     /// Gives up a holder's second connection, to replace a first one that is lost while new ones are refused.
-    pub(super) fn take_second_connection(&mut self, by: Boot) -> Option<Wire> {
+    pub(super) fn take_second_connection(&mut self, by: BootInstant) -> Option<Wire> {
         let Watch::Tracking(mut wire, _) = mem::replace(&mut self.tracker, Watch::Unset) else {
             return self.listener.take().filter(|wire| !wire.is_stale());
         };
@@ -152,7 +160,7 @@ impl Redis {
 
     /// Reads the entries and the wake lists, which makes the server report their next change. Returns a claim that
     /// was woken or is missing.
-    fn read_tracked(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn read_tracked(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         let by = until.min(self.check_ends());
         let reads = self.presence_reads(claims);
         let Watch::Tracking(wire, _) = &mut self.tracker else { return Ok(None) };
@@ -184,13 +192,13 @@ impl Redis {
     }
 
     /// Whether a read would be answered before the next renewal is due.
-    fn has_time(&self, until: Boot) -> bool {
+    fn has_time(&self, until: BootInstant) -> bool {
         until.left() > LEAST_WAIT + self.spare()
     }
 
     /// When a read that is sent now times out.
-    pub(super) fn check_ends(&self) -> Boot {
-        Boot::now() + HOLDER_CHECK + self.spare() * 3
+    pub(super) fn check_ends(&self) -> BootInstant {
+        BootInstant::now() + HOLDER_CHECK + self.spare() * 3
     }
 }
 

@@ -8,9 +8,9 @@ use redis::{ConnectionLike as _, cmd};
 use super::errors::BYPASS_PROXY;
 use super::rights::Purpose;
 use super::{Membership, Redis, look, script};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Find, Listed, Reply, StoreError, glob};
+use crate::store::{Listed, SearchEvent, StoreError, StoreResult, glob};
 
 /// Keys per SCAN: about a millisecond of server time (measured: 2.9 ms per 1,000 of a million, on two busy cores).
 pub(super) const STEP: usize = 250;
@@ -34,7 +34,7 @@ pub(super) struct Tally {
 
 impl Tally {
     /// Fails if this user could read none of the keys that were found.
-    pub(super) fn result(self) -> Reply<()> {
+    pub(super) fn result(self) -> StoreResult<()> {
         self.refused.filter(|_| !self.any_readable).map_or(Ok(()), Err)
     }
 }
@@ -43,8 +43,8 @@ pub(super) fn search(
     store: &mut Redis,
     pattern: Option<&str>,
     step: Duration,
-    each: &mut dyn FnMut(Find) -> bool,
-) -> Reply<()> {
+    each: &mut dyn FnMut(SearchEvent) -> bool,
+) -> StoreResult<()> {
     let mut tally = Tally::default();
     if search_node(store, pattern, step, &mut tally, each)? { tally.result() } else { Ok(()) }
 }
@@ -55,8 +55,8 @@ pub(super) fn search_node(
     pattern: Option<&str>,
     step: Duration,
     tally: &mut Tally,
-    each: &mut dyn FnMut(Find) -> bool,
-) -> Reply<bool> {
+    each: &mut dyn FnMut(SearchEvent) -> bool,
+) -> StoreResult<bool> {
     let mut seen = HashSet::new();
     let mut cursor = "0".to_owned();
     let mut total = None;
@@ -66,7 +66,7 @@ pub(super) fn search_node(
         if searched == FEW && store.membership == Membership::Alone {
             total = size(store, step)?;
         }
-        if !each(Find::Searched(searched, total)) {
+        if !each(SearchEvent::Searched(searched, total)) {
             return Ok(false);
         }
         let (next, names) = scan(store, &cursor, "*:rlock1:token*", step)?;
@@ -74,7 +74,7 @@ pub(super) fn search_node(
         // SCAN may return a key twice.
         let fresh: Vec<Key> = keys.filter(|key| is_wanted(key) && seen.insert(key.clone())).collect();
         for keys in fresh.chunks(LOOKS) {
-            let looks = store.look_at((Purpose::Look, keys.first()), Boot::now() + step, |wire, mode| {
+            let looks = store.look_at((Purpose::Look, keys.first()), BootInstant::now() + step, |wire, mode| {
                 look::look(wire, mode, keys)
             })?;
             for (key, look) in keys.iter().zip(looks) {
@@ -88,7 +88,7 @@ pub(super) fn search_node(
                     Err(error @ StoreError::Refused(_)) => tally.refused = Some(error),
                     Ok(look) if look.is_unknown() => {}
                     look => {
-                        if !each(Find::Key(Box::new(Listed { key: key.clone(), look: look? }))) {
+                        if !each(SearchEvent::Key(Box::new(Listed { key: key.clone(), look: look? }))) {
                             return Ok(false);
                         }
                     }
@@ -105,10 +105,10 @@ pub(super) fn search_node(
 
 /// One SCAN: returns the next cursor and the names found. A dying server also closes connections, so a repeated close
 /// counts against SCAN only if the connection worked just before.
-pub(super) fn scan(store: &mut Redis, cursor: &str, glob: &str, step: Duration) -> Reply<(String, Vec<Vec<u8>>)> {
+pub(super) fn scan(store: &mut Redis, cursor: &str, glob: &str, step: Duration) -> StoreResult<(String, Vec<Vec<u8>>)> {
     let before = store.scans_closed;
     let mut is_closed = false;
-    let found = store.request((Purpose::List, None), Boot::now() + step, |wire| {
+    let found = store.request((Purpose::List, None), BootInstant::now() + step, |wire| {
         if before > 0 {
             // Even an error reply proves that the connection works.
             wire.req_packed_command(&cmd("PING").get_packed_command())?;
@@ -125,8 +125,8 @@ pub(super) fn scan(store: &mut Redis, cursor: &str, glob: &str, step: Duration) 
 }
 
 /// The number of keys in the database, if this user may ask for it.
-fn size(store: &mut Redis, step: Duration) -> Reply<Option<u64>> {
-    match store.request((Purpose::List, None), Boot::now() + step, |wire| cmd("DBSIZE").query(wire)) {
+fn size(store: &mut Redis, step: Duration) -> StoreResult<Option<u64>> {
+    match store.request((Purpose::List, None), BootInstant::now() + step, |wire| cmd("DBSIZE").query(wire)) {
         Err(StoreError::Refused(_) | StoreError::Config(_)) => Ok(None),
         size => size.map(Some),
     }

@@ -9,17 +9,17 @@ use redis::{RedisResult, Value, cmd};
 use super::errors::Context;
 use super::rights::Purpose;
 use super::script::{items, text};
-use super::url::Address;
+use super::url::RedisUrl;
 use super::wire::Wire;
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::{Dialer, Endpoint};
 use crate::net::reread::Rereader;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::{TlsClient, TlsFailure};
-use crate::store::members::unread;
-use crate::store::{Options, Reply, StoreError};
+use crate::store::endpoints::unread;
+use crate::store::{Options, StoreError, StoreResult};
 
 /// An empty TLS client hello. A TLS server replies with an alert; plain Redis waits for the end of the line.
 const TLS_HELLO: &[u8] = b"\x16\x03\x01\x00\x04\x01\x00\x00\x00";
@@ -31,7 +31,7 @@ const TLS_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Opens logged-in connections to one server.
 pub(super) struct Connector {
-    pub(super) address: Address,
+    pub(super) address: RedisUrl,
     /// The server has answered a request, so errors that look like misconfiguration are probably transient.
     pub(super) answered: bool,
     /// Each login checks the role, since a sentinel may name a server that has been demoted.
@@ -49,7 +49,7 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    pub(super) fn new(address: Address, options: Options, cancel: Cancel) -> Self {
+    pub(super) fn new(address: RedisUrl, options: Options, cancel: Cancel) -> Self {
         let tls = address.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls), &cancel));
         let password_file = Rereader::new(&cancel);
         let dialer = Dialer::new(address.endpoint.clone(), cancel);
@@ -78,7 +78,7 @@ impl Connector {
         self.dialer.next_address();
     }
 
-    pub(super) fn connect(&mut self, by: Boot) -> Reply<Wire> {
+    pub(super) fn connect(&mut self, by: BootInstant) -> StoreResult<Wire> {
         self.password = match (&self.address.password, &self.options.password_file) {
             (None, Some(path)) => {
                 Some(self.password_file.password(path, by).map_err(|err| unread(&err, self.answered))?)
@@ -96,7 +96,7 @@ impl Connector {
     }
 
     /// Connects, with TLS if the address asks for it.
-    fn dial(&mut self, by: Boot) -> Reply<Stream> {
+    fn dial(&mut self, by: BootInstant) -> StoreResult<Stream> {
         let session = match (&mut self.tls, &self.address.endpoint) {
             (Some(tls), Endpoint::Tcp { host, .. }) => Some(tls.session(host, by).map_err(|err| unread(&err, false))?),
             _ => None,
@@ -114,8 +114,8 @@ impl Connector {
     }
 
     /// A plain port never answers a TLS hello, so a server that is silent from the start also gets a plain PING.
-    fn handshake(&mut self, stream: &mut Stream, by: Boot) -> io::Result<()> {
-        let soon = Boot::now() + TLS_SILENCE;
+    fn handshake(&mut self, stream: &mut Stream, by: BootInstant) -> io::Result<()> {
+        let soon = BootInstant::now() + TLS_SILENCE;
         if !self.answered && soon < by {
             match stream.handshake(soon) {
                 Err(err) if Abort::of(&err) == Some(Abort::Late) => {
@@ -131,14 +131,14 @@ impl Connector {
     }
 
     /// The first bytes of the reply to `request` on a connection of its own.
-    fn probe(&mut self, request: &[u8], by: Boot) -> Option<[u8; 2]> {
-        let mut stream = self.dialer.dial(by.min(Boot::now() + TLS_PROBE_TIMEOUT)).ok()?;
+    fn probe(&mut self, request: &[u8], by: BootInstant) -> Option<[u8; 2]> {
+        let mut stream = self.dialer.dial(by.min(BootInstant::now() + TLS_PROBE_TIMEOUT)).ok()?;
         let mut reply = [0; 2];
         stream.write_all(request).and_then(|()| stream.read_exact(&mut reply)).ok().map(|()| reply)
     }
 
     /// Probes, once, a server that accepts connections but has never answered: most TLS servers just hang up on plain text.
-    pub(super) fn wants_tls(&mut self, by: Boot) -> bool {
+    pub(super) fn wants_tls(&mut self, by: BootInstant) -> bool {
         if self.answered || self.tls.is_some() || self.probed != Some(false) {
             return false;
         }
@@ -170,7 +170,7 @@ impl Connector {
         replies.into_iter().try_for_each(|reply| reply.extract_error().map(drop)).map(|()| role)
     }
 
-    fn check_role(&self, role: Value) -> Reply<()> {
+    fn check_role(&self, role: Value) -> StoreResult<()> {
         let role = role.extract_error().map_err(|err| self.context(None, Purpose::CheckRole).explain(&err, None))?;
         if items(&role).first().and_then(text).as_deref() == Some("master") {
             return Ok(());

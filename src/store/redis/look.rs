@@ -11,14 +11,14 @@ use super::script::{self, LONGEST_VALUE, Stored, items, side_key, text};
 use super::wire::Wire;
 use crate::claim::{ClaimId, Entry};
 use crate::key::Key;
-use crate::store::{Foreign, Look};
+use crate::store::{Foreign, KeyStatus};
 
 /// How many times a key is reread if it keeps changing between reads.
 const MOST_READS: usize = 8;
 
 /// Returns one result per key; an error reply (such as NOPERM) affects only its key. Switches `mode` if only the other
 /// one is accepted.
-pub(super) fn look(wire: &mut Wire, mode: &mut ReadMode, keys: &[Key]) -> RedisResult<Vec<RedisResult<Look>>> {
+pub(super) fn look(wire: &mut Wire, mode: &mut ReadMode, keys: &[Key]) -> RedisResult<Vec<RedisResult<KeyStatus>>> {
     let mut looks = snapshot(wire, *mode, keys)?;
     if looks.iter().any(|look| mode.is_refused(look)) {
         let others = snapshot(wire, mode.other(), keys)?;
@@ -53,7 +53,7 @@ fn reads(key: &Key) -> [Cmd; 10] {
     ]
 }
 
-fn snapshot(wire: &mut Wire, mode: ReadMode, keys: &[Key]) -> RedisResult<Vec<RedisResult<Look>>> {
+fn snapshot(wire: &mut Wire, mode: ReadMode, keys: &[Key]) -> RedisResult<Vec<RedisResult<KeyStatus>>> {
     if mode == ReadMode::Script {
         let asks: Vec<_> = keys.iter().map(|key| (key, reads(key).to_vec())).collect();
         let answers = read(wire, mode, &asks)?;
@@ -66,7 +66,7 @@ fn snapshot(wire: &mut Wire, mode: ReadMode, keys: &[Key]) -> RedisResult<Vec<Re
 
 /// For Redis 6.0 to 7.2, which refuse to queue anything in a MULTI when out of memory. Two identical reads in a row
 /// count as a snapshot; a key that keeps changing is shown as last read.
-fn snapshot_without_multi(wire: &mut Wire, key: &Key) -> RedisResult<RedisResult<Look>> {
+fn snapshot_without_multi(wire: &mut Wire, key: &Key) -> RedisResult<RedisResult<KeyStatus>> {
     let reads = reads(key);
     let mut read = wire.pipeline(&reads)?;
     for _ in 0..MOST_READS {
@@ -80,7 +80,7 @@ fn snapshot_without_multi(wire: &mut Wire, key: &Key) -> RedisResult<RedisResult
 }
 
 /// Decodes the replies to reads outside a MULTI.
-fn decode_plain(answers: &[Value]) -> RedisResult<Look> {
+fn decode_plain(answers: &[Value]) -> RedisResult<KeyStatus> {
     let refused = answers.iter().find_map(|answer| match answer {
         Value::ServerError(err) if err.code() != "WRONGTYPE" => Some(err.clone()),
         _ => None,
@@ -88,7 +88,7 @@ fn decode_plain(answers: &[Value]) -> RedisResult<Look> {
     refused.map_or_else(|| decode(answers), |err| Err(err.into()))
 }
 
-fn decode_multi(answers: &[Value]) -> RedisResult<Look> {
+fn decode_multi(answers: &[Value]) -> RedisResult<KeyStatus> {
     // A queued command's error says more than the EXECABORT that follows it.
     match answers.iter().find(|answer| matches!(answer, Value::ServerError(_))).or(answers.last()) {
         Some(Value::ServerError(err)) => Err(err.clone().into()),
@@ -96,14 +96,17 @@ fn decode_multi(answers: &[Value]) -> RedisResult<Look> {
     }
 }
 
-fn decode(values: &[Value]) -> RedisResult<Look> {
+fn decode(values: &[Value]) -> RedisResult<KeyStatus> {
     let [time, kind, pttl, length, value, token, holders, queue, waiters, pins] = values else {
         return Err(malformed());
     };
     let (Some((now_ms, kind)), &Value::Int(pttl)) = (now(time).zip(text(kind)), pttl) else { return Err(malformed()) };
     let left = u64::try_from(pttl).ok().map(Duration::from_millis);
-    let mut look =
-        Look { now_ms, number: text(token).and_then(|text| text.parse().ok()).unwrap_or(0), ..Look::default() };
+    let mut look = KeyStatus {
+        now_ms,
+        number: text(token).and_then(|text| text.parse().ok()).unwrap_or(0),
+        ..KeyStatus::default()
+    };
     let foreign =
         |what: &str| Foreign { kind: kind.to_string(), what: what.into(), value: Vec::new(), left, seen: Vec::new() };
     let mut waiting: HashMap<_, _> = entries(waiters).flatten().map(|entry| (entry.id, entry)).collect();
@@ -138,7 +141,7 @@ fn decode(values: &[Value]) -> RedisResult<Look> {
 }
 
 /// The reads that depend on the snapshot: which holders are condemned, and what a foreign non-string value is.
-fn add_details(wire: &mut Wire, mode: ReadMode, keys: &[Key], looks: &mut [RedisResult<Look>]) -> RedisResult<()> {
+fn add_details(wire: &mut Wire, mode: ReadMode, keys: &[Key], looks: &mut [RedisResult<KeyStatus>]) -> RedisResult<()> {
     let mut asks = Vec::new();
     for (key, look) in keys.iter().zip(looks.iter()) {
         let Ok(look) = look else { continue };

@@ -16,8 +16,8 @@ use std::time::Duration;
 use redis::Value;
 
 use super::script::{Call, RECOVERY_KEYS, entry, entry_text, items, side_key, text};
-use crate::claim::{Answer, ClaimId, Entry, Op, Renewal, Said};
-use crate::clock::{Boot, ms};
+use crate::claim::{AcquireResult, ClaimId, Entry, Op, OpResult, RenewResult};
+use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 
 /// The most arguments of an operation, its name included.
@@ -133,14 +133,14 @@ pub struct Witnesses(HashMap<ClaimId, ClaimWitness>);
 struct ClaimWitness {
     witness: Witness,
     /// For a holder: the end of its lease.
-    ends: Option<Boot>,
+    ends: Option<BootInstant>,
     /// When it was last reclaimed without proof, and how many times in a row.
-    unproven: Option<(Boot, u32)>,
+    unproven: Option<(BootInstant, u32)>,
 }
 
 impl Witnesses {
     /// The witness for a request of claim `id` that is sent at `now`.
-    pub fn of(&self, id: ClaimId, now: Boot) -> Option<&Witness> {
+    pub fn of(&self, id: ClaimId, now: BootInstant) -> Option<&Witness> {
         self.0.get(&id).filter(|known| known.ends.is_none_or(|ends| now < ends)).map(|known| &known.witness)
     }
 
@@ -150,7 +150,7 @@ impl Witnesses {
 
     /// Takes the reply to `op`, which was sent at `sent` and run at the server's `now_ms`. Returns the answer for the
     /// caller. A reply that puts the operation off must not be passed here.
-    pub fn heard(&mut self, op: &Op, sent: Boot, now_ms: u64, envelope: &Envelope, said: Said) -> Said {
+    pub fn heard(&mut self, op: &Op, sent: BootInstant, now_ms: u64, envelope: &Envelope, said: OpResult) -> OpResult {
         let before = self.0.remove(&op.id());
         let mut unproven = before.and_then(|known| known.unproven);
         if envelope.reclaim == Reclaim::Unproven {
@@ -164,18 +164,21 @@ impl Witnesses {
         if let Some(own) = &envelope.own {
             let left = Duration::from_millis(own.until_ms.saturating_sub(now_ms));
             remember(WitnessKind::Own, 1, vec![own.clone()], Some(sent + left));
-        } else if let Said::Ask(Answer::Waiting { count, holders, .. }) = &said {
+        } else if let OpResult::Ask(AcquireResult::Waiting { count, holders, .. }) = &said {
             let kind = if envelope.awaited_ms > 0 { WitnessKind::Recovering } else { WitnessKind::Seen };
             remember(kind, *count, holders.clone(), None);
         }
         match (op, said) {
-            (Op::Renew(_), Said::Renew(Renewal::Renewed { .. }))
+            (Op::Renew(_), OpResult::Renew(RenewResult::Renewed { .. }))
                 if unproven.is_some_and(|(_, count)| count >= MOST_UNPROVEN) =>
             {
-                Said::Renew(Renewal::Gone)
+                OpResult::Renew(RenewResult::Gone)
             }
-            (Op::Renew(_), Said::Renew(Renewal::Renewed { left_ms, restored })) => {
-                Said::Renew(Renewal::Renewed { left_ms, restored: restored || envelope.reclaim != Reclaim::None })
+            (Op::Renew(_), OpResult::Renew(RenewResult::Renewed { left_ms, restored })) => {
+                OpResult::Renew(RenewResult::Renewed {
+                    left_ms,
+                    restored: restored || envelope.reclaim != Reclaim::None,
+                })
             }
             (_, said) => said,
         }

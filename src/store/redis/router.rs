@@ -14,16 +14,19 @@ use super::topology::{Redirect, Topology, slot};
 use super::wait::sleep;
 use super::watch::Watch;
 use super::{Membership, Redis, acl, list};
-use crate::claim::{ClaimId, Op, Said};
-use crate::clock::{self, Boot};
+use crate::claim::{ClaimId, Op, OpResult};
+use crate::clock::{self, BootInstant};
 use crate::exit::Error;
+use crate::history::{History, LogEntry};
 use crate::key::Key;
-use crate::log::{History, LogEntry};
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
-use crate::store::exam::{Checkup, Exam};
-use crate::store::{Can, Find, Foreign, Line, Listed, Look, Options, Recovery, Reply, Site, Store, StoreError};
+use crate::store::doctor::{DoctorReport, DoctorRequest};
+use crate::store::{
+    Capabilities, ConnectionState, Foreign, KeyStatus, Listed, Options, Recovery, SearchEvent, Store, StoreError,
+    StoreResult, StoreUrl,
+};
 use crate::text::quoted;
 
 /// How long the sentinels' answer is trusted: a replaced master takes writes until they get round to demoting it. Less
@@ -48,14 +51,14 @@ struct Router {
     discovery: Option<Discovery>,
     topology: Topology,
     /// When the topology was last asked for.
-    checked: Boot,
+    checked: BootInstant,
     trust: Trust,
     /// The last operation was an ask, and was held back from a master that is being replaced.
     is_failing_over: bool,
     /// A claim without a process was asked for, which could not reclaim a grant from a master that is being replaced.
     asks_all: bool,
     /// When the masters last changed.
-    switched: Option<Boot>,
+    switched: Option<BootInstant>,
     /// The masters that were used, the most recent first.
     nodes: Vec<Redis>,
 }
@@ -98,17 +101,17 @@ impl Router {
     }
 
     /// Asks for the topology, and adopts it unless its epoch is below `least_epoch`.
-    fn refresh(&mut self, least_epoch: u64, by: Boot) -> Reply<()> {
+    fn refresh(&mut self, least_epoch: u64, by: BootInstant) -> StoreResult<()> {
         let discovery = self.discovery.take().map_or_else(|| Discovery::new(&self.deployment, &self.options), Ok)?;
         let found = self.discovery.insert(discovery).topology(self.asks_all, &self.cancel, by);
         if !matches!(found, Err(StoreError::Cancelled)) {
-            self.checked = Boot::now();
+            self.checked = BootInstant::now();
         }
         let found = found?;
         if found.epoch >= least_epoch {
             let (old, new) = (self.topology.masters(), found.masters());
             if old.iter().any(|master| !new.contains(master)) {
-                self.switched = Some(Boot::now());
+                self.switched = Some(BootInstant::now());
             }
             // The most recent node stays, without its connections: its successor inherits its round trip.
             let mut is_first = true;
@@ -127,7 +130,7 @@ impl Router {
 
     /// The master of `slot`. Checking a known one takes only part of the time until `by`, and may fail: a lock must
     /// outlive the sentinels.
-    fn locate(&mut self, slot: u16, by: Boot) -> Reply<Endpoint> {
+    fn locate(&mut self, slot: u16, by: BootInstant) -> StoreResult<Endpoint> {
         let trust = mem::replace(&mut self.trust, Trust::Usual);
         if let Some(master) = self.topology.master(slot) {
             let is_lost = |node: &Redis| node.connector.address.endpoint == *master && !node.line().is_up;
@@ -135,9 +138,9 @@ impl Router {
                 Ok(())
             } else if trust == Trust::Suspect || self.nodes.iter().any(is_lost) {
                 // Any epoch counts here: sentinels that were set up anew start again at 0.
-                self.refresh(0, Boot::now() + by.left() / 2)
-            } else if !self.is_cluster() && Boot::now().since(self.checked) > TRUSTED {
-                self.refresh(self.topology.epoch, Boot::now() + LONGEST_CHECK.min(by.left() / 3))
+                self.refresh(0, BootInstant::now() + by.left() / 2)
+            } else if !self.is_cluster() && BootInstant::now().since(self.checked) > TRUSTED {
+                self.refresh(self.topology.epoch, BootInstant::now() + LONGEST_CHECK.min(by.left() / 3))
             } else {
                 Ok(())
             };
@@ -153,7 +156,12 @@ impl Router {
 
     /// Runs `send` on the master of `key`, following redirects and failovers. A request that may have been executed is
     /// never repeated here: the caller must know, or it would take a repeated release for a lost lock.
-    fn route<T>(&mut self, key: &Key, by: Boot, send: impl FnMut(&mut Redis) -> Reply<T>) -> Reply<T> {
+    fn route<T>(
+        &mut self,
+        key: &Key,
+        by: BootInstant,
+        send: impl FnMut(&mut Redis) -> StoreResult<T>,
+    ) -> StoreResult<T> {
         self.route_request(key, false, by, send)
     }
 
@@ -165,23 +173,23 @@ impl Router {
         &mut self,
         key: &Key,
         is_ask: bool,
-        by: Boot,
-        mut send: impl FnMut(&mut Redis) -> Reply<T>,
-    ) -> Reply<T> {
-        let (slot, began) = (slot(key), Boot::now());
+        by: BootInstant,
+        mut send: impl FnMut(&mut Redis) -> StoreResult<T>,
+    ) -> StoreResult<T> {
+        let (slot, began) = (slot(key), BootInstant::now());
         let mut master = self.locate(slot, by)?;
         self.is_failing_over = is_ask && self.topology.is_being_replaced;
         if self.is_failing_over {
             let what = format!("the sentinels of {} are replacing its master", self.deployment);
             return Err(StoreError::Unavailable(what));
         }
-        let was_slow = Boot::now().since(began) > by.since(began) / 4;
+        let was_slow = BootInstant::now().since(began) > by.since(began) / 4;
         for pause in PAUSES_MS.map(Duration::from_millis) {
             if !pause.is_zero() {
                 if by.left() < pause * 2 {
                     break;
                 }
-                sleep(&self.cancel, Boot::now() + pause)?;
+                sleep(&self.cancel, BootInstant::now() + pause)?;
             }
             let (error, redirect) = match self.try_at(&master, key, by, &mut send) {
                 Ok(reply) => return Ok(reply),
@@ -190,7 +198,7 @@ impl Router {
             match (error, redirect) {
                 (StoreError::Unavailable(_), Some(Redirect::Moved(target))) => {
                     self.topology.assign(slot, target.clone());
-                    (master, self.switched) = (target, Some(Boot::now()));
+                    (master, self.switched) = (target, Some(BootInstant::now()));
                 }
                 (StoreError::Unavailable(_), Some(_)) => {}
                 (error @ (StoreError::Unavailable(_) | StoreError::NotReplicated(_)), _) => {
@@ -217,9 +225,13 @@ impl Router {
     }
 
     /// Calls `visit` for one master after another while it returns true. Returns whether it always did.
-    fn on_all_masters(&mut self, step: Duration, mut visit: impl FnMut(&mut Redis) -> Reply<bool>) -> Reply<bool> {
+    fn on_all_masters(
+        &mut self,
+        step: Duration,
+        mut visit: impl FnMut(&mut Redis) -> StoreResult<bool>,
+    ) -> StoreResult<bool> {
         // SCAN is never redirected, so nothing else would reveal a new master.
-        self.refresh(0, Boot::now() + step)?;
+        self.refresh(0, BootInstant::now() + step)?;
         for master in self.topology.masters() {
             if !visit(self.node(&master))? {
                 return Ok(false);
@@ -234,30 +246,34 @@ impl Store for Router {
         self.deployment.to_string()
     }
 
-    fn can(&self) -> Can {
+    fn can(&self) -> Capabilities {
         self.deployment.data.open(&self.options, &self.cancel).can()
     }
 
-    fn line(&self) -> Line {
-        self.nodes.first().map_or_else(|| Line { now_ms: clock::wall_ms(), ..Line::default() }, Redis::line)
+    fn line(&self) -> ConnectionState {
+        self.nodes
+            .first()
+            .map_or_else(|| ConnectionState { now_ms: clock::wall_ms(), ..ConnectionState::default() }, Redis::line)
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: Boot) -> Reply<Said> {
+    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
         self.obey_noted(key, op, None, by)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: Boot) -> Reply<Said> {
+    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
         self.asks_all |= matches!(op, Op::Ask(ask) if !ask.process);
         match self.route_request(key, matches!(op, Op::Ask(_)), by, |node| node.obey_noted(key, op, note, by)) {
             // Worth a retry, or every failover would turn waiters away.
-            Err(StoreError::NotReplicated(text)) if self.switched.is_some_and(|at| Boot::now() < at + SETTLING) => {
+            Err(StoreError::NotReplicated(text))
+                if self.switched.is_some_and(|at| BootInstant::now() < at + SETTLING) =>
+            {
                 Err(StoreError::Indeterminate(text))
             }
             said => said,
         }
     }
 
-    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         match self.listen_and_follow(claims, until) {
             Err(StoreError::HostExhausted(_)) if self.free_descriptor() => self.wait(claims, until),
             Err(error) if error.is_transient() => {
@@ -268,25 +284,30 @@ impl Store for Router {
         }
     }
 
-    fn look(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         self.route(key, by, |node| node.look(key, by))
     }
 
-    fn search(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         let mut tally = Tally::default();
         if !self.on_all_masters(step, |node| list::search_node(node, pattern, step, &mut tally, each))? {
             return Ok(());
         }
         for key in mem::take(&mut tally.redirected) {
-            let look = self.look(&key, Boot::now() + step)?;
-            if !look.is_unknown() && !each(Find::Key(Box::new(Listed { key, look }))) {
+            let look = self.look(&key, BootInstant::now() + step)?;
+            if !look.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look }))) {
                 return Ok(());
             }
         }
         tally.result()
     }
 
-    fn history(&mut self, keys: &[Key], newest: usize, by: Boot) -> Reply<Vec<History>> {
+    fn history(&mut self, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
         // A redirect is about one key.
         let together = if self.is_cluster() { 1 } else { usize::MAX };
         let mut all = Vec::new();
@@ -296,7 +317,12 @@ impl Store for Router {
         Ok(all)
     }
 
-    fn search_logs(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    fn search_logs(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         let search = |node: &mut Redis| {
             let mut goes_on = true;
             node.search_logs(pattern, step, &mut |find| {
@@ -308,11 +334,11 @@ impl Store for Router {
         self.on_all_masters(step, search).map(drop)
     }
 
-    fn examine(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         self.checkup(exam, step)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: Boot) -> Reply<bool> {
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
         self.route(key, by, |node| node.remove_foreign(key, shown, by))
     }
 
@@ -335,7 +361,7 @@ impl Store for Router {
     }
 }
 
-impl Site for Deployment {
+impl StoreUrl for Deployment {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
         Box::new(Router {
             deployment: self.clone(),
@@ -344,7 +370,7 @@ impl Site for Deployment {
             cancel: cancel.clone(),
             discovery: None,
             topology: Topology::default(),
-            checked: Boot::now(),
+            checked: BootInstant::now(),
             trust: Trust::Usual,
             is_failing_over: false,
             asks_all: false,

@@ -12,10 +12,13 @@ use std::fmt;
 
 use redis::{Arg, Cmd, Value};
 
-use crate::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Limit, Op, Renew, Renewal, Said};
+use crate::claim::{
+    AcquireRequest, AcquireResult, ClaimId, Entry, Limit, Op, OpResult, ReleaseResult, RenewRequest, RenewResult,
+    RevokeResult,
+};
 use crate::clock::ms;
+use crate::history::{LogEntry, Retention, word};
 use crate::key::Key;
-use crate::log::{LogEntry, Retention, word};
 use crate::store::Ballot;
 use crate::text::cut;
 
@@ -89,10 +92,10 @@ impl Call {
         let empty = Self { keys, retention: Retention::default(), note: String::new(), args: Vec::new() };
         let call = |name: &str, ttl_ms: &u64| empty.with(&name).with(&op.id()).with(ttl_ms);
         match op {
-            Op::Ask(Ask { limit, ttl_ms, process, wait, record, .. }) => {
+            Op::Ask(AcquireRequest { limit, ttl_ms, process, wait, record, .. }) => {
                 call("ask", ttl_ms).with_claim(*limit, *process, record).with(&u8::from(*wait))
             }
-            Op::Renew(Renew { limit, ttl_ms, process, number, record, .. }) => {
+            Op::Renew(RenewRequest { limit, ttl_ms, process, number, record, .. }) => {
                 let number = number.map(|number| number.to_string()).unwrap_or_default();
                 call("renew", ttl_ms).with_claim(*limit, *process, record).with(&number)
             }
@@ -174,7 +177,7 @@ impl fmt::Display for Call {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptReply {
     /// The answer.
-    pub said: Said,
+    pub said: OpResult,
     /// The server's clock at the time, in milliseconds since 1970.
     pub now_ms: u64,
 }
@@ -187,31 +190,33 @@ pub fn read(op: &Op, value: &Value) -> Result<ScriptReply, String> {
     decode(items(value)).ok_or_else(|| format!("unexpected reply from the server: {}", cut(&quoted(), MOST_SHOWN)))
 }
 
-fn said(op: &Op, word: &str, all: &[Value]) -> Option<Said> {
+fn said(op: &Op, word: &str, all: &[Value]) -> Option<OpResult> {
     let count = |at| usize::try_from(number(all, at)?).ok();
     let holders = |from| all.get(from..)?.iter().map(entry).collect::<Option<_>>();
     let removed = |at| all.get(at).and_then(entry).map(Box::new);
     Some(match (op, word) {
-        (Op::Ask(_), "granted") => Said::Ask(Answer::Granted { number: number(all, 2)?, left_ms: number(all, 3)? }),
-        (Op::Ask(_), "waiting") => Said::Ask(Answer::Waiting {
+        (Op::Ask(_), "granted") => {
+            OpResult::Ask(AcquireResult::Granted { number: number(all, 2)?, left_ms: number(all, 3)? })
+        }
+        (Op::Ask(_), "waiting") => OpResult::Ask(AcquireResult::Waiting {
             position: count(2)?,
             lapse_ms: if all.get(3)? == &Value::Int(-1) { None } else { Some(number(all, 3)?) },
             count: count(4)?,
             holders: holders(5)?,
         }),
-        (Op::Ask(_), "busy") => Said::Ask(Answer::Busy { count: count(2)?, holders: holders(3)? }),
-        (Op::Ask(_), "gone") => Said::Ask(Answer::Gone),
+        (Op::Ask(_), "busy") => OpResult::Ask(AcquireResult::Busy { count: count(2)?, holders: holders(3)? }),
+        (Op::Ask(_), "gone") => OpResult::Ask(AcquireResult::Gone),
         (Op::Renew(_) | Op::Finish { .. }, "renewed") => {
-            Said::Renew(Renewal::Renewed { left_ms: number(all, 2)?, restored: number(all, 3)? == 1 })
+            OpResult::Renew(RenewResult::Renewed { left_ms: number(all, 2)?, restored: number(all, 3)? == 1 })
         }
-        (Op::Renew(_) | Op::Finish { .. }, "condemned") => Said::Renew(Renewal::Condemned),
-        (Op::Renew(_) | Op::Finish { .. }, "gone") => Said::Renew(Renewal::Gone),
-        (Op::Drop { .. }, "held") => Said::Drop(Dropped::Held(removed(2)?)),
-        (Op::Drop { .. }, "waited") => Said::Drop(Dropped::Waited(removed(2)?)),
-        (Op::Drop { .. }, "unknown") => Said::Drop(Dropped::Unknown),
-        (Op::Condemn { .. }, "marked") => Said::Condemn(Condemnation::Marked { left_ms: number(all, 2)? }),
-        (Op::Condemn { .. }, "dropped") => Said::Condemn(Condemnation::Dropped),
-        (Op::Condemn { .. }, "unknown") => Said::Condemn(Condemnation::Unknown),
+        (Op::Renew(_) | Op::Finish { .. }, "condemned") => OpResult::Renew(RenewResult::Condemned),
+        (Op::Renew(_) | Op::Finish { .. }, "gone") => OpResult::Renew(RenewResult::Gone),
+        (Op::Drop { .. }, "held") => OpResult::Drop(ReleaseResult::Held(removed(2)?)),
+        (Op::Drop { .. }, "waited") => OpResult::Drop(ReleaseResult::Waited(removed(2)?)),
+        (Op::Drop { .. }, "unknown") => OpResult::Drop(ReleaseResult::Unknown),
+        (Op::Condemn { .. }, "marked") => OpResult::Condemn(RevokeResult::Marked { left_ms: number(all, 2)? }),
+        (Op::Condemn { .. }, "dropped") => OpResult::Condemn(RevokeResult::Dropped),
+        (Op::Condemn { .. }, "unknown") => OpResult::Condemn(RevokeResult::Unknown),
         _ => return None,
     })
 }
@@ -412,8 +417,8 @@ mod tests {
     #[test]
     fn a_malformed_reply_is_an_error() {
         let (id, limit, ttl_ms, record) = (ClaimId::from_bits(1), Limit::EXCLUSIVE, 30_000, String::new());
-        let ask = Op::Ask(Ask { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
-        let renew = Op::Renew(Renew { id, limit, ttl_ms, process: true, number: None, record });
+        let ask = Op::Ask(AcquireRequest { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
+        let renew = Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, number: None, record });
         let ops = [renew, Op::Drop { id, ttl_ms }, Op::Finish { id, left_ms: 1, ttl_ms }, Op::Condemn { id, ttl_ms }];
         let word = |text: &str| Value::BulkString(text.into());
         for bad in [
@@ -434,7 +439,7 @@ mod tests {
             }
         }
         let good = Value::Array(vec![word("waiting"), Value::Int(7), Value::Int(2), Value::Int(-1), Value::Int(9)]);
-        let said = Said::Ask(Answer::Waiting { position: 2, lapse_ms: None, count: 9, holders: vec![] });
+        let said = OpResult::Ask(AcquireResult::Waiting { position: 2, lapse_ms: None, count: 9, holders: vec![] });
         assert_eq!(read(&ask, &good), Ok(ScriptReply { said, now_ms: 7 }));
         assert!(ops.iter().all(|op| read(op, &good).is_err()), "an answer to another operation");
     }
@@ -445,7 +450,7 @@ mod tests {
         let constants = format!("HEARTBEAT, WINDOW, TOMBSTONE, WEEK = {beat}, {window}, {tomb}, {}", 7 * 86_400_000);
         assert!(SOURCE.contains(&constants));
         assert!(SOURCE.contains(&format!("MANY_TRACES = 1000, {}", crate::claim::MANY_TRACES)));
-        assert!(SOURCE.contains(&crate::log::BUCKETS_MS.map(|bound| bound.to_string()).join(", ")));
+        assert!(SOURCE.contains(&crate::history::BUCKETS_MS.map(|bound| bound.to_string()).join(", ")));
         assert!(SOURCE.contains(&format!("MARKER = '{MARKER}'")));
         assert!(SOURCE.contains(&format!("LONGEST_VALUE, MOST_SHOWN = {LONGEST_VALUE}, 8")));
     }

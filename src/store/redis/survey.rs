@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::errors::Obstacle;
 use super::topology;
 use crate::net::dial::Endpoint;
-use crate::store::exam::{Examined, Offset, Tie};
+use crate::store::doctor::{Offset, ServerReport, Tie};
 
 /// The machine of a server on a unix socket or a loopback address.
 pub(super) const THIS_HOST: &str = "this host";
@@ -96,7 +96,7 @@ impl Survey {
         self.number("connected_slaves").filter(|_| !self.is_replica())
     }
 
-    pub(super) fn node(&self) -> Examined {
+    pub(super) fn node(&self) -> ServerReport {
         let text = |field| self.get(field).map(Value::from);
         let number = |field| self.number(field).map(Value::from);
         let facts = [
@@ -118,7 +118,7 @@ impl Survey {
             (Tie::Data, self.get("master_replid")),
             (Tie::Machine, Some(&*self.machine)),
         ];
-        Examined {
+        ServerReport {
             name: self.name.clone(),
             round_trip: Some(self.round_trip),
             clock: self.clock,

@@ -8,8 +8,8 @@ use super::Redis;
 use super::rights::Purpose;
 use super::script::{self, Call};
 use crate::claim::{ClaimId, Op};
-use crate::clock::Boot;
-use crate::store::Reply;
+use crate::clock::BootInstant;
+use crate::store::StoreResult;
 
 /// One release in this many, chosen by its random claim id, also sweeps.
 const SWEEP_EVERY: u128 = 16;
@@ -23,13 +23,13 @@ const TIME_LIMIT: Duration = Duration::from_millis(100);
 
 impl Redis {
     /// Call it after claim `id` was dropped from a key with pins. Best effort: the user may lack the right to SCAN.
-    pub(super) fn sweep_sometimes(&mut self, id: ClaimId, by: Boot) {
+    pub(super) fn sweep_sometimes(&mut self, id: ClaimId, by: BootInstant) {
         if id.bits().is_multiple_of(SWEEP_EVERY) {
-            let _ = self.sweep(id, by.min(Boot::now() + TIME_LIMIT));
+            let _ = self.sweep(id, by.min(BootInstant::now() + TIME_LIMIT));
         }
     }
 
-    fn sweep(&mut self, id: ClaimId, by: Boot) -> Reply<()> {
+    fn sweep(&mut self, id: ClaimId, by: BootInstant) -> StoreResult<()> {
         let (next, mut names) = self.scan_pins(u64::try_from(id.bits() >> 96).unwrap_or_default(), by)?;
         // The scan has reached the end: go on from the start, so that a small server is swept whole.
         if next == 0 {
@@ -50,7 +50,7 @@ impl Redis {
         Ok(())
     }
 
-    fn scan_pins(&mut self, cursor: u64, by: Boot) -> Reply<(u64, Vec<Vec<u8>>)> {
+    fn scan_pins(&mut self, cursor: u64, by: BootInstant) -> StoreResult<(u64, Vec<Vec<u8>>)> {
         let scan = cmd("SCAN").arg(cursor).arg("MATCH").arg("*:rlock1:pins*").arg("COUNT").arg(SCANNED).clone();
         self.request((Purpose::List, None), by, |wire| scan.query(wire))
     }

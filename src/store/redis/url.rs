@@ -10,7 +10,7 @@ use crate::text::{decode_path, quoted};
 
 /// A server, a database and a login.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Address {
+pub(crate) struct RedisUrl {
     pub(super) endpoint: Endpoint,
     /// A new connection starts in database 0.
     pub(super) db: u32,
@@ -24,7 +24,7 @@ const PORT: u16 = 6379;
 /// The kernel's 108 bytes, less the terminating NUL.
 const LONGEST_SOCKET: usize = 107;
 
-impl Address {
+impl RedisUrl {
     /// Parses the part after `redis://`. The error completes the sentence "the URL …".
     pub(crate) fn parse_tcp(rest: &str) -> Result<Self, String> {
         Self::of(UrlParts::split(rest)?, None)
@@ -103,7 +103,7 @@ impl Address {
 }
 
 /// The form used in messages: without user and password.
-impl fmt::Display for Address {
+impl fmt::Display for RedisUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.tls.is_some() { "rediss" } else { "redis" };
         match &self.endpoint {
@@ -119,7 +119,7 @@ impl fmt::Display for Address {
     }
 }
 
-impl fmt::Debug for Address {
+impl fmt::Debug for RedisUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
@@ -133,9 +133,9 @@ fn parse_db(text: &str) -> Result<u32, String> {
 mod tests {
     use super::*;
 
-    fn tcp(host: &str, port: u16, db: u32, user: Option<&str>, password: Option<&str>) -> Address {
+    fn tcp(host: &str, port: u16, db: u32, user: Option<&str>, password: Option<&str>) -> RedisUrl {
         let endpoint = Endpoint::Tcp { host: host.into(), port };
-        Address { endpoint, db, user: user.map(Into::into), password: password.map(Into::into), tls: None }
+        RedisUrl { endpoint, db, user: user.map(Into::into), password: password.map(Into::into), tls: None }
     }
 
     #[test]
@@ -153,7 +153,7 @@ mod tests {
             ("[::1]", tcp("::1", 6379, 0, None, None)),
             ("[fe80::1%25eth0]:7/1", tcp("fe80::1%eth0", 7, 1, None, None)),
         ] {
-            assert_eq!(Address::parse_tcp(text), Ok(wanted), "{text}");
+            assert_eq!(RedisUrl::parse_tcp(text), Ok(wanted), "{text}");
         }
     }
 
@@ -187,38 +187,38 @@ mod tests {
             "u:hunter2%zz@db1",
             "hunter2:hunter2:hunter2",
         ] {
-            let error = Address::parse_tcp(text).expect_err(text);
+            let error = RedisUrl::parse_tcp(text).expect_err(text);
             assert!(!error.contains("hun") && !error.contains("ter2"), "{text}: {error}");
         }
-        assert!(Address::parse_tcp("db1?protocol=resp3").unwrap_err().contains("protocol"));
-        assert!(Address::parse_tcp("db1?db=3").unwrap_err().contains("/3"));
+        assert!(RedisUrl::parse_tcp("db1?protocol=resp3").unwrap_err().contains("protocol"));
+        assert!(RedisUrl::parse_tcp("db1?db=3").unwrap_err().contains("/3"));
     }
 
     #[test]
     fn tls_files() {
-        let read = Address::parse_tls("db1/2?tls-ca=/a%20b&tls-cert=c").unwrap();
+        let read = RedisUrl::parse_tls("db1/2?tls-ca=/a%20b&tls-cert=c").unwrap();
         assert_eq!(read.tls, Some(TlsFiles { ca: Some("/a b".into()), cert: Some("c".into()), key: None }));
         for (query, why) in [("tls-ca", "without a file"), ("tls-key=a&tls-key=b", "twice"), ("tls-crt=a", "tls-crt")] {
-            assert!(Address::parse_tls(&format!("db1?{query}")).unwrap_err().contains(why), "{query}");
+            assert!(RedisUrl::parse_tls(&format!("db1?{query}")).unwrap_err().contains(why), "{query}");
         }
-        assert!(Address::parse_tcp("db1?tls-ca=a").unwrap_err().contains("rediss://"));
+        assert!(RedisUrl::parse_tcp("db1?tls-ca=a").unwrap_err().contains("rediss://"));
     }
 
     #[test]
     fn sockets() {
-        let read = Address::parse_unix("/run/a%20b.sock?db=2&user=bob&pass=p%26w").unwrap();
+        let read = RedisUrl::parse_unix("/run/a%20b.sock?db=2&user=bob&pass=p%26w").unwrap();
         assert_eq!(read.endpoint, Endpoint::Unix("/run/a b.sock".into()));
         assert_eq!((read.db, read.user.as_deref(), read.password.as_deref()), (2, Some("bob"), Some("p&w")));
         assert_eq!(read.to_string(), "unix:///run/a b.sock?db=2");
         for text in ["", "/", "run/x", "host/run/x", "/x?db=x", "/x?timeout=3", "/x#y", "/x?pass=hunter2%z"] {
-            let error = Address::parse_unix(text).expect_err(text);
+            let error = RedisUrl::parse_unix(text).expect_err(text);
             assert!(!error.contains("hunter2"), "{error}");
         }
     }
 
     #[test]
     fn a_name_has_no_login() {
-        let read = Address::parse_tcp("bob:hunter2@[::1]:7/3").unwrap();
+        let read = RedisUrl::parse_tcp("bob:hunter2@[::1]:7/3").unwrap();
         assert_eq!(read.to_string(), "redis://[::1]:7/3");
         assert_eq!(format!("{read:?}"), "redis://[::1]:7/3");
         assert!(read.password.is_some());

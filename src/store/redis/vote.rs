@@ -6,7 +6,7 @@ use redis::Value;
 
 use super::Redis;
 use super::script::{items, text};
-use super::url::Address;
+use super::url::RedisUrl;
 use crate::key::Key;
 use crate::store::StoreError;
 use crate::text::{quoted, short};
@@ -14,7 +14,7 @@ use crate::text::{quoted, short};
 const IF_DURABLE: &str = "for a trial, or with appendfsync always, add ?quorum-max-ttl=0 to a URL";
 
 /// The error for a reply in which the server declines to vote.
-pub(super) fn abstention(address: &Address, reply: &Value) -> Option<StoreError> {
+pub(super) fn abstention(address: &RedisUrl, reply: &Value) -> Option<StoreError> {
     let all = items(reply);
     match (&*text(all.first()?)?, all.get(2)) {
         // The quorum knows this error by its words.

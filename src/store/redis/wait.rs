@@ -8,12 +8,12 @@ use super::rights::Purpose;
 use super::script::{self, wake_key};
 use super::wire::Wire;
 use super::{ClaimState, Redis, errors};
-use crate::claim::{Answer, ClaimId, Op, Said};
-use crate::clock::Boot;
+use crate::claim::{AcquireResult, ClaimId, Op, OpResult};
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::stream;
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 /// A waiter's longest BLPOP. It blocks the waiter's only connection, which the final drop needs within
@@ -35,7 +35,7 @@ pub(super) struct QueuedClaim {
     id: ClaimId,
     /// It is behind [`timing::NEAR`].
     is_far: bool,
-    answered: Boot,
+    answered: BootInstant,
 }
 
 /// Decides when to poll instead of sending BLPOP.
@@ -43,18 +43,18 @@ pub(super) struct QueuedClaim {
 pub(super) struct Fallback {
     /// How many BLPOPs in a row ended in a closed connection.
     cut: u32,
-    polls_until: Option<Boot>,
+    polls_until: Option<BootInstant>,
     /// Counts the polls, so that several holders take turns.
     turn: usize,
 }
 
 impl Fallback {
-    pub(super) fn is_on(&self, now: Boot) -> bool {
+    pub(super) fn is_on(&self, now: BootInstant) -> bool {
         self.polls_until.is_some_and(|until| now < until)
     }
 
     /// Takes the outcome of a BLPOP.
-    fn note(&mut self, failure: Option<&RedisError>, now: Boot) {
+    fn note(&mut self, failure: Option<&RedisError>, now: BootInstant) {
         self.cut = if failure.is_some_and(RedisError::is_connection_dropped) { self.cut + 1 } else { 0 };
         if self.cut >= MOST_CUT || failure.is_some_and(is_unsupported) {
             self.polls_until = Some(now + POLL_FOR);
@@ -71,7 +71,11 @@ fn is_unsupported(err: &RedisError) -> bool {
 
 impl Redis {
     /// Blocks until one of these claims is woken, and returns it, or until `until`.
-    pub(super) fn await_wake_up(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    pub(super) fn await_wake_up(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
         let standing = |store: &Self, wanted| claims.iter().any(|(_, id)| store.standing.get(id) == Some(&wanted));
         if standing(self, ClaimState::BehindForeign) {
             return self.watch(claims, until);
@@ -85,7 +89,7 @@ impl Redis {
         let is_far = waiter.is_some_and(|waiter| waiter.is_far);
         let refresh = waiter.map(|waiter| (waiter.id, waiter.answered + timing::EARLY_REFRESH));
         let mut due = None;
-        while !self.fallback.is_on(Boot::now()) {
+        while !self.fallback.is_on(BootInstant::now()) {
             let rest = until.left().saturating_sub(self.spare());
             if rest <= LEAST_WAIT {
                 return if due.is_some() { Ok(due) } else { sleep(&self.cancel, until).map(|()| None) };
@@ -103,13 +107,19 @@ impl Redis {
             if let Some(missing) = self.missing_holder(claims, until)? {
                 return Ok(Some(missing));
             }
-            due = refresh.filter(|(_, from)| Boot::now() >= *from).map(|(id, _)| id);
+            due = refresh.filter(|(_, from)| BootInstant::now() >= *from).map(|(id, _)| id);
         }
         self.poll(claims, until)
     }
 
     /// Sends one BLPOP that lasts for `block`. Returns the claim that was woken.
-    fn pop(&mut self, claims: &[(&Key, ClaimId)], holds: bool, block: Duration, until: Boot) -> Reply<Option<ClaimId>> {
+    fn pop(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        holds: bool,
+        block: Duration,
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
         let lists: Vec<String> = claims.iter().map(|(key, id)| wake_key(key, *id)).collect();
         let (key, mut blpop) = (claims.first().map(|(key, _)| *key), cmd("BLPOP"));
         blpop.arg(&lists).arg(format!("{:.3}", block.as_secs_f64()));
@@ -125,7 +135,7 @@ impl Redis {
         }
         self.is_pop_overdue = !holds && failure.is_some() && until.left().is_zero();
         if was_up || woken.is_ok() || failure.as_ref().is_some_and(is_unsupported) {
-            self.fallback.note(failure.as_ref(), Boot::now());
+            self.fallback.note(failure.as_ref(), BootInstant::now());
         }
         if failure.as_ref().is_some_and(is_unsupported) {
             return Ok(None);
@@ -141,26 +151,27 @@ impl Redis {
     }
 
     /// Remembers the claim of `op` if `said` leaves it queued, and forgets it otherwise.
-    pub(super) fn note_waiter(&mut self, op: &Op, said: &Reply<Said>) {
+    pub(super) fn note_waiter(&mut self, op: &Op, said: &StoreResult<OpResult>) {
         self.waiter.take_if(|waiter| waiter.id == op.id());
-        if let (Op::Ask(ask), Ok(Said::Ask(Answer::Waiting { position, .. }))) = (op, said) {
-            self.waiter = Some(QueuedClaim { id: ask.id, is_far: *position > timing::NEAR, answered: Boot::now() });
+        if let (Op::Ask(ask), Ok(OpResult::Ask(AcquireResult::Waiting { position, .. }))) = (op, said) {
+            self.waiter =
+                Some(QueuedClaim { id: ask.id, is_far: *position > timing::NEAR, answered: BootInstant::now() });
         }
     }
 
     /// Lets a waiter's ask spend half of its time on the late reply to its BLPOP, to keep its connection. Otherwise a
     /// server that is a little behind gets a new one from each waiter every second, and never catches up.
-    pub(super) fn await_overdue_pop(&mut self, op: &Op, by: Boot) -> Reply<()> {
+    pub(super) fn await_overdue_pop(&mut self, op: &Op, by: BootInstant) -> StoreResult<()> {
         let is_overdue = std::mem::take(&mut self.is_pop_overdue);
         if is_overdue && matches!(op, Op::Ask(_)) && self.wire.is_none() {
-            self.wire = self.recover(Boot::now() + by.left() / 2)?;
+            self.wire = self.recover(BootInstant::now() + by.left() / 2)?;
         }
         Ok(())
     }
 
     /// Stands in for BLPOP. A waiter asks again at `until` anyway. Each holder is woken once per refresh, so that it
     /// renews and learns whether it was condemned.
-    fn poll(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn poll(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.listener = None;
         // A longer rest was meant for a waiter that gets wake-ups.
         if let Some(waiter) = self.waiter_among(claims).filter(|waiter| waiter.is_far)
@@ -173,7 +184,7 @@ impl Redis {
         // The caller lists them in a different order each time.
         holders.sort_unstable();
         let pause = timing::REFRESH.checked_div(u32::try_from(holders.len()).unwrap_or(u32::MAX));
-        let Some(due) = pause.map(|pause| Boot::now() + pause).filter(|due| *due < until) else {
+        let Some(due) = pause.map(|pause| BootInstant::now() + pause).filter(|due| *due < until) else {
             return sleep(&self.cancel, until).map(|()| None);
         };
         sleep(&self.cancel, due)?;
@@ -185,9 +196,9 @@ impl Redis {
     fn listen(
         &mut self,
         key: Option<&Key>,
-        until: Boot,
+        until: BootInstant,
         send: impl FnMut(&mut Wire) -> RedisResult<Value>,
-    ) -> Reply<Value> {
+    ) -> StoreResult<Value> {
         std::mem::swap(&mut self.wire, &mut self.listener);
         let heard = self.request((Purpose::Wait, key), until, send);
         if heard.is_err() {
@@ -197,7 +208,7 @@ impl Redis {
     }
 
     /// Prepares the warning about an old server, once, with its version if INFO reveals it.
-    fn note_old(&mut self, by: Boot) {
+    fn note_old(&mut self, by: BootInstant) {
         if std::mem::replace(&mut self.is_old, true) {
             return;
         }
@@ -206,7 +217,7 @@ impl Redis {
     }
 }
 
-pub(super) fn sleep(cancel: &Cancel, until: Boot) -> Reply<()> {
+pub(super) fn sleep(cancel: &Cancel, until: BootInstant) -> StoreResult<()> {
     stream::ready(&[], cancel, until).map(drop).map_err(|_| StoreError::Cancelled)
 }
 
@@ -223,7 +234,7 @@ mod tests {
     #[test]
     fn only_a_series_of_cuts_starts_polling_and_not_forever() {
         let cut = RedisError::from(std::io::Error::from(std::io::ErrorKind::ConnectionReset));
-        let (mut fallback, now) = (Fallback::default(), Boot::now());
+        let (mut fallback, now) = (Fallback::default(), BootInstant::now());
         for is_cut in [true, true, false, true, true, true] {
             assert!(!fallback.is_on(now));
             fallback.note(is_cut.then_some(&cut), now);

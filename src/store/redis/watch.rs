@@ -9,10 +9,10 @@ use super::wait::{LEAST_WAIT, sleep};
 use super::wire::Wire;
 use super::{ClaimState, Redis};
 use crate::claim::ClaimId;
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::stream::Abort;
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 /// PTTL's reply for a missing key.
@@ -25,7 +25,7 @@ const BETWEEN_CHANGES: Duration = Duration::from_millis(5);
 pub(super) enum Watch {
     Unset,
     /// The server pushes changes on this connection. The next read waits until the given instant.
-    Tracking(Wire, Boot),
+    Tracking(Wire, BootInstant),
     /// Tracking is unavailable: an old server, a proxy, or a user without the permission.
     Polling,
 }
@@ -33,7 +33,7 @@ pub(super) enum Watch {
 impl Redis {
     /// Waits until a claim's key is freed or changed, the claim is woken (by another client's operation that found the
     /// key free), or `until` passes. For a holder only wake-ups count.
-    pub(super) fn watch(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    pub(super) fn watch(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         if matches!(self.watch, Watch::Unset) {
             self.watch = self.tracking(until)?;
         }
@@ -72,7 +72,7 @@ impl Redis {
             let ends = looked.iter().zip(&left).filter(|((_, is_key), _)| *is_key);
             // Redis counts whole milliseconds: add one, or the next read comes just too early.
             let lapses = ends.filter_map(|(_, left)| u64::try_from(*left).ok().map(|left| left + 1));
-            let lapse = lapses.min().map_or(until, |left| until.min(Boot::now() + Duration::from_millis(left)));
+            let lapse = lapses.min().map_or(until, |left| until.min(BootInstant::now() + Duration::from_millis(left)));
             if self.await_change(lapse)? {
                 return Ok(watched);
             }
@@ -80,14 +80,14 @@ impl Redis {
     }
 
     /// Waits until the server reports a change (true) or the next read is due, at `by` at the latest.
-    fn await_change(&mut self, by: Boot) -> Reply<bool> {
+    fn await_change(&mut self, by: BootInstant) -> StoreResult<bool> {
         let Watch::Tracking(wire, from) = &mut self.watch else {
             // Jitter, if randomness is available, keeps waiters that started together from polling together.
             let [jitter, ..] = getrandom::u32().unwrap_or(0).to_le_bytes();
-            return sleep(&self.cancel, by.min(Boot::now() + timing::between_looks(jitter))).map(|()| false);
+            return sleep(&self.cancel, by.min(BootInstant::now() + timing::between_looks(jitter))).map(|()| false);
         };
         match wire.await_push(by) {
-            Ok(()) => *from = Boot::now() + BETWEEN_CHANGES,
+            Ok(()) => *from = BootInstant::now() + BETWEEN_CHANGES,
             Err(Abort::Late) => return Ok(false),
             Err(Abort::Cancelled) => return Err(StoreError::Cancelled),
         }
@@ -95,14 +95,14 @@ impl Redis {
     }
 
     /// Opens a tracking connection. Falls back to polling on any error, including too many connections.
-    pub(super) fn tracking(&mut self, until: Boot) -> Reply<Watch> {
+    pub(super) fn tracking(&mut self, until: BootInstant) -> StoreResult<Watch> {
         let mut wire = match self.connector.connect(until) {
             Ok(wire) => wire,
             Err(StoreError::Cancelled) => return Err(StoreError::Cancelled),
             Err(_) => return Ok(Watch::Polling),
         };
         match redis::pipe().cmd("HELLO").arg(3).cmd("CLIENT").arg("TRACKING").arg("ON").exec(&mut wire) {
-            Ok(()) => Ok(Watch::Tracking(wire, Boot::now())),
+            Ok(()) => Ok(Watch::Tracking(wire, BootInstant::now())),
             Err(_) if wire.aborted() == Some(Abort::Cancelled) => Err(StoreError::Cancelled),
             Err(_) => Ok(Watch::Polling),
         }

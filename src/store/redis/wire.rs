@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redis::{Cmd, ConnectionLike, ErrorKind, Parser, RedisResult, Value};
 
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::TlsFailure;
 
@@ -70,7 +70,7 @@ impl Wire {
     }
 
     /// Sets the deadline for later requests.
-    pub(super) fn until(&mut self, by: Boot) -> &mut Self {
+    pub(super) fn until(&mut self, by: BootInstant) -> &mut Self {
         self.stream.set_deadline(by);
         self
     }
@@ -96,7 +96,7 @@ impl Wire {
     }
 
     /// Waits until the server pushes a message or closes the connection.
-    pub(super) fn await_push(&mut self, until: Boot) -> Result<(), Abort> {
+    pub(super) fn await_push(&mut self, until: BootInstant) -> Result<(), Abort> {
         self.until(until);
         // Polling the socket would miss a push that the parser buffered with the last reply.
         let _ = self.parser.parse_value(BoundedReader { stream: &mut self.stream, bytes: 0, lines: 0 });
@@ -105,7 +105,7 @@ impl Wire {
 
     /// Writes as much of `request` as fits without waiting, then closes. Best effort: nobody could act on an error.
     pub(super) fn post_and_close(mut self, request: &[u8]) {
-        let _ = self.until(Boot::now()).stream.write_all(request);
+        let _ = self.until(BootInstant::now()).stream.write_all(request);
     }
 
     /// Sends the commands in one round trip. Error replies are returned as values.
@@ -188,13 +188,13 @@ impl ConnectionLike for Wire {
             }
             _ => request,
         };
-        let (offset, started) = (offset + usize::from(self.is_asking), Boot::now());
+        let (offset, started) = (offset + usize::from(self.is_asking), BootInstant::now());
         let replies = self.stream.write_all(request).map_err(Into::into).and_then(|()| self.read(offset + count));
         let mut replies = replies.map_err(|err| match self.stream.tls_failure() {
             Some(TlsFailure::Refused(why)) => (ErrorKind::AuthenticationFailed, "TLS", why).into(),
             _ => err,
         })?;
-        self.round_trip = Some(Boot::now().since(started));
+        self.round_trip = Some(BootInstant::now().since(started));
         // The skipped replies are a MULTI's `QUEUED`s; an error among them says more than EXEC's.
         replies.drain(..offset).try_for_each(|reply| reply.extract_error().map(drop))?;
         Ok(replies)
@@ -225,11 +225,15 @@ mod tests {
     fn pair() -> (Wire, UnixStream, Cancel) {
         let ((ours, peer), cancel) = (UnixStream::pair().unwrap(), Cancel::new().unwrap());
         ours.set_nonblocking(true).unwrap();
-        (Wire::new(Stream::new(ours.into(), cancel.clone(), Boot::now() + Duration::from_secs(60))), peer, cancel)
+        (
+            Wire::new(Stream::new(ours.into(), cancel.clone(), BootInstant::now() + Duration::from_secs(60))),
+            peer,
+            cancel,
+        )
     }
 
-    fn soon() -> Boot {
-        Boot::now() + Duration::from_millis(200)
+    fn soon() -> BootInstant {
+        BootInstant::now() + Duration::from_millis(200)
     }
 
     fn failed_ping(wire: &mut Wire) -> RedisError {
@@ -245,14 +249,14 @@ mod tests {
     fn a_push_is_noticed_and_never_taken_for_a_reply() {
         const PUSH: &[u8] = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
         let (mut wire, mut peer, cancel) = pair();
-        assert_eq!(wire.await_push(Boot::now()), Err(Abort::Late));
+        assert_eq!(wire.await_push(BootInstant::now()), Err(Abort::Late));
         // Half a push; then its other half, a reply and a second push.
         peer.write_all(&PUSH[..9]).unwrap();
-        assert_eq!(wire.await_push(Boot::now()), Err(Abort::Late));
+        assert_eq!(wire.await_push(BootInstant::now()), Err(Abort::Late));
         peer.write_all(&[&PUSH[9..], b":5\r\n", PUSH].concat()).unwrap();
         assert_eq!(wire.until(soon()).req_packed_command(b"x").unwrap(), Value::Int(5));
         assert_eq!(wire.await_push(soon()), Ok(()), "buffered with the reply");
-        assert_eq!(wire.await_push(Boot::now()), Err(Abort::Late));
+        assert_eq!(wire.await_push(BootInstant::now()), Err(Abort::Late));
         cancel.fire();
         assert_eq!(wire.await_push(soon()), Err(Abort::Cancelled));
         cancel.clear();
@@ -268,7 +272,7 @@ mod tests {
                 flood(peer, b"+".into());
             }
             failed_ping(wire.until(by));
-            assert!(by.left().is_zero() && Boot::now().since(by) < Duration::from_secs(1));
+            assert!(by.left().is_zero() && BootInstant::now().since(by) < Duration::from_secs(1));
             assert!(wire.aborted() == Some(Abort::Late) && !wire.is_open() && (drips || wire.is_unanswered()));
         }
     }

@@ -4,17 +4,23 @@ use super::jute::{self, CreateMode, Packet};
 use super::reading::{NodeData, entry};
 use super::recipe::{Lineup, LockNode};
 use super::{OwnNode, Zk};
-use crate::claim::{Answer, Ask, Entry, Renewal};
-use crate::clock::{Boot, ms, wall_ms};
+use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
+use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
-use crate::store::{Reply, StoreError};
+use crate::store::{StoreError, StoreResult};
 
 /// How many holders an answer describes.
 const MOST_DESCRIBED: usize = 8;
 
 impl Zk {
-    pub(super) fn ask(&mut self, key: &Key, ask: &Ask, own: &mut OwnNode, by: Boot) -> Reply<Answer> {
-        let began = Boot::now();
+    pub(super) fn ask(
+        &mut self,
+        key: &Key,
+        ask: &AcquireRequest,
+        own: &mut OwnNode,
+        by: BootInstant,
+    ) -> StoreResult<AcquireResult> {
+        let began = BootInstant::now();
         // A grant then leaves three quarters of the lease, so its first renewal, at a third, is still ahead.
         let extended = self.session.extend(self.session.timeout() / 4, by)?;
         if own.session != self.session.id() {
@@ -43,13 +49,15 @@ impl Zk {
                 None => self.confirm(own, is_new, (began, extended), by)?,
             };
             return Ok(match renewal {
-                Renewal::Renewed { left_ms, .. } => Answer::Granted { number: own.data.token.unwrap_or(0), left_ms },
-                Renewal::Condemned => Answer::Gone,
-                Renewal::Gone => self.vanished(own, by)?,
+                RenewResult::Renewed { left_ms, .. } => {
+                    AcquireResult::Granted { number: own.data.token.unwrap_or(0), left_ms }
+                }
+                RenewResult::Condemned => AcquireResult::Gone,
+                RenewResult::Gone => self.vanished(own, by)?,
             });
         }
         if own.data.condemned {
-            return Ok(Answer::Gone);
+            return Ok(AcquireResult::Gone);
         }
         if !ask.wait {
             own.path = None;
@@ -60,12 +68,18 @@ impl Zk {
         own.watching = self.watch(lineup.to_watch(at), by)?;
         let holders = self.holders(&lineup, by)?;
         let lapse_ms = holders.iter().map(|held| held.until_ms.saturating_sub(wall_ms())).min();
-        Ok(Answer::Waiting { position: at + 1 - lineup.holding, lapse_ms, count: lineup.holding, holders })
+        Ok(AcquireResult::Waiting { position: at + 1 - lineup.holding, lapse_ms, count: lineup.holding, holders })
     }
 
     /// Lists the key and then reads the claim's node, in one round trip, and returns its `czxid` if it exists. The write
     /// that proves the lease goes ahead of the first listing on each connection, so that a grant need not wait for one.
-    fn revisit(&mut self, key: &Key, path: &str, own: &mut OwnNode, by: Boot) -> Reply<(Lineup, Option<u64>)> {
+    fn revisit(
+        &mut self,
+        key: &Key,
+        path: &str,
+        own: &mut OwnNode,
+        by: BootInstant,
+    ) -> StoreResult<(Lineup, Option<u64>)> {
         let data = &own.data.encode();
         let proof = (!self.session.is_proven()).then_some(Packet::SetData { path, data, version: own.version });
         let read = Packet::GetData { path, watch: false };
@@ -76,7 +90,13 @@ impl Zk {
     }
 
     /// Takes a grant on a lease that is already proven. The write only dates it for `inspect`, so it is not awaited.
-    fn accept(&mut self, own: &mut OwnNode, token: u64, times: (Boot, Boot), by: Boot) -> Reply<Renewal> {
+    fn accept(
+        &mut self,
+        own: &mut OwnNode,
+        token: u64,
+        times: (BootInstant, BootInstant),
+        by: BootInstant,
+    ) -> StoreResult<RenewResult> {
         self.session.post(own.path.as_deref().unwrap_or_default(), &own.data.encode(), own.version, by)?;
         own.data.token = Some(token);
         Ok(own.renewed(self.session.timeout(), times))
@@ -84,14 +104,14 @@ impl Zk {
 
     /// Whether somebody has removed a node that a read does not show. It may also have just ended with its session, or
     /// the member may be a deposed leader that never saw it. Only the refusal of a write comes from a majority.
-    fn vanished(&mut self, own: &OwnNode, by: Boot) -> Reply<Answer> {
+    fn vanished(&mut self, own: &OwnNode, by: BootInstant) -> StoreResult<AcquireResult> {
         let path = own.path.as_deref().unwrap_or_default();
         let [response] = self.session.call([Packet::SetData { path, data: b"", version: jute::NO_VERSION }], by)?;
-        self.session.found(response, path).map(|_| Answer::Gone)
+        self.session.found(response, path).map(|_| AcquireResult::Gone)
     }
 
     /// Creates the claim's node, and its parents if they are missing.
-    fn enqueue(&mut self, key: &Key, ask: &Ask, own: &mut OwnNode, by: Boot) -> Reply<Lineup> {
+    fn enqueue(&mut self, key: &Key, ask: &AcquireRequest, own: &mut OwnNode, by: BootInstant) -> StoreResult<Lineup> {
         let site = &self.session.site;
         let parent = site.recipe.queue(&site.path(key));
         let (path, data) = (format!("{parent}/{}", site.recipe.prefix(ask.id, ask.limit)), own.data.encode());
@@ -123,7 +143,7 @@ impl Zk {
 
     /// Watches for the deletion of these nodes, and returns those that can be watched. A watch on their data would fire
     /// at every renewal. A node that has already gone stays unwatched, which counts as a wake-up.
-    fn watch(&mut self, mut paths: Vec<String>, by: Boot) -> Reply<Vec<String>> {
+    fn watch(&mut self, mut paths: Vec<String>, by: BootInstant) -> StoreResult<Vec<String>> {
         let new: Vec<_> = paths.iter().filter(|path| !self.session.watches(path)).cloned().collect();
         let packets: Vec<_> = new.iter().map(|path| Packet::GetChildren { path, watch: true }).collect();
         for (path, response) in new.iter().zip(self.session.call_all(&packets, by)?) {
@@ -135,11 +155,11 @@ impl Zk {
         Ok(paths)
     }
 
-    fn busy(&mut self, lineup: &Lineup, by: Boot) -> Reply<Answer> {
-        Ok(Answer::Busy { count: lineup.holding, holders: self.holders(lineup, by)? })
+    fn busy(&mut self, lineup: &Lineup, by: BootInstant) -> StoreResult<AcquireResult> {
+        Ok(AcquireResult::Busy { count: lineup.holding, holders: self.holders(lineup, by)? })
     }
 
-    fn holders(&mut self, lineup: &Lineup, by: Boot) -> Reply<Vec<Entry>> {
+    fn holders(&mut self, lineup: &Lineup, by: BootInstant) -> StoreResult<Vec<Entry>> {
         let names = &lineup.nodes[..lineup.holding.min(MOST_DESCRIBED)];
         Ok(names.iter().zip(self.read(names, by)?).filter_map(|(name, node)| entry(name, &node?, true)).collect())
     }

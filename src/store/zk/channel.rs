@@ -5,7 +5,7 @@ use std::io::ErrorKind::{InvalidData, UnexpectedEof};
 use std::io::{self, Read as _, Write as _};
 
 use super::jute::{AUTH_FAILED, EVENT_XID, JuteReader, NEEDS_SASL, Packet, Returned, SessionTicket};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::net::stream::{Abort, Stream};
 
 /// The longest frame, in bytes: 200,000 children of 80 bytes. Any text that is read as a length is far above it.
@@ -47,7 +47,7 @@ impl ZkChannel {
     }
 
     /// Sends the packets in one write, and returns their ids.
-    pub(super) fn send(&mut self, packets: &[Packet<'_>], by: Boot) -> io::Result<Vec<i32>> {
+    pub(super) fn send(&mut self, packets: &[Packet<'_>], by: BootInstant) -> io::Result<Vec<i32>> {
         let (mut xids, mut bytes) = (Vec::new(), Vec::new());
         for packet in packets {
             self.last_xid = self.last_xid % i32::MAX + 1;
@@ -60,7 +60,7 @@ impl ZkChannel {
     }
 
     /// Writes a node, reads it back and watches it, all without waiting.
-    pub(super) fn post(&mut self, path: &str, data: &[u8], version: i32, by: Boot) -> io::Result<()> {
+    pub(super) fn post(&mut self, path: &str, data: &[u8], version: i32, by: BootInstant) -> io::Result<()> {
         let xids = self.send(&[Packet::SetData { path, data, version }, Packet::GetData { path, watch: true }], by)?;
         self.posted.insert(xids[1], path.into());
         self.watched.insert(path.into());
@@ -88,20 +88,20 @@ impl ZkChannel {
     }
 
     /// Waits until `until` for a frame, which is usually a watch event, and takes those that came with it too.
-    pub(super) fn listen(&mut self, until: Boot) -> io::Result<()> {
+    pub(super) fn listen(&mut self, until: BootInstant) -> io::Result<()> {
         self.stream.set_deadline(until);
         loop {
             match self.frame() {
                 Err(err) if Abort::of(&err) == Some(Abort::Late) => return Ok(()),
                 frame => self.header(&mut JuteReader(&frame?))?,
             };
-            self.stream.set_deadline(Boot::now());
+            self.stream.set_deadline(BootInstant::now());
         }
     }
 
     /// Takes the frames that have arrived. Fails if the member has closed the connection.
-    pub(super) fn drain(&mut self, by: Boot) -> io::Result<()> {
-        while self.stream.is_stale() && Boot::now() < by {
+    pub(super) fn drain(&mut self, by: BootInstant) -> io::Result<()> {
+        while self.stream.is_stale() && BootInstant::now() < by {
             self.listen(by)?;
         }
         Ok(())

@@ -6,10 +6,12 @@ use std::time::Duration;
 use super::Zk;
 use super::jute::Packet;
 use super::session::{GET_CONFIG, LONGEST_MS, ZkSession};
-use crate::claim::{Ask, ClaimId, Dropped, Limit, Op, Said};
-use crate::clock::{Boot, ms, wall_ms};
-use crate::store::exam::{Checkup, Exam, Examined, Finding, Offset, UNSYNCHRONISED_MS, in_parallel};
-use crate::store::{Reply, Store as _};
+use crate::claim::{AcquireRequest, ClaimId, Limit, Op, OpResult, ReleaseResult};
+use crate::clock::{BootInstant, ms, wall_ms};
+use crate::store::doctor::{
+    DoctorReport, DoctorRequest, Finding, Offset, ServerReport, UNSYNCHRONISED_MS, in_parallel,
+};
+use crate::store::{Store as _, StoreResult};
 use crate::text::short;
 
 /// How much of the answer to `srvr` is read, in bytes; it has about 300.
@@ -17,15 +19,18 @@ const LONGEST_STATUS: u64 = 4096;
 
 impl Zk {
     /// Examines all members at once, each through a store of its own.
-    pub(super) fn examine_members(&self, exam: &Exam, step: Duration) -> Reply<Checkup> {
+    pub(super) fn examine_members(&self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         let ZkSession { site, options, cancel, .. } = &self.session;
         let results = in_parallel(&site.members.hosts, |host| {
             let mut alone = site.clone();
             alone.members.hosts = vec![host.clone()];
             let mut member = Self::new(&alone, options, cancel);
-            (alone.members.to_string(), member.examine_member(exam, site.members.hosts.len(), Boot::now() + step))
+            (
+                alone.members.to_string(),
+                member.examine_member(exam, site.members.hosts.len(), BootInstant::now() + step),
+            )
         });
-        let (mut checkup, is_down) = (Checkup::default(), results.iter().all(|(_, result)| result.is_err()));
+        let (mut checkup, is_down) = (DoctorReport::default(), results.iter().all(|(_, result)| result.is_err()));
         for (name, result) in results {
             match result {
                 Err(error) if is_down => return Err(error),
@@ -36,7 +41,7 @@ impl Zk {
     }
 
     /// Examines the only member of this store; the user's URL has `named` members.
-    fn examine_member(&mut self, exam: &Exam, named: usize, by: Boot) -> Reply<Checkup> {
+    fn examine_member(&mut self, exam: &DoctorRequest, named: usize, by: BootInstant) -> StoreResult<DoctorReport> {
         let (least, most) = (self.negotiate(1, by)?, self.negotiate(LONGEST_MS, by)?);
         let [config] = self.session.call([GET_CONFIG], by)?;
         let voters =
@@ -75,31 +80,36 @@ impl Zk {
             );
             findings.push(Finding::note("clock", what, why, "run an NTP client on both"));
         }
-        Ok(Checkup { nodes: vec![Examined { name, round_trip, facts, ..Examined::default() }], findings, blind: None })
+        Ok(DoctorReport {
+            nodes: vec![ServerReport { name, round_trip, facts, ..ServerReport::default() }],
+            findings,
+            blind: None,
+        })
     }
 
     /// The timeout of a new session that asks for this one.
-    fn negotiate(&mut self, asked_ms: i32, by: Boot) -> Reply<Duration> {
+    fn negotiate(&mut self, asked_ms: i32, by: BootInstant) -> StoreResult<Duration> {
         self.session.close();
         self.session.asked_ms = asked_ms;
         self.session.connect(by).map(|()| self.session.timeout())
     }
 
     /// Takes the scratch key and releases it, which takes a quorum and the permissions of a run, and shows the clock.
-    fn trial(&mut self, exam: &Exam, by: Boot) -> Reply<Option<Offset>> {
+    fn trial(&mut self, exam: &DoctorRequest, by: BootInstant) -> StoreResult<Option<Offset>> {
         // The trials of all members run side by side.
         let id = ClaimId::from_bits(exam.id.bits() ^ u128::from(self.session.id()));
         let (ttl_ms, before) = (ms(exam.ttl), wall_ms());
-        let ask = Ask { id, limit: Limit::SHARED, ttl_ms, process: true, wait: false, record: String::new() };
+        let ask =
+            AcquireRequest { id, limit: Limit::SHARED, ttl_ms, process: true, wait: false, record: String::new() };
         self.obey(&exam.scratch, &Op::Ask(ask), by)?;
         let error_ms = wall_ms().saturating_sub(before).div_ceil(2);
         let said = self.obey(&exam.scratch, &Op::Drop { id, ttl_ms }, by)?;
-        let Said::Drop(Dropped::Held(held)) = said else { return Ok(None) };
+        let OpResult::Drop(ReleaseResult::Held(held)) = said else { return Ok(None) };
         Ok(Some(Offset { ahead_ms: held.since_ms.wrapping_sub(before + error_ms).cast_signed(), error_ms }))
     }
 
     /// The version and the role, if the member answers `srvr`, as it does by default.
-    fn status(&mut self, by: Boot) -> Vec<(&'static str, serde_json::Value)> {
+    fn status(&mut self, by: BootInstant) -> Vec<(&'static str, serde_json::Value)> {
         let mut text = String::new();
         // What has arrived before an error is still of use.
         let _ = self.session.dial(by).and_then(|mut stream| {

@@ -4,16 +4,22 @@ use super::jute::{self, ANY_VERSION, NodeStat, Packet, Znode};
 use super::reading::{NodeData, entry};
 use super::recipe::LockNode;
 use super::{OwnNode, Zk};
-use crate::claim::{ClaimId, Condemnation, Dropped, Renew, Renewal};
-use crate::clock::{Boot, ms, wall_ms};
+use crate::claim::{ClaimId, ReleaseResult, RenewRequest, RenewResult, RevokeResult};
+use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
-use crate::store::Reply;
+use crate::store::StoreResult;
 use crate::timing;
 
 impl Zk {
     /// Never restores a claim: once its node has gone, nothing tells whether somebody else has held the key.
-    pub(super) fn renew(&mut self, key: &Key, renew: &Renew, own: &mut OwnNode, by: Boot) -> Reply<Renewal> {
-        let began = Boot::now();
+    pub(super) fn renew(
+        &mut self,
+        key: &Key,
+        renew: &RenewRequest,
+        own: &mut OwnNode,
+        by: BootInstant,
+    ) -> StoreResult<RenewResult> {
+        let began = BootInstant::now();
         // Renewals within a quarter of their interval, such as those of several keys, share one extension.
         let extended = self.session.extend(timing::renew_every(self.session.timeout()) / 4, by)?;
         if own.path.is_none()
@@ -23,7 +29,7 @@ impl Zk {
         }
         // A waiter has no token.
         if own.session != self.session.id() || own.data.token.is_none() {
-            return Ok(Renewal::Gone);
+            return Ok(RenewResult::Gone);
         }
         self.confirm(own, false, (began, extended), by)
     }
@@ -34,9 +40,9 @@ impl Zk {
         &mut self,
         own: &mut OwnNode,
         is_new: bool,
-        (began, extended): (Boot, Boot),
-        by: Boot,
-    ) -> Reply<Renewal> {
+        (began, extended): (BootInstant, BootInstant),
+        by: BootInstant,
+    ) -> StoreResult<RenewResult> {
         let (path, timeout) = (&own.path.clone().unwrap_or_default(), self.session.timeout());
         loop {
             let data = &NodeData { ttl_ms: ms(timeout), ..own.data.clone() }.encode();
@@ -48,7 +54,7 @@ impl Zk {
                 self.session.call([write, read], by).map(|[written, response]| (written.err(), response))?
             };
             let node = self.session.found(response, path)?.filter(|node| node.stat.owner == own.session);
-            let Some(node) = node else { return Ok(Renewal::Gone) };
+            let Some(node) = node else { return Ok(RenewResult::Gone) };
             if refusal.is_none() {
                 own.data.token.get_or_insert(node.stat.czxid);
             }
@@ -56,7 +62,7 @@ impl Zk {
             match refusal {
                 _ if own.data.condemned => {
                     own.expires.get_or_insert(began + timeout);
-                    return Ok(Renewal::Condemned);
+                    return Ok(RenewResult::Condemned);
                 }
                 None => return Ok(own.renewed(timeout, (began, extended))),
                 // An earlier try has succeeded after all.
@@ -68,14 +74,22 @@ impl Zk {
 
     /// An adopter cannot extend its owner's session, so it puts a node of its own at the same place in the queue. The
     /// key then stays held if the owner dies. Returns the answer if there is nothing to adopt.
-    fn adopt(&mut self, key: &Key, id: ClaimId, own: &mut OwnNode, by: Boot) -> Reply<Option<Renewal>> {
+    fn adopt(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        own: &mut OwnNode,
+        by: BootInstant,
+    ) -> StoreResult<Option<RenewResult>> {
         loop {
             let lineup = self.lineup(key, &[Packet::Sync], by)?.0;
-            let Some(at) = lineup.place(id).filter(|at| *at < lineup.holding) else { return Ok(Some(Renewal::Gone)) };
+            let Some(at) = lineup.place(id).filter(|at| *at < lineup.holding) else {
+                return Ok(Some(RenewResult::Gone));
+            };
             let Some(node) = self.read(&lineup.nodes[at..=at], by)?.remove(0) else { continue };
             let (data, session) = (NodeData::of(&node), self.session.id());
             if data.condemned {
-                return Ok(Some(Renewal::Condemned));
+                return Ok(Some(RenewResult::Condemned));
             }
             let (sibling, path) = (&lineup.nodes[at].path, lineup.nodes[at].twin(session));
             if lineup.of(id).all(|name| name.path != path) {
@@ -93,7 +107,13 @@ impl Zk {
     }
 
     /// Deletes all nodes of a claim, whoever created them.
-    pub(super) fn drop_claim(&mut self, key: &Key, id: ClaimId, own: &OwnNode, by: Boot) -> Reply<Dropped> {
+    pub(super) fn drop_claim(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        own: &OwnNode,
+        by: BootInstant,
+    ) -> StoreResult<ReleaseResult> {
         self.session.connect(by)?;
         // A holder's own node goes first, so that the next waiter does not wait for a listing.
         if let (Some(path), Some(_)) = (&own.path, own.data.token) {
@@ -105,17 +125,17 @@ impl Zk {
             let name = path.rsplit_once('/').and_then(|(parent, name)| LockNode::parse(parent, name));
             return Ok(name
                 .and_then(|name| entry(&name, &node?, true))
-                .map_or(Dropped::Unknown, |held| Dropped::Held(held.into())));
+                .map_or(ReleaseResult::Unknown, |held| ReleaseResult::Held(held.into())));
         }
         let lineup = self.lineup(key, &[Packet::Sync], by)?.0;
-        let Some(at) = lineup.place(id) else { return Ok(Dropped::Unknown) };
+        let Some(at) = lineup.place(id) else { return Ok(ReleaseResult::Unknown) };
         let (node, holds) = (self.read(&lineup.nodes[at..=at], by)?.remove(0), at < lineup.holding);
         self.delete(lineup.of(id), by)?;
         let dropped = node.and_then(|node| entry(&lineup.nodes[at], &node, holds)).map(Box::new);
-        Ok(dropped.map_or(Dropped::Unknown, if holds { Dropped::Held } else { Dropped::Waited }))
+        Ok(dropped.map_or(ReleaseResult::Unknown, if holds { ReleaseResult::Held } else { ReleaseResult::Waited }))
     }
 
-    pub(super) fn delete<'a>(&mut self, names: impl Iterator<Item = &'a LockNode>, by: Boot) -> Reply<()> {
+    pub(super) fn delete<'a>(&mut self, names: impl Iterator<Item = &'a LockNode>, by: BootInstant) -> StoreResult<()> {
         let paths: Vec<_> = names.map(|name| &name.path).collect();
         let packets: Vec<_> = paths.iter().map(|path| Packet::Delete { path, version: ANY_VERSION }).collect();
         for (path, response) in paths.iter().zip(self.session.call_all(&packets, by)?) {
@@ -125,9 +145,9 @@ impl Zk {
     }
 
     /// Sets the mark in the data of the claim's nodes, where it ends with them and fails the next renewal's write.
-    pub(super) fn condemn(&mut self, key: &Key, id: ClaimId, by: Boot) -> Reply<Condemnation> {
+    pub(super) fn condemn(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<RevokeResult> {
         self.session.connect(by)?;
-        let (mut answer, mut is_marked) = (Condemnation::Unknown, false);
+        let (mut answer, mut is_marked) = (RevokeResult::Unknown, false);
         // Repeats until a listing shows no unmarked node: a renewal or an adopter may come in between.
         loop {
             let lineup = self.lineup(key, &[Packet::Sync], by)?.0;
@@ -138,7 +158,7 @@ impl Zk {
                 let Some(node) = node else { continue };
                 let (old, version) = (NodeData::of(&node), node.stat.version);
                 // The holder extends its session once more by reading the mark.
-                answer = if is_waiter { Condemnation::Dropped } else { Condemnation::Marked { left_ms: old.ttl_ms } };
+                answer = if is_waiter { RevokeResult::Dropped } else { RevokeResult::Marked { left_ms: old.ttl_ms } };
                 let data = &NodeData { condemned: true, ..old }.encode();
                 let packet = match (old.condemned, is_waiter && was_marked) {
                     (false, _) => Packet::SetData { path, data, version },
@@ -162,8 +182,8 @@ impl Zk {
     }
 
     /// Ends condemned claims whose lease is over, which the renewals of other keys in the session would keep alive.
-    pub(super) fn expire(&mut self, by: Boot) -> Reply<()> {
-        for own in self.claims.values_mut().filter(|own| own.expires.is_some_and(|at| at <= Boot::now())) {
+    pub(super) fn expire(&mut self, by: BootInstant) -> StoreResult<()> {
+        for own in self.claims.values_mut().filter(|own| own.expires.is_some_and(|at| at <= BootInstant::now())) {
             let path = own.path.as_deref().unwrap_or_default();
             self.session.connect(by)?;
             let [response] = self.session.call([Packet::Delete { path, version: ANY_VERSION }], by)?;

@@ -9,9 +9,9 @@ use super::jute::{self, Packet, Returned, Znode};
 use super::recipe::{LEASES, LOCKS, Lineup, LockNode, Recipe};
 use super::session::{LONGEST_MS, PIPELINE};
 use crate::claim::Entry;
-use crate::clock::{Boot, wall_ms};
+use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Find, Foreign, Listed, Look, Reply, glob};
+use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreResult, glob};
 use crate::text::shown_bytes;
 
 /// A server's default for `maxSessionTimeout`: 20 ticks of 2 s.
@@ -76,7 +76,12 @@ fn described(name: &LockNode, node: &Znode) -> String {
 
 impl Zk {
     /// Lists the key's nodes right after the packets `first`, and returns their responses too.
-    pub(super) fn lineup(&mut self, key: &Key, first: &[Packet<'_>], by: Boot) -> Reply<(Lineup, Vec<Returned>)> {
+    pub(super) fn lineup(
+        &mut self,
+        key: &Key,
+        first: &[Packet<'_>],
+        by: BootInstant,
+    ) -> StoreResult<(Lineup, Vec<Returned>)> {
         self.lineup_between(key, first, None, by)
     }
 
@@ -86,8 +91,8 @@ impl Zk {
         key: &Key,
         first: &[Packet<'_>],
         last: Option<Packet<'_>>,
-        by: Boot,
-    ) -> Reply<(Lineup, Vec<Returned>)> {
+        by: BootInstant,
+    ) -> StoreResult<(Lineup, Vec<Returned>)> {
         let (recipe, path) = (self.session.site.recipe, self.session.site.path(key));
         // In this order, because Curator takes its lease before it leaves the queue.
         let parents = [Some(recipe.queue(&path)), (recipe == Recipe::Semaphore).then(|| format!("{path}/{LEASES}"))];
@@ -105,7 +110,7 @@ impl Zk {
     }
 
     /// Reads the nodes; `None` for one that has gone. One that may not be read counts as empty, in an unknown session.
-    pub(super) fn read(&mut self, names: &[LockNode], by: Boot) -> Reply<Vec<Option<Znode>>> {
+    pub(super) fn read(&mut self, names: &[LockNode], by: BootInstant) -> StoreResult<Vec<Option<Znode>>> {
         let packets: Vec<_> = names.iter().map(|name| Packet::GetData { path: &name.path, watch: false }).collect();
         let responses = self.session.call_all(&packets, by)?.into_iter().zip(names);
         let found = responses.map(|(response, name)| match response {
@@ -115,7 +120,7 @@ impl Zk {
         found.collect()
     }
 
-    pub(super) fn see(&mut self, key: &Key, by: Boot) -> Reply<Look> {
+    pub(super) fn see(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         self.session.connect(by)?;
         let (names, nodes) = loop {
             let names = self.lineup(key, &[Packet::Sync], by)?.0.nodes;
@@ -127,7 +132,7 @@ impl Zk {
         };
         let present: Vec<_> = names.iter().zip(nodes).filter_map(|(name, node)| Some((name, node?))).collect();
         let holding = crate::claim::order::holding(present.iter().map(|(name, _)| name.limit));
-        let mut look = Look { now_ms: wall_ms(), ..Look::default() };
+        let mut look = KeyStatus { now_ms: wall_ms(), ..KeyStatus::default() };
         look.facts.push(("path".into(), self.session.site.path(key)));
         for (at, (name, node)) in present.iter().enumerate() {
             match (entry(name, node, at < holding), at < holding) {
@@ -159,13 +164,18 @@ impl Zk {
     }
 
     /// Walks the tree below the chroot, except where the pattern's literal start rules out a match.
-    pub(super) fn walk(&mut self, pattern: &str, step: Duration, each: &mut dyn FnMut(Find) -> bool) -> Reply<()> {
+    pub(super) fn walk(
+        &mut self,
+        pattern: &str,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
         let (site, pattern) = (self.session.site.clone(), pattern.strip_prefix('/').unwrap_or(pattern));
         let start = pattern.split(['*', '?', '[', '\\']).next().unwrap_or_default();
         let may_match = |key: String| key.starts_with(start) || start.starts_with(&key);
         let (mut pending, mut searched) = (vec![site.chroot.clone()], 0);
-        while !pending.is_empty() && each(Find::Searched(searched, None)) {
-            let (paths, by) = (pending.split_off(pending.len().saturating_sub(PIPELINE)), Boot::now() + step);
+        while !pending.is_empty() && each(SearchEvent::Searched(searched, None)) {
+            let (paths, by) = (pending.split_off(pending.len().saturating_sub(PIPELINE)), BootInstant::now() + step);
             let listed = paths.iter().map(|path| if path.is_empty() { "/" } else { path });
             let packets: Vec<_> = listed.map(|path| Packet::GetChildren { path, watch: false }).collect();
             self.session.connect(by)?;
@@ -185,8 +195,8 @@ impl Zk {
                 pending.extend(below.filter(|path| may_match(site.key_at(path))));
                 let key = Key::parse(&site.key_at(path)).ok().filter(|_| is_key);
                 if let Some(key) = key.filter(|key| glob::matches(pattern.as_bytes(), key.as_str().as_bytes())) {
-                    let look = self.see(&key, Boot::now() + step)?;
-                    if !look.is_unknown() && !each(Find::Key(Box::new(Listed { key, look }))) {
+                    let look = self.see(&key, BootInstant::now() + step)?;
+                    if !look.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look }))) {
                         return Ok(());
                     }
                 }

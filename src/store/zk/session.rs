@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use super::channel::ZkChannel;
 use super::jute::{self, Packet, Returned, SessionTicket, Znode};
-use super::site::ZkSite;
-use crate::clock::Boot;
+use super::site::ZkUrl;
+use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::dial::{Dialer, Endpoint};
 use crate::net::http::{HttpError, authority};
@@ -20,7 +20,7 @@ use crate::net::reread::Rereader;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::TlsClient;
 use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
-use crate::store::{Options, Reply};
+use crate::store::{Options, StoreResult};
 
 /// Lists the members of an ensemble; empty on a standalone server.
 pub(super) const GET_CONFIG: Packet<'_> = Packet::GetData { path: "/zookeeper/config", watch: false };
@@ -31,7 +31,7 @@ pub(super) const PIPELINE: usize = 128;
 
 /// A session, which begins with the first request and is replaced when it has expired.
 pub(super) struct ZkSession {
-    pub(super) site: ZkSite,
+    pub(super) site: ZkUrl,
     pub(super) options: Options,
     pub(super) cancel: Cancel,
     /// Hosts, ports and their dialers. The member in use comes first.
@@ -46,7 +46,7 @@ pub(super) struct ZkSession {
     /// The timeout that is asked for.
     pub(super) asked_ms: i32,
     /// When the session was last created or resumed.
-    resumed: Boot,
+    resumed: BootInstant,
     /// `None` until a member has answered.
     is_standalone: Option<bool>,
     pub(super) round_trip: Option<Duration>,
@@ -55,7 +55,7 @@ pub(super) struct ZkSession {
 }
 
 impl ZkSession {
-    pub(super) fn new(site: &ZkSite, options: &Options, cancel: &Cancel) -> Self {
+    pub(super) fn new(site: &ZkUrl, options: &Options, cancel: &Cancel) -> Self {
         let member = |(host, port): (String, u16)| {
             (host.clone(), port, Dialer::new(Endpoint::Tcp { host, port }, cancel.clone()))
         };
@@ -71,7 +71,7 @@ impl ZkSession {
             abandoned: None,
             ticket: SessionTicket::default(),
             asked_ms: LONGEST_MS,
-            resumed: Boot::now(),
+            resumed: BootInstant::now(),
             is_standalone: None,
             round_trip: None,
             handshake: None,
@@ -94,8 +94,8 @@ impl ZkSession {
 
     /// Connects, and returns an instant at most `age` ago. Once a write has succeeded on this connection, the session
     /// is certain to live for its timeout from that instant.
-    pub(super) fn extend(&mut self, age: Duration, by: Boot) -> Reply<Boot> {
-        let now = Boot::now();
+    pub(super) fn extend(&mut self, age: Duration, by: BootInstant) -> StoreResult<BootInstant> {
+        let now = BootInstant::now();
         if self.is_standalone == Some(false) && now.since(self.resumed) > age {
             // Closing first frees a descriptor here and a connection slot there.
             self.channel = None;
@@ -115,7 +115,7 @@ impl ZkSession {
     }
 
     /// Connects unless connected, trying each member once. Only this changes the session's id to a new one.
-    pub(super) fn connect(&mut self, by: Boot) -> Reply<()> {
+    pub(super) fn connect(&mut self, by: BootInstant) -> StoreResult<()> {
         if self.cancel.is_fired() {
             return Err(Cancelled);
         }
@@ -142,7 +142,7 @@ impl ZkSession {
     }
 
     /// Opens a connection to the member in use.
-    pub(super) fn dial(&mut self, by: Boot) -> io::Result<Stream> {
+    pub(super) fn dial(&mut self, by: BootInstant) -> io::Result<Stream> {
         let (host, _, dialer) = &mut self.members[0];
         let tls = self.tls.as_mut().map(|tls| tls.session(host, by)).transpose()?;
         let mut stream = dialer.dial(by)?;
@@ -154,12 +154,13 @@ impl ZkSession {
     }
 
     /// Resumes the session of `old`, or else creates one.
-    fn greet(&mut self, old: SessionTicket, by: Boot) -> io::Result<()> {
-        let dialed = Boot::now();
+    fn greet(&mut self, old: SessionTicket, by: BootInstant) -> io::Result<()> {
+        let dialed = BootInstant::now();
         let mut channel = ZkChannel::new(self.dial(by)?, self.login.is_some());
-        let (sent, is_resuming) = (Boot::now(), old.id != 0);
+        let (sent, is_resuming) = (BootInstant::now(), old.id != 0);
         let ticket = channel.greet(&old, self.asked_ms)?;
-        (self.round_trip, self.handshake) = (Some(Boot::now().since(sent)), Some(Boot::now().since(dialed)));
+        (self.round_trip, self.handshake) =
+            (Some(BootInstant::now().since(sent)), Some(BootInstant::now().since(dialed)));
         if ticket.id == 0 {
             // A deposed leader calls every younger session expired. It cannot create one, so keep ours until that works.
             drop(channel);
@@ -178,15 +179,19 @@ impl ZkSession {
     }
 
     /// [`Self::call_all`] for a fixed number of packets.
-    pub(super) fn call<const N: usize>(&mut self, packets: [Packet<'_>; N], by: Boot) -> Reply<[Returned; N]> {
+    pub(super) fn call<const N: usize>(
+        &mut self,
+        packets: [Packet<'_>; N],
+        by: BootInstant,
+    ) -> StoreResult<[Returned; N]> {
         self.call_all(&packets, by)?.try_into().map_err(|_| self.closed())
     }
 
     /// Sends the packets on the open connection, and returns a response for each. The server keeps their order.
-    pub(super) fn call_all(&mut self, packets: &[Packet<'_>], by: Boot) -> Reply<Vec<Returned>> {
+    pub(super) fn call_all(&mut self, packets: &[Packet<'_>], by: BootInstant) -> StoreResult<Vec<Returned>> {
         let mut responses = Vec::new();
         for batch in packets.chunks(PIPELINE) {
-            let sent = Boot::now();
+            let sent = BootInstant::now();
             // A write that was cut short leaves half a frame behind.
             let xids = self.on_channel(|channel| channel.send(batch, by)).inspect_err(|_| self.channel = None)?;
             for (packet, xid) in batch.iter().zip(xids) {
@@ -198,13 +203,13 @@ impl ZkSession {
                     response => responses.push(response),
                 }
             }
-            self.round_trip = Some(Boot::now().since(sent));
+            self.round_trip = Some(BootInstant::now().since(sent));
         }
         Ok(responses)
     }
 
     /// [`ZkChannel::post`] on the open connection.
-    pub(super) fn post(&mut self, path: &str, data: &[u8], version: i32, by: Boot) -> Reply<()> {
+    pub(super) fn post(&mut self, path: &str, data: &[u8], version: i32, by: BootInstant) -> StoreResult<()> {
         self.on_channel(|channel| channel.post(path, data, version, by)).inspect_err(|_| self.channel = None)
     }
 
@@ -214,7 +219,7 @@ impl ZkSession {
     }
 
     /// Does `work` on the open connection, which is given up if that fails for another reason than a cancel.
-    pub(super) fn on_channel<T>(&mut self, work: impl FnOnce(&mut ZkChannel) -> io::Result<T>) -> Reply<T> {
+    pub(super) fn on_channel<T>(&mut self, work: impl FnOnce(&mut ZkChannel) -> io::Result<T>) -> StoreResult<T> {
         let Some(channel) = &mut self.channel else { return Err(self.closed()) };
         work(channel).map_err(|cause| self.failed(cause))
     }
@@ -222,13 +227,13 @@ impl ZkSession {
     /// Ends the session, and with it its nodes, without waiting. If that gets lost, the session times out.
     pub(super) fn close(&mut self) {
         for mut channel in [self.channel.take(), self.abandoned.take()].into_iter().flatten() {
-            let _ = channel.send(&[Packet::CloseSession], Boot::now());
+            let _ = channel.send(&[Packet::CloseSession], BootInstant::now());
         }
         self.ticket.id = 0;
     }
 
     /// The node in a response about `path`; `None` if there is no such node.
-    pub(super) fn found(&mut self, response: Returned, path: &str) -> Reply<Option<Znode>> {
+    pub(super) fn found(&mut self, response: Returned, path: &str) -> StoreResult<Option<Znode>> {
         match response {
             Err(jute::NO_NODE) => Ok(None),
             response => response.map(Some).map_err(|code| self.error(code, path)),

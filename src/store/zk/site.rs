@@ -7,13 +7,13 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::Zk;
 use super::recipe::{LockNode, Recipe};
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::reread::Rereader;
 use crate::net::tls::TlsFiles;
-use crate::store::members::Members;
-use crate::store::{Options, Reply, Site, Store, StoreError};
+use crate::store::endpoints::Endpoints;
+use crate::store::{Options, Store, StoreError, StoreResult, StoreUrl};
 use crate::text::decode;
 
 /// Starts a name that is percent-encoded. No key contains it, so all other names can stay as other clients write them.
@@ -21,18 +21,18 @@ const ENCODED: &str = ":rlock1:";
 
 /// An ensemble, and how locks are laid out in it.
 #[derive(Clone, Debug)]
-pub struct ZkSite {
-    pub(super) members: Members,
+pub struct ZkUrl {
+    pub(super) members: Endpoints,
     /// Empty, or a path.
     pub(super) chroot: String,
     pub(super) recipe: Recipe,
 }
 
-impl ZkSite {
+impl ZkUrl {
     /// Parses the part after `zk://` or `zks://`. The error completes the sentence "the URL …".
     pub fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
         let mut recipe = None;
-        let members = Members::parse(rest, ("zk", if is_tls { 2281 } else { 2181 }), is_tls, |name, value| {
+        let members = Endpoints::parse(rest, ("zk", if is_tls { 2281 } else { 2181 }), is_tls, |name, value| {
             if name == "layout" && recipe.replace(Recipe::parse(value)?).is_some() {
                 return Err("has `layout` twice; remove one".into());
             }
@@ -52,8 +52,8 @@ impl ZkSite {
         &self,
         reader: &mut Rereader<String>,
         options: &Options,
-        by: Boot,
-    ) -> Reply<Option<String>> {
+        by: BootInstant,
+    ) -> StoreResult<Option<String>> {
         match (&self.members.user, self.members.password_by(reader, options, false, by)?) {
             (None, None) => Ok(None),
             (Some(user), Some(password)) => Ok(Some(format!("{user}:{password}"))),
@@ -92,7 +92,7 @@ fn is_legal(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && !name.contains(is_banned)
 }
 
-impl fmt::Display for ZkSite {
+impl fmt::Display for ZkUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.members, self.members.path.trim_end_matches('/'))?;
         // The other layouts share their queue, so they are one store.
@@ -100,7 +100,7 @@ impl fmt::Display for ZkSite {
     }
 }
 
-impl Site for ZkSite {
+impl StoreUrl for ZkUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
         Box::new(Zk::new(self, options, cancel))
     }
@@ -137,16 +137,16 @@ mod tests {
 
     #[test]
     fn a_url_is_named_without_its_login_or_refused_with_the_way_out() {
-        let site = ZkSite::parse("u:hunter2@a,b:7/x/y/?layout=kazoo", false).unwrap();
+        let site = ZkUrl::parse("u:hunter2@a,b:7/x/y/?layout=kazoo", false).unwrap();
         assert_eq!((site.to_string().as_str(), site.recipe), ("zk://a:2181,b:7/x/y", Recipe::Kazoo));
         for (bad, told) in [("a/x//y", "chroot"), ("a/..", "chroot"), ("a?layout=x", "kazoo"), (":p@a", "no user")] {
-            assert!(ZkSite::parse(bad, false).unwrap_err().contains(told), "{bad}");
+            assert!(ZkUrl::parse(bad, false).unwrap_err().contains(told), "{bad}");
         }
     }
 
     #[test]
     fn every_key_has_a_legal_path_that_reads_back() {
-        let site = ZkSite::parse("a", false).unwrap();
+        let site = ZkUrl::parse("a", false).unwrap();
         let path = |key| site.path(&Key::parse(key).unwrap());
         assert_eq!(["a/job:5%", "/a/job:5%"].map(path), ["/a/job:5%"; 2]);
         for key in ["/", "//a", "a/", "a/../b", "zookeeper", "a/lock-0000000001", "🔒"] {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use kit::{Calls as _, Done, ample, key, promptly, send};
 use nix::sys::signal::Signal;
-use rlock::claim::{Answer, ClaimId, Renew, Renewal};
-use rlock::clock::Boot;
+use rlock::claim::{AcquireResult, ClaimId, RenewRequest, RenewResult};
+use rlock::clock::BootInstant;
 
 use super::server::Server;
 
@@ -18,8 +18,8 @@ const TTL: Duration = Duration::from_secs(60);
 /// Renews until condemned, then releases after `dying`.
 fn obey(server: &Server, dying: Duration) {
     let mut store = server.open();
-    let renew = Renew { ttl_ms: 60_000, ..kit::renew(1) };
-    promptly("it is told to stop", || store.renew(&key("k"), &renew, ample()) == Ok(Renewal::Condemned));
+    let renew = RenewRequest { ttl_ms: 60_000, ..kit::renew(1) };
+    promptly("it is told to stop", || store.renew(&key("k"), &renew, ample()) == Ok(RenewResult::Condemned));
     assert!(!server.look("k").is_free());
     sleep(dying);
     store.drop_claim(&key("k"), ID, TTL, ample()).unwrap();
@@ -51,9 +51,9 @@ fn the_holder_is_told_to_stop_and_then_the_key_passes() {
     let dying = Duration::from_millis(300);
     let ended = thread::scope(|scope| {
         scope.spawn(|| obey(&server, dying));
-        let start = Boot::now();
+        let start = BootInstant::now();
         let ended = server.rlock(&["force-release", "k", "--yes"]);
-        assert!(Boot::now().since(start) >= dying, "it did not wait");
+        assert!(BootInstant::now().since(start) >= dying, "it did not wait");
         ended
     });
     ended.notes(0, "`k` was held by backup@db1 pid 4121 (pg_dump) for");
@@ -154,7 +154,7 @@ fn it_says_to_whom_the_key_has_passed() {
         scope.spawn(|| {
             promptly("the next one holds", || {
                 let record = r#""host":"db2","pid":7,"user":"deploy","cmd":"make""#;
-                matches!(server.ask("k", 2, 60_000, record), Answer::Granted { .. })
+                matches!(server.ask("k", 2, 60_000, record), AcquireResult::Granted { .. })
             });
         });
         server.rlock(&["force-release", "k", "-y"])
@@ -195,7 +195,7 @@ fn only_the_named_claim_is_removed() {
     let name = |id| ClaimId::from_bits(id).to_string();
     server.rlock(&["force-release", "k", "-y", "--claim", &name(3)]).notes(1, "not by that claim; left alone");
     server.rlock(&["force-release", "k", "-y", "--claim", &name(2)]).notes(0, "waited for `k`; removed");
-    assert_eq!(server.ask("k", 2, 60_000, ""), Answer::Gone);
+    assert_eq!(server.ask("k", 2, 60_000, ""), AcquireResult::Gone);
     let look = server.look("k");
     assert!(look.queue.is_empty() && look.condemned.is_empty() && look.holders[0].id == ID);
 }

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use kit::{Done, full_pipe};
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 use super::server::Server;
 use crate::RLOCK;
@@ -92,10 +92,10 @@ fn a_dead_or_silent_store_is_69_in_time() {
     let silent = format!("redis://{}", silent.local_addr().unwrap());
     for url in ["redis://127.0.0.1:1", silent.as_str(), "unix:///proc/nonexistent/redis.sock"] {
         for words in [&["inspect", "k"][..], &["list"], &["ttl", "k"], &["force-release", "-y", "k"]] {
-            let start = Boot::now();
+            let start = BootInstant::now();
             let words = [&["--url", url, "--store-timeout", "0.5"], words].concat();
             rlock(&words, &[]).notes(69, "no answer within 500ms");
-            let took = Boot::now().since(start);
+            let took = BootInstant::now().since(start);
             assert!((Duration::from_millis(500)..Duration::from_secs(3)).contains(&took), "{took:?}: {words:?}");
         }
     }
@@ -135,8 +135,8 @@ fn a_refused_login_is_77() {
 #[test]
 fn a_stderr_that_nobody_reads_holds_nothing_up() {
     let (_reader, writer) = full_pipe();
-    let start = Boot::now();
+    let start = BootInstant::now();
     let ended = Command::new(RLOCK).arg("frobnicate").stderr(writer).status().unwrap();
     assert_eq!(ended.code(), Some(64));
-    assert!(Boot::now().since(start) < Duration::from_secs(10));
+    assert!(BootInstant::now().since(start) < Duration::from_secs(10));
 }

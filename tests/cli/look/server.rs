@@ -2,8 +2,8 @@ use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
 
 use kit::{Calls as _, Done, ample, key};
-use rlock::claim::{Answer, Ask};
-use rlock::store::{Look, Store};
+use rlock::claim::{AcquireRequest, AcquireResult};
+use rlock::store::{KeyStatus, Store};
 
 use crate::RLOCK;
 
@@ -30,11 +30,13 @@ impl Server {
     }
 
     /// Takes a key, or a place in its queue.
-    pub(crate) fn ask(&self, name: &str, id: u128, ttl_ms: u64, record: &str) -> Answer {
-        self.open().ask(&key(name), &Ask { ttl_ms, record: record.into(), ..kit::ask(id, true) }, ample()).unwrap()
+    pub(crate) fn ask(&self, name: &str, id: u128, ttl_ms: u64, record: &str) -> AcquireResult {
+        self.open()
+            .ask(&key(name), &AcquireRequest { ttl_ms, record: record.into(), ..kit::ask(id, true) }, ample())
+            .unwrap()
     }
 
-    pub(crate) fn look(&self, name: &str) -> Look {
+    pub(crate) fn look(&self, name: &str) -> KeyStatus {
         self.open().look(&key(name), ample()).unwrap()
     }
 

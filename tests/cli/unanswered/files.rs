@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use kit::{Cmd, Place, Running, Server, Stage, Tls, until};
+use kit::{Cmd, Fixture, Place, Running, Server, Tls, until};
 use nix::sys::signal::Signal;
 
 /// A wrapper under which every access below `hung/` blocks: it is a FUSE mount that no program serves.
@@ -17,7 +17,7 @@ const HUNG: [&str; 6] = [
     "sh",
 ];
 
-fn hung<P: Place>(stage: &Stage<P>, line: &str) -> Cmd {
+fn hung<P: Place>(stage: &Fixture<P>, line: &str) -> Cmd {
     stage.rlock(line.split(' ')).under(&HUNG)
 }
 
@@ -29,7 +29,7 @@ fn readers(run: &Running) -> usize {
 
 #[test]
 fn a_file_that_hangs_at_startup_is_78() {
-    let stage = super::Stage::single();
+    let stage = super::Fixture::single();
     let cases = [("--config", "cannot read hung/file"), ("--password-file", "cannot read the password file hung/file")];
     let runs =
         cases.map(|(option, _)| hung(&stage, &format!("run -kjob --store-timeout=1 {option} hung/file echo")).start());
@@ -40,7 +40,7 @@ fn a_file_that_hangs_at_startup_is_78() {
 
 #[test]
 fn a_tls_file_that_hangs_is_69_on_every_store() {
-    let stage = Stage::<Tls>::new();
+    let stage = Fixture::<Tls>::new();
     stage.fifo("roots");
     for scheme in ["rediss", "etcds", "consuls", "zks"] {
         let run = |options: &str| {
@@ -54,7 +54,7 @@ fn a_tls_file_that_hangs_is_69_on_every_store() {
 
 #[test]
 fn a_signal_ends_the_wait_for_a_file() {
-    let stage = Stage::<Tls>::new();
+    let stage = Fixture::<Tls>::new();
     let url = format!("rediss://127.0.0.1:{}", stage.place.port());
     for option in ["--config", "--password-file", "--tls-ca"] {
         for task in ["run -kjob echo", "acquire -kjob", "list"] {
@@ -67,7 +67,7 @@ fn a_signal_ends_the_wait_for_a_file() {
 }
 
 /// Makes `file` hang under a holder, which must then renew on new connections, and release.
-fn reconnects_without<P: Place>(stage: &Stage<P>, server: &Server, options: &str, file: &std::path::Path) {
+fn reconnects_without<P: Place>(stage: &Fixture<P>, server: &Server, options: &str, file: &std::path::Path) {
     stage.fifo("go");
     stage.write("job", "echo > started; read x < go");
     let holder = hung(stage, &format!("run -kjob {options} sh job")).start();
@@ -87,7 +87,7 @@ fn reconnects_without<P: Place>(stage: &Stage<P>, server: &Server, options: &str
 
 #[test]
 fn a_holder_outlives_a_password_file_that_hangs() {
-    let stage = super::Stage::on(Server::with(&["user app on >secret ~* +@all"]));
+    let stage = super::Fixture::on(Server::with(&["user app on >secret ~* +@all"]));
     stage.secret("password", "secret");
     let options = format!("--url={} --password-file=password", stage.server().url().replace("//", "//app@"));
     reconnects_without(&stage, stage.server(), &options, &stage.path("password"));
@@ -95,13 +95,13 @@ fn a_holder_outlives_a_password_file_that_hangs() {
 
 #[test]
 fn a_holder_outlives_a_tls_file_that_hangs() {
-    let stage = Stage::<Tls>::new();
+    let stage = Fixture::<Tls>::new();
     reconnects_without(&stage, &stage.place.servers()[0], "-q", stage.place.certificates.path("client.key").as_ref());
 }
 
 #[test]
 fn a_pipe_is_refused_at_once() {
-    let stage = super::Stage::single();
+    let stage = super::Fixture::single();
     stage.fifo("fifo");
     for words in ["--config fifo", "--password-file fifo", "--config <(echo)", "--password-file <(echo secret)"] {
         let line = format!("exec $R {words} run -kjob echo");
@@ -112,7 +112,7 @@ fn a_pipe_is_refused_at_once() {
 /// The keeper can be forked only once the thread that read the file has gone.
 #[test]
 fn runs_with_a_config_file_start_their_keepers() {
-    let stage = super::Stage::single();
+    let stage = super::Fixture::single();
     stage.write("config", "ttl = '1m'\n");
     let runs: Vec<_> = (0..40).map(|at| stage.run(&at.to_string(), &["--config=config", "echo"]).start()).collect();
     for run in runs {

@@ -7,10 +7,10 @@ use kit::{Done, Fate, Proxy, Server, until};
 use nix::sys::signal::Signal;
 
 use super::super::nested::ELSEWHERE;
-use super::{Stage, acquire};
+use super::{Fixture, acquire};
 
 /// Has the server refuse a release of `claim`.
-fn refuse_release(stage: &Stage, claim: &str) {
+fn refuse_release(stage: &Fixture, claim: &str) {
     // A permanent error ends the release at its first answer, before any attempt can time out.
     stage.redis::<()>(&["ACL", "SETUSER", "default", "-evalsha", "-eval"]);
     stage.rlock(["release", claim]).done().code(77);
@@ -19,7 +19,7 @@ fn refuse_release(stage: &Stage, claim: &str) {
 }
 
 /// Kills a release once it has sent its drop, which reaches the server only if it `arrives`.
-fn kill_release(stage: &Stage, claim: &str, options: &[&str], arrives: bool) {
+fn kill_release(stage: &Fixture, claim: &str, options: &[&str], arrives: bool) {
     let (proxy, is_sent) = proxy_before_drop(stage, arrives);
     let release = stage.rlock([&["release", claim, "--url", &proxy.url()], options].concat()).start();
     until("the drop is sent", || is_sent.load(Ordering::SeqCst));
@@ -28,7 +28,7 @@ fn kill_release(stage: &Stage, claim: &str, options: &[&str], arrives: bool) {
 }
 
 /// A proxy that lets no answer to a drop through, and whether it has seen one.
-fn proxy_before_drop(stage: &Stage, arrives: bool) -> (Proxy, Arc<AtomicBool>) {
+fn proxy_before_drop(stage: &Fixture, arrives: bool) -> (Proxy, Arc<AtomicBool>) {
     let is_sent = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&is_sent);
     let proxy = Proxy::on_requests(stage.server().port(), move |_, chunk| {
@@ -42,19 +42,19 @@ fn proxy_before_drop(stage: &Stage, arrives: bool) -> (Proxy, Arc<AtomicBool>) {
     (proxy, is_sent)
 }
 
-fn adopt(stage: &Stage, claim: &str) -> Done {
+fn adopt(stage: &Fixture, claim: &str) -> Done {
     stage.run("job", &["-n", "printenv", "RLOCK_CLAIM"]).env("RLOCK_CLAIM", claim).done()
 }
 
 /// Ends the claim on `job` as its expiry would, and lets another run have the key.
-fn overtake(stage: &Stage) {
+fn overtake(stage: &Fixture) {
     stage.rlock(["force-release", "--yes", "job"]).done().code(0);
     stage.run("job", &["true"]).done().is(0, "");
 }
 
 #[test]
 fn after_a_refused_release_the_claim_is_adopted_and_its_loss_is_reported() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let claim = acquire(&stage, &["--ttl=1h"]);
     refuse_release(&stage, &claim);
     adopt(&stage, &claim).is(0, &format!("{claim}\n"));
@@ -67,7 +67,7 @@ fn after_a_refused_release_the_claim_is_adopted_and_its_loss_is_reported() {
 fn after_a_release_that_was_declined_until_its_timeout_the_claim_is_adopted() {
     // If any attempt goes unanswered, as the last one may, the claim is rightly not adopted.
     until("a declined release leaves the claim open", || {
-        let stage = Stage::single();
+        let stage = Fixture::single();
         let claim = acquire(&stage, &["--ttl=1h"]);
         stage.redis::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
         let said = stage.rlock(["release", &claim, "--store-timeout=0.5"]).done().code(69).stderr;
@@ -79,7 +79,7 @@ fn after_a_release_that_was_declined_until_its_timeout_the_claim_is_adopted() {
 #[test]
 fn after_an_unanswered_release_the_claim_is_not_adopted_and_its_loss_is_reported() {
     for options in [&[][..], &["--log-entries=0"]] {
-        let stage = Stage::single();
+        let stage = Fixture::single();
         let claim = acquire(&stage, &[&["--ttl=1h"], options].concat());
         kill_release(&stage, &claim, options, false);
         adopt(&stage, &claim).notes(75, "`job`");
@@ -97,7 +97,7 @@ fn after_an_unanswered_release_the_claim_is_not_adopted_and_its_loss_is_reported
 
 #[test]
 fn a_release_that_timed_out_keeps_adopters_out_and_can_be_repeated() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let claim = acquire(&stage, &["--ttl=1h"]);
     until("a release gets as far as its drop", || {
         let (proxy, is_sent) = proxy_before_drop(&stage, false);
@@ -112,7 +112,7 @@ fn a_release_that_timed_out_keeps_adopters_out_and_can_be_repeated() {
 #[test]
 fn a_release_that_arrived_without_an_answer_was_in_time() {
     for options in [&[][..], &["--log-entries=0"]] {
-        let stage = Stage::single();
+        let stage = Fixture::single();
         let claim = acquire(&stage, &[&["--ttl=1h"], options].concat());
         kill_release(&stage, &claim, options, true);
         stage.freed("job");
@@ -125,7 +125,7 @@ fn a_release_that_arrived_without_an_answer_was_in_time() {
 fn a_key_that_is_refused_is_named_and_the_others_are_served() {
     // A key that can be read fails later than one that cannot.
     for rights in [&[][..], &["%R~*"]].into_iter().take(if Server::is_redis_6() { 1 } else { 2 }) {
-        let stage = Stage::single();
+        let stage = Fixture::single();
         let take = || acquire(&stage, &["-ka", "-kz", "--ttl=10m"]);
         let user = ["ACL", "SETUSER", "app", "on", "nopass", "+@all", "~a", "~a:*", "~z", "~z:*"];
         stage.redis::<()>(&[&user, rights].concat());
@@ -146,7 +146,7 @@ fn a_key_that_is_refused_is_named_and_the_others_are_served() {
 
 #[test]
 fn a_store_that_is_down_gets_every_key_named() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let claims = acquire(&stage, &["-ka", "--ttl=1h"]);
     let proxy = Proxy::before(stage.server().port());
     proxy.refuse();
@@ -159,7 +159,7 @@ fn a_store_that_is_down_gets_every_key_named() {
 
 #[test]
 fn a_release_in_the_wrong_database_says_that_it_found_nothing() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let claim = acquire(&stage, &["--ttl=1h"]);
     let wrong = format!("{}/3", stage.server().url());
     let done = stage.rlock(["release", &claim, "--url", &wrong]).under(&ELSEWHERE).done();
@@ -169,7 +169,7 @@ fn a_release_in_the_wrong_database_says_that_it_found_nothing() {
 
 #[test]
 fn the_log_overrules_a_claim_file_that_a_failed_release_of_version_0_1_emptied() {
-    let stage = Stage::single();
+    let stage = Fixture::single();
     let claim = acquire(&stage, &["--ttl=2s"]);
     let id = claim.split('@').next().unwrap();
     stage.through("sh", &["-c", &format!("truncate -c -s 0 /dev/shm/rlock-*-{id}")]).done().is(0, "");

@@ -7,9 +7,9 @@ use rlock::key::Key;
 
 use super::round::{Round, Tally, await_blocked, is_queued, repeat};
 use super::{crash, flush};
-use crate::Stage;
+use crate::Fixture;
 
-fn holders(stage: &Stage) -> Round {
+fn holders(stage: &Fixture) -> Round {
     let mut round = Round::new(stage);
     for _ in 0..3 {
         round.hold("shared", &["-s"], "-s", "shared");
@@ -34,8 +34,8 @@ fn rivals(round: &mut Round) {
     round.contend("pausing", &[], "-x", "pausing");
 }
 
-fn with_waiters(fault: fn(&mut Stage)) -> Tally {
-    let mut stage = Stage::single();
+fn with_waiters(fault: fn(&mut Fixture)) -> Tally {
+    let mut stage = Fixture::single();
     let mut round = holders(&stage);
     rivals(&mut round);
     round.await_waiters(stage.server());
@@ -44,7 +44,7 @@ fn with_waiters(fault: fn(&mut Stage)) -> Tally {
 }
 
 fn restart_before_new_runs() -> Tally {
-    let mut stage = Stage::single();
+    let mut stage = Fixture::single();
     let mut round = holders(&stage);
     crash(&mut stage);
     rivals(&mut round);
@@ -61,8 +61,8 @@ fn shared_locks_permits_several_keys_adopters_and_pausing_runs_reclaim_too() {
 }
 
 /// `take` leaves a claim on `job` that has no process, and `end` ends it.
-fn is_put_back_by_a_waiter(fault: fn(&mut Stage), take: &[&str], end: &[&str]) {
-    let mut stage = Stage::single();
+fn is_put_back_by_a_waiter(fault: fn(&mut Fixture), take: &[&str], end: &[&str]) {
+    let mut stage = Fixture::single();
     let claim = stage.rlock(take).with_default_grace().done().code(0).stdout;
     let held = stage.held("job");
     let mut waiter = stage.run("job", &["--", "touch", "ran"]).with_default_grace().start();

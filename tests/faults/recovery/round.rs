@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{env, fs, thread};
 
-use kit::{Cmd, Place, Running, Server, Stage, Starter, until};
+use kit::{Cmd, Fixture, Place, Running, Server, Starter, until};
 use rlock::key::Key;
 use rlock::store::redis::script::side_key;
 
@@ -36,7 +36,7 @@ pub(super) struct Round {
 }
 
 impl Round {
-    pub(super) fn new<P: Place>(stage: &Stage<P>) -> Self {
+    pub(super) fn new<P: Place>(stage: &Fixture<P>) -> Self {
         Self { starter: stage.starter(), dir: stage.path(""), holders: Vec::new(), rivals: Vec::new() }
     }
 

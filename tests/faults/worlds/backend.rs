@@ -1,6 +1,6 @@
 //! The kinds of store that a world runs on.
 
-use rlock::store::{Can, Limits};
+use rlock::store::{Capabilities, Limits};
 
 use crate::history::SHARED;
 
@@ -23,7 +23,7 @@ pub(crate) enum Backend {
 }
 
 impl Backend {
-    pub(crate) fn can(self) -> Can {
+    pub(crate) fn can(self) -> Capabilities {
         let scheme = if let Self::Ensemble(scheme) = self { scheme } else { "redis" };
         kit::open(&format!("{scheme}://localhost")).0.can()
     }

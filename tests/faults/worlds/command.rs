@@ -16,7 +16,7 @@ use nix::fcntl::{FcntlArg, Flock, FlockArg, OFlag, fcntl};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use percent_encoding::percent_decode_str;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 use crate::plan::KEYS;
 
@@ -146,15 +146,15 @@ impl Log {
     fn start(who: &'static str, run: usize, keys: &str) -> Self {
         let file = OpenOptions::new().append(true).create(true).open(place().join(HISTORY)).unwrap();
         let mut log = Self { file, who, run };
-        log.append(Boot::now(), &format!("start:{} {run} {who}{keys}", std::process::id()));
+        log.append(BootInstant::now(), &format!("start:{} {run} {who}{keys}", std::process::id()));
         log
     }
 
     fn write(&mut self, what: &str) {
-        self.append(Boot::now(), &format!("{what} {} {}", self.run, self.who));
+        self.append(BootInstant::now(), &format!("{what} {} {}", self.run, self.who));
     }
 
-    fn append(&mut self, at: Boot, text: &str) {
+    fn append(&mut self, at: BootInstant, text: &str) {
         self.file.write_all(format!("{} {text}\n", at.since_boot().as_nanos()).as_bytes()).unwrap();
     }
 }
@@ -186,13 +186,13 @@ fn first(job: &Job, nested: &[OsString]) {
     let witness = witness(job, &mut log);
     let mut child = start_child(job, &witness);
     let mut awaited = start_nested(job, nested).filter(|_| job.family == Family::Nested);
-    let mut end = Boot::now() + if place().join(CALM).exists() { EVERY } else { job.lasts };
-    while Boot::now() < end || awaited.as_mut().is_some_and(|rlock| rlock.try_wait().unwrap().is_none()) {
+    let mut end = BootInstant::now() + if place().join(CALM).exists() { EVERY } else { job.lasts };
+    while BootInstant::now() < end || awaited.as_mut().is_some_and(|rlock| rlock.try_wait().unwrap().is_none()) {
         thread::sleep(EVERY);
         log.write("beat");
         let is_signalled = signals.as_mut().is_some_and(|signals| matches!(signals.read_signal(), Ok(Some(_))));
         if is_signalled && job.on_term == OnTerm::Cleans {
-            end = end.min(Boot::now() + Duration::from_millis(100));
+            end = end.min(BootInstant::now() + Duration::from_millis(100));
         }
     }
     if let Some(child) = &mut child {
@@ -205,7 +205,7 @@ fn first(job: &Job, nested: &[OsString]) {
 
 /// Logs the trees that are alive under one of the job's keys, and locks the job's own witness file.
 fn witness(job: &Job, log: &mut Log) -> Flock<File> {
-    let (now, folder, own) = (Boot::now(), place().join("witnesses"), job.digits());
+    let (now, folder, own) = (BootInstant::now(), place().join("witnesses"), job.digits());
     fs::create_dir_all(&folder).unwrap();
     for entry in fs::read_dir(&folder).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
@@ -245,8 +245,8 @@ fn child(job: &Job) {
     let mut log = Log::start("child", job.run, "");
     let mut stdin = std::io::stdin();
     fcntl(&stdin, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
-    let end = Boot::now() + LONGEST;
-    while Boot::now() < end && !matches!(stdin.read(&mut [0]), Ok(1)) {
+    let end = BootInstant::now() + LONGEST;
+    while BootInstant::now() < end && !matches!(stdin.read(&mut [0]), Ok(1)) {
         thread::sleep(EVERY);
         log.write("beat");
     }

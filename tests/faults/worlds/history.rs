@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 /// The limit of a shared lock.
 pub(crate) const SHARED: usize = usize::MAX;
@@ -19,9 +19,9 @@ pub(crate) struct Life {
     pub(crate) token: Option<u64>,
     /// An earlier command had the same claim.
     pub(crate) is_adopted: bool,
-    pub(crate) from: Boot,
+    pub(crate) from: BootInstant,
     /// The last time that either logged a line or was seen alive.
-    pub(crate) to: Boot,
+    pub(crate) to: BootInstant,
     /// The first process ran to completion.
     pub(crate) has_ended: bool,
 }
@@ -31,8 +31,8 @@ pub(crate) struct Life {
 pub(crate) struct Overlap {
     pub(crate) runs: Vec<usize>,
     pub(crate) key: usize,
-    pub(crate) from: Boot,
-    pub(crate) to: Boot,
+    pub(crate) from: BootInstant,
+    pub(crate) to: BootInstant,
 }
 
 /// The lives in order of their start. Panics on a malformed line.
@@ -41,7 +41,7 @@ pub(crate) fn read(text: &str) -> Vec<Life> {
     for line in text.lines() {
         let words: Vec<&str> = line.split(' ').collect();
         let [at, what, run, who, ref keys @ ..] = words[..] else { panic!("{line}") };
-        let (at, run) = (Boot::at(Duration::from_nanos(at.parse().unwrap())), run.parse().unwrap());
+        let (at, run) = (BootInstant::at(Duration::from_nanos(at.parse().unwrap())), run.parse().unwrap());
         if !keys.is_empty() {
             let lives = keys.iter().map(|word| started(word, run, at)).collect();
             assert!(runs.insert(run, lives).is_none(), "run {run} ran its command twice");
@@ -66,9 +66,9 @@ pub(crate) fn read(text: &str) -> Vec<Life> {
 pub(crate) fn stretches(text: &str, may_pause: impl Fn(usize) -> bool) -> Vec<Life> {
     // A pause begins at least grace + slack = 433 ms before the key can pass.
     const SILENCE: Duration = Duration::from_millis(100);
-    let mut stamps: BTreeMap<usize, Vec<Boot>> = BTreeMap::new();
+    let mut stamps: BTreeMap<usize, Vec<BootInstant>> = BTreeMap::new();
     for words in text.lines().map(|line| line.split(' ').collect::<Vec<_>>()).filter(|words| words[1] != "seen") {
-        let at = Boot::at(Duration::from_nanos(words[0].parse().unwrap()));
+        let at = BootInstant::at(Duration::from_nanos(words[0].parse().unwrap()));
         stamps.entry(words[2].parse().unwrap()).or_default().push(at);
     }
     for stamps in stamps.values_mut() {
@@ -84,7 +84,7 @@ pub(crate) fn stretches(text: &str, may_pause: impl Fn(usize) -> bool) -> Vec<Li
 }
 
 /// Parses `key:limit:claim:token`.
-fn started(word: &str, run: usize, at: Boot) -> Life {
+fn started(word: &str, run: usize, at: BootInstant) -> Life {
     let parts: Vec<&str> = word.split(':').collect();
     let [key, limit, claim, token] = parts[..] else { panic!("{word}") };
     let (key, limit, token) = (key.parse().unwrap(), limit.parse().unwrap(), token.parse().ok());

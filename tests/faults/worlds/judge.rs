@@ -6,7 +6,7 @@ pub(crate) mod losses;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use rlock::timing;
 
 use self::causes::Outage;
@@ -69,7 +69,7 @@ pub(crate) fn judge(past: &Recording) -> Figures {
 
 impl<'a> Judge<'a> {
     /// The faults that affected `run` between these instants, their aftermath included.
-    fn faults(&self, run: &EndedRun, from: Boot, to: Boot) -> Vec<&'a Applied> {
+    fn faults(&self, run: &EndedRun, from: BootInstant, to: BootInstant) -> Vec<&'a Applied> {
         let hits = |fault: &&Applied| match fault.what {
             What::Line { host, .. } => host == run.plan.host,
             _ => fault.run.is_none_or(|number| number == run.number),
@@ -268,7 +268,8 @@ impl<'a> Judge<'a> {
         let last = [number, number + NESTED].into_iter().filter_map(|run| Some(self.life(run)?.to)).max();
         // A set that still waits has no deadline: it hears of a loss only when the store answers again, however late.
         let last_held = |claim| self.past.samples.iter().rfind(|sample| sample.holders.contains_key(claim));
-        let lapsed = run.claims().filter_map(last_held).map(|sample| sample.to).fold(run.to.before(LEAVING), Boot::min);
+        let lapsed =
+            run.claims().filter_map(last_held).map(|sample| sample.to).fold(run.to.before(LEAVING), BootInstant::min);
         let from = last.unwrap_or(lapsed).before(ttl + timing::grace(ttl));
         // A paused command may be seen alive long after the outage that paused it.
         let last_beat = self.stretches.iter().filter(|life| life.run == number).map(|life| life.to).max();

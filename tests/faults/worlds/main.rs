@@ -89,7 +89,7 @@ use std::thread;
 use std::time::Duration;
 
 use libtest_mimic::{Arguments, Failed, Trial};
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 use figures::Figures;
 use plan::{Backend, HOSTS, Jobs, Line, Plan, ServerFault, What};
@@ -147,7 +147,7 @@ fn worlds() {
     let lanes = kit::env_number("RLOCK_LANES").unwrap_or(LANES);
     let only = kit::env_number("RLOCK_WORLD");
     println!("RLOCK_SEED={seed} RLOCK_SECONDS={seconds}");
-    let end = Boot::now() + Duration::from_secs(seconds);
+    let end = BootInstant::now() + Duration::from_secs(seconds);
     let (next, sum) = (AtomicU64::new(only.unwrap_or(0)), Mutex::new(Figures::default()));
     thread::scope(|scope| {
         for _ in 0..only.map_or(lanes, |_| 1) {
@@ -162,7 +162,7 @@ fn worlds() {
                     }
                     let end = if sum.is_conclusive() || !sum.is_clean() { end } else { end + OVERTIME };
                     drop(sum);
-                    if only.is_some() || Boot::now() >= end {
+                    if only.is_some() || BootInstant::now() >= end {
                         return;
                     }
                 }
@@ -194,10 +194,10 @@ fn play(seed: u64, world: u64) -> Figures {
 /// Plays four worlds in parallel, again and again until they show what they are for: a stall can keep the commands
 /// from running when the faults come. The findings of every round count.
 fn few(plan: impl Fn(u64) -> Plan + Sync, is_shown: impl Fn(&Figures) -> bool) -> Figures {
-    let end = Boot::now() + OVERTIME;
+    let end = BootInstant::now() + OVERTIME;
     let mut sum = Figures::default();
     while !is_shown(&sum) {
-        assert!(Boot::now() < end, "these worlds do not show what they are for: {sum}");
+        assert!(BootInstant::now() < end, "these worlds do not show what they are for: {sum}");
         thread::scope(|scope| {
             let plan = &plan;
             let start = |world| scope.spawn(move || judge::judge(&world::play(plan(world))));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kit::until;
 use nix::sys::signal::{Signal, kill};
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use serde_json::Value;
 
 use crate::command::Family;
@@ -196,7 +196,7 @@ pub(crate) fn loss() {
     only_fault(&mut past, What::Line { host: 1, how: Line::LostLost });
     let figures = judge(&past);
     assert!(figures.needless.len() == 1 && !figures.is_clean(), "{figures}");
-    past.delays = vec![(Boot::at(Duration::ZERO), past.runs[0].to)];
+    past.delays = vec![(BootInstant::at(Duration::ZERO), past.runs[0].to)];
     let figures = judge(&past);
     assert!(figures.lost_when_busy.len() == 1 && figures.is_clean(), "{figures}");
 
@@ -218,7 +218,7 @@ fn overlap_after(loss: ServerFault) -> Recording {
         start(world, 0);
         world.inject(&Fault { at: Duration::ZERO, lasts: SECOND * 600, what: CUT_OFF });
         inject(world, What::Server(loss));
-        world.undo(|end| end <= Boot::now());
+        world.undo(|end| end <= BootInstant::now());
         start(world, 1);
         for run in 0..2 {
             inject(world, signal(Target::Rlock, Sig::Kill));

@@ -7,14 +7,14 @@ use std::sync::{Mutex, Once};
 use std::thread;
 use std::time::Duration;
 
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 const SLEEP: Duration = Duration::from_millis(10);
 /// A sleep or a look that takes this long is recorded. A request and its reply wake about five threads in turn, and
 /// the shortest timeout is 133 ms.
 pub(crate) const SLOW: Duration = Duration::from_millis(35);
 
-static STALLS: Mutex<Vec<(Boot, Boot)>> = Mutex::new(Vec::new());
+static STALLS: Mutex<Vec<(BootInstant, BootInstant)>> = Mutex::new(Vec::new());
 
 /// Starts measuring, once for all worlds.
 pub(crate) fn watch() {
@@ -32,7 +32,7 @@ pub(crate) fn watch() {
 }
 
 /// The stalls that ended after this instant.
-pub(crate) fn since(began: Boot) -> Vec<(Boot, Boot)> {
+pub(crate) fn since(began: BootInstant) -> Vec<(BootInstant, BootInstant)> {
     STALLS.lock().unwrap().iter().copied().filter(|(_, to)| *to > began).collect()
 }
 
@@ -51,10 +51,10 @@ fn pin(cpu: usize) {
 }
 
 fn sleep_for_ever() {
-    let mut last = Boot::now();
+    let mut last = BootInstant::now();
     loop {
         thread::sleep(SLEEP);
-        let now = Boot::now();
+        let now = BootInstant::now();
         if now.since(last) > SLOW {
             STALLS.lock().unwrap().push((last, now));
         }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use kit::{Etcd, Proxy, Server, Way, rlock, until, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 use crate::command::{Family, HISTORY, Job, OnTerm, PLACE};
 use crate::history;
@@ -121,7 +121,7 @@ fn see(tool: Tool, harm: Harm) -> Option<Seen> {
     // Time for the second wrapper to start waiting; exclusion must hold either way.
     thread::sleep(Duration::from_millis(500));
     let pid = Pid::from_raw(i32::try_from(holder.id()).unwrap());
-    let injected_at = Boot::now();
+    let injected_at = BootInstant::now();
     match harm {
         Harm::CutOff => proxy.as_ref().unwrap().set(Way::Lost, Way::Lost),
         Harm::Signal(signal) => kill(pid, signal).unwrap(),

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kit::{Fate, Proxy};
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 use crate::history::SHARED;
 use crate::plan::KEYS;
@@ -27,14 +27,14 @@ pub(crate) struct Exchange {
     /// The holders that the request vouches for.
     pub(crate) vouches: Vec<String>,
     /// The server cannot have run it earlier.
-    pub(crate) sent: Boot,
+    pub(crate) sent: BootInstant,
     pub(crate) reply: Option<Response>,
 }
 
 /// A reply as it left the server; the client may never have got it.
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
-    pub(crate) at: Boot,
+    pub(crate) at: BootInstant,
     pub(crate) status: &'static str,
     /// The holders that it names.
     pub(crate) holders: Vec<String>,
@@ -42,7 +42,7 @@ pub(crate) struct Response {
 
 impl Exchange {
     /// If the server ran it at all, then by this time.
-    pub(crate) fn latest(&self) -> Boot {
+    pub(crate) fn latest(&self) -> BootInstant {
         self.reply.as_ref().map_or(self.sent + LONGEST_DELAY, |reply| reply.at)
     }
 
@@ -117,7 +117,8 @@ impl Traffic {
         let [index] = connection.pending[..] else { return };
         let mut all = self.0.lock().unwrap();
         if let Some(status) = text.lines().find_map(|line| STATUSES.into_iter().find(|status| *status == line)) {
-            all[index].as_mut().unwrap().reply = Some(Response { at: Boot::now(), status, holders: claims(text) });
+            all[index].as_mut().unwrap().reply =
+                Some(Response { at: BootInstant::now(), status, holders: claims(text) });
         } else if text.contains("-NOSCRIPT") {
             all[index] = None;
         } else if !text.lines().any(|line| line.starts_with('-')) {
@@ -162,7 +163,7 @@ fn call(words: &[String]) -> Option<Exchange> {
         ttl: Duration::from_millis(ttl.parse().unwrap()),
         amount: if amount == 0 && op != "finish" { SHARED } else { amount },
         vouches: claims(&more.concat()),
-        sent: Boot::now(),
+        sent: BootInstant::now(),
         reply: None,
     })
 }

@@ -11,11 +11,11 @@ use std::time::Duration;
 use kit::{Done, PATIENCE, Running, children, is_alive, rlock, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
+use rlock::registry::Url;
 use rlock::store::Options;
-use rlock::stores::Url;
 use serde_json::Value;
 
 use crate::command::{CALM, HISTORY, OnTerm, PLACE};
@@ -41,13 +41,13 @@ pub(crate) struct Recording {
     pub(crate) runs: Vec<EndedRun>,
     pub(crate) faults: Vec<Applied>,
     /// The spans in which a sleep or a look was [`SLOW`]. The long ones are also among the faults.
-    pub(crate) delays: Vec<(Boot, Boot)>,
+    pub(crate) delays: Vec<(BootInstant, BootInstant)>,
     pub(crate) samples: Vec<Sample>,
     pub(crate) exchanges: Vec<Exchange>,
     /// The instants just before the server was started again.
-    pub(crate) restarts: Vec<Boot>,
+    pub(crate) restarts: Vec<BootInstant>,
     /// When each nested run's report was first seen.
-    pub(crate) nested_ends: BTreeMap<usize, Boot>,
+    pub(crate) nested_ends: BTreeMap<usize, BootInstant>,
     /// What the commands and their children wrote.
     pub(crate) history: String,
     /// Violations found while playing.
@@ -79,8 +79,8 @@ impl Recording {
 pub(crate) struct EndedRun {
     pub(crate) number: usize,
     pub(crate) plan: RunPlan,
-    pub(crate) from: Boot,
-    pub(crate) to: Boot,
+    pub(crate) from: BootInstant,
+    pub(crate) to: BootInstant,
     pub(crate) done: Done,
     /// Null if rlock was killed before it wrote one.
     pub(crate) report: Value,
@@ -104,16 +104,16 @@ pub(crate) struct Applied {
     pub(crate) what: What,
     /// The run that was signalled, if any.
     pub(crate) run: Option<usize>,
-    pub(crate) from: Boot,
-    pub(crate) to: Boot,
+    pub(crate) from: BootInstant,
+    pub(crate) to: BootInstant,
 }
 
 /// An observer's look at a key.
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) key: usize,
-    pub(crate) from: Boot,
-    pub(crate) to: Boot,
+    pub(crate) from: BootInstant,
+    pub(crate) to: BootInstant,
     /// Each holder's claim and number.
     pub(crate) holders: BTreeMap<String, u64>,
     pub(crate) queue: Vec<String>,
@@ -140,7 +140,7 @@ struct Run {
     number: usize,
     plan: RunPlan,
     running: Running,
-    from: Boot,
+    from: BootInstant,
     signals: Vec<(Target, Sig)>,
 }
 
@@ -148,16 +148,16 @@ pub(crate) struct World {
     plan: Plan,
     place: Place,
     dir: tempfile::TempDir,
-    began: Boot,
+    began: BootInstant,
     runs: Vec<Run>,
     made: usize,
-    next_start: Boot,
+    next_start: BootInstant,
     over: Vec<EndedRun>,
-    nested_ends: BTreeMap<usize, Boot>,
+    nested_ends: BTreeMap<usize, BootInstant>,
     faults: Vec<Applied>,
-    restarts: Vec<Boot>,
+    restarts: Vec<BootInstant>,
     /// Active faults: their end, the processes to resume, and their index in `faults`.
-    lasting: Vec<(Boot, What, Vec<Pid>, usize)>,
+    lasting: Vec<(BootInstant, What, Vec<Pid>, usize)>,
     left_out: BTreeSet<String>,
     wrong: Vec<String>,
 }
@@ -173,7 +173,7 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
     let traffic = Traffic::default();
     let place = Place::start(&plan, dir.path(), &traffic);
     let (url, is_over) = (place.url(), AtomicBool::new(false));
-    let began = Boot::now();
+    let began = BootInstant::now();
     let mut world = World {
         plan,
         place,
@@ -244,15 +244,15 @@ fn cluster_stalls(samples: &[Sample], faults: &[Applied]) -> Vec<Applied> {
 
 /// Samples the keys until the world ends. Also returns the spans of the slow looks: a server can wait for its disk
 /// while every thread here runs on time.
-fn look(url: &str, is_over: &AtomicBool) -> (Vec<Sample>, Vec<(Boot, Boot)>) {
+fn look(url: &str, is_over: &AtomicBool) -> (Vec<Sample>, Vec<(BootInstant, BootInstant)>) {
     let mut store = Url::parse(url).unwrap().open(&Options::default(), &Cancel::new().unwrap());
     let mut samples = Vec::new();
     let mut slow = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
         for (key, name) in KEYS.into_iter().enumerate() {
-            let from = Boot::now();
+            let from = BootInstant::now();
             let seen = store.look(&Key::parse(name).unwrap(), from + LOOK_LIMIT);
-            let to = Boot::now();
+            let to = BootInstant::now();
             slow.extend((to.since(from) > SLOW).then_some((from, to)));
             let Ok(seen) = seen else { continue };
             let holders = seen.holders.iter().map(|entry| (entry.id.to_string(), entry.number)).collect();
@@ -269,7 +269,7 @@ impl World {
         let faults = self.plan.faults.clone();
         let mut faults = faults.iter().peekable();
         loop {
-            let now = Boot::now();
+            let now = BootInstant::now();
             let at = now.since(self.began);
             if at >= self.plan.lasts {
                 return;
@@ -289,7 +289,7 @@ impl World {
     /// On a busy machine a server fault may begin and end late, and the next one needs a server that answers.
     fn must_wait(&self, fault: &Fault) -> bool {
         let of_server = |what: What| matches!(what, What::Server(_));
-        let is_recent = |last: &Applied| of_server(last.what) && Boot::now() < last.to + RECOVERY;
+        let is_recent = |last: &Applied| of_server(last.what) && BootInstant::now() < last.to + RECOVERY;
         of_server(fault.what)
             && (self.lasting.iter().any(|(_, what, ..)| of_server(*what)) || self.faults.iter().any(is_recent))
     }
@@ -310,14 +310,14 @@ impl World {
             command = on_host(command, self.dir.path(), plan.host);
         }
         command.0.current_dir(self.dir.path()).process_group(0);
-        let from = Boot::now();
+        let from = BootInstant::now();
         self.next_start = from + plan.pause;
         self.runs.push(Run { number, plan, running: command.start(), from, signals: Vec::new() });
     }
 
     fn reap(&mut self) {
         for Run { number, plan, running, from, .. } in self.runs.extract_if(.., |run| run.running.is_over()) {
-            let (to, done) = (Boot::now(), running.done());
+            let (to, done) = (BootInstant::now(), running.done());
             let report = report(self.dir.path(), &plan);
             self.over.push(EndedRun { number, plan, from, to, done, report });
         }
@@ -325,7 +325,7 @@ impl World {
         for nested in plans.filter_map(|plan| plan.nested.as_deref()) {
             let has_report = || self.dir.path().join(nested.report()).metadata().is_ok_and(|file| file.len() > 0);
             if !self.nested_ends.contains_key(&nested.job.run) && has_report() {
-                self.nested_ends.insert(nested.job.run, Boot::now());
+                self.nested_ends.insert(nested.job.run, BootInstant::now());
             }
         }
     }
@@ -347,7 +347,7 @@ impl World {
             self.left_out.insert(fault.what.kind());
             return;
         }
-        let from = Boot::now();
+        let from = BootInstant::now();
         let to = if fault.what.is_instant() { from } else { from + fault.lasts };
         let (run, stopped) = if let What::Process { pick, target, how } = fault.what {
             let is_remote = self.plan.backend != Backend::Directory;
@@ -364,7 +364,7 @@ impl World {
             (None, Vec::new())
         };
         self.lasting.push((to, fault.what, stopped, self.faults.len()));
-        self.faults.push(Applied { what: fault.what, run, from, to: to.max(Boot::now()) });
+        self.faults.push(Applied { what: fault.what, run, from, to: to.max(BootInstant::now()) });
     }
 
     /// Late replies last until the line is next set, which may be later than planned.
@@ -373,20 +373,20 @@ impl World {
         if let Some(Applied { what: What::Line { how: Line::Late(_), .. }, to, .. }) =
             self.faults.iter_mut().rfind(is_of_host)
         {
-            *to = Boot::now();
+            *to = BootInstant::now();
         }
     }
 
     /// Ends the faults that are due.
-    pub(crate) fn undo(&mut self, is_due: impl Fn(Boot) -> bool) {
+    pub(crate) fn undo(&mut self, is_due: impl Fn(BootInstant) -> bool) {
         for (_, what, stopped, at) in self.lasting.extract_if(.., |(end, ..)| is_due(*end)) {
             for pid in stopped {
                 // The process may have exited.
                 let _ = kill(pid, Signal::SIGCONT);
             }
-            self.restarts.extend(what.restarts().then(Boot::now));
+            self.restarts.extend(what.restarts().then(BootInstant::now));
             self.place.end(what);
-            self.faults[at].to = Boot::now().max(self.faults[at].from);
+            self.faults[at].to = BootInstant::now().max(self.faults[at].from);
         }
     }
 
@@ -417,18 +417,18 @@ impl World {
             // These commands are long, and have served their purpose.
             let what = What::Process { pick: 0, target: Target::Rlock, how: Sig::Term };
             for run in &self.runs {
-                let from = Boot::now();
+                let from = BootInstant::now();
                 run.running.signal(Signal::SIGTERM);
-                self.faults.push(Applied { what, run: Some(run.number), from, to: Boot::now() });
+                self.faults.push(Applied { what, run: Some(run.number), from, to: BootInstant::now() });
             }
         }
-        let mut told = Boot::now();
+        let mut told = BootInstant::now();
         let ended = within(PATIENCE, || {
             self.reap();
             if told.left().is_zero() {
                 // An rlock that stops with its command may have done so after the command was resumed.
                 self.runs.iter().for_each(|run| run.running.signal(Signal::SIGCONT));
-                told = Boot::now() + Duration::from_secs(1);
+                told = BootInstant::now() + Duration::from_secs(1);
             }
             self.runs.is_empty().then_some(())
         });

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use kit::recovery::Outcome;
-use rlock::claim::{Ask, Limit, Op};
-use rlock::clock::Boot;
-use rlock::hold::claimant::{Adoption, Claimant, Due, Heard, Request, Terms};
-use rlock::hold::words::{News, Order, Release};
+use rlock::claim::{AcquireRequest, Limit, Op};
+use rlock::clock::BootInstant;
+use rlock::lock::claimant::{Adoption, ClaimAction, ClaimConfig, Claimant, Heard, Request};
+use rlock::lock::message::{ClaimCommand, ClaimEvent, Release};
 use rlock::store::redis::recovery::{Reclaim, WitnessKind, Witnesses};
-use rlock::store::{Line, Recovery, Reply, StoreError};
+use rlock::store::{ConnectionState, Recovery, StoreError, StoreResult};
 use rlock::timing;
 
 use super::plan::Role;
@@ -35,7 +35,7 @@ pub(super) struct Client {
     /// Counts its waits, so that the end of an earlier one is ignored.
     pub(super) turn: u64,
     pub(super) cut_until: Time,
-    pub(super) listens_until: Option<Boot>,
+    pub(super) listens_until: Option<BootInstant>,
     claimant: Option<Claimant>,
     witnesses: Witnesses,
     /// The operation under way, and when the request was sent.
@@ -62,7 +62,7 @@ impl World {
             }
             _ => None,
         };
-        let ask = Ask {
+        let ask = AcquireRequest {
             id: server::id(client),
             limit: Limit::of(spec.limit),
             ttl_ms,
@@ -70,15 +70,15 @@ impl World {
             wait: spec.wait != Some(Duration::ZERO),
             record: String::new(),
         };
-        let terms = Terms { ask, wait: spec.wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
+        let terms = ClaimConfig { ask, wait: spec.wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
         self.clients[client].claimant = Some(Claimant::new(terms, boot(self.now)).adopting(adoption));
         self.proceed(client);
     }
 
-    fn line(&self, client: usize) -> Line {
+    fn line(&self, client: usize) -> ConnectionState {
         let round_trip = Some(duration(3 * self.plan.leg));
         let now_ms = CLOCK.wall_us(self.now) / 1000;
-        Line { round_trip, is_up: self.clients[client].epoch != 0, now_ms, ..Line::default() }
+        ConnectionState { round_trip, is_up: self.clients[client].epoch != 0, now_ms, ..ConnectionState::default() }
     }
 
     /// Acts on the claimant's news, and begins what is due.
@@ -93,7 +93,7 @@ impl World {
         let turn = one.turn;
         let Some(claimant) = &mut one.claimant else { return };
         match claimant.next(boot(self.now), &line) {
-            Due::Send(request, by) => {
+            ClaimAction::Send(request, by) => {
                 one.op = if let Request::Op(op) = request { Some(op) } else { None };
                 one.sent = self.now;
                 let witness = one.op.as_ref().and_then(|op| one.witnesses.of(op.id(), boot(self.now))).cloned();
@@ -101,14 +101,14 @@ impl World {
                 self.send(message);
                 self.at(CLOCK.when_boot(by), Happening::Responded(client, turn, Response::Failed));
             }
-            Due::Listen(until) => {
+            ClaimAction::Listen(until) => {
                 one.listens_until = Some(until);
                 let holds = one.command != Command::NotYet;
                 let at = CLOCK.when_boot(until).min(if holds { self.now + CHECK_EVERY } else { Time::MAX });
                 self.at(at, Happening::Listened(client, turn));
             }
-            Due::Rest(until) => self.at(CLOCK.when_boot(until), Happening::Rested(client, turn)),
-            Due::Await | Due::Over => {}
+            ClaimAction::Rest(until) => self.at(CLOCK.when_boot(until), Happening::Rested(client, turn)),
+            ClaimAction::Await | ClaimAction::Over => {}
         }
     }
 
@@ -163,7 +163,7 @@ impl World {
         self.proceed(client);
     }
 
-    fn take_reply(&mut self, client: usize, outcome: Outcome, now_ms: u64) -> (Option<Recovery>, Reply<Heard>) {
+    fn take_reply(&mut self, client: usize, outcome: Outcome, now_ms: u64) -> (Option<Recovery>, StoreResult<Heard>) {
         let Outcome { said, mut envelope, .. } = outcome;
         if envelope.put_off_ms > 0 {
             return (Some(Recovery::Grace), Err(StoreError::Unavailable("put off".into())));
@@ -179,17 +179,17 @@ impl World {
         (recovery, Ok(Heard::Said(heard)))
     }
 
-    fn take_news(&mut self, client: usize, news: &News) {
+    fn take_news(&mut self, client: usize, news: &ClaimEvent) {
         let spec = self.plan.clients[client];
         let is_adopter = matches!(spec.role, Role::Adopts(_));
         match *news {
-            News::Granted { .. } if is_adopter => {
+            ClaimEvent::Granted { .. } if is_adopter => {
                 self.clients[client].command = Command::Runs;
                 self.laws.count("adopters");
             }
-            News::NotAdopted | News::Lost(..) if is_adopter => self.clients[client].claimant = None,
-            News::Granted { number, sent, left, .. } => self.start(client, number, sent, left),
-            News::Renewed { sent, left, .. } if !is_adopter => {
+            ClaimEvent::NotAdopted | ClaimEvent::Lost(..) if is_adopter => self.clients[client].claimant = None,
+            ClaimEvent::Granted { number, sent, left, .. } => self.start(client, number, sent, left),
+            ClaimEvent::Renewed { sent, left, .. } if !is_adopter => {
                 self.extend(client, sent, left);
                 let one = &mut self.clients[client];
                 if one.command == Command::Paused && self.now < one.deadline {
@@ -199,20 +199,20 @@ impl World {
                     self.laws.on_renewed(client, one.deadline);
                 }
             }
-            News::Lost(..) => self.release(client, None),
-            News::Released(Release::Kept { .. }) => self.laws.on_kept(client),
+            ClaimEvent::Lost(..) => self.release(client, None),
+            ClaimEvent::Released(Release::Kept { .. }) => self.laws.on_kept(client),
             _ => {}
         }
     }
 
-    fn extend(&mut self, client: usize, sent: Boot, left: Duration) {
+    fn extend(&mut self, client: usize, sent: BootInstant, left: Duration) {
         let ttl = duration(self.plan.clients[client].ttl);
         let deadline = CLOCK.when_boot((sent + left.min(ttl)).before(timing::margin(ttl)));
         self.clients[client].deadline = deadline.max(self.clients[client].deadline);
         self.at(deadline, Happening::Deadline(client));
     }
 
-    fn start(&mut self, client: usize, number: u64, sent: Boot, left: Duration) {
+    fn start(&mut self, client: usize, number: u64, sent: BootInstant, left: Duration) {
         let spec = self.plan.clients[client];
         self.extend(client, sent, left);
         let one = &mut self.clients[client];
@@ -280,7 +280,7 @@ impl World {
         self.end_command(client, keep.is_some());
         let now = boot(self.now);
         let one = &mut self.clients[client];
-        let order = Order::release(boot(one.deadline), now, keep.map(|time| now + duration(time)));
+        let order = ClaimCommand::release(boot(one.deadline), now, keep.map(|time| now + duration(time)));
         if let Some(claimant) = &mut one.claimant {
             claimant.interrupted(Some(order), now);
         }

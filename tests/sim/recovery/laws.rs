@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::fmt::Arguments;
 
 use kit::recovery::{Evicted, Keys, Outcome};
-use rlock::claim::{Answer, Op, Renewal, Said, What};
+use rlock::claim::{AcquireResult, EventKind, Op, OpResult, RenewResult};
 use rlock::store::redis::recovery::{Reclaim, Witness, WitnessKind};
 
 use super::plan::{Fault, Plan, Role};
@@ -176,24 +176,28 @@ impl Laws {
     pub(super) fn on_outcome(&mut self, keys: &Keys, message: &Message, op: &Op, outcome: &Outcome) {
         let by = server::claim(op.id());
         let Outcome { said, envelope, events } = outcome;
-        for event in events.iter().filter(|it| matches!(it.what, What::Acquired | What::Served | What::Restored)) {
+        for event in
+            events.iter().filter(|it| matches!(it.what, EventKind::Acquired | EventKind::Served | EventKind::Restored))
+        {
             self.note_grant(keys, server::claim(event.entry.id));
         }
         let is_recovering = envelope.awaited_ms > 0 || envelope.put_off_ms > 0;
         let shows_loss = is_recovering || envelope.reclaim != Reclaim::None;
         self.require(!shows_loss || self.last_loss.is_some(), format_args!("{op:?} looks like a loss"));
         match (said, &message.witness) {
-            (Said::Ask(Answer::Granted { .. }), Some(witness)) => self.check_witness(keys, by, witness),
-            (Said::Renew(Renewal::Gone), Some(witness)) if witness.kind == WitnessKind::Own => {
+            (OpResult::Ask(AcquireResult::Granted { .. }), Some(witness)) => self.check_witness(keys, by, witness),
+            (OpResult::Renew(RenewResult::Gone), Some(witness)) if witness.kind == WitnessKind::Own => {
                 self.check_refusal(keys, by, witness);
             }
             _ => {}
         }
-        if let (Op::Renew(renew), Said::Renew(Renewal::Renewed { .. })) = (op, said) {
+        if let (Op::Renew(renew), OpResult::Renew(RenewResult::Renewed { .. })) = (op, said) {
             // A paused claim with token 0 cannot tell a number that was lost from one that was never raised.
             self.check_told(by, envelope.reclaim, renew.number == Some(0) && message.witness.is_none());
         }
-        if let Said::Ask(Answer::Granted { left_ms, .. }) | Said::Renew(Renewal::Renewed { left_ms, .. }) = said {
+        if let OpResult::Ask(AcquireResult::Granted { left_ms, .. })
+        | OpResult::Renew(RenewResult::Renewed { left_ms, .. }) = said
+        {
             self.note_lease(by, *left_ms, envelope.reclaim);
         }
         self.check_end(keys, is_recovering);
@@ -308,8 +312,8 @@ impl Laws {
 /// The clients' side.
 impl Laws {
     /// The client has turned what the server `said` into what it `heard`.
-    pub(super) fn on_heard(&mut self, at: usize, said: &Said, heard: &Said) {
-        let gone = Said::Renew(Renewal::Gone);
+    pub(super) fn on_heard(&mut self, at: usize, said: &OpResult, heard: &OpResult) {
+        let gone = OpResult::Renew(RenewResult::Gone);
         if *heard == gone && *said != gone {
             self.require(self.claims[at].unproven >= 5, format_args!("the healthy holder {at} gives up"));
             self.count("holders stopped after five unproven reclaims");

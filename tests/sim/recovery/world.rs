@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use kit::Random;
 use kit::recovery::{Conditions, Flaw, Keys, Outcome};
-use rlock::claim::{Op, What};
-use rlock::clock::Boot;
-use rlock::store::Look;
+use rlock::claim::{EventKind, Op};
+use rlock::clock::BootInstant;
+use rlock::store::KeyStatus;
 use rlock::store::redis::recovery::Witness;
 
 use super::client::Client;
@@ -46,7 +46,7 @@ pub(super) struct Message {
 pub(super) enum Response {
     /// With the server's time in milliseconds.
     Done(Box<Outcome>, u64),
-    Looked(Box<Look>),
+    Looked(Box<KeyStatus>),
     Failed,
 }
 
@@ -84,7 +84,7 @@ pub(super) struct World {
     is_traced: bool,
 }
 
-pub(super) fn boot(at: Time) -> Boot {
+pub(super) fn boot(at: Time) -> BootInstant {
     CLOCK.boot(at)
 }
 
@@ -208,7 +208,12 @@ impl World {
             Some(op) => self.operate(message, op),
             None => {
                 let state = self.keys.state.clone();
-                let look = Look { holders: state.holders, queue: state.queue, number: state.number, ..Look::default() };
+                let look = KeyStatus {
+                    holders: state.holders,
+                    queue: state.queue,
+                    number: state.number,
+                    ..KeyStatus::default()
+                };
                 Response::Looked(Box::new(look))
             }
         };
@@ -233,7 +238,7 @@ impl World {
             println!("    {:?} {:?}\n    {:?}", outcome.said, outcome.envelope, self.keys);
         }
         self.laws.on_outcome(&self.keys, message, op, &outcome);
-        for event in outcome.events.iter().filter(|event| event.what == What::Served) {
+        for event in outcome.events.iter().filter(|event| event.what == EventKind::Served) {
             let client = server::claim(event.entry.id);
             if self.clients[client].listens_until.is_some()
                 && let Some(at) = self.arrival(client)

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use rlock::claim::{Answer, Ask, Limit, Op, Renew, Renewal, Said, State};
+use rlock::claim::{AcquireRequest, AcquireResult, Limit, Op, OpResult, RenewRequest, RenewResult, State};
 
 use super::laws;
 use crate::server::{claim, id};
@@ -158,8 +158,11 @@ impl World {
         let (asks, holds) =
             (matches!(phase, Phase::New | Phase::Asking), phase == Phase::Holding && until_ms > self.now_ms);
         let ops = [
-            (asks, Op::Ask(Ask { id, limit, ttl_ms, process, wait, record: String::new() })),
-            (holds, Op::Renew(Renew { id, limit, ttl_ms, process, number: Some(number), record: String::new() })),
+            (asks, Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait, record: String::new() })),
+            (
+                holds,
+                Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: Some(number), record: String::new() }),
+            ),
             (holds || phase == Phase::Finished, Op::Finish { id, left_ms: 3_000, ttl_ms }),
             (matches!(phase, Phase::Asking | Phase::Holding | Phase::Lost), Op::Drop { id, ttl_ms }),
         ];
@@ -206,16 +209,16 @@ impl World {
         if heard && !client.has_ended() {
             let mut holds = |left_ms: u64| client.until_ms = client.until_ms.max(request.sent_ms + left_ms.min(TTL_MS));
             match said {
-                Said::Ask(Answer::Granted { number, left_ms }) => {
+                OpResult::Ask(AcquireResult::Granted { number, left_ms }) => {
                     holds(left_ms);
                     client.number = number;
                     if client.phase == Phase::Asking {
                         client.phase = Phase::Holding;
                     }
                 }
-                Said::Renew(Renewal::Renewed { left_ms, .. }) if is_renewal => holds(left_ms),
-                Said::Renew(_) if is_renewal => client.phase = Phase::Lost,
-                Said::Ask(Answer::Gone) => client.phase = Phase::Lost,
+                OpResult::Renew(RenewResult::Renewed { left_ms, .. }) if is_renewal => holds(left_ms),
+                OpResult::Renew(_) if is_renewal => client.phase = Phase::Lost,
+                OpResult::Ask(AcquireResult::Gone) => client.phase = Phase::Lost,
                 _ => {}
             }
         }

@@ -1,6 +1,9 @@
 //! Regression tests: histories that earlier versions of the rule got wrong.
 
-use rlock::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Entry, Limit, Renew, Renewal, State, What};
+use rlock::claim::{
+    AcquireRequest, AcquireResult, ClaimId, Entry, EventKind, Limit, ReleaseResult, RenewRequest, RenewResult,
+    RevokeResult, State,
+};
 
 const A: ClaimId = ClaimId::from_bits(0xa);
 const B: ClaimId = ClaimId::from_bits(0xb);
@@ -30,38 +33,38 @@ impl Store {
         self.now_ms += ms;
     }
 
-    fn asks(&mut self, id: ClaimId, wait: bool) -> Answer {
+    fn asks(&mut self, id: ClaimId, wait: bool) -> AcquireResult {
         let (limit, ttl_ms, record) = (self.limit, self.ttl_ms, String::new());
-        self.state.at(self.now_ms * 1000).ask(&Ask { id, limit, ttl_ms, process: true, wait, record })
+        self.state.at(self.now_ms * 1000).ask(&AcquireRequest { id, limit, ttl_ms, process: true, wait, record })
     }
 
     fn granted(&mut self, id: ClaimId) -> u64 {
         match self.asks(id, true) {
-            Answer::Granted { number, .. } => number,
+            AcquireResult::Granted { number, .. } => number,
             other => panic!("{id} got {other:?}"),
         }
     }
 
     fn waits(&mut self, id: ClaimId, place: usize) {
         let answer = self.asks(id, true);
-        assert!(matches!(answer, Answer::Waiting { position, .. } if position == place), "{answer:?}");
+        assert!(matches!(answer, AcquireResult::Waiting { position, .. } if position == place), "{answer:?}");
     }
 
-    fn renews(&mut self, id: ClaimId, number: u64) -> Renewal {
+    fn renews(&mut self, id: ClaimId, number: u64) -> RenewResult {
         let (limit, ttl_ms, number) = (self.limit, self.ttl_ms, Some(number));
-        let renew = Renew { id, limit, ttl_ms, process: true, number, record: String::new() };
+        let renew = RenewRequest { id, limit, ttl_ms, process: true, number, record: String::new() };
         self.state.at(self.now_ms * 1000).renew(&renew)
     }
 
-    fn drops(&mut self, id: ClaimId) -> Dropped {
+    fn drops(&mut self, id: ClaimId) -> ReleaseResult {
         self.state.at(self.now_ms * 1000).drop_claim(id, self.ttl_ms)
     }
 
-    fn finishes(&mut self, id: ClaimId, left_ms: u64) -> Renewal {
+    fn finishes(&mut self, id: ClaimId, left_ms: u64) -> RenewResult {
         self.state.at(self.now_ms * 1000).finish(id, left_ms, self.ttl_ms)
     }
 
-    fn condemned(&mut self, id: ClaimId) -> Condemnation {
+    fn condemned(&mut self, id: ClaimId) -> RevokeResult {
         self.state.at(self.now_ms * 1000).condemn(id, self.ttl_ms)
     }
 
@@ -75,17 +78,17 @@ impl Store {
     }
 }
 
-fn restored(ttl_ms: u64) -> Renewal {
-    Renewal::Renewed { left_ms: ttl_ms, restored: true }
+fn restored(ttl_ms: u64) -> RenewResult {
+    RenewResult::Renewed { left_ms: ttl_ms, restored: true }
 }
 
 #[test]
 fn r1_a_late_renewal_after_a_finish_restores_nothing() {
     let mut store = Store::exclusive();
     let number = store.granted(A);
-    assert_eq!(store.finishes(A, 5_000), Renewal::Renewed { left_ms: 5_000, restored: false });
+    assert_eq!(store.finishes(A, 5_000), RenewResult::Renewed { left_ms: 5_000, restored: false });
     store.pass(5_001);
-    assert_eq!(store.renews(A, number), Renewal::Gone);
+    assert_eq!(store.renews(A, number), RenewResult::Gone);
     assert!(store.holders().is_empty());
 }
 
@@ -93,15 +96,15 @@ fn r1_a_late_renewal_after_a_finish_restores_nothing() {
 fn r2_a_renewal_in_flight_does_not_restore_a_condemned_and_evicted_claim() {
     let mut store = Store::exclusive();
     let number = store.granted(A);
-    assert_eq!(store.condemned(A), Condemnation::Marked { left_ms: TTL });
+    assert_eq!(store.condemned(A), RevokeResult::Marked { left_ms: TTL });
     store.evicted();
-    assert_eq!(store.renews(A, number), Renewal::Condemned);
+    assert_eq!(store.renews(A, number), RenewResult::Condemned);
     // The mark also applies to a claim that the store does not currently know.
     let mut store = Store::exclusive();
     let number = store.granted(A);
     store.evicted();
-    assert_eq!(store.condemned(A), Condemnation::Unknown);
-    assert_eq!(store.renews(A, number), Renewal::Condemned);
+    assert_eq!(store.condemned(A), RevokeResult::Unknown);
+    assert_eq!(store.renews(A, number), RenewResult::Condemned);
     store.pass(TTL + 60_000);
     assert_eq!(store.renews(A, number), restored(TTL));
 }
@@ -121,11 +124,11 @@ fn r3_permits_are_all_restored() {
 fn r4_a_tombstone_outlives_a_long_lease() {
     let mut store = Store::with(Limit::EXCLUSIVE, HOUR);
     let number = store.granted(A);
-    assert!(matches!(store.drops(A), Dropped::Held(_)));
+    assert!(matches!(store.drops(A), ReleaseResult::Held(_)));
     for _ in 0..59 {
         store.pass(61_000);
-        assert_eq!(store.renews(A, number), Renewal::Gone);
-        assert_eq!(store.asks(A, true), Answer::Gone);
+        assert_eq!(store.renews(A, number), RenewResult::Gone);
+        assert_eq!(store.asks(A, true), AcquireResult::Gone);
     }
     // The dropped lease is longer than the ttl that the drop states.
     let mut store = Store::with(Limit::EXCLUSIVE, HOUR);
@@ -133,17 +136,17 @@ fn r4_a_tombstone_outlives_a_long_lease() {
     store.ttl_ms = 2_000;
     store.drops(A);
     store.pass(HOUR);
-    assert_eq!(store.renews(A, number), Renewal::Gone);
+    assert_eq!(store.renews(A, number), RenewResult::Gone);
 }
 
 #[test]
 fn r5_a_drop_blocks_a_late_ask_that_does_not_wait() {
     let mut store = Store::exclusive();
     store.granted(B);
-    assert!(matches!(store.asks(A, false), Answer::Busy { .. }), "its second ask; the first is late");
-    assert_eq!(store.drops(A), Dropped::Unknown);
+    assert!(matches!(store.asks(A, false), AcquireResult::Busy { .. }), "its second ask; the first is late");
+    assert_eq!(store.drops(A), ReleaseResult::Unknown);
     store.drops(B);
-    assert_eq!(store.asks(A, false), Answer::Gone, "the first ask arrives");
+    assert_eq!(store.asks(A, false), AcquireResult::Gone, "the first ask arrives");
     assert!(store.holders().is_empty());
 }
 
@@ -168,11 +171,11 @@ fn r7_the_remaining_lease_may_exceed_the_requested_ttl() {
     let mut store = Store::exclusive();
     let number = store.granted(A);
     store.ttl_ms = 2_000;
-    assert_eq!(store.renews(A, number), Renewal::Renewed { left_ms: TTL, restored: false });
+    assert_eq!(store.renews(A, number), RenewResult::Renewed { left_ms: TTL, restored: false });
     // The longest ttl ever requested bounds the lease, even if the clock is set back.
     store.now_ms -= HOUR;
-    assert_eq!(store.renews(A, number), Renewal::Renewed { left_ms: TTL, restored: false });
-    assert!(matches!(store.asks(A, true), Answer::Granted { left_ms, .. } if left_ms == TTL));
+    assert_eq!(store.renews(A, number), RenewResult::Renewed { left_ms: TTL, restored: false });
+    assert!(matches!(store.asks(A, true), AcquireResult::Granted { left_ms, .. } if left_ms == TTL));
 }
 
 #[test]
@@ -187,16 +190,16 @@ fn setting_the_clock_back_extends_no_lease_and_no_heartbeat() {
         store.waits(D, place);
         store.pass(TTL / 6);
     }
-    assert!(matches!(store.asks(D, true), Answer::Granted { .. }));
+    assert!(matches!(store.asks(D, true), AcquireResult::Granted { .. }));
 }
 
 #[test]
 fn setting_the_clock_back_leaves_a_finished_lease_unchanged() {
     let mut store = Store::exclusive();
     store.granted(A);
-    assert_eq!(store.finishes(A, HOUR), Renewal::Renewed { left_ms: HOUR, restored: false });
+    assert_eq!(store.finishes(A, HOUR), RenewResult::Renewed { left_ms: HOUR, restored: false });
     store.now_ms -= HOUR;
-    assert!(matches!(store.asks(B, true), Answer::Waiting { lapse_ms: Some(left), .. } if left == 2 * HOUR));
+    assert!(matches!(store.asks(B, true), AcquireResult::Waiting { lapse_ms: Some(left), .. } if left == 2 * HOUR));
 }
 
 #[test]
@@ -205,8 +208,16 @@ fn a_repeated_finish_neither_shortens_nor_extends_the_lease() {
     store.granted(A);
     store.finishes(A, 20_000);
     store.pass(5_000);
-    assert_eq!(store.finishes(A, 15_000), Renewal::Renewed { left_ms: 15_000, restored: false }, "its answer was lost");
-    assert_eq!(store.finishes(A, 20_000), Renewal::Renewed { left_ms: 15_000, restored: false }, "the first one, late");
+    assert_eq!(
+        store.finishes(A, 15_000),
+        RenewResult::Renewed { left_ms: 15_000, restored: false },
+        "its answer was lost"
+    );
+    assert_eq!(
+        store.finishes(A, 20_000),
+        RenewResult::Renewed { left_ms: 15_000, restored: false },
+        "the first one, late"
+    );
     store.waits(B, 1);
     store.pass(14_999);
     store.waits(B, 1);
@@ -220,7 +231,7 @@ fn finishing_a_condemned_claim_drops_it() {
     store.granted(A);
     store.waits(B, 1);
     store.condemned(A);
-    assert_eq!(store.finishes(A, 20_000), Renewal::Condemned);
+    assert_eq!(store.finishes(A, 20_000), RenewResult::Condemned);
     assert_eq!(store.holders(), [B]);
 }
 
@@ -230,10 +241,10 @@ fn a_condemned_holder_keeps_its_lease_but_cannot_renew() {
     let number = store.granted(A);
     store.waits(B, 1);
     store.pass(9_000);
-    assert_eq!(store.condemned(A), Condemnation::Marked { left_ms: TTL - 9_000 });
+    assert_eq!(store.condemned(A), RevokeResult::Marked { left_ms: TTL - 9_000 });
     store.waits(B, 1);
-    assert_eq!(store.renews(A, number), Renewal::Condemned);
-    assert_eq!(store.asks(A, true), Answer::Gone);
+    assert_eq!(store.renews(A, number), RenewResult::Condemned);
+    assert_eq!(store.asks(A, true), AcquireResult::Gone);
     for _ in 0..2 {
         store.pass(9_000);
         store.waits(B, 1);
@@ -251,12 +262,12 @@ fn condemning_drops_a_claim_without_a_process_unless_a_run_renewed_it() {
     };
     let mut store = Store::exclusive();
     acquired(&mut store);
-    assert_eq!(store.condemned(A), Condemnation::Dropped);
+    assert_eq!(store.condemned(A), RevokeResult::Dropped);
     assert!(store.holders().is_empty());
     let mut store = Store::exclusive();
     let number = acquired(&mut store);
     store.renews(A, number);
-    assert!(matches!(store.condemned(A), Condemnation::Marked { .. }));
+    assert!(matches!(store.condemned(A), RevokeResult::Marked { .. }));
 }
 
 #[test]
@@ -324,11 +335,11 @@ fn the_log_records_each_end_once() {
     let mut step = store.state.at(store.now_ms * 1000);
     step.finish(A, 0, TTL);
     let events: Vec<_> = step.events.iter().map(|event| (event.what, event.entry.id)).collect();
-    assert_eq!(events, [(What::Released, A), (What::Served, B)]);
+    assert_eq!(events, [(EventKind::Released, A), (EventKind::Served, B)]);
     let mut step = store.state.at((store.now_ms + 3_000) * 1000);
     step.serve();
-    let events: Vec<(What, Entry)> = step.events.drain(..).map(|event| (event.what, event.entry)).collect();
-    assert!(matches!(&events[..], [(What::Lost, held)] if held.id == B), "{events:?}");
+    let events: Vec<(EventKind, Entry)> = step.events.drain(..).map(|event| (event.what, event.entry)).collect();
+    assert!(matches!(&events[..], [(EventKind::Lost, held)] if held.id == B), "{events:?}");
 }
 
 #[test]
@@ -339,7 +350,7 @@ fn a_delayed_ask_does_not_let_a_paused_holder_resume_after_another() {
     store.granted(B);
     store.drops(B);
     store.granted(A);
-    assert_eq!(store.renews(A, number), Renewal::Gone);
+    assert_eq!(store.renews(A, number), RenewResult::Gone);
 }
 
 #[test]
@@ -349,5 +360,5 @@ fn a_waiter_that_left_a_quiet_key_is_remembered_for_its_ttl_and_a_minute() {
     store.waits(B, 1);
     store.state.at(store.now_ms * 1000).drop_claim(B, 0);
     store.pass(TTL + 59_000);
-    assert_eq!(store.asks(B, true), Answer::Gone);
+    assert_eq!(store.asks(B, true), AcquireResult::Gone);
 }

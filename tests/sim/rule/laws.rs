@@ -1,6 +1,6 @@
 //! The invariants of a single operation of the rule, judged from the states before and after it.
 
-use rlock::claim::{Ask, ClaimId, Entry, Op, State, Trace};
+use rlock::claim::{AcquireRequest, ClaimId, Entry, Op, State, Tombstone};
 
 /// The law that `op` broke at `now_ms`, if any.
 pub(crate) fn broken(old: &State, new: &State, op: &Op, now_ms: u64) -> Option<&'static str> {
@@ -31,7 +31,7 @@ fn find(entries: &[Entry], id: ClaimId) -> Option<&Entry> {
     entries.iter().find(|entry| entry.id == id)
 }
 
-fn trace(state: &State, id: ClaimId) -> Option<&Trace> {
+fn trace(state: &State, id: ClaimId) -> Option<&Tombstone> {
     state.traces.iter().find(|trace| trace.id == id)
 }
 
@@ -67,7 +67,7 @@ fn holders_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
 
 fn waiters_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     old.queue.iter().all(|waiter| {
-        let own = waiter.id == op.id() && !matches!(op, Op::Ask(Ask { wait: true, .. }) | Op::Renew(_));
+        let own = waiter.id == op.id() && !matches!(op, Op::Ask(AcquireRequest { wait: true, .. }) | Op::Renew(_));
         let is_present = find(&new.queue, waiter.id).or_else(|| find(&new.holders, waiter.id)).is_some();
         waiter.until_ms <= now_ms || own || is_present
     })

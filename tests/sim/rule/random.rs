@@ -3,7 +3,10 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use rlock::claim::{Answer, Ask, ClaimId, Condemnation, Dropped, Limit, Op, Renew, Renewal, Said, State};
+use rlock::claim::{
+    AcquireRequest, AcquireResult, ClaimId, Limit, Op, OpResult, ReleaseResult, RenewRequest, RenewResult,
+    RevokeResult, State,
+};
 
 use super::laws;
 use crate::server::{claim, id};
@@ -24,8 +27,8 @@ fn moves() -> impl Strategy<Value = Vec<(u64, Op)>> {
         |(pause_ms, id, kind, ttl_ms, (process, wait), number, left_ms)| {
             let (limit, record) = (Limit::EXCLUSIVE, String::new());
             let op = match kind {
-                0..6 => Op::Ask(Ask { id, limit, ttl_ms, process, wait, record }),
-                6..9 => Op::Renew(Renew { id, limit, ttl_ms, process, number, record }),
+                0..6 => Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait, record }),
+                6..9 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number, record }),
                 9..11 => Op::Drop { id, ttl_ms },
                 11 => Op::Finish { id, left_ms, ttl_ms },
                 _ => Op::Condemn { id, ttl_ms },
@@ -41,38 +44,42 @@ fn is_present(state: &State, id: ClaimId) -> bool {
 }
 
 /// Whether the reply matches the state after the operation.
-fn shows(state: &State, now_ms: u64, op: &Op, said: &Said) -> bool {
+fn shows(state: &State, now_ms: u64, op: &Op, said: &OpResult) -> bool {
     let id = op.id();
     let held = state.holders.iter().find(|held| held.id == id);
     let holds_for = |left_ms| held.is_some_and(|held| held.until_ms == now_ms + left_ms);
-    let is_overtaken = |renew: &Renew| renew.number.zip(held).is_some_and(|(number, held)| number < held.number);
+    let is_overtaken = |renew: &RenewRequest| renew.number.zip(held).is_some_and(|(number, held)| number < held.number);
     match (op, said) {
-        (Op::Renew(renew), Said::Renew(renewal)) if is_overtaken(renew) && *renewal != Renewal::Condemned => {
-            *renewal == Renewal::Gone
+        (Op::Renew(renew), OpResult::Renew(renewal)) if is_overtaken(renew) && *renewal != RenewResult::Condemned => {
+            *renewal == RenewResult::Gone
         }
-        (Op::Ask(ask), Said::Ask(Answer::Granted { left_ms, .. })) => holds_for(*left_ms) && *left_ms >= ask.ttl_ms,
-        (Op::Ask(ask), Said::Ask(Answer::Waiting { position, lapse_ms, count, holders })) => {
+        (Op::Ask(ask), OpResult::Ask(AcquireResult::Granted { left_ms, .. })) => {
+            holds_for(*left_ms) && *left_ms >= ask.ttl_ms
+        }
+        (Op::Ask(ask), OpResult::Ask(AcquireResult::Waiting { position, lapse_ms, count, holders })) => {
             ask.wait
                 && (state.queue[position - 1].id, state.queue[position - 1].until_ms) == (id, now_ms + 10_000)
                 && (*count, holders) == (state.holders.len(), &state.holders)
                 && *lapse_ms == holders.iter().map(|held| held.until_ms - now_ms).min()
         }
-        (Op::Ask(ask), Said::Ask(Answer::Busy { holders, .. })) => {
+        (Op::Ask(ask), OpResult::Ask(AcquireResult::Busy { holders, .. })) => {
             !ask.wait && *holders == state.holders && !is_present(state, id)
         }
-        (_, Said::Ask(Answer::Gone)) => state.traces.iter().any(|trace| trace.id == id),
-        (Op::Renew(renew), Said::Renew(Renewal::Renewed { left_ms, .. })) => {
+        (_, OpResult::Ask(AcquireResult::Gone)) => state.traces.iter().any(|trace| trace.id == id),
+        (Op::Renew(renew), OpResult::Renew(RenewResult::Renewed { left_ms, .. })) => {
             holds_for(*left_ms) && *left_ms >= renew.ttl_ms && held.is_some_and(|held| held.process || !renew.process)
         }
-        (Op::Renew(_), Said::Renew(Renewal::Condemned)) => {
+        (Op::Renew(_), OpResult::Renew(RenewResult::Condemned)) => {
             state.traces.iter().any(|trace| trace.id == id && trace.condemned)
         }
-        (Op::Renew(_), Said::Renew(Renewal::Gone)) => held.is_none() || !state.traces.is_empty(),
-        (Op::Finish { left_ms: most, .. }, Said::Renew(Renewal::Renewed { left_ms, .. })) => {
+        (Op::Renew(_), OpResult::Renew(RenewResult::Gone)) => held.is_none() || !state.traces.is_empty(),
+        (Op::Finish { left_ms: most, .. }, OpResult::Renew(RenewResult::Renewed { left_ms, .. })) => {
             left_ms <= most && (holds_for(*left_ms) || held.is_none() && *left_ms == 0)
         }
-        (_, Said::Condemn(Condemnation::Marked { .. })) => held.is_some_and(|held| held.process),
-        (_, Said::Drop(Dropped::Held(was) | Dropped::Waited(was))) => was.id == id && !is_present(state, id),
+        (_, OpResult::Condemn(RevokeResult::Marked { .. })) => held.is_some_and(|held| held.process),
+        (_, OpResult::Drop(ReleaseResult::Held(was) | ReleaseResult::Waited(was))) => {
+            was.id == id && !is_present(state, id)
+        }
         _ => !is_present(state, id),
     }
 }
@@ -81,10 +88,10 @@ fn complete(op: &Op, limits: &[u32], granted: &[u64]) -> Op {
     let at = claim(op.id());
     let limit = Limit::of(limits[at]);
     match op.clone() {
-        Op::Ask(ask) => Op::Ask(Ask { limit, ..ask }),
+        Op::Ask(ask) => Op::Ask(AcquireRequest { limit, ..ask }),
         Op::Renew(renew) => {
             let number = renew.number.map(|number| if number == GRANTED { granted[at] } else { number });
-            Op::Renew(Renew { limit, number, ..renew })
+            Op::Renew(RenewRequest { limit, number, ..renew })
         }
         op => op,
     }
@@ -100,7 +107,7 @@ proptest! {
             now_ms += pause_ms;
             let (op, before) = (complete(op, &limits, &granted), state.clone());
             let said = state.at(now_ms * 1000).obey(&op);
-            if let Said::Ask(Answer::Granted { number, .. }) = said {
+            if let OpResult::Ask(AcquireResult::Granted { number, .. }) = said {
                 granted[claim(op.id())] = number;
             }
             prop_assert!(shows(&state, now_ms, &op, &said), "{:?} said {:?} and left {:#?}", op, said, state);

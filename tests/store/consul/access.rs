@@ -1,6 +1,6 @@
 //! ACLs, TLS and `doctor`.
 
-use kit::{CONSUL_ROOT, Certificates, ConsulAgent, Directory, Stage, free_port, until};
+use kit::{CONSUL_ROOT, Certificates, ConsulAgent, Directory, Fixture, free_port, until};
 use serde_json::json;
 
 /// The policy of the manual.
@@ -8,7 +8,7 @@ const RULES: &str = r#"key_prefix "jobs/" { policy = "write" } session_prefix ""
 
 #[test]
 fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
-    let (stage, files, port) = (Stage::<Directory>::new(), Certificates::new(), free_port());
+    let (stage, files, port) = (Fixture::<Directory>::new(), Certificates::new(), free_port());
     let agent = ConsulAgent::with(&json!({
         "primary_datacenter": "dc1", "session_ttl_min": "5s",
         "acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": CONSUL_ROOT}},

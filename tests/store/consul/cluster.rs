@@ -1,6 +1,6 @@
 //! Three servers that fail while one run holds and twenty wait.
 
-use kit::{ConsulCluster, Directory, Ensemble as _, Running, Stage, dies, send, until};
+use kit::{ConsulCluster, Directory, Ensemble as _, Fixture, Running, dies, send, until};
 use nix::sys::signal::Signal;
 
 /// Logs an overlap if the holder's command lives, or another waiter's.
@@ -9,12 +9,12 @@ const SECTION: &str =
 
 struct Scene {
     cluster: ConsulCluster,
-    stage: Stage<Directory>,
+    stage: Fixture<Directory>,
 }
 
 impl Scene {
     fn new() -> Self {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         Self { cluster: ConsulCluster::start_three(stage.dir.path()), stage }
     }
 

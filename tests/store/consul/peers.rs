@@ -4,9 +4,9 @@ use std::thread;
 
 use kit::{Cmd, until};
 
-use super::Stage;
+use super::Fixture;
 
-fn consul_lock(stage: &Stage, permits: usize, options: &[&str], line: &str) -> Cmd {
+fn consul_lock(stage: &Fixture, permits: usize, options: &[&str], line: &str) -> Cmd {
     let (count, path) = (format!("-n={permits}"), format!("{}/job", stage.place.prefix));
     let mut command = stage.place.agent.client(&[&["lock", &count], options, &[&path, line]].concat());
     command.0.current_dir(stage.dir.path());
@@ -16,7 +16,7 @@ fn consul_lock(stage: &Stage, permits: usize, options: &[&str], line: &str) -> C
 #[test]
 fn each_keeps_the_other_out_and_rlock_says_who_holds() {
     for permits in [1, 2] {
-        let (stage, kind) = (Stage::new(), &format!("--permits={permits}"));
+        let (stage, kind) = (Fixture::new(), &format!("--permits={permits}"));
         let stay = || stage.run("job", &[kind, "-q", "-c", "echo >> ours; exec sleep 600"]).start();
         let theirs = consul_lock(&stage, permits, &[], "echo $$ > pid; SECRET=1 exec sleep 60").start();
         let pid = stage.written("pid");
@@ -39,7 +39,7 @@ fn each_keeps_the_other_out_and_rlock_says_who_holds() {
 
 #[test]
 fn other_data_at_the_lock_is_left_alone_until_it_is_removed_by_force() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     stage.place.agent.call("PUT", &format!("kv/{}/job/.lock", stage.place.prefix), "precious");
     stage.run("job", &["-n", "true"]).done().says(75, &["another program's value", "without end"]);
     stage.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
@@ -48,7 +48,7 @@ fn other_data_at_the_lock_is_left_alone_until_it_is_removed_by_force() {
 
 /// Four lanes of each program run `rounds` sections each, all at once.
 fn race(permits: usize, rounds: usize) {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     // The first sections last until all permits are in use.
     let full = format!("until sleep 0.1; [ $(wc -l < log) -ge {permits} ]; do :; done");
     let line = &format!("echo in $RLOCK_TOKEN >> log; {full}; echo out >> log");

@@ -4,14 +4,14 @@ use std::fs;
 
 use kit::Done;
 
-use super::{Stage, destroy};
+use super::{Fixture, destroy};
 
-fn acquire(stage: &Stage, kind: &str) -> String {
+fn acquire(stage: &Fixture, kind: &str) -> String {
     stage.rlock(["acquire", "-k", "job", kind]).done().code(0).stdout.trim().into()
 }
 
 /// Another host is one without the claim's gate.
-fn release(stage: &Stage, claim: &str, is_elsewhere: bool) -> Done {
+fn release(stage: &Fixture, claim: &str, is_elsewhere: bool) -> Done {
     if !is_elsewhere {
         return stage.rlock(["release", claim]).done();
     }
@@ -26,7 +26,7 @@ fn release(stage: &Stage, claim: &str, is_elsewhere: bool) -> Done {
 #[test]
 fn a_release_may_be_repeated_on_any_host_while_another_holds() {
     for hosts in [[true, true, false], [false, true, false]] {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let claim = acquire(&stage, "-x");
         release(&stage, &claim, hosts[0]).is(0, "");
         let _next = stage.holder_until_go(&[]);
@@ -40,7 +40,7 @@ fn a_late_release_is_79_if_any_program_has_had_the_key() {
     for (kind, rival, code) in
         [("-x", "", 0), ("-x", "rlock", 79), ("-x", "consul", 79), ("--permits=2", "", 0), ("--permits=2", "rlock", 79)]
     {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         let claim = acquire(&stage, kind);
         destroy(&stage.place, &stage.place.sessions("job")[0].0);
         match rival {
@@ -56,7 +56,7 @@ fn a_late_release_is_79_if_any_program_has_had_the_key() {
 
 #[test]
 fn a_late_release_of_a_permit_that_another_has_had_is_79_while_a_peer_holds() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let claim = acquire(&stage, "--permits=2");
     let session = stage.place.sessions("job").remove(0).0;
     let _peer = stage.holder_until_go(&["--permits=2"]);

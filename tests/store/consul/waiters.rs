@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use kit::{ConsulPrefix, Fate, Place as _, Proxy, Running, consul_url, open, send, until};
 use nix::sys::signal::Signal;
 
-use super::{Stage, assert_nothing_is_left, destroy};
+use super::{Fixture, assert_nothing_is_left, destroy};
 use crate::steps::Steps as _;
 
 fn tickets(place: &ConsulPrefix) -> usize {
@@ -14,7 +14,7 @@ fn tickets(place: &ConsulPrefix) -> usize {
 }
 
 /// Starts waiters one behind the other.
-fn line_up(stage: &Stage, url: &str, count: usize) -> Vec<Running> {
+fn line_up(stage: &Fixture, url: &str, count: usize) -> Vec<Running> {
     let start = |place| {
         let waiter = stage.run("job", &["-q", "--url", url, "true"]).start();
         until("it has a ticket", || tickets(&stage.place) == place);
@@ -26,7 +26,7 @@ fn line_up(stage: &Stage, url: &str, count: usize) -> Vec<Running> {
 /// The transactions for each hand-over among `count` waiters, of which a grant and a release are the least.
 #[expect(clippy::print_stdout, reason = "the figures are of interest")]
 fn transactions_per_hand_over(count: usize) -> usize {
-    let (stage, sent) = (Stage::new(), Arc::new([0; 2].map(AtomicUsize::new)));
+    let (stage, sent) = (Fixture::new(), Arc::new([0; 2].map(AtomicUsize::new)));
     let counts = Arc::clone(&sent);
     let proxy = Proxy::on_requests(stage.place.agent.port, move |_, chunk| {
         counts[usize::from(chunk.starts_with(b"PUT /v1/txn"))].fetch_add(1, Ordering::Relaxed);
@@ -73,7 +73,7 @@ fn a_waiter_that_loses_every_race_waits_instead_of_timing_out() {
 
 #[test]
 fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let mut holder = open(&stage.url()).0;
     holder.acquire("job", 1);
     let [frozen, dead, last, leaving] = line_up(&stage, &stage.url(), 4).try_into().ok().unwrap();
@@ -94,7 +94,7 @@ fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
 
 #[test]
 fn a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let mut holder = open(&stage.url()).0;
     holder.acquire("job", 1);
     let dead = line_up(&stage, &stage.url(), 1);

@@ -1,9 +1,9 @@
 //! Logins, TLS, and servers that cannot serve.
 
 use kit::{Certificates, Etcd, Place as _, etcd_url, free_port, open, until};
-use rlock::claim::Renewal;
+use rlock::claim::RenewResult;
 
-use super::Stage;
+use super::Fixture;
 use crate::steps::Steps as _;
 
 /// User `app` may use the keys that begin with `job`.
@@ -17,13 +17,13 @@ fn enable_logins(etcd: &Etcd) {
 
 #[test]
 fn a_login_is_renewed_and_each_refusal_explained() {
-    let stage = Stage::at(Etcd::with(|_| vec!["--bcrypt-cost=4".into()]));
+    let stage = Fixture::at(Etcd::with(|_| vec!["--bcrypt-cost=4".into()]));
     let url = |login: &str| stage.url().replace("//", &format!("//{login}@"));
     let rlock = |login, line: &str| stage.rlock(line.split(' ')).env("RLOCK_URL", url(login)).done();
     let mut store = open(&url("app:hunter2")).0;
     store.acquire("job:held", 1);
     enable_logins(&stage.place);
-    expect!(store.try_renew("job:held", 1), Ok(Renewal::Renewed { .. }));
+    expect!(store.try_renew("job:held", 1), Ok(RenewResult::Renewed { .. }));
     // This invalidates all tokens.
     stage.place.tell("--user root:root auth disable");
     stage.place.tell("auth enable");
@@ -41,7 +41,7 @@ fn a_login_is_renewed_and_each_refusal_explained() {
 #[test]
 fn tls_works_but_a_common_name_does_not_go_with_logins() {
     let (certificates, port) = (Certificates::new(), free_port());
-    let stage = Stage::at(Etcd::with(|plain| {
+    let stage = Fixture::at(Etcd::with(|plain| {
         let files = [("trusted-ca", "ca.pem"), ("cert", "server.pem"), ("key", "server.key")];
         let mut options = Vec::from(files.map(|(name, file)| format!("--{name}-file={}", certificates.path(file))));
         options.push(format!("--listen-client-urls=http://127.0.0.1:{plain},https://127.0.0.1:{port}"));
@@ -68,7 +68,7 @@ fn tls_works_but_a_common_name_does_not_go_with_logins() {
 
 #[test]
 fn a_server_without_the_gateway_and_bad_urls_are_explained() {
-    let stage = Stage::at(Etcd::with(|_| vec!["--enable-grpc-gateway=false".into()]));
+    let stage = Fixture::at(Etcd::with(|_| vec!["--enable-grpc-gateway=false".into()]));
     stage.run("job", &["true"]).done().says(78, &["enable-grpc-gateway"]);
     for (url, part) in [("etcd://a,", "etcd://host:2379"), ("etcd://a/x", "path"), ("etcd://a?tls-ca=/c", "etcds://")] {
         stage.run("job", &["--url", url, "true"]).done().says(64, &[part]);
@@ -77,19 +77,19 @@ fn a_server_without_the_gateway_and_bad_urls_are_explained() {
 
 #[test]
 fn a_full_database_grants_nothing_but_renews_and_releases() {
-    let stage = Stage::at(Etcd::with(|_| vec!["--quota-backend-bytes=300000".into()]));
+    let stage = Fixture::at(Etcd::with(|_| vec!["--quota-backend-bytes=300000".into()]));
     let mut store = open(&stage.url()).0;
     store.acquire("job", 1);
     until("it is full", || !stage.place.client(&["put", "data", &"x".repeat(100_000)]).done().status.success());
     expect!(store.try_acquire("other", 2), Err(error) if error.to_string().contains("alarm disarm"));
     assert!(stage.rlock(["doctor"]).done().code(1).stdout.contains("NOSPACE"));
-    expect!(store.try_renew("job", 1), Ok(Renewal::Renewed { .. }));
+    expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
     open(&stage.url()).0.release("job", 1);
 }
 
 #[test]
 fn doctor_finds_a_dead_host_and_a_second_cluster_in_the_url() {
-    let (stage, other) = (Stage::new(), Etcd::start());
+    let (stage, other) = (Fixture::new(), Etcd::start());
     let url = etcd_url(&[free_port(), stage.place.port, other.port]);
     let said = stage.rlock(["doctor", "--url", &url]).done().code(1).stdout;
     assert!(["cannot be reached", "different clusters", "leader"].iter().all(|part| said.contains(part)), "{said}");

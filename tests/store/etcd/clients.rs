@@ -5,13 +5,13 @@ use std::thread;
 
 use kit::{Cmd, until};
 
-use super::Stage;
+use super::Fixture;
 
 /// Logs its token, and then its end.
 const SECTION: &str = "echo $RLOCK_TOKEN$ETCD_LOCK_REV >>log; sleep 0.005; echo end >>log";
 
 /// Two loops of rlock and two of another client. `RLOCK_SECTIONS` is the number of sections for each program.
-fn contend(stage: &Stage, other: impl Fn() -> Cmd) {
+fn contend(stage: &Fixture, other: impl Fn() -> Cmd) {
     let sections = kit::env_number("RLOCK_SECTIONS").unwrap_or(20);
     thread::scope(|scope| {
         for Cmd(mut command) in [other(), stage.run("job", &["--"]), other(), stage.run("job", &["--"])] {
@@ -26,14 +26,14 @@ fn contend(stage: &Stage, other: impl Fn() -> Cmd) {
 
 #[test]
 fn rlock_and_etcdctl_exclude_each_other_and_share_their_tokens() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     contend(&stage, || stage.place.client(&["lock", "job", "--"]));
 }
 
 #[test]
 #[ignore = "long form: tests/etcd.sh"]
 fn so_do_rlock_and_the_mutex_of_go() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     contend(&stage, || {
         let mut command = Command::new("etcd-mutex");
         command.args([&format!("127.0.0.1:{}", stage.place.port), "job"]);
@@ -43,7 +43,7 @@ fn so_do_rlock_and_the_mutex_of_go() {
 
 #[test]
 fn the_entries_of_etcdctl_are_shown_and_removed_only_with_now() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let _holder = stage.place.client(&["lock", "job"]).start();
     until("etcdctl holds", || stage.is_held("job"));
     let waiter = stage.waiter("job", 1, &["-q", "-s", "echo", "ran"]);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kit::{Ensemble as _, EtcdCluster, Place as _, Running, Stage, after, etcd_url, key, open, send, until, within};
+use kit::{Ensemble as _, EtcdCluster, Fixture, Place as _, Running, after, etcd_url, key, open, send, until, within};
 use nix::sys::signal::Signal;
 
 use crate::steps::Steps as _;
@@ -13,7 +13,7 @@ const TTL: Duration = Duration::from_secs(10);
 
 /// A cluster whose leader is the first member that its clients try.
 struct Crowd {
-    stage: Stage<EtcdCluster>,
+    stage: Fixture<EtcdCluster>,
     leader: usize,
     holder: Running,
     waiters: Vec<Running>,
@@ -22,7 +22,7 @@ struct Crowd {
 impl Crowd {
     /// A waiter's command fails if the holder's is alive, or if another waiter's runs.
     fn new() -> Self {
-        let stage = Stage::<EtcdCluster>::new();
+        let stage = Fixture::<EtcdCluster>::new();
         let (leader, mut ports) = (until("one leads", || stage.place.leader()), stage.place.ports());
         ports.rotate_left(leader);
         let (url, ttl) = (etcd_url(&ports), TTL.as_secs().to_string());

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, after, ample, ask, etcd_url, id, key, open, until};
 use nix::sys::signal::Signal;
-use rlock::claim::{Answer, Ask, Condemnation, Limit, Renewal};
+use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult, RevokeResult};
 use rlock::store::Store;
 
-use super::{Stage, ticket};
+use super::{Fixture, ticket};
 use crate::steps::Steps as _;
 
 fn metric(etcd: &Etcd, name: &str) -> u64 {
@@ -16,7 +16,7 @@ fn metric(etcd: &Etcd, name: &str) -> u64 {
 }
 
 /// One store for each of these claims, which are numbered from 0. Each has asked twice, and watches.
-fn queue(etcd: &Etcd, url: &str, asks: &[Ask]) -> Vec<Box<dyn Store>> {
+fn queue(etcd: &Etcd, url: &str, asks: &[AcquireRequest]) -> Vec<Box<dyn Store>> {
     let mut all: Vec<_> = asks.iter().map(|_| open(url).0).collect();
     let mut ask_all = || {
         for (ask, store) in asks.iter().zip(&mut all) {
@@ -35,7 +35,7 @@ fn queue(etcd: &Etcd, url: &str, asks: &[Ask]) -> Vec<Box<dyn Store>> {
 /// The requests of five releases, and those of the five grants.
 fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
     let etcd = Etcd::start();
-    let asks: Vec<_> = (0..=waiters).map(|claim| Ask { ttl_ms: 60_000, ..ask(claim, true) }).collect();
+    let asks: Vec<_> = (0..=waiters).map(|claim| AcquireRequest { ttl_ms: 60_000, ..ask(claim, true) }).collect();
     let mut all = queue(&etcd, &etcd.url(), &asks);
     let (requests, mut sums) = (|| metric(&etcd, "grpc_server_started_total"), (0, 0));
     for (claim, next) in (0..5).zip(&asks[1..]) {
@@ -43,7 +43,8 @@ fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
         all.remove(0).release("job", claim);
         let between = requests();
         all[0].wakes("job", claim + 1);
-        let token = expect!(all[0].ask(&key("job"), next, ample()), Ok(Answer::Granted { number, .. }) => number);
+        let token =
+            expect!(all[0].ask(&key("job"), next, ample()), Ok(AcquireResult::Granted { number, .. }) => number);
         assert!(
             (claim + 2..)
                 .zip(&mut all[1..])
@@ -72,13 +73,16 @@ fn a_successor_that_was_removed_is_granted_nothing() {
         let etcd = Etcd::start();
         let mut all = queue(&etcd, &etcd.url(), &[0, 1, 2].map(|claim| ask(claim, true)));
         if is_condemned {
-            assert_eq!(all[2].condemn(&key("job"), id(1), TTL, ample()), Ok(Condemnation::Dropped));
+            assert_eq!(all[2].condemn(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Dropped));
         } else {
             etcd.tell(&format!("del {}", ticket("job", 1)));
         }
         all[0].release("job", 0);
         all[1].wakes("job", 1);
-        expect!(all[1].ask(&key("job"), &ask(1, true), ample()), Ok(Answer::Gone | Answer::Waiting { .. }));
+        expect!(
+            all[1].ask(&key("job"), &ask(1, true), ample()),
+            Ok(AcquireResult::Gone | AcquireResult::Waiting { .. })
+        );
         all[2].acquire("job", 2);
     }
 }
@@ -86,21 +90,21 @@ fn a_successor_that_was_removed_is_granted_nothing() {
 #[test]
 fn a_receipt_lengthens_no_lease_and_outlasts_none() {
     let (etcd, asks) =
-        (Etcd::start(), [ask(0, true), ask(1, true), Ask { ttl_ms: 2000, ..ask(2, true) }, ask(3, true)]);
+        (Etcd::start(), [ask(0, true), ask(1, true), AcquireRequest { ttl_ms: 2000, ..ask(2, true) }, ask(3, true)]);
     let mut all = queue(&etcd, &etcd.url(), &asks);
     thread::sleep(Duration::from_millis(100));
     all[0].release("job", 0);
     all[1].wakes("job", 1);
-    expect!(all[1].try_acquire("job", 1), Ok(Answer::Granted { left_ms: ..=29_900, .. }));
+    expect!(all[1].try_acquire("job", 1), Ok(AcquireResult::Granted { left_ms: ..=29_900, .. }));
     all[1].release("job", 1);
     all[3].wakes("job", 3);
     all[2].wakes("job", 2);
-    expect!(all[2].ask(&key("job"), &asks[2], ample()), Ok(Answer::Waiting { .. }));
+    expect!(all[2].ask(&key("job"), &asks[2], ample()), Ok(AcquireResult::Waiting { .. }));
 }
 
 #[test]
 fn a_waiter_that_was_stopped_does_not_trust_its_receipt() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let mut store = open(&stage.place.url()).0;
     // This far back it asks only every 4 s.
     (0..60).for_each(|claim| drop(store.ask(&key("job"), &ask(claim, true), ample()).unwrap()));
@@ -121,12 +125,15 @@ fn a_waiter_that_was_stopped_does_not_trust_its_receipt() {
 
 #[test]
 fn a_successor_on_a_short_lease_gets_its_long_one() {
-    let (etcd, asks) = (Etcd::start(), [ask(0, true), Ask { ttl_ms: 3_600_000, ..ask(1, true) }]);
+    let (etcd, asks) = (Etcd::start(), [ask(0, true), AcquireRequest { ttl_ms: 3_600_000, ..ask(1, true) }]);
     let mut all = queue(&etcd, &etcd.url(), &asks);
     all[0].release("job", 0);
     let token = all[0].see("job").number;
     all[1].wakes("job", 1);
-    assert_eq!(all[1].ask(&key("job"), &asks[1], ample()), Ok(Answer::Granted { number: token, left_ms: 3_600_000 }));
+    assert_eq!(
+        all[1].ask(&key("job"), &asks[1], ample()),
+        Ok(AcquireResult::Granted { number: token, left_ms: 3_600_000 })
+    );
 }
 
 #[test]
@@ -135,14 +142,14 @@ fn a_receipt_that_stays_holds_nothing_and_serves_one_claim() {
     let proxy = Proxy::on_requests(etcd.port, |_, request| {
         if request.starts_with(b"POST /v3/kv/lease/revoke") { Fate::Close } else { Fate::Pass }
     });
-    let reader = |claim| Ask { limit: Limit::SHARED, ..ask(claim, true) };
+    let reader = |claim| AcquireRequest { limit: Limit::SHARED, ..ask(claim, true) };
     let mut all = queue(&etcd, &etcd_url(&[proxy.port()]), &[ask(0, true), reader(1), reader(2)]);
     all[0].drop_claim(&key("job"), id(0), TTL, ample()).unwrap_err();
-    assert_eq!(all[0].try_renew("job", 0), Ok(Renewal::Gone));
+    assert_eq!(all[0].try_renew("job", 0), Ok(RenewResult::Gone));
     for (claim, store) in (1..).zip(&mut all[1..]) {
         store.wakes("job", claim);
-        expect!(store.ask(&key("job"), &reader(claim), ample()), Ok(Answer::Granted { .. }));
-        expect!(store.try_renew("job", claim), Ok(Renewal::Renewed { .. }));
+        expect!(store.ask(&key("job"), &reader(claim), ample()), Ok(AcquireResult::Granted { .. }));
+        expect!(store.try_renew("job", claim), Ok(RenewResult::Renewed { .. }));
     }
     all[0].drop_claim(&key("job"), id(0), TTL, ample()).unwrap();
     assert_eq!(etcd.tell(&format!("get {}", ticket("job", 0))), "");

@@ -1,7 +1,7 @@
 //! Passing time, reboots, and a wall clock that is set.
 
 use kit::{Calls as _, ample, ask, id, key, record};
-use rlock::claim::{Answer, Ask};
+use rlock::claim::{AcquireRequest, AcquireResult};
 use rlock::clock::wall_ms;
 
 use super::{HOUR_MS, Place};
@@ -16,10 +16,10 @@ fn of_another_boot(place: &Place) {
 fn a_claim_without_a_process_ends_with_its_lease_or_a_reboot() {
     for end in [|place: &Place| place.advance("job", HOUR_MS), of_another_boot] {
         let place = Place::new();
-        let acquire = Ask { process: false, ..ask(1, false) };
-        expect!(place.open().ask(&key("job"), &acquire, ample()), Ok(Answer::Granted { .. }));
+        let acquire = AcquireRequest { process: false, ..ask(1, false) };
+        expect!(place.open().ask(&key("job"), &acquire, ample()), Ok(AcquireResult::Granted { .. }));
         let mut other = place.open();
-        expect!(other.try_acquire("job", 2), Ok(Answer::Busy { .. }));
+        expect!(other.try_acquire("job", 2), Ok(AcquireResult::Busy { .. }));
         end(&place);
         other.acquire("job", 2);
     }
@@ -85,7 +85,7 @@ fn displayed_times_follow_the_wall_clock_when_it_is_set() {
     assert!(near(look.now_ms, wall_ms()) && near(store.line().now_ms, wall_ms()));
     let (held, was) = (&look.holders[0], &state.holders[0]);
     assert!(near(held.since_ms, was.since_ms) && near(held.until_ms, was.until_ms), "{held:?} {was:?}");
-    let Ok(Answer::Busy { holders, .. }) = store.try_acquire("job", 2) else { panic!("not busy") };
+    let Ok(AcquireResult::Busy { holders, .. }) = store.try_acquire("job", 2) else { panic!("not busy") };
     assert!(near(holders[0].since_ms, was.since_ms));
 }
 
@@ -114,7 +114,7 @@ fn unused_keys_are_swept_and_their_tokens_still_grow() {
 fn the_number_outlasts_the_pause_of_an_overtaken_claim() {
     let place = Place::new();
     let (mut store, record) = (place.open(), format!("\"{}\":86400000", rlock::store::PAUSE_MEMBER));
-    let ask = rlock::claim::Op::Ask(rlock::claim::Ask { record, ..kit::ask(1, false) });
+    let ask = rlock::claim::Op::Ask(rlock::claim::AcquireRequest { record, ..kit::ask(1, false) });
     store.obey(&kit::key("job"), &ask, kit::ample()).unwrap();
     place.advance("job", HOUR_MS);
     store.acquire("job", 2);

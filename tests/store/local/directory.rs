@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use kit::{Calls as _, ample, ask, id, key, open, promptly, record, renew};
 use nix::fcntl::{Flock, FlockArg};
-use rlock::claim::{Answer, Renew, Renewal};
-use rlock::clock::Boot;
+use rlock::claim::{AcquireResult, RenewRequest, RenewResult};
+use rlock::clock::BootInstant;
 use rlock::store::StoreError;
 
 use super::Place;
@@ -31,16 +31,16 @@ fn the_wait_for_a_locked_directory_times_out() {
     store.acquire("job", 1);
     let lock = |kind| Flock::lock(File::open(place.folder("job")).expect("the directory"), kind).expect("a lock");
     let guard = lock(FlockArg::LockExclusive);
-    let began = Boot::now();
+    let began = BootInstant::now();
     let late = store.renew(&key("job"), &renew(1), began + Duration::from_millis(200));
     expect!(&late, Err(StoreError::Unavailable(text)) if text.contains("stopped"));
-    assert!(Boot::now().since(began) < Duration::from_secs(5));
+    assert!(BootInstant::now().since(began) < Duration::from_secs(5));
     cancel.fire();
     assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
     drop(guard);
     assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
     cancel.clear();
-    expect!(store.try_renew("job", 1), Ok(Renewal::Renewed { .. }));
+    expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
     let others_look = lock(FlockArg::LockShared);
     assert!(!store.see("job").is_free());
     drop(others_look);
@@ -56,9 +56,9 @@ fn a_process_stopped_in_the_middle_of_an_operation_is_resumed() {
         stopped.args([kind, "-F"]).arg(place.folder("job")).args(["sh", "-c", "kill -STOP $$; exit 7"]);
         let mut stopped = stopped.spawn().expect("flock");
         promptly("flock has stopped", || kit::state(&stopped.id().to_string()) == Some('T'));
-        let began = Boot::now();
+        let began = BootInstant::now();
         let renewed = store.renew(&key("job"), &renew(1), began + Duration::from_millis(500));
-        assert!(matches!(renewed, Ok(Renewal::Renewed { .. })), "{kind}: {renewed:?}");
+        assert!(matches!(renewed, Ok(RenewResult::Renewed { .. })), "{kind}: {renewed:?}");
         assert_eq!(stopped.wait().expect("its end").code(), Some(7), "flock was resumed");
     }
 }
@@ -126,7 +126,7 @@ fn a_directory_that_changes_while_it_is_open_is_checked_again() {
     store.acquire("job", 1);
     fs::rename(place.root(), place.dir.path().join("moved")).expect("mv");
     place.open().acquire("next", 2);
-    expect!(store.try_acquire("next", 3), Ok(Answer::Busy { .. }));
+    expect!(store.try_acquire("next", 3), Ok(AcquireResult::Busy { .. }));
 
     mode(&place.root(), 0o755);
     is_misconfigured(store.try_acquire("job", 4), "mode 755");
@@ -154,8 +154,8 @@ fn after_the_directory_is_deleted_the_holder_gets_its_key_back_first() {
     let spared = waiter.ask(&key("job"), &ask(2, true), ample());
     expect!(&spared, Err(StoreError::Unavailable(text)) if text.contains("was removed"));
     assert!(holder.wakes("job", 1) < Duration::from_secs(2));
-    let again = holder.renew(&key("job"), &Renew { number: Some(number), ..renew(1) }, ample());
-    expect!(again, Ok(Renewal::Renewed { restored: true, .. }));
+    let again = holder.renew(&key("job"), &RenewRequest { number: Some(number), ..renew(1) }, ample());
+    expect!(again, Ok(RenewResult::Renewed { restored: true, .. }));
     assert_eq!(waiter.enqueue("job", 2), 1);
     // The holder's FIFO is gone, so it polls once a second.
     assert!(holder.wakes("job", 1) < Duration::from_secs(2));
@@ -172,9 +172,9 @@ fn a_waiter_gets_a_deleted_key_if_the_holder_does_not_come_back() {
     fs::remove_dir_all(place.folder("job")).expect("rm -rf");
     promptly("the key is granted", || match waiter.ask(&key("job"), &ask(2, true), ample()) {
         Err(StoreError::Unavailable(_)) => false,
-        answer => expect!(answer, Ok(Answer::Granted { .. }) => true),
+        answer => expect!(answer, Ok(AcquireResult::Granted { .. }) => true),
     });
-    expect!(holder.renew(&key("job"), &Renew { number: Some(1), ..renew(1) }, ample()), Ok(Renewal::Gone));
+    expect!(holder.renew(&key("job"), &RenewRequest { number: Some(1), ..renew(1) }, ample()), Ok(RenewResult::Gone));
 }
 
 /// A holder that is not woken does not restore its claim, and a waiter takes the key two seconds later.

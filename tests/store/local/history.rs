@@ -6,8 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command, Stdio};
 
 use kit::{Random, ample, ask, id, key, promptly, record, renew};
-use rlock::claim::{Answer, Ask, ClaimId, Dropped, Entry, Limit, Op, Renew, Said, State};
-use rlock::clock::Boot;
+use rlock::claim::{
+    AcquireRequest, AcquireResult, ClaimId, Entry, Limit, Op, OpResult, ReleaseResult, RenewRequest, State,
+};
+use rlock::clock::BootInstant;
 use rlock::store::{Store, StoreError};
 
 use super::Place;
@@ -19,11 +21,11 @@ const CLAIMS: u64 = 10;
 const LIMITS: [&[u32]; 5] = [&[1], &[1, 0], &[1, 2, 3, 0], &[2, 3], &[0]];
 
 /// Applies `op` to the model. `own` is the asking store's claim, for which that store leaves no tombstone.
-fn on_model(op: &Op, model: &mut State, now_us: u64, own: Option<ClaimId>) -> Said {
+fn on_model(op: &Op, model: &mut State, now_us: u64, own: Option<ClaimId>) -> OpResult {
     let said = model.at(now_us).obey(op);
     let is_over = matches!(
         (op, &said),
-        (_, Said::Ask(Answer::Busy { .. } | Answer::Gone)) | (Op::Drop { .. } | Op::Finish { .. }, _)
+        (_, OpResult::Ask(AcquireResult::Busy { .. } | AcquireResult::Gone)) | (Op::Drop { .. } | Op::Finish { .. }, _)
     );
     let ended = op.id();
     if is_over && Some(ended) == own {
@@ -39,11 +41,11 @@ fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op
     let (process, record) = (rng.percent(70), "\"host\":\"h\"".to_owned());
     let held = state.holders.iter().find(|held| held.id == claim);
     match rng.below(100) {
-        0..50 => Op::Ask(Ask { id: claim, limit, ttl_ms, process, wait: rng.percent(75), record }),
+        0..50 => Op::Ask(AcquireRequest { id: claim, limit, ttl_ms, process, wait: rng.percent(75), record }),
         50..70 => {
             let known = held.map_or(state.number, |held| held.number);
             let number = rng.percent(80).then(|| (known + rng.pick(&[0, 3])).saturating_sub(rng.pick(&[0, 0, 0, 1])));
-            Op::Renew(Renew { id: claim, limit, ttl_ms, process, number, record })
+            Op::Renew(RenewRequest { id: claim, limit, ttl_ms, process, number, record })
         }
         70..88 => Op::Drop { id: claim, ttl_ms },
         88..93 => Op::Finish { id: claim, left_ms: rng.pick(&[0, 1_000, 40_000]), ttl_ms },
@@ -52,11 +54,13 @@ fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op
 }
 
 /// Clears the displayed times, which follow the wall clock.
-fn plain(mut said: Said) -> Said {
+fn plain(mut said: OpResult) -> OpResult {
     let strip = |entry: &mut Entry| (entry.since_ms, entry.until_ms) = (0, 0);
     match &mut said {
-        Said::Ask(Answer::Waiting { holders, .. } | Answer::Busy { holders, .. }) => holders.iter_mut().for_each(strip),
-        Said::Drop(Dropped::Held(entry) | Dropped::Waited(entry)) => strip(entry),
+        OpResult::Ask(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => {
+            holders.iter_mut().for_each(strip)
+        }
+        OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => strip(entry),
         _ => {}
     }
     said
@@ -70,11 +74,11 @@ fn seeded() -> Random {
 
 /// The store's clock, whose origin the record holds.
 fn now_us(origin_us: u64) -> u64 {
-    origin_us + u64::try_from(Boot::now().since_boot().as_micros()).expect("in range")
+    origin_us + u64::try_from(BootInstant::now().since_boot().as_micros()).expect("in range")
 }
 
 /// Applies `op` to the store, and requires the model to agree at one of the instants at which the store may have run it.
-fn both(place: &Place, store: &mut dyn Store, own: Option<ClaimId>, model: &mut State, op: &Op) -> Said {
+fn both(place: &Place, store: &mut dyn Store, own: Option<ClaimId>, model: &mut State, op: &Op) -> OpResult {
     let before = place.origin_us("job").map(now_us);
     // One store plays all claims here, and a store that has waited briefly takes an empty record for a deleted one.
     let mut obey = || kit::group::in_turn(&place.url(), || store.obey(&key("job"), op, ample()));
@@ -154,7 +158,8 @@ fn the_store_and_the_rule_agree_on_long_queues() {
             let op = match if step < 60 { 0 } else { rng.below(10) } {
                 0..3 => {
                     claims += 1;
-                    let new = Ask { limit: Limit::of(rng.pick(limits)), ..ask((2 * claims - 1).into(), true) };
+                    let new =
+                        AcquireRequest { limit: Limit::of(rng.pick(limits)), ..ask((2 * claims - 1).into(), true) };
                     assert!(owner.enrol(new.id).is_some());
                     Op::Ask(new)
                 }
@@ -227,8 +232,8 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
                 continue;
             }
             let op = match rng.below(10) {
-                0..6 => Op::Ask(Ask { id: claim, ttl_ms: 60_000, ..ask(0, true) }),
-                6..8 => Op::Renew(Renew { id: claim, ttl_ms: 60_000, ..renew(0) }),
+                0..6 => Op::Ask(AcquireRequest { id: claim, ttl_ms: 60_000, ..ask(0, true) }),
+                6..8 => Op::Renew(RenewRequest { id: claim, ttl_ms: 60_000, ..renew(0) }),
                 _ => Op::Drop { id: claim, ttl_ms: 0 },
             };
             let said = place.open().obey(&key("job"), &op, ample()).unwrap();
@@ -253,12 +258,14 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
 }
 
 /// The reply without times and positions: a dead waiter in mid-queue is removed only when its turn comes.
-fn sketch(said: &Said) -> String {
+fn sketch(said: &OpResult) -> String {
     match said {
-        Said::Ask(Answer::Waiting { holders, .. }) => {
+        OpResult::Ask(AcquireResult::Waiting { holders, .. }) => {
             format!("waiting for {:?}", holders.iter().map(|held| held.id).collect::<Vec<_>>())
         }
-        Said::Drop(Dropped::Held(entry) | Dropped::Waited(entry)) => format!("{} {}", kind(said), entry.id),
+        OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => {
+            format!("{} {}", kind(said), entry.id)
+        }
         said => kind(said),
     }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use kit::{Calls as _, TTL, ample, id, key, promptly, record};
-use rlock::claim::{Answer, Renewal};
+use rlock::claim::{AcquireResult, RenewResult};
 
 use super::Place;
 use crate::steps::{Steps as _, runs};
@@ -67,9 +67,9 @@ fn a_busy_or_finished_claim_leaves_no_fifo() {
     let fifos = || fs::read_dir(place.root().join("claims")).unwrap().map(|entry| entry.unwrap().path());
     let [mut holder, mut other] = runs(&place.url());
     holder.acquire("job", 1);
-    expect!(other.try_acquire("job", 2), Ok(Answer::Busy { .. }));
+    expect!(other.try_acquire("job", 2), Ok(AcquireResult::Busy { .. }));
     assert_eq!(fifos().collect::<Vec<_>>(), [place.fifo(id(1))]);
-    expect!(holder.finish(&key("job"), id(1), TTL, TTL, ample()), Ok(Renewal::Renewed { .. }));
+    expect!(holder.finish(&key("job"), id(1), TTL, TTL, ample()), Ok(RenewResult::Renewed { .. }));
     assert_eq!(fifos().count(), 0);
 }
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 
 use kit::{Calls as _, TTL, ample, ask, id, key, record};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use rlock::claim::{Ask, Dropped, Limit};
+use rlock::claim::{AcquireRequest, Limit, ReleaseResult};
 use rlock::store::Store;
 
 use super::{HOUR_MS, Place};
@@ -73,7 +73,7 @@ fn ten_waiters_and_a_thousand_cost_the_same() {
             ("join", cost(|| join(store, new..=new))),
             (
                 "leave",
-                cost(|| expect!(store.drop_claim(&key("job"), id(middle), TTL, ample()), Ok(Dropped::Waited(_)))),
+                cost(|| expect!(store.drop_claim(&key("job"), id(middle), TTL, ample()), Ok(ReleaseResult::Waited(_)))),
             ),
             ("busy", cost(|| (store.enrol(id(9999)).is_some(), store.try_acquire("job", 9999).unwrap()))),
         ]
@@ -190,7 +190,7 @@ fn a_release_that_grants_the_whole_queue_needs_no_disk_space() {
     let place = Place::new();
     let mut store = crowd(&place, 1);
     for claim in 2..=101 {
-        store.ask(&key("job"), &Ask { limit: Limit::SHARED, ..ask(claim, true) }, ample()).unwrap();
+        store.ask(&key("job"), &AcquireRequest { limit: Limit::SHARED, ..ask(claim, true) }, ample()).unwrap();
     }
     let sizes = || ["a", "b"].map(|name| fs::metadata(place.folder("job").join(name)).unwrap().len());
     let before = sizes();

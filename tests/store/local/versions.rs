@@ -3,7 +3,7 @@
 use std::fs;
 
 use kit::{Calls as _, TTL, ample, ask, id, key, record};
-use rlock::claim::{Answer, Renewal};
+use rlock::claim::{AcquireResult, RenewResult};
 
 use super::queue::{crowd, hand_over};
 use super::{HOUR_MS, Place};
@@ -84,8 +84,8 @@ fn a_later_layout_holds_until_its_envelope_expires_and_tokens_still_grow() {
         }
         record::write_later(&place.folder("job"), Some(HOUR_MS));
         let answer = store.ask(&key("job"), &ask(2, true), ample());
-        expect!(answer, Ok(Answer::Waiting { lapse_ms: Some(ms), count: 0, .. }) if ms.abs_diff(HOUR_MS) < 60_000);
-        assert_eq!(store.try_renew("job", 1), Ok(Renewal::Gone));
+        expect!(answer, Ok(AcquireResult::Waiting { lapse_ms: Some(ms), count: 0, .. }) if ms.abs_diff(HOUR_MS) < 60_000);
+        assert_eq!(store.try_renew("job", 1), Ok(RenewResult::Gone));
         store.acquire("swept", 0x100);
         store.release("swept", 0x100);
         assert_eq!(store.names(None), ["job"]);
@@ -105,7 +105,7 @@ fn a_later_layout_without_an_end_is_removed_only_if_unchanged() {
         fs::write(place.folder("job").join(name), "rlock9 with neither header nor envelope").unwrap();
         assert_eq!(store.remove_foreign(&key("job"), &shown, ample()), Ok(false));
     }
-    expect!(store.try_acquire("job", 2), Ok(Answer::Busy { count: 0, .. }));
+    expect!(store.try_acquire("job", 2), Ok(AcquireResult::Busy { count: 0, .. }));
     let changed = store.see("job").foreign.unwrap();
     assert_eq!((shown.left, changed.left, store.names(None)), (None, None, vec!["job".into()]));
     assert_eq!(store.remove_foreign(&key("job"), &changed, ample()), Ok(true));

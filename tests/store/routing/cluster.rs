@@ -1,8 +1,8 @@
 use std::thread;
 
 use kit::{Calls as _, Certificates, Cluster, Place as _, ample, ask, hosts, id, key, open, until};
-use rlock::claim::{Answer, Ask, Limit};
-use rlock::clock::Boot;
+use rlock::claim::{AcquireRequest, AcquireResult, Limit};
+use rlock::clock::BootInstant;
 use rlock::store::StoreError;
 
 use super::{APP, only_tls, still_holds};
@@ -29,11 +29,11 @@ fn frozen_nodes_of_other_shards_cost_no_timeout_but_fail_a_list() {
     let place = Cluster::start();
     assert_eq!(place.shard_of("a"), 2);
     place.servers()[..2].iter().for_each(kit::Server::freeze);
-    let (mut store, began) = (open(&place.url()).0, Boot::now());
+    let (mut store, began) = (open(&place.url()).0, BootInstant::now());
     store.acquire("a", 1);
     still_holds(&mut *store, "a", 1);
     store.release("a", 1);
-    assert!(Boot::now().since(began) < WAKE_UP);
+    assert!(BootInstant::now().since(began) < WAKE_UP);
     expect!(store.list(None, WAKE_UP, &mut |_| true), Err(StoreError::Indeterminate(_)));
 }
 
@@ -72,7 +72,7 @@ fn a_lock_that_is_split_between_two_masters_is_neither_free_nor_lost() {
         }
         still_holds(&mut *holder, "job", 1);
         migration.finish();
-        expect!(other.try_acquire("job", 2), Ok(Answer::Busy { .. }));
+        expect!(other.try_acquire("job", 2), Ok(AcquireResult::Busy { .. }));
     }
 }
 
@@ -82,12 +82,12 @@ fn a_lock_works_on_the_importing_master_before_the_migration_ends() {
     let [mut holder, mut waiter] = runs(&place.url());
     let migration = place.migrate("job", 0, 2);
     holder.acquire("job", 1);
-    let shared = Ask { limit: Limit::SHARED, ..ask(2, true) };
-    expect!(waiter.ask(&key("job"), &shared, ample()), Ok(Answer::Waiting { position: 1, .. }));
+    let shared = AcquireRequest { limit: Limit::SHARED, ..ask(2, true) };
+    expect!(waiter.ask(&key("job"), &shared, ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
     assert_eq!((waiter.see("job").holders[0].id, waiter.names(None)), (id(1), vec!["job".to_owned()]));
     holder.release("job", 1);
     assert!(waiter.wakes("job", 2) < WAKE_UP);
-    expect!(waiter.ask(&key("job"), &shared, ample()), Ok(Answer::Granted { .. }));
+    expect!(waiter.ask(&key("job"), &shared, ample()), Ok(AcquireResult::Granted { .. }));
     waiter.release("job", 2);
     assert!(holder.see("job").is_free() && migration.remaining().is_empty());
     assert!(!holder.history(&[key("a"), key("job")], 9, ample()).unwrap()[1].entries.is_empty());

@@ -1,5 +1,5 @@
 use kit::{Calls as _, Certificates, Place as _, SERVICE, Sentinel, Server, after, hosts, key, open, renew, until};
-use rlock::claim::Renewal;
+use rlock::claim::RenewResult;
 use rlock::store::StoreError;
 
 use super::{APP, only_tls, still_holds};
@@ -23,7 +23,7 @@ fn one_sentinel_is_enough_to_start_and_none_to_go_on() {
     expect!(error, Err(StoreError::Indeterminate(text)) if text.contains("redis+sentinel://"));
     still_holds(&mut *store, "job", 1);
     kit::cut(&place.servers()[0], &*store);
-    expect!(store.renew(&key("job"), &renew(1), after(2000)), Ok(Renewal::Renewed { .. }));
+    expect!(store.renew(&key("job"), &renew(1), after(2000)), Ok(RenewResult::Renewed { .. }));
 }
 
 #[test]

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use kit::Random;
 use redis::Cmd;
-use rlock::claim::{Answer, Ask, ClaimId, Entry, Event, Limit, Op, Renew, Renewal, Said, State, What};
+use rlock::claim::{
+    AcquireRequest, AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, OpResult, RenewRequest, RenewResult,
+    State,
+};
 use rlock::key::Key;
 
 use super::interference::{FOREIGN, Interference, NEVER};
@@ -21,7 +24,7 @@ pub(crate) struct Step {
     /// Whether expired keys are deleted first, as the server may do at any time.
     pub(crate) expire: bool,
     pub(crate) op: Op,
-    pub(crate) said: Said,
+    pub(crate) said: OpResult,
     pub(crate) seen: Seen,
     /// The claims that this operation wakes.
     pub(crate) fresh: Vec<ClaimId>,
@@ -99,7 +102,7 @@ impl Place {
         let (op, said, events) = self.operation(self.choose(rng), now_us, rng);
         let fresh = self.wake(&previous, &op, &events, now);
         // A finish logs the future end of its lease at once; on a condemned claim it is a drop.
-        let finished = matches!((&op, &said), (Op::Finish { .. }, Said::Renew(Renewal::Renewed { .. })));
+        let finished = matches!((&op, &said), (Op::Finish { .. }, OpResult::Renew(RenewResult::Renewed { .. })));
         let seen = self.seen(&events, now, finished);
         let label = format!("{now_us} {}: expire {expire}, {interference:?}, {op:?} -> {said:?}", self.key);
         Step { label, before, expire, op, said: shown(said), seen, fresh }
@@ -116,7 +119,7 @@ impl Place {
         if known.is_empty() || rng.percent(40) { rng.index(CLIENTS) } else { rng.pick(&known) }
     }
 
-    fn operation(&mut self, at: usize, now_us: u64, rng: &mut Random) -> (Op, Said, Vec<Event>) {
+    fn operation(&mut self, at: usize, now_us: u64, rng: &mut Random) -> (Op, OpResult, Vec<Event>) {
         let Client { id, limit, number } = self.clients[at];
         let ttl_ms = rng.pick(&[2000, 2500, 5000, 30_000]);
         let process = rng.percent(75);
@@ -124,11 +127,11 @@ impl Place {
         let last = self.state.number;
         let reach_ms = if rng.percent(50) { 0 } else { ttl_ms };
         let op = match rng.below(if self.calm { 78 } else { 100 }) {
-            0..50 => Op::Ask(Ask { id, limit, ttl_ms, process, wait: rng.percent(75), record }),
+            0..50 => Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait: rng.percent(75), record }),
             50..75 => {
                 let any = rng.pick(&[None, Some(last), Some(last.saturating_sub(1)), Some(last + 1000)]);
                 let number = if rng.percent(60) { number } else { any };
-                Op::Renew(Renew { id, limit, ttl_ms, process, number, record })
+                Op::Renew(RenewRequest { id, limit, ttl_ms, process, number, record })
             }
             75..87 => Op::Drop { id, ttl_ms: reach_ms },
             87..94 => Op::Finish { id, left_ms: rng.pick(&[0, 1, 500, 4000, 40_000]), ttl_ms: reach_ms },
@@ -136,10 +139,11 @@ impl Place {
         };
         let mut step = self.state.at(now_us);
         let (said, events) = (step.obey(&op), step.events);
-        if let Said::Ask(Answer::Granted { number, .. }) = said {
+        if let OpResult::Ask(AcquireResult::Granted { number, .. }) = said {
             self.clients[at].number = Some(number);
         }
-        let over = matches!(said, Said::Ask(Answer::Gone) | Said::Renew(Renewal::Gone) | Said::Drop(_));
+        let over =
+            matches!(said, OpResult::Ask(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_));
         // Either a new claim replaces this one, ended or not, or it stays and sends late messages.
         if rng.percent(if over { 50 } else { 2 }) {
             self.clients[at] = Client::random(self.limits, rng);
@@ -149,7 +153,7 @@ impl Place {
 
     /// Updates the expected wake lists after `op`, and returns the claims that it woke.
     fn wake(&mut self, previous: &State, op: &Op, events: &[Event], now: u64) -> Vec<ClaimId> {
-        let woken = events.iter().filter(|event| matches!(event.what, What::Served | What::Condemned));
+        let woken = events.iter().filter(|event| matches!(event.what, EventKind::Served | EventKind::Condemned));
         let mut fresh: Vec<_> = woken.map(|event| event.entry.id).collect();
         for id in &fresh {
             *self.wakes.entry(*id).or_default() += 1;
@@ -174,11 +178,11 @@ impl Place {
         let ours = events.iter().filter(|event| event.entry.id != FOREIGN);
         let events = ours.map(|Event { what, entry }| {
             let (word, until) = match what {
-                What::Acquired | What::Served => ("acquired", now),
-                What::Released => ("released", if finished { entry.until_ms.max(now) } else { now }),
-                What::Restored => ("restored", now),
-                What::Lost => ("lost", entry.until_ms),
-                What::Condemned => ("condemned", now),
+                EventKind::Acquired | EventKind::Served => ("acquired", now),
+                EventKind::Released => ("released", if finished { entry.until_ms.max(now) } else { now }),
+                EventKind::Restored => ("restored", now),
+                EventKind::Lost => ("lost", entry.until_ms),
+                EventKind::Condemned => ("condemned", now),
             };
             (word.to_owned(), entry.id, entry.number, until.saturating_sub(entry.since_ms))
         });
@@ -189,14 +193,16 @@ impl Place {
 }
 
 /// A reply as the script sends it: at most eight holders, and no foreign one.
-fn shown(mut said: Said) -> Said {
-    if let Said::Ask(Answer::Busy { count, holders } | Answer::Waiting { count, holders, .. }) = &mut said {
+fn shown(mut said: OpResult) -> OpResult {
+    if let OpResult::Ask(AcquireResult::Busy { count, holders } | AcquireResult::Waiting { count, holders, .. }) =
+        &mut said
+    {
         holders.retain(|held| held.id != FOREIGN);
         *count = holders.len();
         holders.sort_by_key(|held| (held.since_ms, held.id));
         holders.truncate(8);
     }
-    if let Said::Ask(Answer::Waiting { lapse_ms, .. }) = &mut said {
+    if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, .. }) = &mut said {
         *lapse_ms = lapse_ms.filter(|lapse| *lapse < NEVER / 4);
     }
     said

@@ -2,7 +2,7 @@
 
 use kit::Random;
 use redis::Cmd;
-use rlock::claim::{ClaimId, Entry, Limit, MANY_TRACES, State, Trace};
+use rlock::claim::{ClaimId, Entry, Limit, MANY_TRACES, State, Tombstone};
 use rlock::key::Key;
 use rlock::store::redis::script;
 
@@ -66,7 +66,7 @@ impl Interference {
             Self::SetIfFree(end) | Self::Set(end) => *holders = vec![foreign(end)],
             Self::Hash => *holders = vec![foreign(NEVER)],
             Self::Tombstones(until_ms) => {
-                *traces = strangers().map(|id| Trace { id, until_ms, condemned: false }).collect();
+                *traces = strangers().map(|id| Tombstone { id, until_ms, condemned: false }).collect();
             }
             // An exclusive holder is stored in the key itself; others leave only a marker there, which is now foreign.
             Self::Evict("holders") if holders.iter().any(|held| held.limit.is_exclusive()) => {}

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use redis::Value;
-use rlock::claim::{ClaimId, Entry, Trace};
+use rlock::claim::{ClaimId, Entry, Tombstone};
 use rlock::store::redis::script::{self, Stored};
 
 /// Reads all of one key's state atomically. KEYS: the key, its seven side keys, then wake lists. ARGV: 1 for each wake
@@ -39,7 +39,7 @@ pub(crate) struct Seen {
     pub(crate) holders: Vec<Entry>,
     pub(crate) queue: Vec<Entry>,
     pub(crate) number: u64,
-    pub(crate) traces: Vec<Trace>,
+    pub(crate) traces: Vec<Tombstone>,
     /// One operation's log entries: event, claim, token, milliseconds.
     pub(crate) events: Vec<(String, ClaimId, u64, u64)>,
     /// The wake lists and their lengths.
@@ -114,18 +114,24 @@ fn id(text: &str) -> Result<ClaimId, String> {
     ClaimId::parse(text).ok_or_else(|| format!("not an id: {text}"))
 }
 
-fn trace((member, until_ms): &(String, u64)) -> Result<Trace, String> {
+fn trace((member, until_ms): &(String, u64)) -> Result<Tombstone, String> {
     let plain = member.strip_prefix("c:");
-    Ok(Trace { id: id(plain.unwrap_or(member))?, until_ms: *until_ms, condemned: plain.is_some() })
+    Ok(Tombstone { id: id(plain.unwrap_or(member))?, until_ms: *until_ms, condemned: plain.is_some() })
 }
 
 fn event(fields: &BTreeMap<String, String>) -> Option<(String, ClaimId, u64, u64)> {
-    let entry: rlock::log::LogEntry = serde_json::from_str(fields.get("entry")?).ok()?;
-    Some((rlock::log::word(entry.event), entry.id?, entry.token?, entry.held_ms.or(entry.waited_ms)?))
+    let entry: rlock::history::LogEntry = serde_json::from_str(fields.get("entry")?).ok()?;
+    Some((rlock::history::word(entry.event), entry.id?, entry.token?, entry.held_ms.or(entry.waited_ms)?))
 }
 
 /// Every key has an expiry that matches its contents.
-fn check_ends(ends: &[i64], foreign: bool, holders: &[Entry], queue: &[Entry], traces: &[Trace]) -> Result<(), String> {
+fn check_ends(
+    ends: &[i64],
+    foreign: bool,
+    holders: &[Entry],
+    queue: &[Entry],
+    traces: &[Tombstone],
+) -> Result<(), String> {
     for (at, end) in ends.iter().enumerate() {
         if *end == -1 && !(at == 0 && foreign) {
             return Err(format!("key {at} has no TTL"));

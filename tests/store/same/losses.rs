@@ -8,10 +8,10 @@ use std::time::Duration;
 use kit::recovery::{Awaited, Conditions, Evicted, Keys, Outcome, Pins, Role};
 use kit::{Random, Server};
 use redis::{Cmd, Value};
-use rlock::claim::{Answer, Ask, ClaimId, Limit, Op, Renew, Renewal, Said};
-use rlock::clock::Boot;
+use rlock::claim::{AcquireRequest, AcquireResult, ClaimId, Limit, Op, OpResult, RenewRequest, RenewResult};
+use rlock::clock::BootInstant;
+use rlock::history::Retention;
 use rlock::key::Key;
-use rlock::log::Retention;
 use rlock::store::redis::recovery::{Envelope, Reclaim, Witness, Witnesses};
 use rlock::store::redis::script::{self, Call};
 
@@ -78,7 +78,7 @@ fn on_the_tests_terms() -> String {
 }
 
 struct Client {
-    ask: Ask,
+    ask: AcquireRequest,
     number: Option<u64>,
 }
 
@@ -146,7 +146,7 @@ impl<'a> Game<'a> {
         let ttl_ms = self.random.pick(&[2000, 5000, 30_000]);
         let process = self.random.percent(85);
         let ask = kit::ask(self.random.bits().into(), self.random.percent(85));
-        Client { ask: Ask { limit, ttl_ms, process, record: String::new(), ..ask }, number: None }
+        Client { ask: AcquireRequest { limit, ttl_ms, process, record: String::new(), ..ask }, number: None }
     }
 
     fn side(&self, name: &str) -> String {
@@ -219,8 +219,8 @@ impl<'a> Game<'a> {
         what
     }
 
-    fn boot(&self) -> Boot {
-        Boot::at(Duration::from_micros(self.conditions.now_us - BEGINNING_US))
+    fn boot(&self) -> BootInstant {
+        BootInstant::at(Duration::from_micros(self.conditions.now_us - BEGINNING_US))
     }
 
     fn earlier_request(&mut self) -> (Op, Option<Witness>) {
@@ -230,12 +230,12 @@ impl<'a> Game<'a> {
     fn request(&mut self) -> (Op, Option<Witness>) {
         let among = if self.is_calm { CLIENTS } else { 5 };
         let Client { ask, number } = &self.clients[self.random.index(among)];
-        let Ask { id, limit, ttl_ms, process, record, .. } = ask.clone();
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = ask.clone();
         let reach_ms = self.random.pick(&[0, ttl_ms]);
         let op = match self.random.below(if self.is_calm { 84 } else { 100 }) {
             0..76 if number.is_none() => Op::Ask(ask.clone()),
-            0..76 => Op::Renew(Renew { id, limit, ttl_ms, process, number: *number, record }),
-            76..80 => Op::Renew(Renew { id, limit, ttl_ms, process, number: None, record }),
+            0..76 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: *number, record }),
+            76..80 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: None, record }),
             80..93 => Op::Drop { id, ttl_ms: reach_ms },
             93..98 => Op::Finish { id, left_ms: self.random.pick(&[0, 500, 40_000]), ttl_ms: reach_ms },
             _ => Op::Condemn { id, ttl_ms: reach_ms },
@@ -249,10 +249,11 @@ impl<'a> Game<'a> {
         let now_ms = self.conditions.now_us / 1000;
         let said = self.witnesses.heard(op, self.boot(), now_ms, &outcome.envelope, outcome.said.clone());
         let at = self.clients.iter().position(|client| client.ask.id == op.id()).unwrap();
-        if let Said::Ask(Answer::Granted { number, .. }) = said {
+        if let OpResult::Ask(AcquireResult::Granted { number, .. }) = said {
             self.clients[at].number = Some(number);
         }
-        let is_over = matches!(said, Said::Ask(Answer::Gone) | Said::Renew(Renewal::Gone) | Said::Drop(_));
+        let is_over =
+            matches!(said, OpResult::Ask(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_));
         if self.random.percent(if is_over { 80 } else { 2 }) {
             self.clients[at] = self.client();
         }

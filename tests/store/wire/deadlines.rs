@@ -5,8 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use kit::{Calls as _, Proxy, Server, TTL, Way, after, ample, ask, id, key, open, promptly, renew};
-use rlock::claim::Answer;
-use rlock::clock::Boot;
+use rlock::claim::AcquireResult;
+use rlock::clock::BootInstant;
 use rlock::store::{Store, StoreError};
 
 use crate::steps::Steps as _;
@@ -17,11 +17,11 @@ const TOLERANCE: Duration = Duration::from_millis(400);
 /// Runs `request` with a deadline in 300 ms, and checks that it fails then.
 pub(super) fn ends_in_time<T: std::fmt::Debug>(
     store: &mut dyn Store,
-    request: impl FnOnce(&mut dyn Store, Boot) -> Result<T, StoreError>,
+    request: impl FnOnce(&mut dyn Store, BootInstant) -> Result<T, StoreError>,
 ) -> StoreError {
     let by = after(300);
     let error = request(store, by).expect_err("there is no answer");
-    let now = Boot::now();
+    let now = BootInstant::now();
     assert!(now >= by && now.since(by) < TOLERANCE, "{:?} late: {error}", now.since(by));
     error
 }
@@ -75,7 +75,7 @@ fn an_unreachable_server() {
         let by = after(3000);
         let error = store.ask(&key("k"), &ask(1, false), by).unwrap_err();
         expect!(&error, StoreError::Indeterminate(text) if text.contains("cannot be reached"));
-        assert!(Boot::now() < by + TOLERANCE);
+        assert!(BootInstant::now() < by + TOLERANCE);
     }
 }
 
@@ -94,11 +94,11 @@ fn a_cancel_ends_a_request_and_a_wait_at_once() {
         let later = thread::spawn(move || {
             thread::sleep(Duration::from_millis(100));
             firing.fire();
-            Boot::now()
+            BootInstant::now()
         });
         let result = if frozen { asks(&mut *store) } else { waits(&mut *store) };
         assert_eq!(result, Err(StoreError::Cancelled));
-        let ended = Boot::now();
+        let ended = BootInstant::now();
         assert!(ended.since(later.join().unwrap()) < TOLERANCE);
         // Every request fails until the cancel is cleared.
         assert_eq!(store.try_renew("k", 1), Err(StoreError::Cancelled));
@@ -116,7 +116,7 @@ fn a_wait_times_out_and_keeps_the_connection() {
     for ms in [5, 150, 400, 1000] {
         let by = after(ms);
         assert_eq!(store.hears(&key("k"), id(1), by), Ok(false));
-        assert!(by.left().is_zero() && Boot::now().since(by) < TOLERANCE);
+        assert!(by.left().is_zero() && BootInstant::now().since(by) < TOLERANCE);
         assert!(store.is_up(), "after {ms} ms");
     }
     assert!(store.line().round_trip.unwrap() < Duration::from_millis(300), "a wait is no round trip");
@@ -133,14 +133,14 @@ fn a_release_wakes_a_waiter_that_is_already_blocked() {
     let (mut holder, _) = open(&server.url());
     let (mut waiter, _) = open(&server.unix_url());
     holder.try_acquire("k", 1).unwrap();
-    expect!(waiter.ask(&key("k"), &ask(2, true), ample()), Ok(Answer::Waiting { position: 1, .. }));
+    expect!(waiter.ask(&key("k"), &ask(2, true), ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
     thread::scope(|scope| {
         scope.spawn(|| assert!(waiter.wakes("k", 2) < Duration::from_secs(10)));
         let clients = || redis::cmd("INFO").arg("clients").query::<String>(&mut server.connect()).unwrap();
         promptly("the waiter blocks", || clients().contains("\nblocked_clients:1\r"));
         holder.release("k", 1);
     });
-    expect!(waiter.ask(&key("k"), &ask(2, true), ample()), Ok(Answer::Granted { .. }));
+    expect!(waiter.ask(&key("k"), &ask(2, true), ample()), Ok(AcquireResult::Granted { .. }));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Keys that hold another program's value.
 
 use kit::{Server, ample, key, open};
-use rlock::claim::Answer;
+use rlock::claim::AcquireResult;
 use rlock::store::{Foreign, Store};
 
 use crate::steps::{Steps as _, is_misconfigured, run};
@@ -42,7 +42,7 @@ fn every_type_is_recognised() {
         assert_eq!(found.value.is_empty(), !shown, "{name}");
         // The value blocks the key, without a WRONGTYPE error.
         let answer = store.try_acquire(name, 1);
-        assert_eq!(answer, Ok(Answer::Busy { count: 0, holders: vec![] }), "{name}");
+        assert_eq!(answer, Ok(AcquireResult::Busy { count: 0, holders: vec![] }), "{name}");
     }
     assert_eq!(seen(&mut *store, "b1").value, format!("{redisson}=1").into_bytes());
 }

@@ -2,7 +2,7 @@
 
 use kit::{Calls as _, Server, TTL, ample, ask, id, key, open};
 use rlock::claim::{Entry, Limit, Op};
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use rlock::store::redis::script::{Call, entry_text};
 
 use crate::steps::Steps as _;
@@ -12,7 +12,7 @@ fn a_marker_whose_holders_were_evicted_is_foreign_and_cannot_be_removed() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
     for bits in [5, 6] {
-        let shared = rlock::claim::Ask { limit: Limit::SHARED, ..ask(bits, false) };
+        let shared = rlock::claim::AcquireRequest { limit: Limit::SHARED, ..ask(bits, false) };
         store.ask(&key("s"), &shared, ample()).unwrap();
     }
     redis::cmd("DEL").arg("s:rlock1:holders:{s}").exec(&mut server.connect()).unwrap();
@@ -51,18 +51,18 @@ fn expired_entries_are_not_shown() {
 #[test]
 fn ten_thousand_waiters_are_seen() {
     let server = Server::with_own_clock(&[]);
-    let began = Boot::now();
+    let began = BootInstant::now();
     let (mut store, _) = open(&server.url());
     store.try_acquire("k", 1).unwrap();
     let record = format!(r#""label":"{}""#, "x".repeat(1000));
     let mut fill = redis::pipe();
     for bits in 2..10_002 {
-        let waiter = rlock::claim::Ask { record: record.clone(), ..ask(bits, true) };
+        let waiter = rlock::claim::AcquireRequest { record: record.clone(), ..ask(bits, true) };
         fill.add_command(Call::of(&key("k"), &Op::Ask(waiter)).by_name()).ignore();
         if fill.len() == 500 {
             std::mem::take(&mut fill).exec(&mut server.connect()).unwrap();
             // Slow the server's clock to a tenth, or on a busy machine the first heartbeats expire meanwhile.
-            server.set_clock(-i64::try_from(Boot::now().since(began).as_millis()).unwrap() * 9 / 10);
+            server.set_clock(-i64::try_from(BootInstant::now().since(began).as_millis()).unwrap() * 9 / 10);
         }
     }
     let look = store.see("k");

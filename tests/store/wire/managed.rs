@@ -1,10 +1,10 @@
 //! The habits of managed servers and proxies: no CONFIG, renamed and forbidden commands, eviction.
 
 use kit::{Calls as _, Fate, PATIENCE, Proxy, Server, TTL, ample, id, key, open};
-use rlock::claim::Renewal;
-use rlock::store::exam::Exam;
+use rlock::claim::RenewResult;
+use rlock::registry::Url;
+use rlock::store::doctor::DoctorRequest;
 use rlock::store::{Options, StoreError};
-use rlock::stores::Url;
 
 use crate::steps::{Steps as _, is_misconfigured, run};
 
@@ -15,8 +15,14 @@ fn without(commands: &str) -> Server {
 
 /// What the examination's `check` finds; empty for nothing.
 fn found(url: &str, check: &str) -> String {
-    let exam =
-        Exam { key: Some(key("k")), scratch: key("scratch"), id: id(9), ttl: TTL, grace: TTL / 6, sit_out: None };
+    let exam = DoctorRequest {
+        key: Some(key("k")),
+        scratch: key("scratch"),
+        id: id(9),
+        ttl: TTL,
+        grace: TTL / 6,
+        sit_out: None,
+    };
     let findings = open(url).0.examine(&exam, PATIENCE).unwrap().findings;
     findings.into_iter().filter(|finding| finding.check == check).map(|finding| finding.what).collect()
 }
@@ -26,7 +32,7 @@ fn no_administrative_command_is_needed() {
     let server = without("CONFIG INFO CLIENT SCRIPT DEBUG KEYS COMMAND ACL HELLO DBSIZE WAIT ROLE PUBLISH");
     let mut store = open(&server.url()).0;
     store.acquire("k", 1);
-    expect!(store.try_renew("k", 1), Ok(Renewal::Renewed { .. }));
+    expect!(store.try_renew("k", 1), Ok(RenewResult::Renewed { .. }));
     assert_eq!(store.names(None), ["k"]);
     store.release("k", 1);
     assert_eq!(found(&server.url(), "commands"), "");
@@ -107,8 +113,8 @@ fn a_policy_is_found_exactly_if_it_evicts_a_held_lock() {
         run(&server, &["CONFIG", "SET", "maxmemory", "100mb"]);
         // Unless another has taken the key meanwhile, the next renewal repairs the damage.
         let renewal =
-            store.renew(&key(policy), &rlock::claim::Renew { number: Some(number), ..kit::renew(1) }, ample());
-        assert_eq!(expect!(renewal, Ok(Renewal::Renewed { restored, .. }) => restored), is_lost, "{policy}");
+            store.renew(&key(policy), &rlock::claim::RenewRequest { number: Some(number), ..kit::renew(1) }, ample());
+        assert_eq!(expect!(renewal, Ok(RenewResult::Renewed { restored, .. }) => restored), is_lost, "{policy}");
         store.release(policy, 1);
     }
 }

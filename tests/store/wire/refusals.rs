@@ -7,10 +7,10 @@ use std::thread;
 use std::time::Duration;
 
 use kit::{Calls as _, Server, TTL, after, ample, ask, cut, id, key, open, promptly, renew};
-use rlock::claim::{Answer, Ask, Limit, Renewal};
+use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult};
 use rlock::net::cancel::Cancel;
+use rlock::registry::Url;
 use rlock::store::{Options, Store, StoreError};
-use rlock::stores::Url;
 
 use crate::steps::{Steps as _, is_misconfigured};
 
@@ -163,7 +163,7 @@ fn every_operation(store: &mut dyn Store, name: &str, check: &mut dyn FnMut(&str
     check("condemn", store.condemn(&key, id(1), TTL, ample()).err());
     check("drop", store.drop_claim(&key, id(1), TTL, ample()).err());
     check("finish", store.finish(&key, id(2), Duration::ZERO, TTL, ample()).err());
-    check("share", store.ask(&key, &Ask { limit: Limit::SHARED, ..ask(4, false) }, ample()).err());
+    check("share", store.ask(&key, &AcquireRequest { limit: Limit::SHARED, ..ask(4, false) }, ample()).err());
     check("drop a share", store.drop_claim(&key, id(4), TTL, ample()).err());
 }
 
@@ -262,9 +262,9 @@ fn a_server_out_of_memory_still_renews_and_releases() {
     let mut store = open(&server.url()).0;
     store.try_acquire("k", 1).unwrap();
     run(&server, "CONFIG SET maxmemory 1");
-    expect!(store.try_renew("k", 1), Ok(Renewal::Renewed { .. }));
+    expect!(store.try_renew("k", 1), Ok(RenewResult::Renewed { .. }));
     match store.try_acquire("other", 2) {
-        Ok(Answer::Granted { .. }) => {}
+        Ok(AcquireResult::Granted { .. }) => {}
         Err(StoreError::Unavailable(text)) => assert!(text.contains("OOM"), "{text}"),
         other => panic!("{other:?}"),
     }

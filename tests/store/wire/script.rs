@@ -1,7 +1,7 @@
 //! Each operation takes one round trip, on every kind of connection.
 
 use kit::{Calls as _, Server, ample, ask, cut, id, key, open};
-use rlock::claim::{Answer, Renewal};
+use rlock::claim::{AcquireResult, RenewResult};
 
 use crate::steps::{Steps as _, is_misconfigured};
 
@@ -15,12 +15,12 @@ fn the_script_is_sent_once_and_again_when_it_was_lost() {
     assert!(store.is_up() && store.line().round_trip.is_some());
     let mut other = open(&server.unix_url()).0;
     for _ in 0..3 {
-        expect!(store.try_renew("k", 1), Ok(Renewal::Renewed { restored: false, .. }));
+        expect!(store.try_renew("k", 1), Ok(RenewResult::Renewed { restored: false, .. }));
     }
-    expect!(other.try_acquire("k", 2), Ok(Answer::Busy { count: 1, holders }) if holders[0].id == id(1));
+    expect!(other.try_acquire("k", 2), Ok(AcquireResult::Busy { count: 1, holders }) if holders[0].id == id(1));
     assert_eq!((server.calls("evalsha"), server.calls("eval")), (5, 1));
     redis::cmd("SCRIPT").arg("FLUSH").exec(&mut server.connect()).unwrap();
-    expect!(store.try_renew("k", 1), Ok(Renewal::Renewed { .. }));
+    expect!(store.try_renew("k", 1), Ok(RenewResult::Renewed { .. }));
     assert_eq!((server.calls("evalsha"), server.calls("eval")), (6, 2));
     redis::cmd("SCRIPT").arg("FLUSH").exec(&mut server.connect()).unwrap();
     store.release("k", 1);
@@ -61,7 +61,7 @@ fn a_record_that_is_not_utf8_keeps_the_key_busy() {
     let look = store.see("k");
     assert!(look.foreign.is_none() && look.holders[0].id == id(1), "{look:?}");
     let answer = store.try_acquire("k", 2);
-    expect!(&answer, Ok(Answer::Busy { holders, .. }) if *holders == look.holders);
-    expect!(store.ask(&key("k"), &ask(2, true), ample()), Ok(Answer::Waiting { position: 1, .. }));
+    expect!(&answer, Ok(AcquireResult::Busy { holders, .. }) if *holders == look.holders);
+    expect!(store.ask(&key("k"), &ask(2, true), ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
     store.release("k", 1);
 }

@@ -94,7 +94,7 @@ fn a_late_reply_to_a_waiters_blpop_costs_no_handshake() {
     store.ask(&key("k"), &ask(2, true), ample()).unwrap();
     let made = proxy.made();
     proxy.set(Way::Open, Way::Held);
-    store.hears(&key("k"), id(2), rlock::clock::Boot::now() + Duration::from_secs(2)).unwrap_err();
+    store.hears(&key("k"), id(2), rlock::clock::BootInstant::now() + Duration::from_secs(2)).unwrap_err();
     proxy.set(Way::Open, Way::Open);
     store.ask(&key("k"), &ask(2, true), ample()).unwrap();
     assert_eq!(proxy.made(), made);

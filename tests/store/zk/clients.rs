@@ -8,21 +8,21 @@ use std::thread;
 
 use kit::{Killed, until};
 
-use super::Stage;
+use super::Fixture;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/store/zk");
 /// Fails if another section is running.
 const SECTION: &str = "mkdir inside && echo $RLOCK_TOKEN >> tokens && rmdir inside";
 
 struct OtherClient {
-    stage: Stage,
+    stage: Fixture,
     process: Killed,
     output: BufReader<ChildStdout>,
 }
 
 impl OtherClient {
     fn start(command: &mut Command) -> Self {
-        let stage = Stage::new();
+        let stage = Fixture::new();
         command.arg(format!("127.0.0.1:{}", stage.place.port)).current_dir(SOURCES);
         let mut process = Killed(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
         Self { stage, output: BufReader::new(process.0.stdout.take().unwrap()), process }

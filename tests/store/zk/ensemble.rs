@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use kit::{Calls as _, Ensemble as _, Place, Stage, ZkEnsemble, ZkServer, after, ample, ask, id, key, open, until};
+use kit::{Calls as _, Ensemble as _, Fixture, Place, ZkEnsemble, ZkServer, after, ample, ask, id, key, open, until};
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
-use rlock::claim::{Answer, Ask, Renewal};
-use rlock::clock::Boot;
+use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
+use rlock::clock::BootInstant;
 
 use crate::steps::{Steps as _, runs};
 
@@ -58,18 +58,18 @@ fn a_lease_holds_if_the_follower_is_cut_off_around_a_renewal_or_a_grant() {
     line.cut();
     heir.hears(&key("other"), id(4), ample()).unwrap_err();
     heir.enqueue("other", 4);
-    let proven = Boot::now();
+    let proven = BootInstant::now();
     next.release("other", 3);
     heir.wakes("other", 4);
-    holder.ask(&key("job"), &Ask { ttl_ms: 4000, ..ask(1, false) }, ample()).unwrap();
+    holder.ask(&key("job"), &AcquireRequest { ttl_ms: 4000, ..ask(1, false) }, ample()).unwrap();
     next.enqueue("job", 2);
     holder.hears(&key("job"), id(1), after(1300)).unwrap();
-    let sent = Boot::now();
-    let left_ms = expect!(holder.try_renew("job", 1), Ok(Renewal::Renewed { left_ms, .. }) => left_ms);
+    let sent = BootInstant::now();
+    let left_ms = expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms, .. }) => left_ms);
     three.ensemble.isolate(follower, true);
     // The follower still answers reads. They are enough for a grant, but extend nothing and prove no removal.
-    let (asked, grant) = (Boot::now(), heir.ask(&key("other"), &ask(4, true), ample()));
-    let left = expect!(grant, Ok(Answer::Granted { left_ms, .. }) => Duration::from_millis(left_ms));
+    let (asked, grant) = (BootInstant::now(), heir.ask(&key("other"), &ask(4, true), ample()));
+    let left = expect!(grant, Ok(AcquireResult::Granted { left_ms, .. }) => Duration::from_millis(left_ms));
     assert!(asked + left <= proven + kit::TTL, "{left:?}");
     removed.ask(&key("other"), &ask(5, true), after(200)).unwrap_err();
     next.wakes("job", 2);
@@ -81,7 +81,7 @@ fn a_lease_holds_if_the_follower_is_cut_off_around_a_renewal_or_a_grant() {
 #[test]
 #[ignore = "long form: each fault lasts longer than a lease"]
 fn a_holder_and_20_waiters_are_undisturbed_while_a_majority_lives() {
-    let mut stage = Stage::<Three>::new();
+    let mut stage = Fixture::<Three>::new();
     for fault in ["follower killed", "leader killed", "leader frozen", "leader cut off", "all restarted"] {
         let victim = (stage.place.settled() + usize::from(fault == "follower killed")) % 3;
         let ttl = if fault == "all restarted" { 40 } else { 15 };
@@ -113,7 +113,7 @@ fn a_holder_and_20_waiters_are_undisturbed_while_a_majority_lives() {
 #[test]
 #[ignore = "long form: three more servers"]
 fn without_a_majority_the_command_ends_in_time_or_pauses_until_it_is_back() {
-    let mut stage = Stage::<Three>::new();
+    let mut stage = Fixture::<Three>::new();
     let leader = stage.place.settled();
     let [alone, others] = [(leader, 1), (leader + 1, 2)].map(|(first, count)| stage.place.url_from(first, count));
     let holder = stage.holder("job", &["--url", &alone, "--ttl=5", "-c", kit::OBEYS]);
@@ -157,7 +157,7 @@ fn a_deposed_leader_that_thaws_ends_no_claim() {
             let answer = scope.spawn(|| until("an answer", || waiter.ask(&key(job), &ask(2, true), ample()).ok()));
             kit::send(&pid, SIGCONT);
             let both = (renewal.join().unwrap(), answer.join().unwrap());
-            expect!(both, (Renewal::Renewed { .. }, Answer::Waiting { position: 1, .. }));
+            expect!(both, (RenewResult::Renewed { .. }, AcquireResult::Waiting { position: 1, .. }));
         });
     }
 }

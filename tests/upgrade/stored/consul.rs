@@ -8,10 +8,10 @@ use rlock::clock::wall_ms;
 use serde_json::json;
 
 use super::{Stored, Tokens};
-use crate::fixture::{Fixture, renumbered};
+use crate::snapshot::{Snapshot, renumbered};
 
 impl Stored for ConsulPrefix {
-    fn dump(&self, fixture: &mut Fixture) {
+    fn dump(&self, fixture: &mut Snapshot) {
         fixture.add(&format!("at_ms {}", wall_ms()), "");
         for session in self.agent.call("GET", "session/list", "").as_array().unwrap() {
             let terms = ["Name", "TTL", "LockDelay", "Behavior", "NodeChecks"].map(|name| (name, &session[name]));
@@ -29,7 +29,7 @@ impl Stored for ConsulPrefix {
     }
 
     /// Consul chooses the ids of sessions, and the times are by the host's clock.
-    fn load(&self, fixture: &Fixture) -> Tokens {
+    fn load(&self, fixture: &Snapshot) -> Tokens {
         let mut sessions = Vec::new();
         for section in fixture.all("session") {
             let created = self.agent.call("PUT", "session/create", &section.text);

@@ -9,10 +9,10 @@ use kit::Etcd;
 use serde_json::{Value, json};
 
 use super::{EARLIER_MS, Stored, Tokens};
-use crate::fixture::Fixture;
+use crate::snapshot::Snapshot;
 
 impl Stored for Etcd {
-    fn dump(&self, fixture: &mut Fixture) {
+    fn dump(&self, fixture: &mut Snapshot) {
         let all = post(self, "kv/range", &json!({"key": "AA==", "range_end": "AA==", "sort_target": "CREATE"}));
         let text = |value: &Value| String::from_utf8(STANDARD.decode(value.as_str().unwrap()).unwrap()).unwrap();
         for pair in all["kvs"].as_array().unwrap() {
@@ -22,7 +22,7 @@ impl Stored for Etcd {
         }
     }
 
-    fn load(&self, fixture: &Fixture) -> Tokens {
+    fn load(&self, fixture: &Snapshot) -> Tokens {
         let mut tokens = Tokens::new();
         for section in fixture.all("etcd") {
             let [key, value] = [&section.words[1], &section.text].map(|text| STANDARD.encode(text));

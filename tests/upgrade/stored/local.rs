@@ -4,13 +4,13 @@ use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use kit::{Directory, Place as _, Stage};
+use kit::{Directory, Fixture, Place as _};
 use nix::fcntl::{Flock, FlockArg};
-use rlock::clock::{Boot, us, wall_ms};
+use rlock::clock::{BootInstant, us, wall_ms};
 
 use super::{EARLIER_MS, Stored, Tokens};
 use crate::Build::Present;
-use crate::fixture::{Fixture, renumbered};
+use crate::snapshot::{Snapshot, renumbered};
 
 pub(crate) const FIRST: &str = include_str!("../fixtures/3073d74-local.txt");
 pub(crate) const SECOND: &str = include_str!("../fixtures/2b857de-local.txt");
@@ -24,7 +24,7 @@ impl Stored for Directory {
     /// The record has room for four.
     const WAITERS: usize = 6;
 
-    fn dump(&self, fixture: &mut Fixture) {
+    fn dump(&self, fixture: &mut Snapshot) {
         fixture.add(&format!("at_ms {}", wall_ms()), "");
         let mut add = |path: PathBuf| {
             let name = path.strip_prefix(self.path()).unwrap().display();
@@ -47,9 +47,9 @@ impl Stored for Directory {
     }
 
     /// A record gets this boot's id and clock, and a log present times. No other byte changes.
-    fn load(&self, fixture: &Fixture) -> Tokens {
+    fn load(&self, fixture: &Snapshot) -> Tokens {
         let now_ms = wall_ms();
-        let origin_us = (fixture.at_ms() - EARLIER_MS) * 1000 - us(Boot::now().since_boot());
+        let origin_us = (fixture.at_ms() - EARLIER_MS) * 1000 - us(BootInstant::now().since_boot());
         write_files(self, fixture, |name, text| {
             if name.starts_with("logs/") {
                 renumbered(text, "at_ms", |ms| ms + now_ms - fixture.at_ms())
@@ -67,7 +67,7 @@ impl Stored for Directory {
 }
 
 /// Writes the files of a fixture. `edit` gets the path and the text of each section.
-pub(crate) fn write_files(place: &Directory, fixture: &Fixture, edit: impl Fn(&str, &str) -> String) {
+pub(crate) fn write_files(place: &Directory, fixture: &Snapshot, edit: impl Fn(&str, &str) -> String) {
     for section in fixture.all("file") {
         let path = place.path().join(&section.words[1]);
         DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap()).unwrap();
@@ -135,8 +135,8 @@ fn gate(claim: &str) -> String {
 
 #[test]
 fn the_claim_file_of_the_second_release_admits_a_step() {
-    let fixture = Fixture::parse(SECOND);
-    let stage = Stage::<Directory>::new();
+    let fixture = Snapshot::parse(SECOND);
+    let stage = Fixture::<Directory>::new();
     stage.place.load(&fixture);
     // The name of a claim file is the same for the whole host, so it needs a claim that no other test has.
     let section = fixture.get(&["gate"]);

@@ -4,7 +4,7 @@ use kit::{Place, Server};
 use rlock::clock::wall_ms;
 
 use super::{EARLIER_MS, Stored, Tokens};
-use crate::fixture::Fixture;
+use crate::snapshot::Snapshot;
 
 /// The clock of a capture is this far behind, which shows at once that a fixture's age does not matter.
 const AGE_MS: u64 = 1000 * 24 * 3_600_000;
@@ -35,7 +35,7 @@ impl<const N: usize> Place for Servers<N> {
 }
 
 impl<const N: usize> Stored for Servers<N> {
-    fn dump(&self, fixture: &mut Fixture) {
+    fn dump(&self, fixture: &mut Snapshot) {
         fixture.add(&format!("at_ms {}", wall_ms() - AGE_MS), "");
         for (at, server) in self.0.iter().enumerate() {
             let mut keys: Vec<String> = server.query(&["KEYS", "*"]);
@@ -50,7 +50,7 @@ impl<const N: usize> Stored for Servers<N> {
         }
     }
 
-    fn load(&self, fixture: &Fixture) -> Tokens {
+    fn load(&self, fixture: &Snapshot) -> Tokens {
         self.set_clocks(fixture.at_ms() - EARLIER_MS);
         for section in fixture.all("redis") {
             let words: Vec<_> = section.words[2..].iter().chain([&section.text]).map(String::as_str).collect();

@@ -6,7 +6,7 @@ use kit::{Cmd, ZooKeeper};
 use serde_json::{Value, json};
 
 use super::{Stored, Tokens};
-use crate::fixture::Fixture;
+use crate::snapshot::Snapshot;
 
 const DUMP: &str = "
 def walk(path):
@@ -22,14 +22,14 @@ paths = [zk.create(path, data.encode(), ephemeral=True, makepath=True) for path,
 result = [zk.exists(path).czxid for path in paths]";
 
 impl Stored for ZooKeeper {
-    fn dump(&self, fixture: &mut Fixture) {
+    fn dump(&self, fixture: &mut Snapshot) {
         let nodes: Vec<(u64, String, String)> = serde_json::from_value(kazoo(self, DUMP, &Value::Null)).unwrap();
         for (czxid, path, data) in nodes {
             fixture.add(&format!("zk {path} {czxid}"), &data);
         }
     }
 
-    fn load(&self, fixture: &Fixture) -> Tokens {
+    fn load(&self, fixture: &Snapshot) -> Tokens {
         let nodes = fixture.all("zk").map(|section| json!([section.words[1], section.text])).collect();
         let created: Vec<u64> = serde_json::from_value(kazoo(self, LOAD, &nodes)).unwrap();
         fixture.all("zk").map(|section| section.number(2)).zip(created).collect()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Usage;
-use crate::store::exam::Finding;
+use crate::store::doctor::Finding;
 use crate::store::redis::acl;
 use crate::store::redis::errors::{BYPASS_PROXY, Obstacle};
 use crate::store::redis::survey::Survey;

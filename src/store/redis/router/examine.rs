@@ -5,20 +5,20 @@ use std::time::Duration;
 use redis::cmd;
 
 use super::Router;
-use crate::clock::Boot;
-use crate::store::Reply;
-use crate::store::exam::{Checkup, Exam, in_parallel};
+use crate::clock::BootInstant;
+use crate::store::StoreResult;
+use crate::store::doctor::{DoctorReport, DoctorRequest, in_parallel};
 use crate::store::redis::Redis;
 use crate::store::redis::failover::{sentinel_findings, shard_findings};
 use crate::store::redis::findings::Usage;
 use crate::store::redis::rights::Purpose;
 use crate::store::redis::survey::Survey;
-use crate::store::redis::url::Address;
+use crate::store::redis::url::RedisUrl;
 
 impl Router {
     /// Fails only if no master answers.
-    pub(super) fn checkup(&mut self, exam: &Exam, step: Duration) -> Reply<Checkup> {
-        self.refresh(0, Boot::now() + step)?;
+    pub(super) fn checkup(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        self.refresh(0, BootInstant::now() + step)?;
         let (deployment, options, cancel) = (&self.deployment, &self.options, &self.cancel);
         let routing = Some(deployment.commands());
         let user = deployment.data.user.clone();
@@ -39,17 +39,17 @@ impl Router {
         replies.extend(in_parallel(&more, survey));
         replicas.extend(more);
 
-        let mut checkup = Checkup::default();
+        let mut checkup = DoctorReport::default();
         for (node, reply) in masters.iter().chain(&replicas).zip(&replies) {
             checkup.add(deployment.node(node).to_string(), reply.as_ref().map(|survey| survey.checkup(&usage)));
         }
         checkup.findings.extend(shard_findings(&replies.into_iter().flatten().collect::<Vec<_>>(), exam));
         if let Some(service) = &deployment.service {
             let options = deployment.seed_options(options);
-            let ask = |seed: &Address| sentinel(Redis::new(seed.clone(), &options, cancel.clone()), service, step);
+            let ask = |seed: &RedisUrl| sentinel(Redis::new(seed.clone(), &options, cancel.clone()), service, step);
             let replies = in_parallel(&deployment.seeds, ask);
             for (seed, reply) in deployment.seeds.iter().zip(&replies) {
-                let alone = |survey: &Survey| Checkup { nodes: vec![survey.node()], ..Checkup::default() };
+                let alone = |survey: &Survey| DoctorReport { nodes: vec![survey.node()], ..DoctorReport::default() };
                 checkup.add(seed.to_string(), reply.as_ref().map(alone));
             }
             let sentinels: Vec<_> = replies.into_iter().flatten().collect();
@@ -60,8 +60,8 @@ impl Router {
 }
 
 /// What a sentinel knows about `service`. It takes no permission beyond those of a run.
-fn sentinel(mut peer: Redis, service: &str, step: Duration) -> Reply<Survey> {
-    let by = Boot::now() + step;
+fn sentinel(mut peer: Redis, service: &str, step: Duration) -> StoreResult<Survey> {
+    let by = BootInstant::now() + step;
     let info =
         peer.request((Purpose::FindMaster, None), by, |wire| cmd("SENTINEL").arg("MASTER").arg(service).query(wire))?;
     let mut survey = Survey { info, round_trip: peer.round_trips.shorter().unwrap_or_default(), ..peer.blank_survey() };

@@ -7,14 +7,14 @@ use redis::{Value, cmd};
 
 use super::Router;
 use crate::claim::ClaimId;
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::redis::ClaimState;
 use crate::store::redis::rights::Purpose;
 use crate::store::redis::script::wake_key;
 use crate::store::redis::topology::{Redirect, slot};
 use crate::store::redis::wait::sleep;
-use crate::store::{Reply, Store as _, StoreError};
+use crate::store::{Store as _, StoreError, StoreResult};
 use crate::timing::HOLDER_CHECK;
 
 /// How often the other slots are polled: the most that news of a `force-release` is delayed.
@@ -25,7 +25,11 @@ const MIGRATING: Duration = Duration::from_millis(200);
 impl Router {
     /// [`Store::wait`](crate::store::Store::wait). A master that the sentinels have replaced goes on answering for
     /// seconds, so holders ask them every second, and renew at once on its successor.
-    pub(super) fn listen_and_follow(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    pub(super) fn listen_and_follow(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
         let holds = |id| self.nodes.iter().any(|node| node.standing.get(id) == Some(&ClaimState::Holds));
         if self.is_cluster() || !claims.iter().any(|(_, id)| holds(id)) {
             return self.listen(claims, until);
@@ -37,21 +41,21 @@ impl Router {
             if woken.is_some() || end == until {
                 return Ok(woken);
             }
-            if Some(self.locate(0, until.min(Boot::now() + HOLDER_CHECK))?) != master {
+            if Some(self.locate(0, until.min(BootInstant::now() + HOLDER_CHECK))?) != master {
                 return Err(StoreError::Unavailable(format!("{} has a new master", self.deployment)));
             }
         }
     }
 
     /// When to ask the sentinels again. `None` for holders that poll: each of their renewals does that.
-    fn next_check(&self) -> Option<Boot> {
-        let node = self.nodes.first().filter(|node| !node.fallback.is_on(Boot::now()))?;
+    fn next_check(&self) -> Option<BootInstant> {
+        let node = self.nodes.first().filter(|node| !node.fallback.is_on(BootInstant::now()))?;
         // A slow link needs time for its reads.
-        Some(Boot::now() + HOLDER_CHECK.max(node.spare() * 2))
+        Some(BootInstant::now() + HOLDER_CHECK.max(node.spare() * 2))
     }
 
     /// Waits for claims on any masters.
-    fn listen(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn listen(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         let holds = |id| self.nodes.iter().any(|node| node.standing.get(id) == Some(&ClaimState::Holds));
         let Some((key, _)) = claims.iter().min_by_key(|(_, id)| holds(id)) else {
             return sleep(&self.cancel, until).map(|()| None);
@@ -62,7 +66,7 @@ impl Router {
             return self.block(&blocking, until);
         }
         loop {
-            let end = until.min(Boot::now() + POLL);
+            let end = until.min(BootInstant::now() + POLL);
             // A reply that comes too late would cost the connection.
             let has_time = self.nodes.first().is_none_or(|node| end.left() > node.spare());
             if has_time && let Some(id) = self.poll(&polled, end)? {
@@ -76,21 +80,21 @@ impl Router {
     }
 
     /// Waits for claims that share a slot. A redirect counts as a wake-up, since one may have been missed.
-    fn block(&mut self, claims: &[(&Key, ClaimId)], until: Boot) -> Reply<Option<ClaimId>> {
+    fn block(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         let (slot, id) = (slot(claims[0].0), claims[0].1);
         let master = self.topology.master(slot).cloned().map_or_else(|| self.locate(slot, until), Ok)?;
         let node = self.node(&master);
         match (node.wait(claims, until), node.redirect.take()) {
             (Err(StoreError::Unavailable(_)), Some(Redirect::Moved(_))) => Ok(Some(id)),
             (Err(StoreError::Unavailable(_)), Some(_)) => {
-                sleep(&self.cancel, until.min(Boot::now() + MIGRATING)).map(|()| Some(id))
+                sleep(&self.cancel, until.min(BootInstant::now() + MIGRATING)).map(|()| Some(id))
             }
             (woken, _) => woken,
         }
     }
 
     /// Takes one pending wake-up, or finds a holder that is not stored any more.
-    fn poll(&mut self, claims: &[(&Key, ClaimId)], by: Boot) -> Reply<Option<ClaimId>> {
+    fn poll(&mut self, claims: &[(&Key, ClaimId)], by: BootInstant) -> StoreResult<Option<ClaimId>> {
         for master in self.topology.masters() {
             let here: Vec<_> =
                 claims.iter().copied().filter(|(key, _)| self.topology.master(slot(key)) == Some(&master)).collect();

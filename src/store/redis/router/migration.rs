@@ -6,10 +6,10 @@
 use redis::{Value, cmd};
 
 use super::Router;
-use crate::clock::Boot;
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::dial::Endpoint;
-use crate::store::Reply;
+use crate::store::StoreResult;
 use crate::store::redis::reads::ReadMode;
 use crate::store::redis::rights::Purpose;
 use crate::store::redis::topology::Redirect;
@@ -22,9 +22,9 @@ impl Router {
         &mut self,
         master: &Endpoint,
         key: &Key,
-        by: Boot,
-        send: &mut dyn FnMut(&mut Redis) -> Reply<T>,
-    ) -> Reply<T> {
+        by: BootInstant,
+        send: &mut dyn FnMut(&mut Redis) -> StoreResult<T>,
+    ) -> StoreResult<T> {
         let source = self.node(master);
         let reply = send(source);
         let (Err(_), Some(Redirect::Ask(target))) = (&reply, source.redirect.clone()) else { return reply };
@@ -43,7 +43,7 @@ impl Router {
 
 /// Whether none of the lock's keys is on `source`. `ASK` does not prove that: a read or a wait names only one key, and
 /// before 7.0 one missing key of several is enough.
-fn has_left(source: &mut Redis, key: &Key, by: Boot) -> Reply<bool> {
+fn has_left(source: &mut Redis, key: &Key, by: BootInstant) -> StoreResult<bool> {
     let probes: Vec<_> = script::lock_keys(key).map(|name| cmd("PTTL").arg(name).clone()).collect();
     let replies = source.request((Purpose::Watch, Some(key)), by, |wire| wire.pipeline(&probes))?;
     Ok(replies.iter().all(|reply| matches!(reply, Value::ServerError(err) if err.code() == "ASK")))

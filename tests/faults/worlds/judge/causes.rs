@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::time::Duration;
 
 use nix::libc::{SIGKILL, SIGTERM};
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 use rlock::timing;
 
 use super::{AFTERMATH, Judge};
@@ -34,8 +34,8 @@ pub(super) struct Outage {
 struct Attempt<'a> {
     outer: &'a EndedRun,
     plan: &'a RunPlan,
-    from: Boot,
-    to: Boot,
+    from: BootInstant,
+    to: BootInstant,
 }
 
 impl<'a> Judge<'a> {
@@ -131,7 +131,8 @@ impl<'a> Judge<'a> {
         };
         own.keys.iter().any(|key| {
             let looks = || self.past.samples.iter().filter(|sample| sample.key == *key);
-            let since = looks().rfind(|look| look.to < attempt.from).map_or(Boot::at(Duration::ZERO), |look| look.from);
+            let since =
+                looks().rfind(|look| look.to < attempt.from).map_or(BootInstant::at(Duration::ZERO), |look| look.from);
             let mut limits = BTreeMap::new();
             for other in self.attempts().filter(|other| other.plan.job.keys.contains(key)) {
                 if other.plan.job.run != own.run && other.from <= attempt.to && since <= self.may_claim_until(other) {
@@ -164,10 +165,10 @@ impl<'a> Judge<'a> {
 
     /// A claim can outlast its run: with a command that its keeper has yet to end, with `--hold-at-least`, or as a
     /// request that a fault held back.
-    fn may_claim_until(&self, attempt: Attempt) -> Boot {
+    fn may_claim_until(&self, attempt: Attempt) -> BootInstant {
         let logged = [attempt.plan.job.run, attempt.outer.number + NESTED].map(|run| Some(self.life(run)?.to));
-        let end = logged.into_iter().flatten().fold(attempt.to, Boot::max);
-        let end = self.met(attempt).map(|fault| fault.to + AFTERMATH).fold(end, Boot::max);
+        let end = logged.into_iter().flatten().fold(attempt.to, BootInstant::max);
+        let end = self.met(attempt).map(|fault| fault.to + AFTERMATH).fold(end, BootInstant::max);
         end + attempt.plan.hold_at_least.unwrap_or_default()
     }
 
@@ -178,7 +179,7 @@ impl<'a> Judge<'a> {
         let life = self.life(run.number);
         // Later on, a claim may be missing because it was lost or has expired.
         let lost = self.met(Attempt::of(run)).filter(|fault| fault.what.loses_claims()).map(|fault| fault.from);
-        let by = lost.fold(life.map_or(run.from, |life| life.from), Boot::min);
+        let by = lost.fold(life.map_or(run.from, |life| life.from), BootInstant::min);
         let waited = |look: &&Sample| look.to < by && run.claims().any(|claim| look.queues(claim));
         let due = self.past.samples.iter().rfind(waited).map_or(run.from, |look| look.from) + limit;
         // rlock waits for a nested run, and may be late to hear of an exit.
@@ -200,7 +201,7 @@ impl<'a> Judge<'a> {
             || self.met(Attempt { from, ..Attempt::of(run) }).any(|fault| fault.what == What::Busy)
     }
 
-    pub(super) fn outage(&self, run: &EndedRun, from: Boot, to: Boot) -> Outage {
+    pub(super) fn outage(&self, run: &EndedRun, from: BootInstant, to: BootInstant) -> Outage {
         // After each fault the next try must start and be answered.
         let retry = timing::try_limit(run.plan.ttl, None, true) * 2;
         let faults = self.faults(run, from, to).into_iter().filter(|fault| fault.what.keeps_from_renewing());
@@ -210,7 +211,7 @@ impl<'a> Judge<'a> {
         // A short delay is a sample of the load, which every thread on a request's way meets in turn.
         let delays = self.past.delays.iter().map(|&(from, to)| (from, to + retry.min(to.since(from) * 3)));
         let all = injected.iter().chain(&measured).map(span).chain(delays);
-        let within = |(begin, end): (Boot, Boot)| (begin.max(from), end.min(to));
+        let within = |(begin, end): (BootInstant, BootInstant)| (begin.max(from), end.min(to));
         Outage {
             injected: covered(injected.iter().map(span).map(within).collect()),
             with_delays: covered(all.map(within).collect()),
@@ -225,10 +226,10 @@ impl<'a> Attempt<'a> {
 }
 
 /// The length of the union of these spans.
-fn covered(mut spans: Vec<(Boot, Boot)>) -> Duration {
+fn covered(mut spans: Vec<(BootInstant, BootInstant)>) -> Duration {
     spans.retain(|(from, to)| from < to);
     spans.sort();
-    let (mut sum, mut end) = (Duration::ZERO, Boot::at(Duration::ZERO));
+    let (mut sum, mut end) = (Duration::ZERO, BootInstant::at(Duration::ZERO));
     for (from, to) in spans {
         sum += to.since(from.max(end));
         end = end.max(to);

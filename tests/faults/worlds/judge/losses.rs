@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rlock::clock::Boot;
+use rlock::clock::BootInstant;
 
 use super::{AFTERMATH, Judge};
 use crate::history::{Life, Overlap};
@@ -40,12 +40,12 @@ impl<'a> Judge<'a> {
     }
 
     /// Whether the server renewed the claim between the loss and this instant.
-    fn has_reclaimed(&self, claim: &str, loss: &Applied, by: Boot) -> bool {
+    fn has_reclaimed(&self, claim: &str, loss: &Applied, by: BootInstant) -> bool {
         self.calls_of(claim).any(|call| call.got("renewed") && loss.to < call.sent && call.latest() < by)
     }
 
     /// From when the server may grant again.
-    fn reopens(&self, loss: &Applied) -> Boot {
+    fn reopens(&self, loss: &Applied) -> BootInstant {
         let restart = self.past.restarts.iter().find(|at| (loss.from..=loss.to).contains(at));
         restart.map_or(loss.from, |at| *at + GRACE)
     }
@@ -67,12 +67,12 @@ impl<'a> Judge<'a> {
 
     /// The earliest time at which another claim can have taken the key of `held`, if that was before the server heard
     /// of `held` again.
-    fn first_opening(&self, held: &Exchange, loss: &Applied) -> Option<Boot> {
+    fn first_opening(&self, held: &Exchange, loss: &Applied) -> Option<BootInstant> {
         let calls = || self.past.exchanges.iter().filter(|call| call.key == held.key && call.latest() > loss.from);
         let defends = |call: &&Exchange| call.claim == held.claim || self.is_witness(call, &held.claim);
         let answered = calls().filter(|call| call.sent > loss.to && call.reply.is_some() && !call.is_failed_adoption());
         let defended = answered.filter(defends).map(Exchange::latest).min();
-        let is_in_time = |at: Boot| defended.is_none_or(|defended| at < defended);
+        let is_in_time = |at: BootInstant| defended.is_none_or(|defended| at < defended);
         let others = || calls().filter(|call| is_in_time(call.sent) && !defends(call));
         // A paused run renews an expired lease, for which it cannot vouch.
         let is_new = |call: &Exchange| call.op == "ask" || (call.op == "renew" && !call.vouches_for(&call.claim));
@@ -87,7 +87,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Why nothing protected this claim of `run` after the loss, if another can have taken its key by this instant.
-    fn exposure(&self, run: &EndedRun, claim: &str, loss: &Applied, by: Boot) -> Option<&'static str> {
+    fn exposure(&self, run: &EndedRun, claim: &str, loss: &Applied, by: BootInstant) -> Option<&'static str> {
         let held = self.grant_before(claim, loss).filter(|_| !self.has_reclaimed(claim, loss, by))?;
         let opening = self.first_opening(held, loss).filter(|at| *at <= by)?;
         let silent = opening.since(loss.to);
@@ -103,12 +103,12 @@ impl<'a> Judge<'a> {
         (was_killed || silent < self.outage(run, loss.to, opening).with_delays + notice).then_some(CUT_OFF)
     }
 
-    fn is_hindered(&self, run: &EndedRun, loss: &Applied, until: Boot) -> bool {
+    fn is_hindered(&self, run: &EndedRun, loss: &Applied, until: BootInstant) -> bool {
         !self.outage(run, loss.from, until.max(loss.to)).injected.is_zero()
     }
 
     /// Why this command may have gone on, or started, beside a later holder in this span. It ends within its ttl.
-    fn unprotected(&self, life: &Life, from: Boot, to: Boot) -> Option<&'static str> {
+    fn unprotected(&self, life: &Life, from: BootInstant, to: BootInstant) -> Option<&'static str> {
         let run = self.runs.get(&(life.run % NESTED))?;
         let ttl = self.calls_of(&life.claim).map(|call| call.ttl).max()?;
         self.losses().filter(|loss| to <= loss.to + ttl).find_map(|loss| self.exposure(run, &life.claim, loss, from))
@@ -163,7 +163,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Whether, at some time of this span, the key was closed for a holder that a waiter had put back after a loss.
-    pub(super) fn was_awaiting(&self, key: usize, from: Boot, to: Boot) -> bool {
+    pub(super) fn was_awaiting(&self, key: usize, from: BootInstant, to: BootInstant) -> bool {
         let calls = self.past.exchanges.iter().filter(|call| call.key == key);
         let mut recent = calls.filter(|call| call.sent < to && from < call.latest() + LONGEST_TTL);
         recent.any(|call| {
@@ -179,7 +179,7 @@ impl<'a> Judge<'a> {
 
     /// Whether the key was in a grace at some time of this span. That of a promotion begins with the key's first
     /// request, and again if the record of that is lost.
-    pub(super) fn was_in_grace(&self, key: usize, from: Boot, to: Boot) -> bool {
+    pub(super) fn was_in_grace(&self, key: usize, from: BootInstant, to: BootInstant) -> bool {
         let is_promotion = |fault: &Applied| fault.what == What::Server(ServerFault::Demoted);
         let follows_promotion =
             |fault: &Applied| self.past.faults.iter().any(|it| is_promotion(it) && it.to < fault.to);

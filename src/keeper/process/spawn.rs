@@ -1,0 +1,97 @@
+//! Starts the command.
+
+use std::env;
+use std::ffi::{CStr, CString, OsStr};
+use std::fs::OpenOptions;
+use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
+
+use nix::errno::Errno;
+use nix::fcntl::OFlag;
+use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout, getpid, pipe2, read};
+
+use super::{First, KeeperProcess, Life};
+use crate::child::Tree;
+use crate::clock::BootInstant;
+use crate::keeper::{Environment, KeeperEvent};
+use crate::sys::{self, Launch};
+
+impl KeeperProcess {
+    /// The instants apply from the start: the child could be stopped before its exec, or its file be slow to read.
+    pub(super) fn spawn(&mut self, environment: &Environment) -> Result<(), Errno> {
+        // Arm the timer first: we could be stopped together with the command as soon as it exists.
+        self.arm();
+        let is_late = || self.slot.get().is_some_and(|due| BootInstant::now() >= due.signal_at.unwrap_or(due.kill_at));
+        if is_late() {
+            return Err(Errno::ETIME);
+        }
+        let (reader, writer) = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
+        let (program, at_entry) = (&self.spec.program, self.spec.at_entry);
+        let launch = Launch {
+            path: leaked(program.path().as_os_str().as_encoded_bytes())?,
+            argv: program.argv().iter().map(|word| leaked(word.as_encoded_bytes())).collect::<Result<_, _>>()?,
+            environment: variables(environment)?,
+            mask: at_entry.mask,
+            ignored: at_entry.ignored,
+            // rlock detects our death when these close.
+            private: [self.socket.as_raw_fd(), self.lifeline.as_raw_fd()],
+        };
+        let (pid, is_killed) = launch.start((&reader, writer), self.socket.as_fd(), is_late)?;
+        // With 20 busy processes on each of two CPUs, 600 sleepers woke up to 75 ms late, which is all the time that a
+        // killed tree has; at this priority, 0.1 ms. Without the privilege, our latency depends on the load.
+        let _ = sys::raise_priority();
+        self.close_inherited(&reader);
+        self.first = Some(First { pid, life: Life::Starting(reader) });
+        self.tree = Tree::below(getpid()).keeping([pid]);
+        if is_killed {
+            self.kill_tree(None);
+        }
+        Ok(())
+    }
+
+    /// Closes the descriptors that only the command needs: a pipe must close when the command exits, not when we do.
+    fn close_inherited(&self, reader: &OwnedFd) {
+        let own =
+            [self.socket.as_fd(), self.lifeline.as_fd(), self.signals.as_fd(), reader.as_fd()].map(|fd| fd.as_raw_fd());
+        sys::close_inherited(&[&own, &self.spec.keep[..]].concat());
+        let null = OpenOptions::new().read(true).write(true).open("/dev/null");
+        // Any descriptor that no other process waits on will do.
+        let quiet = null.as_ref().map_or(self.signals.as_fd(), AsFd::as_fd);
+        // These fail only for a closed descriptor.
+        let _ = dup2_stdin(quiet);
+        let _ = dup2_stdout(quiet);
+        let _ = dup2_stderr(quiet);
+    }
+
+    pub(super) fn check_exec(&mut self) {
+        let Some(First { pid, life: Life::Starting(reader) }) = &self.first else { return };
+        let mut errno = [0; size_of::<i32>()];
+        let pid = *pid;
+        match read(reader, &mut errno) {
+            Err(Errno::EAGAIN | Errno::EINTR) => {}
+            Ok(length) if length == errno.len() => {
+                self.first = None;
+                self.emit(KeeperEvent::NotStarted { errno: i32::from_ne_bytes(errno) });
+            }
+            // The exec succeeded, or the child was killed before it.
+            _ => {
+                self.first = Some(First { pid, life: Life::Running });
+                self.emit(KeeperEvent::Started { pid: pid.as_raw() });
+            }
+        }
+    }
+}
+
+/// This process's variables with the changes applied, as `NAME=VALUE`.
+fn variables(Environment { set, unset }: &Environment) -> Result<Vec<&'static CStr>, Errno> {
+    let is_changed = |name: &OsStr| set.iter().map(|(name, _)| name).chain(unset).any(|changed| name == &**changed);
+    let kept = env::vars_os().filter(|(name, _)| !is_changed(name));
+    let new = set.iter().map(|(name, value)| (name.into(), value.into()));
+    kept.chain(new)
+        .map(|(name, value)| leaked(&[name.as_encoded_bytes(), b"=", value.as_encoded_bytes()].concat()))
+        .collect()
+}
+
+/// A keeper starts only one command.
+fn leaked(text: &[u8]) -> Result<&'static CStr, Errno> {
+    Ok(Box::leak(CString::new(text).map_err(|_| Errno::EINVAL)?.into_boxed_c_str()))
+}

@@ -1,0 +1,134 @@
+//! The memory that rlock shares with its keeper, for facts of which only the latest counts.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::Deadlines;
+use crate::clock::{self, BootInstant};
+use crate::sys;
+
+// The words of a slot.
+const INSTANTS: usize = 0;
+const IS_RELOAD_PENDING: usize = 1;
+const LEASE_END: usize = 2;
+const IS_PAUSED: usize = 3;
+const IS_EMPTY: usize = 4;
+const IS_SUSPENDED: usize = 5;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SharedState(&'static [AtomicU64; 6]);
+
+impl SharedState {
+    pub(super) fn new() -> io::Result<Self> {
+        sys::shared_words().map(Self)
+    }
+
+    /// Returns whether the keeper needs a wake-up, which it does unless one is already pending.
+    pub(super) fn set(self, instants: Option<Deadlines>) -> bool {
+        self.0[INSTANTS].store(instants.map_or(0, pack), Ordering::SeqCst);
+        self.0[IS_RELOAD_PENDING].swap(1, Ordering::SeqCst) == 0
+    }
+
+    pub(super) fn set_end(self, ends_at: Option<BootInstant>) {
+        self.0[LEASE_END].store(ends_at.map_or(0, whole_ms), Ordering::SeqCst);
+    }
+
+    /// Whether the lease has expired, going by the last end that rlock published.
+    pub(super) fn has_ended(self) -> bool {
+        whole_ms(BootInstant::now()) >= self.0[LEASE_END].load(Ordering::SeqCst)
+    }
+
+    pub(super) fn set_paused(self, is_paused: bool) {
+        self.0[IS_PAUSED].store(is_paused.into(), Ordering::SeqCst);
+    }
+
+    pub(super) fn is_paused(self) -> bool {
+        self.0[IS_PAUSED].load(Ordering::SeqCst) != 0
+    }
+
+    /// Records that the tree has no live process, which is final: there is none left to fork.
+    pub(super) fn set_empty(self) {
+        self.0[IS_EMPTY].store(1, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_empty(self) -> bool {
+        self.0[IS_EMPTY].load(Ordering::SeqCst) != 0
+    }
+
+    /// Records whether rlock has stopped itself, or is about to, because the command is stopped.
+    pub(super) fn set_suspended(self, is_suspended: bool) {
+        self.0[IS_SUSPENDED].store(is_suspended.into(), Ordering::SeqCst);
+    }
+
+    pub(super) fn is_suspended(self) -> bool {
+        self.0[IS_SUSPENDED].load(Ordering::SeqCst) != 0
+    }
+
+    pub(super) fn clear_pending(self) {
+        self.0[IS_RELOAD_PENDING].store(0, Ordering::SeqCst);
+    }
+
+    pub(super) fn get(self) -> Option<Deadlines> {
+        self.clear_pending();
+        unpack(self.0[INSTANTS].load(Ordering::SeqCst))
+    }
+}
+
+/// Milliseconds between the two instants: 25 bits hold 9 hours, and `--kill-after` is at most 8.
+const GRACE_BITS: u32 = 25;
+const GRACE_MAX: u64 = (1 << GRACE_BITS) - 1;
+/// Milliseconds since boot: the other 39 bits hold 17 years.
+const KILL_MAX: u64 = (1 << (64 - GRACE_BITS)) - 1;
+
+/// Packs both instants into one word, so that updates are atomic. The result is never 0, which means no instants. A
+/// grace of 0 means no first signal.
+fn pack(instants: Deadlines) -> u64 {
+    let kill = whole_ms(instants.kill_at).clamp(1, KILL_MAX);
+    let grace = instants.signal_at.map_or(0, |at| kill.saturating_sub(whole_ms(at)).min(GRACE_MAX));
+    kill << GRACE_BITS | grace
+}
+
+fn whole_ms(at: BootInstant) -> u64 {
+    clock::ms(at.since_boot())
+}
+
+fn unpack(word: u64) -> Option<Deadlines> {
+    let (kill, grace) = (word >> GRACE_BITS, word & GRACE_MAX);
+    let kill_at = BootInstant::at(Duration::from_millis(kill));
+    let signal_at = (grace > 0).then(|| kill_at.before(Duration::from_millis(grace)));
+    (word != 0).then_some(Deadlines { signal_at, kill_at })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_instants_fit_one_word() {
+        let at = |ms| BootInstant::at(Duration::from_millis(ms));
+        for (signal, kill) in [(Some(1), 2), (None, 1), (Some(100_000), 105_000), (Some(0), 28_800_000)] {
+            let instants = Deadlines { signal_at: signal.map(at), kill_at: at(kill) };
+            assert_eq!(unpack(pack(instants)), Some(instants));
+        }
+        assert_eq!(unpack(0), None);
+        let past = Deadlines { signal_at: None, kill_at: at(0) };
+        assert_eq!(unpack(pack(past)).unwrap().kill_at, at(1), "instant 0 must not read as no instants");
+        let far = Deadlines { signal_at: Some(at(0)), kill_at: BootInstant::at(Duration::MAX) };
+        assert!(unpack(pack(far)).unwrap().kill_at > at(500_000_000_000));
+        let same = Deadlines { signal_at: Some(at(7)), kill_at: at(7) };
+        assert_eq!(unpack(pack(same)).unwrap().signal_at, None, "without a grace there is only KILL");
+    }
+
+    #[test]
+    fn at_most_one_wake_up_is_pending() {
+        let slot = SharedState::new().unwrap();
+        let instants = Deadlines { signal_at: None, kill_at: BootInstant::at(Duration::from_secs(5)) };
+        assert!(slot.set(Some(instants)));
+        assert!(!slot.set(None));
+        assert!(!slot.set(Some(instants)));
+        assert_eq!(slot.get(), Some(instants));
+        assert!(slot.set(None));
+        assert_eq!(slot.get(), None);
+    }
+}

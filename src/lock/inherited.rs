@@ -1,0 +1,97 @@
+//! An rlock inside an rlock: `RLOCK_CLAIM` names the claims held around a command, outermost first.
+
+use std::{fmt, iter};
+
+use nix::unistd::{Pid, getppid};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+use crate::claim::ClaimId;
+use crate::key::Key;
+use crate::proc::{self, Stat};
+use crate::text;
+
+/// The environment variable that names the claims.
+pub const CLAIM: &str = "RLOCK_CLAIM";
+
+/// Everything in a key but `A-Za-z0-9._:/-` is percent-encoded.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b':').remove(b'/').remove(b'-');
+
+/// Claims in the order of acquiring, written as one word: `id@key,id@key`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClaimList(pub Vec<(ClaimId, Key)>);
+
+impl ClaimList {
+    /// The claims held around this process. A part of the variable that is not a claim is skipped.
+    pub fn inherited() -> Self {
+        Self::default().with(std::env::var(CLAIM).unwrap_or_default().split(',').filter_map(claim))
+    }
+
+    /// Parses a word, which may be empty; `None` if any part is not a claim.
+    pub fn parse(word: &str) -> Option<Self> {
+        let claims: Option<Vec<_>> = word.trim().split(',').filter(|part| !part.is_empty()).map(claim).collect();
+        Some(Self::default().with(claims?))
+    }
+
+    /// The claims on `key`, innermost first.
+    pub fn on(&self, key: &Key) -> impl Iterator<Item = ClaimId> {
+        self.0.iter().rev().filter(move |(_, other)| other == key).map(|(id, _)| *id)
+    }
+
+    /// Appends those of `claims` that are new.
+    #[must_use]
+    pub fn with(mut self, claims: impl IntoIterator<Item = (ClaimId, Key)>) -> Self {
+        for claim in claims {
+            if !self.0.contains(&claim) {
+                self.0.push(claim);
+            }
+        }
+        self
+    }
+}
+
+impl fmt::Display for ClaimList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let words = self.0.iter().map(|(id, key)| format!("{id}@{}", utf8_percent_encode(key.as_str(), ESCAPED)));
+        f.write_str(&words.collect::<Vec<_>>().join(","))
+    }
+}
+
+fn claim(word: &str) -> Option<(ClaimId, Key)> {
+    let (id, key) = word.split_once('@')?;
+    Some((ClaimId::parse(id)?, Key::parse(&text::decode(key)?).ok()?))
+}
+
+/// The pids of the runs whose commands this process descends from, whatever the environment says.
+pub fn enclosing_runs() -> Vec<Pid> {
+    let is_keeper = |pid: &Pid| Stat::of(*pid).is_some_and(|stat| proc::is_keeper_name(&stat.comm));
+    iter::successors(Some(getppid()), |pid| proc::parent_of(*pid))
+        .filter(is_keeper)
+        .filter_map(proc::parent_of)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn claims_are_appended_once_and_read_back() {
+        let ([outer, inner], key) = ([1, 2].map(ClaimId::from_bits), Key::parse("job:a,b %").unwrap());
+        let nest = ClaimList::default().with([outer, inner, outer].map(|id| (id, key.clone())));
+        assert_eq!(nest.to_string(), format!("{outer}@job:a%2Cb%20%25,{inner}@job:a%2Cb%20%25"));
+        assert_eq!(nest.on(&key).collect::<Vec<_>>(), [inner, outer]);
+        assert_eq!(nest.on(&Key::parse("k").unwrap()).next(), None);
+        assert_eq!(ClaimList::parse(&nest.to_string()), Some(nest));
+    }
+
+    #[test]
+    fn a_word_may_be_empty_but_not_malformed() {
+        let id = ClaimId::from_bits(1);
+        assert_eq!(ClaimList::parse(""), Some(ClaimList::default()));
+        for word in
+            ["x", "a@b", "123@k", &id.to_string(), &format!("{id}@"), &format!("{id}@%zz"), &format!("{id}@k,x")]
+        {
+            assert_eq!(ClaimList::parse(word), None, "{word}");
+        }
+    }
+}

@@ -1,0 +1,407 @@
+//! When to signal and when to kill: the life of a lease as a pure state machine.
+//!
+//! [`Lease`] knows the deadline and says what to do to the command. It lives on the main thread, which never blocks
+//! without a timeout.
+//!
+//! The one formula: **deadline = send time of the answered request + min(left, ttl) − margin**. A request without an
+//! answer moves nothing.
+
+use std::time::Duration;
+
+use crate::clock::BootInstant;
+use crate::keeper::Deadlines;
+use crate::timing;
+
+#[doc(hidden)]
+pub use crate::compat::in_lease::*;
+
+/// What to do when the lease is about to be lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnLost {
+    /// The signal first, then, after the grace, KILL.
+    Terminate,
+    /// The keeper stops the tree until the lease is renewed, for at most this long. A certain loss kills a paused tree,
+    /// and terminates a running one.
+    Pause(Duration),
+    /// KILL at once.
+    Kill,
+    /// Say so and let the command run.
+    Warn,
+}
+
+impl OnLost {
+    /// The longest pause; `None` if the command is never paused.
+    pub fn pause_at_most(self) -> Option<Duration> {
+        if let Self::Pause(at_most) = self { Some(at_most) } else { None }
+    }
+}
+
+/// The timing of a lease.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseConfig {
+    /// How long a renewal lasts.
+    pub ttl: Duration,
+    /// The time between the first signal and KILL.
+    pub grace: Duration,
+    /// What to do when the lease is about to be lost.
+    pub on_lost: OnLost,
+}
+
+/// Why a lease is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// No renewal succeeded in time.
+    Late,
+    /// The store says that the claim no longer holds.
+    Gone,
+    /// Somebody condemned the claim (`force-release`).
+    Condemned,
+}
+
+/// What must be done to the command now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseAction {
+    /// Warn that the lease will be lost.
+    AtRisk {
+        /// When the last answered request was sent.
+        since: BootInstant,
+        /// When the `--on-lost` action is due.
+        ends: BootInstant,
+    },
+    /// The whole tree gets the signal.
+    Signal(Loss),
+    /// The tree must be killed unless the keeper has paused it by now.
+    CheckPause,
+    /// The whole tree gets KILL.
+    Kill(Loss),
+    /// The command runs on; say that the lease is lost.
+    Warn(Loss),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LeaseState {
+    Held,
+    /// The tree must not run. A renewal before `kill_at` leads back to `Held`.
+    Paused {
+        check_at: Option<BootInstant>,
+        kill_at: BootInstant,
+    },
+    /// The first signal was sent, so the loss is final.
+    Signalled {
+        loss: Loss,
+        kill_at: BootInstant,
+    },
+    /// Nothing is left to do.
+    Over,
+}
+
+/// A held lease, from the grant to its end.
+#[derive(Clone, Debug)]
+pub struct Lease {
+    plan: LeaseConfig,
+    deadline: BootInstant,
+    /// When the last answered request was sent.
+    sent: BootInstant,
+    /// [`LeaseAction::AtRisk`] was returned since the last renewal.
+    has_warned: bool,
+    /// The number of processes and threads in the command's tree at the last count.
+    tasks: usize,
+    state: LeaseState,
+}
+
+impl Lease {
+    /// The lease granted to the request sent at `sent`, with `left` remaining at the store.
+    pub fn granted(plan: LeaseConfig, sent: BootInstant, left: Duration) -> Self {
+        Self { plan, deadline: plan.deadline(sent, left), sent, has_warned: false, tasks: 0, state: LeaseState::Held }
+    }
+
+    /// The instant after which nobody may act as holder.
+    pub fn deadline(&self) -> BootInstant {
+        self.deadline
+    }
+
+    /// The instant at which the key may pass to another.
+    pub fn ends_at(&self) -> BootInstant {
+        self.deadline + timing::margin(self.plan.ttl)
+    }
+
+    /// Whether the command may still start or continue: no signal is due.
+    pub fn is_held(&self, now: BootInstant) -> bool {
+        self.state == LeaseState::Held && now < self.first_due()
+    }
+
+    /// A renewal that was sent at `sent` was answered. It never shortens the lease and never takes back a signal.
+    pub fn renewed(&mut self, sent: BootInstant, left: Duration) {
+        self.deadline = self.deadline.max(self.plan.deadline(sent, left));
+        if sent > self.sent {
+            (self.sent, self.has_warned) = (sent, false);
+        }
+    }
+
+    /// Whether the keeper may have paused the tree, so that nothing must continue it.
+    pub fn is_paused(&self, now: BootInstant) -> bool {
+        match self.state {
+            LeaseState::Held => self.plan.on_lost.pause_at_most().is_some() && now >= self.first_due(),
+            state => matches!(state, LeaseState::Paused { .. }),
+        }
+    }
+
+    /// Ends a pause if the renewals so far leave time to run. Returns whether it did.
+    pub fn resume(&mut self, now: BootInstant) -> bool {
+        let resumes = matches!(self.state, LeaseState::Paused { .. }) && now < self.first_due();
+        if resumes {
+            self.state = LeaseState::Held;
+        }
+        resumes
+    }
+
+    /// Records the number of processes and threads in the tree. A larger tree must be killed earlier.
+    pub fn counted(&mut self, tasks: usize) {
+        self.tasks = tasks;
+        let latest = self.kill_by_deadline();
+        if let LeaseState::Signalled { kill_at, .. } = &mut self.state {
+            *kill_at = latest.min(*kill_at);
+        }
+    }
+
+    /// The store confirmed that the lease is lost.
+    pub fn lost(&mut self, loss: Loss, now: BootInstant) -> Option<LeaseAction> {
+        if self.is_paused(now) {
+            return Some(self.over(LeaseAction::Kill(loss)));
+        }
+        if self.state != LeaseState::Held {
+            return None;
+        }
+        match self.plan.on_lost {
+            OnLost::Warn => Some(self.over(LeaseAction::Warn(loss))),
+            OnLost::Kill => Some(self.over(LeaseAction::Kill(loss))),
+            OnLost::Terminate | OnLost::Pause(_) => Some(self.signal(loss, now)),
+        }
+    }
+
+    /// What is due at `now`. Call this first after every pause.
+    pub fn due(&mut self, now: BootInstant) -> Option<LeaseAction> {
+        match self.state {
+            LeaseState::Held if now < self.first_due() => self.at_risk(now),
+            LeaseState::Held => match self.plan.on_lost {
+                OnLost::Warn => Some(self.over(LeaseAction::Warn(Loss::Late))),
+                OnLost::Terminate if now < self.kill_by_deadline() => Some(self.signal(Loss::Late, now)),
+                OnLost::Terminate | OnLost::Kill => Some(self.over(LeaseAction::Kill(Loss::Late))),
+                OnLost::Pause(at_most) => {
+                    // After a suspend the keeper has only just woken up too.
+                    let check_at = self.kill_by_deadline().max(now + timing::slack(timing::LEAST_TTL, self.tasks));
+                    self.state = LeaseState::Paused { check_at: Some(check_at), kill_at: self.first_due() + at_most };
+                    self.due(now)
+                }
+            },
+            LeaseState::Paused { kill_at, .. } if now >= kill_at => Some(self.over(LeaseAction::Kill(Loss::Late))),
+            LeaseState::Paused { ref mut check_at, .. } => {
+                check_at.take_if(|at| now >= *at).map(|_| LeaseAction::CheckPause)
+            }
+            LeaseState::Signalled { loss, kill_at } if now >= kill_at => Some(self.over(LeaseAction::Kill(loss))),
+            LeaseState::Signalled { .. } | LeaseState::Over => None,
+        }
+    }
+
+    /// When to call [`Lease::due`] next.
+    pub fn next_at(&self) -> Option<BootInstant> {
+        match self.state {
+            LeaseState::Held if self.has_warned => Some(self.first_due()),
+            LeaseState::Held => Some(self.risk_at()),
+            LeaseState::Paused { check_at: Some(check_at), kill_at } => Some(check_at.min(kill_at)),
+            LeaseState::Paused { kill_at, .. } | LeaseState::Signalled { kill_at, .. } => Some(kill_at),
+            LeaseState::Over => None,
+        }
+    }
+
+    /// When the keeper must act if rlock cannot; `None` if it never must.
+    pub fn instants(&self) -> Option<Deadlines> {
+        match (self.state, self.plan.on_lost) {
+            (LeaseState::Signalled { kill_at, .. }, _) => Some(Deadlines { signal_at: None, kill_at }),
+            (LeaseState::Over, _) | (_, OnLost::Warn) => None,
+            (_, OnLost::Kill) => Some(Deadlines { signal_at: None, kill_at: self.kill_by_deadline() }),
+            (_, OnLost::Terminate | OnLost::Pause(_)) => {
+                Some(Deadlines { signal_at: Some(self.first_due()), kill_at: self.kill_by_deadline() })
+            }
+        }
+    }
+
+    fn first_due(&self) -> BootInstant {
+        match self.plan.on_lost {
+            OnLost::Terminate => self.kill_by_deadline().before(self.plan.grace),
+            // A process stops only when its write to a disk returns, and one that never does must still die in time.
+            OnLost::Pause(_) => {
+                self.kill_by_deadline().before(self.plan.grace.max(timing::slack(self.plan.ttl, self.tasks)))
+            }
+            OnLost::Kill => self.kill_by_deadline(),
+            OnLost::Warn => self.deadline,
+        }
+    }
+
+    /// The warning comes a sixth before the first signal, counted from the last renewal: at 20 s of a 30 s ttl, with 4
+    /// s left. By then renewals have been failing since ttl/3.
+    fn risk_at(&self) -> BootInstant {
+        let first_due = self.first_due();
+        first_due.before(first_due.since(self.sent) / 6)
+    }
+
+    fn at_risk(&mut self, now: BootInstant) -> Option<LeaseAction> {
+        if self.has_warned || now < self.risk_at() {
+            return None;
+        }
+        self.has_warned = true;
+        Some(LeaseAction::AtRisk { since: self.sent, ends: self.first_due() })
+    }
+
+    fn kill_by_deadline(&self) -> BootInstant {
+        self.deadline.before(timing::slack(self.plan.ttl, self.tasks))
+    }
+
+    /// KILL follows after the grace, whatever later renewals say, and never later than the deadline allows.
+    fn signal(&mut self, loss: Loss, now: BootInstant) -> LeaseAction {
+        let kill_at = (now + self.plan.grace).min(self.kill_by_deadline().max(now));
+        self.state = LeaseState::Signalled { loss, kill_at };
+        LeaseAction::Signal(loss)
+    }
+
+    fn over(&mut self, act: LeaseAction) -> LeaseAction {
+        self.state = LeaseState::Over;
+        act
+    }
+}
+
+impl LeaseConfig {
+    /// The plan for an adopted claim of another `ttl`. It takes a grace that equals the default for one that nobody chose.
+    #[must_use]
+    pub fn with_ttl(self, ttl: Duration) -> Self {
+        let chosen = Some(self.grace).filter(|grace| *grace != timing::grace(self.ttl));
+        Self { ttl, grace: timing::grace_within(ttl, chosen), ..self }
+    }
+
+    fn deadline(&self, sent: BootInstant, left: Duration) -> BootInstant {
+        (sent + left.min(self.ttl)).before(timing::margin(self.ttl))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TTL: Duration = Duration::from_secs(30);
+    const GRACE: Duration = Duration::from_secs(5);
+
+    fn at(ms: u64) -> BootInstant {
+        BootInstant::at(Duration::from_millis(1_000_000 + ms))
+    }
+
+    fn lease(on_lost: OnLost) -> Lease {
+        Lease::granted(LeaseConfig { ttl: TTL, grace: GRACE, on_lost }, at(0), TTL)
+    }
+
+    #[test]
+    fn the_deadline_counts_from_the_request_and_never_exceeds_the_ttl() {
+        assert_eq!(lease(OnLost::Terminate).deadline(), at(30_000 - 302));
+        let plan = LeaseConfig { ttl: TTL, grace: GRACE, on_lost: OnLost::Kill };
+        assert_eq!(Lease::granted(plan, at(0), Duration::from_secs(3)).deadline(), at(3_000 - 302));
+        assert_eq!(Lease::granted(plan, at(0), Duration::from_secs(3600)).deadline(), at(30_000 - 302));
+    }
+
+    #[test]
+    fn an_unrenewed_lease_is_signalled_then_killed_in_time() {
+        let mut lease = lease(OnLost::Terminate);
+        let (signal_at, kill_at) = (at(24_398), at(29_398));
+        assert_eq!(lease.instants(), Some(Deadlines { signal_at: Some(signal_at), kill_at }));
+        assert_eq!(lease.due(at(24_397)), Some(LeaseAction::AtRisk { since: at(0), ends: signal_at }));
+        assert_eq!(lease.due(at(24_397)), None);
+        assert!(lease.is_held(at(24_397)) && !lease.is_held(at(24_398)));
+        assert_eq!(lease.due(at(24_398)), Some(LeaseAction::Signal(Loss::Late)));
+        assert_eq!(lease.next_at(), Some(kill_at));
+        assert_eq!(lease.due(at(29_397)), None);
+        assert_eq!(lease.due(at(29_398)), Some(LeaseAction::Kill(Loss::Late)));
+        assert_eq!((lease.due(at(99_999)), lease.next_at()), (None, None));
+    }
+
+    #[test]
+    fn a_lease_at_risk_is_reported_once_until_it_is_renewed() {
+        let mut lease = lease(OnLost::Terminate);
+        // 24,398 − 24,398/6 = 20,331.67.
+        assert!(lease.next_at() > Some(at(20_331)) && lease.next_at() < Some(at(20_332)));
+        assert_eq!(lease.due(at(20_331)), None);
+        let act = LeaseAction::AtRisk { since: at(0), ends: at(24_398) };
+        assert_eq!((lease.due(at(20_332)), lease.due(at(20_333))), (Some(act), None));
+        assert_eq!(lease.next_at(), Some(at(24_398)));
+        lease.renewed(at(21_000), TTL);
+        assert_eq!(lease.due(at(41_331)), None);
+        assert!(lease.next_at() > Some(at(41_331)) && lease.next_at() < Some(at(41_332)));
+        assert_eq!(
+            lease.due(at(99_000)),
+            Some(LeaseAction::Kill(Loss::Late)),
+            "after a pause there is nothing to warn of"
+        );
+    }
+
+    #[test]
+    fn a_large_tree_is_signalled_and_killed_earlier() {
+        let mut lease = lease(OnLost::Terminate);
+        lease.counted(9000);
+        assert_eq!(lease.instants(), Some(Deadlines { signal_at: Some(at(24_398 - 450)), kill_at: at(29_398 - 450) }));
+        assert_eq!(lease.deadline(), at(30_000 - 302));
+        lease.counted(0);
+        assert_eq!(lease.instants(), Some(Deadlines { signal_at: Some(at(24_398)), kill_at: at(29_398) }));
+    }
+
+    #[test]
+    fn a_renewal_moves_the_deadline_forward_only() {
+        let mut lease = lease(OnLost::Terminate);
+        lease.renewed(at(10_000), TTL);
+        assert_eq!(lease.deadline(), at(40_000 - 302));
+        lease.renewed(at(5_000), TTL);
+        assert_eq!(lease.deadline(), at(40_000 - 302));
+    }
+
+    #[test]
+    fn there_is_no_way_back_from_the_first_signal() {
+        let mut lease = lease(OnLost::Terminate);
+        assert_eq!(lease.due(at(24_500)), Some(LeaseAction::Signal(Loss::Late)));
+        lease.renewed(at(24_600), TTL);
+        assert_eq!(lease.instants(), Some(Deadlines { signal_at: None, kill_at: at(29_398) }));
+        assert_eq!(lease.lost(Loss::Gone, at(25_000)), None);
+        assert_eq!(lease.due(at(29_398)), Some(LeaseAction::Kill(Loss::Late)));
+    }
+
+    #[test]
+    fn after_a_long_pause_kill_comes_at_once() {
+        assert_eq!(lease(OnLost::Terminate).due(at(29_398)), Some(LeaseAction::Kill(Loss::Late)));
+        assert_eq!(lease(OnLost::Terminate).due(at(500_000)), Some(LeaseAction::Kill(Loss::Late)));
+    }
+
+    #[test]
+    fn a_definite_loss_signals_at_once_and_kills_after_the_grace() {
+        let mut early = lease(OnLost::Terminate);
+        assert_eq!(early.lost(Loss::Condemned, at(1_000)), Some(LeaseAction::Signal(Loss::Condemned)));
+        assert_eq!(early.due(at(6_000)), Some(LeaseAction::Kill(Loss::Condemned)));
+        let mut late = lease(OnLost::Terminate);
+        assert_eq!(late.lost(Loss::Gone, at(24_390)), Some(LeaseAction::Signal(Loss::Gone)));
+        assert_eq!(late.next_at(), Some(at(29_390)));
+        assert_eq!(lease(OnLost::Kill).lost(Loss::Gone, at(5)), Some(LeaseAction::Kill(Loss::Gone)));
+    }
+
+    #[test]
+    fn late_news_of_a_loss_never_postpones_the_kill() {
+        let mut lease = lease(OnLost::Terminate);
+        assert_eq!(lease.lost(Loss::Gone, at(29_000)), Some(LeaseAction::Signal(Loss::Gone)));
+        assert_eq!(lease.next_at(), Some(at(29_398)));
+    }
+
+    #[test]
+    fn kill_skips_the_signal_and_warn_only_warns() {
+        let mut kill = lease(OnLost::Kill);
+        assert_eq!(kill.instants(), Some(Deadlines { signal_at: None, kill_at: at(29_398) }));
+        assert_eq!(kill.due(at(29_398)), Some(LeaseAction::Kill(Loss::Late)));
+        let mut warn = lease(OnLost::Warn);
+        assert_eq!(warn.instants(), None);
+        assert_eq!(warn.due(at(29_697)), Some(LeaseAction::AtRisk { since: at(0), ends: at(29_698) }));
+        assert_eq!((warn.due(at(29_697)), warn.due(at(29_698))), (None, Some(LeaseAction::Warn(Loss::Late))));
+        assert_eq!(warn.due(at(40_000)), None);
+    }
+}

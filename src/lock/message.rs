@@ -1,0 +1,107 @@
+//! The messages between the main thread and a claimant.
+
+#![expect(missing_docs, reason = "each case describes its fields")]
+
+use std::time::Duration;
+
+use super::lease::Loss;
+use crate::clock::BootInstant;
+use crate::store::{KeyStatus, StoreError};
+use crate::timing;
+
+#[doc(hidden)]
+pub use crate::compat::in_message::*;
+
+/// How long a release may take after the deadline.
+const LATE_RELEASE: Duration = Duration::from_millis(500);
+
+/// An order from the main thread to a claimant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClaimCommand {
+    /// Leave the queue or release, retrying until `by`. If `keep_until` is in the future, the lease ends then instead.
+    /// A release that is under way only takes an earlier `by` from it.
+    Release { by: BootInstant, keep_until: Option<BootInstant> },
+    /// Stop and leave the key as it is.
+    Leave,
+    /// Begin to ask: the claims before this one are held.
+    Ask,
+    /// Report every holder once: the reply to an ask may list only the first few.
+    ListHolders,
+    /// Renew now.
+    Renew,
+}
+
+impl ClaimCommand {
+    /// Leave the queue, or release a grant that arrived meanwhile.
+    pub fn give_up(now: BootInstant) -> Self {
+        Self::Release { by: now + timing::BRIEF_RELEASE, keep_until: None }
+    }
+
+    /// Release. Retries end at the deadline, but there is always one try: after a stop the claim may have been restored.
+    pub fn release(deadline: BootInstant, now: BootInstant, keep_until: Option<BootInstant>) -> Self {
+        Self::Release { by: deadline.max(now + LATE_RELEASE), keep_until }
+    }
+}
+
+/// News from a claimant.
+#[derive(Clone, Debug)]
+pub enum ClaimEvent {
+    /// The claim is queued at `position`, counted from 1, behind the holders in `held`.
+    Waiting { position: usize, held: Box<KeyStatus> },
+    /// The store has given no usable answer `since`; the claimant retries `until`.
+    Silent { error: String, since: BootInstant, until: BootInstant },
+    /// The request sent at `sent` was granted with this `number` and `left` of a lease of `ttl`.
+    Granted { number: u64, sent: BootInstant, left: Duration, ttl: Duration },
+    /// The enclosing claim no longer holds, so the claimant asks for one of its own.
+    NotAdopted,
+    /// The ttl is short for a store whose fastest round trip took this long.
+    ShortTtl(Duration),
+    /// The wait ended without the key.
+    NotObtained(AcquireFailure),
+    /// The renewal sent at `sent` has `left` of the lease; `restored` if the store had forgotten the claim.
+    Renewed { sent: BootInstant, left: Duration, restored: bool },
+    /// A warning from the store.
+    Warning(String),
+    /// The store's clock jumped by this many milliseconds.
+    ClockJumped(i64),
+    /// A renewal failed; the lease runs on to its deadline.
+    NotRenewed(String),
+    /// The lease is certainly lost; with the state of the key, if that could be read.
+    Lost(Loss, Option<Box<KeyStatus>>),
+    /// The release is over.
+    Released(Release),
+}
+
+/// How a wait ends without the key.
+#[derive(Clone, Debug)]
+pub enum AcquireFailure {
+    /// The store said that the key is `held`; `waited` is the `--wait` that ran out, `None` with `-n`.
+    Busy { held: Box<KeyStatus>, waited: Option<Duration> },
+    /// More were `waiting` than `--max-queue` allows.
+    QueueFull { held: Box<KeyStatus>, waiting: usize },
+    /// Somebody removed this claim from the queue.
+    Removed,
+    /// One key of a party was lost during the wait for another.
+    Lost(Loss, Option<Box<KeyStatus>>),
+    /// An enclosing claim holds the key and cannot be adopted.
+    HeldAround,
+    /// There was no usable answer `after` this long; `last` is the last error.
+    Silent { after: Duration, last: StoreError },
+    /// An error that no retry can cure.
+    Failed(StoreError),
+    /// The main thread ordered the claimant to give up.
+    GivenUp,
+}
+
+/// How a release ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Release {
+    /// The key is free, or the next waiter's.
+    Done,
+    /// The key stays held until `until_ms` of the store's clock, in milliseconds since 1970.
+    Kept { until_ms: u64 },
+    /// The claim no longer held the key.
+    NotOurs,
+    /// There was no answer; the lease will expire.
+    Unanswered(String),
+}

@@ -1,0 +1,185 @@
+//! The list of stores: which scheme names which, and how each is opened.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::claim::Limit;
+use crate::exit::{Error, ExitKind};
+use crate::store::etcd::EtcdUrl;
+use crate::store::redis::Deployment;
+use crate::store::{Requirement, Store, StoreUrl, consul, local, quorum, redis, zk};
+
+/// Parses the rest of a URL after its prefix.
+type Parse = fn(&str) -> Result<Url, String>;
+
+/// One line for each form of URL; the first prefix that matches wins.
+const STORES: &[(&[&str], Parse)] = &[
+    (&["local://"], |_| Err("names a host, but the local store has none; write local: or local:/path".into())),
+    (&["local:"], |rest| local::LocalUrl::parse(rest).map(Url::new)),
+    (&["zk://"], |rest| zk::ZkUrl::parse(rest, false).map(Url::new)),
+    (&["zks://"], |rest| zk::ZkUrl::parse(rest, true).map(Url::new)),
+    (&["consul://"], |rest| consul::ConsulUrl::parse(rest, false).map(Url::new)),
+    (&["consuls://"], |rest| consul::ConsulUrl::parse(rest, true).map(Url::new)),
+    (&["redis://", "valkey://"], |rest| redis::RedisUrl::parse_tcp(rest).map(Url::new)),
+    (&["rediss://", "valkeys://"], |rest| redis::RedisUrl::parse_tls(rest).map(Url::new)),
+    (&["redis+sentinel://", "valkey+sentinel://"], |rest| Deployment::parse_sentinel(rest, false).map(Url::new)),
+    (&["rediss+sentinel://", "valkeys+sentinel://"], |rest| Deployment::parse_sentinel(rest, true).map(Url::new)),
+    (&["sentinel://", "redis-sentinel://"], |_| {
+        Err("has another client's scheme; write redis+sentinel://HOSTS/SERVICE".into())
+    }),
+    (&["redis+cluster://", "valkey+cluster://"], |rest| Deployment::parse_cluster(rest, false).map(Url::new)),
+    (&["rediss+cluster://", "valkeys+cluster://"], |rest| Deployment::parse_cluster(rest, true).map(Url::new)),
+    (&["etcd://"], |rest| EtcdUrl::parse(rest, false).map(Url::new)),
+    (&["etcds://"], |rest| EtcdUrl::parse(rest, true).map(Url::new)),
+    (&["unix://", "redis+unix://", "valkey+unix://"], |rest| redis::RedisUrl::parse_unix(rest).map(Url::new)),
+];
+
+const FORMS: &str = "write local:, redis://host:6379, unix:///path, etcd://host, zk://host or consul://host";
+
+/// The URL of any store.
+#[derive(Clone, Debug)]
+pub struct Url(Arc<dyn StoreUrl>);
+
+impl Url {
+    fn new(site: impl StoreUrl + 'static) -> Self {
+        Self(Arc::new(site))
+    }
+
+    /// This user's default local store, and whether it can exist: a user without a home has none.
+    pub fn local() -> (Self, bool) {
+        let own = local::LocalUrl::own();
+        let exists = own.no_home.is_none();
+        (Self::new(own), exists)
+    }
+
+    /// Stands for a server that is not configured yet.
+    pub fn any_server() -> Result<Self, Error> {
+        Self::parse("redis://localhost").map_err(|why| ExitKind::Software.error(why))
+    }
+
+    /// Parses a URL, or those of a quorum with blanks between them. The error completes the sentence "the URL …" and
+    /// repeats nothing that could be a password.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        // Otherwise the second URL, with its password, could pass for the end of a path.
+        let is_scheme = |name: &str| name.trim_start().chars().all(|c| c.is_ascii_lowercase() || c == '+');
+        if text.split([',', ';']).skip(1).filter_map(|part| part.split_once("://")).any(|(name, _)| is_scheme(name)) {
+            return Err(
+                "has a scheme after a `,` or `;`; put blanks between the URLs of a quorum, and write the hosts \
+                        of one store as SCHEME://host1,host2"
+                    .into(),
+            );
+        }
+        // A blank alone does not make a list: it may be part of a path.
+        let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).collect();
+        if words.iter().skip(1).any(|word| has_scheme(word)) {
+            return quorum::QuorumUrl::parse(&words, |one| Self::parse(one).map(|url| url.0)).map(Self::new);
+        }
+        for (prefixes, parse) in STORES {
+            if let Some(rest) = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)) {
+                return parse(rest);
+            }
+        }
+        Err(format!("has no known scheme; {FORMS}"))
+    }
+
+    /// The store's name for messages, without user and password.
+    pub fn name(&self) -> String {
+        self.0.to_string()
+    }
+}
+
+impl Deref for Url {
+    type Target = dyn StoreUrl;
+
+    fn deref(&self) -> &Self::Target {
+        self.0.as_ref()
+    }
+}
+
+fn has_scheme(word: &str) -> bool {
+    word.contains("://") || word.starts_with("local:")
+}
+
+/// The one text for a list of URLs; `None` if it is empty, or one of several is no URL.
+pub fn joined(urls: &[&str]) -> Option<String> {
+    if let [url] = urls {
+        return Some((*url).into());
+    }
+    let each = urls.iter().map(|url| (has_scheme(url) && url.trim() == *url).then(|| url.replace(' ', "%20")));
+    Some(each.collect::<Option<Vec<_>>>()?.join(" ")).filter(|all| !all.is_empty())
+}
+
+/// Refuses, before anything is sent, what the store cannot do.
+pub fn check(store: &dyn Store, wanted: Requirement) -> Result<(), Error> {
+    let refusal = store.refusal(wanted);
+    refusal.map_or(Ok(()), |why| Err(ExitKind::Config.error(format!("{}: {why}", store.name()))))
+}
+
+/// Refuses `renew` and `release` on a store in which `acquire` cannot have made a claim.
+pub fn check_detached(store: &dyn Store) -> Result<(), Error> {
+    let can = store.can();
+    let claim = Requirement::Claim { limit: Limit::EXCLUSIVE, ttl: can.least_ttl, detached: true, replicas: 0 };
+    if can.detached { Ok(()) } else { check(store, claim) }
+}
+
+/// Why the store would refuse an exclusive run with this lease and `--wait-replicas`, and what to do instead.
+pub fn refusal_of_run(store: &dyn Store, ttl: Duration, replicas: u32) -> Option<String> {
+    store.refusal(Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: false, replicas })
+}
+
+/// The store that `--local-first` puts in front of `store`; `None` if that serves only this host anyway.
+pub fn first_level(store: &dyn Store) -> Option<Url> {
+    store.can().other_hosts.then(|| Url::local().0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_local_store_has_a_directory_and_no_host() {
+        let url = Url::parse("local:/x").expect("a URL");
+        assert_eq!((url.name().as_str(), url.has_password()), ("local:/x", false));
+        assert_eq!(Url::parse("local:").expect("a URL").name(), Url::local().0.name());
+        for bad in ["local://host/x", "local:///x", "local:x", "local:/x?db=1"] {
+            assert!(Url::parse(bad).unwrap_err().contains("local:/"), "{bad}");
+        }
+    }
+
+    #[test]
+    fn urls_joined_by_commas_are_explained_without_their_passwords() {
+        for first in ["redis://a,", "redis://a, ", "unix:///a,", "local:/a;"] {
+            let told = Url::parse(&format!("{first}redis://:hunter2@b")).unwrap_err();
+            assert!(told.contains("put blanks") && !told.contains("hunter2"), "{told}");
+        }
+        assert!(Url::parse("redis://:a,b@a unix:///b,c redis://c").is_ok());
+    }
+
+    #[test]
+    fn urls_are_told_apart() {
+        for (good, name) in [
+            ("redis://db1", "redis://db1:6379"),
+            ("valkey://bob:hunter2@db1:7/2", "redis://db1:7/2"),
+            ("unix:///run/r.sock?db=3", "unix:///run/r.sock?db=3"),
+            ("rediss://db1/2?tls-ca=/ca.pem", "rediss://db1:6379/2"),
+            ("valkeys://:hunter2@db1", "rediss://db1:6379"),
+            ("valkey+sentinel://a/x?sentinel-password=hunter2", "redis+sentinel://a:26379/x"),
+            ("valkeys+cluster://:hunter2@a,b", "rediss+cluster://a:6379,b:6379"),
+            ("consuls://:hunter2@a/locks/?node=n", "consuls://a:8501/locks"),
+            ("redis+unix:///r", "unix:///r"),
+            ("valkey+unix:///r", "unix:///r"),
+        ] {
+            let url = Url::parse(good).expect(good);
+            assert_eq!(url.name(), name);
+            assert_eq!(url.has_password(), good.contains("hunter2"));
+            assert!(!format!("{url:?}").contains("hunter2"));
+        }
+        for bad in
+            ["", "db1:6379", "local", "redis:", "redis:/db1", "http://db1", "hunter2", "hunter2:x@db1", "hunter2://"]
+        {
+            let told = Url::parse(bad).unwrap_err();
+            assert!(told.contains("redis://host") && !told.contains("hunter2"), "{told}");
+        }
+    }
+}

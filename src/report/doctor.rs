@@ -1,0 +1,217 @@
+//! What `doctor` prints, as text and as JSON.
+
+use std::time::Duration;
+
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+
+use super::view::aligned;
+use crate::clock::{ms, us};
+use crate::store::doctor::{DoctorReport, Finding, ServerReport};
+use crate::text::{short_ms, shown, size};
+use crate::timing;
+
+/// The most characters shown of a server's fact, and of a sentence that may quote a server or two keys.
+const LONGEST_FACT: usize = 200;
+const LONGEST_SENTENCE: usize = 2500;
+
+/// The result of `doctor`.
+#[derive(Serialize)]
+pub struct DoctorView {
+    /// The format version.
+    v: u8,
+    /// The store, without secrets.
+    store: String,
+    /// Whether the examination was complete and found no problem.
+    pub safe: bool,
+    /// Whether the store revealed enough to be judged.
+    complete: bool,
+    /// Its servers, or its directory.
+    nodes: Vec<NodeView>,
+    /// The problems, then the notes.
+    findings: Vec<FindingView>,
+    /// What happens when renewals fail, counted from the last one that succeeded.
+    timeline: TimelineView,
+}
+
+#[derive(Serialize)]
+struct NodeView {
+    /// The node, without secrets.
+    name: String,
+    /// The time of a request in microseconds; null if the node did not answer.
+    round_trip_us: Option<u64>,
+    /// How far its clock is ahead of this host's; negative if behind.
+    clock_ahead_ms: Option<i64>,
+    /// What it revealed, such as flavour, version, role and appendonly; unknown facts are absent.
+    facts: FactsView,
+}
+
+struct FactsView(Vec<(&'static str, Value)>);
+
+impl Serialize for FactsView {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(name, value)| (name, value)))
+    }
+}
+
+#[derive(Serialize)]
+struct FindingView {
+    /// The name of the check, such as eviction or permissions.
+    check: &'static str,
+    /// Either problem or note.
+    severity: &'static str,
+    /// The names of the nodes concerned; empty for the store as a whole.
+    nodes: Vec<String>,
+    /// What was found.
+    what: String,
+    /// Why it matters for a lock.
+    why: &'static str,
+    /// How to mend it.
+    fix: String,
+}
+
+/// The course of a lease that is no longer renewed.
+#[derive(Serialize)]
+#[expect(clippy::struct_field_names, reason = "JSON names end in their unit")]
+pub struct TimelineView {
+    /// When the next renewal is due.
+    renew_ms: u64,
+    /// When the command gets the first signal.
+    signal_ms: u64,
+    /// When it gets KILL.
+    kill_ms: u64,
+    /// When the key is free: the ttl.
+    free_ms: u64,
+    /// The longest outage of the store that never disturbs a command.
+    outage_ms: u64,
+}
+
+impl TimelineView {
+    /// The timeline of a command with few processes.
+    pub fn new(ttl: Duration, grace: Duration, round_trip: Option<Duration>) -> Self {
+        let kill = ttl.saturating_sub(timing::margin(ttl) + timing::slack(ttl, 0));
+        let (renew, signal) = (timing::renew_every(ttl), kill.saturating_sub(grace));
+        let outage = timing::survived_outage(ttl, grace, round_trip);
+        Self { renew_ms: ms(renew), signal_ms: ms(signal), kill_ms: ms(kill), free_ms: ms(ttl), outage_ms: ms(outage) }
+    }
+
+    fn text(&self) -> String {
+        let events = [
+            (0, "the last renewal that succeeds"),
+            (self.renew_ms, "the next renewal, retried from here on"),
+            (self.signal_ms, "the first signal (with --on-lost terminate)"),
+            (self.kill_ms, "KILL"),
+            (self.free_ms, "the key is free for others"),
+        ];
+        let rows = aligned(&events.map(|(at_ms, what)| vec![String::new(), tenths(at_ms), what.into()]));
+        let (ttl, outage) = (tenths(self.free_ms), tenths(self.outage_ms));
+        format!("If the store stops answering, with a ttl of {ttl}:\n{rows}An outage of up to {outage} is survived.\n")
+    }
+}
+
+/// A time to a tenth of a second: the events of a timeline are that close.
+fn tenths(time_ms: u64) -> String {
+    let all = (time_ms + 50) / 100;
+    let fraction = if all.is_multiple_of(10) { String::new() } else { format!(".{}", all % 10) };
+    let units = [(all / 36_000, "h"), (all / 600 % 60, "m")];
+    let large = units.map(|(count, unit)| if count > 0 { format!("{count}{unit}") } else { String::new() }).concat();
+    if all > 0 && all.is_multiple_of(600) { large } else { format!("{large}{}{fraction}s", all % 600 / 10) }
+}
+
+impl DoctorView {
+    /// Escapes and cuts the texts of `checkup`.
+    pub fn new(store: String, checkup: &DoctorReport, timeline: TimelineView) -> Self {
+        let complete = checkup.blind.is_none();
+        let safe = complete && !checkup.findings.iter().any(|finding| finding.is_problem);
+        let nodes = checkup.nodes.iter().map(NodeView::new).collect();
+        let findings = checkup.findings.iter().map(FindingView::new).collect();
+        Self { v: 1, store, safe, complete, nodes, findings, timeline }
+    }
+
+    /// The nodes, the timeline if wanted, the findings and the verdict, as paragraphs.
+    pub fn text(&self, with_timeline: bool) -> String {
+        let verdict = match self.findings.iter().filter(|finding| finding.severity == "problem").count() {
+            0 => "No problems".into(),
+            1 => "1 problem".into(),
+            count => format!("{count} problems"),
+        };
+        let mut parts: Vec<_> = self.nodes.iter().map(NodeView::text).collect();
+        parts.extend(with_timeline.then(|| self.timeline.text()));
+        parts.extend(self.findings.iter().map(|finding| finding.text(self.nodes.len())));
+        parts.push(format!("{verdict} found{}.\n", if self.complete { "" } else { ", but the check is incomplete" }));
+        parts.join("\n")
+    }
+}
+
+impl NodeView {
+    fn new(node: &ServerReport) -> Self {
+        let safe = |value: &Value| value.as_str().map_or(value.clone(), |text| shown(text, LONGEST_FACT).into());
+        Self {
+            name: shown(&node.name, LONGEST_FACT),
+            round_trip_us: node.round_trip.map(us),
+            clock_ahead_ms: node.clock.map(|clock| clock.ahead_ms),
+            facts: FactsView(node.facts.iter().map(|(name, value)| (*name, safe(value))).collect()),
+        }
+    }
+
+    fn text(&self) -> String {
+        let round_trip = self.round_trip_us.map(|us| format!("{}.{:02}ms", us / 1000, us % 1000 / 10));
+        let mut rows = vec![("round trip", round_trip.unwrap_or("no answer".into()))];
+        rows.extend(self.clock_ahead_ms.map(|ahead| match ahead {
+            -1..=1 => ("clock", "same as this host's".into()),
+            2.. => ("clock", format!("{} ahead", short_ms(ahead.unsigned_abs()))),
+            _ => ("clock", format!("{} behind", short_ms(ahead.unsigned_abs()))),
+        }));
+        rows.extend(self.facts.0.iter().map(|(name, value)| match (name.strip_suffix("_bytes"), value) {
+            (Some(name), _) => (name, size(value.as_u64().unwrap_or_default())),
+            (_, Value::Bool(is_on)) => (*name, if *is_on { "yes" } else { "no" }.into()),
+            (_, Value::String(text)) => (*name, text.clone()),
+            _ => (*name, value.to_string()),
+        }));
+        let rows = rows.into_iter().map(|(name, value)| vec![String::new(), name.replace('_', " "), value]);
+        format!("{}\n{}", self.name, aligned(&rows.collect::<Vec<_>>()))
+    }
+}
+
+impl FindingView {
+    fn new(finding: &Finding) -> Self {
+        Self {
+            check: finding.check,
+            severity: if finding.is_problem { "problem" } else { "note" },
+            nodes: finding.nodes.iter().map(|name| shown(name, LONGEST_FACT)).collect(),
+            what: shown(&finding.what, LONGEST_SENTENCE),
+            why: finding.why,
+            fix: shown(&finding.fix, LONGEST_SENTENCE),
+        }
+    }
+
+    /// The finding, for a store of `all` nodes.
+    fn text(&self, all: usize) -> String {
+        let on = match self.nodes.len() {
+            count if count == 0 || all == 1 => String::new(),
+            count if count == all => "  on   every server\n".into(),
+            _ => format!("  on   {}\n", self.nodes.join(", ")),
+        };
+        format!("{}: {}\n{on}  why  {}\n  fix  {}\n", self.severity, self.what, self.why, self.fix)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_keep_their_tenths() {
+        assert_eq!([0, 666, 29_398, 59_990, 3_661_500].map(tenths), ["0s", "0.7s", "29.4s", "1m", "1h1m1.5s"]);
+    }
+
+    #[test]
+    fn a_servers_words_cannot_reach_the_terminal() {
+        let evil = "\u{1b}[2J";
+        let nodes =
+            vec![ServerReport { name: evil.into(), facts: vec![("role", evil.into())], ..ServerReport::default() }; 2];
+        let checkup = DoctorReport { nodes, findings: vec![Finding::note("", evil, "", evil).on(evil)], blind: None };
+        let timeline = TimelineView::new(timing::LEAST_TTL, Duration::ZERO, None);
+        assert!(!DoctorView::new(String::new(), &checkup, timeline).text(true).contains('\u{1b}'));
+    }
+}

@@ -1,0 +1,132 @@
+//! The notices about claims that span processes: nested runs, `renew` and `release`.
+
+use crate::claim::Limit;
+use crate::history::LogEntry;
+use crate::lock::inherited::ClaimList;
+use crate::report::Owner;
+use crate::report::phrases::{held_by, kind, revoked_by};
+use crate::store::KeyStatus;
+use crate::text::short_ms;
+
+/// Why a wait for a key that is held around this rlock could never end.
+#[derive(Clone, Copy)]
+#[expect(missing_docs, reason = "each case is described by its text below")]
+pub enum Deadlock {
+    Upgrade { held: Limit, wanted: Limit },
+    NotInherited { pid: u32 },
+    OutOfReach,
+    AcquiredAgain,
+}
+
+impl Deadlock {
+    /// The text after the key.
+    pub(super) fn text(self) -> String {
+        match self {
+            Self::Upgrade { held, wanted } => format!(
+                "is held by the rlock around this one ({}), and an upgrade ({}) would wait for ever; not run: take the \
+                 stricter lock outside",
+                kind(held),
+                kind(wanted)
+            ),
+            Self::NotInherited { pid } => format!(
+                "is held by the rlock around this one (pid {pid}), but its claim is not in RLOCK_CLAIM (sudo? env -i?), \
+                 so the wait would never end; not run: keep RLOCK_CLAIM and the user, or take the lock only outside"
+            ),
+            Self::OutOfReach => {
+                "is held by a claim in RLOCK_CLAIM that cannot be adopted from here (another host, user or \
+                 container, or no room in /dev/shm), so the wait would never end; not run: take the lock only outside, \
+                 or give --no-reenter to wait anyway"
+                    .into()
+            }
+            Self::AcquiredAgain => {
+                "is already held by a claim in RLOCK_CLAIM, so a wait might never end; use that claim \
+                 (rlock run, rlock renew), or give --no-reenter to wait anyway"
+                    .into()
+            }
+        }
+    }
+}
+
+/// What `renew` or `release` found, or why they or `force-release` failed for a key.
+#[derive(Clone, Copy)]
+#[expect(missing_docs, reason = "each case is described by its text below")]
+pub enum ClaimNotice<'a> {
+    NotRenewed { store: &'a str },
+    Condemned(Option<&'a LogEntry>),
+    OtherStore { store: &'a str },
+    OtherKey,
+    OwnedByRun,
+    InsideAdopter,
+    Waiting,
+    AdoptedElsewhere { who: &'a Owner, left_ms: u64 },
+    LeftHeld(&'a ClaimList),
+    Expired(Option<&'a LogEntry>),
+    Untraced,
+    Overtaken(&'a KeyStatus, Option<&'a LogEntry>),
+    InUse { by: Option<&'a str> },
+    NoRecord { store: &'a str },
+    Failed { subcommand: &'a str, why: &'a str },
+}
+
+impl ClaimNotice<'_> {
+    /// The text after the key; `hint` says how to inspect it.
+    pub(super) fn text(self, hint: &str) -> String {
+        const LONGER: &str = "give acquire a longer --ttl, or renew between steps";
+        let revoked = |entry: Option<&LogEntry>| {
+            let by = entry.and_then(revoked_by).map(|by| format!(", run {by}"));
+            format!("force-release revoked it{}", by.unwrap_or_default())
+        };
+        match self {
+            Self::NotRenewed { store } => {
+                format!("not renewed: the claim has expired or was released in {store}; stop the work ({hint})")
+            }
+            Self::Condemned(entry) => format!("not renewed: {}; stop the work and release ({hint})", revoked(entry)),
+            Self::OtherStore { store } => format!("left alone: it was acquired in {store}; give that store as --url"),
+            Self::OtherKey => "left alone: the claim is for another key; pass the word as acquire printed it".into(),
+            Self::OwnedByRun => {
+                "left alone: the claim belongs to an `rlock run`, which renews and releases it; see force-release"
+                    .into()
+            }
+            Self::InsideAdopter => {
+                "not released: the `rlock run` around this one has adopted the claim; release it after that run".into()
+            }
+            Self::LeftHeld(word) => format!("not acquired, but some keys may still be held; run: rlock release {word}"),
+            Self::Waiting => "waiting for the runs that adopted this claim, or one released with it, to end".into(),
+            Self::AdoptedElsewhere { who, left_ms } => format!(
+                "not released: a run has adopted the claim of {} and may still be running; release it on that host as \
+                 that user, or let it expire in {}",
+                who.shown(),
+                short_ms(left_ms)
+            ),
+            Self::InUse { by: Some(by) } => {
+                format!("not released: the claim is in use by {by}; release it later, or give a longer --wait")
+            }
+            Self::InUse { by: None } => {
+                "not released: this claim or another in the word is in use; release it later, or give a longer --wait"
+                    .into()
+            }
+            Self::NoRecord { store } => format!(
+                "nothing to release: {store} has no record of the claim; if it was acquired in another store or \
+                 database, give that as --url"
+            ),
+            Self::Failed { subcommand, why } => format!("{subcommand} failed: {why}"),
+            Self::Expired(None) => {
+                format!("the claim had expired or was force-released, but no conflicting grant is on record; {LONGER}")
+            }
+            Self::Expired(entry) => format!("{}; no conflicting grant is on record", revoked(entry)),
+            Self::Untraced => format!(
+                "the claim had ended before this release, and the store no longer shows how; the work may have \
+                 overlapped: {LONGER}"
+            ),
+            Self::Overtaken(look, entry) => {
+                let why = if entry.is_some() { revoked(entry) } else { LONGER.into() };
+                let now = if look.is_free() {
+                    "has been held by another since".into()
+                } else {
+                    format!("is now {}", held_by(look))
+                };
+                format!("the lease was lost before the release, and the key {now}; the work may have overlapped: {why}")
+            }
+        }
+    }
+}

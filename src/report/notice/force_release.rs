@@ -1,0 +1,90 @@
+//! The notices of `force-release`.
+
+use std::time::Duration;
+
+use crate::claim::ClaimId;
+use crate::report::phrases::{MOST_SHOWN, and_more, inspect_hint, ticked};
+use crate::report::{HolderView, Owner};
+use crate::store::KeyStatus;
+use crate::text::{short, short_ms, shown};
+
+/// A step or the result of taking a key away. `is` describes the holder while it holds, `was` afterwards.
+#[expect(missing_docs, reason = "each case is described by its text below")]
+pub enum ForceReleaseNotice<'a> {
+    NotHeld,
+    Declined,
+    OtherClaim { is: &'a str },
+    Foreign { is: &'a str, is_removable: bool },
+    Unremovable { is: &'a str, by_hand: Option<String> },
+    ForeignRemoved { was: &'a str },
+    Changed,
+    WaiterRemoved(ClaimId),
+    Condemned { left_ms: u64 },
+    Waiting { holder: &'a HolderView, waited: Duration, not_renewed: bool },
+    Interrupted { told: bool },
+    Passed { was: &'a str, before: &'a [HolderView], now: Box<KeyStatus> },
+    PassedAtOnce { was: &'a str, may_run: bool },
+    NotPassed { was: &'a str },
+}
+
+impl ForceReleaseNotice<'_> {
+    pub(super) fn text(&self, key: &str) -> String {
+        let (hint, key) = (inspect_hint(key), ticked(key));
+        match *self {
+            Self::NotHeld => format!("{key} was not held"),
+            Self::Declined => format!("{key} is left alone"),
+            Self::OtherClaim { is } => format!("{key} is held by {is}, not by that claim; left alone"),
+            Self::Foreign { is, is_removable: false } => format!("{key} is held by {is}; left alone"),
+            Self::Foreign { is, .. } => {
+                format!("{key} is held by {is}; left alone; --now removes it, whatever it protects")
+            }
+            Self::Unremovable { is, ref by_hand } => {
+                let by_hand = by_hand.as_ref().map(|command| format!(" (to remove it: {command})")).unwrap_or_default();
+                format!("{key} is held by {is}, which rlock does not remove; left alone{by_hand}")
+            }
+            Self::ForeignRemoved { was } => format!("{key} was held by {was}; removed"),
+            Self::Changed => format!("{key} has changed since it was shown; left alone ({hint})"),
+            Self::WaiterRemoved(id) => format!("claim {id} waited for {key}; removed"),
+            Self::Condemned { left_ms } => format!("told to stop; its lease has {} left", short_ms(left_ms)),
+            // The holder and its lease come first, so that they fit in 80 columns.
+            Self::Waiting { holder, waited, not_renewed } => format!(
+                "waited {} for {} to stop, lease {} left, holds {key}{}",
+                short(waited),
+                holder.who.shown(),
+                short_ms(holder.left_ms),
+                if not_renewed { "; it was not renewed before either, so its rlock is probably gone" } else { "" }
+            ),
+            Self::Interrupted { told: true } => {
+                format!("stopped waiting; the holder of {key} has already been told to stop")
+            }
+            Self::Interrupted { told: false } => {
+                format!("stopped waiting; whether the holder of {key} was told to stop is not known ({hint})")
+            }
+            Self::Passed { was, before, ref now } => format!("{key} was held by {was}; it {}", successor(before, now)),
+            Self::PassedAtOnce { was, may_run } => format!(
+                "{key} was held by {was}; passed on at once: {}",
+                if may_run {
+                    "two may run side by side until that command is stopped"
+                } else {
+                    "its command had ended"
+                }
+            ),
+            Self::NotPassed { was } => format!(
+                "{key} is still held by {was}; its command has not ended; wait for its lease to end, or give --now and \
+                 two may run side by side"
+            ),
+        }
+    }
+}
+
+fn successor(before: &[HolderView], look: &KeyStatus) -> String {
+    match (&look.holders[..], &look.foreign) {
+        ([next, more @ ..], _) => {
+            let how =
+                if before.iter().any(|held| held.claim == next.id) { "is still held by" } else { "has passed to" };
+            format!("{how} {}{}", Owner::from_members(&next.record).shown(), and_more(more.len()))
+        }
+        ([], Some(foreign)) => format!("is now {}", shown(&foreign.what, MOST_SHOWN)),
+        ([], None) => "is free".into(),
+    }
+}

@@ -1,0 +1,167 @@
+//! The notices about the lease and the command of a run. Each follows the name of its key.
+
+use std::time::Duration;
+
+use crate::lock::lease::{Loss, OnLost};
+use crate::report::PauseNotice;
+use crate::report::phrases::{MOST_NAMED, held_by, revoked_by};
+use crate::settings::RunSettings;
+use crate::signal;
+use crate::store::KeyStatus;
+use crate::text::{instant, short};
+
+/// Why a lease was not renewed if no renewal failed.
+pub(crate) const STARVED: &str = "this process was stopped or starved of CPU";
+const NOT_KEPT: &str = "not kept as --hold-at-least asks";
+
+/// Something that happened to a run. `error` is the store's last error, `keep` whether `--hold-at-least` was given, and
+/// `on_lost` is `None` if the command never started.
+#[derive(Clone, Copy)]
+#[expect(missing_docs, reason = "each case is described by its text below")]
+pub enum RunNotice<'a> {
+    Delayed(Duration),
+    Removed,
+    Obtained(Duration),
+    NotRenewed(&'a str),
+    Restored,
+    ClockJumped { store: &'a str, ms: i64 },
+    AtRisk { silent: Duration, left: Duration, error: Option<&'a str>, on_lost: OnLost },
+    Lost { loss: Loss, error: Option<&'a str>, look: &'a KeyStatus, on_lost: Option<OnLost> },
+    Suspended(Duration),
+    Pause(PauseNotice<'a>),
+    Overran(&'a RunSettings),
+    KeeperGone { is_spawned: bool },
+    ThreadGone { is_held: bool },
+    Outlived(&'a [i32]),
+    AdopterCannotKeep,
+    AdoptersStopped(i32),
+    LeftToAdopter,
+    HoldingTree(usize),
+    TreeStopped(i32),
+    ParentDied(Option<i32>),
+    Kept { until_ms: u64 },
+    WasNotHeld { keep: bool },
+    NotReleased { keep: bool, error: &'a str, left: Duration },
+    LostTooOften { on_lost: Option<OnLost> },
+    NotReleasedInOutage { keep: bool, error: &'a str, blocks: Duration },
+}
+
+impl RunNotice<'_> {
+    /// The text; `hint` says how to inspect the key.
+    pub(super) fn text(self, hint: &str) -> String {
+        match self {
+            Self::Delayed(delay) => format!("asking for it in {} (--jitter)", short(delay)),
+            Self::Removed => format!("somebody removed this run from the queue (force-release); not run ({hint})"),
+            Self::Obtained(waited) => format!("obtained after {}", short(waited)),
+            Self::NotRenewed(error) => format!("a renewal failed: {error}"),
+            Self::Restored => "the store had lost the lock, and it was taken again with its token".into(),
+            Self::ClockJumped { store, ms } => clock_jumped(store, ms),
+            Self::AtRisk { silent, left, error, on_lost } => {
+                let (silent, left, why) = (short(silent), short(left), error.unwrap_or(STARVED));
+                let then = if on_lost == OnLost::Warn { "the lease is lost" } else { consequence(on_lost) };
+                format!("not renewed for {silent} ({why}); {then} in {left} unless the store answers")
+            }
+            Self::Lost { loss, error, look, on_lost } => {
+                let then = on_lost.map_or("not run", consequence);
+                format!("the lease is lost: {}; {then} ({hint})", cause(loss, error, look))
+            }
+            Self::LostTooOften { on_lost } => lost_too_often(on_lost),
+            Self::Suspended(left) => format!("stopped; the lease ends in {}, and the command before it", short(left)),
+            Self::Pause(notice) => notice.text(hint),
+            Self::Overran(run) => overran(run),
+            Self::KeeperGone { is_spawned } => {
+                let then = if is_spawned { "the command is killed with it" } else { "not run, run it again" };
+                format!("the keeper, the process that guards the command, was killed; {then}")
+            }
+            Self::ThreadGone { is_held: false } => "rlock can no longer ask for it; not run".into(),
+            Self::ThreadGone { is_held: true } => {
+                "rlock can no longer renew the lease; the command will be stopped before the lease expires".into()
+            }
+            Self::Outlived(pids) => format!(
+                "the key stays held, and its lease renewed, until these processes have ended; as a user who may \
+                 signal them: kill -9 {}",
+                pids.iter().take(MOST_NAMED).map(ToString::to_string).collect::<Vec<_>>().join(" ")
+            ),
+            Self::AdopterCannotKeep => format!("{NOT_KEPT}: the claim is adopted; give that option to the outer run"),
+            Self::AdoptersStopped(number) => {
+                format!("{} stops the nested runs that outlived the command", signal::name(number))
+            }
+            Self::LeftToAdopter => format!(
+                "not released: a run outside this command has adopted the claim; the lease expires after it ({hint})"
+            ),
+            Self::HoldingTree(count) => format!("the command has exited; waiting for {count} of its processes"),
+            Self::TreeStopped(number) => format!("{} stops what the command left running", signal::name(number)),
+            Self::ParentDied(signal) => parent_died(signal),
+            Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),
+            Self::WasNotHeld { keep } => {
+                let also = if keep { format!(", and it is {NOT_KEPT}") } else { String::new() };
+                format!("when the command ended the lock was no longer held; another may have run{also} ({hint})")
+            }
+            Self::NotReleased { keep, error, left } => {
+                format!("{} the lease expires within {}", not_released(keep, error), rounded_up(left))
+            }
+            Self::NotReleasedInOutage { keep, error, blocks } => {
+                let what = not_released(keep, error);
+                format!(
+                    "{what} the key stays blocked for up to {} after the store recovers ({hint})",
+                    rounded_up(blocks)
+                )
+            }
+        }
+    }
+}
+
+fn lost_too_often(on_lost: Option<OnLost>) -> String {
+    let why = "the store keeps losing the lock, so another run may be taking turns with this one";
+    format!("the lease is given up: {why}; {} (see: rlock doctor)", on_lost.map_or("not run", consequence))
+}
+
+fn overran(run: &RunSettings) -> String {
+    let [most, grace] = [run.max_runtime.unwrap_or_default(), run.grace].map(short);
+    let signal = signal::name(run.signal);
+    format!("the command has run for {most} (--max-runtime); it gets {signal}, and KILL after {grace}")
+}
+
+/// A bound in whole seconds: [`short`] would round it down.
+fn rounded_up(bound: Duration) -> humantime::FormattedDuration {
+    humantime::format_duration(Duration::from_secs(bound.as_secs() + u64::from(bound.subsec_nanos() > 0)))
+}
+
+fn not_released(keep: bool, error: &str) -> String {
+    if keep { format!("probably {NOT_KEPT} ({error}); if not,") } else { format!("not released ({error});") }
+}
+
+fn cause(loss: Loss, error: Option<&str>, look: &KeyStatus) -> String {
+    if let Some(by) = look.revocation.as_deref().and_then(revoked_by) {
+        return format!("force-release revoked it, run {by}");
+    }
+    match loss {
+        Loss::Late => format!("not renewed in time ({})", error.unwrap_or(STARVED)),
+        Loss::Condemned => "force-release revoked it".into(),
+        Loss::Gone if look.is_free() => "the store no longer knows this claim".into(),
+        Loss::Gone => format!("the key is now {}", held_by(look)),
+    }
+}
+
+fn consequence(on_lost: OnLost) -> &'static str {
+    match on_lost {
+        OnLost::Terminate => "the command is stopped",
+        OnLost::Pause(_) => "the command is paused",
+        OnLost::Kill => "the command is killed",
+        OnLost::Warn => "the command runs on without it (--on-lost warn)",
+    }
+}
+
+fn parent_died(signal: Option<i32>) -> String {
+    let then = signal.map_or("not run".into(), |number| format!("the command gets {}", signal::name(number)));
+    format!("the process that started rlock has died (--die-with-parent); {then}")
+}
+
+fn clock_jumped(store: &str, ms: i64) -> String {
+    let (way, effect) = match ms {
+        1.. => ("forward", "leases expire sooner than their holders expect, and another may hold the key"),
+        _ => ("back", "leases expire later than they should"),
+    };
+    let by = short(Duration::from_millis(ms.unsigned_abs()));
+    format!("the clock of {store} was set {way} by at least {by}: {effect}; check its time service")
+}

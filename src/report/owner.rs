@@ -1,0 +1,250 @@
+//! The owner of a claim, as stored in its record and shown to people.
+
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use nix::unistd::{Uid, User, gethostname};
+use serde::{Deserialize as _, Serialize};
+use serde_json::{Map, Value};
+
+use super::within;
+use crate::settings::{Command, RunSettings};
+use crate::store::{LONGEST_RECORD, PAUSE_MEMBER};
+use crate::text::{cut, shown};
+
+/// The local user list nearly always has the name; only other users cost a thread.
+const PASSWD: &str = "/etc/passwd";
+
+/// The timeout for looking up a user, since the directory server may be down.
+const LOOK_UP: Duration = Duration::from_millis(300);
+
+/// How much of a name is shown.
+const MOST_SHOWN: usize = 64;
+
+/// The owner of a claim. Any field may be missing in another version's record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Owner {
+    /// The host's name.
+    pub host: Option<String>,
+    /// The pid of rlock.
+    pub pid: Option<u32>,
+    /// The user's name, or `uid N`.
+    pub user: Option<String>,
+    /// The program's name, without its directory and never its arguments.
+    pub cmd: Option<String>,
+    /// The text of `--label`.
+    pub label: Option<String>,
+    /// Whether `rlock acquire` made the claim.
+    pub acquired: bool,
+    /// The keys that are taken together, as many as the record has room for; empty for a single key.
+    pub set: Vec<String>,
+    /// How many keys are taken together; 0 for a single key.
+    pub set_size: usize,
+    /// The longest pause with --on-lost pause; otherwise null.
+    pub pause_at_most_ms: Option<u64>,
+}
+
+impl Owner {
+    /// Describes this process. May start a thread, so call it after the last fork.
+    pub fn here(run: &RunSettings) -> Self {
+        let set: Vec<String> = run.keys.iter().filter(|_| run.keys.len() > 1).map(ToString::to_string).collect();
+        Self {
+            cmd: Some(run.command.as_ref().map_or("rlock acquire".into(), program)),
+            acquired: run.command.is_none(),
+            pause_at_most_ms: run.on_lost.pause_at_most().map(crate::clock::ms),
+            set_size: set.len(),
+            set,
+            ..Self::this_process(run.label.clone())
+        }
+    }
+
+    /// Like [`Self::here`], for a process without a claim.
+    pub fn this_process(label: Option<String>) -> Self {
+        let host = gethostname().ok().map(|host| lossy(&host));
+        Self { host, pid: Some(std::process::id()), user: Some(user()), label, ..Self::default() }
+    }
+
+    /// The members of the record, as JSON without the braces, of at most [`LONGEST_RECORD`] bytes.
+    pub fn to_members(&self) -> String {
+        let mut most = LONGEST_RECORD;
+        loop {
+            let members = self.members(most);
+            if members.len() <= LONGEST_RECORD || most == 0 {
+                return members;
+            }
+            most /= 2;
+        }
+    }
+
+    /// Parses a record, ignoring unknown and malformed members.
+    pub fn from_members(record: &str) -> Self {
+        let Ok(members) = serde_json::from_str::<Map<String, Value>>(&format!("{{{record}}}")) else {
+            return Self::default();
+        };
+        let text = |name: &str| members.get(name).and_then(Value::as_str).map(str::to_owned);
+        let pid = members.get("pid").and_then(Value::as_u64).and_then(|pid| u32::try_from(pid).ok());
+        Self {
+            host: text("host"),
+            pid,
+            user: text("user"),
+            cmd: text("cmd"),
+            label: text("label"),
+            acquired: members.get("acquired") == Some(&Value::Bool(true)),
+            pause_at_most_ms: members.get(PAUSE_MEMBER).and_then(Value::as_u64),
+            set: members.get("set").and_then(|set| Vec::deserialize(set).ok()).unwrap_or_default(),
+            set_size: members.get("set_size").and_then(|size| usize::deserialize(size).ok()).unwrap_or_default(),
+        }
+    }
+
+    /// For people, escaped and cut: `backup@db1 pid 4121 (pg_dump, nightly)`.
+    pub fn shown(&self) -> String {
+        let part = |part: &Option<String>| part.as_deref().map(|text| shown(text, MOST_SHOWN));
+        let mut line = part(&self.user).unwrap_or_else(|| "somebody".into());
+        if let Some(host) = part(&self.host) {
+            line = format!("{line}@{host}");
+        }
+        if let Some(pid) = self.pid {
+            line = format!("{line} pid {pid}");
+        }
+        let about: Vec<String> = [part(&self.cmd), part(&self.label)].into_iter().flatten().collect();
+        if about.is_empty() { line } else { format!("{line} ({})", about.join(", ")) }
+    }
+
+    fn members(&self, most: usize) -> String {
+        let text = |text: &Option<String>| text.as_deref().map(|text| cut(text, most).to_owned());
+        // Keys are listed whole or not at all; each also takes two quotes and a comma.
+        let fits = |room: &mut usize, key: &String| {
+            *room = room.checked_sub(key.len() + 3)?;
+            Some(key.clone())
+        };
+        let is_set = self.set_size > 0;
+        let parts = [
+            ("host", text(&self.host).map(Value::from)),
+            ("pid", self.pid.map(Value::from)),
+            ("user", text(&self.user).map(Value::from)),
+            ("cmd", text(&self.cmd).map(Value::from)),
+            ("label", text(&self.label).map(Value::from)),
+            ("acquired", self.acquired.then_some(Value::Bool(true))),
+            (PAUSE_MEMBER, self.pause_at_most_ms.map(Value::from)),
+            ("set", is_set.then(|| self.set.iter().scan(most, fits).collect())),
+            ("set_size", is_set.then(|| self.set_size.into())),
+        ];
+        let member = |(name, value): (&str, Option<Value>)| value.map(|value| format!("\"{name}\":{value}"));
+        parts.into_iter().filter_map(member).collect::<Vec<_>>().join(",")
+    }
+}
+
+fn lossy(text: &OsStr) -> String {
+    text.to_string_lossy().into_owned()
+}
+
+fn program(command: &Command) -> String {
+    let word = match command {
+        Command::Shell(_) => OsString::from("sh"),
+        Command::Argv(words) => words.first().cloned().unwrap_or_default(),
+    };
+    lossy(Path::new(&word).file_name().unwrap_or(&word))
+}
+
+fn user() -> String {
+    let uid = Uid::effective();
+    fs::read(PASSWD).ok().and_then(|text| name_in(&text, uid)).unwrap_or_else(|| looked_up(uid))
+}
+
+/// Finds the name of `uid` in the text of a passwd file.
+fn name_in(passwd: &[u8], uid: Uid) -> Option<String> {
+    let number = uid.to_string();
+    passwd.split(|byte| *byte == b'\n').find_map(|line| {
+        let mut fields = line.split(|byte| *byte == b':');
+        let name = fields.next().filter(|name| !name.is_empty())?;
+        (fields.nth(1)? == number.as_bytes()).then(|| String::from_utf8_lossy(name).into_owned())
+    })
+}
+
+/// Looks `uid` up through NSS, falling back to the number.
+fn looked_up(uid: Uid) -> String {
+    match within(LOOK_UP, move || Ok(User::from_uid(uid)?)) {
+        Ok(Some(user)) => user.name,
+        _ => format!("uid {uid}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn db1() -> Owner {
+        let text = |text: &str| Some(text.to_owned());
+        Owner {
+            host: text("db1"),
+            pid: Some(4121),
+            user: text("backup"),
+            cmd: text("pg_dump"),
+            label: text("nightly"),
+            ..Owner::default()
+        }
+    }
+
+    #[test]
+    fn a_record_is_members_of_json_and_reads_back() {
+        let text = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump","label":"nightly""#;
+        assert_eq!(db1().to_members(), text);
+        assert_eq!(Owner::from_members(text), db1());
+        assert_eq!(Owner::default().to_members(), "");
+    }
+
+    #[test]
+    fn other_records_are_taken_as_far_as_they_go() {
+        for (record, shown) in [
+            ("", "somebody"),
+            ("no json", "somebody"),
+            (r#""host":7,"pid":-1,"user":{"a":[]},"new":true"#, "somebody"),
+            (r#""pid":4121,"new":{"x":1}"#, "somebody pid 4121"),
+            (r#""host":"a\u001b[2J","user":"u\u202e""#, r"u\u{202e}@a\x1b[2J"),
+            (r#""cmd":"c"},"x":{"#, "somebody"),
+        ] {
+            assert_eq!(Owner::from_members(record).shown(), shown, "{record}");
+        }
+        assert_eq!(db1().shown(), "backup@db1 pid 4121 (pg_dump, nightly)");
+    }
+
+    #[test]
+    fn this_process_is_named_by_its_program_alone() {
+        let argv = Command::Argv(["/usr/bin/pg_dump", "--password=hunter2"].map(OsString::from).to_vec());
+        assert_eq!(program(&argv), "pg_dump");
+        assert!(!user().is_empty());
+        assert_eq!(program(&Command::Shell("secret".into())), "sh");
+        assert_eq!(program(&Command::Argv(vec!["/".into()])), "/");
+    }
+
+    #[test]
+    fn a_name_is_found_by_its_number() {
+        let passwd = b"root:x:0:0:root:/root:/bin/sh\n#:\n:x:7:7\n1000\nme:x:1000:0::/home/me:/bin/sh\nyou:x:1000:0";
+        let name = |uid| name_in(passwd, Uid::from_raw(uid));
+        assert_eq!((name(0), name(1000)), (Some("root".into()), Some("me".into())));
+        assert_eq!((name(7), name(100), name_in(b"", Uid::from_raw(0))), (None, None, None));
+        assert!(!looked_up(Uid::effective()).is_empty());
+    }
+
+    proptest! {
+        #[test]
+        fn a_record_fits_and_is_json_whatever_it_holds(host: String, user: String, cmd: String, label in "\\PC{0,2000}", control in "[\\x00-\\x1f\"]{0,1500}") {
+            let who = Owner { pause_at_most_ms: Some(86_400_000), acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control) };
+            let members = who.to_members();
+            prop_assert!(members.len() <= LONGEST_RECORD);
+            let back = Owner::from_members(&members);
+            prop_assert_eq!(back.pid, Some(1));
+            prop_assert!(who.label.unwrap().starts_with(&back.label.unwrap()));
+        }
+
+        #[test]
+        fn no_record_is_too_strange(record: String) {
+            let shown = Owner::from_members(&record).shown();
+            prop_assert!(!shown.chars().any(char::is_control));
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Ties a run to processes other than the command's first: `--hold-tree` and `--die-with-parent`.
+
+use std::time::Duration;
+
+use super::stage::{Stage, StopCause};
+use super::{COUNT_EVERY, Supervisor};
+use crate::clock::BootInstant;
+use crate::lock::lease::Loss;
+use crate::run::events::Action;
+use crate::signal;
+
+/// How often `--hold-tree` checks a tree that may live for days. A check reads about three files in /proc.
+const CHECK_EVERY: Duration = Duration::from_millis(50);
+
+impl Supervisor {
+    /// Whether the first process has exited, and the others may take their time.
+    pub(super) fn is_holding_tree(&self) -> bool {
+        matches!(self.stage, Stage::Draining { .. }) && self.stopping.is_none()
+    }
+
+    pub(super) fn hold_tree(&mut self, count: usize, now: BootInstant) {
+        self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
+        self.todo.push(Action::SayHoldingTree(count));
+    }
+
+    pub(super) fn recount(&mut self, now: BootInstant) {
+        let (todo, interval) = if self.is_holding_tree() {
+            (Action::CheckTree, CHECK_EVERY)
+        } else {
+            (Action::CountSurvivors, COUNT_EVERY)
+        };
+        self.stage = Stage::Draining { count_at: now + interval };
+        self.todo.push(todo);
+    }
+
+    /// There is no first process to forward to, so only stop signals and Ctrl-Z have an effect.
+    pub(super) fn signalled_holding_tree(&mut self, number: i32, now: BootInstant) {
+        if signal::is_stop(number) {
+            self.todo.push(Action::SayTreeStopped(number));
+            self.signal_tree(StopCause::Signal(number), number, now);
+        } else if number == libc::SIGTSTP {
+            self.todo.push(Action::StopSelf(number));
+        }
+    }
+
+    /// Like TERM, except that `--no-forward` does not apply: there is no sender that could have signalled the command.
+    pub(super) fn parent_died(&mut self, number: i32, now: BootInstant) {
+        // The TERM that killed the parent may have reached rlock too, and a second one would cut a clean-up short.
+        if self.is_cut_short() || self.cause() == Some(StopCause::Signal(libc::SIGTERM)) {
+            return;
+        }
+        match self.stage {
+            _ if self.is_paused(now) => {
+                self.todo.push(Action::SayParentDied(Some(libc::SIGKILL)));
+                return self.lost(Loss::Late, now);
+            }
+            Stage::Asking | Stage::Late { .. } => self.signalled(libc::SIGTERM, false, false, now),
+            Stage::Starting => {
+                self.stop_later(number, Some(now + self.policy.plan.grace));
+                self.early_signals.push(number);
+            }
+            Stage::Running => {
+                self.stop_later(number, None);
+                self.todo.push(Action::Forward(number));
+            }
+            Stage::Lingering { .. } => self.stop_later(number, None),
+            _ if self.is_holding_tree() => self.signal_tree(StopCause::Signal(number), number, now),
+            _ => return,
+        }
+        self.todo.push(Action::SayParentDied(self.spawned_at.and(Some(number))));
+    }
+}

@@ -1,0 +1,135 @@
+//! The URL of a cluster whose members all take every request: `scheme://[user[:password]@]host[:port],…[/path][?…]`.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+
+use nix::errno::Errno;
+
+use super::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
+use super::{Options, StoreResult};
+use crate::clock::BootInstant;
+use crate::file::read_password;
+use crate::net::cancel::Cancel;
+use crate::net::http::{HttpClient, HttpError, authority};
+use crate::net::reread::Rereader;
+use crate::net::stream::Abort;
+use crate::net::tls::{TlsFailure, TlsFiles};
+use crate::net::url::{UrlParts, pairs, parse_host, unknown};
+
+/// The members of a cluster, and the login. `Display` and `Debug` show the scheme and the hosts.
+#[derive(Clone)]
+pub struct Endpoints {
+    /// The scheme without TLS; with TLS it gets an `s`.
+    scheme: &'static str,
+    /// The hosts and ports, at least one.
+    pub hosts: Vec<(String, u16)>,
+    /// The URL's user.
+    pub user: Option<String>,
+    /// The URL's password.
+    pub password: Option<String>,
+    /// The files that the URL names, if connections are encrypted.
+    pub tls: Option<TlsFiles>,
+    /// The path as written: empty, or from its first slash.
+    pub path: String,
+}
+
+impl Endpoints {
+    /// Parses the part after `scheme://`. `parameter` takes a name and a value from the query, and returns whether it
+    /// knows the name. The error completes the sentence "the URL …".
+    pub fn parse(
+        rest: &str,
+        (scheme, default_port): (&'static str, u16),
+        is_tls: bool,
+        mut parameter: impl FnMut(&str, &str) -> Result<bool, String>,
+    ) -> Result<Self, String> {
+        let UrlParts { user, password, hosts, path, query } = UrlParts::split(rest)?;
+        let hosts = hosts.split(',').map(|host| parse_host(host, scheme, default_port)).collect::<Result<_, _>>()?;
+        let mut tls = TlsFiles::default();
+        for (name, value) in pairs(query) {
+            match tls.set("", name, value)? {
+                true if !is_tls => return Err(format!("has `{name}` but is not encrypted; write {scheme}s://")),
+                false if !parameter(name, value)? => return Err(unknown(name)),
+                _ => {}
+            }
+        }
+        Ok(Self { scheme, hosts, user, password, tls: is_tls.then_some(tls), path: path.into() })
+    }
+
+    /// A client for these members.
+    pub fn client(&self, options: &Options, cancel: &Cancel) -> HttpClient {
+        HttpClient::new(&self.hosts, self.tls.as_ref().map(|own| own.or(&options.tls)), cancel)
+    }
+
+    /// The URL's password, or else the file's. If the store `has_answered`, an unreadable file is being rewritten.
+    pub fn password(&self, options: &Options, has_answered: bool) -> StoreResult<Option<String>> {
+        match (&self.password, &options.password_file) {
+            (None, Some(path)) => {
+                read_password(path).map(Some).map_err(if has_answered { Unavailable } else { Config })
+            }
+            (password, _) => Ok(password.clone()),
+        }
+    }
+
+    /// Like [`Self::password`], but gives up on the file at `by`.
+    pub(super) fn password_by(
+        &self,
+        reader: &mut Rereader<String>,
+        options: &Options,
+        has_answered: bool,
+        by: BootInstant,
+    ) -> StoreResult<Option<String>> {
+        match (&self.password, &options.password_file) {
+            (None, Some(path)) => reader.password(path, by).map(Some).map_err(|error| unread(&error, has_answered)),
+            _ => self.password(options, has_answered),
+        }
+    }
+
+    /// Classifies and words `error`. If the store `has_answered`, what looks like misconfiguration is transient.
+    pub fn explain(&self, HttpError { member, is_sent, cause }: &HttpError, has_answered: bool) -> StoreError {
+        let name = if self.hosts.len() > 1 { format!("{self} (last tried: {member})") } else { self.to_string() };
+        let (scheme, errno) = (self.scheme, Errno::from_raw(cause.raw_os_error().unwrap_or_default()));
+        let error = match (Abort::of(cause), TlsFailure::of(cause), cause.kind()) {
+            (Some(Abort::Cancelled), ..) => Cancelled,
+            (Some(Abort::Late), ..) if *is_sent => Indeterminate(format!("{name} did not answer in time")),
+            (Some(Abort::Late), ..) => Indeterminate(format!("{name} cannot be reached: no connection in time")),
+            (_, Some(TlsFailure::Refused(_)), _) => Refused(format!("{name} {cause}")),
+            (_, Some(TlsFailure::Untrusted(_)), _) => Config(format!("{name} {cause}")),
+            (_, Some(TlsFailure::NotTls), _) => {
+                Config(format!("{name} {cause}; name its TLS port, or write {scheme}:// for plain text"))
+            }
+            (.., ErrorKind::InvalidInput) => Config(format!("{self}: {cause}")),
+            (.., ErrorKind::InvalidData) => {
+                Config(format!("{name} does not speak HTTP; check host and port, or write {scheme}s:// for TLS"))
+            }
+            _ if *is_sent => Indeterminate(format!("{name} broke the connection: {cause}")),
+            _ => StoreError::of_os(&name, "cannot be reached", errno)
+                .unwrap_or_else(|| Indeterminate(format!("{name} cannot be reached: {cause}"))),
+        };
+        match error {
+            Refused(text) | Config(text) if has_answered => Indeterminate(text),
+            error => error,
+        }
+    }
+}
+
+/// Classifies an error of a [`Rereader`]. If the store `has_answered`, an unusable file is being rewritten.
+pub(super) fn unread(error: &io::Error, has_answered: bool) -> StoreError {
+    match error.kind() {
+        _ if Abort::of(error) == Some(Abort::Cancelled) => Cancelled,
+        ErrorKind::InvalidInput if !has_answered => Config(error.to_string()),
+        _ => Unavailable(error.to_string()),
+    }
+}
+
+impl fmt::Display for Endpoints {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hosts: Vec<_> = self.hosts.iter().map(|(host, port)| authority(host, *port)).collect();
+        write!(f, "{}{}://{}", self.scheme, if self.tls.is_some() { "s" } else { "" }, hosts.join(","))
+    }
+}
+
+impl fmt::Debug for Endpoints {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

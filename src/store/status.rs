@@ -1,0 +1,107 @@
+//! The state of a key, as a store reports it.
+
+use std::time::Duration;
+
+use super::StoreResult;
+use crate::claim::{ClaimId, Entry};
+use crate::history::LogEntry;
+
+/// What a look finds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyStatus {
+    /// The holders whose leases have not expired.
+    pub holders: Vec<Entry>,
+    /// How many further holders there are.
+    pub more: usize,
+    /// The waiters whose heartbeats have not expired, oldest first.
+    pub queue: Vec<Entry>,
+    /// Whether waiters race for the key, so that the queue is empty however many there are.
+    pub is_unordered: bool,
+    /// The condemned claims among both.
+    pub condemned: Vec<ClaimId>,
+    /// The log's entry on who condemned the claim of the one who looks. No store sets it.
+    pub revocation: Option<Box<LogEntry>>,
+    /// The last grant number, or 0 if unknown.
+    pub number: u64,
+    /// Another program's lock on the key. Where programs can share a key, it may stand beside holders.
+    pub foreign: Option<Foreign>,
+    /// Other programs' waiters, oldest first: the position among all waiters, from 1, and a description.
+    pub foreign_queue: Vec<(usize, String)>,
+    /// What only this kind of store has, for `inspect -v`: a name of at most 7 letters, and a text.
+    pub facts: Vec<(String, String)>,
+    /// The store's clock, in milliseconds since 1970.
+    pub now_ms: u64,
+    /// Whose keys these are, if the store keeps them per user: "root's directory /run/rlock".
+    pub whose: Option<String>,
+    /// The name and the view of each server, if the store is a quorum.
+    pub servers: Vec<(String, StoreResult<KeyStatus>)>,
+}
+
+impl KeyStatus {
+    /// The same holders at a later `now_ms` of the store's clock.
+    #[must_use]
+    pub fn at(&self, now_ms: u64) -> Self {
+        let mut later = Self { now_ms, ..self.clone() };
+        if let Some(Foreign { left: Some(left), .. }) = &mut later.foreign {
+            *left = left.saturating_sub(Duration::from_millis(now_ms.saturating_sub(self.now_ms)));
+        }
+        later
+    }
+
+    /// Time until the key's last lease expires; `None` if it is free or never expires.
+    pub fn left(&self) -> Option<Duration> {
+        let last =
+            self.holders.iter().map(|held| Duration::from_millis(held.until_ms.saturating_sub(self.now_ms))).max();
+        self.foreign.as_ref().map_or(last, |foreign| foreign.left.and(foreign.left.max(last)))
+    }
+
+    /// Whether nobody holds the key.
+    pub fn is_free(&self) -> bool {
+        self.holders.is_empty() && self.foreign.is_none()
+    }
+
+    /// Whether a holder is older than `most`. Another program's lock has no known age, so it counts only if it never expires.
+    pub fn is_held_longer_than(&self, most: Duration) -> bool {
+        self.holders.iter().any(|held| Duration::from_millis(self.now_ms.saturating_sub(held.since_ms)) > most)
+            || self.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none())
+    }
+
+    /// Whether the key has neither a holder nor a waiter.
+    pub fn is_unknown(&self) -> bool {
+        self.is_free() && self.queue.is_empty()
+    }
+}
+
+/// What became of a claim that no longer holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClaimOutcome {
+    /// `rlock release` has ended it.
+    Released,
+    /// It expired.
+    Expired {
+        /// Whether somebody got the key afterwards who could not have held beside it.
+        was_overtaken: bool,
+    },
+    /// What its expiry would have left is missing, most likely because of a later grant.
+    Untraced,
+}
+
+/// A value that another program, or a newer rlock, has stored at the key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Foreign {
+    /// Its type in the store: `string`, `hash`, `list`, …
+    pub kind: String,
+    /// A description: "another program's string", "a newer rlock's lock".
+    pub what: String,
+    /// The part of the value to display, unescaped; empty if it was not read.
+    pub value: Vec<u8>,
+    /// Time until it expires; `None` if it never does.
+    pub left: Option<Duration>,
+    /// A snapshot that the store compares before removing the value; empty if the value cannot be removed.
+    pub seen: Vec<Vec<u8>>,
+}
+
+impl Foreign {
+    /// The kind of a wait that the store itself imposes, and nobody can renew.
+    pub const DELAY: &str = "delay";
+}

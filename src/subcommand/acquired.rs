@@ -1,0 +1,81 @@
+//! Which claims of a word `renew` and `release` may touch.
+
+use super::client::Client;
+use crate::claim::{ClaimId, Entry};
+use crate::exit::ExitKind;
+use crate::key::Key;
+use crate::lock::claim_file::{ClaimFile, ClaimInfo};
+use crate::lock::inherited::ClaimList;
+use crate::registry;
+use crate::report::{ClaimNotice, Notice, Owner};
+use crate::store::KeyStatus;
+
+/// A claim that `acquire` made, and what this host knows of it.
+pub(super) struct Acquired<'a> {
+    pub(super) id: ClaimId,
+    pub(super) key: &'a Key,
+    /// `None` on another host, user or container.
+    pub(super) gate: Option<ClaimFile>,
+}
+
+impl<'a> Acquired<'a> {
+    /// Returns the claims, and the highest exit code of those that it has reported and left out: they cannot be looked
+    /// at, or are in another store (78). Skips the claims of runs, which `RLOCK_CLAIM` names too. Fails with 64 if there
+    /// are no others or a key is wrong.
+    pub(super) fn among(
+        claims: &'a ClaimList,
+        subcommand: &str,
+        client: &mut Client<'_>,
+    ) -> anyhow::Result<(Vec<Self>, u8)> {
+        let refuse = |key: &Key, why: ClaimNotice<'_>| {
+            Err(ExitKind::Usage.error(Notice::Claim(key.as_str(), why).to_string()).into())
+        };
+        let mut acquired = Vec::new();
+        let mut worst = ExitKind::Ok.number();
+        for &(id, ref key) in &claims.0 {
+            registry::check_detached(client.store.as_ref())?;
+            let claim = Self { id, key, gate: ClaimFile::find(id) };
+            let charter = claim.charter();
+            if charter.as_ref().is_some_and(|charter| !charter.acquired) {
+                continue;
+            }
+            let look = match client.look(key) {
+                Ok(look) => look,
+                Err(error) => {
+                    worst = worst.max(client.failed(subcommand, key, error)?.number());
+                    continue;
+                }
+            };
+            match (claim.entry(&look), &charter) {
+                (Some(held), _) if !Owner::from_members(&held.record).acquired => {}
+                (None, Some(charter)) if charter.key != key.as_str() => return refuse(key, ClaimNotice::OtherKey),
+                (None, Some(ClaimInfo { store, .. })) if *store != client.store.name() => {
+                    worst = worst.max(claim.say(client, ClaimNotice::OtherStore { store }, ExitKind::Config).number());
+                }
+                _ => acquired.push(claim),
+            }
+        }
+        match claims.0.last() {
+            Some((_, key)) if acquired.is_empty() && worst == ExitKind::Ok.number() => {
+                refuse(key, ClaimNotice::OwnedByRun)
+            }
+            _ => Ok((acquired, worst)),
+        }
+    }
+
+    /// `None` without a gate, or once the store has answered a release on this host.
+    pub(super) fn charter(&self) -> Option<ClaimInfo> {
+        self.gate.as_ref().and_then(ClaimFile::kept_charter)
+    }
+
+    /// The claim's entry, if it holds.
+    pub(super) fn entry<'b>(&self, look: &'b KeyStatus) -> Option<&'b Entry> {
+        look.holders.iter().find(|holder| holder.id == self.id)
+    }
+
+    /// Says `what` about the claim and returns `code`.
+    pub(super) fn say(&self, client: &Client<'_>, what: ClaimNotice<'_>, code: ExitKind) -> ExitKind {
+        client.voice.say(&Notice::Claim(self.key.as_str(), what));
+        code
+    }
+}

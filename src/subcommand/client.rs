@@ -1,0 +1,195 @@
+//! What the subcommands share: requests with retries, and printing the results.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::claim::{Op, OpResult};
+use crate::clock::BootInstant;
+use crate::exit::{Error, Exit, ExitKind};
+use crate::history::{History, LogEntry};
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::net::poll::{self, Woken};
+use crate::report::{self, ClaimNotice, KeyView, Logger, Notice};
+use crate::settings::{Settings, StoreSettings};
+use crate::store::StoreError::Cancelled;
+use crate::store::{KeyStatus, Store, StoreResult};
+use crate::text::safe_json;
+use crate::{sys, timing};
+
+/// The longest pause between retries.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long to wait for a blocked stderr.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Makes SIGINT fire `cancel` instead of killing the process.
+pub(super) fn catch_sigint(cancel: &Cancel) -> Result<(), Error> {
+    let cancel = cancel.clone();
+    ctrlc::set_handler(move || cancel.fire())
+        .map_err(|error| ExitKind::Os.error(format!("cannot catch SIGINT: {error}")))
+}
+
+/// A store whose requests are retried until it replies or `--store-timeout` expires.
+pub(super) struct Client<'a> {
+    pub(super) store: Box<dyn Store>,
+    pub(super) settings: &'a StoreSettings,
+    pub(super) cancel: Cancel,
+    pub(super) voice: Logger,
+    /// `--store-timeout`, until [`Client::failed`] shortens it.
+    timeout: Duration,
+}
+
+impl<'a> Client<'a> {
+    pub(super) fn open(settings: &'a Settings) -> Result<Self, Error> {
+        // Exceeding the file size limit should be an ordinary error. No child is spawned that could inherit this.
+        sys::set_disposition(libc::SIGXFSZ, true)
+            .map_err(|e| ExitKind::Os.error(format!("cannot ignore SIGXFSZ: {e}")))?;
+        let cancel = Cancel::new().map_err(|error| ExitKind::Os.error(format!("cannot create an eventfd: {error}")))?;
+        let voice = Logger::new(settings.output);
+        if let Some(warning) = &settings.warning {
+            voice.say(&Notice::Warning(warning));
+        }
+        let store = settings.store.open(&cancel);
+        Ok(Self { store, settings: &settings.store, cancel, voice, timeout: settings.store.timeout })
+    }
+
+    pub(super) fn request<T>(
+        &mut self,
+        send: impl FnMut(&mut dyn Store, BootInstant) -> StoreResult<T>,
+    ) -> anyhow::Result<T> {
+        self.request_within(self.timeout, send)
+    }
+
+    /// Says that `subcommand` failed for `key` and returns the code, so that the caller can go on with its other keys.
+    /// Passes on an error that is not about the key: an interrupt, or a usage error.
+    pub(super) fn failed(&mut self, subcommand: &str, key: &Key, error: anyhow::Error) -> anyhow::Result<ExitKind> {
+        let code = ExitKind::of(&error);
+        match code {
+            ExitKind::Interrupted | ExitKind::Usage => return Err(error),
+            // The other keys may be on other servers, but a store that is down must not cost the timeout for each.
+            ExitKind::Unavailable | ExitKind::Os => self.timeout = self.timeout.min(timing::LONGEST_TRY),
+            _ => {}
+        }
+        self.voice.say(&Notice::Claim(key.as_str(), ClaimNotice::Failed { subcommand, why: &format!("{error:#}") }));
+        Ok(code)
+    }
+
+    /// Retries transient errors until `timeout`. Each attempt gets more time than the last, for slow links.
+    pub(super) fn request_within<T>(
+        &mut self,
+        timeout: Duration,
+        mut send: impl FnMut(&mut dyn Store, BootInstant) -> StoreResult<T>,
+    ) -> anyhow::Result<T> {
+        let start = BootInstant::now();
+        let end = start + timeout;
+        let (mut limit, mut pause, mut is_reported) = (timing::LONGEST_TRY, timing::FIRST_PAUSE, false);
+        loop {
+            let error = match send(self.store.as_mut(), (BootInstant::now() + limit).min(end)) {
+                Ok(reply) => return Ok(reply),
+                Err(error) if error.is_transient() => error,
+                Err(error) => return Err(Error::from(error).into()),
+            };
+            if !is_reported && end.left() > pause && BootInstant::now().since(start) >= Duration::from_secs(1) {
+                is_reported = true;
+                self.voice.say(&Notice::Retrying(&error, end.left()));
+            }
+            self.sleep(pause.min(end.left()))?;
+            if end.left().is_zero() {
+                let notice =
+                    Notice::NotDone { last: &error, within: timeout, advice: self.settings.url.advice(&error) };
+                return Err(error.code().error(notice.to_string()).into());
+            }
+            (pause, limit) = (timing::backoff(pause, LONGEST_PAUSE), timing::backoff(limit, timeout));
+        }
+    }
+
+    pub(super) fn sleep(&self, time: Duration) -> Result<(), Error> {
+        if poll::wait(&[], &self.cancel, BootInstant::now() + time) == Woken::Cancelled {
+            Err(Cancelled.into())
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn obey(&mut self, key: &Key, op: &Op) -> anyhow::Result<OpResult> {
+        self.request(|store, by| store.obey(key, op, by))
+    }
+
+    pub(super) fn obey_noted(&mut self, key: &Key, op: &Op, note: &LogEntry) -> anyhow::Result<OpResult> {
+        self.request(|store, by| store.obey_noted(key, op, Some(note), by))
+    }
+
+    pub(super) fn history(&mut self, key: &Key, newest: usize) -> anyhow::Result<History> {
+        Ok(self.request(|store, by| store.history(std::slice::from_ref(key), newest, by))?.pop().unwrap_or_default())
+    }
+
+    pub(super) fn look(&mut self, key: &Key) -> anyhow::Result<KeyStatus> {
+        self.request(|store, by| store.look(key, by))
+    }
+
+    pub(super) fn view(&self, key: &Key, look: &KeyStatus) -> KeyView {
+        KeyView::new(key.as_str(), &self.store.name(), look)
+    }
+
+    pub(super) fn views(&mut self, keys: &[Key]) -> anyhow::Result<Vec<KeyView>> {
+        keys.iter().map(|key| self.look(key).map(|look| self.view(key, &look))).collect()
+    }
+
+    /// Prints one line per item of `json` with `--json`, otherwise `text`. Pending notices go out first.
+    pub(super) fn print(
+        &self,
+        json: impl IntoIterator<Item: Serialize>,
+        text: impl FnOnce() -> String,
+    ) -> anyhow::Result<()> {
+        let lines = json.into_iter().map(|item| serde_json::to_string(&item).map(|line| safe_json(&line) + "\n"));
+        let text = if self.voice.output().json { lines.collect::<Result<_, _>>()? } else { text() };
+        self.flush();
+        Ok(report::print(&text)?)
+    }
+
+    /// Suggests why keys are unexpectedly free. Returns exit code 1 if any is free, otherwise 0.
+    pub(super) fn explain_free(&self, views: &[KeyView]) -> Exit {
+        if !views.iter().any(|view| view.free) {
+            return ExitKind::Ok.exit();
+        }
+        self.note_default_store();
+        views.iter().filter(|view| view.free && view.queue.is_empty()).for_each(|view| self.hint_at_list(&view.key));
+        ExitKind::No.exit()
+    }
+
+    /// Says what each server of a quorum has, if they differ or with `--verbose`.
+    pub(super) fn note_servers(&self, view: &KeyView) {
+        let differ = view.servers.windows(2).any(|two| two[0].state != two[1].state || two[0].claims != two[1].claims);
+        let output = self.voice.output();
+        for server in view.servers.iter().filter(|_| (differ || output.verbose) && !output.json) {
+            self.voice.say(&Notice::OnServer(&view.key, &server.line));
+            self.flush();
+        }
+    }
+
+    /// Names the store if none is configured, for users whose search came up empty.
+    pub(super) fn note_default_store(&self) {
+        if self.settings.unconfigured {
+            self.voice.say(&Notice::Unconfigured(&self.store.name()));
+        }
+    }
+
+    /// Suggests `rlock list` if a free key looks like a glob.
+    pub(super) fn hint_at_list(&self, key: &str) {
+        if key.contains(['*', '?', '[']) {
+            self.voice.say(&Notice::NotAPattern(key));
+        }
+    }
+
+    pub(super) fn flush(&self) {
+        self.voice.finish(FLUSH_TIMEOUT);
+    }
+}
+
+impl Drop for Client<'_> {
+    fn drop(&mut self) {
+        self.flush();
+    }
+}

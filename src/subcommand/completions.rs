@@ -1,0 +1,72 @@
+//! `rlock completions`: shell scripts that complete rlock's options, held keys and the wrapped command.
+
+use clap::CommandFactory as _;
+use clap_complete::shells::{Bash, Fish, Zsh};
+
+use crate::cli::{Cli, Shell};
+use crate::exit::{Exit, ExitKind};
+use crate::report;
+
+/// A sed script that extracts one key per line from `list --json`. It avoids double backslashes, which fish would
+/// collapse, and skips keys that contain a `\u` escape, which nobody could type.
+const KEYS: &str = r#"s/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :key; s/[\](["\])/\1/g; p"#;
+
+/// Prints the completion script for `shell`.
+pub fn completions(shell: Shell) -> anyhow::Result<Exit> {
+    report::print(&script(shell))?;
+    Ok(ExitKind::Ok.exit())
+}
+
+/// The completion script for `shell`.
+pub fn script(shell: Shell) -> String {
+    let (mut command, mut out) = (Cli::command(), Vec::new());
+    match shell {
+        Shell::Bash => clap_complete::generate(Bash, &mut command, "rlock", &mut out),
+        Shell::Zsh => clap_complete::generate(Zsh, &mut command, "rlock", &mut out),
+        Shell::Fish => clap_complete::generate(Fish, &mut command, "rlock", &mut out),
+    }
+    let made = String::from_utf8_lossy(&out);
+    let words = |text: &str| text.replace("@KEYS@", KEYS).replace("@VALUED@", &valued(&command).join(" "));
+    match shell {
+        Shell::Bash => made.into_owned() + &words(include_str!("completions/dynamic.bash")),
+        Shell::Zsh => {
+            let keyed = made
+                .replace(":KEY:' \\", ":KEY:_rlock_keys' \\")
+                .replace(" -- The keys:' \\", " -- The keys:_rlock_keys' \\")
+                .replace(":SIGNAL:' \\", ":SIGNAL:_signals' \\")
+                .replace("    (rlock)\n", "    (rlock)\n        local -A _rlock_opt_args=(\"${(@kv)opt_args}\")\n");
+            keyed.replacen("_rlock() {", &(words(include_str!("completions/dynamic.zsh")) + "\n_rlock() {"), 1)
+        }
+        Shell::Fish => {
+            let of_run = |line: &str| {
+                let line = line
+                    .replace("__fish_rlock_using_subcommand run", "__rlock_in_options run")
+                    // fish splits `run -nk` by every subcommand's short options, whatever their conditions.
+                    .replace(" -s n -l lines ", " -l lines ")
+                    .replace("__fish_rlock_using_subcommand fence", "__rlock_in_options fence");
+                let values = match line {
+                    _ if line.contains(" -l key ") => " -a \"(__rlock_keys)\"\n",
+                    _ if line.contains(" -l signal ") => " -a \"(string split ' ' (kill -l))\"\n",
+                    _ => "\n",
+                };
+                line + values
+            };
+            made.lines().map(of_run).collect::<String>() + &words(include_str!("completions/dynamic.fish"))
+        }
+    }
+}
+
+/// Every spelling of every option that takes a value.
+fn valued(command: &clap::Command) -> Vec<String> {
+    let all = std::iter::once(command).chain(command.get_subcommands()).flat_map(clap::Command::get_arguments);
+    let mut names = Vec::new();
+    for option in all.filter(|arg| !arg.is_positional() && arg.get_action().takes_values()) {
+        names.extend(option.get_short_and_visible_aliases().iter().flatten().map(|short| format!("-{short}")));
+        names.extend(option.get_long_and_visible_aliases().iter().flatten().map(|long| format!("--{long}")));
+    }
+    // It takes a value only in `history`. In `run`, the command may follow it.
+    names.retain(|name| name != "-n");
+    names.sort();
+    names.dedup();
+    names
+}

@@ -1,0 +1,62 @@
+//! `rlock doctor`: what is unsafe about the store, and how to mend it.
+
+use serde::Serialize;
+
+use super::client::Client;
+use crate::claim::ClaimId;
+use crate::exit::{Error, Exit, ExitKind};
+use crate::key::Key;
+use crate::registry;
+use crate::report::{DoctorView, TimelineView};
+use crate::settings::{DEFAULT_PATH, DoctorSettings, Settings};
+use crate::store::doctor::{DoctorRequest, Finding};
+
+const SCRATCH_KEY: &str = "rlock:doctor";
+
+/// What `doctor --acl --json` prints.
+#[derive(Serialize)]
+struct AclView<'a> {
+    /// The format version.
+    v: u8,
+    /// The command for the server, quoted for a shell or redis-cli.
+    acl: &'a str,
+}
+
+/// Examines the store. Exits 1 if there are problems; fails if the store cannot be judged.
+pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Exit> {
+    // A trial is no job: it must not show up in the statistics.
+    let mut settings = settings.clone();
+    settings.store.options.log.entries = 0;
+    let mut client = Client::open(&settings)?;
+    let random = getrandom::u64().map_err(|error| ExitKind::Os.error(format!("cannot get random numbers: {error}")))?;
+    let scratch = Key::parse(SCRATCH_KEY).map_err(|why| ExitKind::Software.error(why))?;
+    let id = ClaimId::from_bits(random.into());
+    let exam =
+        DoctorRequest { key: doctor.key.clone(), scratch, id, ttl: doctor.ttl, grace: doctor.grace, sit_out: None };
+    let mut checkup = client.request(|store, by| store.examine(&exam, by.left()))?;
+    if let Some(refusal) = registry::refusal_of_run(client.store.as_ref(), doctor.ttl, settings.store.options.replicas)
+    {
+        let what = "the store cannot provide these settings";
+        checkup.findings.push(Finding::problem("settings", what, "every run exits 78", refusal));
+    }
+    if settings.store.unconfigured {
+        let why = "locks exclude only this user's commands on this host";
+        let fix = format!("set RLOCK_URL, or url in {DEFAULT_PATH}: to a server, or to local: if that is enough");
+        checkup.findings.push(Finding::problem("settings", "no store is configured", why, fix));
+    }
+    checkup.conclude(doctor.ttl);
+    let slowest = checkup.nodes.iter().filter_map(|node| node.round_trip).max();
+    let view = DoctorView::new(client.store.name(), &checkup, TimelineView::new(doctor.ttl, doctor.grace, slowest));
+    client.print([&view], || view.text(doctor.shows_timeline))?;
+    let code = if view.safe { ExitKind::Ok } else { ExitKind::No };
+    checkup.blind.map_or(Ok(code.exit()), |error| Err(Error::from(error).into()))
+}
+
+/// Prints the command that grants what `subcommands` (all, if empty) need on the keys that match `pattern`.
+pub fn acl(settings: &Settings, pattern: &str, subcommands: &[String]) -> anyhow::Result<Exit> {
+    // The user is often created before any host is configured.
+    let url = if settings.store.unconfigured { registry::Url::any_server()? } else { settings.store.url.clone() };
+    let acl = &url.acl(pattern, subcommands, &settings.store.options)?;
+    Client::open(settings)?.print([AclView { v: 1, acl }], || format!("{acl}\n"))?;
+    Ok(ExitKind::Ok.exit())
+}

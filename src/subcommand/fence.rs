@@ -1,0 +1,100 @@
+//! `rlock fence`: the resource's check of the fencing token, for a resource that is a host.
+//!
+//! rlock, the keeper and the command share one lock on the state file, which the kernel releases when the last of them
+//! closes it. The command's copy alone would not do: ssh, sudo and Python's `subprocess` close inherited descriptors.
+
+mod guard;
+mod state;
+
+use std::time::Duration;
+
+use self::guard::Guard;
+use self::state::StateFile;
+use super::lockers::lockers;
+use crate::child::Program;
+use crate::cli::FenceArgs;
+use crate::clock::BootInstant;
+use crate::exit::{Error, Exit, ExitKind};
+use crate::report::{Logger, Notice};
+use crate::settings::{Output, typed_wait};
+use crate::text::shown;
+
+/// A shorter wait for the state file goes unmentioned.
+const SILENT_WAIT: Duration = Duration::from_secs(1);
+/// How long a blocked stderr may delay the exit.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Records the token and runs the command with the state file locked. Fails with 76 if the file has a higher token;
+/// exits 75 if it is still locked after the wait.
+pub fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
+    let token = parse_token(&args.token)?;
+    let wait = typed_wait(args.nonblock, args.wait.as_ref())?;
+    let program = args.shell.clone().map_or_else(|| Program::find(args.command.clone()), Program::shell)?;
+    let state = StateFile::open(&args.state)?;
+    let voice = Logger::new(Output { quiet, ..Output::default() });
+    let mut guard = Guard::new(program, state.descriptor(), &voice)?;
+    let exit = admit(&state, token, wait, &mut guard, &voice);
+    guard.dismiss();
+    voice.finish(FLUSH_TIMEOUT);
+    Ok(exit?)
+}
+
+fn admit(
+    state: &StateFile<'_>,
+    token: u64,
+    wait: Option<Duration>,
+    guard: &mut Guard<'_>,
+    voice: &Logger,
+) -> Result<Exit, Error> {
+    let end = wait.map(|wait| BootInstant::now() + wait);
+    let mut announce_at = Some(BootInstant::now() + SILENT_WAIT);
+    // Polling, because a blocking flock would notice neither a signal nor that the token has become stale.
+    while !state.try_admit(token)? {
+        let now = BootInstant::now();
+        if end.is_some_and(|end| now >= end) {
+            say_busy(state, voice);
+            return Ok(ExitKind::Busy.exit());
+        }
+        if announce_at.take_if(|at| now >= *at).is_some() {
+            say_waiting(state, voice);
+        }
+        guard.pause();
+        if let Some(exit) = guard.interruption() {
+            return Ok(exit);
+        }
+    }
+    guard.interruption().map_or_else(|| guard.run(), Ok)
+}
+
+fn say_waiting(state: &StateFile<'_>, voice: &Logger) {
+    if voice.output().quiet > 0 {
+        return;
+    }
+    let file = state.name();
+    match lockers(state.descriptor()) {
+        Some(by) => voice.say(&Notice::Warning(&format!("waiting for {file}: it is locked by {by}"))),
+        None => voice.say(&Notice::FenceLocked(&file)),
+    }
+}
+
+fn say_busy(state: &StateFile<'_>, voice: &Logger) {
+    if voice.output().quiet > 1 {
+        return;
+    }
+    let file = state.name();
+    let by = lockers(state.descriptor()).unwrap_or_else(|| format!("another command (see: fuser -v {file})"));
+    let advice = "give a longer --wait, or end the process if an earlier command left it behind";
+    voice.say(&Notice::Warning(&format!("{file} is locked by {by}; not run: {advice}")));
+}
+
+fn parse_token(text: &str) -> Result<u64, Error> {
+    text.parse().map_err(|_| {
+        ExitKind::Usage.error(match text {
+            "" => "--token is empty; RLOCK_TOKEN is set only under an exclusive lock, and ssh and sudo drop it".into(),
+            _ if text.contains('\n') => "--token has several lines; RLOCK_TOKEN has one per key: give one".into(),
+            _ => {
+                format!("--token `{}` is not a whole number below 2^64; give the holder's RLOCK_TOKEN", shown(text, 40))
+            }
+        })
+    })
+}

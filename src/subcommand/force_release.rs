@@ -1,0 +1,334 @@
+//! `rlock force-release`: takes keys away from their holders.
+//!
+//! The user sees and confirms specific claims, by id; any claim that acquires the key later is left alone. The holder
+//! is told to stop its command, and the key is released only once the command is dead or the lease has expired.
+
+mod pause;
+mod stop;
+
+use std::fs::OpenOptions;
+use std::io::{BufRead as _, BufReader, IsTerminal as _, Write as _};
+
+use serde::Serialize;
+
+use super::client::{Client, catch_sigint};
+use crate::claim::{ClaimId, Entry, Op};
+use crate::clock::{BootInstant, ms};
+use crate::exit::{Error, Exit, ExitKind};
+use crate::history::{LogEntry, LogEvent, RunResult};
+use crate::key::Key;
+use crate::registry;
+use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice, Owner, ServerView, and_more};
+use crate::settings::{ForceReleaseSettings, Settings};
+use crate::store::{Foreign, KeyStatus, Requirement, StoreError};
+use crate::text::{cut, escape, shown};
+
+/// How many bytes of `--reason` are kept.
+const LONGEST_REASON: usize = 256;
+
+/// What to remove from a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Target {
+    /// Nothing holds the key.
+    Nothing,
+    /// The holder is not the claim given with `--claim`.
+    Another,
+    /// The claims that hold the key.
+    Holders(Vec<Entry>),
+    /// The claim given with `--claim` is only waiting.
+    Waiter(Entry),
+    /// Another program holds the key.
+    Foreign(Foreign),
+}
+
+/// The result for one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Verdict {
+    /// The holder released the key, or its lease expired.
+    Passed,
+    /// The key was released with `--now`; the holder's command may still have been running.
+    PassedAtOnce,
+    /// The key was already free.
+    NotHeld,
+    /// The given claim was only waiting, and was removed from the queue.
+    WaiterRemoved,
+    /// Another program's lock was removed.
+    ForeignRemoved,
+    /// Nothing was done: another claim holds the key, the user declined, or another program's lock needs `--now`.
+    LeftAlone,
+    /// The holder still had the key when the wait timed out.
+    NotPassed,
+}
+
+/// A verdict and the message that explains it.
+type Explained<'a> = (Verdict, ForceReleaseNotice<'a>);
+
+#[derive(Serialize)]
+struct ReleaseView<'a> {
+    /// The format version.
+    v: u8,
+    /// The key.
+    key: &'a str,
+    /// The store, without secrets.
+    store: &'a str,
+    /// One of the outcomes below.
+    outcome: Verdict,
+    /// The exit code for this key.
+    code: u8,
+    /// The outcome as a message.
+    why: &'a str,
+    /// The holders beforehand, as in `rlock inspect --json`.
+    holders: &'a [HolderView],
+    /// Another program's lock on the key, as in `rlock inspect --json`.
+    foreign: Option<&'a ForeignView>,
+    /// What each server of a quorum says, as in `rlock inspect --json`.
+    servers: &'a [ServerView],
+}
+
+/// Confirms all keys first, so that the user need not stay, then releases them in order. Exits with the highest code of
+/// any key: 0 if released or not held, 1 if left alone, 75 if the wait timed out. An error for one key does not stop
+/// the others.
+pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyhow::Result<Exit> {
+    let mut client = Client::open(settings)?;
+    if !force.now {
+        registry::check(client.store.as_ref(), Requirement::Condemn)?;
+    }
+    let mut worst = ExitKind::Ok.number();
+    let mut cases = Vec::new();
+    for key in &force.keys {
+        match Case::open(&mut client, force, key) {
+            Ok(case) => cases.push(case),
+            Err(error) => worst = worst.max(client.failed("force-release", key, error)?.number()),
+        }
+    }
+    // An interrupted wait must report whether the holder was told to stop.
+    if !force.now && cases.iter().any(|case| matches!(case.target, Target::Holders(_)) && !case.is_declined) {
+        catch_sigint(&client.cancel)?;
+    }
+    for case in &cases {
+        let (outcome, why) = match case.carry_out(&mut client) {
+            Ok(explained) => explained,
+            Err(error) => {
+                worst = worst.max(client.failed("force-release", case.key, error)?.number());
+                continue;
+            }
+        };
+        let code = match outcome {
+            Verdict::LeftAlone => ExitKind::No.number(),
+            Verdict::NotPassed => ExitKind::Busy.number(),
+            _ => ExitKind::Ok.number(),
+        };
+        let KeyView { key, store, holders, foreign, servers, .. } = &case.view;
+        if outcome == Verdict::NotHeld {
+            client.note_default_store();
+            client.hint_at_list(key);
+        }
+        if settings.output.json {
+            let why = case.notice(why).to_string();
+            let view =
+                ReleaseView { v: 1, key, store, outcome, code, why: &why, holders, foreign: foreign.as_ref(), servers };
+            client.print([view], String::new)?;
+        } else {
+            client.voice.say(&case.notice(why));
+        }
+        worst = worst.max(code);
+    }
+    Ok(Exit::Code(worst))
+}
+
+/// One key to release, as the user saw it, and the user's answer.
+struct Case<'a> {
+    key: &'a Key,
+    force: &'a ForceReleaseSettings,
+    target: Target,
+    view: KeyView,
+    seen: BootInstant,
+    /// The key as it appears in messages.
+    name: String,
+    /// The holder as described while it holds the key, and afterwards.
+    is: String,
+    was: String,
+    is_declined: bool,
+}
+
+impl<'a> Case<'a> {
+    /// Looks at the key and asks for confirmation.
+    fn open(client: &mut Client<'_>, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
+        let mut look = client.look(key)?;
+        let paused = super::paused::paused(client.store.as_mut(), key, &look);
+        pause::add_paused(&mut look, &paused);
+        let (view, name) = (client.view(key, &look), shown(key.as_str(), 120));
+        client.note_servers(&view);
+        let named = view.holders.iter().find(|held| Some(held.claim) == force.claim);
+        // Another program's lock is the target even if rlock's holders share the key with it.
+        let holders = if view.foreign.is_some() { &[] } else { &view.holders[..] };
+        let (is, was) = match (named.map_or(holders, std::slice::from_ref), &view.foreign) {
+            ([first, more @ ..], _) => {
+                let more = and_more(more.len());
+                (first.line() + &more, first.past() + &more)
+            }
+            ([], Some(foreign)) => (foreign.line.clone(), foreign.what.clone()),
+            ([], None) => (String::new(), String::new()),
+        };
+        let case = Self {
+            key,
+            force,
+            target: target(&look, force.claim),
+            view,
+            seen: BootInstant::now(),
+            name,
+            is,
+            was,
+            is_declined: false,
+        };
+        Ok(Self { is_declined: !force.yes && !case.confirm()?, ..case })
+    }
+
+    /// Returns true if the user agrees or nothing needs confirming. Fails with 64 if there is no terminal.
+    fn confirm(&self) -> Result<bool, Error> {
+        let question = match &self.target {
+            Target::Waiter(_) => "Remove it from the queue?",
+            Target::Holders(targets) if !may_run(targets) => "Free the key?",
+            Target::Holders(_) if self.force.now => "Pass the key on at once, while the command may still run?",
+            Target::Holders(_) => "Stop the command and free the key?",
+            Target::Foreign(found) if self.force.now && !found.seen.is_empty() => "Remove it, whatever it protects?",
+            Target::Foreign(_) | Target::Nothing | Target::Another => return Ok(true),
+        };
+        let state = match &self.target {
+            Target::Waiter(waiter) => format!("claim {} waits for `{}`", waiter.id, self.name),
+            _ => format!("`{}` is held by {}", self.name, self.is),
+        };
+        let answer = prompt(&format!("rlock: {}\n{question} [y/N] ", escape(&state)))
+            .ok_or_else(|| ExitKind::Usage.error(format!("{state}; no terminal to confirm on: give --yes")))?;
+        Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+    }
+
+    fn notice<'b>(&'b self, eviction: ForceReleaseNotice<'b>) -> Notice<'b> {
+        Notice::ForceRelease(self.key.as_str(), eviction)
+    }
+
+    /// The log entry that says who removed `claim`, and why.
+    fn note(&self, claim: &Entry) -> LogEntry {
+        let holder = self.view.holders.iter().find(|holder| holder.claim == claim.id);
+        LogEntry {
+            result: Some(RunResult::ForceReleased),
+            held_ms: holder.map(|holder| holder.held_ms + ms(BootInstant::now().since(self.seen))),
+            by: Some(Owner::this_process(self.force.label.clone()).to_members()),
+            reason: self.force.reason.as_deref().map(|reason| cut(reason, LONGEST_REASON).into()),
+            ..LogEntry::about(LogEvent::Condemned, claim)
+        }
+    }
+
+    fn carry_out(&self, client: &mut Client<'_>) -> anyhow::Result<Explained<'_>> {
+        let Self { is, was, .. } = self;
+        Ok(match &self.target {
+            _ if self.is_declined => (Verdict::LeftAlone, ForceReleaseNotice::Declined),
+            Target::Nothing => (Verdict::NotHeld, ForceReleaseNotice::NotHeld),
+            Target::Another => (Verdict::LeftAlone, ForceReleaseNotice::OtherClaim { is }),
+            Target::Foreign(found) => self.remove_foreign(client, found)?,
+            &Target::Waiter(ref waiter @ Entry { id, ttl_ms, .. }) => {
+                client.obey_noted(self.key, &Op::Drop { id, ttl_ms }, &self.note(waiter))?;
+                (Verdict::WaiterRemoved, ForceReleaseNotice::WaiterRemoved(id))
+            }
+            Target::Holders(targets) if self.force.now => {
+                for held in targets {
+                    let (id, ttl_ms) = pause::reach(held);
+                    // Condemning wakes the holder immediately; it would notice a drop only at its next renewal.
+                    if registry::check(client.store.as_ref(), Requirement::Condemn).is_ok() {
+                        client.obey_noted(self.key, &Op::Condemn { id, ttl_ms }, &self.note(held))?;
+                    }
+                    client.obey(self.key, &Op::Drop { id, ttl_ms })?;
+                }
+                (Verdict::PassedAtOnce, ForceReleaseNotice::PassedAtOnce { was, may_run: may_run(targets) })
+            }
+            Target::Holders(targets) => stop::stop_and_wait(client, self, targets)?,
+        })
+    }
+
+    fn remove_foreign(&self, client: &mut Client<'_>, found: &Foreign) -> anyhow::Result<Explained<'_>> {
+        let (Self { key, is, was, .. }, is_removable) = (self, !found.seen.is_empty());
+        if !self.force.now {
+            return Ok((Verdict::LeftAlone, ForceReleaseNotice::Foreign { is, is_removable }));
+        }
+        if !is_removable {
+            let by_hand = client.settings.url.removal_command(key, &client.settings.options);
+            return Ok((Verdict::LeftAlone, ForceReleaseNotice::Unremovable { is, by_hand }));
+        }
+        // An unanswered attempt may have removed the lock, in which case the retry finds nothing.
+        let mut is_unsure = false;
+        let removed = client.request(|store, by| {
+            let reply = store.remove_foreign(key, found, by);
+            is_unsure |= matches!(reply, Err(StoreError::Indeterminate(_)));
+            reply
+        })?;
+        if removed || is_unsure && client.look(key)?.foreign.is_none() {
+            return Ok((Verdict::ForeignRemoved, ForceReleaseNotice::ForeignRemoved { was }));
+        }
+        Ok((Verdict::LeftAlone, ForceReleaseNotice::Changed))
+    }
+}
+
+/// Whether any target still has a command. `--hold-at-least` keeps a key after its command has exited.
+fn may_run(targets: &[Entry]) -> bool {
+    targets.iter().any(|held| held.process)
+}
+
+fn target(look: &KeyStatus, claim: Option<ClaimId>) -> Target {
+    let named = |entries: &[Entry]| entries.iter().find(|entry| Some(entry.id) == claim).cloned();
+    match (named(&look.holders), named(&look.queue), &look.foreign) {
+        (Some(holder), ..) => Target::Holders(vec![holder]),
+        (_, Some(waiter), _) => Target::Waiter(waiter),
+        _ if look.is_free() => Target::Nothing,
+        _ if claim.is_some() => Target::Another,
+        (.., Some(foreign)) => Target::Foreign(foreign.clone()),
+        (.., None) => Target::Holders(look.holders.clone()),
+    }
+}
+
+/// Asks on the terminal and returns the answer, or `None` if there is no terminal.
+fn prompt(question: &str) -> Option<String> {
+    let mut line = String::new();
+    if let Ok(mut terminal) = OpenOptions::new().read(true).write(true).open("/dev/tty") {
+        terminal.write_all(question.as_bytes()).ok()?;
+        BufReader::new(terminal).read_line(&mut line).ok()?;
+    } else if std::io::stdin().is_terminal() {
+        std::io::stderr().write_all(question.as_bytes()).ok()?;
+        std::io::stdin().read_line(&mut line).ok()?;
+    } else {
+        return None;
+    }
+    Some(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::claim::Limit;
+
+    fn entry(id: u128) -> Entry {
+        let (id, limit, record) = (ClaimId::from_bits(id), Limit::EXCLUSIVE, String::new());
+        Entry { id, limit, process: true, number: 1, since_ms: 0, until_ms: 9, ttl_ms: 9, record }
+    }
+
+    fn found(claim: Option<u128>, look: &KeyStatus) -> Target {
+        target(look, claim.map(ClaimId::from_bits))
+    }
+
+    #[test]
+    fn a_named_claim_is_the_only_target() {
+        let foreign = Foreign { kind: "hash".into(), what: "a hash".into(), value: vec![], left: None, seen: vec![] };
+        let free = KeyStatus::default();
+        let held = KeyStatus { holders: vec![entry(1)], queue: vec![entry(2)], ..KeyStatus::default() };
+        let foreign_held = KeyStatus { foreign: Some(foreign.clone()), queue: vec![entry(2)], ..KeyStatus::default() };
+        assert_eq!(found(None, &free), Target::Nothing);
+        assert_eq!(found(Some(1), &free), Target::Nothing);
+        assert_eq!(found(None, &held), Target::Holders(vec![entry(1)]));
+        assert_eq!(found(Some(1), &held), Target::Holders(vec![entry(1)]));
+        assert_eq!(found(Some(2), &held), Target::Waiter(entry(2)));
+        assert_eq!(found(Some(3), &held), Target::Another);
+        assert_eq!(found(None, &foreign_held), Target::Foreign(foreign));
+        assert_eq!(found(Some(1), &foreign_held), Target::Another);
+        assert_eq!(found(Some(2), &foreign_held), Target::Waiter(entry(2)));
+    }
+}

@@ -1,0 +1,60 @@
+//! `rlock renew`: extends the leases of claims that `acquire` printed.
+
+use std::slice;
+use std::time::Duration;
+
+use super::acquired::Acquired;
+use super::client::Client;
+use crate::claim::{Op, OpResult, RenewRequest, RenewResult};
+use crate::clock::{BootInstant, ms};
+use crate::exit::{Exit, ExitKind};
+use crate::history::MOST_ENTRIES;
+use crate::lock::claim_file::ClaimFile;
+use crate::lock::inherited::ClaimList;
+use crate::report::ClaimNotice;
+use crate::settings::Settings;
+use crate::timing;
+
+/// Renews each claim for `ttl`, or for its own ttl. Restores nothing. Exits with the highest code of any claim: 79 if it
+/// no longer holds.
+pub fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duration>) -> anyhow::Result<Exit> {
+    let mut client = Client::open(settings)?;
+    let (acquired, mut worst) = Acquired::among(claims, "renew", &mut client)?;
+    for claim in &acquired {
+        let code = claim.renew(&mut client, ttl).or_else(|error| client.failed("renew", claim.key, error))?;
+        worst = worst.max(code.number());
+    }
+    Ok(Exit::Code(worst))
+}
+
+impl Acquired<'_> {
+    fn renew(&self, client: &mut Client<'_>, ttl: Option<Duration>) -> anyhow::Result<ExitKind> {
+        let Self { id, key, .. } = *self;
+        let look = client.look(key)?;
+        let renewal = self.entry(&look).map(|held| {
+            let ttl_ms = ttl.map_or(held.ttl_ms, ms);
+            Op::Renew(RenewRequest {
+                id,
+                limit: held.limit,
+                ttl_ms,
+                process: false,
+                number: None,
+                record: String::new(),
+            })
+        });
+        let said = renewal.map(|renewal| client.obey(key, &renewal)).transpose()?;
+        if matches!(said, Some(OpResult::Renew(RenewResult::Renewed { .. }))) {
+            self.gate.iter().for_each(ClaimFile::touch);
+            return Ok(ExitKind::Ok);
+        }
+        // Without the log, the line is only less specific.
+        let logs = client.store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);
+        let why = match logs.iter().flatten().find_map(|log| log.revocation(id)) {
+            None if said != Some(OpResult::Renew(RenewResult::Condemned)) => {
+                ClaimNotice::NotRenewed { store: &client.store.name() }
+            }
+            revocation => ClaimNotice::Condemned(revocation),
+        };
+        Ok(self.say(client, why, ExitKind::Lost))
+    }
+}

@@ -1,0 +1,120 @@
+//! Finds keys and reads their logs, with a progress line if that takes long.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::client::{Client, catch_sigint};
+use crate::clock::BootInstant;
+use crate::exit::ExitKind;
+use crate::history::History;
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::report::{Logger, Notice};
+use crate::store::{KeyStatus, SearchEvent, Store, StoreResult};
+use crate::sys;
+
+/// A search that finishes sooner shows no progress line.
+const PROGRESS_AFTER: Duration = Duration::from_millis(500);
+const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+/// How many logs one request reads: the most that [`Store::history`] takes.
+const LOGS: usize = 16;
+
+/// The progress line.
+struct Meter {
+    voice: Logger,
+    cancel: Cancel,
+    redraw_at: BootInstant,
+    is_drawn: bool,
+}
+
+impl Meter {
+    /// Returns false after Ctrl-C.
+    fn show(&mut self, notice: &Notice<'_>) -> bool {
+        if BootInstant::now() >= self.redraw_at && self.voice.can_be_live() {
+            if !self.is_drawn {
+                // Ctrl-C must now erase the line. If the handler cannot be installed, the line just stays.
+                let _ = catch_sigint(&self.cancel);
+            }
+            (self.redraw_at, self.is_drawn) = (BootInstant::now() + PROGRESS_EVERY, true);
+            self.voice.live(notice);
+        }
+        !(self.is_drawn && self.cancel.is_fired())
+    }
+}
+
+/// A search for the keys that match a glob.
+pub(super) struct KeySearch<'a, 'b> {
+    client: &'a mut Client<'b>,
+    pattern: Option<&'a str>,
+    meter: Meter,
+}
+
+/// Runs `work`, then removes the progress line.
+pub(super) fn search<'a, 'b, T>(
+    client: &'a mut Client<'b>,
+    pattern: Option<&'a str>,
+    work: impl FnOnce(&mut KeySearch<'a, 'b>) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let (voice, cancel) = (client.voice.clone(), client.cancel.clone());
+    let meter = Meter { voice, cancel, redraw_at: BootInstant::now() + PROGRESS_AFTER, is_drawn: false };
+    let mut search = KeySearch { client, pattern, meter };
+    let done = work(&mut search);
+    if search.meter.is_drawn {
+        search.meter.voice.finish(PROGRESS_AFTER);
+        // Restore the default action, so that Ctrl-C works while a pager blocks our output.
+        sys::set_disposition(libc::SIGINT, false)
+            .map_err(|e| ExitKind::Os.error(format!("cannot reset SIGINT: {e}")))?;
+        anyhow::ensure!(!search.meter.cancel.is_fired(), ExitKind::Interrupted.error("interrupted"));
+    }
+    done
+}
+
+impl KeySearch<'_, '_> {
+    /// The keys that have a holder or a waiter.
+    pub(super) fn held(&mut self) -> anyhow::Result<BTreeMap<Key, KeyStatus>> {
+        let pattern = self.pattern;
+        self.find(|store, step, each| store.search(pattern, step, each))
+    }
+
+    /// Calls `each` with the `newest` entries of every log, in the order of the keys. Skips those that this user may
+    /// not read, unless that is all of them.
+    pub(super) fn logs(&mut self, newest: usize, mut each: impl FnMut(&Key, History)) -> anyhow::Result<()> {
+        let pattern = self.pattern;
+        let keys: Vec<Key> =
+            self.find(|store, step, each| store.search_logs(pattern, step, each))?.into_keys().collect();
+        let (mut batches, mut read, mut refusal) = (keys.chunks(LOGS).rev().collect::<Vec<_>>(), 0, None);
+        while let Some(batch) =
+            batches.pop().filter(|_| self.meter.show(&Notice::ReadingLogs { read, all: keys.len() }))
+        {
+            match self.client.request(|store, by| store.history(batch, newest, by)) {
+                Ok(logs) => {
+                    read += batch.len();
+                    batch.iter().zip(logs).for_each(|(key, log)| each(key, log));
+                }
+                Err(error) if ExitKind::of(&error) != ExitKind::Refused => return Err(error),
+                Err(_) if batch.len() > 1 => batches.extend(batch.chunks(1).rev()),
+                Err(error) => refusal = Some(error),
+            }
+        }
+        refusal.filter(|_| read == 0).map_or(Ok(()), Err)
+    }
+
+    fn find(
+        &mut self,
+        send: impl Fn(&mut dyn Store, Duration, &mut dyn FnMut(SearchEvent) -> bool) -> StoreResult<()>,
+    ) -> anyhow::Result<BTreeMap<Key, KeyStatus>> {
+        // A map, because a store may return a key twice and a failed search starts over.
+        let mut found = BTreeMap::new();
+        let mut visit = |find| match find {
+            SearchEvent::Key(listed) => {
+                found.insert(listed.key, listed.look);
+                true
+            }
+            SearchEvent::Searched(searched, all) => {
+                self.meter.show(&Notice::Searching { searched, all, found: found.len() })
+            }
+        };
+        self.client.request(|store, by| send(store, by.left(), &mut visit))?;
+        Ok(found)
+    }
+}

@@ -1,0 +1,200 @@
+//! `rlock stats`: how the runs in each key's log ended, and how long they held and waited.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::client::Client;
+use super::search::search;
+use crate::clock::ms;
+use crate::exit::{Exit, ExitKind};
+use crate::history::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
+use crate::report::{Screen, aligned};
+use crate::settings::Settings;
+use crate::text::{columns, instant, short_ms, shown};
+
+/// The width of the bar, in columns.
+const BAR: u64 = 10;
+
+#[derive(Serialize)]
+struct StatsView {
+    /// The format version.
+    v: u8,
+    /// The key.
+    key: String,
+    /// When the data begins.
+    from_at: String,
+    /// The time since then.
+    span_ms: u64,
+    /// How many earlier runs the bounds of the log have removed; 0 if the log reaches back beyond --since.
+    cut_off: u64,
+    /// The number of runs, which is the sum of the next six.
+    runs: usize,
+    /// Those whose command exited with 0.
+    succeeded: usize,
+    /// Those whose command failed, or that ended in an error or a signal.
+    failed: usize,
+    /// Those that did not obtain the lock.
+    busy: usize,
+    /// Those that lost their lease or were killed.
+    lost: usize,
+    /// Those that force-release stopped.
+    force_released: usize,
+    /// Those that were released without an exit code, as after acquire.
+    released: usize,
+    /// When a run last succeeded, even if that was before the data begins.
+    last_success_at: Option<String>,
+    /// The time since then.
+    last_success_age_ms: Option<u64>,
+    /// How long the runs held the key: `p50_ms`, `p90_ms` and `max_ms`.
+    held: Option<SpreadView>,
+    /// How long they waited, likewise.
+    waited: Option<SpreadView>,
+    /// For how long at least one of them held the key.
+    held_total_ms: u64,
+    /// That as a part of `span_ms`, from 0 to 1.
+    held_share: f64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[expect(clippy::struct_field_names, reason = "JSON names end in their unit")]
+struct SpreadView {
+    p50_ms: u64,
+    p90_ms: u64,
+    max_ms: u64,
+}
+
+/// Prints a line for each key that has a log and matches `pattern`, sorted by key.
+pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>) -> anyhow::Result<Exit> {
+    let (mut client, mut views) = (Client::open(settings)?, Vec::new());
+    search(&mut client, pattern, |search| {
+        search.logs(MOST_ENTRIES, |key, log| views.push(StatsView::new(key.as_str(), &log, since)))
+    })?;
+    if views.is_empty() {
+        client.note_default_store();
+    } else {
+        client.print(&views, || table(&views, Screen::is_available().then(|| Screen::size().0)))?;
+    }
+    Ok(ExitKind::Ok.exit())
+}
+
+/// On a terminal of `width` columns there is a bar, and a table that would wrap is split into counts and times.
+fn table(views: &[StatsView], width: Option<usize>) -> String {
+    let counts = ["KEY", "RUNS", "OK", "FAILED", "BUSY", "LOST", "FORCED", "RELEASED", "CUT", "LAST OK"];
+    let times = ["HELD p50/p90/max", "WAITED p50/p90/max", "OVER", "SHARE"];
+    let mut rows = vec![counts.into_iter().chain(times).map(Into::into).collect()];
+    rows.extend(views.iter().map(|view| view.row(width.is_some())));
+    let whole = aligned(&rows);
+    if width.is_none_or(|width| whole.lines().all(|line| columns(line) <= width)) {
+        return whole;
+    }
+    let second: Vec<_> = rows.iter_mut().map(|row| [row[..1].to_vec(), row.split_off(counts.len())].concat()).collect();
+    aligned(&rows) + "\n" + &aligned(&second)
+}
+
+impl StatsView {
+    fn new(key: &str, log: &History, since: Option<Duration>) -> Self {
+        let since_ms = since.map_or(0, |since| log.now_ms.saturating_sub(ms(since)));
+        let oldest_ms = log.entries.first().map_or(log.now_ms, |entry| entry.at_ms);
+        let from_ms = oldest_ms.max(since_ms);
+        let runs: Vec<_> =
+            log.entries.iter().filter(|entry| entry.result.is_some() && entry.at_ms >= since_ms).collect();
+        let count = |result| runs.iter().filter(|run| run.result == Some(result)).count();
+        let (span_ms, held_total_ms) = (log.now_ms.saturating_sub(from_ms), held_ms(&log.entries, from_ms, log.now_ms));
+        Self {
+            v: 1,
+            key: key.into(),
+            from_at: instant(from_ms),
+            span_ms,
+            cut_off: if oldest_ms < since_ms { 0 } else { log.cut_off() },
+            runs: runs.len(),
+            succeeded: count(RunResult::Succeeded),
+            failed: count(RunResult::Failed),
+            busy: count(RunResult::Busy),
+            lost: count(RunResult::Lost),
+            force_released: count(RunResult::ForceReleased),
+            released: count(RunResult::Released),
+            last_success_at: log.totals.last_success_ms.map(instant),
+            last_success_age_ms: log.last_success_age_ms(),
+            held: spread(runs.iter().filter_map(|run| run.held_ms).collect()),
+            waited: spread(runs.iter().filter_map(|run| run.waited_ms).collect()),
+            held_total_ms,
+            held_share: Duration::from_millis(held_total_ms).div_duration_f64(Duration::from_millis(span_ms.max(1))),
+        }
+    }
+
+    fn row(&self, has_bar: bool) -> Vec<String> {
+        let mut row = vec![shown(&self.key, 120)];
+        let counts = [self.runs, self.succeeded, self.failed, self.busy, self.lost, self.force_released, self.released];
+        row.extend(counts.map(|count| count.to_string()));
+        row.push(self.cut_off.to_string());
+        row.push(self.last_success_age_ms.map_or("-".into(), |age| short_ms(age) + " ago"));
+        let three = |it: SpreadView| [it.p50_ms, it.p90_ms, it.max_ms].map(short_ms).join("/");
+        row.extend([self.held, self.waited].map(|spread| spread.map_or("-".into(), three)));
+        row.extend([short_ms(self.span_ms), format!("{:.0}%", self.held_share * 100.0)]);
+        // A cell is filled if its middle is.
+        let halves = self.held_total_ms.saturating_mul(2 * BAR) / self.span_ms.max(1);
+        row.extend(has_bar.then(|| (0..BAR).map(|cell| if 2 * cell < halves { '█' } else { '·' }).collect()));
+        row
+    }
+}
+
+/// Percentiles by nearest rank.
+fn spread(mut all: Vec<u64>) -> Option<SpreadView> {
+    all.sort_unstable();
+    let at = |percent: usize| all.get((all.len() * percent).div_ceil(100).checked_sub(1)?).copied();
+    Some(SpreadView { p50_ms: at(50)?, p90_ms: at(90)?, max_ms: at(100)? })
+}
+
+/// The length of the union of all holds that have ended, between two instants.
+fn held_ms(entries: &[LogEntry], from_ms: u64, to_ms: u64) -> u64 {
+    let (mut grants, mut holds) = (HashMap::new(), Vec::new());
+    for entry in entries {
+        if entry.event == LogEvent::Acquired {
+            grants.insert(entry.id, entry.at_ms);
+        } else if let Some(held_ms) =
+            entry.held_ms.filter(|_| entry.result.is_some() || entry.event == LogEvent::Released)
+        {
+            // A loss is logged when it is noticed, so the grant says better when the hold began.
+            let start = grants.get(&entry.id).copied().unwrap_or(entry.at_ms.saturating_sub(held_ms));
+            holds.push((start, start.saturating_add(held_ms).min(to_ms)));
+        }
+    }
+    holds.sort_unstable();
+    let (mut sum, mut covered) = (0, from_ms);
+    for (start, end) in holds {
+        sum += end.saturating_sub(start.max(covered));
+        covered = covered.max(end);
+    }
+    sum
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_are_values_that_occurred() {
+        assert_eq!(spread(vec![]), None);
+        assert_eq!(spread(vec![7]), Some(SpreadView { p50_ms: 7, p90_ms: 7, max_ms: 7 }));
+        assert_eq!(spread((1..=20).rev().collect()), Some(SpreadView { p50_ms: 10, p90_ms: 18, max_ms: 20 }));
+    }
+
+    #[test]
+    fn overlapping_holds_count_once_and_only_within_the_span() {
+        let run = |(start, at_ms): (u64, u64)| LogEntry {
+            at_ms,
+            held_ms: Some(at_ms - start),
+            ..LogEntry::finished(ExitKind::Ok, 0)
+        };
+        let entries = [(0, 50), (90, 120), (110, 130), (115, 125), (170, 190)].map(run).into();
+        let view = StatsView::new(
+            "k",
+            &History { entries, now_ms: 200, ..History::default() },
+            Some(Duration::from_millis(100)),
+        );
+        assert_eq!((view.runs, view.span_ms, view.held_total_ms), (4, 100, 30 + 20));
+        assert_eq!(view.row(true)[13..], ["50%", "█████·····"]);
+    }
+}

@@ -1,0 +1,182 @@
+//! `list --watch` and `inspect --watch`: a screen that is redrawn, or a line per change.
+//!
+//! A thread reads the store, so that a resize or a signal never waits for it.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::Duration;
+use std::{io, mem, thread};
+
+use anyhow::Context as _;
+use nix::poll::PollFlags;
+use serde::Serialize;
+
+use super::client::Client;
+use super::list::table;
+use super::paused::paused;
+use crate::clock::{BootInstant, wall_ms};
+use crate::exit::{Error, Exit, ExitKind};
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::net::poll::{self, Woken};
+use crate::report::{KeyView, Notice, Screen, and_more};
+use crate::settings::{Settings, Watched};
+use crate::signal::{self, Signals};
+use crate::store::{KeyStatus, SearchEvent, Store, StoreResult};
+use crate::text::{escape, instant, local_time, shown};
+use crate::timing;
+
+const EVERY: Duration = Duration::from_secs(1);
+
+type KeyViews = BTreeMap<Key, KeyView>;
+
+#[derive(Serialize)]
+struct ChangeView<'a> {
+    #[serde(flatten)]
+    key: &'a KeyView,
+    seen_at: String,
+}
+
+/// Runs until a signal, a closed pipe, or an error that no retry can cure.
+pub fn watch(settings: &Settings, watched: &Watched) -> anyhow::Result<Exit> {
+    // Before any thread starts, so that all inherit the mask.
+    let signals = (Screen::is_available() && !settings.output.json).then(Signals::block_all).transpose()?;
+    let client = Client::open(settings)?;
+    client.note_default_store();
+    client.flush();
+    let feed = Feed::start(&client, watched.clone())
+        .context(ExitKind::Os.error("cannot start a thread (see ulimit -u and -n)"))?;
+    match signals {
+        Some(signals) => redraw(&client, &feed, &signals, watched),
+        None => print_changes(&client, &feed),
+    }
+}
+
+/// The readings of the store, and the descriptor that announces one.
+struct Feed {
+    readings: Receiver<StoreResult<KeyViews>>,
+    notifier: Cancel,
+}
+
+impl Feed {
+    fn start(client: &Client<'_>, watched: Watched) -> io::Result<Self> {
+        // Bounded, or readings would pile up while a pager blocks the output.
+        let ((sender, readings), notifier) = (sync_channel(1), Cancel::new()?);
+        let feed = Self { readings, notifier: notifier.clone() };
+        let (mut store, timeout) = (client.settings.open(&client.cancel), client.settings.timeout);
+        let mut step = timing::LONGEST_TRY;
+        thread::Builder::new().name("watch".into()).spawn(move || {
+            loop {
+                let began = BootInstant::now();
+                let reading = read(store.as_mut(), &watched, step.min(timeout));
+                step = if reading.is_ok() { timing::LONGEST_TRY } else { timing::backoff(step, timeout) };
+                // A long search takes at most half of the server's time.
+                let took = if reading.is_ok() { BootInstant::now().since(began) } else { Duration::ZERO };
+                let Ok(()) = sender.send(reading) else { return };
+                notifier.fire();
+                thread::sleep(EVERY.saturating_sub(took).max(took));
+            }
+        })?;
+        Ok(feed)
+    }
+
+    /// The latest reading, if there is a new one.
+    fn take(&self) -> Result<Option<StoreResult<KeyViews>>, Error> {
+        self.notifier.clear();
+        match self.readings.try_iter().last() {
+            Some(Err(error)) if !error.is_transient() => Err(error.into()),
+            reading => Ok(reading),
+        }
+    }
+}
+
+fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> StoreResult<KeyViews> {
+    let (mut views, name) = (KeyViews::new(), store.name());
+    match watched {
+        Watched::Keys(keys) => {
+            for key in keys {
+                let look = store.look(key, BootInstant::now() + step)?;
+                let mut view = KeyView::new(key.as_str(), &name, &look);
+                view.paused = paused(store, key, &look);
+                views.insert(key.clone(), view);
+            }
+        }
+        Watched::Matching(pattern) => store.search(pattern.as_deref(), step, &mut |find| {
+            if let SearchEvent::Key(listed) = find {
+                views.insert(listed.key.clone(), KeyView::new(listed.key.as_str(), &name, &listed.look));
+            }
+            true
+        })?,
+    }
+    Ok(views)
+}
+
+fn redraw(client: &Client<'_>, feed: &Feed, signals: &Signals, watched: &Watched) -> anyhow::Result<Exit> {
+    let (mut screen, store) = (Screen::default(), escape(&client.store.name()));
+    let (mut title, mut trouble, mut body) = (format!("reading {store}"), String::new(), String::new());
+    loop {
+        screen.draw(&format!("{title}\n{trouble}\n{body}"))?;
+        poll::wait(&[(signals, PollFlags::POLLIN)], &feed.notifier, BootInstant::now() + EVERY);
+        while let Some(received) = signals.read() {
+            if signal::is_job_control(received.signal) {
+                drop(mem::take(&mut screen));
+                signal::stop_self(received.signal);
+            } else if signal::is_deadly(received.signal) {
+                return Ok(Exit::Signal(received.signal));
+            }
+        }
+        match feed.take()? {
+            Some(Ok(views)) => {
+                let views: Vec<_> = views.into_values().collect();
+                let held = views.iter().filter(|view| !view.free).count();
+                (title, trouble) = (format!("{}  {held} held in {store}", local_time(wall_ms())), String::new());
+                body = match watched {
+                    Watched::Keys(_) => views.iter().map(KeyView::block).collect::<Vec<_>>().join("\n"),
+                    Watched::Matching(_) => table(&views),
+                };
+            }
+            Some(Err(error)) => trouble = escape(&Notice::WatchStale(&error).to_string()),
+            None => {}
+        }
+    }
+}
+
+fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
+    let (mut known, mut is_stale) = (KeyViews::new(), false);
+    // With no events requested, stdout is ready only once its reader has gone.
+    while poll::wait(&[(&io::stdout(), PollFlags::empty())], &feed.notifier, BootInstant::now() + EVERY) != Woken::Ready
+    {
+        let Some(reading) = feed.take()? else { continue };
+        if mem::replace(&mut is_stale, reading.is_err()) != reading.is_err() {
+            client.voice.say(&reading.as_ref().err().map_or(Notice::WatchResumed, Notice::WatchStale));
+        }
+        let Ok(latest) = reading else { continue };
+        let (free, now_ms) = (KeyStatus::default(), wall_ms());
+        let gone = known.keys().filter(|key| !latest.contains_key(key)).map(|key| client.view(key, &free));
+        let changed = latest.iter().filter(|(key, view)| known.get(key).map(essence) != Some(essence(view)));
+        let views: Vec<_> = gone.chain(changed.map(|(_, view)| view.clone())).collect();
+        let json = views.iter().map(|key| ChangeView { key, seen_at: instant(now_ms) });
+        client.print(json, || views.iter().map(|view| line(view, now_ms)).collect())?;
+        known = latest;
+    }
+    Ok(ExitKind::Ok.exit())
+}
+
+/// What counts as a change: not the passing of time, and not a renewal.
+fn essence(view: &KeyView) -> impl PartialEq {
+    let holders: Vec<_> = view.holders.iter().map(|holder| (holder.claim, holder.condemned)).collect();
+    let waiters: Vec<_> = view.queue.iter().map(|waiter| waiter.claim).collect();
+    let paused: Vec<_> = view.paused.iter().map(|run| run.claim).collect();
+    (holders, waiters, paused, view.waiting(), view.foreign.as_ref().map(|foreign| &foreign.value))
+}
+
+fn line(view: &KeyView, now_ms: u64) -> String {
+    let state = match (&view.holders[..], &view.foreign) {
+        ([first, more @ ..], _) => format!("held by {}{}", first.line(), and_more(more.len())),
+        ([], Some(foreign)) => format!("held by {}", foreign.line),
+        ([], None) => "free".into(),
+    };
+    let counted = |count, what| if count == 0 { String::new() } else { format!("; {count} {what}") };
+    let others = counted(view.waiting(), "waiting") + &counted(view.paused.len(), "paused");
+    format!("{}  {}  {state}{others}\n", local_time(now_ms), shown(&view.key, 120))
+}

@@ -1,0 +1,303 @@
+//! A real store and a working directory to run rlock in.
+
+use std::cell::RefCell;
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
+use rlock::claim::{Entry, Limit};
+use rlock::clock::BootInstant;
+use rlock::key::Key;
+use rlock::store::{Capabilities, KeyStatus, Requirement, SearchEvent, Store};
+use serde_json::Value;
+
+use crate::{Cmd, PATIENCE, Running, binary, json_lines, open, rlock, until};
+
+/// Ends a test that is about something which the store says it cannot do. `tests/deployments.sh` lists these.
+#[macro_export]
+macro_rules! needs {
+    ($capability:expr) => {
+        if !$capability {
+            let test = std::thread::current();
+            return println!("does not apply: {} needs {}", test.name().unwrap_or_default(), stringify!($capability));
+        }
+    };
+}
+
+/// Where locks are kept in a test.
+pub trait Place {
+    /// Whether a key is free as soon as rlock and its keeper die, rather than when the lease expires.
+    const DETECTS_DEATH: bool;
+
+    fn start() -> Self;
+    fn url(&self) -> String;
+
+    /// The process of the place's only server, if no other test uses it.
+    fn own_server(&self) -> Option<u32> {
+        None
+    }
+
+    /// A client for each Redis server that keeps the key `job`.
+    fn redis_clients(&self) -> Vec<redis::Client> {
+        Vec::new()
+    }
+
+    /// Gives `job` to a later rlock for at least `ms`, or without end. Returns a function that reads what is stored.
+    fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
+        panic!("{} cannot hold a key for {ms:?} ms in a higher layout", self.url());
+    }
+
+    /// Waits until exactly `count` claims wait for `key`, in a store that has no queue to show them in.
+    fn await_contenders(&self, key: &str, count: usize) {
+        panic!("{} cannot tell whether {count} wait for {key}", self.url());
+    }
+}
+
+/// A directory.
+pub struct Directory(tempfile::TempDir);
+
+impl Directory {
+    pub fn path(&self) -> PathBuf {
+        self.0.path().join("locks")
+    }
+}
+
+impl Place for Directory {
+    const DETECTS_DEATH: bool = true;
+
+    fn start() -> Self {
+        let directory = Self(tempfile::tempdir().unwrap());
+        crate::group::deploy(&directory.path());
+        directory
+    }
+
+    fn url(&self) -> String {
+        format!("local:{}", self.path().display())
+    }
+
+    fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
+        let folder = self.path().join("keys/job");
+        crate::record::write_later(&folder, ms);
+        Box::new(move || ["a", "b"].map(|name| std::fs::read(folder.join(name)).unwrap()).concat())
+    }
+}
+
+/// A store, and a working directory for the commands that run under its locks.
+pub struct Fixture<P> {
+    pub place: P,
+    pub dir: tempfile::TempDir,
+    store: RefCell<Box<dyn Store>>,
+}
+
+impl<P: Place> Fixture<P> {
+    pub fn new() -> Self {
+        Self::at(P::start())
+    }
+
+    pub fn at(place: P) -> Self {
+        let store = RefCell::new(open(&place.url()).0);
+        Self { place, dir: crate::group::working_directory(), store }
+    }
+
+    pub fn url(&self) -> String {
+        self.place.url()
+    }
+
+    /// The store's name in messages.
+    pub fn name(&self) -> String {
+        self.store.borrow().name()
+    }
+
+    pub fn can(&self) -> Capabilities {
+        self.store.borrow().can()
+    }
+
+    /// Whether the store grants claims with this limit.
+    pub fn grants(&self, limit: Limit) -> bool {
+        let can = self.can();
+        can.refusal(Requirement::Claim { limit, ttl: can.least_ttl, detached: false, replicas: 0 }).is_none()
+    }
+
+    /// Whether the store grants what `-x`, `-s` or `--permits=N` asks for.
+    pub fn takes(&self, option: &str) -> bool {
+        let permits = option.strip_prefix("--permits=").map(|count| count.parse().unwrap());
+        self.grants(Limit::of(permits.unwrap_or(u32::from(option != "-s"))))
+    }
+
+    /// Zero for a store that is not a quorum.
+    pub fn quorum_size(&self) -> u64 {
+        self.look("job").servers.len() as u64
+    }
+
+    pub fn keeps_log(&self) -> bool {
+        crate::keeps_log(self.store.borrow_mut().as_mut())
+    }
+
+    pub fn has_permits(&self) -> bool {
+        self.grants(Limit::of(2))
+    }
+
+    pub fn detects_death() -> bool {
+        P::DETECTS_DEATH
+    }
+
+    /// A file in the stage's directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Writes a file that nobody else may read.
+    pub fn secret(&self, name: &str, text: &str) {
+        let path = self.path(name);
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+    }
+
+    /// `rlock` with these arguments, on the stage's store and in its directory.
+    pub fn rlock<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Cmd {
+        self.starter().rlock(args)
+    }
+
+    /// `rlock run -k KEY` with these arguments.
+    pub fn run(&self, key: &str, args: &[&str]) -> Cmd {
+        self.starter().run(key, args)
+    }
+
+    /// Another program in the same environment; it can start rlock as `"$R"`.
+    pub fn through(&self, program: &str, words: &[&str]) -> Cmd {
+        let mut command = self.rlock(["run"]).sibling(program).env("R", binary());
+        command.0.args(words);
+        command
+    }
+
+    /// Starts a run and waits until `key` is held.
+    pub fn holder(&self, key: &str, args: &[&str]) -> Running {
+        let run = self.run(key, args).start();
+        self.held(key);
+        run
+    }
+
+    /// A holder of `job` whose command reads the FIFO `go`, so that it exits on [`Fixture::go`].
+    pub fn holder_until_go(&self, options: &[&str]) -> Running {
+        self.fifo("go");
+        self.holder("job", &[options, &["--", "sh", "-c", "read x < go"]].concat())
+    }
+
+    /// Starts a run and waits until the queue of `key` has `position` entries.
+    pub fn waiter(&self, key: &str, position: usize, args: &[&str]) -> Running {
+        let run = self.run(key, args).start();
+        self.waiting(key, position);
+        run
+    }
+
+    /// Unblocks the command that waits for `go`.
+    pub fn go(&self) {
+        self.write("go", "x\n");
+    }
+
+    pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.path(name), content).unwrap();
+    }
+
+    /// Creates a FIFO unless it exists.
+    pub fn fifo(&self, name: &str) {
+        if !self.path(name).exists() {
+            mkfifo(&self.path(name), Mode::S_IRWXU | Mode::S_IRWXG).unwrap();
+        }
+    }
+
+    /// The first line that `--report report` wrote.
+    pub fn report(&self) -> Value {
+        self.reports("report").remove(0)
+    }
+
+    pub fn reports(&self, name: &str) -> Vec<Value> {
+        json_lines(&fs::read_to_string(self.path(name)).unwrap_or_default())
+    }
+
+    /// Waits until `key` is free.
+    #[track_caller]
+    pub fn freed(&self, key: &str) {
+        until(&format!("{key} is free"), || !self.is_held(key));
+    }
+
+    /// A handle with which other threads can start rlock here.
+    pub fn starter(&self) -> Starter {
+        Starter { url: self.url(), dir: self.dir.path().to_owned() }
+    }
+
+    /// Waits until a command has written `name`; returns the content without the final newline.
+    pub fn written(&self, name: &str) -> String {
+        let path = self.path(name);
+        until(&format!("{name} is written"), || {
+            let text = fs::read_to_string(&path).ok()?;
+            text.ends_with('\n').then(|| text.trim_end().to_owned())
+        })
+    }
+
+    /// The lines that commands have written to `name` so far.
+    pub fn lines(&self, name: &str) -> Vec<String> {
+        fs::read_to_string(self.path(name)).unwrap_or_default().lines().map(str::to_owned).collect()
+    }
+
+    /// The state of `key` in the store.
+    pub fn look(&self, key: &str) -> KeyStatus {
+        self.store.borrow_mut().look(&Key::parse(key).unwrap(), BootInstant::now() + PATIENCE).unwrap()
+    }
+
+    /// The keys that somebody holds or waits for.
+    pub fn keys(&self) -> Vec<String> {
+        let mut keys = Vec::new();
+        let listed = self.store.borrow_mut().search(None, PATIENCE, &mut |find| {
+            keys.extend(if let SearchEvent::Key(listed) = find { Some(listed.key.to_string()) } else { None });
+            true
+        });
+        listed.unwrap();
+        keys
+    }
+
+    pub fn is_held(&self, key: &str) -> bool {
+        !self.look(key).is_free()
+    }
+
+    /// Waits until `key` is held by a claim, and returns it.
+    pub fn held(&self, key: &str) -> Entry {
+        until(&format!("{key} is held"), || self.look(key).holders.into_iter().next())
+    }
+
+    /// The time left on the lease of `key`.
+    pub fn left(&self, key: &str) -> Duration {
+        let (held, now_ms) = (self.held(key), self.look(key).now_ms);
+        Duration::from_millis(held.until_ms.saturating_sub(now_ms))
+    }
+
+    /// Waits until `key` has exactly `count` waiters.
+    pub fn waiting(&self, key: &str, count: usize) {
+        if !self.can().ordered {
+            return self.place.await_contenders(key, count);
+        }
+        until(&format!("{count} wait for {key}"), || self.look(key).queue.len() == count);
+    }
+}
+
+/// A store's URL and a directory.
+pub struct Starter {
+    url: String,
+    dir: PathBuf,
+}
+
+impl Starter {
+    fn rlock<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Cmd {
+        let mut command = rlock(args);
+        command.0.env("RLOCK_URL", &self.url).current_dir(&self.dir);
+        crate::group::assign(command, &self.url)
+    }
+
+    pub fn run(&self, key: &str, args: &[&str]) -> Cmd {
+        self.rlock(["run", "-k", key].iter().chain(args))
+    }
+}
