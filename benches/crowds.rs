@@ -128,7 +128,8 @@ impl Crowd {
     }
 
     fn cost<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Cost {
-        let (commands, cpu) = (self.commands(), self.cpu());
+        let commands = self.commands();
+        let cpu = self.cpu();
         work(self);
         // The first INFO is a command too.
         (self.cpu().saturating_sub(cpu), self.commands().zip(commands).map(|(after, before)| after - before - 1))
@@ -179,16 +180,21 @@ fn fleet(options: &[&str]) -> Option<[String; 4]> {
     let stage = Fixture::<Redis>::new();
     let hosts: Vec<_> = (0..HOSTS).map(|_| Fixture::<Machine>::boot()).collect::<Option<_>>()?;
     let holder = stage.holder_until_go(&[]);
-    let (args, all) = ([options, &["-q", "--", "sleep", "0.02"]].concat(), HOSTS * WAITERS_PER_HOST);
-    let (mut runs, queued) = (Vec::new(), || stage.look("job").queue.len());
+    let args = [options, &["-q", "--", "sleep", "0.02"]].concat();
+    let all = HOSTS * WAITERS_PER_HOST;
+    let mut runs = Vec::new();
+    let queued = || stage.look("job").queue.len();
     while runs.len() < all {
         runs.extend(hosts.iter().map(|host| host.hosting(stage.run("job", &args)).start()));
         let at_home = || hosts.iter().map(|host| host.look("job").queue.len()).sum::<usize>();
         until("all are queued", || queued() + at_home() == runs.len());
     }
-    let (in_queue, before, began) = (queued(), requests(stage.server()), BootInstant::now());
+    let in_queue = queued();
+    let before = requests(stage.server());
+    let began = BootInstant::now();
     std::thread::sleep(2 * rlock::timing::LONGEST_REFRESH);
-    let (held, freed) = (requests(stage.server()), BootInstant::now());
+    let held = requests(stage.server());
+    let freed = BootInstant::now();
     stage.go();
     for run in runs.into_iter().chain([holder]) {
         run.done().code(0);

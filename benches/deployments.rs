@@ -21,8 +21,12 @@ fn main() {
 }
 
 fn deployments(runs: usize) {
-    let (plain, tls, sentinel, cluster) = (Server::start(), Tls::start(), Sentinel::start(), Cluster::start());
-    let (three, five) = (Quorum::<3>::start(), Quorum::<5>::start());
+    let plain = Server::start();
+    let tls = Tls::start();
+    let sentinel = Sentinel::start();
+    let cluster = Cluster::start();
+    let three = Quorum::<3>::start();
+    let five = Quorum::<5>::start();
     let names = ["one server", "TLS, client certificate", "Sentinel", "Cluster", "quorum of 3", "quorum of 5"];
     let urls = [plain.url(), tls.url(), sentinel.url(), cluster.url(), three.url(), five.url()];
     for url in &urls {

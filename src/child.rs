@@ -72,7 +72,8 @@ impl Program {
 
     /// The error for a fork or exec that failed with `errno`.
     pub fn not_started(&self, errno: i32) -> Error {
-        let (path, reason) = (self.path.display(), io::Error::from_raw_os_error(errno));
+        let path = self.path.display();
+        let reason = io::Error::from_raw_os_error(errno);
         match errno {
             libc::ENOENT => ExitKind::NotFound.error(format!(
                 "`{path}` cannot be run: it is gone, or the interpreter that its first line names does not exist"
@@ -154,7 +155,8 @@ mod tests {
     #[test]
     fn the_search_matches_execvp() {
         let dir = tempfile::tempdir().unwrap();
-        let (a, b) = (dir.path().join("a"), dir.path().join("b"));
+        let a = dir.path().join("a");
+        let b = dir.path().join("b");
         fs::create_dir_all(a.join("both")).unwrap();
         fs::create_dir(&b).unwrap();
         file(&a.join("plain"), 0o644);
@@ -189,7 +191,8 @@ mod tests {
     #[test]
     fn a_name_with_a_slash_is_not_searched() {
         let dir = tempfile::tempdir().unwrap();
-        let (plain, script) = (dir.path().join("plain"), dir.path().join("script"));
+        let plain = dir.path().join("plain");
+        let script = dir.path().join("script");
         file(&plain, 0o644);
         file(&script, 0o700);
         let look = |path: &Path| find_in(path.as_os_str(), "".as_ref());

@@ -129,7 +129,9 @@ pub fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli
 /// The fast path for a valid `rlock [OPTIONS] run …`. Errors and help are left to the full parser.
 fn parse_run(words: &[OsString]) -> Option<Cli> {
     let at = words.iter().skip(1).position(|word| word == "run")? + 1;
-    let (command, before, after) = (RunAlone::command(), &words[1..at], &words[at + 1..]);
+    let command = RunAlone::command();
+    let before = &words[1..at];
+    let after = &words[at + 1..];
     let names_url = |words: &[OsString]| words.iter().any(|word| word.as_encoded_bytes().starts_with(b"--url"));
     if !are_global(&command, before) || names_url(before) && names_url(after) {
         return None;
@@ -174,7 +176,8 @@ fn dashed(command: &clap::Command, words: &[OsString], error: &clap::Error, help
         _ => false,
     };
     let (option, word) = words.windows(2).find_map(|pair| {
-        let (option, word) = (pair[0].to_str()?, pair[1].to_string_lossy());
+        let option = pair[0].to_str()?;
+        let word = pair[1].to_string_lossy();
         let arg = wants_value(command, option)?;
         let has_dash = word.starts_with('-') && !matches!(&*word, "-" | "--");
         (has_dash && is_meant(arg, &word)).then(|| (spelling(arg), word))
@@ -268,10 +271,13 @@ mod tests {
 
     #[test]
     fn the_last_value_of_a_repeated_option_wins() {
-        let (command, mut count) = (Cli::command(), 0);
+        let command = Cli::command();
+        let mut count = 0;
         for sub in command.get_subcommands() {
             for arg in sub.get_arguments().chain(command.get_arguments()).filter(|arg| !arg.is_positional()) {
-                let (name, id, option) = (sub.get_name(), arg.get_id().as_str(), spelling(arg));
+                let name = sub.get_name();
+                let id = arg.get_id().as_str();
+                let option = spelling(arg);
                 let rest = match (name, id) {
                     (_, "help" | "version" | "keys" | "url" | "quiet") => continue,
                     ("run", "shell") | ("acquire", _) => "-k k",
@@ -338,7 +344,8 @@ mod tests {
 
     #[test]
     fn the_error_shows_how_to_pass_a_value_that_begins_with_a_dash() {
-        let (mut command, mut count) = (Cli::command(), 0);
+        let mut command = Cli::command();
+        let mut count = 0;
         command.build();
         for sub in command.get_subcommands().filter(|sub| sub.get_name() != "completions") {
             let name = sub.get_name();
@@ -398,7 +405,8 @@ mod tests {
     #[test]
     fn the_fast_path_agrees_with_the_full_parser() {
         let ids = |of: &clap::Command| of.get_arguments().map(|arg| arg.get_id().clone()).collect::<BTreeSet<_>>();
-        let (mut full, mut alone) = (Cli::command(), RunAlone::command());
+        let mut full = Cli::command();
+        let mut alone = RunAlone::command();
         full.build();
         alone.build();
         assert_eq!(ids(&alone), ids(full.find_subcommand("run").unwrap()));

@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn differences_never_go_below_zero() {
-        let (a, b) = (BootInstant::at(Duration::from_secs(5)), BootInstant::at(Duration::from_secs(7)));
+        let a = BootInstant::at(Duration::from_secs(5));
+        let b = BootInstant::at(Duration::from_secs(7));
         assert_eq!(b.since(a), Duration::from_secs(2));
         assert_eq!(a.since(b), Duration::ZERO);
         assert_eq!(a.before(Duration::from_secs(9)), BootInstant::at(Duration::ZERO));

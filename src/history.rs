@@ -135,7 +135,9 @@ pub struct LogEntry {
 impl LogEntry {
     /// An entry about `claim`, without durations.
     pub fn about(event: LogEvent, claim: &Entry) -> Self {
-        let (id, limit, token) = (Some(claim.id), Some(claim.limit), Some(claim.number));
+        let id = Some(claim.id);
+        let limit = Some(claim.limit);
+        let token = Some(claim.number);
         Self { event, id, limit, token, record: claim.record.clone(), ..Self::default() }
     }
 
@@ -189,7 +191,8 @@ impl Histogram {
         for (count, bound) in self.buckets.iter_mut().zip(BUCKETS_MS) {
             *count = count.saturating_add((ms <= bound).into());
         }
-        (self.count, self.sum_ms) = (self.count.saturating_add(1), self.sum_ms.saturating_add(ms));
+        self.count = self.count.saturating_add(1);
+        self.sum_ms = self.sum_ms.saturating_add(ms);
     }
 }
 
@@ -220,8 +223,10 @@ impl Totals {
     /// Takes an entry that has a result, as `store/redis/log.lua` does. `is_open`: the claim was granted, and this is the
     /// first news of its end. Returns the entry as it is to be logged, or `None` for a repeated note.
     pub fn add(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
-        let (id, result) = (entry.id?, entry.result?);
-        let (tag, is_finished) = (tag(id), entry.event == LogEvent::Finished);
+        let id = entry.id?;
+        let result = entry.result?;
+        let tag = tag(id);
+        let is_finished = entry.event == LogEvent::Finished;
         // A claim that was counted as lost is open again once it is restored.
         let is_open = is_open && !self.lost.contains(&tag);
         let remember = |list: &mut String| *list = tag.chars().chain(list.chars()).take(REMEMBERED).collect();

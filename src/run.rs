@@ -51,7 +51,9 @@ pub fn run_on(
     account.claims.clean_up();
     let report = &mut account.report;
     if let Some(error) = exit.as_ref().err().and_then(anyhow::Error::downcast_ref::<Error>) {
-        (report.outcome, report.code, report.why) = (error.code, error.code.number(), Some(error.to_string()));
+        report.outcome = error.code;
+        report.code = error.code.number();
+        report.why = Some(error.to_string());
         report.who = Owner::here(run);
     }
     if let Some(Err(error)) = file.map(|file| file.write(report)) {
@@ -59,7 +61,8 @@ pub fn run_on(
     }
     if let Some(path) = &run.metrics {
         let result = account.summarise(Exit::Code(account.report.code)).result;
-        let (target, text) = (path.clone(), metrics::of_run(&run.keys, &account.report, result));
+        let target = path.clone();
+        let text = metrics::of_run(&run.keys, &account.report, result);
         if let Err(error) = within(METRICS_TIMEOUT, move || metrics::replace(&target, &text)) {
             account.voice.say(&Notice::MetricsNotWritten(path, &error));
         }

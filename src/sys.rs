@@ -91,7 +91,8 @@ pub fn set_disposition(signal: i32, ignore: bool) -> io::Result<()> {
 /// real-time signals to a set, and musl's `sigaddset` rejects 34, the SIGRTMIN of a command that uses glibc.
 pub fn signal_set(bits: u64) -> SigSet {
     let mut set = MaybeUninit::<libc::sigset_t>::zeroed();
-    let (bits, words) = (bits & !(bit(32) | bit(33)), set.as_mut_ptr().cast::<c_ulong>());
+    let bits = bits & !(bit(32) | bit(33));
+    let words = set.as_mut_ptr().cast::<c_ulong>();
     // SAFETY: a set is an array of longs with at least 64 bits, one per signal, and every value is valid.
     unsafe {
         for at in (0..u64::BITS).filter(|at| bits >> at & 1 == 1) {
@@ -121,7 +122,8 @@ pub fn stop_thread(process: Pid, thread: Pid) {
 /// Attaches to `thread` as a debugger would: it does not run before [`unpin`], not even after SIGCONT, and is killed if we
 /// exit. Returns false if that is not permitted, or under a seccomp filter, which may kill the caller.
 pub fn pin(thread: Pid) -> bool {
-    let (thread, none) = (thread.as_raw(), ptr::null_mut::<libc::c_void>());
+    let thread = thread.as_raw();
+    let none = ptr::null_mut::<libc::c_void>();
     // SAFETY: none of these requests reads or writes memory.
     unsafe {
         !is_filtered()
@@ -210,7 +212,8 @@ pub fn set_file_lock(fd: RawFd, kind: i32) -> bool {
 /// Renames an entry of `folder`; fails with `EEXIST` instead of replacing `to`. nix has this call only for glibc.
 pub fn rename_new(folder: &OwnedFd, from: &str, to: &str) -> nix::Result<()> {
     let [Ok(from), Ok(to)] = [from, to].map(std::ffi::CString::new) else { return Err(Errno::EINVAL) };
-    let (fd, flags) = (folder.as_raw_fd(), libc::RENAME_NOREPLACE);
+    let fd = folder.as_raw_fd();
+    let flags = libc::RENAME_NOREPLACE;
     // SAFETY: the call only reads the two strings, which outlive it.
     Errno::result(unsafe { libc::syscall(libc::SYS_renameat2, fd, from.as_ptr(), fd, to.as_ptr(), flags) }).map(drop)
 }
@@ -355,7 +358,8 @@ unsafe fn close_range(first: c_uint, last: c_uint) {
 /// Zeroed words of memory, shared with all children forked from now on and never unmapped.
 pub fn shared_words<const N: usize>() -> io::Result<&'static [AtomicU64; N]> {
     let size = size_of::<[AtomicU64; N]>();
-    let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_ANONYMOUS);
+    let protection = libc::PROT_READ | libc::PROT_WRITE;
+    let flags = libc::MAP_SHARED | libc::MAP_ANONYMOUS;
     // SAFETY: a new anonymous mapping touches no memory that is in use.
     let page = unsafe { libc::mmap(ptr::null_mut(), size, protection, flags, -1, 0) };
     if page == libc::MAP_FAILED {

@@ -122,7 +122,8 @@ fn is_unseen(c: char) -> bool {
 
 /// Formats a duration in at most two units, rounding down: `300ms`, `3.3s`, `21s`, `2m10s`, `12m`, `1h2m`, `3d4h`.
 pub fn short(duration: Duration) -> String {
-    let (ms, s) = (duration.as_millis(), duration.as_secs());
+    let ms = duration.as_millis();
+    let s = duration.as_secs();
     let two = |big: u64, big_unit: &str, small: u64, small_unit: &str| {
         if small == 0 { format!("{big}{big_unit}") } else { format!("{big}{big_unit}{small}{small_unit}") }
     };
@@ -185,7 +186,8 @@ pub fn decode(text: &str) -> Option<String> {
 /// Describes leading or trailing whitespace, or any control character, as a phrase such as "ends in a tab".
 pub fn unseen(text: &str) -> Option<String> {
     let is_blank = |c: &char| c.is_whitespace() || c.is_control();
-    let (first, last) = (text.chars().next().filter(is_blank), text.chars().next_back().filter(is_blank));
+    let first = text.chars().next().filter(is_blank);
+    let last = text.chars().next_back().filter(is_blank);
     let ends = last.map(|c| format!("ends in {}", named(c)));
     ends.or_else(|| first.map(|c| format!("begins with {}", named(c))))
         .or_else(|| text.chars().find(|c| c.is_control()).map(|c| format!("has {} in it", named(c))))

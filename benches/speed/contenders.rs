@@ -76,7 +76,8 @@ impl Field {
                 }
             }
         };
-        let (dynamic, r#static) = (&options.dynamic, &options.r#static);
+        let dynamic = &options.dynamic;
+        let r#static = &options.r#static;
         if dynamic.is_some() || r#static.is_none() {
             on_both_stores("floor-dynamic", "C floor", &|| programs::floor(dir, false));
             on_both_stores("rlock-dynamic", "rlock", &|| Some(dynamic.clone().unwrap_or_else(kit::binary)));
@@ -120,7 +121,8 @@ impl Field {
 
     /// A lock that nobody has used. A contender on Redis reaches it through `socket`.
     pub(crate) fn lock(&self, row: usize, copy: usize, socket: &Path) -> Lock<'_> {
-        let (contender, key) = (&self.contenders[row], format!("job-{:x}", getrandom::u64().unwrap()));
+        let contender = &self.contenders[row];
+        let key = format!("job-{:x}", getrandom::u64().unwrap());
         let socket = contender.uses_redis().then(|| socket.display().to_string());
         if socket.is_some() && matches!(contender.tool, Tool::Floor) {
             redis::cmd("RPUSH").arg(&key).arg(0).exec(&mut self.redis.connect()).unwrap();
@@ -148,7 +150,8 @@ impl Lock<'_> {
 
     /// Runs `words` under the lock, in the field's directory.
     pub(crate) fn wrap(&self, words: &[&str]) -> Command {
-        let (key, socket) = (self.key.as_str(), self.socket.as_deref().unwrap_or("-"));
+        let key = self.key.as_str();
+        let socket = self.socket.as_deref().unwrap_or("-");
         let mut command = Command::new(if matches!(self.tool, Tool::Bash) { Path::new("bash") } else { self.program });
         // Cargo's LD_LIBRARY_PATH would slow every dynamic program.
         command.env_clear().envs([("PATH", "/usr/bin:/bin"), ("RLOCK_CONFIG", "/dev/null"), ("ETCDCTL_API", "3")]);

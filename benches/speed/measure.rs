@@ -32,7 +32,8 @@ const SETTLING: Duration = Duration::from_millis(150);
 fn sample(field: &Field, rounds: usize, mut measure: impl FnMut(usize, usize, usize) -> Vec<(Figure, f64)>) -> Samples {
     let mut samples = Samples::new();
     for (round, turn) in kit::interleaved(rounds.max(1), field.contenders.len() * COPIES) {
-        let (row, copy) = (turn / COPIES, turn % COPIES);
+        let row = turn / COPIES;
+        let copy = turn % COPIES;
         if round % SLOW_SHARE == 0 || !field.contenders[row].is_slow() {
             for (figure, value) in measure(row, copy, round) {
                 samples.entry((figure, row)).or_default()[copy].push(value);
@@ -45,9 +46,11 @@ fn sample(field: &Field, rounds: usize, mut measure: impl FnMut(usize, usize, us
 pub(crate) fn wraps(field: &Field, percent: usize) -> Samples {
     // A process that outlives its wrapper becomes our child, so that its CPU time counts too.
     nix::sys::prctl::set_child_subreaper(true).unwrap();
-    let (servers, mut commands) = (children("self"), HashMap::new());
+    let servers = children("self");
+    let mut commands = HashMap::new();
     let run = |command: &mut std::process::Command| {
-        let (cpu, began) = (children_cpu_ms(), BootInstant::now());
+        let cpu = children_cpu_ms();
+        let began = BootInstant::now();
         assert!(command.status().unwrap().success(), "{command:?}");
         let wall = ms(BootInstant::now().since(began));
         for orphan in children("self").iter().filter(|pid| !servers.contains(pid)) {
@@ -128,7 +131,8 @@ impl Queue {
             until("it waits", || is_idle(&run.0.id().to_string()));
         }
         if let Some(url) = lock.url() {
-            let (mut store, key) = (kit::open(&url).0, kit::key(&lock.key));
+            let mut store = kit::open(&url).0;
+            let key = kit::key(&lock.key);
             // The records of a much older commit may be unreadable.
             until("all are queued", || !store.look(&key, kit::ample()).is_ok_and(|look| look.queue.len() < waiters));
         }

@@ -23,7 +23,8 @@ pub(crate) fn has_consul() -> bool {
 /// The static floor uses musl, as the static rlock does.
 pub(crate) fn floor(dir: &Path, is_static: bool) -> Option<PathBuf> {
     let compiler = if is_static { "musl-gcc" } else { "cc" };
-    let (source, program) = (dir.join("floor.c"), dir.join(format!("floor-{compiler}")));
+    let source = dir.join("floor.c");
+    let program = dir.join(format!("floor-{compiler}"));
     fs::write(&source, include_str!("floor.c")).unwrap();
     let mut command = Command::new(compiler);
     command.args(is_static.then_some("-static")).args(["-O2", "-Wall", "-s", "-o"]).args([&program, &source]);

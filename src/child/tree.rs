@@ -180,7 +180,8 @@ impl Tree {
     /// and CPU time that they need (1,000 processes of 9 threads died in 850 ms, or 150 ms undisturbed). Returns once
     /// the tree is small or stops shrinking.
     fn kill_in_bulk(&self, until: BootInstant) {
-        let (mut least, mut in_vain) = (usize::MAX, 0);
+        let mut least = usize::MAX;
+        let mut in_vain = 0;
         while in_vain < MOST_IN_VAIN {
             let signalled = self.quick_kill();
             self.reap();
@@ -195,7 +196,9 @@ impl Tree {
 
     /// Sends `signal` to the whole tree and returns the live processes.
     fn send_all(&self, signal: i32, history: &mut ScanHistory) -> Vec<(Pid, SurvivalReason)> {
-        let (mut left, mut dead, mut is_steady) = (Vec::new(), HashSet::new(), true);
+        let mut left = Vec::new();
+        let mut dead = HashSet::new();
+        let mut is_steady = true;
         // Signal them all before reading any state: reading takes the CPU time that they need to die, and a short-lived
         // process would be gone by then.
         let (found, is_listed) = self.scan(signal);
@@ -267,7 +270,8 @@ impl Tree {
     /// Sends `signal` to every descendant, zombies included, without reading its state. Also returns whether every list
     /// of children could be read; if not, processes may be missing.
     fn walk(&self, signal: i32, list: fn(Pid) -> io::Result<Vec<Pid>>, passes: u32) -> (Vec<Signalled>, bool) {
-        let (mut signalled, mut is_listed) = (Vec::new(), true);
+        let mut signalled = Vec::new();
+        let mut is_listed = true;
         let by_parent = if has_children_files() { None } else { Some(all_by_parent()) };
         let by_parent = by_parent.map(|map| map.inspect_err(|_| is_listed = false).unwrap_or_default());
         let mut listed = self.listed([]);

@@ -37,31 +37,33 @@ mod tests {
     use crate::claim::{AcquireRequest, ClaimId, State};
 
     proptest! {
-        #[test]
-        fn the_list_and_the_rule_agree_on_who_holds(steps in vec((0..5_u32, 0..16_usize), 1..80)) {
-            let (mut state, mut list) = (State::default(), Vec::new());
-            for (bits, (limit, leaving)) in (0..).zip(steps) {
-                if leaving < list.len() {
-                    let (id, _) = list.remove(leaving);
-                    state.at(1).drop_claim(id, 2000);
-                } else {
-                    let (id, limit) = (ClaimId::from_bits(bits), Limit::of(limit));
-                    state.at(1).ask(&AcquireRequest { id, limit, ttl_ms: 2000, process: true, wait: true, record: String::new() });
-                    list.push((id, limit));
+            #[test]
+            fn the_list_and_the_rule_agree_on_who_holds(steps in vec((0..5_u32, 0..16_usize), 1..80)) {
+                let mut state = State::default();
+    let mut list = Vec::new();
+                for (bits, (limit, leaving)) in (0..).zip(steps) {
+                    if leaving < list.len() {
+                        let (id, _) = list.remove(leaving);
+                        state.at(1).drop_claim(id, 2000);
+                    } else {
+                        let id = ClaimId::from_bits(bits);
+    let limit = Limit::of(limit);
+                        state.at(1).ask(&AcquireRequest { id, limit, ttl_ms: 2000, process: true, wait: true, record: String::new() });
+                        list.push((id, limit));
+                    }
+                    let holders: Vec<_> = state.holders.iter().map(|held| (held.id, held.limit)).collect();
+                    prop_assert_eq!(&list[..holding(list.iter().map(|entry| entry.1))], holders);
                 }
-                let holders: Vec<_> = state.holders.iter().map(|held| (held.id, held.limit)).collect();
-                prop_assert_eq!(&list[..holding(list.iter().map(|entry| entry.1))], holders);
+            }
+
+            #[test]
+            fn a_waiter_cannot_hold_while_its_blockers_stay(limits in vec((0..6_u32).prop_map(Limit::of), 1..10)) {
+                let mut kept = blockers(&limits);
+                prop_assert_eq!(kept.is_empty(), holding(limits.clone()) == limits.len());
+                kept.push(limits.len() - 1);
+                prop_assert!(kept.len() == 1 || holding(kept.iter().map(|at| limits[*at])) < kept.len());
             }
         }
-
-        #[test]
-        fn a_waiter_cannot_hold_while_its_blockers_stay(limits in vec((0..6_u32).prop_map(Limit::of), 1..10)) {
-            let mut kept = blockers(&limits);
-            prop_assert_eq!(kept.is_empty(), holding(limits.clone()) == limits.len());
-            kept.push(limits.len() - 1);
-            prop_assert!(kept.len() == 1 || holding(kept.iter().map(|at| limits[*at])) < kept.len());
-        }
-    }
 
     #[test]
     fn the_nearest_entries_are_watched() {

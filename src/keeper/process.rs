@@ -248,7 +248,8 @@ impl KeeperProcess {
         {
             self.kill = Kill::InProgress(None);
         }
-        let (now, instants) = (BootInstant::now(), instants.filter(|_| self.rule.is_none()));
+        let now = BootInstant::now();
+        let instants = instants.filter(|_| self.rule.is_none());
         let is_due = |at: BootInstant| now >= at + timing::KEEPER_LATER;
         let is_due_to_kill = self.kill == Kill::NotDue && instants.is_some_and(|instants| is_due(instants.kill_at));
         // Once rlock is dead, do another round even if the tree was already killed, then exit.

@@ -94,7 +94,8 @@ fn whole_ms(at: BootInstant) -> u64 {
 }
 
 fn unpack(word: u64) -> Option<Deadlines> {
-    let (kill, grace) = (word >> GRACE_BITS, word & GRACE_MAX);
+    let kill = word >> GRACE_BITS;
+    let grace = word & GRACE_MAX;
     let kill_at = BootInstant::at(Duration::from_millis(kill));
     let signal_at = (grace > 0).then(|| kill_at.before(Duration::from_millis(grace)));
     (word != 0).then_some(Deadlines { signal_at, kill_at })

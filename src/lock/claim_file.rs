@@ -106,7 +106,8 @@ impl ClaimFile {
             let id = ClaimId::parse(entry.file_name().to_str()?.strip_prefix(PREFIX)?.rsplit('-').next()?)?;
             let stat = entry.metadata().ok().filter(|stat| stat.mode() & 0o777 == keeper::PAUSED_MODE)?;
             let marked = Duration::new(stat.ctime().try_into().ok()?, stat.ctime_nsec().try_into().ok()?);
-            let (gate, held) = (Self::find(id)?, stat.modified().ok()?.elapsed().unwrap_or_default());
+            let gate = Self::find(id)?;
+            let held = stat.modified().ok()?.elapsed().unwrap_or_default();
             let charter = gate.charter()?;
             (!gate.is_vacant()).then(|| (id, charter, [held, clock::wall().saturating_sub(marked)]))
         })
@@ -277,7 +278,8 @@ mod tests {
     #[test]
     fn one_adopter_keeps_all_gates_open_and_a_closed_gate_admits_nobody() {
         let folder = tempfile::tempdir().unwrap();
-        let ([a, b], adopter) = (["a", "b"].map(|name| opened(folder.path(), name)), gate(folder.path(), "b"));
+        let [a, b] = ["a", "b"].map(|name| opened(folder.path(), name));
+        let adopter = gate(folder.path(), "b");
         assert_eq!(adopter.enter().unwrap().number, 7);
         assert!(!ClaimFile::close_all(&[&a, &b]));
         let second = gate(folder.path(), "a");

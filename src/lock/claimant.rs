@@ -226,7 +226,8 @@ impl Claimant {
         if now < self.not_before {
             return ClaimAction::Rest(self.not_before);
         }
-        let (id, ttl_ms) = (self.id(), if self.has_failed { self.terms.ask.ttl_ms } else { 0 });
+        let id = self.id();
+        let ttl_ms = if self.has_failed { self.terms.ask.ttl_ms } else { 0 };
         match &self.phase {
             Phase::Asking => {
                 if let Some(until) = self.listen.filter(|until| now < *until) {
@@ -266,7 +267,8 @@ impl Claimant {
             }
             Phase::Ahead | Phase::Lost => ClaimAction::Await,
             Phase::Releasing { by, keep_until, .. } => {
-                let (by, left) = (*by, keep_until.map(|until| until.since(now)).filter(|left| !left.is_zero()));
+                let by = *by;
+                let left = keep_until.map(|until| until.since(now)).filter(|left| !left.is_zero());
                 self.limit = self.try_limit(line);
                 let last_word =
                     left.map_or(Op::Drop { id, ttl_ms }, |left| Op::Finish { id, left_ms: ms(left), ttl_ms });

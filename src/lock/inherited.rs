@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn claims_are_appended_once_and_read_back() {
-        let ([outer, inner], key) = ([1, 2].map(ClaimId::from_bits), Key::parse("job:a,b %").unwrap());
+        let [outer, inner] = [1, 2].map(ClaimId::from_bits);
+        let key = Key::parse("job:a,b %").unwrap();
         let nest = ClaimList::default().with([outer, inner, outer].map(|id| (id, key.clone())));
         assert_eq!(nest.to_string(), format!("{outer}@job:a%2Cb%20%25,{inner}@job:a%2Cb%20%25"));
         assert_eq!(nest.on(&key).collect::<Vec<_>>(), [inner, outer]);

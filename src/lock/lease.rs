@@ -134,7 +134,8 @@ impl Lease {
     pub fn renewed(&mut self, sent: BootInstant, left: Duration) {
         self.deadline = self.deadline.max(self.plan.deadline(sent, left));
         if sent > self.sent {
-            (self.sent, self.has_warned) = (sent, false);
+            self.sent = sent;
+            self.has_warned = false;
         }
     }
 
@@ -309,7 +310,8 @@ mod tests {
     #[test]
     fn an_unrenewed_lease_is_signalled_then_killed_in_time() {
         let mut lease = lease(OnLost::Terminate);
-        let (signal_at, kill_at) = (at(24_398), at(29_398));
+        let signal_at = at(24_398);
+        let kill_at = at(29_398);
         assert_eq!(lease.instants(), Some(Deadlines { signal_at: Some(signal_at), kill_at }));
         assert_eq!(lease.due(at(24_397)), Some(LeaseAction::AtRisk { since: at(0), ends: signal_at }));
         assert_eq!(lease.due(at(24_397)), None);

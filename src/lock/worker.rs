@@ -94,7 +94,10 @@ impl StoreWorker {
     fn chore(&mut self) -> Option<WorkerAction> {
         let now = BootInstant::now();
         let line = self.store.line();
-        let (mut send, mut listen, mut until, mut awaits) = (None, Vec::new(), None::<BootInstant>, false);
+        let mut send = None;
+        let mut listen = Vec::new();
+        let mut until = None::<BootInstant>;
+        let mut awaits = false;
         let count = self.members.len();
         for at in (1..=count).map(|behind| (self.last + count - behind) % count) {
             let rests = match self.members[at].1.next(now, &line) {
@@ -152,7 +155,8 @@ impl StoreWorker {
             }),
             Request::Look => self.store.look(key, by).map(Response::Look),
         };
-        let (times, line) = ((sent, BootInstant::now()), self.store.line());
+        let times = (sent, BootInstant::now());
+        let line = self.store.line();
         let failed = reply.as_ref().err().filter(|error| matches!(error, StoreError::Indeterminate(_))).cloned();
         let is_interrupted = matches!(reply, Err(StoreError::Cancelled));
         self.store.warning().into_iter().for_each(|warning| self.outbox.post(Some((at, ClaimEvent::Warning(warning)))));
@@ -285,7 +289,9 @@ mod tests {
     fn after(turns: usize, error: StoreError) -> (Vec<ClaimId>, [usize; 3]) {
         let sent = Arc::new(Mutex::new(Vec::new()));
         let member = |at: u128| {
-            let (id, limit, record) = (ClaimId::from_bits(at), Limit::EXCLUSIVE, String::new());
+            let id = ClaimId::from_bits(at);
+            let limit = Limit::EXCLUSIVE;
+            let record = String::new();
             let ask = AcquireRequest { id, limit, ttl_ms: 30_000, process: true, wait: true, record };
             let terms = ClaimConfig { ask, wait: None, store_timeout: Duration::from_secs(30), store: "deaf".into() };
             (Key::parse("job").unwrap(), Claimant::new(terms, BootInstant::now()))
@@ -299,7 +305,8 @@ mod tests {
             summary: Arc::default(),
             unproven_reclaims: Arc::default(),
         };
-        let (store, members) = (Box::new(Deaf(error, Arc::clone(&sent))), (0..3).map(member).collect());
+        let store = Box::new(Deaf(error, Arc::clone(&sent)));
+        let members = (0..3).map(member).collect();
         let mut carrier = StoreWorker { store, members, last: 1, cancel: Cancel::new().unwrap(), orders, outbox };
         for _ in 0..turns {
             let chore = carrier.chore().unwrap();

@@ -83,7 +83,8 @@ impl Dialer {
         let reached = socket.peer_addr().ok().and_then(|peer| peer.as_socket());
         let failed = found.iter().position(|address| Some(*address) == reached).unwrap_or_default();
         found.rotate_left(failed);
-        (self.known, self.is_first_in_use) = (found, true);
+        self.known = found;
+        self.is_first_in_use = true;
         Ok(socket)
     }
 
@@ -109,7 +110,8 @@ struct Lookup {
 
 impl Lookup {
     fn start(host: String, port: u16) -> io::Result<Self> {
-        let ((sender, result), done) = (channel(), Cancel::new()?);
+        let (sender, result) = channel();
+        let done = Cancel::new()?;
         let lookup = Self { result, done: done.clone() };
         std::thread::Builder::new().name("look-up".into()).spawn(move || {
             // Out of descriptors, `getaddrinfo` claims that the name does not exist. If we cannot open a socket either,
@@ -216,7 +218,8 @@ mod tests {
     fn a_silent_address_leaves_time_for_the_next() {
         let [(silent, _full), (alive, _listener)] = [listen_tcp(), listen_tcp()];
         let _backlog = [silent; 4].map(|address| start_connect(&address.into()).unwrap());
-        let (cancel, by) = (Cancel::new().unwrap(), in_ms(2000));
+        let cancel = Cancel::new().unwrap();
+        let by = in_ms(2000);
         let socket = connect_tcp(&[silent, silent, alive], &cancel, by).unwrap();
         assert!(by.left() > Duration::from_millis(500) && socket.tcp_nodelay().unwrap());
         assert_eq!(socket.peer_addr().unwrap().as_socket(), Some(alive));
@@ -230,7 +233,8 @@ mod tests {
     #[test]
     fn the_last_good_address_comes_first_until_it_is_given_up() {
         let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        let ([a, b, c], closed) = (listeners.each_ref().map(|one| one.local_addr().unwrap()), listen_tcp().0);
+        let [a, b, c] = listeners.each_ref().map(|one| one.local_addr().unwrap());
+        let closed = listen_tcp().0;
         let mut dialer = Dialer::new(Endpoint::Unix(PathBuf::new()), Cancel::new().unwrap());
         for (failures, found, reached) in [
             (0, &[closed, a, b][..], a),
@@ -250,8 +254,10 @@ mod tests {
 
     #[test]
     fn a_refused_address_is_skipped_at_once() {
-        let ((alive, _listener), closed) = (listen_tcp(), listen_tcp().0);
-        let (cancel, by) = (Cancel::new().unwrap(), in_ms(2000));
+        let (alive, _listener) = listen_tcp();
+        let closed = listen_tcp().0;
+        let cancel = Cancel::new().unwrap();
+        let by = in_ms(2000);
         assert!(connect_tcp(&[closed, alive], &cancel, by).is_ok());
         assert_eq!(connect_tcp(&[closed, closed], &cancel, by).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
         assert!(by.left() > Duration::from_secs(1));
@@ -260,7 +266,8 @@ mod tests {
 
     #[test]
     fn a_unix_socket_with_a_full_backlog_is_retried() {
-        let (dir, cancel) = (tempfile::tempdir().unwrap(), Cancel::new().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let cancel = Cancel::new().unwrap();
         let listener = listen(&SockAddr::unix(dir.path().join("s")).unwrap());
         let connect = |ms| connect_unix(&dir.path().join("s"), &cancel, in_ms(ms));
         let _first = connect(2000).unwrap();
@@ -275,7 +282,9 @@ mod tests {
 
     #[test]
     fn an_unfinished_lookup_is_resumed() {
-        let ((sender, result), done, cancel) = (channel(), Cancel::new().unwrap(), Cancel::new().unwrap());
+        let (sender, result) = channel();
+        let done = Cancel::new().unwrap();
+        let cancel = Cancel::new().unwrap();
         let mut dialer = Dialer::new(Endpoint::Unix(PathBuf::new()), cancel.clone());
         dialer.lookup = Some(Lookup { result, done: done.clone() });
         let by = in_ms(50);

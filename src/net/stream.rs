@@ -70,7 +70,8 @@ impl Stream {
 
     /// Sets the deadline for later reads and writes. Past it, a write still sends as much as fits without waiting.
     pub(crate) fn set_deadline(&mut self, deadline: BootInstant) {
-        (self.deadline, self.aborted) = (deadline, None);
+        self.deadline = deadline;
+        self.aborted = None;
     }
 
     /// Whether the peer has closed the connection or sent data that is still unread. Never blocks.

@@ -62,7 +62,8 @@ impl TlsFiles {
 
     /// These files, and those of `defaults` where there is none.
     pub(crate) fn or(&self, defaults: &Self) -> Self {
-        let (own, defaults) = (self.clone(), defaults.clone());
+        let own = self.clone();
+        let defaults = defaults.clone();
         Self { ca: own.ca.or(defaults.ca), cert: own.cert.or(defaults.cert), key: own.key.or(defaults.key) }
     }
 
@@ -147,7 +148,8 @@ fn root_store(certificates: Vec<CertificateDer<'static>>) -> Option<Arc<RootCert
 }
 
 fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, String> {
-    let (chain, shown) = (certificates("tls-cert", cert)?, key.display());
+    let chain = certificates("tls-cert", cert)?;
+    let shown = key.display();
     // The parser's error could quote a line of the key.
     let key = PrivateKeyDer::from_pem_slice(&read("tls-key", key)?)
         .map_err(|_| format!("{shown} has no private key in PEM without a passphrase; name one with --tls-key"))?;

@@ -28,7 +28,8 @@ impl<'a> UrlParts<'a> {
         let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let (user, password) = (credential(user)?, credential(password)?);
+        let user = credential(user)?;
+        let password = credential(password)?;
         Ok(Self { user, password, hosts, path, query })
     }
 }

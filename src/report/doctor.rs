@@ -90,7 +90,8 @@ impl TimelineView {
     /// The timeline of a command with few processes.
     pub fn new(ttl: Duration, grace: Duration, round_trip: Option<Duration>) -> Self {
         let kill = ttl.saturating_sub(timing::margin(ttl) + timing::slack(ttl, 0));
-        let (renew, signal) = (timing::renew_every(ttl), kill.saturating_sub(grace));
+        let renew = timing::renew_every(ttl);
+        let signal = kill.saturating_sub(grace);
         let outage = timing::survived_outage(ttl, grace, round_trip);
         Self { renew_ms: ms(renew), signal_ms: ms(signal), kill_ms: ms(kill), free_ms: ms(ttl), outage_ms: ms(outage) }
     }
@@ -104,7 +105,8 @@ impl TimelineView {
             (self.free_ms, "the key is free for others"),
         ];
         let rows = aligned(&events.map(|(at_ms, what)| vec![String::new(), tenths(at_ms), what.into()]));
-        let (ttl, outage) = (tenths(self.free_ms), tenths(self.outage_ms));
+        let ttl = tenths(self.free_ms);
+        let outage = tenths(self.outage_ms);
         format!("If the store stops answering, with a ttl of {ttl}:\n{rows}An outage of up to {outage} is survived.\n")
     }
 }

@@ -159,7 +159,8 @@ impl fmt::Display for Notice<'_> {
             }
             Self::Queued { key, held, position, waited, is_live } => queued(key, held, position, waited, is_live),
             Self::WaitSuspended(key) => {
-                let (key, left) = (ticked(key), short(timing::HEARTBEAT));
+                let key = ticked(key);
+                let left = short(timing::HEARTBEAT);
                 format!("waiting for {key}: stopped; the place in the queue lapses in {left}")
             }
             Self::Busy { key, held, waited, is_first_level } => {
@@ -264,7 +265,9 @@ mod tests {
 
     fn held(holders: usize) -> KeyStatus {
         let record = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump""#.into();
-        let (id, limit, until_ms) = (ClaimId::from_bits(1), Limit::EXCLUSIVE, 741_000);
+        let id = ClaimId::from_bits(1);
+        let limit = Limit::EXCLUSIVE;
+        let until_ms = 741_000;
         let entry = Entry { id, limit, process: true, number: 7, since_ms: 0, until_ms, ttl_ms: 30_000, record };
         KeyStatus { holders: vec![entry; holders], now_ms: 720_000, ..KeyStatus::default() }
     }
@@ -302,7 +305,8 @@ mod tests {
 
     #[test]
     fn a_loss_says_why_and_what_follows() {
-        let (error, look) = (Some("no answer"), &held(0));
+        let error = Some("no answer");
+        let look = &held(0);
         let lost =
             |loss, then| Notice::Run("k", RunNotice::Lost { loss, error, look, on_lost: Some(then) }).to_string();
         assert_eq!(

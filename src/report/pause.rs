@@ -111,10 +111,11 @@ impl PausedView {
         let mut done: HashSet<_> = log.iter().filter(|entry| !is_open(entry)).map(|entry| entry.id).collect();
         let open = log.iter().filter(|entry| entry.token >= Some(look.number) && done.insert(entry.id));
         open.filter_map(|entry| {
-            let (limit, who) = (entry.limit?, Owner::from_members(&entry.record));
+            let limit = entry.limit?;
+            let who = Owner::from_members(&entry.record);
             who.pause_at_most_ms?;
-            let (token, held_ms) =
-                (entry.token.filter(|_| limit.is_exclusive()), look.now_ms.saturating_sub(entry.at_ms));
+            let token = entry.token.filter(|_| limit.is_exclusive());
+            let held_ms = look.now_ms.saturating_sub(entry.at_ms);
             Some(Self { claim: entry.id?, token, limit: limit.into(), held_ms, paused_ms: None, who })
         })
         .collect()

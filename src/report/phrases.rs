@@ -67,7 +67,8 @@ pub(super) fn held_by(held: &KeyStatus) -> String {
         return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
     };
     let owner = Owner::from_members(&first.record);
-    let (who, more) = (owner.shown(), and_more(held.holders.len() - 1 + held.more));
+    let who = owner.shown();
+    let more = and_more(held.holders.len() - 1 + held.more);
     let left = short_ms(first.until_ms.saturating_sub(held.now_ms));
     if !first.process && !owner.acquired {
         return format!("kept until {}, {left} left, after a run of {who} that ended{more}", instant(first.until_ms));
@@ -79,7 +80,8 @@ pub(super) fn held_by(held: &KeyStatus) -> String {
 
 /// `probably a redis-py lock (string), 21s left`.
 pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
-    let (what, kind) = (shown(what, MOST_SHOWN), shown(kind, MOST_SHOWN));
+    let what = shown(what, MOST_SHOWN);
+    let kind = shown(kind, MOST_SHOWN);
     let kind = if what.split_whitespace().any(|word| word == kind) { String::new() } else { format!(" ({kind})") };
     format!("{what}{kind}, {}", left.map_or("without end".into(), |left| format!("{} left", short(left))))
 }

@@ -87,7 +87,9 @@ impl WaitProgress {
             }
             Some(Latest::Queued { key, began, position, held, at }) => {
                 let held = &held.at(held.now_ms + ms(now.since(*at)));
-                let (waited, is_live, lines) = (now.since(*began), voice.can_be_live(), &mut self.lines);
+                let waited = now.since(*began);
+                let is_live = voice.can_be_live();
+                let lines = &mut self.lines;
                 let notice = |is_live| Notice::Queued { key, held, position: *position, waited, is_live };
                 let is_endless = held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none());
                 // An unlimited wait gets a permanent line even on a terminal.
@@ -190,7 +192,8 @@ mod tests {
         for (interval, expected) in [(1, [1, 2, 3]), (10, [1, 10, 20]), (600, [1, 600, 1200])] {
             let mut lines = QueueLines { interval: Some(second(interval)), ..QueueLines::default() };
             let told = (0..20_000).filter_map(|tenth| {
-                let (at, holder) = (second(tenth) / 10, Some(ClaimId::from_bits(tenth.into())));
+                let at = second(tenth) / 10;
+                let holder = Some(ClaimId::from_bits(tenth.into()));
                 lines.is_due(at, holder, false).then(|| lines.note(at, holder, false)).map(|()| at)
             });
             assert_eq!(told.take(3).collect::<Vec<_>>(), expected.map(second));

@@ -30,7 +30,8 @@ pub struct ServerView {
 impl ServerView {
     pub(super) fn new((server, reply): &(String, StoreResult<KeyStatus>)) -> Self {
         let nothing = KeyStatus::default();
-        let (look, error) = (reply.as_ref().unwrap_or(&nothing), reply.as_ref().err().map(ToString::to_string));
+        let look = reply.as_ref().unwrap_or(&nothing);
+        let error = reply.as_ref().err().map(ToString::to_string);
         let left_ms = look.left().map(ms);
         let (state, text) = match (&error, &look.holders[..], &look.foreign) {
             (Some(error), ..) => ("unknown", error.trim_start_matches(server).trim_start_matches([':', ' ']).into()),

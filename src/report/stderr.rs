@@ -260,7 +260,9 @@ mod tests {
         pen.live("e");
         pen.clear();
         pen.clear();
-        let (off, on, wipe) = ("\x1b[?7l", "\x1b[?7h\r", WIPE);
+        let off = "\x1b[?7l";
+        let on = "\x1b[?7h\r";
+        let wipe = WIPE;
         assert_eq!(
             text(pen),
             format!("rlock: a\n{off}rlock: b\\n{on}{wipe}{off}rlock: c{on}{wipe}rlock: d\n{off}rlock: e{on}{wipe}")
@@ -283,7 +285,8 @@ mod tests {
         let mut pen = pen(|| 20, true);
         pen.line("a");
         pen.live(&"x".repeat(100));
-        let (begin, end) = ("\x1b[33mrlock:\x1b[0m ", "x".repeat(12));
+        let begin = "\x1b[33mrlock:\x1b[0m ";
+        let end = "x".repeat(12);
         assert_eq!(text(pen), format!("{begin}a\n\x1b[?7l{begin}{end}…\x1b[?7h\r"));
     }
 }

@@ -135,7 +135,8 @@ pub struct ForeignWaiterView {
 impl HolderView {
     /// A holder at `now_ms` of the store's clock.
     pub fn new(entry: &Entry, condemned: bool, now_ms: u64) -> Self {
-        let (ttl, who) = (Duration::from_millis(entry.ttl_ms), Owner::from_members(&entry.record));
+        let ttl = Duration::from_millis(entry.ttl_ms);
+        let who = Owner::from_members(&entry.record);
         // Nothing renews a condemned claim or one without a process; an acquired one has no schedule.
         let every = (entry.process && !condemned && !who.acquired).then(|| timing::renew_every(ttl));
         // A grant from the queue lasts only a window until its owner confirms it.
@@ -296,7 +297,8 @@ impl KeyView {
     /// The waiters of all programs, by position.
     fn waiters(&self) -> BTreeMap<usize, String> {
         let own = self.queue.iter().map(|waiter| {
-            let (who, kind) = (waiter.who.shown(), self.other_kind(waiter.limit));
+            let who = waiter.who.shown();
+            let kind = self.other_kind(waiter.limit);
             let set = set(&waiter.who).map(|set| format!(", set {set}")).unwrap_or_default();
             (waiter.position, format!("{who} waiting {}{kind}{set}", short_ms(waiter.waited_ms)))
         });

@@ -104,7 +104,8 @@ impl<'a> Account<'a> {
     }
 
     pub(super) fn key(&self) -> &'a str {
-        let (keys, subject) = (&self.run.keys, &self.claims.all[self.subject].key);
+        let keys = &self.run.keys;
+        let subject = &self.claims.all[self.subject].key;
         keys[keys.binary_search(subject).unwrap_or_default()].as_str()
     }
 
@@ -115,7 +116,8 @@ impl<'a> Account<'a> {
     /// Says `notice` and records it as the reason for `outcome`.
     pub(super) fn conclude(&mut self, outcome: ExitKind, notice: &Notice<'_>) {
         self.voice.say(notice);
-        (self.report.outcome, self.report.why) = (outcome, Some(notice.to_string()));
+        self.report.outcome = outcome;
+        self.report.why = Some(notice.to_string());
     }
 
     /// Reads the carriers' news up to the next that concerns the supervisor.
@@ -191,12 +193,15 @@ impl<'a> Account<'a> {
 
     fn report_claims(&mut self) {
         let claims = self.claims.views(self.run.limit);
-        (self.report.claim, self.report.token) = (Some(claims[0].claim), claims[0].token);
+        self.report.claim = Some(claims[0].claim);
+        self.report.token = claims[0].token;
         self.report.claims = claims;
     }
 
     fn obtained(&mut self, numbers: Vec<u64>) {
-        let (limit, ttl_ms, acquired) = (self.run.limit, ms(self.run.ttl), self.report.who.acquired);
+        let limit = self.run.limit;
+        let ttl_ms = ms(self.run.ttl);
+        let acquired = self.report.who.acquired;
         let record = self.report.who.pause_at_most_ms.map(|_| self.report.who.to_members());
         let charter = |key, number| ClaimInfo {
             store: self.report.store.clone(),
@@ -223,8 +228,8 @@ impl<'a> Account<'a> {
 
     /// Whether one of the holders is waiting for this run to end. Says so once.
     fn is_deadlocked(&mut self, held: &KeyStatus) -> bool {
-        let (key, is_open) =
-            (&self.claims.all[self.subject].key, self.run.reenter && self.report.outcome != ExitKind::Usage);
+        let key = &self.claims.all[self.subject].key;
+        let is_open = self.run.reenter && self.report.outcome != ExitKind::Usage;
         let mut holders = held.holders.iter().filter(|_| is_open);
         if let Some(why) = holders.find_map(|holder| self.claims.deadlock(key, holder, &self.report.who)) {
             self.conclude(ExitKind::Usage, &Notice::SelfDeadlock(self.key(), why));
@@ -325,7 +330,8 @@ impl<'a> Account<'a> {
 
     pub(super) fn at_risk(&mut self, since: BootInstant, ends: BootInstant) {
         let error = self.blame_renewal();
-        let (error, on_lost) = (error.as_deref(), self.run.on_lost);
+        let error = error.as_deref();
+        let on_lost = self.run.on_lost;
         self.say(RunNotice::AtRisk { silent: BootInstant::now().since(since), left: ends.left(), error, on_lost });
     }
 
@@ -382,7 +388,8 @@ impl<'a> Account<'a> {
     }
 
     pub(super) fn before_spawn(&mut self) {
-        (self.is_spawned, self.terminal) = (true, Terminal::now());
+        self.is_spawned = true;
+        self.terminal = Terminal::now();
     }
 
     /// Holds further lines back until a full-screen program is gone, since it would wipe them.
@@ -467,7 +474,8 @@ impl<'a> Account<'a> {
         if self.is_spawned {
             report.why = Some("a signal came before the keeper confirmed the start; the command may have run".into());
         } else {
-            (report.outcome, report.why) = (ExitKind::Interrupted, Some("a signal ended the wait".into()));
+            report.outcome = ExitKind::Interrupted;
+            report.why = Some("a signal ended the wait".into());
         }
     }
 }

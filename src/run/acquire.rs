@@ -55,7 +55,8 @@ pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow
 }
 
 fn obtain(account: &mut Account<'_>, format: Format) -> anyhow::Result<Exit> {
-    let (signals, store) = (Signals::block_all()?, &account.settings.store);
+    let signals = Signals::block_all()?;
+    let store = &account.settings.store;
     let (levels, _) = setup::enrol(account, |cancel| store.open(cancel))?;
     let mut carrier = setup::ask(account, levels)?;
     let failure = wait(account, &mut carrier, &signals).transpose().or_else(|| print(account, format).err().map(Err));
@@ -74,7 +75,8 @@ fn obtain(account: &mut Account<'_>, format: Format) -> anyhow::Result<Exit> {
 
 /// Returns `None` once every key is held, or else the exit.
 fn wait(account: &mut Account<'_>, carrier: &mut LockHandle, signals: &Signals) -> anyhow::Result<Option<Exit>> {
-    let (timer, count) = (setup::timer()?, account.claims.all.len());
+    let timer = setup::timer()?;
+    let count = account.claims.all.len();
     loop {
         sleep(&timer, account.progress.next_at(&account.voice), &[Some(signals.as_fd()), carrier.fd()])
             .context(ExitKind::Os.error("cannot wait for events"))?;
@@ -118,7 +120,8 @@ fn wait(account: &mut Account<'_>, carrier: &mut LockHandle, signals: &Signals) 
 
 /// A claim that nobody learns of could not be released, so even a closed pipe is an error here.
 fn print(account: &Account<'_>, format: Format) -> anyhow::Result<()> {
-    let (report, claim) = (&account.report, account.claims.word().to_string());
+    let report = &account.report;
+    let claim = account.claims.word().to_string();
     let Environment { set, unset } = account.claims.environment(account.run.limit);
     let lines: Vec<String> = match format {
         Format::Word => vec![claim],
@@ -132,7 +135,10 @@ fn print(account: &Account<'_>, format: Format) -> anyhow::Result<()> {
             set.chain(unset.iter().map(|name| (name, ""))).map(|(name, value)| format!("{name}={value}")).collect()
         }
         Format::Json => {
-            let (key, store, claims, ttl_ms) = (&report.key, &report.store, &report.claims, ms(account.run.ttl));
+            let key = &report.key;
+            let store = &report.store;
+            let claims = &report.claims;
+            let ttl_ms = ms(account.run.ttl);
             let view = AcquiredView { v: 1, claim, key, token: report.token, store, ttl_ms, claims };
             vec![safe_json(&serde_json::to_string(&view)?)]
         }

@@ -175,7 +175,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             if signal::is_stop(received.signal) {
                 self.hurry();
             }
-            let (keeper, from_terminal) = (self.parts.keeper.as_ref(), received.is_from_terminal());
+            let keeper = self.parts.keeper.as_ref();
+            let from_terminal = received.is_from_terminal();
             let from_command = keeper.zip(received.sender).is_some_and(|(keeper, sender)| keeper.is_first(sender));
             self.feed(Input::Signal { number: received.signal, from_terminal, from_command });
         }
@@ -185,7 +186,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         while let Some(event) = self.parts.keeper.as_mut().and_then(Keeper::try_recv) {
             let input = match event {
                 KeeperEvent::Started { pid } => {
-                    (self.first, self.account.is_started) = (Some(Pid::from_raw(pid)), true);
+                    self.first = Some(Pid::from_raw(pid));
+                    self.account.is_started = true;
                     self.plan_count();
                     Input::Started
                 }
@@ -252,7 +254,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// Performs `todo` and returns its immediate result, if it has one.
     fn carry_out(&mut self, todo: Action) -> Option<Input> {
-        let (keeper, now) = (self.parts.keeper.as_ref(), BootInstant::now());
+        let keeper = self.parts.keeper.as_ref();
+        let now = BootInstant::now();
         match todo {
             Action::GiveUp => self.end_claims(ClaimCommand::give_up(now)),
             Action::Spawn => return self.spawn(),

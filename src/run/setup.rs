@@ -48,7 +48,8 @@ pub(super) fn start(
     let pause =
         account.run.on_lost.pause_at_most().map(|at_most| PauseSpec { at_most, gates: account.claims.shown_gates() });
     let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: account.run.signal, keep, pause };
-    let (keeper, timer) = (Keeper::fork(spec)?, timer()?);
+    let keeper = Keeper::fork(spec)?;
+    let timer = timer()?;
     let mut carrier = ask(account, levels)?;
     // The keeper got ready while the first request was in flight.
     keeper.wait_ready().inspect_err(|_| carrier.give_up(BootInstant::now() + DROP_TIMEOUT))?;
@@ -66,14 +67,17 @@ pub(super) fn enrol(
     account: &mut Account<'_>,
     open: impl FnOnce(&Cancel) -> Box<dyn Store>,
 ) -> anyhow::Result<(Vec<Opened>, Vec<RawFd>)> {
-    let (run, replicas, claims) = (account.run, account.settings.store.options.replicas, &mut account.claims);
+    let run = account.run;
+    let replicas = account.settings.store.options.replicas;
+    let claims = &mut account.claims;
     let (mut store, cancel) = with_cancel(open)?;
     let detached = run.hold_at_least.is_some() || run.command.is_none();
     registry::check(store.as_ref(), Requirement::Claim { limit: run.limit, ttl: run.ttl, detached, replicas })?;
     if run.max_queue.is_some() {
         registry::check(store.as_ref(), Requirement::Queue)?;
     }
-    let (mut levels, mut keep) = (Vec::new(), Vec::new());
+    let mut levels = Vec::new();
+    let mut keep = Vec::new();
     for key in &run.keys {
         let claim = new_claim(key, store.as_mut(), &mut keep)?;
         let outer = run.reenter.then(|| claims.enter(key, &store.name())).flatten();
@@ -122,7 +126,8 @@ fn new_claim(key: &Key, store: &mut dyn Store, keep: &mut Vec<RawFd>) -> Result<
 /// Starts a carrier for each store, which asks for the first key.
 pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>) -> anyhow::Result<LockHandle> {
     account.begin(random_delay(account.run.jitter)?);
-    let (count, first_level) = (account.claims.all.len(), account.claims.first_level);
+    let count = account.claims.all.len();
+    let first_level = account.claims.first_level;
     let party = LockSet::of(count, account.settings.store.timeout).with_first_level(first_level);
     let party = party.sorted_by(|at| &account.claims.all[at].key);
     let first = party.first();
@@ -136,8 +141,10 @@ pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>) -> anyhow::Res
 }
 
 fn member(account: &Account<'_>, at: usize, is_first: bool, store: String) -> (Key, Claimant) {
-    let (run, claim) = (account.run, &account.claims.all[at]);
-    let (wait, record) = (run.wait != Some(Duration::ZERO), account.report.who.to_members());
+    let run = account.run;
+    let claim = &account.claims.all[at];
+    let wait = run.wait != Some(Duration::ZERO);
+    let record = account.report.who.to_members();
     let ask = AcquireRequest {
         id: claim.id,
         limit: run.limit,

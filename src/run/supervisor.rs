@@ -231,12 +231,14 @@ impl Supervisor {
     }
 
     fn spawn(&mut self, now: BootInstant) {
-        (self.stage, self.spawned_at) = (Stage::Starting, Some(now));
+        self.stage = Stage::Starting;
+        self.spawned_at = Some(now);
         self.todo.push(Action::Spawn);
     }
 
     fn started(&mut self) {
-        (self.stage, self.is_started) = (Stage::Running, true);
+        self.stage = Stage::Running;
+        self.is_started = true;
         // The start did not hang, so the command may take its time over a stop signal.
         self.stopping.iter_mut().for_each(|stopping| stopping.kill_at = None);
         self.todo.extend(self.early_signals.drain(..).map(Action::Forward));
@@ -317,7 +319,7 @@ impl Supervisor {
         }
         match self.stage {
             Stage::Asking | Stage::Lingering { .. } if number == libc::SIGTSTP => {
-                self.todo.push(Action::StopSelf(number))
+                self.todo.push(Action::StopSelf(number));
             }
             Stage::Asking if signal::is_deadly(number) => self.give_up(Exit::Signal(number)),
             Stage::Late { .. } if signal::is_deadly(number) => {
@@ -386,7 +388,8 @@ impl Supervisor {
         self.stage = Stage::Killing;
         // A slow tree gets until the deadline if the lease is lost. While it is held, the loop reads no renewals during
         // the kill, so take ttl/10 of the ttl/3 or more that they leave; survivors are killed again later.
-        let (ttl, deadline) = (self.policy.plan.ttl, self.lease.as_ref().map_or(now, Lease::deadline));
+        let ttl = self.policy.plan.ttl;
+        let deadline = self.lease.as_ref().map_or(now, Lease::deadline);
         let by = if self.is_lost() { deadline } else { now + ttl / 10 }.max(now + timing::slack(ttl, 0));
         self.todo.push(Action::KillTree { by: if self.has_outlived { now } else { by } });
     }
@@ -430,7 +433,8 @@ impl Supervisor {
     }
 
     fn give_up(&mut self, exit: Exit) {
-        (self.stage, self.exit) = (Stage::Releasing, exit);
+        self.stage = Stage::Releasing;
+        self.exit = exit;
         self.todo.push(Action::GiveUp);
     }
 

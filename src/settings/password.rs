@@ -23,7 +23,8 @@ pub(super) fn check(path: &Path, limit: Duration) -> Result<Option<String>, Erro
 fn examine(path: &Path) -> Result<Option<String>, Error> {
     let unreadable = |error| ExitKind::Config.error(unreadable_password(path, &error) + "; correct --password-file");
     let metadata = open_regular(path).and_then(|file| file.metadata()).map_err(unreadable)?;
-    let (file, mode) = (format!("the password file {}", path.display()), metadata.mode() & 0o7777);
+    let file = format!("the password file {}", path.display());
+    let mode = metadata.mode() & 0o7777;
     if metadata.len() == 0 {
         let advice = "write the password into it, or name another with --password-file";
         return Err(ExitKind::Config.error(format!("{file} is empty; {advice}")));

@@ -278,7 +278,8 @@ fn on_lost(args: &RunArgs, sources: Sources<'_>) -> Result<OnLost, Error> {
 
 fn grace(typed: Option<&String>, sources: Sources<'_>, ttl: Duration, is_ttl_typed: bool) -> Result<Duration, Error> {
     let Some(given) = sources.get("kill-after", typed) else { return Ok(timing::grace(ttl)) };
-    let (grace, most) = (given.duration(&WAIT)?, timing::greatest_grace(ttl));
+    let grace = given.duration(&WAIT)?;
+    let most = timing::greatest_grace(ttl);
     if grace <= most {
         return Ok(grace);
     }

@@ -191,12 +191,14 @@ fn force_release_takes_a_claim_and_a_wait() {
 #[test]
 fn a_password_file_must_be_a_readable_nonempty_file() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, empty) = (dir.path().join("config.toml"), dir.path().join("empty"));
+    let file = dir.path().join("config.toml");
+    let empty = dir.path().join("empty");
     std::fs::write(&file, "url = 'redis://h'\n").unwrap();
     std::fs::write(&empty, "").unwrap();
     let read = |password_file: &Path| {
         let mut cli = parsed("list");
-        (cli.global.config, cli.global.password_file) = (Some(file.clone()), Some(password_file.into()));
+        cli.global.config = Some(file.clone());
+        cli.global.password_file = Some(password_file.into());
         Settings::read(&cli).map(|(settings, _)| settings.store.options.password_file)
     };
     assert_eq!(read(&file), Ok(Some(file.clone())));

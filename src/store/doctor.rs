@@ -205,7 +205,8 @@ pub(super) fn trial(
     exam: &DoctorRequest,
     step: Duration,
 ) -> StoreResult<DoctorReport> {
-    let (id, ttl_ms) = (exam.id, ms(exam.ttl));
+    let id = exam.id;
+    let ttl_ms = ms(exam.ttl);
     let ask =
         AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process: false, wait: false, record: String::new() };
     store.obey(&exam.scratch, &Op::Ask(ask), BootInstant::now() + step)?;
@@ -226,13 +227,15 @@ mod tests {
 
     impl DoctorRequest {
         pub(crate) fn example() -> Self {
-            let (scratch, ttl) = (Key::parse("k").unwrap(), Duration::from_secs(30));
+            let scratch = Key::parse("k").unwrap();
+            let ttl = Duration::from_secs(30);
             Self { key: None, scratch, id: ClaimId::from_bits(1), ttl, grace: timing::grace(ttl), sit_out: None }
         }
     }
 
     fn found(round_trip_ms: u64, ahead_ms: i64, error_ms: u64) -> Vec<(&'static str, usize)> {
-        let (round_trip, clock) = (Some(Duration::from_millis(round_trip_ms)), Some(Offset { ahead_ms, error_ms }));
+        let round_trip = Some(Duration::from_millis(round_trip_ms));
+        let clock = Some(Offset { ahead_ms, error_ms });
         let node = ServerReport { round_trip, clock, ..ServerReport::default() };
         let mut checkup = DoctorReport { nodes: vec![node; 2], ..DoctorReport::default() };
         checkup.conclude(Duration::from_secs(5));

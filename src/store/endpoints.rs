@@ -87,7 +87,8 @@ impl Endpoints {
     /// Classifies and words `error`. If the store `has_answered`, what looks like misconfiguration is transient.
     pub fn explain(&self, HttpError { member, is_sent, cause }: &HttpError, has_answered: bool) -> StoreError {
         let name = if self.hosts.len() > 1 { format!("{self} (last tried: {member})") } else { self.to_string() };
-        let (scheme, errno) = (self.scheme, Errno::from_raw(cause.raw_os_error().unwrap_or_default()));
+        let scheme = self.scheme;
+        let errno = Errno::from_raw(cause.raw_os_error().unwrap_or_default());
         let error = match (Abort::of(cause), TlsFailure::of(cause), cause.kind()) {
             (Some(Abort::Cancelled), ..) => Cancelled,
             (Some(Abort::Late), ..) if *is_sent => Indeterminate(format!("{name} did not answer in time")),

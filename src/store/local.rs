@@ -114,7 +114,8 @@ impl Local {
         note: Option<&LogEntry>,
         claim: &mut ClaimState,
     ) -> StoreResult<OpResult> {
-        let (id, host) = (op.id(), self.host()?);
+        let id = op.id();
+        let host = self.host()?;
         let folder = self.lock_or_create(key, by, &host)?;
         claim.directory = Some(folder.identity);
         let (mut record, fifos) = self.read(&folder, Access::Change)?;
@@ -239,7 +240,8 @@ impl Local {
     /// was deleted qualifies every time, and must not hide the others.
     fn listen(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<VecDeque<ClaimId>> {
         let fifos = self.root(false)?.as_ref().map(Fifos::new);
-        let (mut fds, mut watched) = (Vec::new(), Vec::new());
+        let mut fds = Vec::new();
+        let mut watched = Vec::new();
         for (id, claim) in claims.iter().filter_map(|(_, id)| Some((*id, self.tracked(*id)?))) {
             fds.extend(claim.fifo.as_ref().map(|fifo| (id, fifo.0.as_fd())));
             for ahead in &claim.watched {
@@ -283,7 +285,8 @@ impl Local {
         };
         drop(record);
         queue::load_all(&folder, &mut saved).map_err(self.location.cannot("read the queue"))?;
-        let (store_ms, now_ms) = (saved.now_us(&host) / 1000, clock::wall_ms());
+        let store_ms = saved.now_us(&host) / 1000;
+        let now_ms = clock::wall_ms();
         drop(folder);
         let State { number, mut holders, mut queue, traces } = saved.state;
         for entries in [&mut holders, &mut queue] {

@@ -148,7 +148,9 @@ impl Quorum {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        let (crew, pattern, (progress, reports)) = (self.crew()?, pattern.map(str::to_owned), channel());
+        let crew = self.crew()?;
+        let pattern = pattern.map(str::to_owned);
+        let (progress, reports) = channel();
         let search = move |store: &mut dyn Store, _| {
             let mut found = BTreeMap::new();
             one(store, pattern.as_deref(), step, &mut |find| match find {
@@ -247,7 +249,8 @@ impl Store for Quorum {
         {
             return Err(StoreError::Config(format!("{}: {why}", self.site)));
         }
-        let (crew, id) = (self.crew()?, op.id());
+        let crew = self.crew()?;
+        let id = op.id();
         let said = match op {
             Op::Ask(ask) => self.ask(&crew, key, ask, note, by).map(OpResult::Ask),
             Op::Renew(renew) => {
@@ -310,7 +313,8 @@ impl Store for Quorum {
     }
 
     fn history(&mut self, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
-        let (wanted, most) = (keys.to_vec(), newest.saturating_add(logs::SPARE_ENTRIES));
+        let wanted = keys.to_vec();
+        let most = newest.saturating_add(logs::SPARE_ENTRIES);
         let servers = self.crew()?.survey(by, move |store, by| store.history(&wanted, most, by))?;
         let of_key = |at| servers.iter().filter_map(|(_, all)| all.as_ref().ok()?.get(at)).collect::<Vec<_>>();
         Ok((0..keys.len()).map(|at| logs::history(&of_key(at), servers.len(), newest)).collect())
@@ -321,7 +325,8 @@ impl Store for Quorum {
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
-        let (key, shown) = (key.clone(), shown.clone());
+        let key = key.clone();
+        let shown = shown.clone();
         let servers = self.crew()?.survey(by, move |store, by| store.remove_foreign(&key, &shown, by))?;
         Ok(servers.iter().any(|(_, removed)| *removed == Ok(true)))
     }

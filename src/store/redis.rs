@@ -288,7 +288,8 @@ impl Redis {
             store.mode = mode;
             reply
         };
-        let (answered, mode) = (self.connector.answered, self.mode);
+        let answered = self.connector.answered;
+        let mode = self.mode;
         let reply = once(self);
         // A peer that answered before is a proxy or was killed: retry at once. Otherwise the caller backs off.
         if reply.is_err() && answered && self.mode != mode { once(self) } else { reply }

@@ -216,7 +216,8 @@ impl Store for Zk {
                     || own.renew_at.is_some_and(|at| at <= now)
                     || !own.watching.iter().all(|path| self.session.watches(path))
                 {
-                    (own.watching, own.renew_at) = (Vec::new(), None);
+                    own.watching = Vec::new();
+                    own.renew_at = None;
                     return Ok(Some(id));
                 }
                 next = next.min(own.renew_at.unwrap_or(until));

@@ -51,7 +51,8 @@ struct CheckView<'a> {
 
 /// Prints a line per key, the worst first, and exits with the highest code of any.
 pub fn check(settings: &Settings, keys: &[Key], most: Thresholds) -> anyhow::Result<Exit> {
-    let (mut client, mut views) = (Client::open(settings)?, Vec::<CheckView<'_>>::new());
+    let mut client = Client::open(settings)?;
+    let mut views = Vec::<CheckView<'_>>::new();
     for key in keys {
         let mut view = CheckView { v: 1, key: key.as_str(), ..CheckView::default() };
         // Wait for a dead store once, not once per key.
@@ -135,8 +136,10 @@ impl CheckView<'_> {
     }
 
     fn judge_state(&mut self, look: &KeyStatus, key: &KeyView, most: Thresholds) {
-        let (oldest, waiters) = (key.holders.iter().max_by_key(|holder| holder.held_ms), key.waiting());
-        (self.held_ms, self.waiters) = (oldest.map(|holder| holder.held_ms), Some(waiters));
+        let oldest = key.holders.iter().max_by_key(|holder| holder.held_ms);
+        let waiters = key.waiting();
+        self.held_ms = oldest.map(|holder| holder.held_ms);
+        self.waiters = Some(waiters);
         let holder = oldest.map(HolderView::past).or_else(|| Some(key.foreign.as_ref()?.line.clone()));
         // A monitoring agent runs as its own user, whose `local:` is not the job's.
         let free = look.whose.as_ref().map_or("free".into(), |whose| format!("free in {whose}"));

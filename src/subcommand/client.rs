@@ -84,7 +84,9 @@ impl<'a> Client<'a> {
     ) -> anyhow::Result<T> {
         let start = BootInstant::now();
         let end = start + timeout;
-        let (mut limit, mut pause, mut is_reported) = (timing::LONGEST_TRY, timing::FIRST_PAUSE, false);
+        let mut limit = timing::LONGEST_TRY;
+        let mut pause = timing::FIRST_PAUSE;
+        let mut is_reported = false;
         loop {
             let error = match send(self.store.as_mut(), (BootInstant::now() + limit).min(end)) {
                 Ok(reply) => return Ok(reply),
@@ -101,7 +103,8 @@ impl<'a> Client<'a> {
                     Notice::NotDone { last: &error, within: timeout, advice: self.settings.url.advice(&error) };
                 return Err(error.code().error(notice.to_string()).into());
             }
-            (pause, limit) = (timing::backoff(pause, LONGEST_PAUSE), timing::backoff(limit, timeout));
+            pause = timing::backoff(pause, LONGEST_PAUSE);
+            limit = timing::backoff(limit, timeout);
         }
     }
 

@@ -19,7 +19,8 @@ pub fn completions(shell: Shell) -> anyhow::Result<Exit> {
 
 /// The completion script for `shell`.
 pub fn script(shell: Shell) -> String {
-    let (mut command, mut out) = (Cli::command(), Vec::new());
+    let mut command = Cli::command();
+    let mut out = Vec::new();
     match shell {
         Shell::Bash => clap_complete::generate(Bash, &mut command, "rlock", &mut out),
         Shell::Zsh => clap_complete::generate(Zsh, &mut command, "rlock", &mut out),

@@ -158,7 +158,8 @@ impl<'a> Case<'a> {
         let mut look = client.look(key)?;
         let paused = super::paused::paused(client.store.as_mut(), key, &look);
         pause::add_paused(&mut look, &paused);
-        let (view, name) = (client.view(key, &look), shown(key.as_str(), 120));
+        let view = client.view(key, &look);
+        let name = shown(key.as_str(), 120);
         client.note_servers(&view);
         let named = view.holders.iter().find(|held| Some(held.claim) == force.claim);
         // Another program's lock is the target even if rlock's holders share the key with it.
@@ -247,7 +248,8 @@ impl<'a> Case<'a> {
     }
 
     fn remove_foreign(&self, client: &mut Client<'_>, found: &Foreign) -> anyhow::Result<Explained<'_>> {
-        let (Self { key, is, was, .. }, is_removable) = (self, !found.seen.is_empty());
+        let Self { key, is, was, .. } = self;
+        let is_removable = !found.seen.is_empty();
         if !self.force.now {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Foreign { is, is_removable }));
         }
@@ -307,7 +309,9 @@ mod tests {
     use crate::claim::Limit;
 
     fn entry(id: u128) -> Entry {
-        let (id, limit, record) = (ClaimId::from_bits(id), Limit::EXCLUSIVE, String::new());
+        let id = ClaimId::from_bits(id);
+        let limit = Limit::EXCLUSIVE;
+        let record = String::new();
         Entry { id, limit, process: true, number: 1, since_ms: 0, until_ms: 9, ttl_ms: 9, record }
     }
 

@@ -56,7 +56,8 @@ struct EntryView<'a> {
 
 /// Prints the selected entries of all keys, oldest first.
 pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyhow::Result<Exit> {
-    let (mut client, mut all) = (Client::open(settings)?, Vec::new());
+    let mut client = Client::open(settings)?;
+    let mut all = Vec::new();
     for key in BTreeSet::from_iter(keys) {
         let log = client.history(key, MOST_ENTRIES)?;
         if log.entries.is_empty() {
@@ -126,6 +127,7 @@ fn row(key: &str, entry: &LogEntry) -> Vec<String> {
     let details: Vec<String> =
         [outcome, code, token, unproven, revoked_by(entry)].into_iter().flatten().chain(unknown).collect();
     let [waited, held] = [entry.waited_ms, entry.held_ms].map(|ms| ms.map_or("-".into(), short_ms));
-    let (event, who) = (shown(&word(&entry.event), 20), Owner::from_members(&entry.record).shown());
+    let event = shown(&word(&entry.event), 20);
+    let who = Owner::from_members(&entry.record).shown();
     vec![local_time(entry.at_ms), shown(key, 120), event, waited, held, who, shown(&details.join(", "), 500)]
 }

@@ -108,7 +108,8 @@ impl Acquired<'_> {
             // Without the gate an adopter could start at any moment. A condemnation drops the claim only if none has.
             None => (!held.process).then_some(Op::Condemn { id, ttl_ms: 0 }),
         };
-        let (result, held_ms) = (Some(RunResult::Released), Some(look.now_ms.saturating_sub(held.since_ms)));
+        let result = Some(RunResult::Released);
+        let held_ms = Some(look.now_ms.saturating_sub(held.since_ms));
         let note =
             LogEntry { result, held_ms, outcome: Some("released".into()), ..LogEntry::about(LogEvent::Finished, held) };
         // A quorum's refusal is that of a majority; another of its servers may not have answered.
@@ -125,7 +126,8 @@ impl Acquired<'_> {
         }
         Ok(match said.transpose()? {
             None | Some(OpResult::Condemn(RevokeResult::Marked { .. })) => {
-                let (who, left_ms) = (&Owner::from_members(&held.record), held.until_ms.saturating_sub(look.now_ms));
+                let who = &Owner::from_members(&held.record);
+                let left_ms = held.until_ms.saturating_sub(look.now_ms);
                 self.say(client, ClaimNotice::AdoptedElsewhere { who, left_ms }, ExitKind::Busy)
             }
             Some(_) => ExitKind::Ok,
@@ -180,7 +182,8 @@ impl Acquired<'_> {
     fn log_late_release(&self, client: &mut Client<'_>, log: &History, code: ExitKind) {
         let last = log.entries.iter().rfind(|entry| entry.id == Some(self.id));
         let LogEntry { limit, token, held_ms, record, .. } = last.cloned().unwrap_or_default();
-        let (id, held_ms) = (Some(self.id), held_ms.or(Some(0)));
+        let id = Some(self.id);
+        let held_ms = held_ms.or(Some(0));
         let note = LogEntry { id, limit, token, held_ms, record, ..LogEntry::finished(ExitKind::Lost, code.number()) };
         let op = Op::Drop { id: self.id, ttl_ms: ms(timing::LEAST_TTL) };
         let _ = client.store.obey_noted(self.key, &op, Some(&note), BootInstant::now() + timing::LONGEST_TRY);
@@ -188,7 +191,8 @@ impl Acquired<'_> {
 
     /// Only an ask reveals a tombstone. This one does not queue, and leaves a tombstone of its own.
     fn has_tombstone(&self, client: &mut Client<'_>) -> anyhow::Result<bool> {
-        let (id, ttl_ms) = (self.id, ms(timing::LEAST_TTL));
+        let id = self.id;
+        let ttl_ms = ms(timing::LEAST_TTL);
         let ask =
             AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process: false, wait: false, record: String::new() };
         let said = client.obey(self.key, &Op::Ask(ask))?;

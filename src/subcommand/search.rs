@@ -35,7 +35,8 @@ impl Meter {
                 // Ctrl-C must now erase the line. If the handler cannot be installed, the line just stays.
                 let _ = catch_sigint(&self.cancel);
             }
-            (self.redraw_at, self.is_drawn) = (BootInstant::now() + PROGRESS_EVERY, true);
+            self.redraw_at = BootInstant::now() + PROGRESS_EVERY;
+            self.is_drawn = true;
             self.voice.live(notice);
         }
         !(self.is_drawn && self.cancel.is_fired())
@@ -55,7 +56,8 @@ pub(super) fn search<'a, 'b, T>(
     pattern: Option<&'a str>,
     work: impl FnOnce(&mut KeySearch<'a, 'b>) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let (voice, cancel) = (client.voice.clone(), client.cancel.clone());
+    let voice = client.voice.clone();
+    let cancel = client.cancel.clone();
     let meter = Meter { voice, cancel, redraw_at: BootInstant::now() + PROGRESS_AFTER, is_drawn: false };
     let mut search = KeySearch { client, pattern, meter };
     let done = work(&mut search);
@@ -82,7 +84,9 @@ impl KeySearch<'_, '_> {
         let pattern = self.pattern;
         let keys: Vec<Key> =
             self.find(|store, step, each| store.search_logs(pattern, step, each))?.into_keys().collect();
-        let (mut batches, mut read, mut refusal) = (keys.chunks(LOGS).rev().collect::<Vec<_>>(), 0, None);
+        let mut batches = keys.chunks(LOGS).rev().collect::<Vec<_>>();
+        let mut read = 0;
+        let mut refusal = None;
         while let Some(batch) =
             batches.pop().filter(|_| self.meter.show(&Notice::ReadingLogs { read, all: keys.len() }))
         {

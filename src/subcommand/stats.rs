@@ -67,7 +67,8 @@ struct SpreadView {
 
 /// Prints a line for each key that has a log and matches `pattern`, sorted by key.
 pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>) -> anyhow::Result<Exit> {
-    let (mut client, mut views) = (Client::open(settings)?, Vec::new());
+    let mut client = Client::open(settings)?;
+    let mut views = Vec::new();
     search(&mut client, pattern, |search| {
         search.logs(MOST_ENTRIES, |key, log| views.push(StatsView::new(key.as_str(), &log, since)))
     })?;
@@ -101,7 +102,8 @@ impl StatsView {
         let runs: Vec<_> =
             log.entries.iter().filter(|entry| entry.result.is_some() && entry.at_ms >= since_ms).collect();
         let count = |result| runs.iter().filter(|run| run.result == Some(result)).count();
-        let (span_ms, held_total_ms) = (log.now_ms.saturating_sub(from_ms), held_ms(&log.entries, from_ms, log.now_ms));
+        let span_ms = log.now_ms.saturating_sub(from_ms);
+        let held_total_ms = held_ms(&log.entries, from_ms, log.now_ms);
         Self {
             v: 1,
             key: key.into(),
@@ -149,7 +151,8 @@ fn spread(mut all: Vec<u64>) -> Option<SpreadView> {
 
 /// The length of the union of all holds that have ended, between two instants.
 fn held_ms(entries: &[LogEntry], from_ms: u64, to_ms: u64) -> u64 {
-    let (mut grants, mut holds) = (HashMap::new(), Vec::new());
+    let mut grants = HashMap::new();
+    let mut holds = Vec::new();
     for entry in entries {
         if entry.event == LogEvent::Acquired {
             grants.insert(entry.id, entry.at_ms);
@@ -162,7 +165,8 @@ fn held_ms(entries: &[LogEntry], from_ms: u64, to_ms: u64) -> u64 {
         }
     }
     holds.sort_unstable();
-    let (mut sum, mut covered) = (0, from_ms);
+    let mut sum = 0;
+    let mut covered = from_ms;
     for (start, end) in holds {
         sum += end.saturating_sub(start.max(covered));
         covered = covered.max(end);

@@ -61,9 +61,11 @@ struct Feed {
 impl Feed {
     fn start(client: &Client<'_>, watched: Watched) -> io::Result<Self> {
         // Bounded, or readings would pile up while a pager blocks the output.
-        let ((sender, readings), notifier) = (sync_channel(1), Cancel::new()?);
+        let (sender, readings) = sync_channel(1);
+        let notifier = Cancel::new()?;
         let feed = Self { readings, notifier: notifier.clone() };
-        let (mut store, timeout) = (client.settings.open(&client.cancel), client.settings.timeout);
+        let mut store = client.settings.open(&client.cancel);
+        let timeout = client.settings.timeout;
         let mut step = timing::LONGEST_TRY;
         thread::Builder::new().name("watch".into()).spawn(move || {
             loop {
@@ -91,7 +93,8 @@ impl Feed {
 }
 
 fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> StoreResult<KeyViews> {
-    let (mut views, name) = (KeyViews::new(), store.name());
+    let mut views = KeyViews::new();
+    let name = store.name();
     match watched {
         Watched::Keys(keys) => {
             for key in keys {
@@ -112,8 +115,11 @@ fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> StoreResult
 }
 
 fn redraw(client: &Client<'_>, feed: &Feed, signals: &Signals, watched: &Watched) -> anyhow::Result<Exit> {
-    let (mut screen, store) = (Screen::default(), escape(&client.store.name()));
-    let (mut title, mut trouble, mut body) = (format!("reading {store}"), String::new(), String::new());
+    let mut screen = Screen::default();
+    let store = escape(&client.store.name());
+    let mut title = format!("reading {store}");
+    let mut trouble = String::new();
+    let mut body = String::new();
     loop {
         screen.draw(&format!("{title}\n{trouble}\n{body}"))?;
         poll::wait(&[(signals, PollFlags::POLLIN)], &feed.notifier, BootInstant::now() + EVERY);
@@ -129,7 +135,8 @@ fn redraw(client: &Client<'_>, feed: &Feed, signals: &Signals, watched: &Watched
             Some(Ok(views)) => {
                 let views: Vec<_> = views.into_values().collect();
                 let held = views.iter().filter(|view| !view.free).count();
-                (title, trouble) = (format!("{}  {held} held in {store}", local_time(wall_ms())), String::new());
+                title = format!("{}  {held} held in {store}", local_time(wall_ms()));
+                trouble = String::new();
                 body = match watched {
                     Watched::Keys(_) => views.iter().map(KeyView::block).collect::<Vec<_>>().join("\n"),
                     Watched::Matching(_) => table(&views),
@@ -142,7 +149,8 @@ fn redraw(client: &Client<'_>, feed: &Feed, signals: &Signals, watched: &Watched
 }
 
 fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
-    let (mut known, mut is_stale) = (KeyViews::new(), false);
+    let mut known = KeyViews::new();
+    let mut is_stale = false;
     // With no events requested, stdout is ready only once its reader has gone.
     while poll::wait(&[(&io::stdout(), PollFlags::empty())], &feed.notifier, BootInstant::now() + EVERY) != Woken::Ready
     {
@@ -151,7 +159,8 @@ fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
             client.voice.say(&reading.as_ref().err().map_or(Notice::WatchResumed, Notice::WatchStale));
         }
         let Ok(latest) = reading else { continue };
-        let (free, now_ms) = (KeyStatus::default(), wall_ms());
+        let free = KeyStatus::default();
+        let now_ms = wall_ms();
         let gone = known.keys().filter(|key| !latest.contains_key(key)).map(|key| client.view(key, &free));
         let changed = latest.iter().filter(|(key, view)| known.get(key).map(essence) != Some(essence(view)));
         let views: Vec<_> = gone.chain(changed.map(|(_, view)| view.clone())).collect();

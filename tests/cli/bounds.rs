@@ -16,7 +16,8 @@ fn a_command_that_runs_too_long_is_stopped_with_its_tree_and_then_the_key_passes
     let stage = Fixture::new();
     let args = ["--max-runtime", "1s", "--kill-after", "500ms", "--report", "report", "--", "bash", "-c", STUBBORN];
     let run = stage.run("job", &args).start();
-    let (pid, child) = (stage.written("pid"), stage.written("child"));
+    let pid = stage.written("pid");
+    let child = stage.written("child");
     let alive = format!("grep -qs '^State:.[^ZX]' /proc/{pid}/status /proc/{child}/status && echo overlap; true");
     let next = stage.waiter("job", 1, &["-q", "--", "sh", "-c", &alive]);
     assert_eq!(stage.written("got"), "TERM");

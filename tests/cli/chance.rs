@@ -125,7 +125,8 @@ impl Case {
         let mut is_swept = false;
         until("everything has ended", || {
             keeper.extend(children(&run.pid().to_string()).into_iter().take(usize::from(keeper.is_empty())));
-            let (before, value) = (self.tree(), holder(stage, key));
+            let before = self.tree();
+            let value = holder(stage, key);
             for (pid, claim) in &before {
                 let is_held = value.as_ref().is_some_and(|value| value.contains(claim));
                 if !is_held && is_alive(pid) {
@@ -178,8 +179,8 @@ fn is_keeper(pid: &str) -> bool {
 
 #[test]
 fn after_any_signal_at_any_time_the_tree_is_dead_before_the_key_passes() {
-    let (seed, count) =
-        (kit::seed(), kit::env_number("RLOCK_KILLS").map_or(FEW, |count| usize::try_from(count).unwrap()));
+    let seed = kit::seed();
+    let count = kit::env_number("RLOCK_KILLS").map_or(FEW, |count| usize::try_from(count).unwrap());
     println!("RLOCK_SEED={seed} RLOCK_KILLS={count}");
     std::thread::scope(|scope| {
         for lane in 0..LANES {

@@ -174,7 +174,8 @@ fn fish_completes_options_held_keys_and_the_command() {
     ] {
         assert_eq!(complete(typed, None), wanted, "{typed}");
     }
-    let (url, other) = (stage.url(), "local:/proc/no/such");
+    let url = stage.url();
+    let other = "local:/proc/no/such";
     assert_eq!(complete(&format!("rlock --url {url} ttl i"), Some(other)), ["it's"]);
     assert_eq!(complete(&format!("rlock ttl --url={url} i"), Some(other)), ["it's"]);
     assert_eq!(complete("rlock ttl i", Some(other)), [""; 0]);

@@ -184,7 +184,9 @@ fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
     };
     std::thread::scope(|scope| {
         for worker in 0..8_u64 {
-            let (kills, victim, stage) = (&kills, &victim, stage.starter());
+            let kills = &kills;
+            let victim = &victim;
+            let stage = stage.starter();
             scope.spawn(move || {
                 let mut turn = 0;
                 while kills.load(Ordering::Relaxed) < KILLS {

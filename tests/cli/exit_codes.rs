@@ -91,7 +91,8 @@ fn the_report_records_user_host_and_times() {
         let host = nix::unistd::gethostname().unwrap().into_string().unwrap();
         assert_eq!((text("host"), text("label")), (host, "nightly".into()));
         assert!(!text("user").is_empty() && report["pid"].is_u64(), "{report}");
-        let (began, ended) = (text("began_at"), text("ended_at"));
+        let began = text("began_at");
+        let ended = text("ended_at");
         assert!(began <= ended && began.len() == ended.len() && began.ends_with('Z'), "{report}");
     }
 }

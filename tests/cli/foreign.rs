@@ -39,11 +39,13 @@ fn contend(server: &Server, name: &str, taken: &AtomicUsize, enough: usize) {
 /// Against three plain clients, rlock gets at least half its fair quarter. It asks again only once a rival has the key,
 /// so uncontended grants do not count.
 fn gets_its_share(stage: &Fixture) {
-    let (taken, enough) = (AtomicUsize::new(0), 60);
+    let taken = AtomicUsize::new(0);
+    let enough = 60;
     let mut own = 0;
     thread::scope(|scope| {
         for name in ["one", "two", "three"] {
-            let (server, taken) = (stage.server(), &taken);
+            let server = stage.server();
+            let taken = &taken;
             scope.spawn(move || contend(server, name, taken, enough));
         }
         while taken.load(Relaxed) + own < enough {
@@ -78,7 +80,8 @@ fn the_first_waiter_asks_whenever_the_key_has_changed() {
     until("it watches", || is_tracking() && stage.server().calls("pttl") >= 5);
     let began = BootInstant::now();
     for value in 1..=20 {
-        let (asked, looked) = (stage.server().calls("evalsha"), stage.server().calls("pttl"));
+        let asked = stage.server().calls("evalsha");
+        let looked = stage.server().calls("pttl");
         stage.redis::<()>(&["SET", "job", &value.to_string()]);
         until("it asks", || stage.server().calls("evalsha") > asked);
         // The script reads two TTLs, and re-arming the tracking reads two more.
@@ -100,10 +103,12 @@ fn a_key_that_stays_held_costs_little_and_only_its_first_waiter_watches() {
     let waiters: Vec<_> = (0..4).map(|_| stage.run("job", &["--", "true"]).start()).collect();
     stage.waiting("job", 4);
     until("one watches", || stage.server().calls("client|tracking") == 1);
-    let (asked, looked) = (stage.server().calls("evalsha"), stage.server().calls("pttl"));
+    let asked = stage.server().calls("evalsha");
+    let looked = stage.server().calls("pttl");
     until("they have asked", || stage.server().calls("evalsha") >= asked + 12);
     // At most four per ask: two for the look, and the script's reads of the key's and the waiters' TTLs.
-    let (asked, looked) = (stage.server().calls("evalsha") - asked, stage.server().calls("pttl") - looked);
+    let asked = stage.server().calls("evalsha") - asked;
+    let looked = stage.server().calls("pttl") - looked;
     assert!(looked <= asked * 4, "{looked} for {asked}");
     assert_eq!(stage.server().calls("client|tracking"), 1);
     stage.redis::<()>(&["DEL", "job"]);
@@ -120,7 +125,8 @@ fn without_notifications_only_the_first_waiter_polls_and_pauses_in_between() {
     stage.waiting("job", 4);
     // The counter includes the script's reads, so subtract two per ask.
     let looks = || stage.server().calls("pttl").saturating_sub(stage.server().calls("evalsha") * 2) / 2;
-    let (began, before) = (BootInstant::now(), looks());
+    let began = BootInstant::now();
+    let before = looks();
     until("it has looked", || looks() >= before + 60);
     let took = BootInstant::now().since(began);
     assert!(took >= MS(60 * 20), "60 looks in {took:?}");

@@ -48,7 +48,8 @@ fn holder(stage: &Fixture, user: &str) -> Running {
 fn members_and_root_exclude_see_stop_and_outlive_each_other() {
     for (first, second) in [("daemon", "bin"), ("root", "daemon"), ("bin", "root")] {
         let Some(stage) = shared() else { return };
-        let (run, who) = (holder(&stage, first), format!("{first}@"));
+        let run = holder(&stage, first);
+        let who = format!("{first}@");
         rlock(&stage, second, "run -k job -n true").done().says(75, &[&who]);
         for args in ["inspect job", "list"] {
             assert!(rlock(&stage, second, args).done().code(0).stdout.contains(&who));

@@ -215,7 +215,8 @@ fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
     for args in [&["--ttl", "2s"][..], &["--ttl", "2s", "--on-lost", "kill"]] {
         let stage = Fixture::new();
         let tree = Tree::start(&stage, args, &stubborn_tree());
-        let (rlock, keeper) = (tree.run.pid().to_string(), tree.keeper());
+        let rlock = tree.run.pid().to_string();
+        let keeper = tree.keeper();
         let suspended = suspend(tree.pids.iter().chain([&rlock, &keeper]));
         stage.freed("job");
         assert!(tree.pids.iter().all(|pid| is_alive(pid)), "they were not suspended");
@@ -230,7 +231,9 @@ fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
 fn a_short_suspend_costs_nothing() {
     let stage = Fixture::new();
     let mut tree = Tree::start(&stage, &["--ttl", "20s"], TREE);
-    let (rlock, keeper, before) = (tree.run.pid().to_string(), tree.keeper(), stage.held("job"));
+    let rlock = tree.run.pid().to_string();
+    let keeper = tree.keeper();
+    let before = stage.held("job");
     let suspended = suspend(tree.pids.iter().chain([&rlock, &keeper]));
     // The renewal is overdue then.
     until("a third of the lease is over", || stage.left("job") < Duration::from_secs(13));

@@ -44,7 +44,8 @@ fn logged(limit: u32, body: &str) -> String {
 
 /// The most commands that ran at once according to `log`. Fails if they ever exceeded the limit of one of them.
 fn most_at_once(stage: &Fixture) -> usize {
-    let (mut inside, mut most) = (Vec::<usize>::new(), 0);
+    let mut inside = Vec::<usize>::new();
+    let mut most = 0;
     for line in stage.lines("log") {
         let (way, limit) = line.split_once(' ').unwrap();
         let limit = limit.parse().unwrap();
@@ -114,7 +115,8 @@ fn racing_kinds_keep_every_limit() {
     };
     thread::scope(|scope| {
         for limit in limits.into_iter().filter(|limit| stage.grants(Limit::of(*limit))) {
-            let (starter, line) = (stage.starter(), logged(limit, "sleep 0.01"));
+            let starter = stage.starter();
+            let line = logged(limit, "sleep 0.01");
             let run = move |_| starter.run("job", &["-q", &option(limit), "-c", &line]).done().is(0, "");
             scope.spawn(move || (0..8).for_each(run));
         }
@@ -140,10 +142,13 @@ fn the_smallest_limit_governs_while_its_claim_holds() {
 /// `RLOCK_SEED` repeats a history; `RLOCK_OPS` sets its length.
 #[test]
 fn real_runs_follow_the_model() {
-    let (stage, seed) = (Fixture::new(), kit::seed());
+    let stage = Fixture::new();
+    let seed = kit::seed();
     kit::needs!(stage.can().ordered);
     println!("RLOCK_SEED={seed}");
-    let (mut rng, mut model, mut runs) = (Random::new(seed), State::default(), BTreeMap::new());
+    let mut rng = Random::new(seed);
+    let mut model = State::default();
+    let mut runs = BTreeMap::new();
     let labels = |entries: &[Entry]| -> Vec<_> {
         entries.iter().map(|entry| Owner::from_members(&entry.record).label.unwrap()).collect()
     };
@@ -153,7 +158,9 @@ fn real_runs_follow_the_model() {
             stop(runs.remove(&id).unwrap());
             model.at(0).drop_claim(id, 0);
         } else {
-            let (name, limit, wait) = (format!("run{step:07}"), rng.pick(&[0, 0, 0, 1, 2, 3, 3, 5]), rng.percent(70));
+            let name = format!("run{step:07}");
+            let limit = rng.pick(&[0, 0, 0, 1, 2, 3, 3, 5]);
+            let wait = rng.percent(70);
             let run = start(&stage, &name, &[&option(limit), if wait { "-w1h" } else { "-n" }]);
             let record = format!(r#""label":"{name}""#);
             let ask = AcquireRequest { limit: Limit::of(limit), record, ..kit::ask(step.into(), wait) };
@@ -163,7 +170,8 @@ fn real_runs_follow_the_model() {
                 runs.insert(ask.id, run);
             }
         }
-        let (holders, queue) = (labels(&model.holders), labels(&model.queue));
+        let holders = labels(&model.holders);
+        let queue = labels(&model.queue);
         promptly(&format!("{holders:?} hold and {queue:?} wait"), || {
             let look = stage.look("job");
             let mut holding = labels(&look.holders);

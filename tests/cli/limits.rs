@@ -75,7 +75,8 @@ fn out_of_processes() {
             fs::set_permissions(stage.dir.path(), Permissions::from_mode(0o777)).unwrap();
             copied(RLOCK, &stage.path("rlock"));
             give_store(&stage, user);
-            let (id, limits) = (format!("--reuid={user}"), format!("--nproc={limit}"));
+            let id = format!("--reuid={user}");
+            let limits = format!("--nproc={limit}");
             let groups = format!("--groups={}", kit::group::GROUP);
             let words = ["setpriv", &id, &groups, "prlimit", &limits];
             let done = run(&stage, &words, "./rlock").done();

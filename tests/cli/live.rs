@@ -62,7 +62,8 @@ fn a_wait_stays_one_line_across_resizes() {
             screen = terminal.scrollback();
             let lines: Vec<_> = screen.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
             let (last, above) = lines.split_last()?;
-            let (columns, full) = (rlock::text::columns(last), usize::from(width));
+            let columns = rlock::text::columns(last);
+            let full = usize::from(width);
             let fits = columns <= full && (full >= 80 || columns + 1 >= full);
             // Truncation spares the holder's name and holding time.
             let fits = fits && (full < 80 || last.contains(&who));
@@ -93,7 +94,9 @@ fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
 fn output_follows_term_and_no_color() {
     let stage = Fixture::new();
     let _holder = holder(&stage, "job");
-    let (wipe, colour, no_wrap) = ("\x1b[J\r", "\x1b[33mrlock:\x1b[0m ", "\x1b[?7l");
+    let wipe = "\x1b[J\r";
+    let colour = "\x1b[33mrlock:\x1b[0m ";
+    let no_wrap = "\x1b[?7l";
     let wait = |setting: &str, options: &str| {
         let line = format!("{setting} exec $R run -k job -w 1900ms {options} -- true");
         raw(&stage, &line, 75)

@@ -44,7 +44,9 @@ fn the_command_and_the_report_see_only_the_servers_claims() {
     stage.fifo("go");
     let line = "echo $RLOCK_KEY $RLOCK_TOKEN $RLOCK_CLAIM > seen; read x < go";
     let run = start(&stage, &host, &["-ka", "--report=report", "-c", line]);
-    let (seen, a, job) = (stage.written("seen"), stage.held("a"), stage.held("job"));
+    let seen = stage.written("seen");
+    let a = stage.held("a");
+    let job = stage.held("job");
     assert_eq!(seen, format!("a job {} {} {}@a,{}@job", a.number, job.number, a.id, job.id));
     assert_eq!(host.keys().len(), 2);
     stage.go();

@@ -58,7 +58,8 @@ fn a_quorum_counts_each_run_once_and_has_no_queue_to_bound() {
 
 #[test]
 fn older_and_newer_entries_are_shown() {
-    let (stage, claim) = (on_a_server(), id(1));
+    let stage = on_a_server();
+    let claim = id(1);
     for fields in [
         format!(r#"event released id {claim} limit 1 token 7 held_ms 1500 record "user":"old""#),
         format!(r#"entry {{"event":"moved","id":"{claim}","to":["b"]}} zone eu"#),
@@ -185,7 +186,8 @@ fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted(
     // 3,000 keys / 250 per SCAN + 1,000 logs / 16 per request are 75.
     assert!(reads < 100, "{reads}");
 
-    let (proxy, terminal) = (Proxy::before(stage.server().port()), Terminal::open(&stage));
+    let proxy = Proxy::before(stage.server().port());
+    let terminal = Terminal::open(&stage);
     proxy.set(Way::Slow(Duration::from_millis(100)), Way::Open);
     terminal.line(&format!("$R stats --url {}", proxy.url()));
     terminal.shows("of 1001 logs");
@@ -198,7 +200,8 @@ fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted(
 
 #[test]
 fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean() {
-    let (stage, mut server) = (Fixture::<Directory>::new(), Server::start());
+    let stage = Fixture::<Directory>::new();
+    let mut server = Server::start();
     let terminal = Terminal::open(&stage);
     let modes = || terminal.tmux(&["display", "-p", "#{alternate_on} #{cursor_flag}"]).output().unwrap().stdout;
     terminal.resize(80, 24);
@@ -253,7 +256,8 @@ fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader()
     stage.go();
     holder.done().is(0, "");
     printed(3);
-    let (text, json) = (stage.lines("text"), stage.reports("json"));
+    let text = stage.lines("text");
+    let json = stage.reports("json");
     assert!(text[1].contains("job  held by") && text[2].ends_with("job  free"), "{text:?}");
     assert_eq!([&json[0]["free"], &json[1]["free"]], [false, true]);
     stage.through("sh", &["-c", "$R inspect --watch job | head -n1"]).done().code(0);
@@ -261,7 +265,8 @@ fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader()
 
 #[test]
 fn the_examples_of_the_manual_work() {
-    let (stage, page) = (on_a_server(), include_str!("../../man/rlock-monitoring.7").replace(r"\-", "-"));
+    let stage = on_a_server();
+    let page = include_str!("../../man/rlock-monitoring.7").replace(r"\-", "-");
     let blocks: Vec<_> = page.split(".EX\n").skip(1).map(|rest| rest.split(".EE").next().unwrap()).collect();
     let [config, switch, export, rules] = blocks[..] else { panic!("an example has no test") };
     stage.write("config", config);

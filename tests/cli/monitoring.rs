@@ -66,7 +66,8 @@ fn round(stage: &Fixture) {
 
 #[test]
 fn stats_history_metrics_and_reports_agree_with_what_was_done() {
-    let (stage, rounds) = (Fixture::new(), kit::env_number("RLOCK_RUNS").unwrap_or(1).div_ceil(10 * LANES));
+    let stage = Fixture::new();
+    let rounds = kit::env_number("RLOCK_RUNS").unwrap_or(1).div_ceil(10 * LANES);
     kit::needs!(stage.keeps_log());
     stage.write("config", "log-entries = 10000\nreport = 'report'\nquiet = true");
     stage.write("hold", "touch $RLOCK_KEY; exec sleep 600");
@@ -205,7 +206,8 @@ fn renew_and_release_say_who_forced_the_release() {
 
 #[test]
 fn metrics_files_are_valid_and_replaced_in_one_step() {
-    let (stage, key) = (Fixture::new(), r#"a"\ü"#);
+    let stage = Fixture::new();
+    let key = r#"a"\ü"#;
     let _holder = stage.holder(key, &["sleep", "600"]);
     stage.run(key, &["--skip", "--metrics=m.prom", "true"]).done().is(0, "");
     assert!(stage.written("m.prom").contains(r#"rlock_run_result{key="a\"\\ü",result="busy"} 1"#));

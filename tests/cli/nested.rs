@@ -57,7 +57,8 @@ fn an_adopter_neither_drops_the_claim_nor_changes_its_ttl_or_owner() {
     let stage = Fixture::new();
     let outer = Job::new(&stage, "outer");
     let _owner = outer.run("job", &["--ttl", "1m"]).start();
-    let (claim, before) = (outer.inside().claim, stage.held("job"));
+    let claim = outer.inside().claim;
+    let before = stage.held("job");
     for options in [["--ttl", "2s"], ["--ttl", "1h"], ["--hold-at-least", "1s"], ["--label", "mine"], ["-k", "more"]] {
         let done = around(&stage, &options, "exit 3").env("RLOCK_CLAIM", &claim).done();
         if options.concat().contains("--hold-at-least") {
@@ -153,7 +154,8 @@ fn adopters_in_the_tree_of_a_stopped_or_killed_owner_die_before_the_key_passes()
         let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
         let line = "$R run -k job -- $R run -k job -c 'trap \"\" TERM; sh inner' & exec sh outer";
         let owner = around(&stage, &["--ttl", "3s"], line).start();
-        let (_, first) = (inner.inside(), outer.inside());
+        let _ = inner.inside();
+        let first = outer.inside();
         let _next = queue_stranger(&stage);
         if lingers {
             outer.exit(0);
@@ -241,7 +243,8 @@ fn force_release_stops_the_owner_and_every_adopter_long_before_a_renewal_is_due(
     assert!(jobs.iter().all(|job| job.inside().claim == claim));
     let _force = stage.rlock(["force-release", "--yes", "job"]).start();
     promptly("all are stopped", || {
-        let (is_held, runs) = (stage.is_held("job"), jobs.iter().any(Job::is_running));
+        let is_held = stage.is_held("job");
+        let runs = jobs.iter().any(Job::is_running);
         assert!(is_held || !runs);
         !runs
     });
@@ -290,7 +293,8 @@ fn a_waiting_or_finished_claim_is_not_adopted() {
 
 #[test]
 fn a_claim_in_another_store_is_not_adopted_and_not_forgotten() {
-    let (stage, other) = (Fixture::new(), Fixture::new());
+    let stage = Fixture::new();
+    let other = Fixture::new();
     let line = format!("$R --url '{}' run -n -k job -- $R run -n -k job -- echo ran", other.url());
     around(&stage, &[], &line).done().is(0, "ran\n");
     let _holder = other.holder("job", &["sleep", "100"]);

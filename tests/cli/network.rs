@@ -59,7 +59,8 @@ fn without_blpop_a_holder_polls_for_each_of_its_keys() {
 #[test]
 fn a_proxy_that_rejects_blpop_is_not_asked_again_and_again() {
     for (reply, tries) in [(Some("-unsupported command 'blpop'\r\n"), 1), (None, 3)] {
-        let (stage, pops) = (Fixture::on(Server::with(&[NO_TRACKING])), Arc::new(AtomicUsize::new(0)));
+        let stage = Fixture::on(Server::with(&[NO_TRACKING]));
+        let pops = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&pops);
         let proxy = Proxy::on_requests(stage.server().port(), move |_, request| {
             if !request.windows(7).any(|word| word == b"\nBLPOP\r") {
@@ -76,7 +77,8 @@ fn a_proxy_that_rejects_blpop_is_not_asked_again_and_again() {
 /// The timeouts are shorter than any BLPOP and any pause between two requests.
 #[test]
 fn a_haproxy_may_cut_idle_connections_and_long_requests() {
-    let (stage, port) = (Fixture::on(Server::start()), free_port());
+    let stage = Fixture::on(Server::start());
+    let port = free_port();
     let timeouts = "timeout connect 5s\ntimeout client 300ms\ntimeout server 300ms";
     let route = format!("bind 127.0.0.1:{port}\nserver one 127.0.0.1:{}", stage.server().port());
     stage.write("haproxy.cfg", format!("global\nmaxconn 100\nlisten redis\n{timeouts}\n{route}\n"));
@@ -122,7 +124,8 @@ fn holder_by_name(stage: &Fixture, port: u16) -> Running {
 
 #[test]
 fn a_silent_name_server_costs_a_holder_nothing() {
-    let (stage, dns) = (Fixture::on(Server::start()), UdpSocket::bind("127.0.53.53:53").expect("this test needs root"));
+    let stage = Fixture::on(Server::start());
+    let dns = UdpSocket::bind("127.0.53.53:53").expect("this test needs root");
     let holder = holder_by_name(&stage, stage.server().port());
     stage.write("hosts", "");
     for _ in 0..2 {

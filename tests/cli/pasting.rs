@@ -40,7 +40,8 @@ fn a_line_for_redis_cli_names_the_user_and_the_key() {
         stage.redis::<()>(&["ACL", "SETUSER", user, "on", ">pw", "~*", "+@all"]);
         let file = stage.path("pw");
         stage.secret("pw", "pw");
-        let (port, socket) = (stage.server().port(), stage.server().socket().display().to_string());
+        let port = stage.server().port();
+        let socket = stage.server().socket().display().to_string();
         for name in NAMES {
             stage.redis::<()>(&["RPUSH", name, "x"]);
             for (url, place) in [

@@ -148,7 +148,8 @@ fn a_record_must_be_a_regular_file() {
     let null = std::path::Path::new("/dev/null");
     for name in ["a", "b"] {
         let path = folder.join(name);
-        let (whole, mode) = (fs::read(&path).unwrap(), fs::metadata(&path).unwrap().permissions());
+        let whole = fs::read(&path).unwrap();
+        let mode = fs::metadata(&path).unwrap().permissions();
         for kind in ["FIFO", "directory", "link", "device"] {
             fs::remove_file(&path).unwrap();
             match kind {

@@ -36,7 +36,8 @@ fn outage(has_waiters: bool) {
     let (seconds, ttl, jobs) = env_number("RLOCK_OUTAGE").map_or((4, 3, 4), |seconds| (seconds, 9, 20));
     let mut stage = Fixture::on(Server::with(&["appendonly yes", "appendfsync always"]));
     stage.write("beater", BEATER);
-    let (starter, lease) = (stage.starter(), format!("--ttl={ttl}"));
+    let starter = stage.starter();
+    let lease = format!("--ttl={ttl}");
     let start = |key: usize, name: &str| {
         let options = ["--on-lost=pause", &lease, "--store-timeout=1h", &format!("--report=report{name}")];
         starter.run(&key.to_string(), &[&options[..], &["perl", "beater", name]].concat()).start()
@@ -60,7 +61,8 @@ fn outage(has_waiters: bool) {
         run.signal(SIGCONT);
     }
     let beats = |name: String| stage.lines(&name).into_iter().map(|at| at.parse::<u64>().unwrap());
-    let (back_ms, mut lost) = (wall_ms(), Vec::new());
+    let back_ms = wall_ms();
+    let mut lost = Vec::new();
     for (key, run) in runs.iter_mut().enumerate() {
         until("it resumes or ends", || run.is_over() || beats(format!("beats{key}")).any(|at| at > back_ms));
         let from = serde_json::from_str::<serde_json::Value>(&values[key]).unwrap()["until_ms"].as_u64().unwrap();
@@ -174,7 +176,8 @@ fn the_death_of_the_keeper_kills_a_paused_command() {
 fn the_death_of_rlock_kills_a_paused_command() {
     let stage = Fixture::single();
     let (run, tree, _proxy) = cut_off(&stage, &[]);
-    let (beats, keeper) = (tree.outlives_lease(), run.keeper());
+    let beats = tree.outlives_lease();
+    let keeper = run.keeper();
     run.signal(SIGKILL);
     tree.dies_after(beats);
     dies(&keeper);
@@ -245,7 +248,8 @@ fn without_ptrace_a_pause_works_but_a_stray_sigcont_kills() {
 #[test]
 fn a_pause_is_not_ctrl_z_and_ignores_it() {
     let stage = Fixture::single();
-    let (terminal, proxy) = (Terminal::open(&stage), Proxy::before(stage.server().port()));
+    let terminal = Terminal::open(&stage);
+    let proxy = Proxy::before(stage.server().port());
     stage.write("beater", BEATER);
     terminal.line(&format!("$R run --url {} -k job {} perl beater; echo rc=$?", proxy.url(), OPTIONS.join(" ")));
     Beating::of(&stage);

@@ -68,7 +68,8 @@ fn the_keeper_ends_a_pause_that_lasts_too_long() {
 fn a_paused_tree_dies_even_if_rlock_and_its_keeper_are_killed_together() {
     let stage = Fixture::new();
     let (run, tree) = stopped(&stage, &[]);
-    let (beats, keeper) = (tree.outlives_lease(), run.keeper());
+    let beats = tree.outlives_lease();
+    let keeper = run.keeper();
     let _suspended = suspend([&keeper]);
     run.signal(SIGKILL);
     send(&keeper, SIGKILL);

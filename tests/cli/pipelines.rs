@@ -113,7 +113,9 @@ fn the_example_jobs_take_turns_and_release_when_their_shell_is_cancelled() {
         let running = job("sleep 100", 0);
         let pid = stage.written("pids");
         assert!(stage.held("deploy").record.contains(" 4711"));
-        let (waiting, failing, passing) = (job("true", 1), job("false", 2), job("true", 3));
+        let waiting = job("true", 1);
+        let failing = job("false", 2);
+        let passing = job("true", 3);
         waiting.signal(Signal::SIGTERM);
         stage.waiting("deploy", 2);
         running.signal(Signal::SIGTERM);

@@ -106,7 +106,8 @@ fn a_side_key_is_read_where_its_lock_is_kept() {
     let proxy = Twemproxy::before(&stage);
     let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", &proxy.url);
     // Chosen to hash to different servers.
-    let (key, queue) = ("job", "job:rlock1:queue:{job}");
+    let key = "job";
+    let queue = "job:rlock1:queue:{job}";
     let _holder = rlock(&["run", "-k", key, "--", "sleep", "100"]).start();
     until("it is held", || proxy.ask(&["EXISTS", key]) == "1");
     let _waiter = rlock(&["run", "-q", "-k", key, "--", "true"]).start();
@@ -163,7 +164,8 @@ fn doctor_says_what_twemproxy_lacks_and_hides() {
 /// The replies are those of Redis 5.0.14.
 #[test]
 fn a_server_older_than_redis_6_works_with_one_warning() {
-    let (no_info, info) = ("-NOPERM no\r\n", "$37\r\n# Server\r\nredis_version:5.0.14\r\nx:y\r\n\r\n");
+    let no_info = "-NOPERM no\r\n";
+    let info = "$37\r\n# Server\r\nredis_version:5.0.14\r\nx:y\r\n\r\n";
     for (about, name) in [(info, "is Redis 5.0.14, older than Redis 6.0: "), (no_info, "is older than Redis 6.0: ")] {
         let stage = Fixture::single();
         // How often each claim has listened.

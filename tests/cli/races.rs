@@ -133,7 +133,8 @@ fn at_every_step(paused: Paused, kills: bool) {
             break;
         }
     }
-    let (steps, mut adopted) = (races.len(), 0);
+    let steps = races.len();
+    let mut adopted = 0;
     for race in races {
         for run in race.survivors {
             let done = run.done();

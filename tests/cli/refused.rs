@@ -55,7 +55,8 @@ fn usage_errors_are_one_line_that_ends_in_what_to_try() {
 #[test]
 fn invisible_characters_in_a_url_or_path_are_named() {
     let stage = Fixture::new();
-    let (url, dir) = (stage.url(), stage.path("d").display().to_string());
+    let url = stage.url();
+    let dir = stage.path("d").display().to_string();
     let file = stage.path("config.toml");
     let in_file = |line: &str| {
         fs::write(&file, format!("{line}\n")).unwrap();
@@ -115,7 +116,8 @@ fn the_last_of_a_repeated_option_wins() {
 #[test]
 fn several_urls_are_refused_on_both_sides_of_the_subcommand() {
     let stage = Fixture::new();
-    let (url, other) = (stage.url(), stage.url());
+    let url = stage.url();
+    let other = stage.url();
     for sub in [&["run", "-k", "job"][..], &["list"], &["inspect", "job"]] {
         let words = [&["--url", &url], sub, &["--url", &other], &["touch", "ran"][..2 * usize::from(sub.len() == 3)]];
         let what = format!("--url is given before `{}` and after it", sub[0]);
@@ -132,8 +134,8 @@ fn a_value_with_a_leading_dash_gets_a_hint() {
     let stage = Fixture::new();
     for (option, best) in [("-k", "--key"), ("--key", "--key"), ("--label", "--label"), ("-w", "--wait")] {
         for word in ["-x", "-n", "--no-such"] {
-            let (what, way) =
-                (format!("{best} has no value, because {word} begins"), format!("write {best}={word}; try:"));
+            let what = format!("{best} has no value, because {word} begins");
+            let way = format!("write {best}={word}; try:");
             let words = ["run", option, word, "--", "touch", "ran"];
             stage.rlock(words).done().says(64, &[&what, &way]);
         }

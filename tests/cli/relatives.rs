@@ -142,7 +142,8 @@ fn has_got(stage: &Fixture, rlock: &str, signals: &[&str]) {
 #[test]
 fn the_end_of_the_thread_that_started_rlock_is_not_a_death() {
     let stage = Fixture::new();
-    let (command, pid) = (stage.run("job", &["--die-with-parent", "-c", LOGS]), stage.path("pid"));
+    let command = stage.run("job", &["--die-with-parent", "-c", LOGS]);
+    let pid = stage.path("pid");
     let thread = std::thread::spawn(move || {
         let run = command.start();
         until("the command runs", || pid.exists());

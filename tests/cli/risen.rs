@@ -121,7 +121,8 @@ fn after_max_runtime_the_key_is_held_until_unkillable_processes_exit() {
 fn after_a_stop_signal_the_key_is_held_until_unkillable_processes_exit() {
     let stage = Fixture::new();
     let run = run(&stage, &["--ttl=2s", "--kill-after=100ms"], &format!("{RISE} & echo $$ > first; wait"));
-    let (risen, first) = (risen(&stage), stage.written("first"));
+    let risen = risen(&stage);
+    let first = stage.written("first");
     run.signal(Signal::SIGTERM);
     says(&stage, KEPT);
     assert!(!is_alive(&first));

@@ -200,7 +200,8 @@ fn a_world_readable_password_file_causes_one_warning() {
     let stage = Fixture::new();
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
     let outer = tempfile::tempdir().unwrap();
-    let (dir, file) = (outer.path(), outer.path().join("password"));
+    let dir = outer.path();
+    let file = outer.path().join("password");
     std::fs::write(&file, "geheim\n").unwrap();
     let set =
         |path: &std::path::Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
@@ -225,7 +226,8 @@ fn a_failed_login_mentions_a_password_file_bound_to_another_url() {
     let stage = Fixture::single();
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
     stage.secret("password", "geheim\n");
-    let (file, port) = (stage.path("config.toml"), stage.server().port());
+    let file = stage.path("config.toml");
+    let port = stage.server().port();
     let hint = format!("{}:1: `password-file` applies only to the `url` in that file", file.display());
     let own = format!("url = 'redis://127.0.0.1:{port}'");
     for (rest, url, is_reported) in [

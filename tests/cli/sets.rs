@@ -33,11 +33,13 @@ fn assert_undone(stage: &Fixture) {
 /// `RLOCK_OPS` sets the number of rounds.
 #[test]
 fn opposite_orders_never_deadlock() {
-    let (stage, rounds) = (Fixture::new(), kit::env_number("RLOCK_OPS").unwrap_or(30));
+    let stage = Fixture::new();
+    let rounds = kit::env_number("RLOCK_OPS").unwrap_or(30);
     thread::scope(|scope| {
         for [first, second] in [["a", "b"], ["b", "a"], ["b", "c"], ["c", "a"]] {
             // mkdir fails if another command is inside one of the keys.
-            let (starter, args) = (stage.starter(), ["-q", "-k", second, "-c", "mkdir $RLOCK_KEY && rmdir $RLOCK_KEY"]);
+            let starter = stage.starter();
+            let args = ["-q", "-k", second, "-c", "mkdir $RLOCK_KEY && rmdir $RLOCK_KEY"];
             scope.spawn(move || (0..rounds).for_each(|_| starter.run(first, &args).done().is(0, "")));
         }
     });

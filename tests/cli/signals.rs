@@ -128,7 +128,8 @@ fn a_term_to_the_whole_group_ends_those_outside_it_before_the_key_is_free() {
     let stage = Fixture::new();
     let line = "setsid sh -c 'echo $$ > session; exec sleep 100' & echo $$ > pid; exec sleep 100";
     let run = in_a_group(&stage, &["--", "sh", "-c", line]);
-    let (session, first) = (stage.written("session"), stage.written("pid"));
+    let session = stage.written("session");
+    let first = stage.written("pid");
     // Make the first process die of the signal before rlock reads its own copy.
     run.signal(Signal::SIGSTOP);
     to_the_group(&run, Signal::SIGTERM);
@@ -179,7 +180,8 @@ fn leftovers_of_a_signalled_command_die_before_the_key_is_free() {
         let stage = Fixture::new();
         let line = "ulimit -c 0; sleep 100 & echo $! > child; echo $$ > pid; wait";
         let run = stage.run("job", &["--kill-after", "5s", "--", "sh", "-c", line]).start();
-        let (pid, child) = (stage.written("pid"), stage.written("child"));
+        let pid = stage.written("pid");
+        let child = stage.written("child");
         send(&pid, signal);
         until("the key is free", || {
             let free = !stage.is_held("job");

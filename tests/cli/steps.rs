@@ -313,7 +313,8 @@ fn another_host_can_renew_and_release_but_not_under_an_adopter() {
     for verb in ["renew", "release", "release"] {
         stage.rlock([verb, &claim]).under(&ELSEWHERE).done().is(0, "");
     }
-    let (claim, inner) = (acquire(&stage, &["-n"]), Job::new(&stage, "inner"));
+    let claim = acquire(&stage, &["-n"]);
+    let inner = Job::new(&stage, "inner");
     let _adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claim).start();
     inner.inside();
     stage.rlock(["release", &claim]).under(&ELSEWHERE).done().notes(75, "`job`");

@@ -47,7 +47,8 @@ fn a_tls_server_is_78_at_once() {
     assert!(made.success());
     let port = free_port().to_string();
     let path = |name: &str| stage.path(name).display().to_string();
-    let (cert, key) = (path("cert"), path("key"));
+    let cert = path("cert");
+    let key = path("key");
     let words = ["--port", "0", "--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key, "--save", ""];
     let redis =
         Command::new("redis-server").args(words).args(["--tls-ca-cert-file", &cert]).stdout(Stdio::null()).spawn();

@@ -131,8 +131,8 @@ impl Case {
 
 #[test]
 fn after_any_syscall_error_the_tree_dies_before_the_key_passes_and_the_outcome_is_true() {
-    let (seed, count) =
-        (kit::seed(), kit::env_number("RLOCK_ERRORS").map_or(FEW, |count| usize::try_from(count).unwrap()));
+    let seed = kit::seed();
+    let count = kit::env_number("RLOCK_ERRORS").map_or(FEW, |count| usize::try_from(count).unwrap());
     println!("RLOCK_SEED={seed} RLOCK_ERRORS={count}");
     std::thread::scope(|scope| {
         for lane in 0..LANES {

@@ -179,8 +179,10 @@ fn the_config_files_password_for_tls_is_never_sent_in_plain_text() {
 
 #[test]
 fn a_holder_outlives_the_replacement_of_every_certificate() {
-    let (stage, new) = (Fixture::new(), Certificates::new());
-    let (old, server) = (&stage.place.certificates, &stage.place.servers()[0]);
+    let stage = Fixture::new();
+    let new = Certificates::new();
+    let old = &stage.place.certificates;
+    let server = &stage.place.servers()[0];
     let holder = stage.holder_until_go(&[]);
     let reconnects = || {
         redis::cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut server.connect()).unwrap();

@@ -59,7 +59,8 @@ impl<'a, P: Place> Terminal<'a, P> {
 
     #[track_caller]
     pub(crate) fn resize(&self, columns: u16, lines: u16) {
-        let (columns, lines) = (columns.to_string(), lines.to_string());
+        let columns = columns.to_string();
+        let lines = lines.to_string();
         assert!(self.tmux(&["resize-window", "-x", &columns, "-y", &lines]).status().unwrap().success());
     }
 

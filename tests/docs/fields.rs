@@ -29,7 +29,10 @@ const WHO: Type = ("report/who.rs", "struct Who");
 pub(crate) fn documented((file, name): Type) -> Vec<(String, String)> {
     let source = std::fs::read_to_string(root("src").join(file)).unwrap();
     let lines = source.lines().skip_while(|line| !line.split(['<', '{']).next().unwrap().trim_end().ends_with(name));
-    let (mut found, mut text, mut is_flat, mut is_left_out) = (Vec::new(), Vec::new(), false, false);
+    let mut found = Vec::new();
+    let mut text = Vec::new();
+    let mut is_flat = false;
+    let mut is_left_out = false;
     for line in lines.skip(1).take_while(|line| *line != "}").map(str::trim) {
         if let Some(words) = line.strip_prefix("/// ") {
             text.push(words);

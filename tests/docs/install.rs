@@ -71,7 +71,8 @@ fn it_installs_replaces_and_removes() {
 #[test]
 fn a_clean_clone_has_all_it_installs_and_man_shows_it() {
     let dir = tempfile::tempdir().unwrap();
-    let (clone, prefix) = (dir.path().join("clone"), dir.path().join("prefix"));
+    let clone = dir.path().join("clone");
+    let prefix = dir.path().join("prefix");
     let cloned = Command::new("git").args(["clone", "-q", env!("CARGO_MANIFEST_DIR")]).arg(&clone).output().unwrap();
     assert!(cloned.status.success(), "{}", said(&cloned));
     let done =

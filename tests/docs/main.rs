@@ -324,7 +324,8 @@ fn the_help_and_the_exit_codes_in_the_readme_are_current() {
 
 /// Replaces the text between the two markers for `name`.
 fn replaced(text: &str, name: &str, by: &str) -> String {
-    let (begin, end) = (format!("<!-- {name} -->\n"), format!("\n<!-- end of {name} -->"));
+    let begin = format!("<!-- {name} -->\n");
+    let end = format!("\n<!-- end of {name} -->");
     let (before, rest) = text.split_once(&begin).unwrap_or_else(|| panic!("the README lacks {begin:?}"));
     let (_, after) = rest.split_once(&end).unwrap_or_else(|| panic!("the README lacks {end:?}"));
     format!("{before}{begin}{by}{end}{after}")

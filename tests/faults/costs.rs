@@ -44,7 +44,8 @@ fn a_hand_over_costs_two_requests_or_three_however_many_wait() {
 
 #[test]
 fn on_a_busy_key_only_a_claim_that_may_come_back_gets_a_long_tombstone() {
-    let (stage, gone) = (Fixture::single(), "job:rlock1:gone:{job}");
+    let stage = Fixture::single();
+    let gone = "job:rlock1:gone:{job}";
     for other in 0..rlock::claim::MANY_TRACES {
         stage.redis::<()>(&["ZADD", gone, "9000000000000", &other.to_string()]);
     }
@@ -58,7 +59,8 @@ fn on_a_busy_key_only_a_claim_that_may_come_back_gets_a_long_tombstone() {
         stage.rlock(["release", claim.trim()]).done().code(0);
         long() == before
     });
-    let (before, holder) = (long(), stage.holder("job", &["--ttl=24h", "-c", "echo in > in; sleep 100"]));
+    let before = long();
+    let holder = stage.holder("job", &["--ttl=24h", "-c", "echo in > in; sleep 100"]);
     stage.written("in");
     stage.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
     holder.done().code(79);

@@ -71,7 +71,8 @@ impl Replicated for Cluster {
     fn hand_over(&self) {
         let heir = &self.servers()[3];
         // The masters ignore a candidate whose role or epoch has not got around yet.
-        let (id, info) = (heir.query::<String>(&["CLUSTER", "MYID"]), ["CLUSTER", "INFO"]);
+        let id = heir.query::<String>(&["CLUSTER", "MYID"]);
+        let info = ["CLUSTER", "INFO"];
         let epoch = |node: &Server| {
             node.query::<String>(&info).lines().find(|line| line.contains("current_epoch")).map(str::to_owned)
         };
@@ -148,7 +149,8 @@ fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
     stage.place.nodes()[0].cut_replicas();
     stage.run("job", &["-q", "--wait-replicas", "1", "--", "touch", "ran"]).done().says(69, &["0 of the 1 replicas"]);
     let first = stage.holder("job", &["--ttl", "10m", "--", "sh", "-c", JUDGED, "sh", "first", OBEYS]);
-    let (pid, token) = (stage.written("pid"), stage.held("job").number);
+    let pid = stage.written("pid");
+    let token = stage.held("job").number;
     // Or it might reach the new master first, and restore its claim.
     first.signal(Signal::SIGSTOP);
     stage.place.suffer(Fault::Killed);
@@ -162,9 +164,11 @@ fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
 /// Four clients take turns every 50 ms through a failover. Returns how many commands overlapped another.
 #[expect(clippy::print_stdout, reason = "the long form reports its figures")]
 fn overlaps_in_heavy_traffic<P: Replicated>(fault: Fault, replicas: &str, grace: &str) -> usize {
-    let (mut stage, is_over) = (P::stage(), AtomicBool::new(false));
+    let mut stage = P::stage();
+    let is_over = AtomicBool::new(false);
     let args = ["-q", "--ttl", "6s", "--wait-replicas", replicas, "--", "sh", "-c", JUDGED, "sh", "x", "sleep 0.05"];
-    let (starter, end) = (stage.starter(), rlock::clock::BootInstant::now() + kit::PATIENCE);
+    let starter = stage.starter();
+    let end = rlock::clock::BootInstant::now() + kit::PATIENCE;
     let client = || {
         let runs = (0..).take_while(|_| !is_over.load(Ordering::Relaxed) && !end.left().is_zero());
         runs.filter_map(|_| starter.run("job", &args).env("RLOCK_RECOVERY_GRACE", grace).done().status.code())
@@ -180,8 +184,9 @@ fn overlaps_in_heavy_traffic<P: Replicated>(fault: Fault, replicas: &str, grace:
         is_over.store(true, Ordering::Relaxed);
         clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
     });
-    let (name, runs, overlaps) =
-        (std::any::type_name::<P>(), stage.lines("served").len(), stage.lines("overlaps").len());
+    let name = std::any::type_name::<P>();
+    let runs = stage.lines("served").len();
+    let overlaps = stage.lines("overlaps").len();
     let options = format!("--wait-replicas {replicas} --recovery-grace {grace}");
     println!("{name}, {fault:?}, {options}: {runs} runs, {overlaps} overlaps, failures {failed:?}");
     overlaps
@@ -236,7 +241,8 @@ fn a_replicated_lock_survives_every_other_failover() {
 fn a_key_that_passes_during_a_failover_overlaps_only_where_the_manual_says_so() {
     for fault in [Fault::Planned, Fault::Killed, Fault::Partitioned] {
         for (replicas, grace) in [("0", "0"), ("1", "0"), ("0", "3s")] {
-            let (mut sentinel, mut cluster) = (0, 0);
+            let mut sentinel = 0;
+            let mut cluster = 0;
             both(
                 || sentinel = overlaps_in_heavy_traffic::<Sentinel>(fault, replicas, grace),
                 || cluster = overlaps_in_heavy_traffic::<Cluster>(fault, replicas, grace),
@@ -298,7 +304,8 @@ fn the_advised_command_removes<P: Place>(stage: &Fixture<P>, master: &Server) {
 
 #[test]
 fn the_advised_command_finds_the_master_of_a_foreign_key() {
-    let (sentinel, cluster) = (Fixture::<Sentinel>::new(), Fixture::<Cluster>::new());
+    let sentinel = Fixture::<Sentinel>::new();
+    let cluster = Fixture::<Cluster>::new();
     the_advised_command_removes(&sentinel, &sentinel.place.servers()[0]);
     the_advised_command_removes(&cluster, &cluster.place.servers()[2]);
 }

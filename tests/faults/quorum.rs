@@ -105,8 +105,9 @@ fn losing_three_of_five_ends_the_command_before_its_lease() {
 fn ten_contenders_all_get_their_turn() {
     for frozen in [0, 2] {
         let stage = Fixture::<Quorum<5>>::new();
-        let (servers, starter, turns) =
-            (stage.place.servers(), stage.starter(), kit::env_number("RLOCK_TURNS").unwrap_or(3));
+        let servers = stage.place.servers();
+        let starter = stage.starter();
+        let turns = kit::env_number("RLOCK_TURNS").unwrap_or(3);
         servers[..frozen].iter().for_each(Server::freeze);
         // With a limit, each vote and each write-back reads the uptime, which the server counts.
         let url = stage.place.bare_url() + "?quorum-max-ttl=2s";
@@ -136,7 +137,8 @@ fn of_several_that_do_not_wait_exactly_one_wins() {
 #[test]
 fn a_frozen_server_finds_the_release_when_it_thaws() {
     let stage = Fixture::<Quorum<3>>::new();
-    let (holder, servers) = (stage.holder_until_go(&[]), stage.place.servers());
+    let holder = stage.holder_until_go(&[]);
+    let servers = stage.place.servers();
     everywhere(servers);
     servers[0].freeze();
     stage.go();
@@ -149,7 +151,8 @@ fn a_frozen_server_finds_the_release_when_it_thaws() {
 #[test]
 fn a_distant_server_outvotes_a_leftover() {
     let stage = Fixture::<Quorum<3>>::new();
-    let ((proxies, url), slow) = (proxied(stage.place.servers()), Way::Slow(Duration::from_millis(40)));
+    let (proxies, url) = proxied(stage.place.servers());
+    let slow = Way::Slow(Duration::from_millis(40));
     redis(&stage.place.servers()[0], &["SET", "job", "leftover"]);
     proxies[2].set(slow, slow);
     stage.run("job", &["-qn", "true"]).env("RLOCK_URL", url).done().is(0, "");
@@ -167,7 +170,8 @@ fn renewals(server: &Server, count: usize) {
 fn a_distant_server_stands_in_for_a_near_one() {
     let mut stage = Fixture::<Quorum<3>>::new();
     // A round trip of 500 ms, where a try among the near servers gets 6 s / 15 = 400 ms.
-    let ((proxies, url), slow) = (proxied(stage.place.servers()), Way::Slow(Duration::from_millis(250)));
+    let (proxies, url) = proxied(stage.place.servers());
+    let slow = Way::Slow(Duration::from_millis(250));
     proxies[2].set(slow, slow);
     stage.fifo("go");
     let mut holder = stage.run("job", &["--ttl", "6s", "-c", "read x < go"]).env("RLOCK_URL", url).start();
@@ -182,7 +186,8 @@ fn a_distant_server_stands_in_for_a_near_one() {
 #[test]
 fn a_frozen_server_does_not_use_up_the_descriptors() {
     let stage = Fixture::<Quorum<3>>::new();
-    let (holder, servers) = (stage.holder_until_go(&["--ttl", "2s"]), stage.place.servers());
+    let holder = stage.holder_until_go(&["--ttl", "2s"]);
+    let servers = stage.place.servers();
     let descriptors = || std::fs::read_dir(format!("/proc/{}/fd", holder.pid())).unwrap().count();
     renewals(&servers[1], 2);
     let healthy = descriptors();
@@ -276,7 +281,8 @@ fn a_slow_minority_is_not_named_but_one_that_stays_silent_is() {
 #[test]
 fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
     let mut stage = Fixture::<Quorum<3>>::new();
-    let (url, starter) = (stage.place.bare_url() + "?quorum-max-ttl=3s", stage.starter());
+    let url = stage.place.bare_url() + "?quorum-max-ttl=3s";
+    let starter = stage.starter();
     let run = |args: &[&str]| starter.run("job", &[&["-q", "--ttl", "3s"], args].concat()).env("RLOCK_URL", &url);
     stage.fifo("go");
     let holder = run(&["-c", "echo > began; read x < go"]).start();

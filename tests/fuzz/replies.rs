@@ -35,7 +35,8 @@ pub(crate) struct Lie {
 impl Liar {
     pub(crate) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (port, lie) = (listener.local_addr().unwrap().port(), Arc::<Mutex<Lie>>::default());
+        let port = listener.local_addr().unwrap().port();
+        let lie = Arc::<Mutex<Lie>>::default();
         let shared = Arc::clone(&lie);
         thread::spawn(move || {
             for client in listener.incoming() {

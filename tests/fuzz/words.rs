@@ -66,7 +66,8 @@ proptest! {
         record in prop_oneof![Just(String::new()), "\"[a-z]{1,5}\":.{0,60}"],
     ) {
         let [number, since_ms, until_ms, ttl_ms] = numbers;
-        let (id, limit) = (ClaimId::from_bits(bits), Limit::of(limit));
+        let id = ClaimId::from_bits(bits);
+let limit = Limit::of(limit);
         let entry = Entry { id, limit, process, number, since_ms, until_ms, ttl_ms, record };
         prop_assert_eq!(parse_entry(&entry_text(&entry)), Some(entry));
     }
@@ -83,7 +84,8 @@ proptest! {
 
     #[test]
     fn enclosing_claims_are_passed_on(text in "([0-9a-f]{31,33}@[^,]{0,9},?|.{0,9},?){0,6}", bits: u128) {
-        let (id, key) = (ClaimId::from_bits(bits), Key::parse("a b,c").unwrap());
+        let id = ClaimId::from_bits(bits);
+let key = Key::parse("a b,c").unwrap();
         let outer = text.split(',').filter_map(ClaimList::parse).flat_map(|nest| nest.0);
         let value = ClaimList::default().with(outer).with([(id, key.clone())]).to_string();
         let nest = ClaimList::parse(&value).unwrap();

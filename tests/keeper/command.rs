@@ -77,7 +77,8 @@ fn the_command_has_exactly_the_given_descriptors() {
     let (mut parent, _) = rig.run(&list);
     assert_eq!(parent.ending(), ChildStatus::Code(0));
     let read = |name: &str| fs::read_to_string(parent.path().join(name)).unwrap().replace("directly", "stdout");
-    let (expected, given) = (descriptors(&read("directly")), descriptors(&read("stdout")));
+    let expected = descriptors(&read("directly"));
+    let given = descriptors(&read("stdout"));
     assert!(expected.iter().any(|(number, target)| *number == 7 && target.ends_with("/seven")), "{expected:?}");
     assert_eq!(given, expected);
     assert_eq!(parent.lines_of("report", 1), ["taken"], "the parent has the one that it took");

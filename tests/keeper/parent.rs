@@ -103,7 +103,8 @@ impl Parent {
             "instants" => {
                 let mut at =
                     rest.split(' ').map(|ms| ms.parse().ok().map(|ms| BootInstant::at(Duration::from_millis(ms))));
-                let (signal_at, kill_at) = (at.next().unwrap(), at.next().unwrap());
+                let signal_at = at.next().unwrap();
+                let kill_at = at.next().unwrap();
                 keeper.set_instants(kill_at.map(|kill_at| Deadlines { signal_at, kill_at }), None);
             }
             "kill" | "kill-alone" => {

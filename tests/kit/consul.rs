@@ -49,7 +49,8 @@ impl ConsulAgent {
     }
 
     pub(crate) fn configured(parent: &Path, config: &Value) -> Self {
-        let (dir, port) = (tempfile::tempdir_in(parent).unwrap(), free_port());
+        let dir = tempfile::tempdir_in(parent).unwrap();
+        let port = free_port();
         let mut base = json!({
             "node_name": format!("node{port}"), "bind_addr": "127.0.0.1", "log_level": "warn",
             "disable_update_check": true, "connect": {"enabled": false},
@@ -105,7 +106,8 @@ impl ConsulAgent {
     }
 
     pub fn try_call(&self, method: &str, path: &str, body: &str, timeout: Duration) -> Option<Value> {
-        let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", self.port)).ok()?, String::new());
+        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
+        let mut response = String::new();
         stream.set_read_timeout(Some(timeout)).unwrap();
         let headers = format!("X-Consul-Token: {CONSUL_ROOT}\r\nContent-Length: {}", body.len());
         stream.write_all(format!("{method} /v1/{path} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes()).ok()?;
@@ -140,8 +142,8 @@ impl ConsulPrefix {
 
     /// rlock's sessions for `key`, each with the pid of its process.
     pub fn sessions(&self, key: &str) -> Vec<(String, String)> {
-        let (all, name) =
-            (self.agent.call("GET", "session/list", ""), format!("rlock at '{}/{key}', pid ", self.prefix));
+        let all = self.agent.call("GET", "session/list", "");
+        let name = format!("rlock at '{}/{key}', pid ", self.prefix);
         let own = |session: &Value| {
             Some((session["ID"].as_str()?.into(), session["Name"].as_str()?.strip_prefix(&name)?.into()))
         };
@@ -178,7 +180,8 @@ impl Place for ConsulPrefix {
         let ttl = ms.map_or(String::new(), |ms| format!("{}ms", ms.max(2000)));
         let terms = json!({"Name": "rlock at 'job'", "TTL": ttl, "LockDelay": "0s"});
         let session = self.agent.call("PUT", "session/create", &terms.to_string());
-        let (agent, lock) = (Arc::clone(&self.agent), format!("kv/{}/job/.lock", self.prefix));
+        let agent = Arc::clone(&self.agent);
+        let lock = format!("kv/{}/job/.lock", self.prefix);
         // The flags of `consul lock`.
         let acquire = format!("{lock}?acquire={}&flags=3304740253564472344", session["ID"].as_str().unwrap());
         assert_eq!(agent.call("PUT", &acquire, r#"{"rlock":2}"#), true);

@@ -35,7 +35,8 @@ fn announced(member: usize) -> String {
 }
 
 fn relay(member: usize, port: u16, isolated: &Isolated) {
-    let (listener, isolated) = (TcpListener::bind((announced(member), port)).unwrap(), Arc::downgrade(isolated));
+    let listener = TcpListener::bind((announced(member), port)).unwrap();
+    let isolated = Arc::downgrade(isolated);
     thread::spawn(move || {
         for caller in listener.incoming().flatten() {
             let Some(isolated) = isolated.upgrade() else { return };
@@ -46,7 +47,8 @@ fn relay(member: usize, port: u16, isolated: &Isolated) {
             for (mut from, mut to) in [(caller.try_clone().unwrap(), server.try_clone().unwrap()), (server, caller)] {
                 let isolated = Arc::clone(&isolated);
                 thread::spawn(move || {
-                    let (mut buffer, _) = ([0; 8192], to.set_nodelay(true));
+                    let mut buffer = [0; 8192];
+                    let _ = to.set_nodelay(true);
                     while let Ok(count @ 1..) = from.read(&mut buffer)
                         && !(isolated[member].load(Relaxed) || isolated[peer].load(Relaxed))
                         && to.write_all(&buffer[..count]).is_ok()
@@ -60,7 +62,8 @@ fn relay(member: usize, port: u16, isolated: &Isolated) {
 
 impl Ensemble for ConsulCluster {
     fn start_three(dir: &Path) -> Self {
-        let ([peer_ports, gossip], isolated) = ([(); 2].map(|()| [(); 3].map(|()| free_port())), Isolated::default());
+        let [peer_ports, gossip] = [(); 2].map(|()| [(); 3].map(|()| free_port()));
+        let isolated = Isolated::default();
         let all = [0, 1, 2].map(|member| format!("{}:{}", announced(member), gossip[member]));
         let agents = [0, 1, 2].map(|member| {
             let config = json!({

@@ -157,10 +157,12 @@ impl Place for Redis {
         let mut monitor = UnixStream::connect(self.deployment.masters()[0].socket()).unwrap();
         monitor.write_all(b"MONITOR\r\n").unwrap();
         monitor.set_read_timeout(Some(LONGEST_PAUSE)).unwrap();
-        let (began, wake_list) = (BootInstant::now(), format!(" \"{key}:rlock1:wake:"));
+        let began = BootInstant::now();
+        let wake_list = format!(" \"{key}:rlock1:wake:");
         let mut asks = HashMap::<String, (u32, BootInstant)>::new();
         for line in BufReader::new(monitor).lines() {
-            let (line, now) = (line.unwrap_or_default(), BootInstant::now());
+            let line = line.unwrap_or_default();
+            let now = BootInstant::now();
             if let Some((_, rest)) = line.split_once(&wake_list).filter(|_| line.contains(" \"ask ")) {
                 let seen = asks.entry(rest[..32].to_owned()).or_insert((0, now));
                 *seen = (seen.0 + 1, now);

@@ -66,7 +66,9 @@ impl Etcd {
 
     /// A member that listens for peers on one port, and is known to them by another.
     fn configured(parent: &Path, listens: u16, known_as: u16, all: &[u16]) -> Self {
-        let (dir, port, mut command) = (tempfile::tempdir_in(parent).unwrap(), free_port(), Command::new("etcd"));
+        let dir = tempfile::tempdir_in(parent).unwrap();
+        let port = free_port();
+        let mut command = Command::new("etcd");
         let cluster: Vec<_> = all.iter().map(|peer| format!("{peer}={}", http(*peer))).collect();
         command.args(["--name", &known_as.to_string(), "--initial-cluster", &cluster.join(",")]).args(*NO_FSYNC);
         command.args(["--listen-client-urls", &http(port), "--advertise-client-urls", &http(port)]);
@@ -85,7 +87,8 @@ impl Etcd {
 
     /// The sum of the metrics whose lines begin like this; `None` if the server does not answer soon.
     pub fn metric(&self, name: &str) -> Option<u64> {
-        let (mut stream, mut text) = (TcpStream::connect(("127.0.0.1", self.port)).ok()?, String::new());
+        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
+        let mut text = String::new();
         stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").and_then(|()| stream.read_to_string(&mut text)).ok()?;
         text.lines()
@@ -142,7 +145,8 @@ pub struct EtcdCluster {
 
 impl Ensemble for EtcdCluster {
     fn start_three(dir: &Path) -> Self {
-        let (isolated, listening) = (Arc::new(AtomicU16::new(0)), [(); 3].map(|()| free_port()));
+        let isolated = Arc::new(AtomicU16::new(0));
+        let listening = [(); 3].map(|()| free_port());
         let proxies = Vec::from(listening.map(|port| {
             let isolated = Arc::clone(&isolated);
             // A peer's request names the addresses of both ends in its headers.

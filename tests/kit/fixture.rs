@@ -271,7 +271,8 @@ impl<P: Place> Fixture<P> {
 
     /// The time left on the lease of `key`.
     pub fn left(&self, key: &str) -> Duration {
-        let (held, now_ms) = (self.held(key), self.look(key).now_ms);
+        let held = self.held(key);
+        let now_ms = self.look(key).now_ms;
         Duration::from_millis(held.until_ms.saturating_sub(now_ms))
     }
 

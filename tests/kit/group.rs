@@ -116,7 +116,8 @@ pub(crate) fn assign(mut command: Cmd, url: &str) -> Cmd {
 /// Runs `work` on the store `url` with the next member's file permissions, which are per thread.
 pub fn in_turn<T>(url: &str, work: impl FnOnce() -> T) -> T {
     let Some(member) = next_member(url) else { return work() };
-    let (group, user) = (setfsgid(Gid::from_raw(GROUP)), setfsuid(Uid::from_raw(member)));
+    let group = setfsgid(Gid::from_raw(GROUP));
+    let user = setfsuid(Uid::from_raw(member));
     let result = work();
     setfsuid(user);
     setfsgid(group);

@@ -32,7 +32,8 @@ impl Fixture<Machine> {
 
     /// Moves `command` to this host. The wrappers exec it, so the pid is the command's.
     pub fn hosting(&self, command: Cmd) -> Cmd {
-        let (line, run) = (r#"mount -n --bind "$0" /run && exec "$@""#, self.place.0.path().to_str().unwrap());
+        let line = r#"mount -n --bind "$0" /run && exec "$@""#;
+        let run = self.place.0.path().to_str().unwrap();
         command.under(&["unshare", "--mount", "--propagation", "private", "sh", "-c", line, run])
     }
 }

@@ -156,7 +156,8 @@ impl Running {
         let child = &mut self.0.0;
         let Some(status) = within(PATIENCE, || child.try_wait().unwrap()) else {
             let _ = child.kill();
-            let (out, err) = (read(child.stdout.take()), read(child.stderr.take()));
+            let out = read(child.stdout.take());
+            let err = read(child.stderr.take());
             panic!("it did not end; stdout: {out}; stderr: {err}");
         };
         // A leftover process may still hold the pipes, so do not wait for EOF.

@@ -108,7 +108,8 @@ impl Proxy {
                 };
                 let _ = (client.set_nodelay(true), upstream.set_nodelay(true));
                 for to_server in [true, false] {
-                    let (client, upstream) = (client.try_clone().unwrap(), upstream.try_clone().unwrap());
+                    let client = client.try_clone().unwrap();
+                    let upstream = upstream.try_clone().unwrap();
                     let (from, to) = if to_server { (client, upstream) } else { (upstream, client) };
                     let pipe = Pipe { ways: Arc::clone(&shared), filter: Arc::clone(&filter), to_server, number, to };
                     thread::spawn(move || pipe.pass(from));
@@ -131,7 +132,8 @@ impl Proxy {
     /// Sets both ways.
     pub fn set(&self, to_server: Way, to_client: Way) {
         let mut ways = self.ways.0.lock().unwrap();
-        (ways.to_server, ways.to_client) = (to_server, to_client);
+        ways.to_server = to_server;
+        ways.to_client = to_client;
         self.ways.1.notify_all();
     }
 

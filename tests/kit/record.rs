@@ -95,7 +95,8 @@ pub fn rewrite(folder: &Path, mut edit: impl FnMut(&str) -> String) {
 
 /// Replaces the record by one of a later layout that expires in `left_ms`, or never.
 pub fn write_later(folder: &Path, left_ms: Option<u64>) {
-    let (old, until_ms) = (read(folder).expect("a record"), left_ms.map(|ms| rlock::clock::wall_ms() + ms));
+    let old = read(folder).expect("a record");
+    let until_ms = left_ms.map(|ms| rlock::clock::wall_ms() + ms);
     let [key, boot, origin_us] = ["key", "boot", "origin_us"].map(|name| &old[name]);
     let envelope =
         json!({"key": key, "boot": boot, "origin_us": origin_us, "number": LATER_NUMBER, "until_ms": until_ms});

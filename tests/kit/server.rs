@@ -259,7 +259,8 @@ pub fn free_port() -> u16 {
     static TAKEN: Mutex<(u16, Vec<TcpListener>)> = Mutex::new((0, Vec::new()));
     let (next, blocks) = &mut *TAKEN.lock().unwrap();
     for _ in 0..COUNT {
-        let (port, opens_block) = (FIRST + *next, *next % BLOCK == 0);
+        let port = FIRST + *next;
+        let opens_block = *next % BLOCK == 0;
         let bound = TcpListener::bind(("127.0.0.1", port)).ok();
         *next = (*next + if opens_block && bound.is_none() { BLOCK } else { 1 }) % COUNT;
         if opens_block {

@@ -69,7 +69,8 @@ pub struct Tls {
 impl Tls {
     /// A server with extra configuration lines.
     pub fn with(lines: &[&str]) -> Self {
-        let (certificates, port) = (Certificates::new(), free_port());
+        let certificates = Certificates::new();
+        let port = free_port();
         let server = Server::with(&[&[certificates.lines(port).as_str()], lines].concat());
         Self { servers: [server], port, certificates }
     }

@@ -90,7 +90,8 @@ impl ZkServer {
 
     /// A line of the server's answer to `srvr`, such as `Mode` or `Received`.
     pub fn status(&self, name: &str) -> Option<String> {
-        let (mut socket, mut text) = (TcpStream::connect(("127.0.0.1", self.port)).ok()?, String::new());
+        let mut socket = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
+        let mut text = String::new();
         socket.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
         socket.write_all(b"srvr").and_then(|()| socket.read_to_string(&mut text)).ok()?;
         text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
@@ -151,7 +152,9 @@ impl Place for ZooKeeper {
     }
 
     fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
-        let (port, job, is_ephemeral) = (self.port, format!("{}/job", self.chroot), u8::from(ms.is_some()));
+        let port = self.port;
+        let job = format!("{}/job", self.chroot);
+        let is_ephemeral = u8::from(ms.is_some());
         let options = format!("ephemeral=bool({is_ephemeral}), sequence=True, makepath=True");
         kazoo(port, ms.unwrap_or(10_000), &format!("zk.create('{job}/_c_0-rlock2-lock-', {options})"));
         Box::new(move || {
@@ -171,7 +174,8 @@ pub struct ZkEnsemble {
 impl Ensemble for ZkEnsemble {
     fn start_three(dir: &Path) -> Self {
         let ports = [(); 3].map(|()| [free_port(), free_port()]);
-        let (mut members, mut links) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut links = Vec::new();
         for own in 0..3 {
             let mut config = String::from("tickTime=400\ninitLimit=10\nsyncLimit=4\n");
             for (other, ports) in ports.into_iter().enumerate() {

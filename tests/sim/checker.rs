@@ -161,7 +161,8 @@ impl Checker {
     /// The server has applied `op` for claim `by` to the state `old`.
     pub(crate) fn on_op(&mut self, server: &Server, by: usize, op: &Op, old: &State, events: &[Event]) {
         let key = self.claims[by].key;
-        let (state, is_drop) = (&server.keys[key], matches!(op, Op::Drop { .. }));
+        let state = &server.keys[key];
+        let is_drop = matches!(op, Op::Drop { .. });
         self.check_removals(server, by, op, old);
         for event in events {
             let at = server::claim(event.entry.id);
@@ -202,12 +203,14 @@ impl Checker {
 
     /// A claim leaves only by expiry or through an operation on itself.
     fn check_removals(&mut self, server: &Server, by: usize, op: &Op, old: &State) {
-        let (key, now_ms) = (self.claims[by].key, server.now_ms(self.now));
+        let key = self.claims[by].key;
+        let now_ms = server.now_ms(self.now);
         let state = &server.keys[key];
         let lacks = |entries: &[Entry], old: &Entry| entries.iter().all(|entry| entry.id != old.id);
         let removes = matches!(op, Op::Drop { .. } | Op::Condemn { .. });
         for holder in old.holders.iter().filter(|old| lacks(&state.holders, old)) {
-            let (at, expired) = (server::claim(holder.id), holder.until_ms <= now_ms);
+            let at = server::claim(holder.id);
+            let expired = holder.until_ms <= now_ms;
             self.require(expired || removes && at == by, format_args!("holder {at} was removed by {op:?} of {by}"));
             if self.claims[at].confirmed {
                 let ended = if expired { server.clock.when_wall_ms(holder.until_ms).min(self.now) } else { self.now };
@@ -344,7 +347,8 @@ impl Checker {
     pub(crate) fn on_resume(&mut self, at: usize, token: u64, server: &Server) {
         let Claim { key, exempt, .. } = self.claims[at];
         self.counts.resumes += 1;
-        (self.claims[at].paused, self.claims[at].running_since) = (false, Some(self.now));
+        self.claims[at].paused = false;
+        self.claims[at].running_since = Some(self.now);
         self.require_lease(at, server, "resumed");
         let last = self.keys[key].stored_token;
         let is_latest = token >= last || self.claims[at].joined_by == last;
@@ -376,18 +380,21 @@ impl Checker {
 
     pub(crate) fn on_data_loss(&mut self, server: &Server) {
         for key in &mut self.keys {
-            (key.free_since, key.stored_token) = (self.now, 0);
+            key.free_since = self.now;
+            key.stored_token = 0;
         }
         for (at, claim) in self.claims.iter_mut().enumerate() {
             claim.exempt |= find(&server.keys[claim.key].holders, at).is_some();
             // The queue and the tombstones are lost too.
-            (claim.queued, claim.drop_arrived) = (None, false);
+            claim.queued = None;
+            claim.drop_arrived = false;
         }
     }
 
     pub(crate) fn on_force(&mut self, at: usize, at_once: bool) {
         let claim = &mut self.claims[at];
-        (claim.forced, claim.disturbed) = (true, true);
+        claim.forced = true;
+        claim.disturbed = true;
         claim.exempt |= at_once;
     }
 

@@ -114,7 +114,8 @@ impl World {
 
     pub(crate) fn dead(&mut self, owner: usize, ending: ChildStatus) {
         let one = &mut self.owners[owner];
-        let (killed, one_pid) = (ending == ChildStatus::Signal(KILL), self.bug == Some(Bug::SignalToOnePid));
+        let killed = ending == ChildStatus::Signal(KILL);
+        let one_pid = self.bug == Some(Bug::SignalToOnePid);
         if one.command == Command::Orphans && killed && !one_pid {
             self.orphans_dead(owner);
             return;

@@ -180,7 +180,8 @@ fn measure_variant() {
     let steady = [(30, 10), (5, 5), (2, 5)].map(|(ttl, lost)| of(5, &|seed| Plan::steady(seed, ttl, lost * 10_000)));
     let halting = of(5, &|seed| Plan::halting(seed, 5, 10_000));
     let crowds = [0, 1, 5].map(|percent| of(4, &|seed| Plan::crowd(seed, percent * 10_000)));
-    let (lossy, paused) = (crowds[2], of(4, &|seed| Plan::paused_crowd(seed, 10_000)));
+    let lossy = crowds[2];
+    let paused = of(4, &|seed| Plan::paused_crowd(seed, 10_000));
     let mut row: Vec<_> = steady.iter().chain([&halting]).map(|counts| format!("{:.0}", loss_rate(counts))).collect();
     row.push(format!("{:.0}", float(halting.requests) / hours(&halting) / 60.0));
     row.extend(crowds.map(|crowd| format!("{:.0} ms", seconds(crowd.hand_over_ns) * 1000.0 / float(crowd.hand_overs))));

@@ -78,7 +78,8 @@ impl World {
             self.transmit(owner, turn, call);
         } else if !fired {
             // The handshake takes a round trip.
-            let (there, back) = (self.arrivals(owner, true), self.arrivals(owner, false));
+            let there = self.arrivals(owner, true);
+            let back = self.arrivals(owner, false);
             if self.server.health == Health::Down {
                 let refused = Woken::Failed(StoreError::Indeterminate("refused".into()));
                 let time = self.leg() + self.leg();

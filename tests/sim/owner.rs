@@ -118,7 +118,8 @@ impl World {
 
     fn ask(&self, owner: usize) -> AcquireRequest {
         let spec = &self.plan.owners[owner];
-        let (ttl_ms, wait) = (nanos(spec.lease.ttl) / MS, spec.wait != Some(Duration::ZERO));
+        let ttl_ms = nanos(spec.lease.ttl) / MS;
+        let wait = spec.wait != Some(Duration::ZERO);
         AcquireRequest {
             id: server::id(owner),
             limit: Limit::of(spec.limit),
@@ -130,7 +131,8 @@ impl World {
     }
 
     pub(crate) fn begin(&mut self, owner: usize) {
-        let (ask, spec) = (self.ask(owner), &self.plan.owners[owner]);
+        let ask = self.ask(owner);
+        let spec = &self.plan.owners[owner];
         if !self.owners[owner].rlock_lives {
             return;
         }
@@ -167,7 +169,9 @@ impl World {
             let Some(claimant) = &mut one.claimant else { return };
             let due = rests.map_or_else(|| claimant.next(now, &one.line.shown()), ClaimAction::Listen);
             one.news.extend(claimant.news());
-            let (turn, is_up, is_fired) = (one.turn, one.line.is_up, one.is_fired);
+            let turn = one.turn;
+            let is_up = one.line.is_up;
+            let is_fired = one.is_fired;
             match due {
                 ClaimAction::Send(Request::Op(Op::Drop { .. }), _)
                     if self.bug == Some(Bug::NoDrop) && one.number == 0 =>
@@ -372,8 +376,8 @@ impl World {
     fn finish(&mut self, owner: usize) {
         self.owners[owner].is_over = true;
         self.checker.on_exit(owner);
-        let (AcquireRequest { id, limit, ttl_ms, process, record, .. }, number) =
-            (self.ask(owner), self.owners[owner].number);
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = self.ask(owner);
+        let number = self.owners[owner].number;
         let stray = match self.bug {
             Some(Bug::RenewAfterRelease) if number != 0 => {
                 Op::Renew(rlock::claim::RenewRequest { id, limit, ttl_ms, process, number: Some(number), record })

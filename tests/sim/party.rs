@@ -128,7 +128,9 @@ fn deadline(sent: BootInstant, left: Duration, ttl: Duration) -> BootInstant {
 
 /// Returns the commands started, or the broken law.
 fn play(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
-    let (mut random, states, has_faults) = (Random::new(seed), vec![State::default(); STORES], seed % 2 == 1);
+    let mut random = Random::new(seed);
+    let states = vec![State::default(); STORES];
+    let has_faults = seed % 2 == 1;
     let mut world = World {
         limits: random.pick(&MIXTURES),
         tokens: [0; STORES],
@@ -197,8 +199,10 @@ impl World {
     }
 
     fn add(&mut self, outer: Option<usize>) {
-        let (now, keys) = (at(self.now_ms), self.keys(outer));
-        let (is_local_first, host) = (self.random.one_in(3), self.random.index(HOSTS));
+        let now = at(self.now_ms);
+        let keys = self.keys(outer);
+        let is_local_first = self.random.one_in(3);
+        let host = self.random.index(HOSTS);
         let is_queued =
             |key: &&usize| is_local_first && outer.is_none_or(|outer| self.sets[outer].claim(**key).is_none());
         let mut stores: Vec<_> = keys.iter().filter(is_queued).map(|key| KEYS * (1 + host) + key).collect();
@@ -214,7 +218,8 @@ impl World {
         let member = |(place, store): (usize, usize)| {
             let id = ClaimId::from_bits((self.sets.len() * 10 + place) as u128);
             let limit = Limit::of(if place > 0 && self.bug == Some(Bug::LimitOfFirstOnly) { 0 } else { limit });
-            let (record, queues) = (String::new(), wait != Some(Duration::ZERO));
+            let record = String::new();
+            let queues = wait != Some(Duration::ZERO);
             let ask = AcquireRequest { id, limit, ttl_ms: ms(ttl), process: true, wait: queues, record };
             let terms = ClaimConfig { ask, wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
             let begin = if place == party.first() { Claimant::new } else { Claimant::ahead };
@@ -242,7 +247,8 @@ impl World {
 
     /// Releases once the command and the nested runs have ended. A lost lease ends them all.
     fn release_if_due(&mut self, one: usize) -> Result<(), String> {
-        let (now, set) = (at(self.now_ms), &self.sets[one]);
+        let now = at(self.now_ms);
+        let set = &self.sets[one];
         let Some(deadline) = set.deadline.filter(|_| !set.is_released && !set.acts(now)) else { return Ok(()) };
         let is_lost = set.is_lost || now >= deadline;
         let mut nested = self.sets.iter_mut().filter(|set| set.outer == Some(one) && !set.is_over);
@@ -345,7 +351,9 @@ impl World {
                     if ends.since(now) < ttl / 2 {
                         return Err(format!("{one} starts with {:?} of {ttl:?} left", ends.since(now)));
                     }
-                    (set.deadline, set.granted_ttl, set.numbers) = (Some(ends), ttl, set.party.numbers());
+                    set.deadline = Some(ends);
+                    set.granted_ttl = ttl;
+                    set.numbers = set.party.numbers();
                     set.work_until = now + Duration::from_millis(1 + self.random.below(9000));
                     self.check_start(one)?;
                 }
@@ -368,8 +376,10 @@ impl World {
 
     /// Checks limits and tokens by the commands alone, and counts the start.
     fn check_start(&mut self, one: usize) -> Result<(), String> {
-        let (now, set) = (at(self.now_ms), &self.sets[one]);
-        let (mut most, mut adopted) = (0, 0);
+        let now = at(self.now_ms);
+        let set = &self.sets[one];
+        let mut most = 0;
+        let mut adopted = 0;
         for (member, (store, claimant)) in set.members.iter().enumerate() {
             let acting = self.sets.iter().filter(|set| set.acts(now));
             let claims: BTreeMap<_, _> = acting.filter_map(|set| Some((set.claim(*store)?, set.limit))).collect();
@@ -384,7 +394,8 @@ impl World {
                     return Err(format!("{one} has token {token} after {last} in store {store}"));
                 }
             }
-            (most, adopted) = (most.max(claims.len()), adopted + usize::from(is_adopted));
+            most = most.max(claims.len());
+            adopted += usize::from(is_adopted);
         }
         let has_other_ttl = set.outer.is_some_and(|outer| self.sets[outer].ttl != set.ttl);
         for (applies, kind) in [
@@ -449,7 +460,8 @@ impl World {
 
 #[test]
 fn all_keys_or_none_are_held_over_several_stores() {
-    let (seeds, mut started) = (kit::env_number("RLOCK_SEEDS").unwrap_or(600), Counts::new());
+    let seeds = kit::env_number("RLOCK_SEEDS").unwrap_or(600);
+    let mut started = Counts::new();
     for seed in 0..seeds {
         for (kind, count) in play(seed, None).unwrap_or_else(|law| panic!("seed {seed}: {law}")) {
             *started.entry(kind).or_default() += count;
@@ -483,9 +495,11 @@ fn every_bug_of_a_party_is_caught() {
 /// Three renewals of 400 ms take longer than a third of 3 s, so one of the leases is always overdue.
 #[test]
 fn a_set_that_is_never_fresh_gives_up() {
-    let (mut party, ttl) = (LockSet::of(3, STORE_TIMEOUT), Duration::from_secs(3));
+    let mut party = LockSet::of(3, STORE_TIMEOUT);
+    let ttl = Duration::from_secs(3);
     let gave_up = (0..100).zip((0..3).cycle()).find_map(|(turn, member)| {
-        let (sent, now) = (at(turn * 400), at(turn * 400 + 400));
+        let sent = at(turn * 400);
+        let now = at(turn * 400 + 400);
         let granted = ClaimEvent::Granted { number: 1, sent, left: ttl, ttl };
         let news = if turn < 3 { granted } else { ClaimEvent::Renewed { sent, left: ttl, restored: false } };
         matches!(party.heard(member, news, now)[..], [LockSetAction::Order(_, ClaimCommand::Release { .. }), _, _])

@@ -82,7 +82,8 @@ fn no_law_breaks_where_everybody_pauses() {
         let mut plan = Plan::of_kind(seed, Kind::All, None);
         plan.keys += plan.owners.len();
         for (at, spec) in plan.owners.iter_mut().enumerate() {
-            (spec.lease.on_lost, spec.work) = (OnLost::Pause(Duration::from_secs(20)), 2 * nanos(spec.lease.ttl));
+            spec.lease.on_lost = OnLost::Pause(Duration::from_secs(20));
+            spec.work = 2 * nanos(spec.lease.ttl);
             spec.key = if at % 2 == 0 { at } else { at / 8 };
         }
         plan

@@ -103,10 +103,14 @@ impl Plan {
         let every = random.pick(&[20 * MS, 300 * MS, 1500 * MS]);
         let span = count * random.between(every / 4, every);
         let limits = random.pick(&[&[1_u32][..], &[1], &[0, 1], &[3], &[1, 0, 2, 3], &[2, 5]]);
-        let (owners, acts, server) = (Vec::new(), Vec::new(), clock(random, 0));
+        let owners = Vec::new();
+        let acts = Vec::new();
+        let server = clock(random, 0);
         let mut plan = Self { kind, keys, owners, server, leg, lost_ppm: 0, late_ppm: 0, twice_ppm: 0, acts };
         for _ in 0..count {
-            let (key, limit, ttl) = (random.index(keys), random.pick(limits), random.pick(ttls));
+            let key = random.index(keys);
+            let limit = random.pick(limits);
+            let ttl = random.pick(ttls);
             plan.owners.push(Self::owner(random, kind, key, limit, ttl, span));
         }
         plan.disturb(random, span);
@@ -123,7 +127,9 @@ impl Plan {
         let ttl = Duration::from_secs(ttl_s);
         let lease = Lease { ttl, grace: timing::grace(ttl), on_lost: OnLost::Terminate };
         spec = Spec { limit: 1, lease, wait: None, work: 3600 * S, dies_in: 0, rest: 0, ..spec };
-        (plan.keys, plan.leg, plan.lost_ppm) = (20, MS / 5, lost_ppm);
+        plan.keys = 20;
+        plan.leg = MS / 5;
+        plan.lost_ppm = lost_ppm;
         plan.owners = (0..plan.keys).map(|key| Spec { key, ..spec.clone() }).collect();
         plan.acts.clear();
         plan
@@ -190,7 +196,8 @@ impl Plan {
         let spec = Spec { key: 0, store_timeout: Duration::from_secs(30), ..plan.owners[0].clone() };
         let random = &mut Random::new(seed);
         let release = 6 * S + random.below(5 * S);
-        (plan.keys, plan.leg) = (1, MS / 20);
+        plan.keys = 1;
+        plan.leg = MS / 20;
         plan.owners = vec![Spec { born: 0, work: release, ..spec.clone() }];
         plan.owners.extend((0..1000).map(|at| Spec { born: 2 * S + at * 3 * MS, work, ..spec.clone() }));
         plan.acts = (1..=dead).map(|owner| (release - random.below(S), Act::KillRlock { owner })).collect();
@@ -249,7 +256,10 @@ impl Plan {
 
     fn disturb(&mut self, random: &mut Random, span: Time) {
         let has = |kind: Kind| self.kind == kind || self.kind == Kind::All;
-        let (lossy, stopped, server, cut) = (has(Kind::Lossy), has(Kind::Stopped), has(Kind::Server), has(Kind::Cut));
+        let lossy = has(Kind::Lossy);
+        let stopped = has(Kind::Stopped);
+        let server = has(Kind::Server);
+        let cut = has(Kind::Cut);
         if lossy {
             self.lost_ppm = random.pick(&[1_000, 10_000, 20_000, 50_000]);
             self.late_ppm = random.pick(&[0, 5_000, 20_000]);

@@ -37,7 +37,8 @@ pub(crate) fn play(
         (counts, law.map(|law| Broken { seed, kind, law }))
     };
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
-    let (mut total, mut broken) = (Counts::default(), Vec::new());
+    let mut total = Counts::default();
+    let mut broken = Vec::new();
     std::thread::scope(|scope| {
         let (sender, results) = std::sync::mpsc::channel();
         for (core, sender) in vec![sender; cores].into_iter().enumerate() {

@@ -36,7 +36,8 @@ pub(crate) fn claim(id: ClaimId) -> usize {
 
 impl Server {
     pub(crate) fn new(clock: Clock, keys: usize, claims: usize, bug: Option<Bug>) -> Self {
-        let (wake_ups, listeners) = (vec![None; claims], vec![Vec::new(); claims]);
+        let wake_ups = vec![None; claims];
+        let listeners = vec![Vec::new(); claims];
         Self { clock, keys: vec![State::default(); keys], health: Health::Up, bug, wake_ups, listeners }
     }
 
@@ -46,7 +47,8 @@ impl Server {
 
     /// Applies the rule, and the planted bug if it is the server's.
     pub(crate) fn operate(&mut self, now: Time, key: usize, mut op: Op) -> (OpResult, Vec<Event>) {
-        let (now_us, state) = (self.clock.wall_us(now), &mut self.keys[key]);
+        let now_us = self.clock.wall_us(now);
+        let state = &mut self.keys[key];
         if let (Some(Bug::ReleaseOfAnybody), Op::Drop { id, .. }) = (self.bug, &mut op) {
             *id = state.holders.first().map_or(*id, |held| held.id);
         }

@@ -105,7 +105,8 @@ impl World {
             self.at(at, Happening::Fault(act));
         }
         while let Some(((at, _), what)) = self.queue.pop_first() {
-            (self.now, self.checker.now) = (at, at);
+            self.now = at;
+            self.checker.now = at;
             self.checker.counts.events += 1;
             self.checker.require(self.checker.counts.events <= MAX_EVENTS, format_args!("livelock"));
             if self.checker.broken.is_some() {
@@ -195,7 +196,8 @@ impl World {
 
     fn force(&mut self, key: usize, at_once: bool) {
         let Some(held) = self.server.keys[key].holders.first() else { return };
-        let (id, ttl_ms) = (held.id, held.ttl_ms);
+        let id = held.id;
+        let ttl_ms = held.ttl_ms;
         let claim = crate::server::claim(id);
         let call = Call::Op(if at_once { Op::Drop { id, ttl_ms } } else { Op::Condemn { id, ttl_ms } });
         self.checker.on_force(claim, at_once);

@@ -68,7 +68,8 @@ fn a_waiter_does_not_get_the_room_that_it_saw_once_another_has_taken_it() {
 #[test]
 fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
     for kind in ["-x", "--permits=2"] {
-        let (stage, sent) = (Fixture::new(), Arc::new(Mutex::new(Vec::new())));
+        let stage = Fixture::new();
+        let sent = Arc::new(Mutex::new(Vec::new()));
         let log = Arc::clone(&sent);
         let proxy = Proxy::on_requests(stage.place.agent.port, move |_, chunk| {
             log.lock().unwrap().push(String::from_utf8_lossy(chunk).into_owned());
@@ -102,7 +103,8 @@ fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
     ];
     for (nth, error) in (0..5).flat_map(|nth| errors.map(Some).into_iter().chain([None]).map(move |error| (nth, error)))
     {
-        let (count, port) = (AtomicUsize::new(0), stage.place.agent.port);
+        let count = AtomicUsize::new(0);
+        let port = stage.place.agent.port;
         let fate = move |bad| if count.fetch_add(1, Ordering::Relaxed) == nth { bad } else { Fate::Pass };
         let proxy = match error {
             Some(error) => Proxy::on_requests(port, move |_, _| fate(Fate::Reply(error))),
@@ -116,7 +118,8 @@ fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
 
 #[test]
 fn a_run_that_gives_up_after_an_unanswered_grant_leaves_no_ghost() {
-    let (stage, replies) = (Fixture::new(), AtomicUsize::new(0));
+    let stage = Fixture::new();
+    let replies = AtomicUsize::new(0);
     // The read and the session are answered.
     let proxy = Proxy::on_replies(stage.place.agent.port, move |_| {
         if replies.fetch_add(1, Ordering::Relaxed) < 2 { Fate::Pass } else { Fate::Drop }
@@ -187,7 +190,8 @@ fn one_lock_delay_among_many_dead_holders_keeps_out_every_other_limit() {
         let place = ConsulPrefix::start();
         let put = |path: &str, body: Value| place.agent.call("PUT", path, &body.to_string());
         let session = put("session/create", json!({"LockDelay": if has_delay { "60s" } else { "0s" }}))["ID"].take();
-        let (session, dir) = (session.as_str().unwrap(), format!("kv/{}/job", place.prefix));
+        let session = session.as_str().unwrap();
+        let dir = format!("kv/{}/job", place.prefix);
         put(&format!("{dir}/{session}?acquire={session}"), Value::Null);
         // Ninety others sort before it: more than a grant and one further transaction can test.
         let others = (0..90).map(|at| format!("00000000-0000-0000-0000-{at:012}"));
@@ -212,8 +216,10 @@ fn one_lock_delay_among_many_dead_holders_keeps_out_every_other_limit() {
 
 #[test]
 fn confirming_an_unanswered_grant_takes_one_request_and_a_renewal_two() {
-    let (place, sent) = (ConsulPrefix::start(), Arc::new(AtomicUsize::new(0)));
-    let (count, seen) = (Arc::clone(&sent), Arc::clone(&sent));
+    let place = ConsulPrefix::start();
+    let sent = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&sent);
+    let seen = Arc::clone(&sent);
     let lossy =
         Proxy::on_replies(
             place.agent.port,
@@ -237,7 +243,8 @@ fn confirming_an_unanswered_grant_takes_one_request_and_a_renewal_two() {
 fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
     for limit in [Limit::EXCLUSIVE, Limit::of(2)] {
         let place = ConsulPrefix::start();
-        let ([mut store, mut other], job) = (runs(&place.url()), key("job"));
+        let [mut store, mut other] = runs(&place.url());
+        let job = key("job");
         let token = expect!(store.ask(&job, &AcquireRequest { limit, ..ask(1, false) }, ample()), Ok(AcquireResult::Granted { number, .. }) => number);
         other.renew(&job, &RenewRequest { ttl_ms: 90_000, ..kit::renew(1) }, ample()).unwrap();
         expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms: 90_000, .. }));

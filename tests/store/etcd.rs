@@ -111,7 +111,8 @@ fn a_holder_hears_that_any_of_its_keys_was_deleted() {
 
 #[test]
 fn late_requests_revive_nothing() {
-    let (etcd, sent) = (Etcd::start(), Arc::new(Mutex::new(Vec::new())));
+    let etcd = Etcd::start();
+    let sent = Arc::new(Mutex::new(Vec::new()));
     let recorded = Arc::clone(&sent);
     let proxy = Proxy::on_requests(etcd.port, move |connection, request| {
         recorded.lock().unwrap().push(request.to_vec());
@@ -196,7 +197,8 @@ fn odd_replies_to_any_request_mean_look_again() {
         "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}",
         "HTTP/1.1 200 OK\r\nContent-Length: 29\r\n\r\n{\"result\":{\"canceled\":true}}\n",
     ];
-    let (stage, count) = (Fixture::new(), Arc::new(AtomicUsize::new(0)));
+    let stage = Fixture::new();
+    let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
     let proxy = Proxy::on_requests(stage.place.port, move |_, request| match counted.fetch_add(1, Ordering::Relaxed) {
         at if at % 5 == 0 || request.starts_with(b"POST /v3/watch") => Fate::Reply(REPLIES[at / 5 % REPLIES.len()]),

@@ -14,7 +14,9 @@ use crate::steps::Steps as _;
 
 fn note(claim: u128, result: RunResult) -> LogEntry {
     let event = if result == ForceReleased { LogEvent::Condemned } else { LogEvent::Finished };
-    let (id, held_ms, token) = (Some(id(claim)), (result != Busy).then_some(500), Some(1_700_000_000_000_001));
+    let id = Some(id(claim));
+    let held_ms = (result != Busy).then_some(500);
+    let token = Some(1_700_000_000_000_001);
     LogEntry { event, id, held_ms, token, result: Some(result), ..LogEntry::default() }
 }
 
@@ -66,7 +68,8 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
 
 #[test]
 fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
-    let (directory, server) = (Directory::start(), kit::Server::start());
+    let directory = Directory::start();
+    let server = kit::Server::start();
     for url in [directory.url(), server.url()] {
         let store = &mut *open(&url).0;
         store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
@@ -80,7 +83,8 @@ fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
 
 #[test]
 fn a_run_that_was_counted_as_lost_is_not_counted_again_after_it_resumes() {
-    let (directory, server) = (Directory::start(), kit::Server::start());
+    let directory = Directory::start();
+    let server = kit::Server::start();
     for url in [directory.url(), server.url()] {
         let store = &mut *open(&url).0;
         store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
@@ -98,7 +102,8 @@ fn a_run_that_was_counted_as_lost_is_not_counted_again_after_it_resumes() {
 
 #[test]
 fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
-    let (place, days) = (Directory::start(), |days: u64| Duration::from_secs(days * 86_400));
+    let place = Directory::start();
+    let days = |days: u64| Duration::from_secs(days * 86_400);
     let log = |name| place.path().join("logs").join(name);
     let options = Options { log: Retention { age: days(100), ..Retention::default() }, ..Options::default() };
     let (mut store, cancel) = open(&place.url());
@@ -119,14 +124,16 @@ fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
 #[test]
 fn entries_that_are_appended_during_a_local_compaction_are_kept() {
     let place = Directory::start();
-    let (url, store) = (&place.url(), &mut *open(&place.url()).0);
+    let url = &place.url();
+    let store = &mut *open(&place.url()).0;
     store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..ask(1, false) }), ample()).unwrap();
     std::thread::scope(|scope| {
         for first in [1000, 2000, 3000] {
             scope.spawn(move || {
                 let mut store = open(url).0;
                 for claim in first..first + 400 {
-                    let (op, note) = (Op::Ask(ask(claim, false)), note(claim, Busy));
+                    let op = Op::Ask(ask(claim, false));
+                    let note = note(claim, Busy);
                     store.obey_noted(&key("job"), &op, Some(&note), ample()).unwrap();
                 }
             });
@@ -138,7 +145,8 @@ fn entries_that_are_appended_during_a_local_compaction_are_kept() {
 #[test]
 fn a_local_log_is_compacted_even_if_the_writer_that_filled_it_was_killed() {
     let place = Directory::start();
-    let (log, store) = (place.path().join("logs/job"), &mut *open(&place.url()).0);
+    let log = place.path().join("logs/job");
+    let store = &mut *open(&place.url()).0;
     store.acquire("job", 1);
     std::fs::write(&log, std::fs::read_to_string(&log).unwrap() + "\n" + &"x".repeat(60_000)).unwrap();
     finish(store, 1, Succeeded);

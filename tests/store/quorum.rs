@@ -81,11 +81,15 @@ fn no_schedule_breaks_the_laws() {
         .replace("redis.call('TIME')", "{ 0, ARGV[#ARGV] }")
         .replace("redis.pcall('INFO', 'server')", "'uptime_in_seconds:' .. ARGV[#ARGV - 1]");
     let sha: &String = &redis::cmd("SCRIPT").arg("LOAD").arg(source).query(redis).unwrap();
-    let (first, count, mut all) = (kit::seed(), kit::env_number("RLOCK_SEEDS").unwrap_or(50), 0);
+    let first = kit::seed();
+    let count = kit::env_number("RLOCK_SEEDS").unwrap_or(50);
+    let mut all = 0;
     for seed in first..first + count {
         redis::cmd("FLUSHALL").exec(redis).unwrap();
         let (servers, clients, network, stuck, last_token, grants) = Default::default();
-        let (rng, now, loses_data) = (Random::new(seed), BEGINNING, seed % 3 == 0);
+        let rng = Random::new(seed);
+        let now = BEGINNING;
+        let loses_data = seed % 3 == 0;
         all += World { redis, sha, seed, rng, now, loses_data, servers, clients, network, stuck, last_token, grants }
             .run();
     }
@@ -97,10 +101,13 @@ fn no_schedule_breaks_the_laws() {
 #[test]
 fn a_late_undo_spares_a_claim_that_was_renewed() {
     let server = Server::start();
-    let (mut store, ask) = (kit::open(&server.url()).0, ask(1, false));
+    let mut store = kit::open(&server.url()).0;
+    let ask = ask(1, false);
     let mut contender = Contender::new(Duration::ZERO, BEGINNING);
-    let (vote, (_, write_back)) = (contender.vote(&ask, Duration::ZERO), contender.write_back(&ask, 7, BEGINNING));
-    let (undo, renewal) = (contender.undo(&ask, BEGINNING).unwrap(), contender.renewal(&kit::renew(1), BEGINNING));
+    let vote = contender.vote(&ask, Duration::ZERO);
+    let (_, write_back) = contender.write_back(&ask, 7, BEGINNING);
+    let undo = contender.undo(&ask, BEGINNING).unwrap();
+    let renewal = contender.renewal(&kit::renew(1), BEGINNING);
     for (name, motions, holds) in [
         ("renewed", [&write_back, &renewal, &write_back, &undo], true),
         ("undone", [&vote, &write_back, &undo, &write_back], false),
@@ -162,8 +169,13 @@ impl World<'_> {
     }
 
     fn send(&mut self, client: usize, phase: Phase, motion: &Broadcast) {
-        let (one, round, count) = (&mut self.clients[client], self.rng.bits(), self.servers.len());
-        (one.phase, one.round, one.sent, one.replies) = (phase, round, self.now, vec![None; count]);
+        let one = &mut self.clients[client];
+        let round = self.rng.bits();
+        let count = self.servers.len();
+        one.phase = phase;
+        one.round = round;
+        one.sent = self.now;
+        one.replies = vec![None; count];
         self.network.extend((0..count).map(|server| Message {
             client,
             server,
@@ -210,7 +222,8 @@ impl World<'_> {
         if message.said.is_some() {
             return self.hear(message);
         }
-        let (Voter { key, started, ahead }, (op, ballot)) = (&self.servers[message.server], &message.motion);
+        let Voter { key, started, ahead } = &self.servers[message.server];
+        let (op, ballot) = &message.motion;
         let uptime = self.now.since_boot().as_secs() - started.since_boot().as_secs();
         let call = Call::of_ballot(key, op, ballot).logging(Retention { entries: 0, ..Retention::default() }, None);
         let call = call.with(&uptime).with(&us(self.now.since_boot() + *ahead));
@@ -241,7 +254,8 @@ impl World<'_> {
     }
 
     fn leased(&mut self, at: usize) {
-        let (one, seed) = (&mut self.clients[at], self.seed);
+        let one = &mut self.clients[at];
+        let seed = self.seed;
         one.contender.leased(one.sent, TTL_MS);
         let is_new = u64::from(std::mem::replace(&mut one.phase, Phase::Holding) == Phase::WritingBack);
         self.grants += is_new;

@@ -40,7 +40,8 @@ const LIMITS: [&[u32]; 7] = [&[1], &[1, 0], &[1, 2, 3, 0], &[2, 3], &[0], &[1, 1
 
 #[test]
 fn the_rule_and_the_script_agree() {
-    let (seed, operations) = (kit::seed(), kit::env_number("RLOCK_OPS").unwrap_or(OPERATIONS));
+    let seed = kit::seed();
+    let operations = kit::env_number("RLOCK_OPS").unwrap_or(OPERATIONS);
     println!("RLOCK_SEED={seed}");
     let server = Server::start();
     let mut player = Player::new(&server, seed);
@@ -87,7 +88,8 @@ impl Player {
         let source = script::SOURCE.replace(clock, "local clock = { ARGV[#ARGV - 1], ARGV[#ARGV] }");
         let load = |text: String| redis::cmd("SCRIPT").arg("LOAD").arg(text).query(&mut connection).unwrap();
         let scripts = [with_expiry(&source), with_expiry(look::LOOK), with_expiry(look::EXPIRE)].map(load);
-        let (rng, counts) = (Random::new(seed), BTreeMap::new());
+        let rng = Random::new(seed);
+        let counts = BTreeMap::new();
         Self { seed, rng, connection, scripts, now_us: BEGINNING_US, calm: false, places: vec![], done: vec![], counts }
     }
 
@@ -123,7 +125,8 @@ impl Player {
         };
         let done = self.done.len() - sent.len();
         for (nth, sent) in sent.into_iter().enumerate() {
-            let (seed, at) = (self.seed, sent.at);
+            let seed = self.seed;
+            let at = sent.at;
             if let Err(what) = self.compare(&sent, &answers[at], answers[at + 1].clone()) {
                 self.done.truncate(done + nth + 1);
                 panic!("RLOCK_SEED={seed}, after\n{}\n{what}", self.story(sent.place, 25));

@@ -173,7 +173,8 @@ fn the_log_keeps_its_last_entries() {
 fn commands_in_a_crowd(size: u32) -> u64 {
     let server = Server::start();
     let mut connection = server.connect();
-    let (limit, first_waiter) = (Limit::of(size), kit::id(u128::from(size) + 1));
+    let limit = Limit::of(size);
+    let first_waiter = kit::id(u128::from(size) + 1);
     let crowd = (1..=2 * size).map(|bits| Call::of(&job(), &ask(kit::id(bits.into()), limit)).by_name());
     set(&mut connection, &["SCRIPT", "LOAD", script::SOURCE]);
     crowd.fold(&mut redis::pipe(), redis::Pipeline::add_command).exec(&mut connection).expect("a crowd");
@@ -195,7 +196,8 @@ fn a_thousand_holders_and_waiters_take_no_more_commands_than_ten() {
 #[test]
 fn an_index_that_disagrees_with_the_holders_is_rebuilt() {
     let server = Server::start();
-    let (mut connection, holders) = (server.connect(), script::side_key(&job(), "holders"));
+    let mut connection = server.connect();
+    let holders = script::side_key(&job(), "holders");
     for id in [FIRST, SECOND] {
         said(&mut connection, &job(), &ask(id, Limit::SHARED));
     }

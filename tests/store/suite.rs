@@ -68,7 +68,8 @@ fn a_look_shows_the_holder_and_the_queue(url: &str) {
 
 fn every_key_can_be_held_found_and_released(url: &str) {
     let mut store = open(url).0;
-    let (long, wide) = ("k".repeat(512), "ü".repeat(256));
+    let long = "k".repeat(512);
+    let wide = "ü".repeat(256);
     let sorted = [".", "a b/c", "a*b?[c]\\d", "a{b}c", "it's \"quoted\"", &long, "schlüssel-鍵", "{tag}", &wide];
     for (claim, name) in (1..).zip(sorted) {
         store.acquire(name, claim);
@@ -107,7 +108,8 @@ fn a_condemned_holder_is_woken_and_cannot_renew(url: &str) {
 }
 
 fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
-    let ([mut ours], mut other) = (runs(url), open(url).0);
+    let [mut ours] = runs(url);
+    let mut other = open(url).0;
     let all = [(&key("a"), id(1)), (&key("b"), id(2)), (&key("c"), id(3))];
     ours.acquire("a", 1);
     for (name, claim) in [("b", 2), ("c", 3)] {

@@ -19,7 +19,8 @@ fn hand_over_many_times(url: &str) {
         holder.release("job", claim - 1);
         let token = next.acquire("job", claim);
         assert!(token > last, "claim {claim}: {token} after {last}");
-        (holder, last) = (next, token);
+        holder = next;
+        last = token;
     }
 }
 
@@ -77,7 +78,8 @@ fn they_grow_over_the_expiry_of_the_side_keys() {
 
 #[test]
 fn they_grow_while_the_servers_clock_goes_back() {
-    let (server, mut ahead_ms) = (Server::with_own_clock(&[]), 0);
+    let server = Server::with_own_clock(&[]);
+    let mut ahead_ms = 0;
     grow_despite(&server.url(), true, || {
         ahead_ms -= 60_000;
         server.set_clock(ahead_ms);

@@ -13,14 +13,16 @@ const DAY_MS: u64 = 86_400_000;
 /// Runs `jobs` with a ttl of a day, evenly over the `minutes` that `skip` moves the store's clock by, ten seconds at a
 /// time. Claim 0 is forced out when the key has many tombstones already.
 fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMut()) {
-    let (job, ask) = (key("job"), |claim| AcquireRequest { ttl_ms: DAY_MS, ..kit::ask(claim, false) });
+    let job = key("job");
+    let ask = |claim| AcquireRequest { ttl_ms: DAY_MS, ..kit::ask(claim, false) };
     for nth in 1..=jobs {
         let claim = if nth == MANY_TRACES + 2 { 0 } else { nth as u128 };
         expect!(store.ask(&job, &ask(claim), ample()), Ok(AcquireResult::Granted { .. }));
         if claim == 0 {
             store.drop_claim(&job, id(0), Duration::from_millis(DAY_MS), ample()).unwrap();
         }
-        let (id, ttl_ms) = (id(claim), 0);
+        let id = id(claim);
+        let ttl_ms = 0;
         let last_word = if nth % 2 == 0 { Op::Drop { id, ttl_ms } } else { Op::Finish { id, left_ms: 0, ttl_ms } };
         store.obey(&job, &last_word, ample()).unwrap();
         if nth % (jobs / minutes / 6) == 0 {
@@ -36,7 +38,8 @@ fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMu
 
 #[test]
 fn ten_jobs_a_second_on_redis() {
-    let (server, mut ahead_ms) = (Server::with_own_clock(&[]), 0);
+    let server = Server::with_own_clock(&[]);
+    let mut ahead_ms = 0;
     churn(kit::open(&server.url()).0.as_mut(), 1800, 3, || {
         ahead_ms += 10_000;
         server.set_clock(ahead_ms);
@@ -58,7 +61,8 @@ fn a_job_a_second_on_the_local_store() {
             saved["origin_us"] = (saved["origin_us"].as_u64().unwrap() + 10_000_000).into();
         });
     });
-    let (count, bytes) = (record::state(&folder).traces.len(), record::read(&folder).unwrap().to_string().len());
+    let count = record::state(&folder).traces.len();
+    let bytes = record::read(&folder).unwrap().to_string().len();
     println!("{count} tombstones, {bytes} bytes");
     assert!(count <= MANY_TRACES + 1 + 60 && bytes < 16 << 10, "{count} tombstones, {bytes} bytes");
 }

@@ -36,7 +36,8 @@ fn a_create_whose_response_is_lost_makes_one_node() {
 fn a_late_create_is_followed_by_the_end_of_its_session() {
     let stage = Fixture::new();
     let proxy = Proxy::before(stage.place.port);
-    let (mut late, mut other) = (open(&stage.place.url_at(proxy.port())).0, open(&stage.url()).0);
+    let mut late = open(&stage.place.url_at(proxy.port())).0;
+    let mut other = open(&stage.url()).0;
     other.acquire("job", 1);
     late.acquire("first", 2);
     proxy.set(Way::Held, Way::Open);
@@ -94,13 +95,15 @@ fn a_condemned_claim_ends_although_its_session_lives_on() {
 #[test]
 fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
     for is_condemned in [true, false] {
-        let (stage, barrier) = (Fixture::new(), Arc::new(Mutex::new(())));
+        let stage = Fixture::new();
+        let barrier = Arc::new(Mutex::new(()));
         let writes = Arc::clone(&barrier);
         let proxy = Proxy::on_requests(stage.place.port, move |_, chunk| {
             drop(chunk.windows(6).any(|part| part == b"ttl_ms").then(|| writes.lock()));
             Fate::Pass
         });
-        let (mut next, mut other) = (open(&stage.place.url_at(proxy.port())).0, open(&stage.url()).0);
+        let mut next = open(&stage.place.url_at(proxy.port())).0;
+        let mut other = open(&stage.url()).0;
         other.acquire("job", 1);
         next.enqueue("job", 2);
         let no_writes = barrier.lock();
@@ -149,7 +152,9 @@ fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
 
 #[test]
 fn a_server_with_tls_and_short_sessions() {
-    let (dir, certificates, port) = (tempfile::tempdir().unwrap(), kit::Certificates::new(), kit::free_port());
+    let dir = tempfile::tempdir().unwrap();
+    let certificates = kit::Certificates::new();
+    let port = kit::free_port();
     let both = ["server.key", "server.pem"].map(|file| fs::read(certificates.path(file)).unwrap());
     fs::write(dir.path().join("both.pem"), both.concat()).unwrap();
     let lines = format!(

@@ -162,7 +162,8 @@ impl Freezer {
 
     /// Continues what we stopped, children first: a shell must not find its jobs stopped.
     pub fn resume(&mut self, tree: &Tree) {
-        (self.is_sealed, self.orderly_until) = (false, None);
+        self.is_sealed = false;
+        self.orderly_until = None;
         let members = if self.stopped.is_empty() { Vec::new() } else { tree.members() };
         let listed: Vec<_> = members.into_iter().rev().filter(|pid| self.stopped.remove(pid)).collect();
         for pid in listed.into_iter().chain(self.stopped.drain()) {

@@ -25,7 +25,8 @@ impl KeeperProcess {
             return Err(Errno::ETIME);
         }
         let (reader, writer) = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
-        let (program, at_entry) = (&self.spec.program, self.spec.at_entry);
+        let program = &self.spec.program;
+        let at_entry = self.spec.at_entry;
         let launch = Launch {
             path: leaked(program.path().as_os_str().as_encoded_bytes())?,
             argv: program.argv().iter().map(|word| leaked(word.as_encoded_bytes())).collect::<Result<_, _>>()?,

@@ -83,7 +83,9 @@ impl Claimant {
         match answer {
             AcquireResult::Granted { number, left_ms } => self.granted((sent, now), line, number, left_ms),
             AcquireResult::Waiting { position, lapse_ms, count, holders } => {
-                (self.answered, self.heard_busy, self.may_be_queued) = (now, true, true);
+                self.answered = now;
+                self.heard_busy = true;
+                self.may_be_queued = true;
                 self.pause = timing::FIRST_PAUSE;
                 // Ask again early enough for the store to answer within `--store-timeout`.
                 let rest = rest(position, lapse_ms.map(Duration::from_millis)).min(self.silent_at().since(now) / 2);
@@ -128,7 +130,8 @@ impl Claimant {
             self.may_be_queued = true;
             self.late += 1;
             if self.late == MOST_LATE {
-                let (name, took) = (&self.terms.store, now.since(sent).as_millis());
+                let name = &self.terms.store;
+                let took = now.since(sent).as_millis();
                 let last =
                     StoreError::Unavailable(format!("{name} takes {took} ms to answer, too long for this --ttl"));
                 self.leave(AcquireFailure::Silent { after: now.since(self.began), last }, now);
@@ -136,7 +139,8 @@ impl Claimant {
             return;
         }
         self.news.push(ClaimEvent::Granted { number, sent, left: Duration::from_millis(left_ms), ttl: self.ttl() });
-        (self.phase, self.token) = (Phase::Holding { number }, Some(number));
+        self.phase = Phase::Holding { number };
+        self.token = Some(number);
         self.pace = RenewalSchedule::new(self.ttl(), leased);
         self.round_trips = vec![line.round_trip];
         self.check_clock(line);
@@ -159,7 +163,8 @@ impl Claimant {
         }
         if !holders.is_empty() && (count <= holders.len() || !mem::take(&mut self.lists_holders)) {
             let more = count.saturating_sub(holders.len());
-            (self.held, self.looked) = (KeyStatus { holders, more, ..KeyStatus::default() }, None);
+            self.held = KeyStatus { holders, more, ..KeyStatus::default() };
+            self.looked = None;
             if !self.exceeds_max_queue(&then) {
                 return self.proceed(now, line, then);
             }
@@ -226,7 +231,8 @@ impl Claimant {
         if now.since(sent) >= self.first_try_limit {
             self.first_try_limit = timing::backoff(self.first_try_limit, timing::LONGEST_WAITERS_TRY);
         }
-        let (since, until) = (self.failing_since(), self.silent_at());
+        let since = self.failing_since();
+        let until = self.silent_at();
         // A sit-out ends only with the wait, which may have no end to show.
         let shown = if self.sit_out_since.is_some() { self.until().unwrap_or(now) } else { until };
         self.news.push(ClaimEvent::Silent { error: error.to_string(), since, until: shown });
@@ -243,7 +249,8 @@ impl Claimant {
         }
         // A store that has timed out still gets the drop, but rlock does not wait for the reply.
         let limit = if matches!(end, AcquireFailure::Silent { .. }) { Duration::ZERO } else { timing::LAST_WORD };
-        (self.listen, self.not_before) = (None, now);
+        self.listen = None;
+        self.not_before = now;
         self.phase = Phase::Leaving { end, by: now + limit, is_repeated: false };
     }
 

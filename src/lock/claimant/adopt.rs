@@ -47,7 +47,7 @@ impl Claimant {
     pub(super) fn adopted(&mut self, times: (BootInstant, BootInstant), line: &ConnectionState, renewal: RenewResult) {
         match (self.adoption, renewal) {
             (Some(Adoption { is_enough: false, .. }), RenewResult::Renewed { .. }) => {
-                self.end(AcquireFailure::HeldAround)
+                self.end(AcquireFailure::HeldAround);
             }
             (Some(adoption), RenewResult::Renewed { left_ms, .. }) => {
                 // The server may grant less than the owner asked for. The owner has warned of that.
@@ -57,7 +57,10 @@ impl Claimant {
             }
             _ => {
                 self.missed = (renewal == RenewResult::Gone).then(|| self.id());
-                (self.adoption, self.answered, self.has_asked, self.may_be_queued) = (None, times.1, false, false);
+                self.adoption = None;
+                self.answered = times.1;
+                self.has_asked = false;
+                self.may_be_queued = false;
                 self.news.push(ClaimEvent::NotAdopted);
             }
         }

@@ -64,7 +64,8 @@ impl Decoder {
             if self.next != Framing::BodyUntilClose {
                 return Err(closed());
             }
-            (self.next, self.closes) = (Framing::Done, true);
+            self.next = Framing::Done;
+            self.closes = true;
         }
         self.unparsed.extend(bytes);
         while let Some((count, next)) = self.step()? {
@@ -115,7 +116,8 @@ impl Decoder {
         let mut head = httparse::Response::new(&mut headers);
         let Complete(count) = head.parse(&self.unparsed).map_err(|_| malformed())? else { return Ok(None) };
         let headers = head.headers.iter().map(|one| (one.name.into(), String::from_utf8_lossy(one.value).into()));
-        (self.response.status, self.response.headers) = (head.code.unwrap_or_default(), headers.collect());
+        self.response.status = head.code.unwrap_or_default();
+        self.response.headers = headers.collect();
         let says = |name, word| self.response.header(name).is_some_and(|value| value.eq_ignore_ascii_case(word));
         self.closes = head.version == Some(0) || says("connection", "close");
         let next = match (self.response.status, self.response.header("content-length")) {

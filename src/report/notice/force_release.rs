@@ -29,7 +29,8 @@ pub enum ForceReleaseNotice<'a> {
 
 impl ForceReleaseNotice<'_> {
     pub(super) fn text(&self, key: &str) -> String {
-        let (hint, key) = (inspect_hint(key), ticked(key));
+        let hint = inspect_hint(key);
+        let key = ticked(key);
         match *self {
             Self::NotHeld => format!("{key} was not held"),
             Self::Declined => format!("{key} is left alone"),

@@ -56,11 +56,7 @@ impl RunNotice<'_> {
             Self::NotRenewed(error) => format!("a renewal failed: {error}"),
             Self::Restored => "the store had lost the lock, and it was taken again with its token".into(),
             Self::ClockJumped { store, ms } => clock_jumped(store, ms),
-            Self::AtRisk { silent, left, error, on_lost } => {
-                let (silent, left, why) = (short(silent), short(left), error.unwrap_or(STARVED));
-                let then = if on_lost == OnLost::Warn { "the lease is lost" } else { consequence(on_lost) };
-                format!("not renewed for {silent} ({why}); {then} in {left} unless the store answers")
-            }
+            Self::AtRisk { silent, left, error, on_lost } => at_risk(silent, left, error, on_lost),
             Self::Lost { loss, error, look, on_lost } => {
                 let then = on_lost.map_or("not run", consequence);
                 format!("the lease is lost: {}; {then} ({hint})", cause(loss, error, look))
@@ -109,6 +105,12 @@ impl RunNotice<'_> {
             }
         }
     }
+}
+
+fn at_risk(silent: Duration, left: Duration, error: Option<&str>, on_lost: OnLost) -> String {
+    let why = error.unwrap_or(STARVED);
+    let then = if on_lost == OnLost::Warn { "the lease is lost" } else { consequence(on_lost) };
+    format!("not renewed for {} ({why}); {then} in {} unless the store answers", short(silent), short(left))
 }
 
 fn lost_too_often(on_lost: Option<OnLost>) -> String {

@@ -46,7 +46,8 @@ fn an_ordinary_end_releases_and_passes_the_code() {
 
 fn bounded(max_runtime: Option<Duration>, hold_at_least: Option<Duration>) -> Supervisor {
     let mut run = running(OnLost::Terminate);
-    (run.policy.max_runtime, run.policy.hold_at_least) = (max_runtime, hold_at_least);
+    run.policy.max_runtime = max_runtime;
+    run.policy.hold_at_least = hold_at_least;
     run
 }
 

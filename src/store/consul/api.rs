@@ -118,7 +118,8 @@ impl Agent {
 
     /// The body of a response; `None` for "not found".
     pub(super) fn parse<T: DeserializeOwned>(&mut self, response: &HttpResponse) -> StoreResult<Option<T>> {
-        let (status, text) = (response.status, String::from_utf8_lossy(&response.body));
+        let status = response.status;
+        let text = String::from_utf8_lossy(&response.body);
         let parsed = match status {
             200 | 409 => serde_json::from_str(&text).ok().map(Some),
             // A proxy's 404 says nothing about a key or a session.
@@ -130,8 +131,8 @@ impl Agent {
     }
 
     fn failure(&mut self, status: u16, text: &str) -> StoreError {
-        let (name, said) =
-            (&self.site, if text.is_empty() { format!("HTTP {status}") } else { shown(text.trim(), 200) });
+        let name = &self.site;
+        let said = if text.is_empty() { format!("HTTP {status}") } else { shown(text.trim(), 200) };
         let config = |fix: &str| Config(format!("{name} says: {said}; {fix}"));
         match status {
             _ if matches!(status, 401 | 403) || text.contains("Permission denied") => {

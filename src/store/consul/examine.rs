@@ -59,7 +59,8 @@ fn member(agent: &mut Agent, name: &str, step: Duration) -> StoreResult<DoctorRe
 }
 
 fn servers(agent: &mut Agent, step: Duration) -> StoreResult<Vec<Finding>> {
-    let (mut findings, why) = (Vec::new(), "without a majority of the servers, every running command is stopped");
+    let mut findings = Vec::new();
+    let why = "without a majority of the servers, every running command is stopped";
     let peers = agent.get::<Vec<String>>("status/peers", "", BootInstant::now() + step)?.unwrap_or_default().len();
     if peers < 3 {
         let what = format!("a cluster of {peers} survives the loss of no server");

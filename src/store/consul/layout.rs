@@ -277,8 +277,10 @@ impl Subtree {
     }
 
     fn occupy<'a>(&self, tenure: &'a Tenure, others: impl Iterator<Item = &'a String>) -> Vec<KvOp> {
-        let (Tenure { claim, session, .. }, lock) = (tenure, self.lock_key());
-        let (own, mark) = (self.tenure_key(claim.id), json!({"rlock": LAYOUT, "id": claim.id}));
+        let Tenure { claim, session, .. } = tenure;
+        let lock = self.lock_key();
+        let own = self.tenure_key(claim.id);
+        let mark = json!({"rlock": LAYOUT, "id": claim.id});
         let mut ops = vec![KvOp::new("delete", &lock), KvOp::new("lock", &own).by(session).with(0, &json!(tenure))];
         if claim.limit.is_exclusive() {
             ops.push(KvOp::new("lock", &lock).by(session).with(LOCK_FLAGS, &mark));

@@ -63,10 +63,12 @@ impl LineupPlace {
         all.sort_by_key(|pair| pair.create_index);
         let (ended, live): (Vec<_>, Vec<_>) = all.iter().partition(|pair| pair.session.is_empty());
         self.ahead = live.windows(2).find(|two| two[1].key == own).map(|two| (two[0].key.clone(), two[0].modify_index));
-        (self.is_settled, self.position) = (true, live.iter().position(|pair| pair.key == own));
+        self.is_settled = true;
+        self.position = live.iter().position(|pair| pair.key == own);
         if self.position.is_none() {
             // Somebody was granted past its ticket and removed it. The next call takes a new one.
-            (self.is_stored, self.is_settled) = (false, false);
+            self.is_stored = false;
+            self.is_settled = false;
         }
         for batch in ended.chunks(MOST_OPS) {
             agent.write(&batch.iter().map(|pair| KvOp::new("delete", &pair.key)).collect::<Vec<_>>(), by)?;
@@ -96,7 +98,8 @@ impl LineupPlace {
         until: BootInstant,
         round_trip: Option<Duration>,
     ) -> Option<BootInstant> {
-        let (left, lead) = (until.since(now), LEAST_LEAD.max(round_trip.unwrap_or_default() * GRANT_REQUESTS));
+        let left = until.since(now);
+        let lead = LEAST_LEAD.max(round_trip.unwrap_or_default() * GRANT_REQUESTS);
         (self.ahead.is_some() && left > lead).then(|| until.before(lead.min(left / 2)))
     }
 

@@ -26,7 +26,8 @@ const RETRIES: u32 = 1;
 impl Consul {
     /// `is_release`: the operation is that of `rlock release`, which a script may repeat.
     pub(super) fn carry_out(&mut self, key: &Key, op: &Op, is_release: bool, by: BootInstant) -> StoreResult<OpResult> {
-        let (dir, id) = (self.agent.site.dir(key)?, op.id());
+        let dir = self.agent.site.dir(key)?;
+        let id = op.id();
         let memory = self.claims.entry((key.clone(), id)).or_default();
         let mut turn = ConsulOp { agent: &mut self.agent, memory, dir, id, is_release, began: BootInstant::now(), by };
         let said = match op {
@@ -46,7 +47,7 @@ impl Consul {
             // The blocking queries went to the agent that has just failed.
             Err(StoreError::Indeterminate(_)) => self.claims.values_mut().for_each(|memory| memory.query = None),
             Ok(OpResult::Drop(_) | OpResult::Ask(AcquireResult::Busy { .. })) => {
-                drop(self.claims.remove(&(key.clone(), id)))
+                drop(self.claims.remove(&(key.clone(), id)));
             }
             _ => {}
         }
@@ -110,10 +111,12 @@ impl ConsulOp<'_> {
 
     fn ask(&mut self, ask: &AcquireRequest) -> StoreResult<AcquireResult> {
         let mut delayed = Vec::new();
-        let (mut current, mut losses) = (None, 0);
+        let mut current = None;
+        let mut losses = 0;
         if self.memory.has_stray {
             // A grant whose reply came too late is confirmed without a write, or the retry would be slower still.
-            let (fresh, tree) = (self.new_tenure(ask)?, self.read()?);
+            let fresh = self.new_tenure(ask)?;
+            let tree = self.read()?;
             if let Some(held) = self.own(&tree).filter(|held| held.session == fresh.session && !held.condemned) {
                 return Ok(self.granted(&held, &fresh));
             }
@@ -142,7 +145,8 @@ impl ConsulOp<'_> {
                     return self.refuse(ask, &tree);
                 }
                 Admission::OtherLimit(permits) => {
-                    let (name, path) = (&self.agent.site, shown(&tree.lock_key(), 120));
+                    let name = &self.agent.site;
+                    let path = shown(&tree.lock_key(), 120);
                     return Err(Config(format!(
                         "{name}: `{path}` is held with {permits} permits, and Consul needs all holders to agree; \
                          give --permits {permits}, or change it while nobody holds the key"
@@ -183,7 +187,8 @@ impl ConsulOp<'_> {
     fn new_tenure(&mut self, ask: &AcquireRequest) -> StoreResult<Tenure> {
         // A run renews an older lease sooner. Nobody does that for `acquire`.
         let (session, renewed) = self.session(ask, if ask.process { GRANT_AGE } else { DETACHED_AGE })?;
-        let (AcquireRequest { id, limit, ttl_ms, process, record, .. }, since_ms) = (ask.clone(), wall_ms());
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = ask.clone();
+        let since_ms = wall_ms();
         let until_ms = since_ms + ttl_ms.saturating_sub(ms(self.began.since(renewed)));
         let claim = Entry { id, limit, process, number: 0, since_ms, until_ms, ttl_ms, record };
         let lock_delay_ms = ms(self.agent.site.lock_delay(Duration::from_millis(ttl_ms)));
@@ -192,7 +197,8 @@ impl ConsulOp<'_> {
 
     /// A contender's session, renewed no more than ttl / `share` ago. One that has ended is replaced.
     fn session(&mut self, ask: &AcquireRequest, share: u32) -> StoreResult<(String, BootInstant)> {
-        let (ttl, now) = (Duration::from_millis(ask.ttl_ms), BootInstant::now());
+        let ttl = Duration::from_millis(ask.ttl_ms);
+        let now = BootInstant::now();
         let session = match self.memory.session.clone() {
             Some(recent) if now.since(recent.1) < ttl / share => return Ok(recent),
             Some((session, _)) if self.agent.renew_session(&session, self.by)? => session,
@@ -231,8 +237,10 @@ impl ConsulOp<'_> {
             if tenure.condemned {
                 return Ok(RenewResult::Condemned);
             }
-            let (grows, left_ms) = (ttl_ms > tenure.claim.ttl_ms, ttl_ms.max(tenure.claim.ttl_ms));
-            (tenure.claim.ttl_ms, tenure.claim.until_ms) = (left_ms, wall_ms().saturating_add(left_ms));
+            let grows = ttl_ms > tenure.claim.ttl_ms;
+            let left_ms = ttl_ms.max(tenure.claim.ttl_ms);
+            tenure.claim.ttl_ms = left_ms;
+            tenure.claim.until_ms = wall_ms().saturating_add(left_ms);
             tenure.claim.process |= process;
             let is_done = if grows {
                 self.transfer(&tree, tenure, left_ms)?
@@ -268,7 +276,8 @@ impl ConsulOp<'_> {
                 return self.drop_claim().map(|_| RenewResult::Condemned);
             }
             let is_repeated = std::mem::replace(&mut tenure.finished, true);
-            (tenure.claim.until_ms, tenure.claim.process) = (until_ms, false);
+            tenure.claim.until_ms = until_ms;
+            tenure.claim.process = false;
             if is_repeated || self.transfer(&tree, tenure, left_ms)? {
                 return Ok(RenewResult::Renewed { left_ms: until_ms.saturating_sub(wall_ms()), restored: false });
             }

@@ -35,7 +35,9 @@ pub struct ConsulUrl {
 impl ConsulUrl {
     /// Parses the part after `consul://` or `consuls://`. The error completes the sentence "the URL …".
     pub fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
-        let (mut node, mut least_ttl, mut lock_delay) = (None, LEAST_TTL, None);
+        let mut node = None;
+        let mut least_ttl = LEAST_TTL;
+        let mut lock_delay = None;
         let members = Endpoints::parse(rest, ("consul", if is_tls { 8501 } else { 8500 }), is_tls, |name, value| {
             match name {
                 "lock-delay" => lock_delay = Some(duration(name, value, Duration::ZERO..=LONGEST_DELAY)?),

@@ -58,7 +58,8 @@ impl Consul {
     }
 
     fn line_up(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<()> {
-        let (dir, memory) = (self.agent.site.dir(&claim.0)?, self.claims.entry(claim.clone()).or_default());
+        let dir = self.agent.site.dir(&claim.0)?;
+        let memory = self.claims.entry(claim.clone()).or_default();
         let Some((session, _)) = memory.session.as_ref().filter(|_| until.left() >= LINING_UP) else { return Ok(()) };
         memory.lineup.settle(&mut self.agent, &dir, session, until.min(BootInstant::now() + timing::LONGEST_TRY))
     }
@@ -79,7 +80,8 @@ impl Consul {
     }
 
     fn begin_query(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<()> {
-        let (memory, began) = (self.claims.entry(claim.clone()).or_default(), BootInstant::now());
+        let memory = self.claims.entry(claim.clone()).or_default();
+        let began = BootInstant::now();
         let ahead = memory.lineup.ahead.as_ref().filter(|_| memory.awaits.is_some());
         memory.query.take_if(|query| ahead.map_or(query.is_on_ticket, |(ticket, _)| *ticket != query.prefix));
         if memory.query.is_none() {
@@ -109,7 +111,8 @@ impl Consul {
             return Ok(memory.lineup.advance(ahead.first()));
         }
         let tree = self.agent.subtree(&self.agent.site.dir(&claim.0)?, query.prefix, &response);
-        let (tree, now_ms) = (tree.map_err(passing)?, wall_ms());
+        let tree = tree.map_err(passing)?;
+        let now_ms = wall_ms();
         let before = memory.lock_index;
         memory.saw(&tree);
         Ok(match memory.awaits {

@@ -55,7 +55,8 @@ impl Etcd {
             };
             if holds && (ticket.claim.state == TicketState::Queued || ticket.claim.ttl_ms < ask.ttl_ms) {
                 if ticket.claim.ttl_ms < ask.ttl_ms {
-                    (ticket, renewed) = (ticket.on(&self.gateway.grant(0, ask.ttl_ms, by)?), began);
+                    ticket = ticket.on(&self.gateway.grant(0, ask.ttl_ms, by)?);
+                    renewed = began;
                 }
                 let Some(granted) = self.rewrite(&ticket.granted(wall_ms()), by)? else { continue };
                 ticket = granted;
@@ -63,7 +64,8 @@ impl Etcd {
             let TicketValue { number, ttl_ms, .. } = ticket.claim;
             self.heartbeat = Duration::from_millis(ttl_ms);
             self.ttl = (ttl_ms >= ask.ttl_ms).then_some(self.heartbeat);
-            let (memo, next) = (self.memo(key, ask.id), listing.all.get(at + 1).map(|(kv, _)| kv.clone()));
+            let memo = self.memo(key, ask.id);
+            let next = listing.all.get(at + 1).map(|(kv, _)| kv.clone());
             let has_kept_place = memo.seen.as_ref().is_some_and(|(last, _)| last.created == ticket.created);
             memo.successor = next.or(memo.successor.take().filter(|_| has_kept_place && listing.is_partial));
             memo.seen = Some((ticket, renewed));
@@ -74,7 +76,8 @@ impl Etcd {
             if has_kept_place && listing.is_partial {
                 self.find_successor(key, ask.id, by)?;
             }
-            let (count, holders) = (listing.holding, self.named_holders(&listing, by)?);
+            let count = listing.holding;
+            let holders = self.named_holders(&listing, by)?;
             let lapse_ms = holders.first().map(|first| first.until_ms.saturating_sub(wall_ms()));
             return Ok(AcquireResult::Waiting { position: at + listing.skipped - count + 1, lapse_ms, count, holders });
         }
@@ -84,7 +87,8 @@ impl Etcd {
     /// whose ticket has vanished starts over.
     fn find_place(&mut self, key: &Key, ask: &AcquireRequest, by: BootInstant) -> StoreResult<Option<Listing>> {
         let memo = self.memo(key, ask.id);
-        let (is_called, is_unsure) = (memo.vigil.take_call(), memo.is_unsure);
+        let is_called = memo.vigil.take_call();
+        let is_unsure = memo.is_unsure;
         let is_ready = |ticket: &EtcdTicket| {
             ticket.created > 0 && ticket.claim.state == TicketState::Queued && ticket.claim.ttl_ms >= ask.ttl_ms
         };
@@ -109,7 +113,8 @@ impl Etcd {
     /// Confirms the grant if the ticket is the oldest, and reads the head of the list.
     fn take_over(&mut self, key: &Key, ticket: EtcdTicket, by: BootInstant) -> StoreResult<api::RangeResponse> {
         let is_first = api::all_created(layout::tickets(key), "GREATER", ticket.created - 1);
-        let (is_unchanged, head) = (ticket.is_unchanged(), api::get(&reading::head(key, ticket.claim.limit)));
+        let is_unchanged = ticket.is_unchanged();
+        let head = api::get(&reading::head(key, ticket.claim.limit));
         let confirm = [ticket.granted(wall_ms()).put(), api::get(&api::oldest(layout::tickets(key), 2))];
         let [head] = self.gateway.txn(&api::txn(&[is_unchanged, is_first], &confirm, &[head]), by)?.into_reads();
         Ok(head)
@@ -130,7 +135,8 @@ impl Etcd {
         if ask.wait && ask.ttl_ms > LONGEST_WAITING_MS {
             waiting = waiting.on(&self.gateway.grant(0, SHORT_WAITING_MS, by)?);
         }
-        let (holding, waiting) = ([holding], Vec::from_iter(ask.wait.then(|| waiting.put())));
+        let holding = [holding];
+        let waiting = Vec::from_iter(ask.wait.then(|| waiting.put()));
         let tombstone = layout::tombstone_name(key, ask.id);
         let reads = [reading::head(key, ask.limit), api::single(&queued.name), api::single(&tombstone)]
             .map(|range| api::get(&range));
@@ -141,7 +147,9 @@ impl Etcd {
             let may_hold = api::all_created(layout::tickets(key), "LESS", admitted_at + 1);
             let put = json!({"request_txn": api::txn(&[may_hold], &holding, &waiting)});
             let done = self.gateway.txn(&api::txn(&is_new, &[put, reads[0].clone()], &reads), by)?;
-            let (header, was_new, [head, own, buried]) = (done.header, done.succeeded, done.into_reads());
+            let header = done.header;
+            let was_new = done.succeeded;
+            let [head, own, buried] = done.into_reads();
             if !buried.kvs.is_empty() {
                 break None;
             }
@@ -179,13 +187,18 @@ impl Etcd {
         }
         let is_first = !mem::replace(&mut self.memo(key, id).has_leased, true);
         let lease = self.gateway.grant(if is_first { layout::first_lease(id) } else { 0 }, ttl_ms, by)?;
-        let (ttl_ms, term, unknown) = (api::lease_ms(lease.ttl), lease.header.raft_term, BTreeMap::new());
-        let (state, since_ms) = (TicketState::Queued, wall_ms());
+        let ttl_ms = api::lease_ms(lease.ttl);
+        let term = lease.header.raft_term;
+        let unknown = BTreeMap::new();
+        let state = TicketState::Queued;
+        let since_ms = wall_ms();
         let claim =
             TicketValue { rlock: LAYOUT, id, limit, state, process, number, since_ms, ttl_ms, term, record, unknown };
         let ticket = EtcdTicket { name: layout::ticket_name(key, id), lease: lease.id, created: 0, modified: 0, claim };
         let memo = self.memo(key, id);
-        (memo.seen, memo.successor, memo.gap) = (Some((ticket.clone(), sent)), None, None);
+        memo.seen = Some((ticket.clone(), sent));
+        memo.successor = None;
+        memo.gap = None;
         Ok(ticket)
     }
 

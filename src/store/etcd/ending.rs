@@ -71,7 +71,9 @@ impl Etcd {
                 TicketState::Granted => {}
             }
             let lease = self.gateway.grant(0, left_ms, by)?;
-            (ticket.lease, ticket.claim.state, ticket.claim.process) = (lease.id, TicketState::Finished, false);
+            ticket.lease = lease.id;
+            ticket.claim.state = TicketState::Finished;
+            ticket.claim.process = false;
             if self.rewrite(&ticket, by)?.is_some() {
                 return Ok(RenewResult::Renewed { left_ms: api::lease_ms(lease.ttl), restored: false });
             }

@@ -70,8 +70,9 @@ impl Etcd {
 
     /// Asks the URL's hosts, and then the members that were not among them.
     fn check_members(&self, voters: &[&Value], step: Duration) -> DoctorReport {
-        let (mut checkup, mut heard, hosts) =
-            (DoctorReport::default(), Vec::<ResponseHeader>::new(), &self.gateway.members.hosts);
+        let mut checkup = DoctorReport::default();
+        let mut heard = Vec::<ResponseHeader>::new();
+        let hosts = &self.gateway.members.hosts;
         let others =
             voters.iter().filter_map(|member| Some((advertised(member)?, Some(as_number::<u64>(&member["ID"])?))));
         for (host, id) in hosts.iter().map(|host| (host.clone(), None)).chain(others) {
@@ -81,8 +82,8 @@ impl Etcd {
             let mut member = self.gateway.only(host);
             match question(&mut member, step) {
                 Ok((header, node)) => {
-                    let (why, fix) =
-                        ("rlock fails over only to the URL's hosts", "add it, unless the URL is a load balancer's");
+                    let why = "rlock fails over only to the URL's hosts";
+                    let fix = "add it, unless the URL is a load balancer's";
                     checkup.findings.extend(
                         id.map(|_| Finding::note("members", "a member is not in the URL", why, fix).on(&node.name)),
                     );
@@ -93,8 +94,8 @@ impl Etcd {
             }
         }
         if heard.iter().any(|header| header.cluster_id != heard[0].cluster_id) {
-            let (what, why) =
-                ("the URL names members of different clusters", "each grants the same key to another holder");
+            let what = "the URL names members of different clusters";
+            let why = "each grants the same key to another holder";
             checkup.findings.push(Finding::problem("members", what, why, "name the members of one cluster"));
         }
         heard.sort_by_key(|header| header.member_id);
@@ -119,7 +120,8 @@ impl Etcd {
             result => result?,
         };
         Ok(self.ttl.filter(|granted| *granted != exam.ttl).map(|granted| {
-            let (seconds, why) = (granted.as_secs(), "etcd counts whole seconds, and at least 1.5 election timeouts");
+            let seconds = granted.as_secs();
+            let why = "etcd counts whole seconds, and at least 1.5 election timeouts";
             Finding::note("ttl", format!("the lease in force is {seconds}s"), why, format!("give --ttl {seconds}s"))
         }))
     }

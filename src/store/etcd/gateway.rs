@@ -66,7 +66,9 @@ pub(super) struct Gateway {
 
 impl Gateway {
     pub(super) fn new(members: Endpoints, options: &Options, cancel: &Cancel) -> Self {
-        let (http, cancel, options) = (members.client(options, cancel), cancel.clone(), options.clone());
+        let http = members.client(options, cancel);
+        let cancel = cancel.clone();
+        let options = options.clone();
         let password_file = Rereader::new(&cancel);
         Self {
             members,
@@ -205,7 +207,8 @@ impl Gateway {
         }
         let token = self.token.as_deref().filter(|token| !token.is_empty()).map(|token| ("Authorization", token));
         let headers: Vec<_> = [REQUIRE_LEADER].into_iter().chain(token).collect();
-        let (path, body) = (format!("/{}/{method}", self.version), request.to_string());
+        let path = format!("/{}/{method}", self.version);
+        let body = request.to_string();
         let request = HttpRequest { method: "POST", path: &path, headers: &headers, body: body.as_bytes() };
         send(&mut self.http, &request, by).map_err(|error| self.explain(&error))
     }
@@ -217,7 +220,8 @@ impl Gateway {
 
     /// Moves on to the next member if that may do better. `said` is what may be shown of the reply.
     fn classify(&mut self, rejection: &Rejection, said: &str) -> StoreError {
-        let (name, says) = (&self.members, |phrase| rejection.message.contains(phrase));
+        let name = &self.members;
+        let says = |phrase| rejection.message.contains(phrase);
         let user = shown(name.user.as_deref().unwrap_or_default(), LONGEST_MESSAGE);
         match rejection.status {
             _ if says("CommonName of client") => Refused(format!(

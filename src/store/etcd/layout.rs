@@ -129,12 +129,14 @@ impl EtcdTicket {
 
     /// The same ticket on a lease that was just granted.
     pub(super) fn on(mut self, lease: &api::LeaseResponse) -> Self {
-        (self.lease, self.claim.ttl_ms) = (lease.id, api::lease_ms(lease.ttl));
+        self.lease = lease.id;
+        self.claim.ttl_ms = api::lease_ms(lease.ttl);
         self
     }
 
     pub(super) fn granted(mut self, now_ms: u64) -> Self {
-        (self.claim.state, self.claim.since_ms) = (TicketState::Granted, now_ms);
+        self.claim.state = TicketState::Granted;
+        self.claim.since_ms = now_ms;
         self
     }
 

@@ -48,7 +48,8 @@ impl Etcd {
     }
 
     fn add_holder(&mut self, look: &mut KeyStatus, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<()> {
-        let (claim, is_timed) = (&ticket.claim, look.holders.len() < MOST_TIMED);
+        let claim = &ticket.claim;
+        let is_timed = look.holders.len() < MOST_TIMED;
         let left_ms = if is_timed { self.gateway.time_to_live(ticket.lease, by)? } else { claim.ttl_ms };
         look.holders.push(ticket.entry(look.now_ms.saturating_add(left_ms)));
         look.condemned.extend((claim.state == TicketState::Condemned).then_some(claim.id));
@@ -74,7 +75,8 @@ impl Etcd {
     ) -> StoreResult<()> {
         let literal = pattern.split(['*', '?', '[', '\\']).next().unwrap_or_default();
         let mut request = api::with(api::prefixed(literal), [("keys_only", true.into()), ("limit", PAGE.into())]);
-        let (mut seen, mut count) = (HashSet::new(), 0);
+        let mut seen = HashSet::new();
+        let mut count = 0;
         loop {
             let page = self.gateway.range(&request, BootInstant::now() + step)?;
             for key in page.kvs.iter().filter_map(|kv| layout::claimed_key(&kv.key)) {

@@ -50,7 +50,8 @@ impl Etcd {
     /// The grant that the last wake-up has brought, if the lease is as good as a holder's before its renewal.
     pub(super) fn accept(&mut self, key: &Key, ask: &AcquireRequest) -> Option<AcquireResult> {
         let memo = self.memo(key, ask.id);
-        let (event, (ticket, renewed)) = (memo.vigil.take_event()?, memo.seen.as_mut()?);
+        let event = memo.vigil.take_event()?;
+        let (ticket, renewed) = memo.seen.as_mut()?;
         let age = BootInstant::now().since(*renewed);
         if event.value != ticket.receipt()
             || ticket.claim.ttl_ms < ask.ttl_ms

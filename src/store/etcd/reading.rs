@@ -40,7 +40,8 @@ impl Etcd {
         created: i64,
         by: BootInstant,
     ) -> StoreResult<Listing> {
-        let (read, last) = (head.kvs.len(), head.kvs.last().map_or(0, |kv| kv.create_revision));
+        let read = head.kvs.len();
+        let last = head.kvs.last().map_or(0, |kv| kv.create_revision);
         let mut listing = Listing { is_partial: head.more, ..Listing::new(key, head.kvs, head.header) };
         if !head.more || listing.find(key, ask.id).is_some() {
             return Ok(listing);
@@ -54,7 +55,8 @@ impl Etcd {
         let nearest = api::with(self::head(key, ask.limit), [("sort_order", "DESCEND".into())]);
         let near = self.gateway.range(&api::created_between(nearest, last + 1, created), by)?;
         if let Some(farthest) = near.kvs.last().filter(|_| near.more) {
-            let (oldest, total) = (listing.all[0].0.create_revision, head.count);
+            let oldest = listing.all[0].0.create_revision;
+            let total = head.count;
             // Only the position depends on this. If it errs it is too high, and only until the key changes hands.
             listing.skipped = match self.memo(key, ask.id).gap {
                 None => total.saturating_sub(read + near.kvs.len()),

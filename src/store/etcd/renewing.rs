@@ -16,7 +16,8 @@ use crate::store::{PAUSE_MEMBER, StoreResult};
 
 impl Etcd {
     pub(super) fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult> {
-        let (began, mut restored) = (BootInstant::now(), false);
+        let began = BootInstant::now();
+        let mut restored = false;
         loop {
             let (ticket, header) = self.ticket(key, renew.id, by)?;
             let Some(mut ticket) = ticket.filter(|ticket| ticket.claim.state != TicketState::Queued) else {
@@ -36,14 +37,17 @@ impl Etcd {
             if renew.ttl_ms > claim.ttl_ms {
                 // A lease cannot grow. Retire it before its successor starts, or another process could renew it to
                 // outlast that.
-                (claim.ttl_ms, claim.term) = (renew.ttl_ms, 0);
+                claim.ttl_ms = renew.ttl_ms;
+                claim.term = 0;
                 self.rewrite(&ticket, by)?;
             } else if renew.process && !claim.process {
                 claim.process = true;
                 self.rewrite(&ticket, by)?;
             } else if let Some(ticket) = self.prolong(ticket, header, by)? {
-                let (left_ms, memo) = (ticket.claim.ttl_ms, self.memo(key, renew.id));
-                (memo.seen, memo.held_at) = (Some((ticket, began)), header.revision);
+                let left_ms = ticket.claim.ttl_ms;
+                let memo = self.memo(key, renew.id);
+                memo.seen = Some((ticket, began));
+                memo.held_at = header.revision;
                 return Ok(RenewResult::Renewed { left_ms, restored });
             }
         }

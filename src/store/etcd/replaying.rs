@@ -47,8 +47,11 @@ impl Etcd {
             }
         };
         let then = self.gateway.range(&api::as_of(layout::tickets(key), start), by)?;
-        let (mut list, name) = (Listing::new(key, then.kvs, then.header).all, layout::ticket_name(key, id));
-        let (mut limit, mut lapsed_at, mut was_overtaken) = (grant.map(|(limit, _)| limit), None, false);
+        let mut list = Listing::new(key, then.kvs, then.header).all;
+        let name = layout::ticket_name(key, id);
+        let mut limit = grant.map(|(limit, _)| limit);
+        let mut lapsed_at = None;
+        let mut was_overtaken = false;
         let changes = events.into_iter().map(|event| event.kv).filter(|kv| kv.mod_revision > start);
         // An empty change at revision 0 has the first list judged too.
         for kv in [api::KeyValue::default()].into_iter().chain(changes) {
@@ -60,7 +63,9 @@ impl Etcd {
             let limits = || list.iter().map(|(_, limit)| *limit);
             if let Some((_, own)) = list.iter().find(|(kv, _)| kv.key == name) {
                 // While it waited, it may have started over.
-                (limit, lapsed_at, was_overtaken) = (Some(*own), None, false);
+                limit = Some(*own);
+                lapsed_at = None;
+                was_overtaken = false;
             } else if let Some(limit) = limit {
                 lapsed_at.get_or_insert(revision);
                 was_overtaken |= order::holding([limit].into_iter().chain(limits())) <= order::holding(limits());
@@ -97,7 +102,8 @@ impl Etcd {
         by: BootInstant,
     ) -> StoreResult<Result<Vec<WatchEvent>, i64>> {
         let fields = [("start_revision", revisions.start.to_string().into()), ("prev_kv", true.into())];
-        let (mut watch, mut events) = (self.gateway.watch(&api::with(layout::tickets(key), fields), by)?, Vec::new());
+        let mut watch = self.gateway.watch(&api::with(layout::tickets(key), fields), by)?;
+        let mut events = Vec::new();
         while let Some(line) = watch.line(by).map_err(|error| self.gateway.explain(&error))? {
             let response = WatchResponse::parse(&line);
             if response.compact_revision != 0 {

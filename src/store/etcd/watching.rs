@@ -101,7 +101,8 @@ impl Etcd {
     /// After a failed request: the member that has the watches may be frozen.
     pub(super) fn close_watches(&mut self) {
         for Vigil { watch, next_poll, .. } in self.claims.values_mut().map(|memo| &mut memo.vigil) {
-            (*watch, *next_poll) = (None, None);
+            *watch = None;
+            *next_poll = None;
         }
     }
 
@@ -145,7 +146,8 @@ impl Etcd {
     fn poll(&mut self, key: &Key, id: ClaimId, open: usize, by: BootInstant) -> StoreResult<bool> {
         let vigil = &mut self.memo(key, id).vigil;
         vigil.next_poll = Some(BootInstant::now() + timing::REFRESH);
-        let (range, waits) = (vigil.range(key, id), !vigil.blockers.is_empty());
+        let range = vigil.range(key, id);
+        let waits = !vigil.blockers.is_empty();
         let [first, last] = [vigil.blockers.keys().next(), vigil.blockers.keys().next_back()]
             .map(|revision| revision.copied().unwrap_or(0));
         let request = api::with(

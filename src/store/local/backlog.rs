@@ -104,25 +104,26 @@ mod tests {
     use super::*;
 
     proptest! {
-        #[test]
-        fn it_behaves_like_a_list(steps in prop::collection::vec(prop::option::weighted(0.45, 0..20_usize), 0..300)) {
-            let (mut backlog, mut list) = (Backlog::default(), Vec::new());
-            for leaver in steps {
-                if let Some(index) = leaver.and_then(|index| index.checked_rem(list.len())) {
-                    backlog.remove(list.remove(index));
-                } else {
-                    let slot = backlog.free_slot().unwrap();
-                    prop_assert!(!list.contains(&slot) && slot < ring(list.len()));
-                    backlog.push(slot, 1);
-                    list.push(slot);
-                }
-                prop_assert!(backlog.is_sane() && backlog.len() == list.len());
-                for (index, &slot) in list.iter().enumerate() {
-                    prop_assert_eq!((backlog.slot_at(index), backlog.index_of(slot)), (Some(slot), Some(index)));
+            #[test]
+            fn it_behaves_like_a_list(steps in prop::collection::vec(prop::option::weighted(0.45, 0..20_usize), 0..300)) {
+                let mut backlog = Backlog::default();
+    let mut list = Vec::new();
+                for leaver in steps {
+                    if let Some(index) = leaver.and_then(|index| index.checked_rem(list.len())) {
+                        backlog.remove(list.remove(index));
+                    } else {
+                        let slot = backlog.free_slot().unwrap();
+                        prop_assert!(!list.contains(&slot) && slot < ring(list.len()));
+                        backlog.push(slot, 1);
+                        list.push(slot);
+                    }
+                    prop_assert!(backlog.is_sane() && backlog.len() == list.len());
+                    for (index, &slot) in list.iter().enumerate() {
+                        prop_assert_eq!((backlog.slot_at(index), backlog.index_of(slot)), (Some(slot), Some(index)));
+                    }
                 }
             }
         }
-    }
 
     #[test]
     fn a_queue_that_grows_and_shrinks_stays_a_few_runs() {

@@ -171,7 +171,8 @@ fn lock(
         }
         wait(&[], cancel, by.min(BootInstant::now() + pause))?;
     }
-    let (mut last_write, mut interval) = (Record::written_at(&fd), FIRST_CHECK);
+    let mut last_write = Record::written_at(&fd);
+    let mut interval = FIRST_CHECK;
     let (done, result) = lock_in_thread(&fd, blocking).map_err(|error| failed(sys::errno_of(&error)))?;
     loop {
         wait(&[(&done, PollFlags::POLLIN)], cancel, by.min(BootInstant::now() + interval))?;
@@ -186,13 +187,16 @@ fn lock(
         if written == last_write && resume::take_turn(&fd, written.into_iter().flatten().max()) {
             resume::holders_of(identity, || Record::written_at(&fd) == written && !done.is_fired());
         }
-        (last_write, interval) = (written, timing::backoff(interval, LONGEST_CHECK));
+        last_write = written;
+        interval = timing::backoff(interval, LONGEST_CHECK);
     }
 }
 
 /// Starts a thread that blocks in `flock`. The returned eventfd fires once the result can be received.
 fn lock_in_thread(fd: &OwnedFd, kind: FlockArg) -> io::Result<(Cancel, Receiver<nix::Result<Locked>>)> {
-    let (fd, done, (sender, result)) = (fd.try_clone()?, Cancel::new()?, mpsc::channel());
+    let fd = fd.try_clone()?;
+    let done = Cancel::new()?;
+    let (sender, result) = mpsc::channel();
     let notifier = done.clone();
     thread::Builder::new().name("lock".into()).stack_size(STACK).spawn(move || {
         // If the caller has given up, the failed send drops the lock and so releases it.

@@ -65,7 +65,8 @@ fn ahead_us() -> io::Result<i64> {
 fn boottime_us(offsets: &str) -> Option<i64> {
     let line = offsets.lines().find(|line| line.starts_with("boottime"))?;
     let [_, seconds, nanos] = line.split_ascii_whitespace().collect::<Vec<_>>()[..] else { return None };
-    let (seconds, nanos) = (seconds.parse::<i64>().ok()?, nanos.parse::<i64>().ok()?);
+    let seconds = seconds.parse::<i64>().ok()?;
+    let nanos = nanos.parse::<i64>().ok()?;
     seconds.checked_mul(1_000_000)?.checked_add(nanos / 1000)
 }
 

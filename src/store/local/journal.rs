@@ -56,7 +56,8 @@ struct Snapshot {
 impl Snapshot {
     /// Reads the first `size` bytes. Skips whatever is damaged.
     fn read(mut file: &File, size: u64) -> io::Result<Self> {
-        let ((_, retention), size) = (head(file).unwrap_or_default(), size.min(LONGEST));
+        let (_, retention) = head(file).unwrap_or_default();
+        let size = size.min(LONGEST);
         let mut bytes = Vec::new();
         bytes.try_reserve_exact(size.try_into().unwrap_or_default())?;
         file.rewind()?;
@@ -111,7 +112,8 @@ impl FullLog {
         retention: Retention,
         lock: impl FnOnce() -> Option<Folder>,
     ) -> io::Result<()> {
-        let (mut text, stat) = (Snapshot::read(&self.file, self.size)?.encode(key, retention)?, self.file.metadata()?);
+        let mut text = Snapshot::read(&self.file, self.size)?.encode(key, retention)?;
+        let stat = self.file.metadata()?;
         let Some(folder) = lock() else { return Ok(()) };
         let logs = folder.root.dir(LOGS)?;
         if file_id(&logs, &folder.name) == Some((stat.dev(), stat.ino())) {
@@ -177,7 +179,8 @@ pub(super) fn append(
         return Ok(None);
     }
     // Room for the three entries of a hand-over, at about 300 bytes each.
-    let (at_ms, mut lines) = (wall_ms(), Vec::with_capacity(1024));
+    let at_ms = wall_ms();
+    let mut lines = Vec::with_capacity(1024);
     for entry in entries {
         // The newline comes first, so that a torn write spoils only its own entry.
         lines.push(b'\n');

@@ -42,7 +42,8 @@ pub(crate) struct LocalUrl {
 impl LocalUrl {
     /// This user's default directory.
     pub(crate) fn own() -> Self {
-        let (user, default) = (geteuid(), Self { is_default: true, ..Self::default() });
+        let user = geteuid();
+        let default = Self { is_default: true, ..Self::default() };
         if user.is_root() {
             return Self { path: FOR_ROOT.into(), ..default };
         }
@@ -90,7 +91,8 @@ impl LocalUrl {
 
     /// Classifies a failed system call and adds advice. `action` follows the word "cannot".
     pub(super) fn failed(&self, action: &str, errno: Errno) -> StoreError {
-        let (what, desc) = (format!("cannot {action}"), errno.desc());
+        let what = format!("cannot {action}");
+        let desc = errno.desc();
         let config = |advice: &str| self.config(format!("{what}: {desc}; {advice}"));
         match errno {
             NOT_A_FILE => self.config(format!("{what}: it is not rlock's, {USE_DEDICATED}")),

@@ -64,7 +64,8 @@ impl Newer {
 
     /// The answer to `op`. Nothing can be written, so there is no queue: every waiter polls as if it were the first.
     pub(super) fn answer(&self, op: &Op) -> OpResult {
-        let (lapse_ms, holders) = (self.foreign.left.map(ms), Vec::new());
+        let lapse_ms = self.foreign.left.map(ms);
+        let holders = Vec::new();
         match op {
             Op::Ask(ask) if ask.wait => {
                 OpResult::Ask(AcquireResult::Waiting { position: 1, lapse_ms, count: 0, holders })

@@ -82,7 +82,8 @@ struct Walk<'a> {
 impl Walk<'_> {
     fn open(&self, name: &OsStr, create: bool) -> StoreResult<Option<OwnedFd>> {
         let open = |at: &OwnedFd| openat(at, name, TRAVERSE - OFlag::O_DIRECTORY, Mode::empty());
-        let (location, path) = (self.location, self.path.display());
+        let location = self.location;
+        let path = self.path.display();
         let next = match self.with_repair(open) {
             Err(Errno::ENOENT) if !create => return Ok(None),
             Err(Errno::ENOENT) => match self.with_repair(|at| create_dir(at, name)) {
@@ -103,7 +104,8 @@ impl Walk<'_> {
     fn follow(&mut self, link: &OwnedFd, owner: u32) -> StoreResult<Vec<(OsString, bool)>> {
         let failed = self.location.cannot("read a link in the home's path");
         if !is_ours_or_roots(owner) {
-            let (at, owner) = (self.path.display(), user_name(Uid::from_raw(owner)));
+            let at = self.path.display();
+            let owner = user_name(Uid::from_raw(owner));
             let why = format!("a link in {at} belongs to {owner}, who could redirect the home; {USE_SAFE}");
             return Err(self.location.config(why));
         }
@@ -113,7 +115,8 @@ impl Walk<'_> {
         }
         let target = PathBuf::from(readlinkat(link, "").map_err(&failed)?);
         if target.is_absolute() {
-            (self.at, self.path) = (open("/", TRAVERSE, Mode::empty()).map_err(failed)?, "/".into());
+            self.at = open("/", TRAVERSE, Mode::empty()).map_err(failed)?;
+            self.path = "/".into();
         }
         let names = target.components().filter(|part| !matches!(part, Component::RootDir | Component::CurDir));
         Ok(names.map(|part| (part.as_os_str().to_owned(), true)).collect())
@@ -121,7 +124,8 @@ impl Walk<'_> {
 
     /// Refuses the current directory if another user can replace its entries.
     fn check_ancestor(&self, stat: &FileStat) -> StoreResult<()> {
-        let (mode, gid) = (Mode::from_bits_truncate(stat.st_mode), Gid::from_raw(stat.st_gid));
+        let mode = Mode::from_bits_truncate(stat.st_mode);
+        let gid = Gid::from_raw(stat.st_gid);
         let is_open_to = |others: Mode| mode.intersects(others) && !mode.contains(Mode::S_ISVTX);
         let who = if !is_ours_or_roots(stat.st_uid) {
             format!("{}, the owner,", user_name(Uid::from_raw(stat.st_uid)))
@@ -132,7 +136,8 @@ impl Walk<'_> {
         } else {
             return Ok(());
         };
-        let (at, mode) = (self.path.display(), mode.bits());
+        let at = self.path.display();
+        let mode = mode.bits();
         let why = format!("{who} may write {at} (mode {mode:o}) and could move the directory while a lock is held");
         Err(self.location.config(format!("{why}; {USE_SAFE}")))
     }

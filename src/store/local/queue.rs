@@ -67,7 +67,8 @@ pub(super) fn apply<T>(
     ticket: &mut Ticket,
     rule: impl Fn(&mut Saved) -> T,
 ) -> nix::Result<(T, Option<QueuePlace>)> {
-    let (id, backlog) = (op.id(), saved.backlog.clone().unwrap_or_default());
+    let id = op.id();
+    let backlog = saved.backlog.clone().unwrap_or_default();
     let front: Vec<_> = saved.state.queue.iter().map(|waiter| waiter.id).collect();
     let is_in_record = front.contains(&id) || saved.has_holder(id);
     let is_located = is_in_record || ticket.is_owner && !backlog.has_strays;
@@ -87,7 +88,8 @@ pub(super) fn apply<T>(
         let stays = |edge: &Entry| edge.id != id && saved.state.queue.iter().any(|waiter| waiter.id == edge.id);
         let edges_stay = slots.iter().filter(|slot| slot.is_edge).all(|slot| slot.waiter.as_ref().is_some_and(stays));
         let Some(before) = for_retry.filter(|_| !(is_covered && edges_stay)) else { break (result, slots) };
-        (*saved, reach) = (before, if is_covered { reach * 4 } else { backlog.len() });
+        *saved = before;
+        reach = if is_covered { reach * 4 } else { backlog.len() };
     };
 
     let at = saved.state.queue.iter().position(|waiter| waiter.id == id);
@@ -126,7 +128,8 @@ fn load(
         Err(Errno::ENOENT) => None,
         file => Some(file?),
     };
-    let (mut slots, last) = (Vec::new(), backlog.len() - 1);
+    let mut slots = Vec::new();
+    let last = backlog.len() - 1;
     for (index, number) in indices.iter().filter_map(|&index| Some((index, backlog.slot_at(index)?))) {
         let frame = file.as_ref().map(|file| Frame::read(file, offset(number), BLOCK)).transpose()?;
         let waiter = frame.filter(Frame::is_intact).and_then(|frame| saved.extras.parse(&frame.text).ok());

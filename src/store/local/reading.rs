@@ -71,9 +71,11 @@ impl Local {
         key: Option<&Key>,
         fifos: &Fifos,
     ) -> StoreResult<Decoded> {
-        let (host, at) = (self.host()?, &self.location);
+        let host = self.host()?;
+        let at = &self.location;
         let unreadable = |why: &str| {
-            let (path, claims) = (at.quoted(&format!("{KEYS}/{}", dir.name)), at.quoted(CLAIMS));
+            let path = at.quoted(&format!("{KEYS}/{}", dir.name));
+            let claims = at.quoted(CLAIMS);
             let advice = format!("remove that directory when nobody holds it (see: fuser -v {claims}/*)");
             format!("the record in {path} {why}, so its key may be held; {advice}")
         };

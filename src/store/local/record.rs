@@ -65,7 +65,8 @@ impl Frame {
         let mut bytes = read(BLOCK)?;
         let Some([digit @ b'1'..=b'9', rest @ ..]) = bytes.strip_prefix(b"rlock") else { return Ok(Self::default()) };
         let hex = |field| u64::from_str_radix(str::from_utf8(rest.get(field)?).ok()?, 16).ok();
-        let (layout, fields) = (digit - b'0', [1..17, 18..26, 27..43].map(hex));
+        let layout = digit - b'0';
+        let fields = [1..17, 18..26, 27..43].map(hex);
         // The last generation would have no successor; rlock never gets that far.
         if let [Some(generation), Some(length), Some(sum)] = fields
             && (1..u64::MAX).contains(&generation)
@@ -147,7 +148,8 @@ impl Record {
                 record.ignored = Some(std::mem::replace(&mut record.frame, frame));
                 record.at = at;
             } else if frame.rank() > record.frame.rank() {
-                (record.frame, record.at) = (frame, at);
+                record.frame = frame;
+                record.at = at;
             }
             record.files[at] = Some((file, size));
         }
@@ -171,7 +173,8 @@ impl Record {
 
     /// Writes `text` as the next generation, with room for `spare` more bytes. On error, this one remains in force.
     pub(super) fn write(&mut self, folder: &OwnedFd, layout: u8, text: &[u8], spare: usize) -> nix::Result<()> {
-        let (bytes, mut files) = (Frame::encode(layout, self.frame.generation + 1, text), Vec::new());
+        let bytes = Frame::encode(layout, self.frame.generation + 1, text);
+        let mut files = Vec::new();
         if bytes.len() > LONGEST {
             return Err(Errno::EFBIG);
         }

@@ -88,7 +88,8 @@ impl LocalUrl {
         let mode = stat.st_mode & 0o7777;
         let hint = if self.is_default || mode & 0o020 == 0 { "" } else { " (one for a group needs mode 2770)" };
         if stat.st_uid != geteuid().as_raw() {
-            let (owner, us) = (user_name(Uid::from_raw(stat.st_uid)), user_name(geteuid()));
+            let owner = user_name(Uid::from_raw(stat.st_uid));
+            let us = user_name(geteuid());
             return Err(self.config(format!("the directory belongs to {owner}, not to {us}; {USE_DEDICATED}{hint}")));
         }
         if mode & 0o077 != 0 {
@@ -103,7 +104,8 @@ impl LocalUrl {
     }
 
     fn check_group(&self, stat: &FileStat) -> StoreResult<Sharing> {
-        let (user, group) = (geteuid(), Gid::from_raw(stat.st_gid));
+        let user = geteuid();
+        let group = Gid::from_raw(stat.st_gid);
         if !is_ours_or_roots(stat.st_uid) {
             let owner = user_name(Uid::from_raw(stat.st_uid));
             let why = format!("the directory belongs to {owner}, who could open it to anybody");

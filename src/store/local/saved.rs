@@ -37,7 +37,8 @@ pub(super) struct Saved {
 impl Saved {
     pub(super) fn new(host: &Host, key: &str, number: u64) -> Self {
         let origin_us = us(wall()).saturating_sub(host.uptime_us());
-        let (state, backlog) = (State { number, ..State::default() }, Some(Backlog::default()));
+        let state = State { number, ..State::default() };
+        let backlog = Some(Backlog::default());
         Self {
             boot: host.boot.to_owned(),
             key: key.to_owned(),
@@ -61,7 +62,8 @@ impl Saved {
 
     /// If claim `id` holds exclusively: the part of the record that no other claim can change.
     pub(super) fn into_backup(mut self, id: ClaimId) -> Option<Self> {
-        (self.state.queue, self.state.traces) = (Vec::new(), Vec::new());
+        self.state.queue = Vec::new();
+        self.state.traces = Vec::new();
         self.backlog = Some(Backlog::default());
         matches!(&self.state.holders[..], [held] if held.id == id && held.limit.is_exclusive()).then_some(self)
     }
@@ -130,7 +132,8 @@ impl Saved {
         let asker = Some(op.id()).filter(|id| matches!(op, Op::Ask(_)) && !self.has_holder(*id));
         let mut expired = self.expire_dead(fifos, asker, now_us);
         let mut step = self.state.at(now_us);
-        let (said, mut events) = (step.obey(op), step.events);
+        let said = step.obey(op);
+        let mut events = step.events;
         // The rule may have granted the key to a dead process: repeat until the new holder is alive.
         while events.last().is_some_and(|event| event.what == EventKind::Served) {
             let dead = self.expire_dead(fifos, None, now_us);
@@ -149,7 +152,8 @@ impl Saved {
     /// of `asker`, which then watches the nearest live one. Returns the claims expired.
     pub(super) fn expire_dead(&mut self, fifos: &Fifos, asker: Option<ClaimId>, now_us: u64) -> Vec<ClaimId> {
         let is_dead = |entry: &Entry| entry.process && fifos.is_dead(entry.id);
-        let (State { holders, queue, .. }, mut expired) = (&mut self.state, Vec::new());
+        let State { holders, queue, .. } = &mut self.state;
+        let mut expired = Vec::new();
         for held in holders.iter_mut().filter(|held| is_dead(held)) {
             held.until_ms = held.until_ms.min(now_us / 1000);
             expired.push(held.id);

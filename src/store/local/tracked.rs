@@ -45,7 +45,9 @@ impl ClaimState {
 
     /// For a claim that a record of a later layout has displaced.
     pub(super) fn forget_place(&mut self) {
-        (self.is_waiting, self.watched, self.backup) = (false, Vec::new(), None);
+        self.is_waiting = false;
+        self.watched = Vec::new();
+        self.backup = None;
     }
 
     /// Chooses the claims to watch after an ask, and updates the answer: dead claims may have been expired since.
@@ -59,7 +61,8 @@ impl ClaimState {
             *position = place.position;
         } else {
             // The claim has been served: make it ask again at once.
-            (*position, *lapse_ms) = (1, Some(0));
+            *position = 1;
+            *lapse_ms = Some(0);
         }
     }
 }

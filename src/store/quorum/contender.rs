@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn the_backoff_doubles_to_its_bound_and_relaxes_in_a_long_wait() {
-        let (began, millis) = (BootInstant::at(Duration::ZERO), Duration::from_millis);
+        let began = BootInstant::at(Duration::ZERO);
+        let millis = Duration::from_millis;
         for (tries, round_trip, waited, bound) in
             [(1, 1, 0, 2), (3, 1, 0, 8), (99, 1, 0, 50), (99, 80, 0, 1000), (99, 1, 900, 90), (99, 1, 60_000, 200)]
         {

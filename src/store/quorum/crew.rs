@@ -60,9 +60,12 @@ impl WorkerPool {
         chosen: impl Fn(usize) -> bool,
         request: impl FnOnce(&mut dyn Store, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
     ) -> Round<'_, T> {
-        let ((outbox, inbox), sent) = (channel(), BootInstant::now());
+        let (outbox, inbox) = channel();
+        let sent = BootInstant::now();
         for (at, worker) in self.workers.iter().enumerate().filter(|(at, _)| chosen(*at)) {
-            let (request, outbox, bell) = (request.clone(), outbox.clone(), self.bell.clone());
+            let request = request.clone();
+            let outbox = outbox.clone();
+            let bell = self.bell.clone();
             let work = move |store: &mut dyn Store, by| -> (Option<StoreError>, Delivery) {
                 let reply = request(store, by);
                 (reply.as_ref().err().cloned(), Box::new(move || outbox.send((at, reply)).map_or((), |()| bell.fire())))

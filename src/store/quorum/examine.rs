@@ -11,7 +11,9 @@ impl Quorum {
     /// Fails unless a majority answers. Unlike a lock, it waits for the slowest server.
     pub(super) fn checkup(&self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         let exam = DoctorRequest { sit_out: Some(self.site.max_ttl.unwrap_or_default()), ..exam.clone() };
-        let (servers, options, cancel) = (&self.site.servers, &self.options, &self.cancel);
+        let servers = &self.site.servers;
+        let options = &self.options;
+        let cancel = &self.cancel;
         let replies = in_parallel(servers, |site| site.open(options, cancel).examine(&exam, step));
         let replies: Vec<_> = replies.into_iter().map(Some).collect();
         let names: Vec<_> = servers.iter().map(ToString::to_string).collect();

@@ -52,7 +52,8 @@ fn shift(then_ms: u64, log: &History, now_ms: u64) -> u64 {
 fn collate(logs: &[&History], now_ms: u64) -> Vec<Vec<LogEntry>> {
     let mut events = BTreeMap::<_, (_, Vec<_>)>::new();
     for log in logs {
-        let (mut repeats, mut before) = (BTreeMap::new(), (0, 0));
+        let mut repeats = BTreeMap::new();
+        let mut before = (0, 0);
         for entry in &log.entries {
             let name = (entry.id, &entry.event, entry.token);
             let repeat = *repeats.entry(name).and_modify(|count| *count += 1).or_insert(0_usize);
@@ -105,7 +106,8 @@ mod tests {
     fn an_undone_try_and_a_missed_release_leave_no_trace() {
         use LogEvent::{Acquired, Finished, Lost};
         let whole = log(&[(1, Acquired), (1, Finished)]);
-        let (missed, undone) = (log(&[(1, Acquired), (1, Lost)]), log(&[(2, Acquired), (1, Acquired), (1, Finished)]));
+        let missed = log(&[(1, Acquired), (1, Lost)]);
+        let undone = log(&[(2, Acquired), (1, Acquired), (1, Finished)]);
         for logs in [&[&missed, &undone, &whole][..], &[&whole, &missed]] {
             let merged = history(logs, 3, 9);
             assert_eq!((&merged.entries, &merged.totals.runs), (&whole.entries, &whole.totals.runs));

@@ -59,7 +59,10 @@ mod tests {
 
     /// A server at `now_ms` on which the claim `id` has `left_ms`.
     fn holding(id: u128, now_ms: u64, left_ms: u64) -> KeyStatus {
-        let (id, limit, record, until_ms) = (ClaimId::from_bits(id), Limit::EXCLUSIVE, String::new(), now_ms + left_ms);
+        let id = ClaimId::from_bits(id);
+        let limit = Limit::EXCLUSIVE;
+        let record = String::new();
+        let until_ms = now_ms + left_ms;
         let held = Entry { id, limit, process: true, number: 1, since_ms: now_ms, until_ms, ttl_ms: 99, record };
         KeyStatus { holders: vec![held], now_ms, ..KeyStatus::default() }
     }
@@ -76,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_minority_is_shown_only_if_it_may_block_the_key() {
-        let (free, held) = (|| Ok(KeyStatus::default()), |id| Ok(holding(id, 5, 9)));
+        let free = || Ok(KeyStatus::default());
+        let held = |id| Ok(holding(id, 5, 9));
         assert_eq!(leases([held(1), free(), free()]), []);
         assert_eq!(leases([held(1), held(2), held(2)]), [(2, 9)]);
         assert_eq!(leases([held(1), free(), Err(StoreError::Cancelled)]), [(1, 9)]);

@@ -154,7 +154,8 @@ impl WorkerPool {
         let Some(Ok(OpResult::Ask(AcquireResult::Busy { count, holders: all }))) = &votes.replies[at] else {
             return None;
         };
-        let (there_ms, here_ms) = (self.workers[at].desk().line.now_ms, clock::wall_ms());
+        let there_ms = self.workers[at].desk().line.now_ms;
+        let here_ms = clock::wall_ms();
         let shift = |then_ms: u64| then_ms.saturating_add(here_ms).saturating_sub(there_ms);
         let shifted =
             |held: &Entry| Entry { since_ms: shift(held.since_ms), until_ms: shift(held.until_ms), ..held.clone() };

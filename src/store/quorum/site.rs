@@ -31,7 +31,8 @@ impl QuorumUrl {
         urls: &[&str],
         parse: impl Fn(&str) -> Result<Arc<dyn StoreUrl>, String>,
     ) -> Result<Self, String> {
-        let (mut servers, mut limits) = (Vec::<Arc<dyn StoreUrl>>::new(), Vec::new());
+        let mut servers = Vec::<Arc<dyn StoreUrl>>::new();
+        let mut limits = Vec::new();
         for (url, at) in urls.iter().zip(1..) {
             let site = take_max_ttl(url, &mut limits).and_then(|url| parse(&url));
             let site = site.map_err(|why| format!("of server {at} {why}"))?;
@@ -46,7 +47,8 @@ impl QuorumUrl {
             servers.push(site);
         }
         if urls.len().is_multiple_of(2) {
-            let (count, fewer) = (urls.len(), urls.len() - 1);
+            let count = urls.len();
+            let fewer = urls.len() - 1;
             return Err(format!(
                 "list has {count} servers, which survive no more failures than {fewer}; a quorum needs an odd number, \
                  such as 3 or 5"

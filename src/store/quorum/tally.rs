@@ -69,7 +69,8 @@ pub fn election(replies: &Replies<OpResult>) -> Option<Election> {
         OpResult::Ask(AcquireResult::Granted { number, .. }) => Some(*number),
         _ => None,
     });
-    let (needed, won) = (majority(replies), proposals.clone().count());
+    let needed = majority(replies);
+    let won = proposals.clone().count();
     let blocked = answers(replies).filter(|said| is_blocked(said)).count();
     let outstanding = replies.iter().filter(|reply| reply.is_none()).count();
     match () {
@@ -159,7 +160,9 @@ mod tests {
     /// A letter for each server. `.` is outstanding, `x` down, `!` refuses the login, `y` sits out.
     fn replies(letters: &str) -> Vec<Option<StoreResult<OpResult>>> {
         let busy = |ttl_ms| {
-            let (id, limit, record) = (ClaimId::from_bits(1), Limit::EXCLUSIVE, String::new());
+            let id = ClaimId::from_bits(1);
+            let limit = Limit::EXCLUSIVE;
+            let record = String::new();
             let held = Entry { id, limit, process: true, number: 1, since_ms: 0, until_ms: 9, ttl_ms, record };
             OpResult::Ask(AcquireResult::Busy { count: 1, holders: vec![held] })
         };

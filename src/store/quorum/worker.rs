@@ -67,7 +67,8 @@ pub(super) struct Worker {
 impl Worker {
     pub(super) fn start(site: &dyn StoreUrl, options: &Options) -> io::Result<Arc<Self>> {
         let worker = Arc::new(Self { desk: Mutex::default(), has_work: Condvar::new(), cancel: Cancel::new()? });
-        let (own, mut store) = (Arc::clone(&worker), site.open(options, &worker.cancel));
+        let own = Arc::clone(&worker);
+        let mut store = site.open(options, &worker.cancel);
         thread::Builder::new().name("quorum".into()).spawn(move || own.serve(store.as_mut()))?;
         Ok(worker)
     }
@@ -122,8 +123,10 @@ impl Worker {
         while let Some(WorkerJob { errand, by, work }) = self.next() {
             let (error, deliver) = work(store, by);
             let is_answered = error.is_none();
-            let (line, mut desk) = (store.line(), self.desk());
-            (desk.line, desk.current) = (line, None);
+            let line = store.line();
+            let mut desk = self.desk();
+            desk.line = line;
+            desk.current = None;
             desk.warning = store.warning().or(desk.warning.take());
             if matches!(errand, JobKind::Vote(_) | JobKind::Lease(_)) {
                 desk.health.heard(error, by, BootInstant::now());

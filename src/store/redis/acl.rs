@@ -70,7 +70,8 @@ pub(super) fn command(
 ) -> Result<String, Error> {
     let known: Vec<_> = NEEDS.iter().map(|(name, _)| *name).collect();
     if let Some(unknown) = subcommands.iter().find(|name| !known.contains(&name.as_str())) {
-        let (unknown, known) = (shown(unknown, 40), known.join(","));
+        let unknown = shown(unknown, 40);
+        let known = known.join(",");
         return Err(ExitKind::Usage
             .error(format!("--for `{unknown}` is not a subcommand that uses a store; give any of {known}")));
     }

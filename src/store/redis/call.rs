@@ -175,7 +175,8 @@ impl Redis {
             let what = "closed the connection before its replicas acknowledged the lock";
             return Err(StoreError::Indeterminate(format!("{} {what}", self.name())));
         };
-        let (needed, spare) = (self.replicas, self.spare());
+        let needed = self.replicas;
+        let spare = self.spare();
         let have: u32 = self.request_on(wire, (Purpose::Replicate, Some(key)), by, &mut |wire| {
             // A timeout of zero would block forever.
             cmd("WAIT").arg(needed).arg(ms(by.left().saturating_sub(spare)).max(1)).query(wire)

@@ -48,7 +48,8 @@ struct SentinelQuery {
 impl SentinelQuery {
     /// Takes the sentinels' parameters out of `query`, and returns the rest too.
     fn take(query: &str) -> Result<(Self, String), String> {
-        let (mut own, mut rest) = (Self::default(), Vec::new());
+        let mut own = Self::default();
+        let mut rest = Vec::new();
         for pair in query.split('&') {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let malformed = || format!("has an empty or malformed `{name}`; `%` is written %25");
@@ -112,7 +113,8 @@ impl Deployment {
         let tls = own.tls(data.tls.as_ref())?;
         let seeds = parts.hosts.split(',').map(|host| {
             let (host, port) = parse_host(host, "redis+sentinel", SENTINEL_PORT)?;
-            let (user, password) = (own.user.clone(), own.password.clone());
+            let user = own.user.clone();
+            let password = own.password.clone();
             Ok(RedisUrl { endpoint: Endpoint::Tcp { host, port }, db: 0, user, password, tls: tls.clone() })
         });
         let seeds = seeds.collect::<Result<_, String>>()?;
@@ -143,7 +145,8 @@ impl fmt::Display for Deployment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seeds: Vec<_> = self.seeds.iter().map(RedisUrl::to_string).collect();
         let hosts: Vec<_> = seeds.iter().filter_map(|seed| Some(seed.split_once("://")?.1)).collect();
-        let (data, hosts) = (self.data.to_string(), hosts.join(","));
+        let data = self.data.to_string();
+        let hosts = hosts.join(",");
         let scheme = data.split(':').next().unwrap_or_default();
         match (&self.service, self.data.db) {
             (None, _) => write!(f, "{scheme}+cluster://{hosts}"),

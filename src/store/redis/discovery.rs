@@ -81,11 +81,16 @@ impl Discovery {
 
     /// Asks until `needed` servers have answered, each on its own thread.
     fn survey(&mut self, needed: usize, cancel: &Cancel, by: BootInstant) -> (Vec<Topology>, Vec<StoreError>) {
-        let (mut views, mut errors, deployment) = (Vec::new(), Vec::new(), &self.deployment);
+        let mut views = Vec::new();
+        let mut errors = Vec::new();
+        let deployment = &self.deployment;
         let (sender, replies) = channel();
-        let (total, mut idle) = (self.peers.len(), self.peers.iter_mut());
-        let (mut wanted, mut head_start) = (needed, HEAD_START);
-        let (mut next, mut end) = (BootInstant::now() + head_start, None);
+        let total = self.peers.len();
+        let mut idle = self.peers.iter_mut();
+        let mut wanted = needed;
+        let mut head_start = HEAD_START;
+        let mut next = BootInstant::now() + head_start;
+        let mut end = None;
         thread::scope(|scope| {
             while views.len() < needed && views.len() + errors.len() < total && !cancel.is_fired() {
                 if end.is_some_and(|end| BootInstant::now() >= end) || (by.left().is_zero() && !errors.is_empty()) {
@@ -138,7 +143,9 @@ fn exhausted(name: &Deployment, err: &io::Error, limits: &str) -> StoreError {
 
 /// Asks a sentinel about `service`, or a cluster node about its slots.
 fn ask(peer: &mut Redis, service: Option<&str>, by: BootInstant) -> StoreResult<Topology> {
-    let (name, sender, mut detail) = (peer.name(), peer.connector.address.endpoint.clone(), String::new());
+    let name = peer.name();
+    let sender = peer.connector.address.endpoint.clone();
+    let mut detail = String::new();
     let purpose = if service.is_some() { Purpose::FindMaster } else { Purpose::FindSlots };
     let view = peer.request((purpose, None), by, |wire| {
         let view = match service {

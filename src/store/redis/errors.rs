@@ -125,7 +125,8 @@ pub(super) struct Context<'a> {
 impl Context<'_> {
     /// Classifies and words `err`. `aborted` is set if the request timed out or was cancelled.
     pub(super) fn explain(&self, err: &RedisError, aborted: Option<Abort>) -> StoreError {
-        let (address, why) = (self.address, one_line(&err.to_string()));
+        let address = self.address;
+        let why = one_line(&err.to_string());
         let broke = |why: &str| Indeterminate(format!("{address} broke the connection: {why}"));
         match (aborted, err.kind(), innermost(err)) {
             (Some(Abort::Cancelled), ..) => Cancelled,
@@ -146,7 +147,8 @@ impl Context<'_> {
     }
 
     fn error_reply(&self, code: &str, detail: &str) -> StoreError {
-        let (address, user) = (self.address, self.address.user.as_deref().unwrap_or("default"));
+        let address = self.address;
+        let user = self.address.user.as_deref().unwrap_or("default");
         let meaning = meaning(code, detail, self.purpose == Purpose::List);
         let said = self.quote(code, detail, meaning);
         let hint = self.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
@@ -243,7 +245,8 @@ fn without_arguments(text: &str) -> &str {
 /// The code and detail of an error reply, unwrapped from a script's or transaction's error. Servers before 7 wrap
 /// whatever stopped a script, and all versions wrap an ACL refusal.
 fn innermost(err: &RedisError) -> Option<(&str, &str)> {
-    let (code, detail) = (err.code()?, err.detail().unwrap_or_default());
+    let code = err.code()?;
+    let detail = err.detail().unwrap_or_default();
     // Redis 6 gives the position in the script, then the error, sometimes after a dash.
     let in_script = || detail.split_once("@user_script:")?.1.split_once(": ");
     let wrapped = detail.split_once(": -").or_else(in_script).or_else(|| detail.split_once("because of: "));
@@ -278,7 +281,8 @@ mod tests {
     }
 
     fn explain_line(purpose: Purpose, password: Option<&str>, answered: bool, line: &str) -> StoreError {
-        let (address, key) = (&RedisUrl::parse_tcp("app:hunter2@db1").unwrap(), Key::parse("job:b").unwrap());
+        let address = &RedisUrl::parse_tcp("app:hunter2@db1").unwrap();
+        let key = Key::parse("job:b").unwrap();
         let context = Context { address, key: Some(&key), purpose, password, hint: None, answered };
         let error = context.explain(&parse(line), None);
         assert!(!["hunter2", "\n", "@user_script"].iter().any(|part| error.to_string().contains(part)), "{error}");

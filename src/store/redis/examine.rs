@@ -31,7 +31,8 @@ impl Redis {
 
     /// A survey with what the open connection itself reveals.
     pub(super) fn blank_survey(&self) -> Survey {
-        let (address, peer) = (&self.connector.address, self.wire.as_ref().and_then(Wire::peer));
+        let address = &self.connector.address;
+        let peer = self.wire.as_ref().and_then(Wire::peer);
         let machine = peer.filter(|peer| !peer.is_loopback()).map_or(THIS_HOST.into(), |peer| peer.to_string());
         Survey { name: address.to_string(), machine, is_tls: address.tls.is_some(), ..Survey::default() }
     }
@@ -114,7 +115,8 @@ impl Redis {
         let command = probe::sample(if has_time { "time" } else { "pttl" }, key);
         let mut samples = Vec::new();
         for _ in 0..SAMPLES {
-            let (start, wall_ms) = (BootInstant::now(), clock::wall_ms());
+            let start = BootInstant::now();
+            let wall_ms = clock::wall_ms();
             let there_ms = self.exchange(&command, step)?.ok().as_ref().and_then(look::now);
             let took = BootInstant::now().since(start);
             let ahead = there_ms.map(|there_ms| i128::from(there_ms) - i128::from(wall_ms + ms(took / 2)));
@@ -123,7 +125,8 @@ impl Redis {
             samples.push((took, ahead.and_then(|ahead| ahead.try_into().ok()).map(offset)));
         }
         samples.sort_by_key(|(took, _)| *took);
-        (survey.round_trip, survey.clock) = (samples[SAMPLES / 2].0, samples[0].1);
+        survey.round_trip = samples[SAMPLES / 2].0;
+        survey.clock = samples[0].1;
         Ok(())
     }
 

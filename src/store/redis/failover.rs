@@ -28,8 +28,8 @@ pub(super) fn shard_findings(servers: &[Survey], exam: &DoctorRequest) -> Vec<Fi
         if master.replicas() == Some(0)
             || !replicas.is_empty() && replicas.iter().all(|one| one.machine == master.machine)
         {
-            let (what, why) =
-                ("a master has no replica on another machine", "its keys cannot be locked while it is down");
+            let what = "a master has no replica on another machine";
+            let why = "its keys cannot be locked while it is down";
             findings.push(Finding::note("redundancy", what, why, "add a replica elsewhere").on(&master.name));
         }
         findings
@@ -39,7 +39,8 @@ pub(super) fn shard_findings(servers: &[Survey], exam: &DoctorRequest) -> Vec<Fi
 }
 
 fn clock_gap(master: &Survey, replica: &Survey, exam: &DoctorRequest) -> Option<Finding> {
-    let (apart_ms, margin) = (master.clock?.apart_ms(replica.clock?), timing::margin(exam.ttl));
+    let apart_ms = master.clock?.apart_ms(replica.clock?);
+    let margin = timing::margin(exam.ttl);
     let what =
         format!("a replica's clock is {} off its master's; the ttl allows {}", short_ms(apart_ms), short(margin));
     let why = "a failover to a clock that is ahead ends leases early, and a second command can start";
@@ -86,7 +87,8 @@ pub(super) fn sentinel_findings(sentinels: &[Survey], named: usize, exam: &Docto
 }
 
 fn head_count(sentinel: &Survey, named: usize) -> Option<Finding> {
-    let (all, quorum) = (sentinel.number("num-other-sentinels")?.saturating_add(1), sentinel.number("quorum")?);
+    let all = sentinel.number("num-other-sentinels")?.saturating_add(1);
+    let quorum = sentinel.number("quorum")?;
     let needed = quorum.max(all / 2 + 1);
     if needed >= all {
         let what = format!("a failover needs {needed} of {all} sentinels");

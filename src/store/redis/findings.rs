@@ -173,7 +173,8 @@ impl Survey {
     }
 
     fn memory(&self, usage: &Usage<'_>) -> Option<Finding> {
-        let (left, most) = (self.memory_left()?, self.number("maxmemory")?);
+        let left = self.memory_left()?;
+        let most = self.number("maxmemory")?;
         let what = format!("{} of the maxmemory of {} is left", size(left), size(most));
         let why = "a full server evicts keys or refuses writes";
         let finding = Finding::problem("memory", what, why, "raise maxmemory, or remove data");
@@ -182,7 +183,8 @@ impl Survey {
     }
 
     fn clients(&self) -> Option<Finding> {
-        let (used, most) = (self.number("connected_clients")?, self.number("maxclients")?);
+        let used = self.number("connected_clients")?;
+        let most = self.number("maxclients")?;
         let what = format!("{used} of the {most} connections of maxclients are in use");
         let why = "each waiter needs a connection, and each holder two";
         (most.saturating_sub(used) <= most / RESERVE)

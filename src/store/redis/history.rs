@@ -83,7 +83,8 @@ fn first_layout(fields: &[Value]) -> Option<LogEntry> {
 
 fn members(fields: &[Value]) -> impl Iterator<Item = (String, serde_json::Value)> {
     fields.chunks_exact(2).filter_map(|pair| {
-        let (name, value) = (text(&pair[0])?, text(&pair[1])?);
+        let name = text(&pair[0])?;
+        let value = text(&pair[1])?;
         let number = value.parse::<u64>().ok().filter(|_| name != "id");
         Some((name.into_owned(), number.map_or_else(|| value.into(), Into::into)))
     })
@@ -95,7 +96,8 @@ pub(super) fn search(
     step: Duration,
     each: &mut dyn FnMut(SearchEvent) -> bool,
 ) -> StoreResult<()> {
-    let (mut seen, mut cursor) = (HashSet::new(), "0".to_owned());
+    let mut seen = HashSet::new();
+    let mut cursor = "0".to_owned();
     let is_wanted = |key: &Key| pattern.is_none_or(|glob| glob::matches(glob.as_bytes(), key.as_str().as_bytes()));
     for searched in (0..).step_by(list::STEP) {
         let (next, names) = list::scan(store, &cursor, "*:rlock1:log*", step)?;

@@ -69,7 +69,8 @@ impl Connector {
 
     /// The context for a request's error messages.
     pub(super) fn context<'a>(&'a self, key: Option<&'a Key>, purpose: Purpose) -> Context<'a> {
-        let (password, hint) = (self.password.as_deref(), self.options.login_hint.as_deref());
+        let password = self.password.as_deref();
+        let hint = self.options.login_hint.as_deref();
         Context { address: &self.address, key, purpose, password, hint, answered: self.answered }
     }
 
@@ -201,7 +202,8 @@ impl Connector {
     }
 
     fn unreachable(&self, err: &io::Error) -> StoreError {
-        let (name, errno) = (&self.address, Errno::from_raw(err.raw_os_error().unwrap_or_default()));
+        let name = &self.address;
+        let errno = Errno::from_raw(err.raw_os_error().unwrap_or_default());
         match Abort::of(err) {
             Some(Abort::Cancelled) => StoreError::Cancelled,
             Some(Abort::Late) => StoreError::Indeterminate(format!("{name} cannot be reached: no connection in time")),

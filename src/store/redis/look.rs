@@ -23,7 +23,8 @@ pub(super) fn look(wire: &mut Wire, mode: &mut ReadMode, keys: &[Key]) -> RedisR
     if looks.iter().any(|look| mode.is_refused(look)) {
         let others = snapshot(wire, mode.other(), keys)?;
         if !others.iter().all(|look| mode.other().is_refused(look)) {
-            (*mode, looks) = (mode.other(), others);
+            *mode = mode.other();
+            looks = others;
         }
     }
     for (key, look) in keys.iter().zip(&mut looks) {

@@ -27,7 +27,8 @@ const ARGUMENTS: &[(&str, &str)] = &[
 /// A harmless call of the command `name`, spelled as in an ACL rule.
 pub(super) fn sample(name: &str, key: &Key) -> Cmd {
     let row = ARGUMENTS.iter().find(|(names, _)| names.split(' ').any(|listed| listed == name));
-    let (scratch, mut command) = (side_key(key, "probe"), Cmd::new());
+    let scratch = side_key(key, "probe");
+    let mut command = Cmd::new();
     for word in name.to_uppercase().split('|').chain(row.into_iter().flat_map(|(_, words)| words.split(' '))) {
         command.arg(if word == "K" { &scratch } else { word });
     }

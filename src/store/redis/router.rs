@@ -90,7 +90,8 @@ impl Router {
             node.membership = if self.is_cluster() { Membership::Node } else { Membership::Alone };
             node.connector.must_be_master = !self.is_cluster();
             if let Some(last) = self.nodes.first() {
-                (node.round_trips, node.connector.answered) = (last.round_trips, last.connector.answered);
+                node.round_trips = last.round_trips;
+                node.connector.answered = last.connector.answered;
             }
             self.nodes.insert(0, node);
         }
@@ -109,7 +110,8 @@ impl Router {
         }
         let found = found?;
         if found.epoch >= least_epoch {
-            let (old, new) = (self.topology.masters(), found.masters());
+            let old = self.topology.masters();
+            let new = found.masters();
             if old.iter().any(|master| !new.contains(master)) {
                 self.switched = Some(BootInstant::now());
             }
@@ -118,7 +120,9 @@ impl Router {
             self.nodes.retain_mut(|node| {
                 let is_master = new.contains(&node.connector.address.endpoint);
                 if !is_master {
-                    (node.wire, node.listener, node.unanswered) = (None, None, Vec::new());
+                    node.wire = None;
+                    node.listener = None;
+                    node.unanswered = Vec::new();
                     node.tracker = Watch::Unset;
                 }
                 mem::take(&mut is_first) || is_master
@@ -176,7 +180,8 @@ impl Router {
         by: BootInstant,
         mut send: impl FnMut(&mut Redis) -> StoreResult<T>,
     ) -> StoreResult<T> {
-        let (slot, began) = (slot(key), BootInstant::now());
+        let slot = slot(key);
+        let began = BootInstant::now();
         let mut master = self.locate(slot, by)?;
         self.is_failing_over = is_ask && self.topology.is_being_replaced;
         if self.is_failing_over {
@@ -198,7 +203,8 @@ impl Router {
             match (error, redirect) {
                 (StoreError::Unavailable(_), Some(Redirect::Moved(target))) => {
                     self.topology.assign(slot, target.clone());
-                    (master, self.switched) = (target, Some(BootInstant::now()));
+                    master = target;
+                    self.switched = Some(BootInstant::now());
                 }
                 (StoreError::Unavailable(_), Some(_)) => {}
                 (error @ (StoreError::Unavailable(_) | StoreError::NotReplicated(_)), _) => {

@@ -255,7 +255,8 @@ pub(super) fn items(value: &Value) -> &[Value] {
 /// renewal. The record follows as further members, if any, such as `"host":"db1","pid":4121`.
 pub fn entry_text(entry: &Entry) -> String {
     let Entry { id, limit, process, number, since_ms, until_ms, ttl_ms, record } = entry;
-    let (limit, process) = (u32::from(*limit), u8::from(*process));
+    let limit = u32::from(*limit);
+    let process = u8::from(*process);
     let comma = if record.is_empty() { "" } else { "," };
     format!(
         r#"{{"rlock":1,"id":"{id}","limit":{limit},"process":{process},"token":{number},"since_ms":{since_ms},"until_ms":{until_ms},"ttl_ms":{ttl_ms}{comma}{record}}}"#
@@ -416,7 +417,10 @@ mod tests {
 
     #[test]
     fn a_malformed_reply_is_an_error() {
-        let (id, limit, ttl_ms, record) = (ClaimId::from_bits(1), Limit::EXCLUSIVE, 30_000, String::new());
+        let id = ClaimId::from_bits(1);
+        let limit = Limit::EXCLUSIVE;
+        let ttl_ms = 30_000;
+        let record = String::new();
         let ask = Op::Ask(AcquireRequest { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
         let renew = Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, number: None, record });
         let ops = [renew, Op::Drop { id, ttl_ms }, Op::Finish { id, left_ms: 1, ttl_ms }, Op::Condemn { id, ttl_ms }];

@@ -38,7 +38,8 @@ impl Redis {
     /// fill its descriptors with them; a drop on any one leaves a tombstone for the requests on all.
     pub(super) fn thin_unanswered(&mut self, key: &Key) {
         let is_about = |(about, _): &(Option<Key>, _)| about.as_ref() == Some(key);
-        let (count, mut seen) = (self.unanswered.iter().filter(|one| is_about(one)).count(), 0);
+        let count = self.unanswered.iter().filter(|one| is_about(one)).count();
+        let mut seen = 0;
         self.unanswered.retain(|one| {
             seen += usize::from(is_about(one));
             !is_about(one) || seen == 1 || seen == count

@@ -121,10 +121,12 @@ impl Redis {
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
         let lists: Vec<String> = claims.iter().map(|(key, id)| wake_key(key, *id)).collect();
-        let (key, mut blpop) = (claims.first().map(|(key, _)| *key), cmd("BLPOP"));
+        let key = claims.first().map(|(key, _)| *key);
+        let mut blpop = cmd("BLPOP");
         blpop.arg(&lists).arg(format!("{:.3}", block.as_secs_f64()));
         // During an outage, a closed connection says nothing about BLPOP.
-        let (was_up, mut failure) = (self.wire.is_some(), None);
+        let was_up = self.wire.is_some();
+        let mut failure = None;
         let pop = |wire: &mut Wire| blpop.query(wire).inspect_err(|err| failure = Some(err.clone()));
         let woken = if holds { self.listen(key, until, pop) } else { self.request((Purpose::Wait, key), until, pop) };
         if failure.as_ref().is_some_and(errors::is_from_old_server) {
@@ -234,7 +236,8 @@ mod tests {
     #[test]
     fn only_a_series_of_cuts_starts_polling_and_not_forever() {
         let cut = RedisError::from(std::io::Error::from(std::io::ErrorKind::ConnectionReset));
-        let (mut fallback, now) = (Fallback::default(), BootInstant::now());
+        let mut fallback = Fallback::default();
+        let now = BootInstant::now();
         for is_cut in [true, true, false, true, true, true] {
             assert!(!fallback.is_on(now));
             fallback.note(is_cut.then_some(&cut), now);

@@ -128,7 +128,8 @@ impl Wire {
         }
         let replies = self.read_replies(count)?;
         // The parser may have buffered these replies with the login's.
-        (self.is_open, self.owed) = (true, None);
+        self.is_open = true;
+        self.owed = None;
         Ok(replies)
     }
 
@@ -188,7 +189,8 @@ impl ConnectionLike for Wire {
             }
             _ => request,
         };
-        let (offset, started) = (offset + usize::from(self.is_asking), BootInstant::now());
+        let offset = offset + usize::from(self.is_asking);
+        let started = BootInstant::now();
         let replies = self.stream.write_all(request).map_err(Into::into).and_then(|()| self.read(offset + count));
         let mut replies = replies.map_err(|err| match self.stream.tls_failure() {
             Some(TlsFailure::Refused(why)) => (ErrorKind::AuthenticationFailed, "TLS", why).into(),
@@ -223,7 +225,8 @@ mod tests {
     use crate::net::cancel::Cancel;
 
     fn pair() -> (Wire, UnixStream, Cancel) {
-        let ((ours, peer), cancel) = (UnixStream::pair().unwrap(), Cancel::new().unwrap());
+        let (ours, peer) = UnixStream::pair().unwrap();
+        let cancel = Cancel::new().unwrap();
         ours.set_nonblocking(true).unwrap();
         (
             Wire::new(Stream::new(ours.into(), cancel.clone(), BootInstant::now() + Duration::from_secs(60))),
@@ -267,7 +270,8 @@ mod tests {
     #[test]
     fn a_silent_or_dripping_peer_cannot_outlast_the_deadline() {
         for drips in [false, true] {
-            let ((mut wire, peer, _), by) = (pair(), soon());
+            let (mut wire, peer, _) = pair();
+            let by = soon();
             if drips {
                 flood(peer, b"+".into());
             }

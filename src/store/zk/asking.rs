@@ -41,7 +41,8 @@ impl Zk {
             _ => (self.enqueue(key, ask, own, by)?, true),
         };
         let Some(at) = lineup.place(ask.id) else { return self.vanished(own, by) };
-        (own.session, own.path) = (self.session.id(), Some(lineup.nodes[at].path.clone()));
+        own.session = self.session.id();
+        own.path = Some(lineup.nodes[at].path.clone());
         if at < lineup.holding {
             let is_plain = own.data.token.is_none() && !own.data.condemned && self.session.is_proven();
             let renewal = match czxid.filter(|_| is_plain) {
@@ -114,7 +115,8 @@ impl Zk {
     fn enqueue(&mut self, key: &Key, ask: &AcquireRequest, own: &mut OwnNode, by: BootInstant) -> StoreResult<Lineup> {
         let site = &self.session.site;
         let parent = site.recipe.queue(&site.path(key));
-        let (path, data) = (format!("{parent}/{}", site.recipe.prefix(ask.id, ask.limit)), own.data.encode());
+        let path = format!("{parent}/{}", site.recipe.prefix(ask.id, ask.limit));
+        let data = own.data.encode();
         let create = Packet::Create { path: &path, data: &data, mode: CreateMode::EphemeralSequential };
         let mut packets = vec![create];
         own.session = self.session.id();

@@ -48,7 +48,8 @@ impl ZkChannel {
 
     /// Sends the packets in one write, and returns their ids.
     pub(super) fn send(&mut self, packets: &[Packet<'_>], by: BootInstant) -> io::Result<Vec<i32>> {
-        let (mut xids, mut bytes) = (Vec::new(), Vec::new());
+        let mut xids = Vec::new();
+        let mut bytes = Vec::new();
         for packet in packets {
             self.last_xid = self.last_xid % i32::MAX + 1;
             let xid = packet.xid(self.last_xid);

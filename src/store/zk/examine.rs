@@ -30,7 +30,8 @@ impl Zk {
                 member.examine_member(exam, site.members.hosts.len(), BootInstant::now() + step),
             )
         });
-        let (mut checkup, is_down) = (DoctorReport::default(), results.iter().all(|(_, result)| result.is_err()));
+        let mut checkup = DoctorReport::default();
+        let is_down = results.iter().all(|(_, result)| result.is_err());
         for (name, result) in results {
             match result {
                 Err(error) if is_down => return Err(error),
@@ -42,12 +43,14 @@ impl Zk {
 
     /// Examines the only member of this store; the user's URL has `named` members.
     fn examine_member(&mut self, exam: &DoctorRequest, named: usize, by: BootInstant) -> StoreResult<DoctorReport> {
-        let (least, most) = (self.negotiate(1, by)?, self.negotiate(LONGEST_MS, by)?);
+        let least = self.negotiate(1, by)?;
+        let most = self.negotiate(LONGEST_MS, by)?;
         let [config] = self.session.call([GET_CONFIG], by)?;
         let voters =
             config.ok().map(|config| String::from_utf8_lossy(&config.data).matches(":participant").count().max(1));
         self.session.call_all(&[Packet::Ping], by)?;
-        let (name, round_trip) = (self.session.site.members.to_string(), self.session.round_trip);
+        let name = self.session.site.members.to_string();
+        let round_trip = self.session.round_trip;
         let mut findings: Vec<_> = voters.and_then(|voters| quorum(voters, named)).into_iter().collect();
         if !(least..=most).contains(&exam.ttl) {
             let what = format!("a ttl of {} becomes {}", short(exam.ttl), short(exam.ttl.clamp(least, most)));
@@ -62,10 +65,8 @@ impl Zk {
         if let Some(key) = &exam.key
             && let Some(recipe) = self.lineup(key, &[], by)?.0.blind
         {
-            let (what, fix) = (
-                "another program locks this key in another layout",
-                format!("add ?layout={} to the URL", recipe.name()),
-            );
+            let what = "another program locks this key in another layout";
+            let fix = format!("add ?layout={} to the URL", recipe.name());
             findings.push(Finding::problem("layout", what, "it does not wait for rlock, so both may run", fix));
         }
         let mut facts = self.status(by);
@@ -74,10 +75,8 @@ impl Zk {
         if let Some(ahead) = self.trial(exam, by)?.filter(|clock| clock.apart_ms(Offset::default()) > UNSYNCHRONISED_MS)
         {
             facts.push(("leader_clock_ahead_ms", ahead.ahead_ms.into()));
-            let (what, why) = (
-                "the leader's clock is over 1s off this host's",
-                "locks are safe, but ages and remaining leases are shown wrong",
-            );
+            let what = "the leader's clock is over 1s off this host's";
+            let why = "locks are safe, but ages and remaining leases are shown wrong";
             findings.push(Finding::note("clock", what, why, "run an NTP client on both"));
         }
         Ok(DoctorReport {
@@ -98,7 +97,8 @@ impl Zk {
     fn trial(&mut self, exam: &DoctorRequest, by: BootInstant) -> StoreResult<Option<Offset>> {
         // The trials of all members run side by side.
         let id = ClaimId::from_bits(exam.id.bits() ^ u128::from(self.session.id()));
-        let (ttl_ms, before) = (ms(exam.ttl), wall_ms());
+        let ttl_ms = ms(exam.ttl);
+        let before = wall_ms();
         let ask =
             AcquireRequest { id, limit: Limit::SHARED, ttl_ms, process: true, wait: false, record: String::new() };
         self.obey(&exam.scratch, &Op::Ask(ask), by)?;
@@ -124,10 +124,8 @@ impl Zk {
 
 fn quorum(voters: usize, named: usize) -> Option<Finding> {
     Some(if voters == 1 && named > 1 {
-        let (what, why) = (
-            "the URL names several hosts, but one is a server on its own",
-            "separate servers grant the same key at once",
-        );
+        let what = "the URL names several hosts, but one is a server on its own";
+        let why = "separate servers grant the same key at once";
         Finding::problem("quorum", what, why, "name only the members of one ensemble")
     } else if voters < 3 {
         let why = "the failure of one server stops every job";

@@ -43,7 +43,8 @@ impl Zk {
         (began, extended): (BootInstant, BootInstant),
         by: BootInstant,
     ) -> StoreResult<RenewResult> {
-        let (path, timeout) = (&own.path.clone().unwrap_or_default(), self.session.timeout());
+        let path = &own.path.clone().unwrap_or_default();
+        let timeout = self.session.timeout();
         loop {
             let data = &NodeData { ttl_ms: ms(timeout), ..own.data.clone() }.encode();
             let read = Packet::GetData { path, watch: true };
@@ -87,11 +88,13 @@ impl Zk {
                 return Ok(Some(RenewResult::Gone));
             };
             let Some(node) = self.read(&lineup.nodes[at..=at], by)?.remove(0) else { continue };
-            let (data, session) = (NodeData::of(&node), self.session.id());
+            let data = NodeData::of(&node);
+            let session = self.session.id();
             if data.condemned {
                 return Ok(Some(RenewResult::Condemned));
             }
-            let (sibling, path) = (&lineup.nodes[at].path, lineup.nodes[at].twin(session));
+            let sibling = &lineup.nodes[at].path;
+            let path = lineup.nodes[at].twin(session);
             if lineup.of(id).all(|name| name.path != path) {
                 let create =
                     Packet::CreateBeside { path: &path, data: &data.encode(), sibling, version: node.stat.version };
@@ -129,7 +132,8 @@ impl Zk {
         }
         let lineup = self.lineup(key, &[Packet::Sync], by)?.0;
         let Some(at) = lineup.place(id) else { return Ok(ReleaseResult::Unknown) };
-        let (node, holds) = (self.read(&lineup.nodes[at..=at], by)?.remove(0), at < lineup.holding);
+        let node = self.read(&lineup.nodes[at..=at], by)?.remove(0);
+        let holds = at < lineup.holding;
         self.delete(lineup.of(id), by)?;
         let dropped = node.and_then(|node| entry(&lineup.nodes[at], &node, holds)).map(Box::new);
         Ok(dropped.map_or(ReleaseResult::Unknown, if holds { ReleaseResult::Held } else { ReleaseResult::Waited }))
@@ -147,16 +151,19 @@ impl Zk {
     /// Sets the mark in the data of the claim's nodes, where it ends with them and fails the next renewal's write.
     pub(super) fn condemn(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<RevokeResult> {
         self.session.connect(by)?;
-        let (mut answer, mut is_marked) = (RevokeResult::Unknown, false);
+        let mut answer = RevokeResult::Unknown;
+        let mut is_marked = false;
         // Repeats until a listing shows no unmarked node: a renewal or an adopter may come in between.
         loop {
             let lineup = self.lineup(key, &[Packet::Sync], by)?.0;
             let was_marked = is_marked;
             let is_waiter = lineup.place(id).is_some_and(|at| at >= lineup.holding);
-            let (names, mut is_done) = (lineup.of(id).cloned().collect::<Vec<_>>(), true);
+            let names = lineup.of(id).cloned().collect::<Vec<_>>();
+            let mut is_done = true;
             for (LockNode { path, .. }, node) in names.iter().zip(self.read(&names, by)?) {
                 let Some(node) = node else { continue };
-                let (old, version) = (NodeData::of(&node), node.stat.version);
+                let old = NodeData::of(&node);
+                let version = node.stat.version;
                 // The holder extends its session once more by reading the mark.
                 answer = if is_waiter { RevokeResult::Dropped } else { RevokeResult::Marked { left_ms: old.ttl_ms } };
                 let data = &NodeData { condemned: true, ..old }.encode();
@@ -165,7 +172,8 @@ impl Zk {
                     // It still waited after it was marked, so it will see the mark in place of a grant.
                     (true, true) => Packet::Delete { path, version },
                     (true, false) => {
-                        (is_marked, is_done) = (true, is_done && !is_waiter);
+                        is_marked = true;
+                        is_done = is_done && !is_waiter;
                         continue;
                     }
                 };

@@ -108,7 +108,9 @@ impl SessionTicket {
     /// The first frame of a connection. It names no last transaction, or an ensemble that was set up anew would turn us
     /// away forever; [`Packet::Sync`] keeps reads from going back instead.
     pub(super) fn encode(&self, timeout_ms: i32) -> Vec<u8> {
-        let (protocol, last_zxid, accepts_read_only) = (0, 0, false);
+        let protocol = 0;
+        let last_zxid = 0;
+        let accepts_read_only = false;
         let start = JuteWriter::default().int(protocol).long(last_zxid).int(timeout_ms);
         start.long(self.id).bytes(&self.password).flag(accepts_read_only).frame()
     }
@@ -116,7 +118,9 @@ impl SessionTicket {
     /// `None` if the response is malformed, or comes from a read-only server.
     pub(super) fn decode(frame: &[u8]) -> Option<Self> {
         let mut from = JuteReader(frame);
-        let (_protocol, timeout_ms, id) = (from.int()?, from.int()?, from.long()?);
+        let _protocol = from.int()?;
+        let timeout_ms = from.int()?;
+        let id = from.long()?;
         let password = from.bytes()?.try_into().ok()?;
         matches!(from.0, [] | [0]).then_some(Self { id: if timeout_ms > 0 { id } else { 0 }, timeout_ms, password })
     }
@@ -232,13 +236,15 @@ pub(super) struct JuteReader<'a>(pub(super) &'a [u8]);
 impl<'a> JuteReader<'a> {
     /// The request's id and the error code, or 0.
     pub(super) fn header(&mut self) -> Option<(i32, i32)> {
-        let (xid, _zxid) = (self.int()?, self.long()?);
+        let xid = self.int()?;
+        let _zxid = self.long()?;
         Some((xid, self.int()?))
     }
 
     /// The path in a watch event.
     pub(super) fn event(&mut self) -> Option<String> {
-        let (_kind, _state) = (self.int()?, self.int()?);
+        let _kind = self.int()?;
+        let _state = self.int()?;
         self.text()
     }
 
@@ -265,8 +271,14 @@ impl<'a> JuteReader<'a> {
     }
 
     fn stat(&mut self) -> Option<NodeStat> {
-        let (czxid, _mzxid, ctime_ms, mtime_ms) = (self.long()?, self.long()?, self.long()?, self.long()?);
-        let (version, _cversion, _aversion, owner) = (self.int()?, self.int()?, self.int()?, self.long()?);
+        let czxid = self.long()?;
+        let _mzxid = self.long()?;
+        let ctime_ms = self.long()?;
+        let mtime_ms = self.long()?;
+        let version = self.int()?;
+        let _cversion = self.int()?;
+        let _aversion = self.int()?;
+        let owner = self.long()?;
         Some(NodeStat { czxid, ctime_ms, mtime_ms, version, owner })
     }
 }
@@ -280,16 +292,17 @@ mod tests {
     use super::*;
 
     proptest! {
-        #[test]
-        fn no_response_causes_a_panic(frame in vec(select(&[0_u8, 0, 0, 1, 127, 255][..]), 0..99)) {
-            let (path, watch) = ("/", false);
-            let beside = Packet::CreateBeside { path, data: b"", sibling: path, version: 0 };
-            for packet in [Packet::GetData { path, watch }, Packet::GetChildren { path, watch }, beside] {
-                packet.decode(JuteReader(&frame));
+            #[test]
+            fn no_response_causes_a_panic(frame in vec(select(&[0_u8, 0, 0, 1, 127, 255][..]), 0..99)) {
+                let path = "/";
+    let watch = false;
+                let beside = Packet::CreateBeside { path, data: b"", sibling: path, version: 0 };
+                for packet in [Packet::GetData { path, watch }, Packet::GetChildren { path, watch }, beside] {
+                    packet.decode(JuteReader(&frame));
+                }
+                SessionTicket::decode(&frame);
             }
-            SessionTicket::decode(&frame);
         }
-    }
 
     #[test]
     fn a_read_only_server_is_refused() {

@@ -93,7 +93,8 @@ impl Zk {
         last: Option<Packet<'_>>,
         by: BootInstant,
     ) -> StoreResult<(Lineup, Vec<Returned>)> {
-        let (recipe, path) = (self.session.site.recipe, self.session.site.path(key));
+        let recipe = self.session.site.recipe;
+        let path = self.session.site.path(key);
         // In this order, because Curator takes its lease before it leaves the queue.
         let parents = [Some(recipe.queue(&path)), (recipe == Recipe::Semaphore).then(|| format!("{path}/{LEASES}"))];
         let lists = parents.iter().flatten().map(|path| Packet::GetChildren { path, watch: false });
@@ -170,12 +171,15 @@ impl Zk {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        let (site, pattern) = (self.session.site.clone(), pattern.strip_prefix('/').unwrap_or(pattern));
+        let site = self.session.site.clone();
+        let pattern = pattern.strip_prefix('/').unwrap_or(pattern);
         let start = pattern.split(['*', '?', '[', '\\']).next().unwrap_or_default();
         let may_match = |key: String| key.starts_with(start) || start.starts_with(&key);
-        let (mut pending, mut searched) = (vec![site.chroot.clone()], 0);
+        let mut pending = vec![site.chroot.clone()];
+        let mut searched = 0;
         while !pending.is_empty() && each(SearchEvent::Searched(searched, None)) {
-            let (paths, by) = (pending.split_off(pending.len().saturating_sub(PIPELINE)), BootInstant::now() + step);
+            let paths = pending.split_off(pending.len().saturating_sub(PIPELINE));
+            let by = BootInstant::now() + step;
             let listed = paths.iter().map(|path| if path.is_empty() { "/" } else { path });
             let packets: Vec<_> = listed.map(|path| Packet::GetChildren { path, watch: false }).collect();
             self.session.connect(by)?;

@@ -186,7 +186,8 @@ mod tests {
 
     #[test]
     fn an_adopter_takes_no_second_permit() {
-        let (id, limit) = (ClaimId::from_bits(0xab), Limit::of(2));
+        let id = ClaimId::from_bits(0xab);
+        let limit = Limit::of(2);
         let name = Recipe::Kazoo.prefix(id, limit) + "0000000007";
         assert_eq!(name, "_c_00000000-0000-0000-0000-0000000000ab-rlock1.2-__lock__0000000007");
         let both = lineup(&[&lineup(&[&name]).nodes[0].twin(9)[1..], &name]);

@@ -157,10 +157,11 @@ impl ZkSession {
     fn greet(&mut self, old: SessionTicket, by: BootInstant) -> io::Result<()> {
         let dialed = BootInstant::now();
         let mut channel = ZkChannel::new(self.dial(by)?, self.login.is_some());
-        let (sent, is_resuming) = (BootInstant::now(), old.id != 0);
+        let sent = BootInstant::now();
+        let is_resuming = old.id != 0;
         let ticket = channel.greet(&old, self.asked_ms)?;
-        (self.round_trip, self.handshake) =
-            (Some(BootInstant::now().since(sent)), Some(BootInstant::now().since(dialed)));
+        self.round_trip = Some(BootInstant::now().since(sent));
+        self.handshake = Some(BootInstant::now().since(dialed));
         if ticket.id == 0 {
             // A deposed leader calls every younger session expired. It cannot create one, so keep ours until that works.
             drop(channel);
@@ -170,7 +171,9 @@ impl ZkSession {
                 Err(ErrorKind::UnexpectedEof.into())
             };
         }
-        (self.ticket, self.resumed, self.abandoned) = (ticket, sent, None);
+        self.ticket = ticket;
+        self.resumed = sent;
+        self.abandoned = None;
         // This member may not have seen what the session wrote through another.
         let first = self.login.as_deref().map(Packet::Auth).into_iter().chain(is_resuming.then_some(Packet::Sync));
         channel.send(&first.collect::<Vec<_>>(), by)?;
@@ -278,11 +281,13 @@ impl ZkSession {
             return Cancelled;
         }
         let (host, port, dialer) = &mut self.members[0];
-        let (member, is_sent) = (authority(host, *port), self.channel.is_some());
+        let member = authority(host, *port);
+        let is_sent = self.channel.is_some();
         dialer.next_address();
         self.members.rotate_left(1);
         self.abandoned = self.channel.take().filter(|_| Abort::of(&cause).is_some()).or(self.abandoned.take());
-        let (site, has_answered) = (&self.site, self.is_standalone.is_some());
+        let site = &self.site;
+        let has_answered = self.is_standalone.is_some();
         match cause.kind() {
             ErrorKind::InvalidData => {
                 let text = format!("{site}: {member} does not speak ZooKeeper's protocol; check host and port");

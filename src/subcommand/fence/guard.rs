@@ -87,7 +87,8 @@ impl<'a> Guard<'a> {
 
     /// Ends the keeper, so that its copy of the lock does not outlive rlock.
     pub(super) fn dismiss(self) {
-        let (pid, by) = (self.keeper.done(), BootInstant::now() + KEEPER_EXIT_TIMEOUT);
+        let pid = self.keeper.done();
+        let by = BootInstant::now() + KEEPER_EXIT_TIMEOUT;
         while !keeper::reap_exited(pid) && BootInstant::now() < by {
             pause(&self.signals);
             while self.signals.read().is_some() {}
@@ -184,7 +185,8 @@ impl<'a> Guard<'a> {
 
     /// Sends `signal` to the whole tree, then KILL after `grace`, and returns once the tree is empty.
     fn end_tree(&self, signal: i32, grace: Duration) {
-        let (tree, kill_at) = (self.keeper.tree(), BootInstant::now() + grace);
+        let tree = self.keeper.tree();
+        let kill_at = BootInstant::now() + grace;
         let forbidden = tree.signal(signal);
         if !forbidden.is_empty() {
             self.voice.say(&Notice::CannotStop(&forbidden));

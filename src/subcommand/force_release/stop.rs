@@ -28,7 +28,8 @@ pub(super) fn stop_and_wait<'a>(
     case: &'a Case<'_>,
     targets: &[Entry],
 ) -> anyhow::Result<Explained<'a>> {
-    let (Case { was, .. }, mut told) = (case, false);
+    let Case { was, .. } = case;
+    let mut told = false;
     let released = wait(client, case, targets, &mut told);
     client.flush();
     if released.as_ref().is_err_and(|error| ExitKind::of(error) == ExitKind::Interrupted) {
@@ -47,7 +48,9 @@ fn wait(
 ) -> anyhow::Result<Option<KeyStatus>> {
     let start = BootInstant::now();
     let mut end = start + case.force.wait.unwrap_or(PAST_EXPIRY);
-    let (mut unmarked, mut pause, mut is_reported) = (targets.to_vec(), FIRST_PAUSE, false);
+    let mut unmarked = targets.to_vec();
+    let mut pause = FIRST_PAUSE;
+    let mut is_reported = false;
     loop {
         for held in &unmarked {
             let (id, ttl_ms) = super::pause::reach(held);
@@ -75,7 +78,8 @@ fn wait(
         }
         // Judge missed renewals by the first look: a condemned holder stops renewing anyway.
         let was_late = case.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());
-        let (holder, waited) = (HolderView::new(first, true, look.now_ms), BootInstant::now().since(start));
+        let holder = HolderView::new(first, true, look.now_ms);
+        let waited = BootInstant::now().since(start);
         let line = case.notice(ForceReleaseNotice::Waiting { holder: &holder, waited, not_renewed: was_late });
         if waited >= FIRST_LIVE && client.voice.can_be_live() {
             client.voice.live(&line);

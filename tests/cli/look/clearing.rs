@@ -167,7 +167,8 @@ fn a_removal_with_a_late_reply_is_reported_as_done() {
     let server = Server::start();
     server.cli(&["SET", "s", "x"]);
     let mut child = server.start_on_terminal(&["force-release", "s", "--now"]);
-    let (mut typed, mut screen_end) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+    let mut typed = child.stdin.take().unwrap();
+    let mut screen_end = child.stdout.take().unwrap();
     let mut screen = String::new();
     let mut shows = |part: &str| {
         let mut bytes = [0; 512];

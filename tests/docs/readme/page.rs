@@ -32,7 +32,8 @@ pub(crate) fn sections(page: &str) -> Vec<Section> {
             (Some(block), None) => block.text.extend([line, "\n"]),
             (None, Some(info)) => {
                 let (language, file) = info.split_once(' ').unwrap_or((info, ""));
-                let (language, file) = (language.to_owned(), file.to_owned());
+                let language = language.to_owned();
+                let file = file.to_owned();
                 open = Some(Block { line: at + 1, language, file, text: String::new() });
             }
             (None, None) => {

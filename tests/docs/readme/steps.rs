@@ -106,7 +106,9 @@ fn written(block: &Block) -> Result<String, String> {
 /// Every job, run as cron does.
 fn crontab(block: &Block) -> Result<Step, String> {
     let is_field = |word: &str| word.chars().all(|c| c.is_ascii_digit() || "*/,-".contains(c));
-    let (mut settings, mut script, mut jobs) = (String::new(), String::new(), 0);
+    let mut settings = String::new();
+    let mut script = String::new();
+    let mut jobs = 0;
     for line in block.text.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         let fields = words.iter().take_while(|word| is_field(word)).count();

@@ -205,7 +205,9 @@ fn first(job: &Job, nested: &[OsString]) {
 
 /// Logs the trees that are alive under one of the job's keys, and locks the job's own witness file.
 fn witness(job: &Job, log: &mut Log) -> Flock<File> {
-    let (now, folder, own) = (BootInstant::now(), place().join("witnesses"), job.digits());
+    let now = BootInstant::now();
+    let folder = place().join("witnesses");
+    let own = job.digits();
     fs::create_dir_all(&folder).unwrap();
     for entry in fs::read_dir(&folder).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();

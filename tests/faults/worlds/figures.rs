@@ -73,7 +73,8 @@ impl fmt::Display for Figures {
         writeln!(f, "{} worlds, {} runs, {} grants: {}", self.worlds, self.runs, self.grants, list(&self.kinds))?;
         writeln!(f, "{} faults: {}", self.faults.values().sum::<usize>(), list(&self.faults))?;
         writeln!(f, "ended with: {}", list(&self.codes))?;
-        let (busy, needless) = (self.lost_when_busy.len(), self.needless.len());
+        let busy = self.lost_when_busy.len();
+        let needless = self.needless.len();
         writeln!(f, "{} leases lost, {busy} of them on a busy machine, {needless} needlessly", self.lost)?;
         writeln!(f, "{} not promised: {}", self.not_promised.values().sum::<usize>(), list(&self.not_promised))?;
         writeln!(f, "{} overlaps, {} token regressions", self.overlaps.len(), self.regressions.len())?;

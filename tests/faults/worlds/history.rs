@@ -41,7 +41,8 @@ pub(crate) fn read(text: &str) -> Vec<Life> {
     for line in text.lines() {
         let words: Vec<&str> = line.split(' ').collect();
         let [at, what, run, who, ref keys @ ..] = words[..] else { panic!("{line}") };
-        let (at, run) = (BootInstant::at(Duration::from_nanos(at.parse().unwrap())), run.parse().unwrap());
+        let at = BootInstant::at(Duration::from_nanos(at.parse().unwrap()));
+        let run = run.parse().unwrap();
         if !keys.is_empty() {
             let lives = keys.iter().map(|word| started(word, run, at)).collect();
             assert!(runs.insert(run, lives).is_none(), "run {run} ran its command twice");
@@ -56,7 +57,8 @@ pub(crate) fn read(text: &str) -> Vec<Life> {
     let mut owners = BTreeMap::new();
     for life in &mut lives {
         let (owner, limit) = *owners.entry(life.claim.clone()).or_insert((life.run, life.limit));
-        (life.is_adopted, life.limit) = (owner != life.run, limit);
+        life.is_adopted = owner != life.run;
+        life.limit = limit;
     }
     lives
 }
@@ -87,7 +89,9 @@ pub(crate) fn stretches(text: &str, may_pause: impl Fn(usize) -> bool) -> Vec<Li
 fn started(word: &str, run: usize, at: BootInstant) -> Life {
     let parts: Vec<&str> = word.split(':').collect();
     let [key, limit, claim, token] = parts[..] else { panic!("{word}") };
-    let (key, limit, token) = (key.parse().unwrap(), limit.parse().unwrap(), token.parse().ok());
+    let key = key.parse().unwrap();
+    let limit = limit.parse().unwrap();
+    let token = token.parse().ok();
     // Other wrappers have no claims.
     let claim = if claim.is_empty() { format!("run {run}") } else { claim.to_owned() };
     Life { run, key, claim, limit, token, is_adopted: false, from: at, to: at, has_ended: false }

@@ -34,7 +34,9 @@ struct Judge<'a> {
 
 pub(crate) fn judge(past: &Recording) -> Figures {
     let lives = &history::read(&past.history);
-    let (runs, wrong, left_out) = (past.runs.len(), past.wrong.clone(), past.left_out.clone());
+    let runs = past.runs.len();
+    let wrong = past.wrong.clone();
+    let left_out = past.left_out.clone();
     let mut figures = Figures { worlds: 1, runs, wrong, left_out, ..Figures::default() };
     for fault in &past.faults {
         *figures.faults.entry(fault.what.kind()).or_default() += 1;
@@ -202,7 +204,8 @@ impl<'a> Judge<'a> {
 
     /// A nested run is never refused. It needs a claim of its own only once the outer command or its lease has ended.
     fn nested_run_adopts(&mut self, outer: &EndedRun, nested: &RunPlan) {
-        let (report, life) = (self.past.report(nested), self.life(nested.job.run));
+        let report = self.past.report(nested);
+        let life = self.life(nested.job.run);
         let faults = self.faults(outer, outer.from, outer.to);
         let was_missing = self.was_missing_for_nested(outer);
         // An outer run that kills its tree may hit the nested keeper first.
@@ -224,7 +227,9 @@ impl<'a> Judge<'a> {
 
     /// The exit status, the report, the command's log and the faults all agree.
     fn exit_is_truthful(&mut self, run: &EndedRun) {
-        let (status, life, faults) = (run.done.status, self.life(run.number), self.faults(run, run.from, run.to));
+        let status = run.done.status;
+        let life = self.life(run.number);
+        let faults = self.faults(run, run.from, run.to);
         let code = status.code().map_or_else(|| status.to_string(), |code| code.to_string());
         *self.figures.codes.entry(code).or_default() += 1;
         let outcome = run.report["outcome"].as_str().unwrap_or_default();
@@ -260,7 +265,9 @@ impl<'a> Judge<'a> {
     /// A lease is lost only to an outage longer than `timing.rs` tolerates, or in a case that `losses.rs` names.
     fn loss_has_a_cause(&mut self, run: &EndedRun) {
         self.figures.lost += 1;
-        let (number, ttl, why) = (run.number, run.plan.ttl, &run.report["why"]);
+        let number = run.number;
+        let ttl = run.plan.ttl;
+        let why = &run.report["why"];
         let one_try = timing::try_limit(ttl, None, true);
         let unused = timing::grace(ttl) + timing::slack(ttl, 0) + timing::margin(ttl) + one_try * 2;
         let tolerance = (ttl * 2 / 3).saturating_sub(unused);

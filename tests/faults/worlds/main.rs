@@ -148,7 +148,8 @@ fn worlds() {
     let only = kit::env_number("RLOCK_WORLD");
     println!("RLOCK_SEED={seed} RLOCK_SECONDS={seconds}");
     let end = BootInstant::now() + Duration::from_secs(seconds);
-    let (next, sum) = (AtomicU64::new(only.unwrap_or(0)), Mutex::new(Figures::default()));
+    let next = AtomicU64::new(only.unwrap_or(0));
+    let sum = Mutex::new(Figures::default());
     thread::scope(|scope| {
         for _ in 0..only.map_or(lanes, |_| 1) {
             scope.spawn(|| {

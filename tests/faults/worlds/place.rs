@@ -209,7 +209,7 @@ impl Site {
             ServerFault::ClockForward(ms) => self.step(i64::try_from(ms).unwrap()),
             ServerFault::LeaderKilled | ServerFault::LeaderCutOff | ServerFault::FollowerKilled => unreachable!(),
             ServerFault::SlowScript => {
-                let (mut connection, ms) = (self.server.connect(), ms);
+                let mut connection = self.server.connect();
                 thread::spawn(move || {
                     let slow = "local function now() local t = redis.call('TIME'); return t[1] * 1000 + t[2] / 1000 end \
                         local stop = now() + ARGV[1] while now() < stop do end";

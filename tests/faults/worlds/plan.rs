@@ -303,7 +303,10 @@ impl Plan {
             Jobs::Any => {}
             // The first three runs are on a host that is cut off; the later ones are not.
             Jobs::Warned => {
-                (ttl, job.lasts, host, max_runtime) = (2, Duration::from_secs(5), usize::from(number < 3), None);
+                ttl = 2;
+                job.lasts = Duration::from_secs(5);
+                host = usize::from(number < 3);
+                max_runtime = None;
             }
             Jobs::Stubborn => (ttl, job.lasts, job.on_term) = (3, Duration::from_secs(10), OnTerm::Ignores),
         }
@@ -498,7 +501,8 @@ impl RunPlan {
         self.is_local_first = dice.one_in(3);
         if dice.one_in(3) {
             // Only a command that outlasts its lease is ever paused.
-            (self.on_lost, self.job.lasts) = ("pause", self.job.lasts.max(self.ttl * dice.pick(&[0, 1, 2])));
+            self.on_lost = "pause";
+            self.job.lasts = self.job.lasts.max(self.ttl * dice.pick(&[0, 1, 2]));
         }
         if dice.one_in(5) {
             self.nested = Some(Box::new(self.inner(dice, plan.backend)));
@@ -527,7 +531,8 @@ impl RunPlan {
 
     /// What the summary counts this run as.
     pub(crate) fn kinds(&self) -> impl Iterator<Item = &'static str> {
-        let (limit, is_set) = (self.job.limit, self.job.keys.len() > 1);
+        let limit = self.job.limit;
+        let is_set = self.job.keys.len() > 1;
         let kinds = [
             (limit == 1, "exclusive"),
             (limit == SHARED, "shared"),

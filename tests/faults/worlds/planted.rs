@@ -250,7 +250,8 @@ pub(crate) fn overlap_after_restart() {
     }
     past.faults[1].what = What::Server(ServerFault::RestartEmpty);
     // The grant came within the grace.
-    let (restart, up) = (past.restarts[0], past.faults[1].to);
+    let restart = past.restarts[0];
+    let up = past.faults[1].to;
     past.restarts[0] = past.faults[2].from;
     past.faults[1].to = past.restarts[0];
     overlaps(&past);

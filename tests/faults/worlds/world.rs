@@ -172,7 +172,8 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
     let dir = tempfile::Builder::new().prefix("rlock-world-").tempdir().unwrap();
     let traffic = Traffic::default();
     let place = Place::start(&plan, dir.path(), &traffic);
-    let (url, is_over) = (place.url(), AtomicBool::new(false));
+    let url = place.url();
+    let is_over = AtomicBool::new(false);
     let began = BootInstant::now();
     let mut world = World {
         plan,
@@ -317,7 +318,8 @@ impl World {
 
     fn reap(&mut self) {
         for Run { number, plan, running, from, .. } in self.runs.extract_if(.., |run| run.running.is_over()) {
-            let (to, done) = (BootInstant::now(), running.done());
+            let to = BootInstant::now();
+            let done = running.done();
             let report = report(self.dir.path(), &plan);
             self.over.push(EndedRun { number, plan, from, to, done, report });
         }

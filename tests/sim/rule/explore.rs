@@ -154,9 +154,11 @@ impl World {
     /// The operations that the client's phase allows.
     fn ops(&self, client: usize) -> impl Iterator<Item = Op> {
         let Client { phase, wait, until_ms, limit, process, number, .. } = self.clients[client];
-        let (id, limit, ttl_ms) = (id(client), Limit::of(limit), TTL_MS);
-        let (asks, holds) =
-            (matches!(phase, Phase::New | Phase::Asking), phase == Phase::Holding && until_ms > self.now_ms);
+        let id = id(client);
+        let limit = Limit::of(limit);
+        let ttl_ms = TTL_MS;
+        let asks = matches!(phase, Phase::New | Phase::Asking);
+        let holds = phase == Phase::Holding && until_ms > self.now_ms;
         let ops = [
             (asks, Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait, record: String::new() })),
             (
@@ -183,7 +185,8 @@ impl World {
 
     /// Adds the worlds in which an operator condemns or removes the client's claim.
     fn operator(&self, client: usize, all: &mut Vec<(String, Self)>) -> Result<(), String> {
-        let (id, ttl_ms) = (id(client), TTL_MS);
+        let id = id(client);
+        let ttl_ms = TTL_MS;
         let request = |op| Request { client, op, sent_ms: self.now_ms };
         if let Some(mut world) = self.spend(|budget| &mut budget.condemns) {
             // Condemning a claim that has no process removes it.

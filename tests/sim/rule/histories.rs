@@ -34,7 +34,9 @@ impl Store {
     }
 
     fn asks(&mut self, id: ClaimId, wait: bool) -> AcquireResult {
-        let (limit, ttl_ms, record) = (self.limit, self.ttl_ms, String::new());
+        let limit = self.limit;
+        let ttl_ms = self.ttl_ms;
+        let record = String::new();
         self.state.at(self.now_ms * 1000).ask(&AcquireRequest { id, limit, ttl_ms, process: true, wait, record })
     }
 
@@ -51,7 +53,9 @@ impl Store {
     }
 
     fn renews(&mut self, id: ClaimId, number: u64) -> RenewResult {
-        let (limit, ttl_ms, number) = (self.limit, self.ttl_ms, Some(number));
+        let limit = self.limit;
+        let ttl_ms = self.ttl_ms;
+        let number = Some(number);
         let renew = RenewRequest { id, limit, ttl_ms, process: true, number, record: String::new() };
         self.state.at(self.now_ms * 1000).renew(&renew)
     }

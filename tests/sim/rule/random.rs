@@ -25,7 +25,8 @@ fn moves() -> impl Strategy<Value = Vec<(u64, Op)>> {
     let left = prop_oneof![Just(0), 1..40_000_u64];
     let one = (pause, id, 0..13_u8, ttl, any::<(bool, bool)>(), number, left).prop_map(
         |(pause_ms, id, kind, ttl_ms, (process, wait), number, left_ms)| {
-            let (limit, record) = (Limit::EXCLUSIVE, String::new());
+            let limit = Limit::EXCLUSIVE;
+            let record = String::new();
             let op = match kind {
                 0..6 => Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait, record }),
                 6..9 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number, record }),
@@ -102,10 +103,13 @@ proptest! {
 
     #[test]
     fn the_laws_hold(moves in moves(), limits in vec(prop_oneof![3 => Just(1_u32), 2 => Just(0), 2 => 2..4_u32], 6)) {
-        let (mut state, mut now_ms, mut granted) = (State::default(), START_MS, [0; 6]);
+        let mut state = State::default();
+let mut now_ms = START_MS;
+let mut granted = [0; 6];
         for (pause_ms, op) in &moves {
             now_ms += pause_ms;
-            let (op, before) = (complete(op, &limits, &granted), state.clone());
+            let op = complete(op, &limits, &granted);
+let before = state.clone();
             let said = state.at(now_ms * 1000).obey(&op);
             if let OpResult::Ask(AcquireResult::Granted { number, .. }) = said {
                 granted[claim(op.id())] = number;
@@ -119,7 +123,8 @@ proptest! {
     /// Repeating an operation at the same instant changes only a trace's expiry, so retrying is safe.
     #[test]
     fn repeating_changes_nothing(moves in moves()) {
-        let (mut state, mut now_ms) = (State::default(), START_MS);
+        let mut state = State::default();
+let mut now_ms = START_MS;
         for (pause_ms, op) in &moves {
             now_ms += pause_ms;
             let op = complete(op, &[0, 1, 2, 0, 1, 2], &[0; 6]);

@@ -8,7 +8,9 @@ const RULES: &str = r#"key_prefix "jobs/" { policy = "write" } session_prefix ""
 
 #[test]
 fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
-    let (stage, files, port) = (Fixture::<Directory>::new(), Certificates::new(), free_port());
+    let stage = Fixture::<Directory>::new();
+    let files = Certificates::new();
+    let port = free_port();
     let agent = ConsulAgent::with(&json!({
         "primary_datacenter": "dc1", "session_ttl_min": "5s",
         "acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": CONSUL_ROOT}},
@@ -22,7 +24,8 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
         stage.secret("token", &format!("{}\n", token["SecretID"].as_str().unwrap()));
         format!("acl/token/{}", token["AccessorID"].as_str().unwrap())
     };
-    let (first, url) = (issue(), format!("consuls://127.0.0.1:{port}?session-ttl-min=2s&{}", files.query("")));
+    let first = issue();
+    let url = format!("consuls://127.0.0.1:{port}?session-ttl-min=2s&{}", files.query(""));
     let anonymous = |line: &str| stage.rlock(line.split(' ')).env("RLOCK_URL", &url);
     let rlock = |line: &str| anonymous(&format!("--password-file=token {line}"));
     for refused in

@@ -42,7 +42,8 @@ impl Scene {
     }
 
     fn await_renewal(&self) {
-        let (mut store, now_ms) = (kit::open(&self.url(0)).0, rlock::clock::wall_ms());
+        let mut store = kit::open(&self.url(0)).0;
+        let now_ms = rlock::clock::wall_ms();
         until("the holder has renewed", || {
             let look = store.look(&kit::key("job"), kit::after(1000));
             look.is_ok_and(|look| look.holders[0].until_ms > now_ms + look.holders[0].ttl_ms)

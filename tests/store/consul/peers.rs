@@ -7,7 +7,8 @@ use kit::{Cmd, until};
 use super::Fixture;
 
 fn consul_lock(stage: &Fixture, permits: usize, options: &[&str], line: &str) -> Cmd {
-    let (count, path) = (format!("-n={permits}"), format!("{}/job", stage.place.prefix));
+    let count = format!("-n={permits}");
+    let path = format!("{}/job", stage.place.prefix);
     let mut command = stage.place.agent.client(&[&["lock", &count], options, &[&path, line]].concat());
     command.0.current_dir(stage.dir.path());
     command
@@ -16,7 +17,8 @@ fn consul_lock(stage: &Fixture, permits: usize, options: &[&str], line: &str) ->
 #[test]
 fn each_keeps_the_other_out_and_rlock_says_who_holds() {
     for permits in [1, 2] {
-        let (stage, kind) = (Fixture::new(), &format!("--permits={permits}"));
+        let stage = Fixture::new();
+        let kind = &format!("--permits={permits}");
         let stay = || stage.run("job", &[kind, "-q", "-c", "echo >> ours; exec sleep 600"]).start();
         let theirs = consul_lock(&stage, permits, &[], "echo $$ > pid; SECRET=1 exec sleep 60").start();
         let pid = stage.written("pid");
@@ -61,7 +63,9 @@ fn race(permits: usize, rounds: usize) {
             scope.spawn(move || runs.into_iter().for_each(|run| assert!(run.done().status.success() || !is_ours)));
         }
     });
-    let (log, mut inside, mut most) = (stage.lines("log"), 0, 0);
+    let log = stage.lines("log");
+    let mut inside = 0;
+    let mut most = 0;
     for line in &log {
         inside = if line == "out" { inside - 1 } else { inside + 1 };
         most = most.max(inside);

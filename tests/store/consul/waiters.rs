@@ -26,7 +26,8 @@ fn line_up(stage: &Fixture, url: &str, count: usize) -> Vec<Running> {
 /// The transactions for each hand-over among `count` waiters, of which a grant and a release are the least.
 #[expect(clippy::print_stdout, reason = "the figures are of interest")]
 fn transactions_per_hand_over(count: usize) -> usize {
-    let (stage, sent) = (Fixture::new(), Arc::new([0; 2].map(AtomicUsize::new)));
+    let stage = Fixture::new();
+    let sent = Arc::new([0; 2].map(AtomicUsize::new));
     let counts = Arc::clone(&sent);
     let proxy = Proxy::on_requests(stage.place.agent.port, move |_, chunk| {
         counts[usize::from(chunk.starts_with(b"PUT /v1/txn"))].fetch_add(1, Ordering::Relaxed);
@@ -58,7 +59,8 @@ fn a_release_does_not_make_two_hundred_waiters_race() {
 #[test]
 fn a_waiter_that_loses_every_race_waits_instead_of_timing_out() {
     let place = ConsulPrefix::start();
-    let (agent, count) = (Arc::clone(&place.agent), AtomicUsize::new(0));
+    let agent = Arc::clone(&place.agent);
+    let count = AtomicUsize::new(0);
     let free_lock = format!("kv/{}/job/.lock?flags=3304740253564472344", place.prefix);
     let proxy = Proxy::on_requests(agent.port, move |_, chunk| {
         if chunk.starts_with(b"PUT /v1/txn") {

@@ -40,7 +40,8 @@ fn a_login_is_renewed_and_each_refusal_explained() {
 
 #[test]
 fn tls_works_but_a_common_name_does_not_go_with_logins() {
-    let (certificates, port) = (Certificates::new(), free_port());
+    let certificates = Certificates::new();
+    let port = free_port();
     let stage = Fixture::at(Etcd::with(|plain| {
         let files = [("trusted-ca", "ca.pem"), ("cert", "server.pem"), ("key", "server.key")];
         let mut options = Vec::from(files.map(|(name, file)| format!("--{name}-file={}", certificates.path(file))));
@@ -89,7 +90,8 @@ fn a_full_database_grants_nothing_but_renews_and_releases() {
 
 #[test]
 fn doctor_finds_a_dead_host_and_a_second_cluster_in_the_url() {
-    let (stage, other) = (Fixture::new(), Etcd::start());
+    let stage = Fixture::new();
+    let other = Etcd::start();
     let url = etcd_url(&[free_port(), stage.place.port, other.port]);
     let said = stage.rlock(["doctor", "--url", &url]).done().code(1).stdout;
     assert!(["cannot be reached", "different clusters", "leader"].iter().all(|part| said.contains(part)), "{said}");

@@ -23,9 +23,11 @@ impl Crowd {
     /// A waiter's command fails if the holder's is alive, or if another waiter's runs.
     fn new() -> Self {
         let stage = Fixture::<EtcdCluster>::new();
-        let (leader, mut ports) = (until("one leads", || stage.place.leader()), stage.place.ports());
+        let leader = until("one leads", || stage.place.leader());
+        let mut ports = stage.place.ports();
         ports.rotate_left(leader);
-        let (url, ttl) = (etcd_url(&ports), TTL.as_secs().to_string());
+        let url = etcd_url(&ports);
+        let ttl = TTL.as_secs().to_string();
         let start = |script| stage.run("job", &["--url", &url, "-q", "--ttl", &ttl, "-c", script]).start();
         stage.fifo("go");
         let holder = start("echo $RLOCK_TOKEN >>tokens; echo $$ >pid; read x <go");
@@ -62,7 +64,8 @@ impl Crowd {
 #[test]
 fn a_frozen_leader_disturbs_nobody() {
     let mut crowd = Crowd::new();
-    let (pid, mut ports) = (crowd.stage.place.pid(crowd.leader).to_string(), crowd.stage.place.ports());
+    let pid = crowd.stage.place.pid(crowd.leader).to_string();
+    let mut ports = crowd.stage.place.ports();
     let entry = crowd.stage.look("job").facts.remove(1);
     send(&pid, Signal::SIGSTOP);
     crowd.holds_for(TTL);
@@ -112,7 +115,8 @@ fn a_restart_of_all_disturbs_nobody() {
 #[ignore = "long form: tests/etcd.sh"]
 fn without_a_majority_the_command_dies_within_its_lease() {
     let mut crowd = Crowd::new();
-    let (followers, pid) = ([1, 2].map(|after| (crowd.leader + after) % 3), crowd.stage.written("pid"));
+    let followers = [1, 2].map(|after| (crowd.leader + after) % 3);
+    let pid = crowd.stage.written("pid");
     for member in followers {
         crowd.stage.place.kill(member);
     }

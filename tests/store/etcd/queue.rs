@@ -37,7 +37,8 @@ fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
     let etcd = Etcd::start();
     let asks: Vec<_> = (0..=waiters).map(|claim| AcquireRequest { ttl_ms: 60_000, ..ask(claim, true) }).collect();
     let mut all = queue(&etcd, &etcd.url(), &asks);
-    let (requests, mut sums) = (|| metric(&etcd, "grpc_server_started_total"), (0, 0));
+    let requests = || metric(&etcd, "grpc_server_started_total");
+    let mut sums = (0, 0);
     for (claim, next) in (0..5).zip(&asks[1..]) {
         let before = requests();
         all.remove(0).release("job", claim);
@@ -89,8 +90,8 @@ fn a_successor_that_was_removed_is_granted_nothing() {
 
 #[test]
 fn a_receipt_lengthens_no_lease_and_outlasts_none() {
-    let (etcd, asks) =
-        (Etcd::start(), [ask(0, true), ask(1, true), AcquireRequest { ttl_ms: 2000, ..ask(2, true) }, ask(3, true)]);
+    let etcd = Etcd::start();
+    let asks = [ask(0, true), ask(1, true), AcquireRequest { ttl_ms: 2000, ..ask(2, true) }, ask(3, true)];
     let mut all = queue(&etcd, &etcd.url(), &asks);
     thread::sleep(Duration::from_millis(100));
     all[0].release("job", 0);
@@ -125,7 +126,8 @@ fn a_waiter_that_was_stopped_does_not_trust_its_receipt() {
 
 #[test]
 fn a_successor_on_a_short_lease_gets_its_long_one() {
-    let (etcd, asks) = (Etcd::start(), [ask(0, true), AcquireRequest { ttl_ms: 3_600_000, ..ask(1, true) }]);
+    let etcd = Etcd::start();
+    let asks = [ask(0, true), AcquireRequest { ttl_ms: 3_600_000, ..ask(1, true) }];
     let mut all = queue(&etcd, &etcd.url(), &asks);
     all[0].release("job", 0);
     let token = all[0].see("job").number;

@@ -83,7 +83,8 @@ fn displayed_times_follow_the_wall_clock_when_it_is_set() {
     let look = store.see("job");
     let near = |a: u64, b: u64| a.abs_diff(b) < 10_000;
     assert!(near(look.now_ms, wall_ms()) && near(store.line().now_ms, wall_ms()));
-    let (held, was) = (&look.holders[0], &state.holders[0]);
+    let held = &look.holders[0];
+    let was = &state.holders[0];
     assert!(near(held.since_ms, was.since_ms) && near(held.until_ms, was.until_ms), "{held:?} {was:?}");
     let Ok(AcquireResult::Busy { holders, .. }) = store.try_acquire("job", 2) else { panic!("not busy") };
     assert!(near(holders[0].since_ms, was.since_ms));
@@ -113,7 +114,8 @@ fn unused_keys_are_swept_and_their_tokens_still_grow() {
 #[test]
 fn the_number_outlasts_the_pause_of_an_overtaken_claim() {
     let place = Place::new();
-    let (mut store, record) = (place.open(), format!("\"{}\":86400000", rlock::store::PAUSE_MEMBER));
+    let mut store = place.open();
+    let record = format!("\"{}\":86400000", rlock::store::PAUSE_MEMBER);
     let ask = rlock::claim::Op::Ask(rlock::claim::AcquireRequest { record, ..kit::ask(1, false) });
     store.obey(&kit::key("job"), &ask, kit::ample()).unwrap();
     place.advance("job", HOUR_MS);

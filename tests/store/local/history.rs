@@ -38,7 +38,8 @@ fn on_model(op: &Op, model: &mut State, now_us: u64, own: Option<ClaimId>) -> Op
 fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op {
     let limit = Limit::of(rng.pick(limits));
     let ttl_ms = rng.pick(&[2_000, 5_000, 30_000]);
-    let (process, record) = (rng.percent(70), "\"host\":\"h\"".to_owned());
+    let process = rng.percent(70);
+    let record = "\"host\":\"h\"".to_owned();
     let held = state.holders.iter().find(|held| held.id == claim);
     match rng.below(100) {
         0..50 => Op::Ask(AcquireRequest { id: claim, limit, ttl_ms, process, wait: rng.percent(75), record }),
@@ -58,7 +59,7 @@ fn plain(mut said: OpResult) -> OpResult {
     let strip = |entry: &mut Entry| (entry.since_ms, entry.until_ms) = (0, 0);
     match &mut said {
         OpResult::Ask(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => {
-            holders.iter_mut().for_each(strip)
+            holders.iter_mut().for_each(strip);
         }
         OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => strip(entry),
         _ => {}
@@ -87,7 +88,8 @@ fn both(place: &Place, store: &mut dyn Store, own: Option<ClaimId>, model: &mut 
         said => Some(plain(said.unwrap())),
     });
     let origin = place.origin_us("job").unwrap();
-    let (after, before) = (now_us(origin), before.unwrap_or_else(|| now_us(origin) - 1_000_000));
+    let after = now_us(origin);
+    let before = before.unwrap_or_else(|| now_us(origin) - 1_000_000);
     let left = record::state(&place.folder("job"));
     // An operation's first grant gets the instant as its token; further grants count up from there.
     let granted =
@@ -125,7 +127,8 @@ fn the_store_and_the_rule_agree() {
     let mut rng = seeded();
     let mut counts = BTreeMap::<String, u64>::new();
     for _ in 0..OPERATIONS / ONE_GAME {
-        let (place, limits) = (Place::new(), rng.pick(&LIMITS));
+        let place = Place::new();
+        let limits = rng.pick(&LIMITS);
         // Two stores, so that no state can hide in one of them. The first has its own claim.
         let mut stores = [place.open(), place.open()];
         assert!(stores[0].enrol(id(1)).is_some());
@@ -146,10 +149,14 @@ fn the_store_and_the_rule_agree() {
 /// The store runs the rule on an excerpt of such a queue. `RLOCK_GAMES=500` is the long form.
 #[test]
 fn the_store_and_the_rule_agree_on_long_queues() {
-    let (mut rng, mut longest) = (seeded(), 0);
+    let mut rng = seeded();
+    let mut longest = 0;
     for game in 0..kit::env_number("RLOCK_GAMES").unwrap_or(8) {
-        let (place, limits) = (Place::new(), rng.pick(&[&[1][..], &[1, 0, 0, 0, 0, 0, 0], &[1, 2, 3, 0], &[2, 9]]));
-        let (mut owner, mut model, mut claims) = (place.open(), State::default(), 0);
+        let place = Place::new();
+        let limits = rng.pick(&[&[1][..], &[1, 0, 0, 0, 0, 0, 0], &[1, 2, 3, 0], &[2, 9]]);
+        let mut owner = place.open();
+        let mut model = State::default();
+        let mut claims = 0;
         for step in 0..2 * ONE_GAME {
             // Odd ids only: a sweep could remove the key.
             let any = id((2 * rng.below(claims.max(1)) + 1).into());

@@ -46,7 +46,9 @@ fn cost<T>(work: impl FnOnce() -> T) -> [u64; 4] {
         let words = str::from_utf8(&text[..length]).unwrap().split_whitespace();
         words.filter_map(|word| word.parse().ok()).collect::<Vec<u64>>()
     };
-    let (before, _, after) = (counters(), work(), counters());
+    let before = counters();
+    let _ = work();
+    let after = counters();
     std::array::from_fn(|at| after[at] - before[at])
 }
 
@@ -66,7 +68,8 @@ fn ten_waiters_and_a_thousand_cost_the_same() {
         // Within the same millisecond, a refresh would change nothing.
         let later = kit::after(1);
         kit::promptly("the clock has moved", || later.left().is_zero());
-        let (middle, new) = (6 + waiters / 2, 6 + waiters);
+        let middle = 6 + waiters / 2;
+        let new = 6 + waiters;
         [
             ("refresh", cost(|| store.enqueue("job", middle))),
             ("grant", cost(|| hand_over(store, 5))),
@@ -100,7 +103,8 @@ fn a_confirmation_reads_the_record_and_one_waiter() {
 #[test]
 fn a_holder_that_missed_its_window_watches_the_last_waiter() {
     let place = Place::new();
-    let (mut store, mut last) = (crowd(&place, 20), place.open());
+    let mut store = crowd(&place, 20);
+    let mut last = place.open();
     join(last.as_mut(), 21..=21);
     store.release("job", 1);
     place.advance("job", 3_000);
@@ -123,7 +127,8 @@ fn a_run_looks_nothing_up_twice() {
 
 #[test]
 fn a_kill_before_any_change_to_a_file_costs_no_other_claim_its_place() {
-    let (wait, release) = (["run", "-kjob", "-w0.01", "true"], ["force-release", "--now", "--yes", "job"]);
+    let wait = ["run", "-kjob", "-w0.01", "true"];
+    let release = ["force-release", "--now", "--yes", "job"];
     // Creates and deletes the file; appends to it; grants from it; grants its last waiter.
     for (args, holder, last) in [(wait, 1, 5), (wait, 1, 12), (release, 5, 12), (release, 5, 6)] {
         let mut kills = 0;
@@ -157,7 +162,8 @@ fn a_kill_before_any_change_to_a_file_costs_no_other_claim_its_place() {
 #[test]
 fn damage_to_the_queue_file_costs_places_but_never_frees_the_key() {
     let place = Place::new();
-    let (mut store, path) = (crowd(&place, 12), place.folder("job").join("queue"));
+    let mut store = crowd(&place, 12);
+    let path = place.folder("job").join("queue");
     File::options().write(true).open(&path).unwrap().write_all_at(b"?", 3 * 4096 + 100).unwrap();
     assert_eq!(store.enqueue("job", 9), 11);
     assert_eq!(order(store.as_mut()), [1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 9]);
@@ -171,7 +177,9 @@ fn damage_to_the_queue_file_costs_places_but_never_frees_the_key() {
 #[test]
 fn a_waiter_watches_the_nearest_live_one_however_many_have_died() {
     let place = Place::new();
-    let ([mut last], mut living, mut dying) = (runs(&place.url()), place.open(), place.open());
+    let [mut last] = runs(&place.url());
+    let mut living = place.open();
+    let mut dying = place.open();
     place.open().acquire("job", 2);
     join(living.as_mut(), 3..=22);
     join(dying.as_mut(), 23..=62);

@@ -53,7 +53,8 @@ fn unknown_members_survive_in_every_object() {
     let mut store = crowd(&place, 7);
     store.condemn(&key("job"), id(1), TTL, ample()).unwrap();
     // Every object gets its own number, beside values that would not survive being parsed and written again.
-    let (odd, mut count) = (r#""o\"dd":[18446744073709551617,1.50,"\u00fc"]"#, 0);
+    let odd = r#""o\"dd":[18446744073709551617,1.50,"\u00fc"]"#;
+    let mut count = 0;
     record::rewrite(&place.folder("job"), |text| {
         let objects = text.split('{').skip(1).map(|rest| {
             count += 1;

@@ -29,7 +29,8 @@ fn frozen_nodes_of_other_shards_cost_no_timeout_but_fail_a_list() {
     let place = Cluster::start();
     assert_eq!(place.shard_of("a"), 2);
     place.servers()[..2].iter().for_each(kit::Server::freeze);
-    let (mut store, began) = (open(&place.url()).0, BootInstant::now());
+    let mut store = open(&place.url()).0;
+    let began = BootInstant::now();
     store.acquire("a", 1);
     still_holds(&mut *store, "a", 1);
     store.release("a", 1);

@@ -30,7 +30,8 @@ fn one_sentinel_is_enough_to_start_and_none_to_go_on() {
 fn a_cancel_ends_the_wait_for_frozen_sentinels() {
     let place = Sentinel::start();
     place.sentinels().iter().for_each(Server::freeze);
-    let ((mut store, cancel), by) = (open(&place.url()), kit::ample());
+    let (mut store, cancel) = open(&place.url());
+    let by = kit::ample();
     std::thread::scope(|scope| {
         scope.spawn(|| cancel.fire());
         assert_eq!(store.look(&key("job"), by), Err(StoreError::Cancelled));
@@ -54,7 +55,8 @@ fn a_frozen_master_costs_the_time_limit() {
 #[test]
 fn a_demoted_master_is_unavailable_even_if_it_takes_writes() {
     let place = Sentinel::start();
-    let (mut store, master) = (open(&place.url()).0, &place.servers()[0]);
+    let mut store = open(&place.url()).0;
+    let master = &place.servers()[0];
     store.acquire("job", 1);
     master.query::<()>(&["FLUSHALL"]);
     master.query::<()>(&["REPLICAOF", "127.0.0.1", "1"]);
@@ -114,8 +116,10 @@ fn sentinels_and_servers_have_separate_logins() {
 
 #[test]
 fn a_wrong_service_or_kind_of_server_is_named() {
-    let (place, certificates) = (Sentinel::start(), Certificates::new());
-    let (sentinels, servers) = (hosts(place.sentinels()), hosts(place.servers()));
+    let place = Sentinel::start();
+    let certificates = Certificates::new();
+    let sentinels = hosts(place.sentinels());
+    let servers = hosts(place.servers());
     for (url, why) in [
         (format!("redis+sentinel://127.0.0.1:1,{sentinels}/other"), "no service `other`"),
         (format!("redis+sentinel://{servers}/{SERVICE}"), "not a sentinel"),
@@ -130,9 +134,13 @@ fn a_wrong_service_or_kind_of_server_is_named() {
 
 #[test]
 fn sentinels_have_the_servers_tls_settings_or_their_own() {
-    let (ours, theirs) = (Certificates::new(), Certificates::new());
-    let (shared, own, plain) = (only_tls(&ours), only_tls(&theirs), String::new());
-    let (files, their_files) = (ours.query(""), theirs.query("sentinel-"));
+    let ours = Certificates::new();
+    let theirs = Certificates::new();
+    let shared = only_tls(&ours);
+    let own = only_tls(&theirs);
+    let plain = String::new();
+    let files = ours.query("");
+    let their_files = theirs.query("sentinel-");
     for (data, sentinel, scheme, query) in [
         (&shared, &shared, "rediss", files.clone()),
         (&shared, &own, "valkeys", format!("{files}&{their_files}")),

@@ -138,7 +138,8 @@ impl Place {
             _ => Op::Condemn { id, ttl_ms: reach_ms },
         };
         let mut step = self.state.at(now_us);
-        let (said, events) = (step.obey(&op), step.events);
+        let said = step.obey(&op);
+        let events = step.events;
         if let OpResult::Ask(AcquireResult::Granted { number, .. }) = said {
             self.clients[at].number = Some(number);
         }
@@ -187,7 +188,8 @@ impl Place {
             (word.to_owned(), entry.id, entry.number, until.saturating_sub(entry.since_ms))
         });
         let State { queue, number, traces, .. } = self.state.clone();
-        let (foreign, wakes) = (self.foreign().is_some(), self.wakes.clone());
+        let foreign = self.foreign().is_some();
+        let wakes = self.wakes.clone();
         Seen { foreign, holders, queue, number, traces, events: events.collect(), wakes }.sorted()
     }
 }

@@ -42,7 +42,8 @@ impl Interference {
     }
 
     pub(crate) fn commands(self, key: &Key, rng: &mut Random) -> Vec<Cmd> {
-        let (del, mut set) = (Cmd::del(key.as_str()), Cmd::set(key.as_str(), foreign_value(rng)));
+        let del = Cmd::del(key.as_str());
+        let mut set = Cmd::set(key.as_str(), foreign_value(rng));
         match self {
             Self::Delete => vec![del],
             Self::SetIfFree(end) => vec![set.arg("NX").arg("PXAT").arg(end).clone()],
@@ -86,7 +87,8 @@ fn strangers() -> impl Iterator<Item = ClaimId> {
 }
 
 fn foreign(until_ms: u64) -> Entry {
-    let (limit, record) = (Limit::EXCLUSIVE, String::new());
+    let limit = Limit::EXCLUSIVE;
+    let record = String::new();
     Entry { id: FOREIGN, limit, process: false, number: 0, since_ms: 0, until_ms, ttl_ms: 0, record }
 }
 

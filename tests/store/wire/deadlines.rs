@@ -68,7 +68,8 @@ fn a_server_that_freezes_during_a_request_and_resumes() {
 #[test]
 fn an_unreachable_server() {
     let server = Server::start();
-    let (url, socket) = (server.url(), server.unix_url());
+    let url = server.url();
+    let socket = server.unix_url();
     drop(server);
     for url in [url, socket, "redis://no-such-host.invalid".into()] {
         let (mut store, _) = open(&url);

@@ -26,7 +26,9 @@ fn expired_entries_are_not_shown() {
     let (mut store, _) = open(&server.url());
     let now_ms = store.see("k").now_ms;
     let text = |bits, until_ms| {
-        let (limit, process, record) = (Limit::EXCLUSIVE, true, String::new());
+        let limit = Limit::EXCLUSIVE;
+        let process = true;
+        let record = String::new();
         let entry = Entry { id: id(bits), limit, process, number: 5, since_ms: 1, until_ms, ttl_ms: 1, record };
         entry_text(&entry)
     };

@@ -200,7 +200,8 @@ fn each_command_that_is_missing_is_a_refusal() {
     let mut app = as_user(&server, "app:pw");
     let change = refused(app.try_acquire("k", 1));
     let look = refused(app.look(&key("k"), ample()));
-    let (change, look) = (rule(&change).to_owned(), rule(&look).to_owned());
+    let change = rule(&change).to_owned();
+    let look = rule(&look).to_owned();
     let words = change.split(' ').chain(look.split(' '));
     let mut commands: Vec<_> = words.filter_map(|word| word.strip_prefix('+')).collect();
     commands.sort_unstable();

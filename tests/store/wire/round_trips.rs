@@ -10,7 +10,8 @@ const USER: &str = "user app on >secret ~* +@all";
 /// Checks that acquire, renew and release each get one reply, and that the login gets none of its own.
 fn each_operation_takes_one(server: &Server, url: &str) {
     open(&server.url()).0.acquire("warm", 1);
-    let (mut own, mut store) = (server.connect(), open(&url.replace("://", "://app:secret@")).0);
+    let mut own = server.connect();
+    let mut store = open(&url.replace("://", "://app:secret@")).0;
     let mut writes = || {
         let stats: redis::InfoDict = redis::cmd("INFO").arg("stats").query(&mut own).unwrap();
         stats.get::<u64>("total_writes_processed").unwrap()

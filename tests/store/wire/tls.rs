@@ -40,7 +40,8 @@ fn a_closed_connection_is_noticed_before_it_is_used() {
 #[test]
 fn a_frozen_server_gets_the_drop_behind_the_ask() {
     let tls = Tls::start();
-    let (server, mut store) = (&tls.servers()[0], open(&tls.url()).0);
+    let server = &tls.servers()[0];
+    let mut store = open(&tls.url()).0;
     store.acquire("warm", 1);
     server.freeze();
     store.ask(&key("k"), &ask(2, true), after(100)).unwrap_err();

@@ -55,7 +55,8 @@ impl OtherClient {
         assert!(shown.contains(", session 0x"), "{shown}");
         self.release();
         let sections = std::env::var("RLOCK_SECTIONS").map_or(20, |count| count.parse().unwrap());
-        let (starter, mut theirs) = (self.stage.starter(), 0);
+        let starter = self.stage.starter();
+        let mut theirs = 0;
         self.stage.write("tokens", "");
         thread::scope(|scope| {
             let ours = scope

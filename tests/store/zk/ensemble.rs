@@ -47,8 +47,8 @@ fn a_lease_holds_if_the_follower_is_cut_off_around_a_renewal_or_a_grant() {
     let follower = (leader + 1) % 3;
     let [mut holder, mut next] = [follower, leader].map(|member| open(&three.url_from(member, 1)).0);
     let line = kit::Proxy::before(three.ensemble.ports()[follower]);
-    let (mut heir, mut removed) =
-        (open(&three.ensemble.url_of(&[line.port()])).0, open(&three.url_from(follower, 1)).0);
+    let mut heir = open(&three.ensemble.url_of(&[line.port()])).0;
+    let mut removed = open(&three.url_from(follower, 1)).0;
     next.acquire("other", 3);
     heir.enqueue("other", 4);
     removed.enqueue("other", 5);
@@ -68,7 +68,8 @@ fn a_lease_holds_if_the_follower_is_cut_off_around_a_renewal_or_a_grant() {
     let left_ms = expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms, .. }) => left_ms);
     three.ensemble.isolate(follower, true);
     // The follower still answers reads. They are enough for a grant, but extend nothing and prove no removal.
-    let (asked, grant) = (BootInstant::now(), heir.ask(&key("other"), &ask(4, true), ample()));
+    let asked = BootInstant::now();
+    let grant = heir.ask(&key("other"), &ask(4, true), ample());
     let left = expect!(grant, Ok(AcquireResult::Granted { left_ms, .. }) => Duration::from_millis(left_ms));
     assert!(asked + left <= proven + kit::TTL, "{left:?}");
     removed.ask(&key("other"), &ask(5, true), after(200)).unwrap_err();
@@ -138,8 +139,10 @@ fn without_a_majority_the_command_ends_in_time_or_pauses_until_it_is_back() {
 fn a_deposed_leader_that_thaws_ends_no_claim() {
     let three = Three::start();
     for round in 0..10 {
-        let (leader, job) = (three.settled(), &format!("job{round}"));
-        let (ports, pid) = (three.ensemble.ports(), three.ensemble.pid(leader).to_string());
+        let leader = three.settled();
+        let job = &format!("job{round}");
+        let ports = three.ensemble.ports();
+        let pid = three.ensemble.pid(leader).to_string();
         let line = kit::Proxy::before(ports[(leader + 1) % 3]);
         let [mut holder, mut waiter] = runs(&three.ensemble.url_of(&[line.port(), ports[leader]]));
         // The old leader knows the waiter's session but not its node, and nothing of the holder.

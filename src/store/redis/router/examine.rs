@@ -19,7 +19,9 @@ impl Router {
     /// Fails only if no master answers.
     pub(super) fn checkup(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         self.refresh(0, BootInstant::now() + step)?;
-        let (deployment, options, cancel) = (&self.deployment, &self.options, &self.cancel);
+        let deployment = &self.deployment;
+        let options = &self.options;
+        let cancel = &self.cancel;
         let routing = Some(deployment.commands());
         let user = deployment.data.user.clone();
         let usage = Usage { exam, user, replicas: options.replicas, recovery_grace: self.grace, routing };

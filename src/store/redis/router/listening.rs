@@ -81,7 +81,8 @@ impl Router {
 
     /// Waits for claims that share a slot. A redirect counts as a wake-up, since one may have been missed.
     fn block(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        let (slot, id) = (slot(claims[0].0), claims[0].1);
+        let slot = slot(claims[0].0);
+        let id = claims[0].1;
         let master = self.topology.master(slot).cloned().map_or_else(|| self.locate(slot, until), Ok)?;
         let node = self.node(&master);
         match (node.wait(claims, until), node.redirect.take()) {

@@ -34,9 +34,11 @@ impl Router {
         }
         // The new master rejects a MULTI over several keys if one is missing.
         let target = self.node(&target);
-        (target.membership, target.mode) = (Membership::Importing, ReadMode::Script);
+        target.membership = Membership::Importing;
+        target.mode = ReadMode::Script;
         let reply = send(target);
-        (target.membership, target.mode) = (Membership::Node, ReadMode::Multi);
+        target.membership = Membership::Node;
+        target.mode = ReadMode::Multi;
         reply
     }
 }

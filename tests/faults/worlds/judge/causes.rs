@@ -229,7 +229,8 @@ impl<'a> Attempt<'a> {
 fn covered(mut spans: Vec<(BootInstant, BootInstant)>) -> Duration {
     spans.retain(|(from, to)| from < to);
     spans.sort();
-    let (mut sum, mut end) = (Duration::ZERO, BootInstant::at(Duration::ZERO));
+    let mut sum = Duration::ZERO;
+    let mut end = BootInstant::at(Duration::ZERO);
     for (from, to) in spans {
         sum += to.since(from.max(end));
         end = end.max(to);
