@@ -32,7 +32,6 @@ pub mod key;
 pub mod lock;
 #[doc(hidden)]
 pub mod net;
-mod proc;
 #[doc(hidden)]
 pub mod registry;
 #[doc(hidden)]
@@ -64,6 +63,7 @@ pub use compat::in_root::*;
 use exit::{Exit, ExitKind};
 use report::{Logger, Notice};
 use settings::{Monitor, Output, Settings, Task};
+use sys::proc;
 
 /// How long a blocked stderr may delay the exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

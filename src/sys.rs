@@ -2,8 +2,7 @@
 
 #![allow(unsafe_code, reason = "this is the one place for it")]
 
-mod handle;
-mod launch;
+mod linux;
 
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
@@ -16,10 +15,11 @@ use nix::sys::signal::SigSet;
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
-pub(crate) use self::handle::ProcessHandle;
-pub use self::launch::Launch;
+pub(crate) use self::linux::proc;
+pub(crate) use self::linux::reaper::ProcessHandle;
+pub use self::linux::spawn::Launch;
 #[expect(deprecated, reason = "a released path")]
-pub use self::launch::environment;
+pub use self::linux::spawn::environment;
 
 #[doc(hidden)]
 pub use crate::compat::in_sys::*;

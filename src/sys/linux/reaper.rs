@@ -6,7 +6,7 @@ use std::{io, ptr};
 use nix::errno::Errno;
 use nix::unistd::Pid;
 
-use super::{is_filtered, kill};
+use crate::sys::{is_filtered, kill};
 
 /// A pidfd. Before Linux 5.3, under a seccomp filter and without a free descriptor, only the pid.
 pub(crate) struct ProcessHandle {

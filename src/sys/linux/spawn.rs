@@ -10,7 +10,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::SigSet;
 use nix::unistd::{Pid, getpid, setsid};
 
-use super::{bit, exit_now, kill};
+use crate::sys::{bit, exit_now, kill};
 
 /// How often the parent checks whether it is too late for the exec, in milliseconds: a twentieth of the least slack.
 const CHECK_EVERY: u8 = 5;

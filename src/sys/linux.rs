@@ -1,0 +1,5 @@
+//! The calls that only Linux has.
+
+pub(crate) mod proc;
+pub(crate) mod reaper;
+pub(crate) mod spawn;
