@@ -6,7 +6,8 @@ use std::ops::Add;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::poll::PollTimeout;
-use nix::time::{ClockId, clock_gettime};
+
+use crate::sys;
 
 #[doc(hidden)]
 pub use crate::compat::in_clock::*;
@@ -18,8 +19,7 @@ pub struct BootInstant(Duration);
 impl BootInstant {
     /// The current instant.
     pub fn now() -> Self {
-        // Every supported kernel has this clock; a zero would only end leases early.
-        Self(clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from))
+        Self(sys::clock::since_boot())
     }
 
     /// The instant this long after boot.

@@ -12,20 +12,17 @@ mod process;
 mod shared;
 
 use std::ffi::CStr;
-use std::fs;
 use std::io;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::prctl;
-use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, recv, send, socketpair};
 use nix::sys::wait::WaitPidFlag;
-use nix::unistd::{Pid, getpid, pipe2};
+use nix::unistd::{Pid, getpid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +32,7 @@ use crate::child::{ChildStatus, Program, Survivor, Tree};
 use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};
 use crate::signal::AtEntry;
-use crate::{proc, sys};
+use crate::sys::{self, proc};
 
 #[doc(hidden)]
 pub use crate::compat::in_keeper::*;
@@ -147,10 +144,9 @@ impl Keeper {
     /// [`crate::signal::Signals::block_all`] and [`sys::take_fd`], before any other thread or any connection exists.
     pub fn fork(spec: Spec) -> Result<Self, Error> {
         check_proc()?;
-        prctl::set_child_subreaper(true).map_err(failed)?;
-        let (ours, theirs) =
-            socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC).map_err(failed)?;
-        let (our_pipe, their_pipe) = pipe2(OFlag::O_CLOEXEC).map_err(failed)?;
+        sys::reaper::become_subreaper().map_err(failed)?;
+        let (ours, theirs) = sys::socket::message_pair().map_err(failed)?;
+        let (our_pipe, their_pipe) = sys::spawn::pipe(OFlag::O_CLOEXEC).map_err(failed)?;
         let slot = SharedState::new().map_err(failed)?;
         let unrelated_children = if sys::has_live_children() { proc::children_of(getpid()) } else { Vec::new() };
         let Some(pid) = sys::fork().map_err(failed)? else {
@@ -343,8 +339,7 @@ fn failed(error: impl Into<io::Error>) -> Error {
 
 /// The tree is read from /proc, which must therefore belong to our PID namespace.
 fn check_proc() -> Result<(), Error> {
-    let own = fs::read_link("/proc/self").ok();
-    if own.is_some_and(|own| own.as_os_str() == getpid().to_string().as_str()) {
+    if proc::is_ours() {
         return Ok(());
     }
     Err(ExitKind::Os.error(
@@ -361,7 +356,7 @@ enum Incoming<T> {
 
 fn receive<T: DeserializeOwned>(socket: &OwnedFd) -> Incoming<T> {
     loop {
-        return match receive_bytes(socket) {
+        return match sys::socket::receive_message(socket) {
             Ok(bytes) if bytes.is_empty() => Incoming::End,
             Ok(bytes) => match serde_json::from_slice(&bytes) {
                 Ok(message) => Incoming::Message(message),
@@ -375,17 +370,8 @@ fn receive<T: DeserializeOwned>(socket: &OwnedFd) -> Incoming<T> {
     }
 }
 
-/// The next message; empty at end of file. Peeks at the length first: most messages are far shorter than the longest.
-fn receive_bytes(socket: &OwnedFd) -> nix::Result<Vec<u8>> {
-    let peek = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_PEEK | MsgFlags::MSG_TRUNC;
-    let mut bytes = vec![0; recv(socket.as_raw_fd(), &mut [], peek)?];
-    let length = recv(socket.as_raw_fd(), &mut bytes, MsgFlags::MSG_DONTWAIT)?;
-    bytes.truncate(length);
-    Ok(bytes)
-}
-
 fn transmit<T: Serialize>(socket: &OwnedFd, message: &T) -> io::Result<()> {
     let text = serde_json::to_vec(message)?;
-    send(socket.as_raw_fd(), &text, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL)?;
+    sys::socket::send_message(socket, &text)?;
     Ok(())
 }

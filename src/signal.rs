@@ -1,4 +1,4 @@
-//! Signals. All are blocked and read from a signalfd, so no system call is interrupted and the sender is known.
+//! Signals. All are blocked and read from a descriptor, so no system call is interrupted and the sender is known.
 //!
 //! They are plain numbers here because nix's type cannot represent real-time signals.
 
@@ -6,14 +6,14 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::{io, thread};
 
-use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, getpid, getsid};
 
 use crate::exit::{Error, ExitKind};
 use crate::sys;
+use crate::sys::events::{RawSignalReader, SignalInfo, SignalReader};
+use crate::sys::signals::FROM_KERNEL;
 
 /// The signal mask and the ignored signals that rlock started with, which the command inherits.
 #[derive(Clone, Copy, Debug)]
@@ -36,14 +36,14 @@ pub struct Received {
 impl Received {
     /// Whether the kernel sent it because of [`sys::sigcont_on_hangup`].
     pub fn is_from_descriptor(&self) -> bool {
-        self.signal == libc::SIGCONT && self.code > 0 && self.code != libc::SI_KERNEL
+        self.signal == libc::SIGCONT && self.code > 0 && self.code != FROM_KERNEL
     }
 
     /// Whether the terminal sent it, in which case the whole process group already has it. The exception is a session
     /// leader's HUP and the CONT that follows, which only the leader gets.
     pub fn is_from_terminal(&self) -> bool {
         let to_leader = || getsid(None) == Ok(getpid());
-        self.code == libc::SI_KERNEL
+        self.code == FROM_KERNEL
             && match self.signal {
                 libc::SIGINT | libc::SIGQUIT | libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU | libc::SIGWINCH => true,
                 libc::SIGHUP | libc::SIGCONT => !to_leader(),
@@ -55,7 +55,7 @@ impl Received {
 /// This process's signals, as a descriptor that can be polled.
 #[derive(Debug)]
 pub struct Signals {
-    fd: Arc<SignalFd>,
+    reader: SignalReader,
     /// The signals that it shows, one [`sys::bit`] each.
     blocked: u64,
     at_entry: AtEntry,
@@ -73,28 +73,25 @@ impl Signals {
         let mask = SigSet::thread_get_mask().map_err(|error| failed("read the signal mask", error))?;
         sys::set_disposition(libc::SIGCHLD, false).map_err(|error| failed("turn SIGCHLD on", error))?;
         set.thread_block().map_err(|error| failed("block signals", error))?;
-        let fd = SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
-            .map_err(|error| failed("open a descriptor for signals", error))?;
-        Ok(Self { fd: Arc::new(fd), blocked, at_entry: AtEntry { mask, ignored } })
+        let reader = SignalReader::new(&set).map_err(|error| failed("open a descriptor for signals", error))?;
+        Ok(Self { reader, blocked, at_entry: AtEntry { mask, ignored } })
     }
 
     /// The next pending signal, if any. Never blocks.
     pub fn read(&self) -> Option<Received> {
-        let info = self.fd.read_signal().ok().flatten()?;
-        let sent = matches!(info.ssi_code, libc::SI_USER | libc::SI_QUEUE | libc::SI_TKILL) && info.ssi_pid != 0;
-        let sender = sent.then(|| Pid::from_raw(info.ssi_pid.cast_signed()));
-        Some(Received { signal: info.ssi_signo.cast_signed(), code: info.ssi_code, sender })
+        let SignalInfo { signal, code, sender } = self.reader.read()?;
+        Some(Received { signal, code, sender })
     }
 
     /// Lends `work` the descriptor, which meanwhile shows only the signals that end or suspend a wait.
     #[doc(hidden)]
     #[deprecated(note = "poll `Signals` itself, which is a descriptor")]
-    pub fn lend(&self, work: impl FnOnce(Arc<SignalFd>)) {
+    pub fn lend(&self, work: impl FnOnce(Arc<RawSignalReader>)) {
         let urgent = (1..=sys::LAST_SIGNAL).filter(|signal| is_deadly(*signal) || *signal == libc::SIGTSTP);
         // Cannot fail on an open descriptor.
-        let show = |bits: u64| _ = self.fd.set_mask(&sys::signal_set(bits & self.blocked));
+        let show = |bits: u64| _ = self.reader.set_signals(&sys::signal_set(bits & self.blocked));
         show(urgent.map(sys::bit).sum());
-        work(Arc::clone(&self.fd));
+        work(self.reader.raw());
         show(u64::MAX);
     }
 
@@ -106,7 +103,7 @@ impl Signals {
 
 impl AsFd for Signals {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.fd.as_fd()
+        self.reader.as_fd()
     }
 }
 
@@ -164,7 +161,7 @@ pub fn is_deadly(signal: i32) -> bool {
 /// Dumps no core, which would only be rlock's. Returns if the signal does not kill, as for PID 1.
 pub fn die_of(signal: i32) {
     // If any of these calls fails, the imitation is merely less exact.
-    let _ = prctl::set_dumpable(false);
+    let _ = sys::process::forbid_core_dumps();
     if let Ok((_, most)) = getrlimit(Resource::RLIMIT_CORE) {
         let _ = setrlimit(Resource::RLIMIT_CORE, 0, most);
     }
@@ -213,10 +210,10 @@ mod tests {
 
     #[test]
     fn only_terminal_signals_count_as_sent_to_the_group() {
-        let from_kernel = |signal| Received { signal, code: libc::SI_KERNEL, sender: None };
+        let from_kernel = |signal| Received { signal, code: FROM_KERNEL, sender: None };
         assert!(from_kernel(libc::SIGINT).is_from_terminal());
         assert!(!from_kernel(libc::SIGTERM).is_from_terminal());
-        let sent = Received { signal: libc::SIGINT, code: libc::SI_USER, sender: Some(Pid::from_raw(1)) };
+        let sent = Received { signal: libc::SIGINT, code: sys::signals::FROM_KILL, sender: Some(Pid::from_raw(1)) };
         assert!(!sent.is_from_terminal());
     }
 

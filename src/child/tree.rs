@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 
 use self::listing::TreeListing;
 use crate::clock::BootInstant;
-use crate::proc::{
+use crate::sys;
+use crate::sys::proc::{
     Stat, all_by_parent, children_of, children_of_first_thread, has_children_files, is_exiting, listed_children,
 };
-use crate::sys;
 
 /// The pause between two scans of a dying tree.
 const PAUSE: Duration = Duration::from_millis(1);

@@ -10,13 +10,8 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::prctl;
-use nix::sys::signal::{SigEvent, SigSet, SigevNotify, Signal};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::sys::time::TimeSpec;
-use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
+use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::WaitPidFlag;
-use nix::time::ClockId;
 use nix::unistd::{Pid, getpid, getppid};
 
 use super::{
@@ -25,8 +20,9 @@ use super::{
 use crate::child::{ChildStatus, Freezer, SurvivalReason, Survivor, Tree};
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::ExitKind;
-use crate::sys::{self, Change};
-use crate::{proc, timing};
+use crate::sys::events::{ResumeTimer, SignalReader};
+use crate::sys::{self, Change, proc};
+use crate::timing;
 
 /// How long one round of killing lasts before messages are read again, and the pause between rounds.
 const ROUND: Duration = Duration::from_millis(200);
@@ -74,9 +70,9 @@ struct KeeperProcess {
     /// Stays open until we exit.
     lifeline: OwnedFd,
     slot: SharedState,
-    signals: SignalFd,
+    signals: SignalReader,
     /// Wakes us even when we are stopped.
-    timer: Timer,
+    timer: ResumeTimer,
     armed: Option<BootInstant>,
     /// A pending request to start the command.
     to_spawn: Option<Environment>,
@@ -324,10 +320,8 @@ impl KeeperProcess {
             return;
         }
         self.armed = next;
-        let at = TimeSpec::from_duration(next.map_or(Duration::ZERO, BootInstant::since_boot));
-        let repeating = Expiration::IntervalDelayed(at, TimeSpec::from_duration(REPEAT));
         // Cannot fail: the timer exists and the times are valid.
-        let _ = self.timer.set(repeating, TimerSetTimeFlags::TFD_TIMER_ABSTIME);
+        let _ = self.timer.set(next.map(BootInstant::since_boot), REPEAT);
     }
 
     fn wait(&self) {
@@ -347,24 +341,24 @@ impl KeeperProcess {
         // On error, just loop again.
         let _ = poll(&mut fds, timeout);
         // The signals are only wake-ups: every iteration checks everything.
-        while let Ok(Some(_)) = self.signals.read_signal() {}
+        while self.signals.read().is_some() {}
     }
 }
 
 /// Becomes a subreaper, blocks all signals and reads the two that wake us. rlock's death and the timer both send
 /// SIGCONT: otherwise nothing would kill the tree if the keeper were stopped together with rlock.
-fn prepare() -> Result<(SignalFd, Timer), Errno> {
+fn prepare() -> Result<(SignalReader, ResumeTimer), Errno> {
     // Whoever kills rlock by name must miss us. If either call fails, we still guard against everything else.
-    let _ = prctl::set_name(super::NAME);
+    let _ = sys::process::set_name(super::NAME);
     let _ = proc::set_command_line(super::NAME);
-    prctl::set_child_subreaper(true)?;
-    prctl::set_pdeathsig(Signal::SIGCONT)?;
+    sys::reaper::become_subreaper()?;
+    sys::reaper::signal_on_parent_death(Signal::SIGCONT)?;
     // Blocked signals stay pending for us to read even if they were ignored at entry.
     SigSet::all().thread_block()?;
     let wakers = sys::signal_set(sys::bit(libc::SIGCHLD) | sys::bit(libc::SIGCONT));
-    let signals = SignalFd::with_flags(&wakers, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
-    let event = SigEvent::new(SigevNotify::SigevSignal { signal: Signal::SIGCONT, si_value: 0 });
-    Ok((signals, Timer::new(ClockId::CLOCK_BOOTTIME, event)?))
+    let signals = SignalReader::new(&wakers)?;
+    let timer = ResumeTimer::new()?;
+    Ok((signals, timer))
 }
 
 fn capped(mut left: Vec<Survivor>) -> Vec<Survivor> {

@@ -6,24 +6,22 @@ use std::sync::mpsc::{TryRecvError, channel};
 use std::{io, thread};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::eventfd::{EfdFlags, EventFd};
-use nix::sys::signalfd::SignalFd;
+
+use crate::sys::events::{Flag, RawSignalReader};
 
 /// Interrupts another thread's current request or wait, and every later one until it is cleared. Clones share state.
 #[derive(Clone, Debug)]
-pub struct Cancel(Arc<EventFd>);
+pub struct Cancel(Arc<Flag>);
 
 impl Cancel {
     /// A cancel that has not fired.
     pub fn new() -> io::Result<Self> {
-        let event = EventFd::from_value_and_flags(0, EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?;
-        Ok(Self(Arc::new(event)))
+        Ok(Self(Arc::new(Flag::new()?)))
     }
 
     /// Fires. Never blocks.
     pub fn fire(&self) {
-        // Fails only if the counter is full, which means it has already fired.
-        let _ = self.0.write(1);
+        self.0.set();
     }
 
     /// Whether it has fired.
@@ -33,14 +31,13 @@ impl Cancel {
 
     /// Resets the cancel, so that new requests can run.
     pub fn clear(&self) {
-        // Fails only if it had not fired.
-        let _ = self.0.read();
+        self.0.clear();
     }
 
     /// Runs `work`, during which a pending signal fires the cancel.
     #[doc(hidden)]
     #[deprecated(note = "read the signals on another thread, and call `fire`")]
-    pub fn on_signals<T>(&self, signals: Arc<SignalFd>, work: impl FnOnce() -> T) -> T {
+    pub fn on_signals<T>(&self, signals: Arc<RawSignalReader>, work: impl FnOnce() -> T) -> T {
         let cancel = self.clone();
         let (working, work_ended) = channel::<()>();
         let watcher = thread::spawn(move || {

@@ -4,13 +4,13 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 use std::{fmt, io};
 
-use nix::poll::{PollFd, PollFlags, poll, ppoll};
-use nix::sys::time::TimeSpec;
+use nix::poll::{PollFd, PollFlags, poll};
 
 use super::cancel::Cancel;
 use crate::clock::{BootInstant, poll_timeout};
+use crate::sys::events::poll_precisely;
 
-/// The longest single `ppoll`: its clock stops during suspend, while [`BootInstant`] keeps running.
+/// The longest single poll: its clock stops during suspend, while [`BootInstant`] keeps running.
 const SLICE: Duration = Duration::from_millis(500);
 
 /// Why a wait ended.
@@ -58,9 +58,9 @@ pub fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: BootInsta
     polled.push(PollFd::new(cancel.as_fd(), PollFlags::POLLIN));
     loop {
         let left = deadline.left();
-        // A `ppoll` that keeps failing must not hide the cancel, so fall back on the coarser `poll`. If that fails too,
-        // so does the main thread's, which ends the run.
-        let ready = ppoll(&mut polled, Some(TimeSpec::from_duration(left.min(SLICE))), None)
+        // A precise poll that keeps failing must not hide the cancel, so fall back on the coarser one. If that fails
+        // too, so does the main thread's, which ends the run.
+        let ready = poll_precisely(&mut polled, left.min(SLICE))
             .or_else(|_| poll(&mut polled, poll_timeout(deadline.left().min(SLICE))))
             .unwrap_or(0);
         if ready > 0 && polled[fds.len()].any().unwrap_or(true) {

@@ -1,5 +1,23 @@
-//! The calls that only Linux has.
+//! The calls that only Linux has, by subject.
 
+pub(crate) mod clock;
+pub(crate) mod errno;
+pub(crate) mod events;
+pub(crate) mod fs;
 pub(crate) mod proc;
+pub(crate) mod process;
 pub(crate) mod reaper;
+pub(crate) mod signals;
+pub(crate) mod socket;
 pub(crate) mod spawn;
+mod threads;
+
+pub use self::events::sigcont_on_hangup;
+pub use self::fs::{rename_new, set_file_lock};
+pub use self::process::{prepare_heap, raise_priority, restore_priority};
+pub use self::reaper::has_live_children;
+pub use self::signals::{LAST_SIGNAL, ignored_at_entry, parent_at_entry, signal_set};
+#[expect(deprecated, reason = "a released path")]
+pub use self::spawn::close_all_but;
+pub use self::spawn::{Launch, fork};
+pub use self::threads::{pin, stop_thread, unpin};

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ScanHistory, SurvivalReason, Survivor, Tree};
 use crate::clock::BootInstant;
-use crate::proc::{self, Stat};
+use crate::sys::proc::{self, Stat};
 use crate::sys::{self, Change};
 
 /// A process that keeps a tree from being paused.

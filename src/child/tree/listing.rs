@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use nix::unistd::Pid;
 
 use super::SurvivalReason;
-use crate::proc;
-use crate::sys::ProcessHandle;
+use crate::sys::proc;
+use crate::sys::reaper::ProcessHandle;
 
 /// The pids that a scan of a tree has found, and those where it began.
 pub(super) struct TreeListing(HashSet<Pid>);

@@ -1,13 +1,12 @@
 //! Carries out what the [`PauseRule`] decides.
 
-use std::fs::{self, Permissions};
 use std::mem;
-use std::os::unix::fs::PermissionsExt as _;
 
 use super::KeeperProcess;
 use crate::child::FreezeStatus;
 use crate::clock::BootInstant;
 use crate::keeper::{Deadlines, KeeperEvent, NAME, PAUSED_MODE, PauseEvent, PauseRule, PauseStep};
+use crate::sys;
 
 impl KeeperProcess {
     /// Stops or continues the tree as the instants demand. Returns whether it must be killed.
@@ -66,7 +65,7 @@ impl KeeperProcess {
     fn mark_gates(&self, mode: u32) {
         for fd in self.spec.pause.iter().flat_map(|pause| &pause.gates) {
             // Only `inspect` and `force-release` depend on the mark.
-            let _ = fs::set_permissions(format!("/proc/self/fd/{fd}"), Permissions::from_mode(mode));
+            let _ = sys::fs::chmod_raw(*fd, mode);
         }
     }
 }

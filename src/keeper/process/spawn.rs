@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
-use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout, getpid, pipe2, read};
+use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout, getpid, read};
 
 use super::{First, KeeperProcess, Life};
 use crate::child::Tree;
@@ -22,9 +22,9 @@ impl KeeperProcess {
         self.arm();
         let is_late = || self.slot.get().is_some_and(|due| BootInstant::now() >= due.signal_at.unwrap_or(due.kill_at));
         if is_late() {
-            return Err(Errno::ETIME);
+            return Err(sys::errno::ETIME);
         }
-        let (reader, writer) = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
+        let (reader, writer) = sys::spawn::pipe(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
         let program = &self.spec.program;
         let at_entry = self.spec.at_entry;
         let launch = Launch {
@@ -53,7 +53,7 @@ impl KeeperProcess {
     fn close_inherited(&self, reader: &OwnedFd) {
         let own =
             [self.socket.as_fd(), self.lifeline.as_fd(), self.signals.as_fd(), reader.as_fd()].map(|fd| fd.as_raw_fd());
-        sys::close_inherited(&[&own, &self.spec.keep[..]].concat());
+        sys::spawn::close_inherited(&[&own, &self.spec.keep[..]].concat());
         let null = OpenOptions::new().read(true).write(true).open("/dev/null");
         // Any descriptor that no other process waits on will do.
         let quiet = null.as_ref().map_or(self.signals.as_fd(), AsFd::as_fd);

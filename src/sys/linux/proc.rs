@@ -1,9 +1,11 @@
-//! The state, parent and children of processes, from Linux's /proc.
+//! What /proc shows: the state, parent, children and open files of processes, and the boot id.
 
 use std::collections::HashMap;
 use std::ffi::CStr;
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
-use std::path::Path;
+use std::os::fd::RawFd;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::{fs, io};
 
@@ -18,6 +20,11 @@ pub(crate) const KEEPER_NAME: &CStr = c"lease-keeper";
 /// Whether this is the name of a keeper, which may be one of version 0.1.
 pub(crate) fn is_keeper_name(name: &str) -> bool {
     name.as_bytes() == KEEPER_NAME.to_bytes() || name == "rlock-keeper"
+}
+
+/// Whether /proc is mounted, and belongs to our PID namespace.
+pub(crate) fn is_ours() -> bool {
+    fs::read_link("/proc/self").is_ok_and(|own| own.as_os_str() == getpid().to_string().as_str())
 }
 
 /// Replaces this process's command line, which `pkill -f` and `pidof` match, with as much of `title` as fits.
@@ -179,6 +186,69 @@ pub(crate) fn all_by_parent() -> io::Result<HashMap<Pid, Vec<Pid>>> {
     Ok(map)
 }
 
+/// Every process that is visible, read as the iterator advances. Empty if /proc cannot be listed.
+pub(crate) fn all_pids() -> impl Iterator<Item = Pid> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| parse_pid(entry.file_name().to_str()?))
+}
+
+/// A thread of this process, which the kernel still counts for a moment after it was joined.
+pub(crate) struct ThreadEntry(PathBuf);
+
+impl ThreadEntry {
+    pub(crate) fn of_this_thread() -> io::Result<Self> {
+        fs::read_link("/proc/thread-self").map(|task| Self(Path::new("/proc").join(task)))
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.0.exists()
+    }
+}
+
+/// The path of the file that this process has open as `fd`.
+pub(crate) fn path_of(fd: RawFd) -> io::Result<PathBuf> {
+    fs::read_link(format!("/proc/self/fd/{fd}"))
+}
+
+/// Whether `pid` has a file open whose name is `name`.
+pub(crate) fn has_open(pid: Pid, name: &str) -> bool {
+    descriptors_of(pid).any(|fd| fs::read_link(fd.path()).is_ok_and(|path| path.ends_with(name)))
+}
+
+/// Whether `pid` has or shares any lock on `file`. Compares paths, because a `stat` of another process's file could hang.
+pub(crate) fn has_lock(pid: Pid, file: &Path) -> bool {
+    descriptors_of(pid)
+        .filter(|fd| fs::read_link(fd.path()).is_ok_and(|path| path == file))
+        .any(|fd| descriptor_info(pid, &fd).contains("\nlock:"))
+}
+
+/// Whether `pid` itself has taken a `flock` on the file with this device and inode number.
+pub(crate) fn has_taken_flock(pid: Pid, (device, inode): (u64, u64)) -> bool {
+    descriptors_of(pid)
+        .filter(|fd| fs::metadata(fd.path()).is_ok_and(|open| open.dev() == device && open.ino() == inode))
+        .any(|fd| {
+            let info = descriptor_info(pid, &fd);
+            info.lines().filter_map(|line| flock_on(line.strip_prefix("lock:")?, inode)).any(|holder| holder == pid)
+        })
+}
+
+fn descriptors_of(pid: Pid) -> impl Iterator<Item = fs::DirEntry> {
+    fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten()
+}
+
+/// Empty if it cannot be read.
+fn descriptor_info(pid: Pid, fd: &fs::DirEntry) -> String {
+    fs::read_to_string(format!("/proc/{pid}/fdinfo/{}", fd.file_name().display())).unwrap_or_default()
+}
+
+/// The holder in a `lock:` line of fdinfo, if that is a flock on `inode`. The device is ignored: `stat`'s may differ.
+fn flock_on(line: &str, inode: u64) -> Option<Pid> {
+    let fields: Vec<_> = line.split_ascii_whitespace().collect();
+    let [_, "FLOCK", _, _, pid, file, ..] = fields[..] else { return None };
+    let is_this = file.rsplit(':').next()?.parse() == Ok(inode);
+    pid.parse().ok().filter(|_| is_this).map(Pid::from_raw)
+}
+
 fn parse_pid(text: &str) -> Option<Pid> {
     text.parse().ok().map(Pid::from_raw)
 }
@@ -197,5 +267,20 @@ mod tests {
         let own = Stat::of(getpid()).unwrap();
         assert_eq!(own.parent, nix::unistd::getppid());
         assert!(own.threads >= 2);
+    }
+
+    #[test]
+    fn lock_lines_are_parsed() {
+        let held = |line: &str| flock_on(line, 4711).map(Pid::as_raw);
+        assert_eq!(held("1: FLOCK  ADVISORY  WRITE 24486 fe:00:4711 0 EOF"), Some(24486));
+        assert_eq!(held("12: FLOCK  ADVISORY  READ  7 00:1a:4711 0 EOF"), Some(7));
+        for other in [
+            "1: FLOCK  ADVISORY  WRITE 24486 fe:00:47110 0 EOF",
+            "1: POSIX  ADVISORY  WRITE 24486 fe:00:4711 0 EOF",
+            "1: -> FLOCK  ADVISORY  WRITE 24486 fe:00:4711 0 EOF",
+            "",
+        ] {
+            assert_eq!(held(other), None, "{other}");
+        }
     }
 }

@@ -1,12 +1,33 @@
-//! A reference to a process that does not pass to the next owner of its pid.
+//! Keeps track of related processes: orphans, the parent's death, and references that outlast the reuse of a pid.
 
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::{io, ptr};
 
 use nix::errno::Errno;
+use nix::sys::prctl;
+use nix::sys::signal::Signal;
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
-use crate::sys::{is_filtered, kill};
+use super::process::is_filtered;
+use crate::sys::kill;
+
+/// Makes this process a subreaper: it inherits every orphan among its descendants.
+pub(crate) fn become_subreaper() -> nix::Result<()> {
+    prctl::set_child_subreaper(true)
+}
+
+/// Makes the kernel send us `signal` when the *thread* that is our parent exits.
+pub(crate) fn signal_on_parent_death(signal: Signal) -> nix::Result<()> {
+    prctl::set_pdeathsig(signal)
+}
+
+/// Whether this process may have a child that is not a zombie. Unlike a list in /proc, the answer is atomic: a wait
+/// without `WEXITED` fails with ECHILD if only zombies are left.
+pub fn has_live_children() -> bool {
+    let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT | WaitPidFlag::__WALL;
+    waitid(Id::All, flags) != Err(Errno::ECHILD)
+}
 
 /// A pidfd. Before Linux 5.3, under a seccomp filter and without a free descriptor, only the pid.
 pub(crate) struct ProcessHandle {

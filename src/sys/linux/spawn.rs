@@ -1,20 +1,49 @@
-//! Starts a program, with a wait for its exec that can be cut short.
+//! Starts processes: a fork of this one, and a program, with a wait for its exec that can be cut short.
 
-use std::env;
-use std::ffi::{CStr, CString, c_char, c_int};
+use std::ffi::{CStr, c_char, c_int, c_uint};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
-use std::ptr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io, ptr};
 
 use nix::errno::Errno;
+use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::SigSet;
-use nix::unistd::{Pid, getpid, setsid};
+use nix::unistd::{Pid, getpid, pipe2, setsid};
 
+use super::process::is_filtered;
 use crate::sys::{bit, exit_now, kill};
 
 /// How often the parent checks whether it is too late for the exec, in milliseconds: a twentieth of the least slack.
 const CHECK_EVERY: u8 = 5;
 const SHELL: &CStr = c"/bin/sh";
+
+/// This process is the child of a [`fork`].
+static IS_FORKED: AtomicBool = AtomicBool::new(false);
+
+/// Forks, and returns the child's pid in the parent and `None` in the child, which must leave through [`exit_now`].
+/// Fails in a multi-threaded process, whose child could safely call almost nothing.
+pub fn fork() -> io::Result<Option<Pid>> {
+    // SAFETY: unsharing the thread group changes nothing; it only fails if there are other threads.
+    let is_alone = !is_filtered() && unsafe { libc::unshare(libc::CLONE_THREAD) } == 0;
+    if !is_alone && fs::read_dir("/proc/self/task")?.count() != 1 {
+        return Err(io::Error::other("there is more than one thread"));
+    }
+    // SAFETY: there is no other thread that could hold a lock at this moment.
+    match unsafe { libc::fork() } {
+        -1 => Err(io::Error::last_os_error()),
+        0 => {
+            IS_FORKED.store(true, Ordering::Relaxed);
+            Ok(None)
+        }
+        pid => Ok(Some(Pid::from_raw(pid))),
+    }
+}
+
+/// The read and write ends of a new pipe, which have `flags` from the start.
+pub(crate) fn pipe(flags: OFlag) -> nix::Result<(OwnedFd, OwnedFd)> {
+    pipe2(flags)
+}
 
 /// A program, and the state in which it starts.
 pub struct Launch {
@@ -120,12 +149,55 @@ fn exec(launch: &Launch, ExecArrays { argv, shell_argv, environment }: &ExecArra
     Errno::last_raw()
 }
 
-/// The process's variables, as `NAME=VALUE`. Each call leaks a copy.
+/// Closes every descriptor except the standard streams and those in `keep`.
 #[doc(hidden)]
-#[deprecated(note = "use `std::env::vars_os`")]
-pub fn environment() -> impl Iterator<Item = &'static CStr> {
-    env::vars_os().filter_map(|(name, value)| {
-        let variable = CString::new([name.as_encoded_bytes(), b"=", value.as_encoded_bytes()].concat()).ok()?;
-        Some(&*Box::leak(variable.into_boxed_c_str()))
-    })
+#[deprecated(note = "it closes descriptors that other values own; mark them close-on-exec instead")]
+pub fn close_all_but(keep: &[RawFd]) {
+    // SAFETY: none is checked. The released signature is safe, and leaves the condition to the caller.
+    unsafe { close_unlisted(keep) }
+}
+
+/// In the child of [`fork`], closes what it has inherited except the standard streams and `keep`, which must list all
+/// that the child uses. Does nothing in any other process, where the owners of those descriptors are still at work.
+pub(crate) fn close_inherited(keep: &[RawFd]) {
+    if IS_FORKED.load(Ordering::Relaxed) {
+        // SAFETY: the child leaves through `exit_now`, so the inherited owners never run again.
+        unsafe { close_unlisted(keep) }
+    }
+}
+
+/// # Safety
+///
+/// Values that own a descriptor above 2 which is not in `keep` must never be used or dropped afterwards.
+unsafe fn close_unlisted(keep: &[RawFd]) {
+    let mut kept: Vec<c_uint> = keep.iter().filter_map(|fd| c_uint::try_from(*fd).ok()).collect();
+    kept.sort_unstable();
+    let mut first: c_uint = 3;
+    for fd in kept.into_iter().filter(|fd| *fd >= 3) {
+        if fd > first {
+            // SAFETY: the caller's promise.
+            unsafe { close_range(first, fd - 1) };
+        }
+        first = fd + 1;
+    }
+    // SAFETY: the caller's promise.
+    unsafe { close_range(first, c_uint::MAX) };
+}
+
+/// # Safety
+///
+/// Values that own one of these descriptors must never be used or dropped afterwards.
+unsafe fn close_range(first: c_uint, last: c_uint) {
+    // SAFETY: the caller's promise.
+    if unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } == 0 {
+        return;
+    }
+    // Linux before 5.9.
+    let open: Vec<c_uint> = fs::read_dir("/proc/self/fd")
+        .map(|names| names.flatten().filter_map(|name| name.file_name().to_str()?.parse().ok()).collect())
+        .unwrap_or_default();
+    for fd in open.into_iter().filter(|fd| (first..=last).contains(fd)) {
+        // SAFETY: as above.
+        unsafe { libc::close(fd.cast_signed()) };
+    }
 }

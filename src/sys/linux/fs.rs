@@ -1,0 +1,135 @@
+//! Files and file systems: locks, flags and modes that only Linux has, and where a directory is stored.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::os::unix::fs::PermissionsExt as _;
+
+use nix::errno::Errno;
+use nix::fcntl::{AT_FDCWD, OFlag, posix_fallocate};
+use nix::sys::stat::{FchmodatFlags, Mode, fchmodat, makedev};
+use nix::sys::statfs::fstatfs;
+
+/// A directory in memory in which every user may create files.
+pub(crate) const MEMORY_DIR: &str = "/dev/shm";
+/// The device number of `/dev/null`.
+pub(crate) const NULL_DEVICE: u64 = makedev(1, 3);
+/// Opens a file only to refer to it, which needs no permission on the file itself.
+pub(crate) const PATH_ONLY: OFlag = OFlag::O_PATH;
+/// Reads leave the access time alone. Only the file's owner may use it.
+pub(crate) const NO_ATIME: OFlag = OFlag::O_NOATIME;
+
+/// Sets or removes an open file description lock on a whole file, without blocking. Returns whether that succeeded.
+pub fn set_file_lock(fd: RawFd, kind: i32) -> bool {
+    let Ok(l_type) = kind.try_into() else { return false };
+    let lock = libc::flock { l_type, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
+    // SAFETY: the call only reads `lock`, and fails if `fd` is not open.
+    unsafe { libc::fcntl(fd, libc::F_OFD_SETLK, &raw const lock) == 0 }
+}
+
+/// Renames an entry of `folder`; fails with `EEXIST` instead of replacing `to`. nix has this call only for glibc.
+pub fn rename_new(folder: &OwnedFd, from: &str, to: &str) -> nix::Result<()> {
+    let [Ok(from), Ok(to)] = [from, to].map(std::ffi::CString::new) else { return Err(Errno::EINVAL) };
+    let fd = folder.as_raw_fd();
+    let flags = libc::RENAME_NOREPLACE;
+    // SAFETY: the call only reads the two strings, which outlive it.
+    Errno::result(unsafe { libc::syscall(libc::SYS_renameat2, fd, from.as_ptr(), fd, to.as_ptr(), flags) }).map(drop)
+}
+
+/// Like `fchmod`, which does not accept a descriptor that was opened with [`PATH_ONLY`].
+pub(crate) fn chmod(fd: &OwnedFd, mode: Mode) -> nix::Result<()> {
+    fchmodat(AT_FDCWD, format!("/proc/self/fd/{}", fd.as_raw_fd()).as_str(), mode, FchmodatFlags::FollowSymlink)
+}
+
+/// Like `fchmod`, for a descriptor of which only the number is known.
+pub(crate) fn chmod_raw(fd: RawFd, mode: u32) -> io::Result<()> {
+    fs::set_permissions(format!("/proc/self/fd/{fd}"), Permissions::from_mode(mode))
+}
+
+/// Reserves disk space for the first `length` bytes of `file`.
+pub(crate) fn allocate(file: impl AsFd, length: i64) -> nix::Result<()> {
+    posix_fallocate(file, 0, length)
+}
+
+/// How much of a file system's blocks or inodes is left.
+pub(crate) struct Usage {
+    pub(crate) free: u128,
+    pub(crate) total: u128,
+}
+
+/// The blocks that ordinary users may fill, and the inodes, of the file system that contains `directory`.
+pub(crate) fn disk_usage(directory: &OwnedFd) -> nix::Result<[Usage; 2]> {
+    let disk = fstatfs(directory)?;
+    let blocks = Usage { free: disk.blocks_available().into(), total: disk.blocks().into() };
+    let inodes = Usage { free: disk.files_free().into(), total: disk.files().into() };
+    Ok([blocks, inodes])
+}
+
+/// The name of the file system that contains `directory`, if other hosts may share it.
+pub(crate) fn shared_file_system(directory: &OwnedFd) -> nix::Result<Option<String>> {
+    let magic = fstatfs(directory)?.filesystem_type().0;
+    Ok(shared_type(i128::from(magic), || mount_type(directory)))
+}
+
+/// The `statfs` magic numbers of file systems that other hosts can write to.
+const SHARED_TYPES: [(i128, &str); 17] = [
+    (0x6969, "NFS"),
+    (0x517b, "SMB"),
+    (0xff53_4d42, "CIFS"),
+    (0xfe53_4d42, "SMB"),
+    (0x0102_1997, "9P"),
+    (0x5346_414f, "AFS"),
+    (0x6b41_4653, "AFS"),
+    (0x7375_7245, "Coda"),
+    (0x564c, "NCP"),
+    (0x00c3_6400, "Ceph"),
+    (0x0bd0_0bd0, "Lustre"),
+    (0x4750_4653, "GPFS"),
+    (0x1983_0326, "BeeGFS"),
+    (0x7461_636f, "OCFS2"),
+    (0x0116_1970, "GFS2"),
+    (0x786f_4256, "a VirtualBox share"),
+    (0xbacb_acbc, "a VMware share"),
+];
+const FUSE: i128 = 0x6573_5546;
+/// A FUSE file system can be backed by anything. These are known to use a local disk.
+const LOCAL_FUSE: [&str; 6] =
+    ["fuseblk", "fuse.fuse-overlayfs", "fuse.gocryptfs", "fuse.encfs", "fuse.mergerfs", "fuse.bindfs"];
+
+/// The name of the file system, if other hosts may share it.
+fn shared_type(kind: i128, mount_type: impl FnOnce() -> Option<String>) -> Option<String> {
+    // The magic number is sign-extended on some architectures.
+    let kind = kind & 0xffff_ffff;
+    if kind != FUSE {
+        return SHARED_TYPES.iter().find(|(shared, _)| *shared == kind).map(|(_, name)| (*name).to_owned());
+    }
+    let mount_type = mount_type().unwrap_or_else(|| "fuse".into());
+    (!LOCAL_FUSE.contains(&mount_type.as_str())).then_some(mount_type)
+}
+
+/// The file system type of the mount that contains `directory`.
+fn mount_type(directory: impl AsFd) -> Option<String> {
+    let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", directory.as_fd().as_raw_fd())).ok()?;
+    let mount = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim();
+    let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
+    let line = mounts.lines().find(|line| line.split(' ').next() == Some(mount))?;
+    line.split_once(" - ")?.1.split(' ').next().map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shared_file_systems_are_recognised_by_magic_number_and_mount_type() {
+        let of = |kind, mounted: &str| shared_type(kind, || Some(mounted.to_owned()));
+        assert_eq!(of(0x6969, ""), Some("NFS".into()));
+        assert_eq!(of(-11_317_950, ""), Some("CIFS".into()), "as a negative number");
+        assert_eq!(of(0xef53, ""), None, "ext4");
+        assert_eq!(of(0x0102_1994, ""), None, "tmpfs");
+        assert_eq!(of(FUSE, "fuse.sshfs"), Some("fuse.sshfs".into()));
+        assert_eq!(of(FUSE, "fuseblk"), None);
+        assert_eq!(shared_type(FUSE, || None), Some("fuse".into()));
+        assert_eq!(mount_type(fs::File::open("/proc").unwrap()), Some("proc".into()));
+    }
+}
