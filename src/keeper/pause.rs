@@ -1,5 +1,9 @@
-//! `--on-lost pause` in the keeper: `rule` decides when the tree stops, runs or dies.
+//! `--on-lost pause` in the keeper: instead of killing the tree when the lease runs out, stop it until a renewal.
+//!
+//! `rule` decides when the tree stops, runs or dies. `driver` carries that out with [`crate::child::Freezer`], which
+//! knows how to stop a tree and nothing about leases.
 
+mod driver;
 mod rule;
 
 use std::os::fd::RawFd;
@@ -7,6 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::driver::PauseDriver;
 pub use self::rule::{PauseRule, PauseStep};
 use crate::child::PauseBlocker;
 

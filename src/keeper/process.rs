@@ -1,6 +1,5 @@
 //! The keeper process: a single-threaded event loop that runs from the fork until it exits.
 
-mod pausing;
 mod spawn;
 
 use std::collections::VecDeque;
@@ -14,10 +13,11 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, getpid, getppid};
 
+use super::pause::PauseDriver;
 use super::{
-    Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseRule, SharedState, Spec, receive, transmit,
+    Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, SharedState, Spec, receive, transmit,
 };
-use crate::child::{ChildStatus, Freezer, SurvivalReason, Survivor, Tree};
+use crate::child::{ChildStatus, SurvivalReason, Survivor, Tree};
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::ExitKind;
 use crate::sys::events::{ResumeTimer, SignalReader};
@@ -62,7 +62,6 @@ enum Life {
     Ended,
 }
 
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct KeeperProcess {
     spec: Spec,
     rlock: Pid,
@@ -86,9 +85,7 @@ struct KeeperProcess {
     dying: Duration,
     kill: Kill,
     /// Set with `--on-lost pause`.
-    rule: Option<PauseRule>,
-    halt: Freezer,
-    is_paused: bool,
+    pause: Option<PauseDriver>,
     /// The survivors last reported to rlock.
     reported: Vec<Survivor>,
     unsent: VecDeque<KeeperEvent>,
@@ -110,9 +107,7 @@ impl KeeperProcess {
         transmit(&socket, &ready).ok()?;
         let (signals, timer) = prepared.ok()?;
         Some(Self {
-            rule: spec.pause.as_ref().map(|pause| PauseRule::new(pause.at_most)),
-            halt: Freezer::default(),
-            is_paused: false,
+            pause: spec.pause.as_ref().map(|pause| PauseDriver::new(pause, slot)),
             spec,
             rlock: getppid(),
             socket,
@@ -139,7 +134,9 @@ impl KeeperProcess {
             // Read messages first: rlock may be done, or may have moved the instants.
             self.listen();
             // The first process comes before the orphans: rlock is waiting for its status.
-            self.halt.reap(&self.tree);
+            if let Some(pause) = &mut self.pause {
+                pause.reap(&self.tree);
+            }
             self.check_exec();
             self.check_first();
             if self.must_resume_rlock() {
@@ -238,14 +235,14 @@ impl KeeperProcess {
             }
             return;
         }
-        if let Some((rule, instants)) =
-            self.rule.zip(instants).filter(|_| self.kill == Kill::NotDue && !self.is_orphaned)
-            && self.steer(rule, instants)
+        if let Some(instants) = instants
+            && self.kill == Kill::NotDue
+            && !self.is_orphaned
         {
-            self.kill = Kill::InProgress(None);
+            self.drive_pause(instants);
         }
         let now = BootInstant::now();
-        let instants = instants.filter(|_| self.rule.is_none());
+        let instants = instants.filter(|_| self.pause.is_none());
         let is_due = |at: BootInstant| now >= at + timing::KEEPER_LATER;
         let is_due_to_kill = self.kill == Kill::NotDue && instants.is_some_and(|instants| is_due(instants.kill_at));
         // Once rlock is dead, do another round even if the tree was already killed, then exit.
@@ -261,6 +258,32 @@ impl KeeperProcess {
             self.dying = timing::time_to_die(tasks);
             let left = capped(self.tree.signal(self.spec.signal));
             self.emit(KeeperEvent::Signalled { left });
+        }
+    }
+
+    /// With `--on-lost pause`, stops or continues the tree as the deadlines demand, or decides to kill it.
+    fn drive_pause(&mut self, deadlines: Deadlines) {
+        let Some(pause) = &mut self.pause else { return };
+        match pause.next_step(deadlines) {
+            PauseStep::Run => {
+                // If we are stopped from here on, the timer must wake us in time to pause again.
+                self.arm();
+                self.resume_tree();
+            }
+            PauseStep::Stop(since) => {
+                if let Some(event) = pause.stop(&self.tree, since, deadlines.kill_at) {
+                    self.emit(KeeperEvent::Pause(event));
+                }
+            }
+            PauseStep::Wait => {}
+            PauseStep::Kill => self.kill = Kill::InProgress(None),
+        }
+    }
+
+    fn resume_tree(&mut self) {
+        let Some(pause) = &mut self.pause else { return };
+        if let Some(event) = pause.resume(&self.tree) {
+            self.emit(KeeperEvent::Pause(event));
         }
     }
 
@@ -306,8 +329,8 @@ impl KeeperProcess {
 
     fn next_instant(&self) -> Option<BootInstant> {
         let instants = self.instants()?;
-        if let Some(rule) = self.rule {
-            return Some(rule.next_at(instants));
+        if let Some(pause) = &self.pause {
+            return Some(pause.next_at(instants));
         }
         let signal_at = instants.signal_at.filter(|_| !self.has_signalled);
         Some(signal_at.unwrap_or(instants.kill_at) + timing::KEEPER_LATER)

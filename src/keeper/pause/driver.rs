@@ -1,0 +1,107 @@
+//! Carries out what the [`PauseRule`] decides, and publishes whether the tree is paused.
+
+use std::os::fd::RawFd;
+
+use super::{PAUSED_MODE, PauseEvent, PauseRule, PauseSpec, PauseStep};
+use crate::child::{FreezeStatus, Freezer, Tree};
+use crate::clock::BootInstant;
+use crate::keeper::shared::SharedState;
+use crate::keeper::{Deadlines, NAME};
+use crate::sys;
+
+/// The mode of a claim file while its run is not paused.
+const RUNNING_MODE: u32 = 0o600;
+
+/// The keeper's state under `--on-lost pause`.
+pub(in crate::keeper) struct PauseDriver {
+    rule: PauseRule,
+    freezer: Freezer,
+    shared: SharedState,
+    claim_files: Vec<RawFd>,
+    /// The pause is complete, and has been reported.
+    is_paused: bool,
+}
+
+impl PauseDriver {
+    pub(in crate::keeper) fn new(spec: &PauseSpec, shared: SharedState) -> Self {
+        Self {
+            rule: PauseRule::new(spec.at_most),
+            freezer: Freezer::default(),
+            shared,
+            claim_files: spec.gates.clone(),
+            is_paused: false,
+        }
+    }
+
+    /// What is due now.
+    pub(in crate::keeper) fn next_step(&mut self, deadlines: Deadlines) -> PauseStep {
+        self.rule.next(deadlines, BootInstant::now())
+    }
+
+    /// When to call [`Self::next_step`] again, unless the deadlines change first.
+    pub(in crate::keeper) fn next_at(&self, deadlines: Deadlines) -> BootInstant {
+        self.rule.next_at(deadlines)
+    }
+
+    /// Carries out [`PauseStep::Stop`] for a pause that was due at `since`. Returns what rlock must be told.
+    pub(in crate::keeper) fn stop(
+        &mut self,
+        tree: &Tree,
+        since: BootInstant,
+        kill_at: BootInstant,
+    ) -> Option<PauseEvent> {
+        let began = BootInstant::now();
+        let was_paused = self.is_paused;
+        let deadline = (began < kill_at && !was_paused).then_some(kill_at);
+        let status = self.freeze(tree, deadline);
+        let may_succeed = self.rule.saw(&status, began, BootInstant::now());
+        if may_succeed {
+            return (self.is_paused && !was_paused).then_some(PauseEvent::Paused(since.since_boot()));
+        }
+        // The kill waits for the next step, which reads the deadlines again: after a renewal, running is no fault.
+        self.shared.set_paused(false);
+        match status {
+            FreezeStatus::Moving(Some(blocker)) | FreezeStatus::Unfit(blocker) => Some(PauseEvent::Failed(blocker)),
+            FreezeStatus::Moving(None) | FreezeStatus::Halted => None,
+        }
+    }
+
+    fn freeze(&mut self, tree: &Tree, deadline: Option<BootInstant>) -> FreezeStatus {
+        let status = self.freezer.stop(tree, NAME, deadline);
+        if status != FreezeStatus::Halted || self.is_paused {
+            return status;
+        }
+        // Each thread must be scheduled once to be pinned, which rlock need not wait for.
+        self.shared.set_paused(true);
+        if let Some(blocker) = self.freezer.pin() {
+            return FreezeStatus::Unfit(blocker);
+        }
+        self.is_paused = true;
+        self.mark_claim_files(PAUSED_MODE);
+        status
+    }
+
+    /// Continues whatever was stopped. Returns what rlock must be told.
+    pub(in crate::keeper) fn resume(&mut self, tree: &Tree) -> Option<PauseEvent> {
+        self.shared.set_paused(false);
+        self.freezer.resume(tree);
+        if !self.is_paused {
+            return None;
+        }
+        self.is_paused = false;
+        self.mark_claim_files(RUNNING_MODE);
+        Some(PauseEvent::Resumed(BootInstant::now().since_boot()))
+    }
+
+    /// See [`Freezer::reap`].
+    pub(in crate::keeper) fn reap(&mut self, tree: &Tree) {
+        self.freezer.reap(tree);
+    }
+
+    fn mark_claim_files(&self, mode: u32) {
+        for fd in &self.claim_files {
+            // Only `inspect` and `force-release` depend on the mark.
+            let _ = sys::fs::chmod_raw(*fd, mode);
+        }
+    }
+}
