@@ -24,7 +24,7 @@ pub use crate::compat::in_child::*;
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
 
 /// How many characters of PATH an error shows.
-const MOST_SHOWN: usize = 120;
+const MAX_PATH_SHOWN: usize = 120;
 
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// Looks up the first word as execvp(3) would. The arguments are passed on verbatim.
+    /// Looks up the first argument as execvp(3) would. The others are passed on verbatim.
     pub fn find(argv: Vec<OsString>) -> Result<Self, Error> {
         let name = argv.first().map(OsString::as_os_str).unwrap_or_default();
         let path = find_in(name, &env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into()))?;
@@ -88,13 +88,13 @@ impl Program {
 
 fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
     let shown = name.display();
-    // The user may have quoted a whole command line as one word.
+    // The user may have quoted a whole command line as one argument.
     let hint = if name.as_bytes().contains(&b' ') { "; to run a shell command, put -c before it" } else { "" };
     if name.as_bytes().contains(&b'/') {
         let file = PathBuf::from(name);
-        return match inspect(&file) {
+        return match check_candidate(&file) {
             Candidate::Program => Ok(file),
-            Candidate::Nothing => {
+            Candidate::Missing => {
                 Err(ExitKind::NotFound.error(format!("`{shown}` does not exist; check the path of the command{hint}")))
             }
             Candidate::Unusable(why) => Err(ExitKind::CannotRun.error(format!("`{shown}` cannot be run: {why}"))),
@@ -105,15 +105,15 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
         // An empty entry is the working directory.
         let directory = if directory.is_empty() { Path::new(".") } else { Path::new(OsStr::from_bytes(directory)) };
         let file = directory.join(name);
-        match inspect(&file) {
+        match check_candidate(&file) {
             Candidate::Program => return Ok(file),
-            Candidate::Nothing => {}
+            Candidate::Missing => {}
             Candidate::Unusable(why) => unusable = unusable.or(Some((file, why))),
         }
     }
     let mut chars: Vec<char> = path.to_string_lossy().chars().collect();
-    if chars.len() > MOST_SHOWN {
-        chars.splice(MOST_SHOWN / 2..chars.len() - MOST_SHOWN / 2, ['…']);
+    if chars.len() > MAX_PATH_SHOWN {
+        chars.splice(MAX_PATH_SHOWN / 2..chars.len() - MAX_PATH_SHOWN / 2, ['…']);
     }
     let searched = String::from_iter(chars);
     Err(match unusable {
@@ -126,10 +126,10 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
 enum Candidate {
     Program,
     Unusable(String),
-    Nothing,
+    Missing,
 }
 
-fn inspect(file: &Path) -> Candidate {
+fn check_candidate(file: &Path) -> Candidate {
     match fs::metadata(file) {
         Ok(meta) if meta.is_dir() => Candidate::Unusable("it is a directory".into()),
         Ok(_) => match faccessat(AT_FDCWD, file, AccessFlags::X_OK, AtFlags::AT_EACCESS) {
@@ -137,7 +137,7 @@ fn inspect(file: &Path) -> Candidate {
             Err(_) => Candidate::Unusable("it is not executable (see chmod +x, and mount options)".into()),
         },
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Candidate::Unusable(error.to_string()),
-        Err(_) => Candidate::Nothing,
+        Err(_) => Candidate::Missing,
     }
 }
 
@@ -165,22 +165,22 @@ mod tests {
         file(&b.join("both"), 0o755);
         symlink("/proc/no/such/file", a.join("dangling")).unwrap();
         let path: OsString = format!("/proc/no/such:{}::{}", a.display(), b.display()).into();
-        let look = |name: &str| find_in(name.as_ref(), &path);
+        let find = |name: &str| find_in(name.as_ref(), &path);
 
-        assert_eq!(look("later"), Ok(b.join("later")), "a file that cannot be run is skipped");
-        assert_eq!(look("both"), Ok(b.join("both")), "so is a directory");
+        assert_eq!(find("later"), Ok(b.join("later")), "a file that cannot be run is skipped");
+        assert_eq!(find("both"), Ok(b.join("both")), "so is a directory");
         assert!(
-            look("plain")
+            find("plain")
                 .is_err_and(|error| error.code == ExitKind::CannotRun && error.to_string().contains("not executable"))
         );
         assert!(
-            look("missing").is_err_and(
+            find("missing").is_err_and(
                 |error| error.code == ExitKind::NotFound && error.to_string().contains(path.to_str().unwrap())
             )
         );
-        assert_eq!(look("dangling").unwrap_err().code, ExitKind::NotFound);
-        assert_eq!(look("").unwrap_err().code, ExitKind::NotFound);
-        let line = look("echo hi").unwrap_err().to_string();
+        assert_eq!(find("dangling").unwrap_err().code, ExitKind::NotFound);
+        assert_eq!(find("").unwrap_err().code, ExitKind::NotFound);
+        let line = find("echo hi").unwrap_err().to_string();
         assert!(line.contains("put -c before it"), "{line}");
         let line =
             find_in("missing".as_ref(), "/proc/no/such/directory:".repeat(100).as_ref()).unwrap_err().to_string();
@@ -195,16 +195,16 @@ mod tests {
         let script = dir.path().join("script");
         file(&plain, 0o644);
         file(&script, 0o700);
-        let look = |path: &Path| find_in(path.as_os_str(), "".as_ref());
-        assert_eq!(look(&script), Ok(script.clone()));
-        assert_eq!(look(&plain).unwrap_err().code.number(), 126);
-        assert_eq!(look(dir.path()).unwrap_err().code.number(), 126);
-        assert_eq!(look(&script.join("below")).unwrap_err().code.number(), 127);
-        assert_eq!(look(&dir.path().join("none")).unwrap_err().code.number(), 127);
+        let find = |path: &Path| find_in(path.as_os_str(), "".as_ref());
+        assert_eq!(find(&script), Ok(script.clone()));
+        assert_eq!(find(&plain).unwrap_err().code.number(), 126);
+        assert_eq!(find(dir.path()).unwrap_err().code.number(), 126);
+        assert_eq!(find(&script.join("below")).unwrap_err().code.number(), 127);
+        assert_eq!(find(&dir.path().join("none")).unwrap_err().code.number(), 127);
     }
 
     #[test]
-    fn the_shell_gets_its_text_as_one_word() {
+    fn the_shell_gets_its_text_as_one_argument() {
         let program = Program::shell("echo 'a b'; exit 3".into()).unwrap();
         assert_eq!(program.argv(), ["/bin/sh", "-c", "echo 'a b'; exit 3"]);
         assert_eq!(program.name(), "sh");

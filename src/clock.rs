@@ -42,18 +42,18 @@ impl BootInstant {
         self.since(Self::now())
     }
 
-    /// The instant `by` before this one, saturating at boot.
+    /// The instant `time` before this one, saturating at boot.
     #[must_use]
-    pub const fn before(self, by: Duration) -> Self {
-        Self(self.0.saturating_sub(by))
+    pub const fn before(self, time: Duration) -> Self {
+        Self(self.0.saturating_sub(time))
     }
 }
 
 impl Add<Duration> for BootInstant {
     type Output = Self;
 
-    fn add(self, by: Duration) -> Self {
-        Self(self.0.saturating_add(by))
+    fn add(self, time: Duration) -> Self {
+        Self(self.0.saturating_add(time))
     }
 }
 

@@ -1,11 +1,11 @@
 //! The keeper: the process between rlock and the command that kills the command's tree when rlock cannot.
 //!
 //! The keeper is forked before any thread or connection exists, and is the command's parent. rlock publishes the
-//! lease's two instants in one word of shared memory: a queue could fill with stale ones while the keeper is stopped.
+//! two [`Deadlines`] in one word of shared memory: a queue could fill with stale ones while the keeper is stopped.
 //! All other messages use a socket pair. The keeper acts slightly later than rlock would, or at once if the socket
 //! closes, which means that rlock has died.
 //!
-//! This file is rlock's side; `keeper/serve.rs` is the keeper's.
+//! This file is rlock's side; `keeper/process.rs` is the keeper's.
 
 mod pause;
 mod process;
@@ -50,7 +50,7 @@ pub struct Deadlines {
 pub const NAME: &CStr = proc::KEEPER_NAME;
 
 /// How long a new keeper may take to become ready.
-const READY_WITHIN: Duration = Duration::from_secs(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The keeper's configuration, fixed at the fork.
 #[derive(Clone, Debug)]
@@ -86,7 +86,7 @@ pub enum KeeperEvent {
     },
     /// The command could not be started. See [`Program::not_started`].
     NotStarted {
-        /// The cause. ETIME means that the first instant had already passed.
+        /// The cause. ETIME means that the first deadline had already passed.
         errno: i32,
     },
     /// The first process was stopped.
@@ -98,17 +98,17 @@ pub enum KeeperEvent {
     Continued,
     /// The first process exited or was killed.
     Ended(ChildStatus),
-    /// The first instant passed: the keeper has sent the first signal to the whole tree.
+    /// The first deadline passed: the keeper has sent the first signal to the whole tree.
     Signalled {
         /// The processes that the keeper is not permitted to signal.
         left: Vec<Survivor>,
     },
-    /// The second instant passed: the keeper has killed the whole tree.
+    /// The second deadline passed: the keeper has killed the whole tree.
     Killed {
         /// Up to 16 survivors. The event is repeated when they change.
         left: Vec<Survivor>,
     },
-    /// News of `--on-lost pause`.
+    /// The tree was paused or resumed, or cannot be paused.
     Pause(PauseEvent),
     /// The keeper has died. This is the last event; rlock must now kill [`Keeper::tree`] itself.
     Gone,
@@ -127,8 +127,8 @@ pub struct Keeper {
     pid: Pid,
     socket: OwnedFd,
     /// A pipe that closes when the keeper dies and then resumes us if we are stopped: only we can still kill the tree.
-    _lifeline: OwnedFd,
-    slot: SharedState,
+    _liveness_pipe: OwnedFd,
+    shared: SharedState,
     first: Option<Pid>,
     /// The first process is dead.
     has_ended: bool,
@@ -144,22 +144,22 @@ impl Keeper {
     /// [`crate::signal::Signals::block_all`] and [`sys::take_fd`], before any other thread or any connection exists.
     pub fn fork(spec: Spec) -> Result<Self, Error> {
         check_proc()?;
-        sys::reaper::become_subreaper().map_err(failed)?;
-        let (ours, theirs) = sys::socket::message_pair().map_err(failed)?;
-        let (our_pipe, their_pipe) = sys::spawn::pipe(OFlag::O_CLOEXEC).map_err(failed)?;
-        let slot = SharedState::new().map_err(failed)?;
+        sys::reaper::become_subreaper().map_err(cannot_start)?;
+        let (ours, theirs) = sys::socket::message_pair().map_err(cannot_start)?;
+        let (our_pipe, their_pipe) = sys::spawn::pipe(OFlag::O_CLOEXEC).map_err(cannot_start)?;
+        let shared = SharedState::new().map_err(cannot_start)?;
         let unrelated_children = if sys::has_live_children() { proc::children_of(getpid()) } else { Vec::new() };
-        let Some(pid) = sys::fork().map_err(failed)? else {
+        let Some(pid) = sys::fork().map_err(cannot_start)? else {
             drop((ours, our_pipe));
-            process::serve(spec, theirs, their_pipe, slot);
+            process::run(spec, theirs, their_pipe, shared);
         };
         drop((theirs, their_pipe));
-        sys::sigcont_on_hangup(our_pipe.as_fd()).map_err(failed)?;
+        sys::sigcont_on_hangup(our_pipe.as_fd()).map_err(cannot_start)?;
         Ok(Self {
             pid,
             socket: ours,
-            _lifeline: our_pipe,
-            slot,
+            _liveness_pipe: our_pipe,
+            shared,
             first: None,
             has_ended: false,
             unrelated_children: Mutex::new(unrelated_children),
@@ -171,38 +171,38 @@ impl Keeper {
     /// Waits until the keeper is ready. Call it before any other method.
     pub fn wait_ready(&self) -> Result<(), Error> {
         let mut fds = [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)];
-        let by = BootInstant::now() + READY_WITHIN;
-        while poll(&mut fds, PollTimeout::from(100_u8)).map_err(failed)? == 0 {
+        let deadline = BootInstant::now() + READY_TIMEOUT;
+        while poll(&mut fds, PollTimeout::from(100_u8)).map_err(cannot_start)? == 0 {
             // Nothing else would wake a keeper that was stopped this early.
             self.resume();
-            if by.left().is_zero() {
-                return Err(failed(io::ErrorKind::TimedOut));
+            if deadline.left().is_zero() {
+                return Err(cannot_start(io::ErrorKind::TimedOut));
             }
         }
         match receive::<Result<(), i32>>(&self.socket) {
-            Incoming::Message(ready) => ready.map_err(|errno| failed(io::Error::from_raw_os_error(errno))),
-            Incoming::Nothing | Incoming::End => Err(failed(io::Error::other("it was killed"))),
+            Incoming::Message(ready) => ready.map_err(|errno| cannot_start(io::Error::from_raw_os_error(errno))),
+            Incoming::Nothing | Incoming::End => Err(cannot_start(io::Error::other("it was killed"))),
         }
     }
 
     /// Asks the keeper to start the command; [`KeeperEvent::Started`] or [`KeeperEvent::NotStarted`] follows. After
     /// `BrokenPipe` or `ConnectionReset` the keeper is dead and there are no more events.
     pub fn spawn(&mut self, environment: Environment) -> io::Result<()> {
-        let sent = transmit(&self.socket, &Instruction::Spawn(environment));
+        let sent = send(&self.socket, &Instruction::Spawn(environment));
         self.is_starting = sent.is_ok();
         self.is_gone |= sent.as_ref().is_err_and(|error| matches!(error.kind(), BrokenPipe | ConnectionReset));
         sent
     }
 
-    /// Sets or clears the instants, and the end of the lease: if rlock dies, a keeper that cannot kill the whole tree
+    /// Sets or clears the deadlines, and the end of the lease: if rlock dies, a keeper that cannot kill the whole tree
     /// stays until then. Never blocks, and the latest values win however long the keeper was stopped. Once rlock has
     /// sent the first signal itself, `signal_at` must be `None`.
-    pub fn set_instants(&self, instants: Option<Deadlines>, ends_at: Option<BootInstant>) {
-        self.slot.set_end(ends_at);
-        // Without a command there is nothing to wake the keeper for: it reads the slot before it starts one.
+    pub fn set_instants(&self, deadlines: Option<Deadlines>, ends_at: Option<BootInstant>) {
+        self.shared.set_lease_end(ends_at);
+        // Without a command there is nothing to wake the keeper for: it reads the deadlines before it starts one.
         let is_idle = !self.is_starting && self.first.is_none();
-        if self.slot.set(instants) && (is_idle || transmit(&self.socket, &Instruction::Reload).is_err()) {
-            self.slot.clear_pending();
+        if self.shared.set_deadlines(deadlines) && (is_idle || send(&self.socket, &Instruction::Reload).is_err()) {
+            self.shared.clear_reload_pending();
         }
     }
 
@@ -245,14 +245,14 @@ impl Keeper {
     /// still running; its other processes live on.
     pub fn done(self) -> Pid {
         // Fails only if the keeper is dead.
-        let _ = transmit(&self.socket, &Instruction::Done);
+        let _ = send(&self.socket, &Instruction::Done);
         self.resume();
         self.pid
     }
 
     /// Whether the keeper has paused the whole tree. Unlike an event, the answer cannot be stale.
     pub fn has_paused(&self) -> bool {
-        self.slot.is_paused()
+        self.shared.is_paused()
     }
 
     /// Whether the keeper is known to be dead.
@@ -268,20 +268,20 @@ impl Keeper {
     /// Tells the keeper whether rlock has stopped itself along with the command. If so, it resumes rlock along with it.
     /// Set it before checking that the command is stopped, so that the keeper sees it after any later SIGCONT.
     pub(crate) fn set_suspended(&self, is_suspended: bool) {
-        self.slot.set_suspended(is_suspended);
+        self.shared.set_suspended(is_suspended);
     }
 
     /// The command's tree: the descendants of the keeper, which rlock inherits if the keeper dies, possibly in the
     /// middle of a kill. While the command is starting, the tree includes the keeper: a stopped keeper would start the
     /// command later.
     pub fn tree(&self) -> Tree {
-        let tree = self.own_children().without(&self.note_unrelated_children());
+        let tree = self.own_children().without(&self.update_unrelated_children());
         if self.is_gone || self.is_starting { tree } else { tree.through(self.pid) }
     }
 
     /// The number of live processes in the command's tree.
     pub fn count(&self) -> usize {
-        if self.slot.is_empty() {
+        if self.shared.is_empty() {
             return 0;
         }
         self.tree().count(self.first.filter(|_| self.has_ended && !self.is_gone))
@@ -297,11 +297,11 @@ impl Keeper {
         let reaped = self.own_children().reap();
         let unrelated = self.unrelated_children.get_mut().unwrap_or_else(PoisonError::into_inner);
         unrelated.retain(|child| !reaped.contains(child));
-        self.note_unrelated_children();
+        self.update_unrelated_children();
     }
 
     /// While the keeper lives, the command's orphans are its children, so any other child of ours is unrelated.
-    fn note_unrelated_children(&self) -> Vec<Pid> {
+    fn update_unrelated_children(&self) -> Vec<Pid> {
         let mut unrelated = self.unrelated_children.lock().unwrap_or_else(PoisonError::into_inner);
         let children = proc::children_of(getpid());
         // The check comes after the list: a keeper that is alive now has left nothing in it.
@@ -332,7 +332,7 @@ pub fn reap_exited(pid: Pid) -> bool {
     is_gone
 }
 
-fn failed(error: impl Into<io::Error>) -> Error {
+fn cannot_start(error: impl Into<io::Error>) -> Error {
     ExitKind::Os
         .error(format!("cannot start the process that guards the command: {} (see ulimit -u, -n and -i)", error.into()))
 }
@@ -370,7 +370,7 @@ fn receive<T: DeserializeOwned>(socket: &OwnedFd) -> Incoming<T> {
     }
 }
 
-fn transmit<T: Serialize>(socket: &OwnedFd, message: &T) -> io::Result<()> {
+fn send<T: Serialize>(socket: &OwnedFd, message: &T) -> io::Result<()> {
     let text = serde_json::to_vec(message)?;
     sys::socket::send_message(socket, &text)?;
     Ok(())

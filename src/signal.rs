@@ -42,11 +42,11 @@ impl Received {
     /// Whether the terminal sent it, in which case the whole process group already has it. The exception is a session
     /// leader's HUP and the CONT that follows, which only the leader gets.
     pub fn is_from_terminal(&self) -> bool {
-        let to_leader = || getsid(None) == Ok(getpid());
+        let is_session_leader = || getsid(None) == Ok(getpid());
         self.code == FROM_KERNEL
             && match self.signal {
                 libc::SIGINT | libc::SIGQUIT | libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU | libc::SIGWINCH => true,
-                libc::SIGHUP | libc::SIGCONT => !to_leader(),
+                libc::SIGHUP | libc::SIGCONT => !is_session_leader(),
                 _ => false,
             }
     }
@@ -70,10 +70,10 @@ impl Signals {
         let ignored = sys::ignored_at_entry();
         let blocked = !(ignored & !sys::bit(libc::SIGCHLD)) & !sys::bit(libc::SIGPIPE);
         let set = sys::signal_set(blocked);
-        let mask = SigSet::thread_get_mask().map_err(|error| failed("read the signal mask", error))?;
-        sys::set_disposition(libc::SIGCHLD, false).map_err(|error| failed("turn SIGCHLD on", error))?;
-        set.thread_block().map_err(|error| failed("block signals", error))?;
-        let reader = SignalReader::new(&set).map_err(|error| failed("open a descriptor for signals", error))?;
+        let mask = SigSet::thread_get_mask().map_err(|error| cannot("read the signal mask", error))?;
+        sys::set_disposition(libc::SIGCHLD, false).map_err(|error| cannot("turn SIGCHLD on", error))?;
+        set.thread_block().map_err(|error| cannot("block signals", error))?;
+        let reader = SignalReader::new(&set).map_err(|error| cannot("open a descriptor for signals", error))?;
         Ok(Self { reader, blocked, at_entry: AtEntry { mask, ignored } })
     }
 
@@ -89,10 +89,10 @@ impl Signals {
     pub fn lend(&self, work: impl FnOnce(Arc<RawSignalReader>)) {
         let urgent = (1..=sys::LAST_SIGNAL).filter(|signal| is_deadly(*signal) || *signal == libc::SIGTSTP);
         // Cannot fail on an open descriptor.
-        let show = |bits: u64| _ = self.reader.set_signals(&sys::signal_set(bits & self.blocked));
-        show(urgent.map(sys::bit).sum());
+        let select = |bits: u64| _ = self.reader.set_signals(&sys::signal_set(bits & self.blocked));
+        select(urgent.map(sys::bit).sum());
         work(self.reader.raw());
-        show(u64::MAX);
+        select(u64::MAX);
     }
 
     /// The signal state that rlock started with.
@@ -115,7 +115,7 @@ fn initialise_threads() {
     }
 }
 
-fn failed(what: &str, error: impl Into<io::Error>) -> Error {
+fn cannot(what: &str, error: impl Into<io::Error>) -> Error {
     ExitKind::Os.error(format!("cannot {what}: {}", error.into()))
 }
 
@@ -162,8 +162,8 @@ pub fn is_deadly(signal: i32) -> bool {
 pub fn die_of(signal: i32) {
     // If any of these calls fails, the imitation is merely less exact.
     let _ = sys::process::forbid_core_dumps();
-    if let Ok((_, most)) = getrlimit(Resource::RLIMIT_CORE) {
-        let _ = setrlimit(Resource::RLIMIT_CORE, 0, most);
+    if let Ok((_, hard_limit)) = getrlimit(Resource::RLIMIT_CORE) {
+        let _ = setrlimit(Resource::RLIMIT_CORE, 0, hard_limit);
     }
     // Fails for SIGKILL, which only needs to be sent.
     let _ = sys::set_disposition(signal, false);

@@ -21,23 +21,23 @@ use crate::sys::proc::{
     Stat, all_by_parent, children_of, children_of_first_thread, has_children_files, is_exiting, listed_children,
 };
 
-/// The pause between two scans of a dying tree.
-const PAUSE: Duration = Duration::from_millis(1);
+/// The gap between two scans of a dying tree.
+const SCAN_GAP: Duration = Duration::from_millis(1);
 /// A tree of up to this many processes is small enough to check one by one.
-const FEW: usize = 32;
+const SMALL_TREE: usize = 32;
 /// How long a large tree is left to die, per process and thread: twice what the kernel needs (9,000 threads in 1,000
 /// processes took 100 ms).
-const DYING: Duration = Duration::from_micros(25);
+const EXIT_TIME_PER_TASK: Duration = Duration::from_micros(25);
 /// How many processes of a large tree are checked to estimate whether it has died.
-const SAMPLE: usize = 16;
+const SAMPLE_SIZE: usize = 16;
 /// How often one scan lists the root's children, to catch processes that were orphaned meanwhile.
-const MOST_PASSES: u32 = 4;
+const MAX_PASSES: u32 = 4;
 /// How many zombies are found with `waitid` before switching to a list of all children.
-const MOST_BY_WAITID: usize = 4;
+const MAX_BY_WAITID: usize = 4;
 /// How many bulk kills in a row may fail to shrink the tree.
-const MOST_IN_VAIN: u32 = 4;
+const MAX_FUTILE_ROUNDS: u32 = 4;
 /// How many scans may be spent on confirming that a tree is empty.
-const MOST_SCANS: u32 = 50;
+const MAX_SCANS: u32 = 50;
 
 /// A process that could not be stopped, for messages and the report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,51 +127,51 @@ impl Tree {
     /// Sends `signal` to every process once, then SIGCONT so that stopped ones can handle it. Returns the processes
     /// that we may not signal.
     pub fn signal(&self, signal: i32) -> Vec<Survivor> {
-        let mut left = Vec::new();
+        let mut survivors = Vec::new();
         // List them all first: a parent that dies of the signal would hide its children.
         let members = self.members();
         let listed = self.listed(members.iter().copied());
         for pid in members {
             match listed.send(pid, signal) {
-                Some(SurvivalReason::NotPermitted) => left.push(Survivor::of(pid, SurvivalReason::NotPermitted)),
+                Some(SurvivalReason::NotPermitted) => survivors.push(Survivor::of(pid, SurvivalReason::NotPermitted)),
                 // The process may have exited meanwhile.
                 Some(SurvivalReason::NotDead) => _ = listed.send(pid, libc::SIGCONT),
                 None => {}
             }
         }
-        left
+        survivors
     }
 
     /// The number of live processes; 0 only if the tree is certainly empty. If `dead`, a known zombie, is the only
     /// zombie, one scan is enough.
     pub fn count(&self, dead: Option<Pid>) -> usize {
         let mut history = ScanHistory { dead: dead.map(|dead| HashSet::from([dead])), ..ScanHistory::default() };
-        for _ in 0..MOST_SCANS {
-            let left = self.send_all(0, &mut history);
-            if history.is_complete || !left.is_empty() {
-                return left.len();
+        for _ in 0..MAX_SCANS {
+            let survivors = self.send_all(0, &mut history);
+            if history.is_complete || !survivors.is_empty() {
+                return survivors.len();
             }
         }
         // Processes fork and exit faster than we can scan.
         1
     }
 
-    /// Sends KILL repeatedly until only processes that we may not signal remain, or until `until`. Scans at least once.
+    /// Sends KILL repeatedly until only processes that we may not signal remain, or until the `deadline`. Scans at least once.
     /// Returns the survivors.
-    pub fn kill(&self, until: BootInstant) -> Vec<Survivor> {
-        self.kill_in_bulk(until);
+    pub fn kill(&self, deadline: BootInstant) -> Vec<Survivor> {
+        self.kill_in_bulk(deadline);
         let mut history = ScanHistory::default();
         loop {
             let began = BootInstant::now();
-            let left = self.send_all(libc::SIGKILL, &mut history);
+            let survivors = self.send_all(libc::SIGKILL, &mut history);
             self.reap();
-            let is_done = history.is_complete && left.iter().all(|(_, why)| *why == SurvivalReason::NotPermitted);
-            if is_done || BootInstant::now() >= until {
-                return left.into_iter().map(|(pid, why)| Survivor::of(pid, why)).collect();
+            let is_done = history.is_complete && survivors.iter().all(|(_, why)| *why == SurvivalReason::NotPermitted);
+            if is_done || BootInstant::now() >= deadline {
+                return survivors.into_iter().map(|(pid, why)| Survivor::of(pid, why)).collect();
             }
             // Dying takes CPU time: yield for at least as long as the scan took.
             if history.is_settled {
-                thread::sleep(PAUSE.max(BootInstant::now().since(began)));
+                thread::sleep(SCAN_GAP.max(BootInstant::now().since(began)));
             }
         }
     }
@@ -179,24 +179,24 @@ impl Tree {
     /// Kills a large tree and lets it die undisturbed: reading /proc for thousands of dying processes takes the locks
     /// and CPU time that they need (1,000 processes of 9 threads died in 850 ms, or 150 ms undisturbed). Returns once
     /// the tree is small or stops shrinking.
-    fn kill_in_bulk(&self, until: BootInstant) {
-        let mut least = usize::MAX;
-        let mut in_vain = 0;
-        while in_vain < MOST_IN_VAIN {
-            let signalled = self.quick_kill();
+    fn kill_in_bulk(&self, deadline: BootInstant) {
+        let mut smallest = usize::MAX;
+        let mut futile_rounds = 0;
+        while futile_rounds < MAX_FUTILE_ROUNDS {
+            let signalled = self.kill_quickly();
             self.reap();
-            if signalled.len() <= FEW || BootInstant::now() >= until {
+            if signalled.len() <= SMALL_TREE || BootInstant::now() >= deadline {
                 return;
             }
-            in_vain = if signalled.len() < least { 0 } else { in_vain + 1 };
-            least = least.min(signalled.len());
-            let_die(&signalled, until);
+            futile_rounds = if signalled.len() < smallest { 0 } else { futile_rounds + 1 };
+            smallest = smallest.min(signalled.len());
+            wait_for_exits(&signalled, deadline);
         }
     }
 
     /// Sends `signal` to the whole tree and returns the live processes.
     fn send_all(&self, signal: i32, history: &mut ScanHistory) -> Vec<(Pid, SurvivalReason)> {
-        let mut left = Vec::new();
+        let mut survivors = Vec::new();
         let mut dead = HashSet::new();
         let mut is_steady = true;
         // Signal them all before reading any state: reading takes the CPU time that they need to die, and a short-lived
@@ -205,18 +205,19 @@ impl Tree {
         for (pid, sent) in found {
             match sent {
                 _ if is_dead(pid) => drop(dead.insert(pid)),
-                Some(why) => left.push((pid, why)),
+                Some(why) => survivors.push((pid, why)),
                 None => is_steady = false,
             }
         }
         // A process that forks and exits during a scan can hide its child, but not if it was already dead in the
         // previous scan. A list of children is also unreliable if one of them was reaped while we read it.
-        history.is_complete = is_steady && is_listed && history.dead.as_ref().is_some_and(|were| dead.is_subset(were));
+        history.is_complete =
+            is_steady && is_listed && history.dead.as_ref().is_some_and(|before| dead.is_subset(before));
         history.dead = Some(dead);
-        let alive = left.iter().map(|(pid, _)| *pid).collect();
+        let alive = survivors.iter().map(|(pid, _)| *pid).collect();
         history.is_settled = is_steady && history.alive.is_superset(&alive);
         history.alive = alive;
-        left
+        survivors
     }
 
     /// Whether [`Tree::reap`] may find a zombie, assuming that we are the root.
@@ -233,7 +234,7 @@ impl Tree {
         while let Ok(Some((pid, _))) = sys::wait_child(None, WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
             // waitid would return a kept child each time and hide the rest. It also walks all children on each call:
             // with 1,000 that took 0.8 ms, under locks that they needed to die.
-            if self.kept.contains(&pid) || reaped.len() == MOST_BY_WAITID {
+            if self.kept.contains(&pid) || reaped.len() == MAX_BY_WAITID {
                 let others = children_of(self.root).into_iter().filter(|child| !self.kept.contains(child));
                 reaped.extend(others.filter_map(reap_one));
                 break;
@@ -246,16 +247,16 @@ impl Tree {
     /// [`Tree::walk`] over the children of all threads.
     fn scan(&self, signal: i32) -> (Vec<Signalled>, bool) {
         // A caller that only probes will scan again if it misses a process.
-        self.walk(signal, listed_children, if signal == 0 { 1 } else { MOST_PASSES })
+        self.walk(signal, listed_children, if signal == 0 { 1 } else { MAX_PASSES })
     }
 
     /// Kills and returns the processes that are cheap to find: the children of main threads, which is nearly all. Lists
     /// them first, because walking a dying tree takes four times as long. Runs at raised priority: 1,000 processes of 9
     /// threads, waking up to die, preempted the sender so often that the last signal went out after 70 to 150 ms.
-    fn quick_kill(&self) -> Vec<Pid> {
+    fn kill_quickly(&self) -> Vec<Pid> {
         // Without the privilege, our latency depends on the load.
         let _ = sys::raise_priority();
-        let (found, _) = self.walk(0, children_of_first_thread, MOST_PASSES);
+        let (found, _) = self.walk(0, children_of_first_thread, MAX_PASSES);
         let found: Vec<_> = found.into_iter().map(|(pid, _)| pid).collect();
         let listed = self.listed(found.iter().copied());
         for pid in &found {
@@ -311,17 +312,17 @@ impl Tree {
         TreeListing::of(members.into_iter().chain(self.through).chain([self.root]))
     }
 
-    /// A quick count of processes and threads: the kernel's workload if the tree is killed. Returns `most` if there are
-    /// more, or if a tree of more than a few has not been counted by `until`.
-    pub fn tasks(&self, most: usize, until: BootInstant) -> usize {
+    /// A quick count of processes and threads: the kernel's workload if the tree is killed. Returns `limit` if there are
+    /// more, or if a tree of more than a few has not been counted by the `deadline`.
+    pub fn tasks(&self, limit: usize, deadline: BootInstant) -> usize {
         let mut listed = self.listed([]);
         let mut tasks = 0;
         let mut parents: VecDeque<_> = self.roots().collect();
         let list = if has_children_files() { children_of_first_thread } else { |pid| Ok(children_of(pid)) };
         while let Some(parent) = parents.pop_front() {
             for pid in list(parent).unwrap_or_default() {
-                if tasks >= most || tasks > FEW && BootInstant::now() >= until {
-                    return most;
+                if tasks >= limit || tasks > SMALL_TREE && BootInstant::now() >= deadline {
+                    return limit;
                 }
                 if !self.except.contains(&pid) && listed.add(pid) {
                     tasks += Stat::of(pid).map_or(0, |stat| stat.threads as usize);
@@ -343,15 +344,16 @@ impl Survivor {
     }
 }
 
-/// Waits until a sample of the killed processes is dead, at most as long as all of them should need, or until `until`.
-fn let_die(signalled: &[Pid], until: BootInstant) {
-    let sample: Vec<Pid> = signalled.iter().step_by(signalled.len().div_ceil(SAMPLE)).copied().collect();
+/// Waits until a sample of the killed processes is dead, at most as long as all of them should need, or until the `deadline`.
+fn wait_for_exits(signalled: &[Pid], deadline: BootInstant) {
+    let sample: Vec<Pid> = signalled.iter().step_by(signalled.len().div_ceil(SAMPLE_SIZE)).copied().collect();
     let alive = || sample.iter().filter_map(|pid| Stat::of(*pid)).filter(|stat| !stat.is_dead());
     let threads: u32 = alive().map(|stat| stat.threads).sum();
-    let each = u32::try_from(signalled.len() / sample.len()).unwrap_or(u32::MAX);
-    let by = until.min(BootInstant::now() + DYING.saturating_mul(threads.saturating_mul(each)));
-    while BootInstant::now() < by && alive().next().is_some() {
-        thread::sleep(PAUSE);
+    let weight = u32::try_from(signalled.len() / sample.len()).unwrap_or(u32::MAX);
+    let wait_until =
+        deadline.min(BootInstant::now() + EXIT_TIME_PER_TASK.saturating_mul(threads.saturating_mul(weight)));
+    while BootInstant::now() < wait_until && alive().next().is_some() {
+        thread::sleep(SCAN_GAP);
     }
 }
 

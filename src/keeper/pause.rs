@@ -15,7 +15,7 @@ pub(super) use self::driver::PauseDriver;
 pub use self::rule::{PauseRule, PauseStep};
 use crate::child::PauseBlocker;
 
-/// The mode of a gate while its run is paused; otherwise it is 0600.
+/// The mode of a claim file while its run is paused; otherwise it is 0600.
 pub const PAUSED_MODE: u32 = 0o700;
 
 /// The keeper's configuration for pausing.
@@ -23,11 +23,11 @@ pub const PAUSED_MODE: u32 = 0o700;
 pub struct PauseSpec {
     /// `--pause-at-most`.
     pub at_most: Duration,
-    /// The files that get [`PAUSED_MODE`], for `inspect`: rlock itself may be stopped.
+    /// The claim files, which get [`PAUSED_MODE`], for `inspect`: rlock itself may be stopped.
     pub gates: Vec<RawFd>,
 }
 
-/// News of a pause. Instants are times since boot, because rlock may read them much later.
+/// A change in a pause. Instants are times since boot, because rlock may read them much later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PauseEvent {
     /// The whole tree has stopped, as was due at this instant.

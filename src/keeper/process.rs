@@ -14,9 +14,7 @@ use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, getpid, getppid};
 
 use super::pause::PauseDriver;
-use super::{
-    Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, SharedState, Spec, receive, transmit,
-};
+use super::{Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, SharedState, Spec, receive, send};
 use crate::child::{ChildStatus, SurvivalReason, Survivor, Tree};
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::ExitKind;
@@ -24,38 +22,38 @@ use crate::sys::events::{ResumeTimer, SignalReader};
 use crate::sys::{self, Change, proc};
 use crate::timing;
 
-/// How long one round of killing lasts before messages are read again, and the pause between rounds.
-const ROUND: Duration = Duration::from_millis(200);
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long one round of killing lasts before messages are read again, and the gap between rounds.
+const KILL_ROUND: Duration = Duration::from_millis(200);
+const KILL_ROUND_GAP: Duration = Duration::from_millis(100);
 
-/// [`KeeperProcess::reap_orphans`] does nothing this close to an instant: against 20 busy processes it can return 75 ms late.
-const NEAR: Duration = Duration::from_millis(200);
+/// [`KeeperProcess::reap_orphans`] does nothing this close to a deadline: against 20 busy processes it can return 75 ms late.
+const NEAR_DEADLINE: Duration = Duration::from_millis(200);
 
-/// The timer's repeat interval after its instant.
-const REPEAT: Duration = Duration::from_millis(50);
+/// The timer's repeat interval after its deadline.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How many survivors are reported.
-const MOST_SURVIVORS: usize = 16;
+const MAX_SURVIVORS: usize = 16;
 
 /// Runs the keeper in the forked child. Never returns, so nothing inherited from rlock is dropped.
-pub(super) fn serve(spec: Spec, socket: OwnedFd, lifeline: OwnedFd, slot: SharedState) -> ! {
-    let served = catch_unwind(AssertUnwindSafe(|| match KeeperProcess::new(spec, socket, lifeline, slot) {
-        Some(serve) => serve.run(),
+pub(super) fn run(spec: Spec, socket: OwnedFd, liveness_pipe: OwnedFd, shared: SharedState) -> ! {
+    let outcome = catch_unwind(AssertUnwindSafe(|| match KeeperProcess::new(spec, socket, liveness_pipe, shared) {
+        Some(keeper) => keeper.event_loop(),
         None => sys::exit_now(ExitKind::Os.number().into()),
     }));
-    if served.is_err() {
+    if outcome.is_err() {
         // A panic must not leave the command unguarded.
         Tree::below(getpid()).kill(BootInstant::now() + Duration::from_secs(1));
     }
     sys::exit_now(ExitKind::Software.number().into())
 }
 
-struct First {
+struct FirstProcess {
     pid: Pid,
-    life: Life,
+    state: FirstState,
 }
 
-enum Life {
+enum FirstState {
     /// Between fork and exec. The pipe closes on success, or delivers the errno.
     Starting(OwnedFd),
     Running,
@@ -67,23 +65,23 @@ struct KeeperProcess {
     rlock: Pid,
     socket: OwnedFd,
     /// Stays open until we exit.
-    lifeline: OwnedFd,
-    slot: SharedState,
+    liveness_pipe: OwnedFd,
+    shared: SharedState,
     signals: SignalReader,
     /// Wakes us even when we are stopped.
     timer: ResumeTimer,
-    armed: Option<BootInstant>,
+    armed_for: Option<BootInstant>,
     /// A pending request to start the command.
     to_spawn: Option<Environment>,
-    first: Option<First>,
+    first: Option<FirstProcess>,
     is_first_stopped: bool,
     tree: Tree,
     /// rlock is dead.
     is_orphaned: bool,
     has_signalled: bool,
     /// How long the tree needs to die, as counted at our first signal.
-    dying: Duration,
-    kill: Kill,
+    time_to_die: Duration,
+    kill: KillState,
     /// Set with `--on-lost pause`.
     pause: Option<PauseDriver>,
     /// The survivors last reported to rlock.
@@ -92,7 +90,7 @@ struct KeeperProcess {
 }
 
 #[derive(PartialEq, Eq)]
-enum Kill {
+enum KillState {
     NotDue,
     /// With the survivors of the previous round, if there was one.
     InProgress(Option<Vec<Survivor>>),
@@ -100,39 +98,39 @@ enum Kill {
 }
 
 impl KeeperProcess {
-    fn new(spec: Spec, socket: OwnedFd, lifeline: OwnedFd, slot: SharedState) -> Option<Self> {
+    fn new(spec: Spec, socket: OwnedFd, liveness_pipe: OwnedFd, shared: SharedState) -> Option<Self> {
         let prepared = prepare();
         let ready = prepared.as_ref().map(|_| ()).map_err(|errno| *errno as i32);
         // rlock proceeds on this message, so every source of wake-ups must be set up by now.
-        transmit(&socket, &ready).ok()?;
+        send(&socket, &ready).ok()?;
         let (signals, timer) = prepared.ok()?;
         Some(Self {
-            pause: spec.pause.as_ref().map(|pause| PauseDriver::new(pause, slot)),
+            pause: spec.pause.as_ref().map(|pause| PauseDriver::new(pause, shared)),
             spec,
             rlock: getppid(),
             socket,
-            lifeline,
-            slot,
+            liveness_pipe,
+            shared,
             signals,
             timer,
-            armed: None,
+            armed_for: None,
             to_spawn: None,
             first: None,
             is_first_stopped: false,
             tree: Tree::below(getpid()),
             is_orphaned: false,
             has_signalled: false,
-            dying: Duration::ZERO,
-            kill: Kill::NotDue,
+            time_to_die: Duration::ZERO,
+            kill: KillState::NotDue,
             reported: Vec::new(),
             unsent: VecDeque::new(),
         })
     }
 
-    fn run(mut self) -> ! {
+    fn event_loop(mut self) -> ! {
         loop {
-            // Read messages first: rlock may be done, or may have moved the instants.
-            self.listen();
+            // Read messages first: rlock may be done, or may have moved the deadlines.
+            self.read_instructions();
             // The first process comes before the orphans: rlock is waiting for its status.
             if let Some(pause) = &mut self.pause {
                 pause.reap(&self.tree);
@@ -144,21 +142,21 @@ impl KeeperProcess {
                 let _ = sys::kill(self.rlock, libc::SIGCONT);
             }
             self.reap_orphans();
-            self.act();
+            self.enforce_deadlines();
             self.send_unsent();
-            self.arm();
+            self.arm_timer();
             self.wait();
         }
     }
 
-    fn listen(&mut self) {
+    fn read_instructions(&mut self) {
         while !self.is_orphaned {
             match receive(&self.socket) {
                 Incoming::Message(Instruction::Spawn(environment)) => self.to_spawn = Some(environment),
                 Incoming::Message(Instruction::Reload) => {}
                 Incoming::Message(Instruction::Done) => {
                     // What a finished command leaves behind needs no lease.
-                    if matches!(self.first, Some(First { life: Life::Ended, .. })) {
+                    if matches!(self.first, Some(FirstProcess { state: FirstState::Ended, .. })) {
                         self.resume_tree();
                     }
                     sys::exit_now(ExitKind::Ok.number().into())
@@ -167,7 +165,7 @@ impl KeeperProcess {
                 Incoming::End => self.is_orphaned = true,
             }
         }
-        // Spawn only now: if we were stopped, rlock may since have finished or died, or an instant may have passed.
+        // Spawn only now: if we were stopped, rlock may since have finished or died, or a deadline may have passed.
         let Some(environment) = self.to_spawn.take().filter(|_| !self.is_orphaned) else { return };
         if let Err(errno) = self.spawn(&environment) {
             self.emit(KeeperEvent::NotStarted { errno: errno as i32 });
@@ -177,8 +175,8 @@ impl KeeperProcess {
     /// Reaps at normal priority: the kernel spins until the process's last thread has finished, and at real-time
     /// priority we would starve that thread. 1,000 processes of 9 threads took 900 ms to die then, and 150 ms now.
     fn reap_orphans(&self) {
-        let is_near = self.armed.is_some_and(|at| at.left() < NEAR);
-        if is_near || self.slot.is_empty() || !self.tree.has_dead() {
+        let is_near = self.armed_for.is_some_and(|at| at.left() < NEAR_DEADLINE);
+        if is_near || self.shared.is_empty() || !self.tree.has_dead() {
             return;
         }
         sys::restore_priority();
@@ -188,7 +186,7 @@ impl KeeperProcess {
     }
 
     fn check_first(&mut self) {
-        let Some(First { pid, life: Life::Running }) = self.first else { return };
+        let Some(FirstProcess { pid, state: FirstState::Running }) = self.first else { return };
         while let Ok(Some((_, change))) = sys::wait_child(Some(pid), WaitPidFlag::WSTOPPED | WaitPidFlag::WCONTINUED) {
             self.is_first_stopped = matches!(change, Change::Stopped(_));
             self.emit(match change {
@@ -197,7 +195,7 @@ impl KeeperProcess {
             });
         }
         // Keep the zombie, so that rlock never signals another process that has reused the pid.
-        let ending = match sys::wait_child(Some(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
+        let status = match sys::wait_child(Some(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
             Ok(Some((_, Change::Exited(code)))) => ChildStatus::Code(code),
             Ok(Some((_, Change::Killed(signal)))) => ChildStatus::Signal(signal),
             Ok(_) => return,
@@ -205,59 +203,60 @@ impl KeeperProcess {
             Err(_) => sys::exit_now(ExitKind::Software.number().into()),
         };
         // The usual end, for which rlock then needs no scan of /proc.
-        if matches!(ending, ChildStatus::Code(_)) && !sys::has_live_children() {
-            self.slot.set_empty();
+        if matches!(status, ChildStatus::Code(_)) && !sys::has_live_children() {
+            self.shared.set_empty();
         }
-        self.first = Some(First { pid, life: Life::Ended });
+        self.first = Some(FirstProcess { pid, state: FirstState::Ended });
         self.is_first_stopped = false;
-        self.emit(KeeperEvent::Ended(ending));
+        self.emit(KeeperEvent::Ended(status));
     }
 
-    /// Whether rlock has stopped along with a command that somebody has since resumed or killed. If that was we, the
+    /// Whether rlock has stopped along with a command that somebody has since resumed or killed. If we did, the
     /// lease is lost, and the job stays stopped until its shell resumes it.
     fn must_resume_rlock(&self) -> bool {
-        let has_acted = self.has_signalled || self.kill != Kill::NotDue;
-        self.slot.is_suspended() && !self.is_first_stopped && !has_acted && !self.is_orphaned
+        let has_acted = self.has_signalled || self.kill != KillState::NotDue;
+        self.shared.is_suspended() && !self.is_first_stopped && !has_acted && !self.is_orphaned
     }
 
     /// An rlock that has not sent the first signal is not counting the tree either, which may have grown.
-    fn instants(&self) -> Option<Deadlines> {
-        let instants = self.slot.get()?;
-        let earlier = if instants.signal_at.is_some() { self.dying } else { Duration::ZERO };
-        Some(Deadlines { kill_at: instants.kill_at.before(earlier), ..instants })
+    fn deadlines(&self) -> Option<Deadlines> {
+        let deadlines = self.shared.deadlines()?;
+        let earlier = if deadlines.signal_at.is_some() { self.time_to_die } else { Duration::ZERO };
+        Some(Deadlines { kill_at: deadlines.kill_at.before(earlier), ..deadlines })
     }
 
-    fn act(&mut self) {
-        let instants = self.instants();
+    fn enforce_deadlines(&mut self) {
+        let deadlines = self.deadlines();
         if self.first.is_none() {
             if self.is_orphaned {
                 sys::exit_now(ExitKind::Ok.number().into());
             }
             return;
         }
-        if let Some(instants) = instants
-            && self.kill == Kill::NotDue
+        if let Some(deadlines) = deadlines
+            && self.kill == KillState::NotDue
             && !self.is_orphaned
         {
-            self.drive_pause(instants);
+            self.drive_pause(deadlines);
         }
         let now = BootInstant::now();
-        let instants = instants.filter(|_| self.pause.is_none());
+        let deadlines = deadlines.filter(|_| self.pause.is_none());
         let is_due = |at: BootInstant| now >= at + timing::KEEPER_LATER;
-        let is_due_to_kill = self.kill == Kill::NotDue && instants.is_some_and(|instants| is_due(instants.kill_at));
+        let is_due_to_kill =
+            self.kill == KillState::NotDue && deadlines.is_some_and(|deadlines| is_due(deadlines.kill_at));
         // Once rlock is dead, do another round even if the tree was already killed, then exit.
-        if is_due_to_kill || (self.is_orphaned && !matches!(self.kill, Kill::InProgress(_))) {
-            self.kill = Kill::InProgress(None);
+        if is_due_to_kill || (self.is_orphaned && !matches!(self.kill, KillState::InProgress(_))) {
+            self.kill = KillState::InProgress(None);
         }
-        if let Kill::InProgress(previous) = &mut self.kill {
+        if let KillState::InProgress(previous) = &mut self.kill {
             let previous = previous.take();
             self.kill_tree(previous.as_deref());
-        } else if !self.has_signalled && instants.and_then(|instants| instants.signal_at).is_some_and(is_due) {
+        } else if !self.has_signalled && deadlines.and_then(|deadlines| deadlines.signal_at).is_some_and(is_due) {
             self.has_signalled = true;
             let tasks = self.tree.tasks(timing::MOST_TASKS, BootInstant::now() + timing::COUNTING);
-            self.dying = timing::time_to_die(tasks);
-            let left = capped(self.tree.signal(self.spec.signal));
-            self.emit(KeeperEvent::Signalled { left });
+            self.time_to_die = timing::time_to_die(tasks);
+            let survivors = capped(self.tree.signal(self.spec.signal));
+            self.emit(KeeperEvent::Signalled { left: survivors });
         }
     }
 
@@ -267,7 +266,7 @@ impl KeeperProcess {
         match pause.next_step(deadlines) {
             PauseStep::Run => {
                 // If we are stopped from here on, the timer must wake us in time to pause again.
-                self.arm();
+                self.arm_timer();
                 self.resume_tree();
             }
             PauseStep::Stop(since) => {
@@ -276,7 +275,7 @@ impl KeeperProcess {
                 }
             }
             PauseStep::Wait => {}
-            PauseStep::Kill => self.kill = Kill::InProgress(None),
+            PauseStep::Kill => self.kill = KillState::InProgress(None),
         }
     }
 
@@ -288,27 +287,29 @@ impl KeeperProcess {
     }
 
     fn kill_tree(&mut self, previous: Option<&[Survivor]>) {
-        let left = self.tree.kill(BootInstant::now() + ROUND);
-        let is_over = left.iter().all(|left| left.why == SurvivalReason::NotPermitted);
+        let survivors = self.tree.kill(BootInstant::now() + KILL_ROUND);
+        let is_over = survivors.iter().all(|survivor| survivor.why == SurvivalReason::NotPermitted);
         // While any process survives, the key must not pass before the lease expires.
-        if self.is_orphaned && is_over && (left.is_empty() || self.slot.has_ended()) {
+        if self.is_orphaned && is_over && (survivors.is_empty() || self.shared.has_lease_expired()) {
             sys::exit_now(ExitKind::Ok.number().into());
         }
-        if left.is_empty() {
-            // A frozen rlock shares our locks on gates, and would make the owner of its claim wait for ever.
+        if survivors.is_empty() {
+            // A frozen rlock shares our locks on claim files, and would make the owner of its claim wait for ever.
             for fd in &self.spec.keep {
                 sys::set_file_lock(*fd, libc::F_UNLCK);
             }
         }
         // Report a slow process only if it survives two rounds: most are gone by then.
-        let is_stuck =
-            |left: &&Survivor| left.why == SurvivalReason::NotPermitted || previous.unwrap_or_default().contains(left);
-        let stuck = capped(left.iter().filter(is_stuck).cloned().collect());
+        let is_stuck = |survivor: &&Survivor| {
+            survivor.why == SurvivalReason::NotPermitted || previous.unwrap_or_default().contains(survivor)
+        };
+        let stuck = capped(survivors.iter().filter(is_stuck).cloned().collect());
         if previous.is_none() || !stuck.is_empty() && self.reported != stuck {
             self.reported.clone_from(&stuck);
             self.emit(KeeperEvent::Killed { left: stuck });
         }
-        self.kill = if is_over && !self.is_orphaned { Kill::Done } else { Kill::InProgress(Some(capped(left))) };
+        self.kill =
+            if is_over && !self.is_orphaned { KillState::Done } else { KillState::InProgress(Some(capped(survivors))) };
     }
 
     fn emit(&mut self, event: KeeperEvent) {
@@ -322,40 +323,40 @@ impl KeeperProcess {
     }
 
     fn send_unsent(&mut self) {
-        while self.unsent.front().is_some_and(|event| transmit(&self.socket, event).is_ok()) {
+        while self.unsent.front().is_some_and(|event| send(&self.socket, event).is_ok()) {
             self.unsent.pop_front();
         }
     }
 
-    fn next_instant(&self) -> Option<BootInstant> {
-        let instants = self.instants()?;
+    fn next_wake_up(&self) -> Option<BootInstant> {
+        let deadlines = self.deadlines()?;
         if let Some(pause) = &self.pause {
-            return Some(pause.next_at(instants));
+            return Some(pause.next_at(deadlines));
         }
-        let signal_at = instants.signal_at.filter(|_| !self.has_signalled);
-        Some(signal_at.unwrap_or(instants.kill_at) + timing::KEEPER_LATER)
+        let signal_at = deadlines.signal_at.filter(|_| !self.has_signalled);
+        Some(signal_at.unwrap_or(deadlines.kill_at) + timing::KEEPER_LATER)
     }
 
-    /// The timer repeats after its instant, so a SIGSTOP that arrives before we have acted only delays us.
-    fn arm(&mut self) {
-        let next = if self.kill == Kill::NotDue { self.next_instant() } else { None };
-        if next == self.armed || matches!(self.kill, Kill::InProgress(_)) {
+    /// The timer repeats after its deadline, so a SIGSTOP that arrives before we have acted only delays us.
+    fn arm_timer(&mut self) {
+        let next = if self.kill == KillState::NotDue { self.next_wake_up() } else { None };
+        if next == self.armed_for || matches!(self.kill, KillState::InProgress(_)) {
             return;
         }
-        self.armed = next;
+        self.armed_for = next;
         // Cannot fail: the timer exists and the times are valid.
-        let _ = self.timer.set(next.map(BootInstant::since_boot), REPEAT);
+        let _ = self.timer.set(next.map(BootInstant::since_boot), REPEAT_INTERVAL);
     }
 
     fn wait(&self) {
-        let until_next = self.armed.filter(|_| self.first.is_some()).map(BootInstant::left);
-        let timeout = if matches!(self.kill, Kill::InProgress(_)) { Some(PAUSE) } else { until_next };
+        let until_next = self.armed_for.filter(|_| self.first.is_some()).map(BootInstant::left);
+        let timeout = if matches!(self.kill, KillState::InProgress(_)) { Some(KILL_ROUND_GAP) } else { until_next };
         // A SIGCONT that reached rlock just before it stopped must be repeated.
-        let timeout = timeout.into_iter().chain(self.must_resume_rlock().then_some(REPEAT)).min();
+        let timeout = timeout.into_iter().chain(self.must_resume_rlock().then_some(REPEAT_INTERVAL)).min();
         let timeout = timeout.map_or(PollTimeout::NONE, poll_timeout);
         let out = if self.unsent.is_empty() { PollFlags::empty() } else { PollFlags::POLLOUT };
         let mut fds = vec![PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)];
-        if let Some(First { life: Life::Starting(reader), .. }) = &self.first {
+        if let Some(FirstProcess { state: FirstState::Starting(reader), .. }) = &self.first {
             fds.push(PollFd::new(reader.as_fd(), PollFlags::POLLIN));
         }
         if !self.is_orphaned {
@@ -378,13 +379,13 @@ fn prepare() -> Result<(SignalReader, ResumeTimer), Errno> {
     sys::reaper::signal_on_parent_death(Signal::SIGCONT)?;
     // Blocked signals stay pending for us to read even if they were ignored at entry.
     SigSet::all().thread_block()?;
-    let wakers = sys::signal_set(sys::bit(libc::SIGCHLD) | sys::bit(libc::SIGCONT));
-    let signals = SignalReader::new(&wakers)?;
+    let wake_ups = sys::signal_set(sys::bit(libc::SIGCHLD) | sys::bit(libc::SIGCONT));
+    let signals = SignalReader::new(&wake_ups)?;
     let timer = ResumeTimer::new()?;
     Ok((signals, timer))
 }
 
-fn capped(mut left: Vec<Survivor>) -> Vec<Survivor> {
-    left.truncate(MOST_SURVIVORS);
-    left
+fn capped(mut survivors: Vec<Survivor>) -> Vec<Survivor> {
+    survivors.truncate(MAX_SURVIVORS);
+    survivors
 }

@@ -8,8 +8,8 @@ use super::Deadlines;
 use crate::clock::{self, BootInstant};
 use crate::sys;
 
-// The words of a slot.
-const INSTANTS: usize = 0;
+// The index of each word.
+const DEADLINES: usize = 0;
 const IS_RELOAD_PENDING: usize = 1;
 const LEASE_END: usize = 2;
 const IS_PAUSED: usize = 3;
@@ -25,17 +25,17 @@ impl SharedState {
     }
 
     /// Returns whether the keeper needs a wake-up, which it does unless one is already pending.
-    pub(super) fn set(self, instants: Option<Deadlines>) -> bool {
-        self.0[INSTANTS].store(instants.map_or(0, pack), Ordering::SeqCst);
+    pub(super) fn set_deadlines(self, deadlines: Option<Deadlines>) -> bool {
+        self.0[DEADLINES].store(deadlines.map_or(0, pack), Ordering::SeqCst);
         self.0[IS_RELOAD_PENDING].swap(1, Ordering::SeqCst) == 0
     }
 
-    pub(super) fn set_end(self, ends_at: Option<BootInstant>) {
+    pub(super) fn set_lease_end(self, ends_at: Option<BootInstant>) {
         self.0[LEASE_END].store(ends_at.map_or(0, whole_ms), Ordering::SeqCst);
     }
 
     /// Whether the lease has expired, going by the last end that rlock published.
-    pub(super) fn has_ended(self) -> bool {
+    pub(super) fn has_lease_expired(self) -> bool {
         whole_ms(BootInstant::now()) >= self.0[LEASE_END].load(Ordering::SeqCst)
     }
 
@@ -65,27 +65,27 @@ impl SharedState {
         self.0[IS_SUSPENDED].load(Ordering::SeqCst) != 0
     }
 
-    pub(super) fn clear_pending(self) {
+    pub(super) fn clear_reload_pending(self) {
         self.0[IS_RELOAD_PENDING].store(0, Ordering::SeqCst);
     }
 
-    pub(super) fn get(self) -> Option<Deadlines> {
-        self.clear_pending();
-        unpack(self.0[INSTANTS].load(Ordering::SeqCst))
+    pub(super) fn deadlines(self) -> Option<Deadlines> {
+        self.clear_reload_pending();
+        unpack(self.0[DEADLINES].load(Ordering::SeqCst))
     }
 }
 
-/// Milliseconds between the two instants: 25 bits hold 9 hours, and `--kill-after` is at most 8.
+/// Milliseconds between the two deadlines: 25 bits hold 9 hours, and `--kill-after` is at most 8.
 const GRACE_BITS: u32 = 25;
 const GRACE_MAX: u64 = (1 << GRACE_BITS) - 1;
 /// Milliseconds since boot: the other 39 bits hold 17 years.
 const KILL_MAX: u64 = (1 << (64 - GRACE_BITS)) - 1;
 
-/// Packs both instants into one word, so that updates are atomic. The result is never 0, which means no instants. A
+/// Packs both deadlines into one word, so that updates are atomic. The result is never 0, which means no deadlines. A
 /// grace of 0 means no first signal.
-fn pack(instants: Deadlines) -> u64 {
-    let kill = whole_ms(instants.kill_at).clamp(1, KILL_MAX);
-    let grace = instants.signal_at.map_or(0, |at| kill.saturating_sub(whole_ms(at)).min(GRACE_MAX));
+fn pack(deadlines: Deadlines) -> u64 {
+    let kill = whole_ms(deadlines.kill_at).clamp(1, KILL_MAX);
+    let grace = deadlines.signal_at.map_or(0, |at| kill.saturating_sub(whole_ms(at)).min(GRACE_MAX));
     kill << GRACE_BITS | grace
 }
 
@@ -106,15 +106,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_instants_fit_one_word() {
+    fn both_deadlines_fit_one_word() {
         let at = |ms| BootInstant::at(Duration::from_millis(ms));
         for (signal, kill) in [(Some(1), 2), (None, 1), (Some(100_000), 105_000), (Some(0), 28_800_000)] {
-            let instants = Deadlines { signal_at: signal.map(at), kill_at: at(kill) };
-            assert_eq!(unpack(pack(instants)), Some(instants));
+            let deadlines = Deadlines { signal_at: signal.map(at), kill_at: at(kill) };
+            assert_eq!(unpack(pack(deadlines)), Some(deadlines));
         }
         assert_eq!(unpack(0), None);
         let past = Deadlines { signal_at: None, kill_at: at(0) };
-        assert_eq!(unpack(pack(past)).unwrap().kill_at, at(1), "instant 0 must not read as no instants");
+        assert_eq!(unpack(pack(past)).unwrap().kill_at, at(1), "instant 0 must not read as no deadlines");
         let far = Deadlines { signal_at: Some(at(0)), kill_at: BootInstant::at(Duration::MAX) };
         assert!(unpack(pack(far)).unwrap().kill_at > at(500_000_000_000));
         let same = Deadlines { signal_at: Some(at(7)), kill_at: at(7) };
@@ -123,13 +123,13 @@ mod tests {
 
     #[test]
     fn at_most_one_wake_up_is_pending() {
-        let slot = SharedState::new().unwrap();
-        let instants = Deadlines { signal_at: None, kill_at: BootInstant::at(Duration::from_secs(5)) };
-        assert!(slot.set(Some(instants)));
-        assert!(!slot.set(None));
-        assert!(!slot.set(Some(instants)));
-        assert_eq!(slot.get(), Some(instants));
-        assert!(slot.set(None));
-        assert_eq!(slot.get(), None);
+        let shared = SharedState::new().unwrap();
+        let deadlines = Deadlines { signal_at: None, kill_at: BootInstant::at(Duration::from_secs(5)) };
+        assert!(shared.set_deadlines(Some(deadlines)));
+        assert!(!shared.set_deadlines(None));
+        assert!(!shared.set_deadlines(Some(deadlines)));
+        assert_eq!(shared.deadlines(), Some(deadlines));
+        assert!(shared.set_deadlines(None));
+        assert_eq!(shared.deadlines(), None);
     }
 }

@@ -32,8 +32,8 @@ pub(crate) enum Abort {
 }
 
 impl Abort {
-    pub(crate) fn of(err: &io::Error) -> Option<Self> {
-        err.get_ref()?.downcast_ref().copied()
+    pub(crate) fn of(error: &io::Error) -> Option<Self> {
+        error.get_ref()?.downcast_ref().copied()
     }
 }
 

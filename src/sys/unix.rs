@@ -64,12 +64,12 @@ pub fn wait_child(which: Option<Pid>, flags: WaitPidFlag) -> io::Result<Option<(
     let (kind, id) = which.map_or((libc::P_ALL, 0), |pid| (libc::P_PID, pid.as_raw().unsigned_abs()));
     let mut info = MaybeUninit::<libc::siginfo_t>::zeroed();
     // SAFETY: the call writes at most one `siginfo_t`.
-    let done = unsafe { libc::waitid(kind, id, info.as_mut_ptr(), (flags | WaitPidFlag::WNOHANG).bits()) };
+    let result = unsafe { libc::waitid(kind, id, info.as_mut_ptr(), (flags | WaitPidFlag::WNOHANG).bits()) };
     // SAFETY: all zeros is a valid value, which the call may have replaced.
     let info = unsafe { info.assume_init() };
     // SAFETY: waitid has written both fields, or they are still zero.
     let (pid, status) = unsafe { (info.si_pid(), info.si_status()) };
-    if done != 0 {
+    if result != 0 {
         let error = io::Error::last_os_error();
         return if matches!(error.raw_os_error(), Some(libc::ECHILD | libc::EINTR)) { Ok(None) } else { Err(error) };
     }

@@ -42,14 +42,14 @@ pub enum BlockReason {
     Runs,
 }
 
-/// What one look at a tree found.
+/// What one scan of a tree found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FreezeStatus {
-    /// Nothing runs.
+    /// The whole tree has stopped.
     Halted,
-    /// Something may still run; this process, if one was caught at it.
+    /// Something may still run; this process, if one was seen running.
     Moving(Option<PauseBlocker>),
-    /// Trying again will not help.
+    /// This process cannot be paused, and trying again will not help.
     Unfit(PauseBlocker),
 }
 
@@ -58,34 +58,34 @@ pub enum FreezeStatus {
 pub struct Freezer {
     /// The processes that we stopped. The others were stopped before, and stay so afterwards.
     stopped: HashSet<Pid>,
-    /// The stopped threads at the last look, each after its process; parents come first.
+    /// The stopped threads at the last scan, each after its process; parents come first.
     threads: Vec<(Pid, Pid)>,
     pinned: HashSet<Pid>,
     /// Nothing runs, and every thread is pinned.
-    is_sealed: bool,
+    is_fully_pinned: bool,
     /// Until then, a process is stopped only after its parent has stopped.
-    orderly_until: Option<BootInstant>,
+    parents_first_until: Option<BootInstant>,
 }
 
 impl Freezer {
-    /// Sends SIGSTOP to whatever runs, without waiting. A tree with a process called `guard` is left alone. Gives up at
-    /// `until`, so that looking at a huge tree does not delay its kill.
-    pub fn stop(&mut self, tree: &Tree, guard: &CStr, until: Option<BootInstant>) -> FreezeStatus {
-        if self.is_sealed {
+    /// Sends SIGSTOP to whatever runs, without waiting. A tree with a process called `keeper_name` is left alone.
+    /// Gives up at the `deadline`, so that scanning a huge tree does not delay its kill.
+    pub fn stop(&mut self, tree: &Tree, keeper_name: &CStr, deadline: Option<BootInstant>) -> FreezeStatus {
+        if self.is_fully_pinned {
             return FreezeStatus::Halted;
         }
-        let is_late = || until.is_some_and(|until| BootInstant::now() >= until);
+        let is_late = || deadline.is_some_and(|deadline| BootInstant::now() >= deadline);
         // Two thirds of the time remain for the children of a parent that is slow to stop.
-        self.orderly_until =
-            until.map(|until| self.orderly_until.unwrap_or_else(|| BootInstant::now() + until.left() / 3));
+        self.parents_first_until = deadline
+            .map(|deadline| self.parents_first_until.unwrap_or_else(|| BootInstant::now() + deadline.left() / 3));
         let mut history = ScanHistory::default();
         // A process may fork between being listed and being seen stopped, so a second scan must find nothing new.
         for _ in 0..2 {
             let members = tree.send_all(0, &mut history);
-            if let Some(holdout) =
-                members.iter().take_while(|_| !is_late()).find_map(|(pid, why)| unfit(*pid, *why, guard))
+            if let Some(blocker) =
+                members.iter().take_while(|_| !is_late()).find_map(|(pid, why)| as_blocker(*pid, *why, keeper_name))
             {
-                return FreezeStatus::Unfit(holdout);
+                return FreezeStatus::Unfit(blocker);
             }
             self.threads.clear();
             let mut running = HashSet::new();
@@ -106,18 +106,18 @@ impl Freezer {
         if !(history.is_complete && history.is_settled) {
             return FreezeStatus::Moving(None);
         }
-        self.is_sealed = self.threads.iter().all(|(_, thread)| self.pinned.contains(thread));
+        self.is_fully_pinned = self.threads.iter().all(|(_, thread)| self.pinned.contains(thread));
         FreezeStatus::Halted
     }
 
     /// Signalling the parent first is not enough: woken in waitpid, it looks at its children before its signals.
     fn waits_for_parent(&self, pid: Pid, running: &HashSet<Pid>) -> bool {
-        self.orderly_until.is_some_and(|until| BootInstant::now() < until)
+        self.parents_first_until.is_some_and(|end| BootInstant::now() < end)
             && proc::parent_of(pid).is_some_and(|parent| running.contains(&parent))
     }
 
     /// A parent that reads a signalfd would find the stop described in its SIGCHLD. Only one can be pending, so a blank
-    /// one takes its place. A parent with a handler gets none, since it may have asked not to hear of stops.
+    /// one takes its place. A parent with a handler gets none, since it may have asked not to be told of stops.
     fn hide_from_parent(&self, pid: Pid) {
         if let Some(parent) = proc::parent_of(pid).filter(|parent| self.stopped.contains(parent))
             && Stat::of(parent).is_some_and(|stat| stat.caught & sys::bit(libc::SIGCHLD) == 0)
@@ -131,7 +131,7 @@ impl Freezer {
     fn stop_process(&mut self, pid: Pid) -> bool {
         // A process that cannot be seen, as under hidepid, cannot be shown to have stopped.
         let threads = proc::threads_of(pid).unwrap_or_default();
-        let mut runs = threads.is_empty();
+        let mut may_run = threads.is_empty();
         for (thread, state) in threads.into_iter().filter(|(_, state)| !matches!(state, b'Z' | b'X')) {
             self.threads.push((pid, thread));
             // Another tracer's `t` may last for only one system call.
@@ -142,13 +142,13 @@ impl Freezer {
                 }
                 sys::stop_thread(pid, thread);
                 // A parent in vfork sleeps until its stopped child goes on, and then meets the signal first.
-                runs |= is_new || state != b'D' || !proc::has_forked(pid);
+                may_run |= is_new || state != b'D' || !proc::has_forked(pid);
             }
         }
-        runs
+        may_run
     }
 
-    /// Pins the threads of a tree that has halted, as far as permitted. Returns what makes the pause unsafe.
+    /// Pins the threads of a tree that has stopped, as far as permitted. Returns what makes the pause unsafe.
     pub fn pin(&mut self) -> Option<PauseBlocker> {
         for (pid, thread) in &self.threads {
             if self.pinned.contains(thread) || sys::pin(*thread) {
@@ -162,8 +162,8 @@ impl Freezer {
 
     /// Continues what we stopped, children first: a shell must not find its jobs stopped.
     pub fn resume(&mut self, tree: &Tree) {
-        self.is_sealed = false;
-        self.orderly_until = None;
+        self.is_fully_pinned = false;
+        self.parents_first_until = None;
         let members = if self.stopped.is_empty() { Vec::new() } else { tree.members() };
         let listed: Vec<_> = members.into_iter().rev().filter(|pid| self.stopped.remove(pid)).collect();
         for pid in listed.into_iter().chain(self.stopped.drain()) {
@@ -192,12 +192,13 @@ impl Freezer {
     }
 }
 
-fn unfit(pid: Pid, why: SurvivalReason, guard: &CStr) -> Option<PauseBlocker> {
+fn as_blocker(pid: Pid, why: SurvivalReason, keeper_name: &CStr) -> Option<PauseBlocker> {
     match why {
         SurvivalReason::NotPermitted => Some(PauseBlocker::of(pid, BlockReason::NotPermitted)),
         SurvivalReason::NotDead => {
-            let holdout = PauseBlocker::of(pid, BlockReason::Guards);
-            (holdout.comm.as_bytes() == guard.to_bytes() || proc::is_keeper_name(&holdout.comm)).then_some(holdout)
+            let blocker = PauseBlocker::of(pid, BlockReason::Guards);
+            (blocker.comm.as_bytes() == keeper_name.to_bytes() || proc::is_keeper_name(&blocker.comm))
+                .then_some(blocker)
         }
     }
 }

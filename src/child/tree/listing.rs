@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listed_pid_that_a_stranger_now_has_is_not_signalled() {
+    fn a_listed_pid_that_an_unrelated_process_now_has_is_not_signalled() {
         let mut sleep = Command::new("sleep").arg("100").spawn().unwrap();
         let pid = Pid::from_raw(sleep.id().try_into().unwrap());
         let another_tree = TreeListing::of([pid]);

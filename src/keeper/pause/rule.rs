@@ -1,7 +1,7 @@
 //! When the keeper pauses, resumes or kills a tree under `--on-lost pause`, as a pure state machine.
 //!
-//! The keeper alone stops and continues, so a stop cannot race with a continue. It takes no orders, which could be stale:
-//! **the tree may run exactly while the first instant in shared memory lies ahead**.
+//! The keeper alone stops and continues, so a stop cannot race with a continue. It takes no commands, which could be
+//! stale: **the tree may run exactly while the first deadline in shared memory lies ahead**.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use crate::clock::BootInstant;
 use crate::keeper::Deadlines;
 use crate::timing;
 
-/// The time between looks at a tree that is stopping.
-const STOPPING: Duration = Duration::from_millis(2);
-/// The time between looks at a tree that has stopped. SIGCHLD reports a continued first process at once.
-const WATCHING: Duration = Duration::from_millis(50);
+/// The time between scans of a tree that is stopping.
+const SCAN_WHILE_STOPPING: Duration = Duration::from_millis(2);
+/// The time between scans of a tree that has stopped. SIGCHLD reports a continued first process at once.
+const SCAN_WHILE_STOPPED: Duration = Duration::from_millis(50);
 
 /// What the keeper must do to the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,11 +31,11 @@ pub enum PauseStep {
 #[derive(Clone, Copy, Debug)]
 enum PauseState {
     Running,
-    /// Whatever still runs at `by` gets the tree killed.
+    /// Whatever still runs at `deadline` gets the tree killed.
     Pausing {
         since: BootInstant,
-        by: BootInstant,
-        look_at: BootInstant,
+        deadline: BootInstant,
+        scan_at: BootInstant,
     },
     /// The tree is treated as with `--on-lost kill`.
     Failed,
@@ -62,14 +62,14 @@ impl PauseRule {
                 self.state = PauseState::Running;
                 PauseStep::Run
             }
-            // Without a first instant the lease is lost for good.
+            // Without a first deadline the lease is lost for good.
             (None, _) | (_, PauseState::Failed) if is_due(kill_at) => PauseStep::Kill,
             (None, _) | (_, PauseState::Failed) => PauseStep::Wait,
             (Some(since), PauseState::Running) => {
-                // Give up just before rlock checks, so that it can say why. After a suspend both instants have passed,
+                // Give up just before rlock checks, so that it can say why. After a suspend both deadlines have passed,
                 // and SIGSTOP is as quick as KILL.
-                let by = kill_at.before(timing::KEEPER_LATER).max(now + timing::slack(timing::LEAST_TTL, 0));
-                self.state = PauseState::Pausing { since, by, look_at: now };
+                let deadline = kill_at.before(timing::KEEPER_LATER).max(now + timing::slack(timing::LEAST_TTL, 0));
+                self.state = PauseState::Pausing { since, deadline, scan_at: now };
                 PauseStep::Stop(since)
             }
             (_, PauseState::Pausing { since, .. }) if is_due(since + self.at_most) => PauseStep::Kill,
@@ -77,26 +77,29 @@ impl PauseRule {
         }
     }
 
-    /// Takes the result of a look that `began` then and ended `now`. Returns false if the pause has failed.
-    pub fn saw(&mut self, sighting: &FreezeStatus, began: BootInstant, now: BootInstant) -> bool {
-        let PauseState::Pausing { since, by, look_at } = &mut self.state else { return false };
-        // Looking takes at most half of a CPU from a large tree that is stopping, and a tenth afterwards.
-        match sighting {
+    /// Takes the result of a scan that `began` then and ended `now`. Returns false if the pause has failed.
+    pub fn saw(&mut self, status: &FreezeStatus, began: BootInstant, now: BootInstant) -> bool {
+        let PauseState::Pausing { since, deadline, scan_at } = &mut self.state else { return false };
+        // Scanning takes at most half of a CPU from a large tree that is stopping, and a tenth afterwards.
+        match status {
             FreezeStatus::Halted => {
-                *look_at = (now + WATCHING.max(now.since(began) * 9)).min(*since + self.at_most + timing::KEEPER_LATER);
+                *scan_at = (now + SCAN_WHILE_STOPPED.max(now.since(began) * 9))
+                    .min(*since + self.at_most + timing::KEEPER_LATER);
             }
-            FreezeStatus::Moving(_) if now < *by => *look_at = (now + STOPPING.max(now.since(began))).min(*by),
+            FreezeStatus::Moving(_) if now < *deadline => {
+                *scan_at = (now + SCAN_WHILE_STOPPING.max(now.since(began))).min(*deadline)
+            }
             FreezeStatus::Moving(_) | FreezeStatus::Unfit(_) => self.state = PauseState::Failed,
         }
         !matches!(self.state, PauseState::Failed)
     }
 
-    /// When to call [`PauseRule::next`] again, unless the instants change first.
-    pub fn next_at(&self, instants: Deadlines) -> BootInstant {
-        match (instants.signal_at, self.state) {
-            (None, _) | (_, PauseState::Failed) => instants.kill_at + timing::KEEPER_LATER,
+    /// When to call [`PauseRule::next`] again, unless the deadlines change first.
+    pub fn next_at(&self, deadlines: Deadlines) -> BootInstant {
+        match (deadlines.signal_at, self.state) {
+            (None, _) | (_, PauseState::Failed) => deadlines.kill_at + timing::KEEPER_LATER,
             (Some(stop_at), PauseState::Running) => stop_at,
-            (_, PauseState::Pausing { look_at, .. }) => look_at,
+            (_, PauseState::Pausing { scan_at, .. }) => scan_at,
         }
     }
 }

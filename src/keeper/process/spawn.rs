@@ -9,18 +9,22 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout, getpid, read};
 
-use super::{First, KeeperProcess, Life};
+use super::{FirstProcess, FirstState, KeeperProcess};
 use crate::child::Tree;
 use crate::clock::BootInstant;
 use crate::keeper::{Environment, KeeperEvent};
 use crate::sys::{self, Launch};
 
 impl KeeperProcess {
-    /// The instants apply from the start: the child could be stopped before its exec, or its file be slow to read.
+    /// The deadlines apply from the start: the child could be stopped before its exec, or its file be slow to read.
     pub(super) fn spawn(&mut self, environment: &Environment) -> Result<(), Errno> {
         // Arm the timer first: we could be stopped together with the command as soon as it exists.
-        self.arm();
-        let is_late = || self.slot.get().is_some_and(|due| BootInstant::now() >= due.signal_at.unwrap_or(due.kill_at));
+        self.arm_timer();
+        let is_late = || {
+            self.shared
+                .deadlines()
+                .is_some_and(|deadlines| BootInstant::now() >= deadlines.signal_at.unwrap_or(deadlines.kill_at))
+        };
         if is_late() {
             return Err(sys::errno::ETIME);
         }
@@ -29,19 +33,19 @@ impl KeeperProcess {
         let at_entry = self.spec.at_entry;
         let launch = Launch {
             path: leaked(program.path().as_os_str().as_encoded_bytes())?,
-            argv: program.argv().iter().map(|word| leaked(word.as_encoded_bytes())).collect::<Result<_, _>>()?,
+            argv: program.argv().iter().map(|arg| leaked(arg.as_encoded_bytes())).collect::<Result<_, _>>()?,
             environment: variables(environment)?,
             mask: at_entry.mask,
             ignored: at_entry.ignored,
             // rlock detects our death when these close.
-            private: [self.socket.as_raw_fd(), self.lifeline.as_raw_fd()],
+            private: [self.socket.as_raw_fd(), self.liveness_pipe.as_raw_fd()],
         };
         let (pid, is_killed) = launch.start((&reader, writer), self.socket.as_fd(), is_late)?;
         // With 20 busy processes on each of two CPUs, 600 sleepers woke up to 75 ms late, which is all the time that a
         // killed tree has; at this priority, 0.1 ms. Without the privilege, our latency depends on the load.
         let _ = sys::raise_priority();
         self.close_inherited(&reader);
-        self.first = Some(First { pid, life: Life::Starting(reader) });
+        self.first = Some(FirstProcess { pid, state: FirstState::Starting(reader) });
         self.tree = Tree::below(getpid()).keeping([pid]);
         if is_killed {
             self.kill_tree(None);
@@ -51,20 +55,20 @@ impl KeeperProcess {
 
     /// Closes the descriptors that only the command needs: a pipe must close when the command exits, not when we do.
     fn close_inherited(&self, reader: &OwnedFd) {
-        let own =
-            [self.socket.as_fd(), self.lifeline.as_fd(), self.signals.as_fd(), reader.as_fd()].map(|fd| fd.as_raw_fd());
+        let own = [self.socket.as_fd(), self.liveness_pipe.as_fd(), self.signals.as_fd(), reader.as_fd()]
+            .map(|fd| fd.as_raw_fd());
         sys::spawn::close_inherited(&[&own, &self.spec.keep[..]].concat());
         let null = OpenOptions::new().read(true).write(true).open("/dev/null");
         // Any descriptor that no other process waits on will do.
-        let quiet = null.as_ref().map_or(self.signals.as_fd(), AsFd::as_fd);
+        let placeholder = null.as_ref().map_or(self.signals.as_fd(), AsFd::as_fd);
         // These fail only for a closed descriptor.
-        let _ = dup2_stdin(quiet);
-        let _ = dup2_stdout(quiet);
-        let _ = dup2_stderr(quiet);
+        let _ = dup2_stdin(placeholder);
+        let _ = dup2_stdout(placeholder);
+        let _ = dup2_stderr(placeholder);
     }
 
     pub(super) fn check_exec(&mut self) {
-        let Some(First { pid, life: Life::Starting(reader) }) = &self.first else { return };
+        let Some(FirstProcess { pid, state: FirstState::Starting(reader) }) = &self.first else { return };
         let mut errno = [0; size_of::<i32>()];
         let pid = *pid;
         match read(reader, &mut errno) {
@@ -75,7 +79,7 @@ impl KeeperProcess {
             }
             // The exec succeeded, or the child was killed before it.
             _ => {
-                self.first = Some(First { pid, life: Life::Running });
+                self.first = Some(FirstProcess { pid, state: FirstState::Running });
                 self.emit(KeeperEvent::Started { pid: pid.as_raw() });
             }
         }

@@ -27,10 +27,10 @@ pub fn set_file_lock(fd: RawFd, kind: i32) -> bool {
     unsafe { libc::fcntl(fd, libc::F_OFD_SETLK, &raw const lock) == 0 }
 }
 
-/// Renames an entry of `folder`; fails with `EEXIST` instead of replacing `to`. nix has this call only for glibc.
-pub fn rename_new(folder: &OwnedFd, from: &str, to: &str) -> nix::Result<()> {
+/// Renames an entry of `directory`; fails with `EEXIST` instead of replacing `to`. nix has this call only for glibc.
+pub fn rename_new(directory: &OwnedFd, from: &str, to: &str) -> nix::Result<()> {
     let [Ok(from), Ok(to)] = [from, to].map(std::ffi::CString::new) else { return Err(Errno::EINVAL) };
-    let fd = folder.as_raw_fd();
+    let fd = directory.as_raw_fd();
     let flags = libc::RENAME_NOREPLACE;
     // SAFETY: the call only reads the two strings, which outlive it.
     Errno::result(unsafe { libc::syscall(libc::SYS_renameat2, fd, from.as_ptr(), fd, to.as_ptr(), flags) }).map(drop)

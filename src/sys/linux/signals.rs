@@ -22,7 +22,7 @@ static IGNORED_AT_ENTRY: AtomicU64 = AtomicU64::new(0);
 static PARENT_AT_ENTRY: AtomicI32 = AtomicI32::new(0);
 
 /// Runs before `main`, and so before Rust's runtime ignores SIGPIPE.
-extern "C" fn note_entry() {
+extern "C" fn record_entry_state() {
     PARENT_AT_ENTRY.store(Pid::parent().as_raw(), Ordering::Relaxed);
     for signal in 1..=LAST_SIGNAL {
         let mut old = MaybeUninit::<libc::sigaction>::uninit();
@@ -38,7 +38,7 @@ extern "C" fn note_entry() {
 // SAFETY: the section holds function pointers that libc calls before `main`. This function needs no Rust runtime.
 #[used]
 #[unsafe(link_section = ".init_array")]
-static NOTE_ENTRY: extern "C" fn() = note_entry;
+static RECORD_ENTRY_STATE: extern "C" fn() = record_entry_state;
 
 /// The signals that were ignored when the process started, one [`bit`] each.
 pub fn ignored_at_entry() -> u64 {

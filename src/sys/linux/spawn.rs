@@ -15,7 +15,7 @@ use super::process::is_filtered;
 use crate::sys::{bit, exit_now, kill};
 
 /// How often the parent checks whether it is too late for the exec, in milliseconds: a twentieth of the least slack.
-const CHECK_EVERY: u8 = 5;
+const CHECK_INTERVAL_MS: u8 = 5;
 const SHELL: &CStr = c"/bin/sh";
 
 /// This process is the child of a [`fork`].
@@ -87,7 +87,7 @@ impl Launch {
         let mut fds = [PollFd::new(reader.as_fd(), PollFlags::POLLIN), PollFd::new(peer, PollFlags::empty())];
         loop {
             // On error, just loop again.
-            let _ = poll(&mut fds, CHECK_EVERY);
+            let _ = poll(&mut fds, CHECK_INTERVAL_MS);
             if fds[0].any() == Some(true) {
                 return Ok((pid, false));
             }
@@ -119,8 +119,8 @@ impl Launch {
 }
 
 /// The null-terminated array that exec takes.
-fn pointers<'a>(words: impl IntoIterator<Item = &'a &'static CStr>) -> Vec<*const c_char> {
-    words.into_iter().map(|word| word.as_ptr()).chain([ptr::null()]).collect()
+fn pointers<'a>(strings: impl IntoIterator<Item = &'a &'static CStr>) -> Vec<*const c_char> {
+    strings.into_iter().map(|string| string.as_ptr()).chain([ptr::null()]).collect()
 }
 
 /// Runs in the child, and must not allocate, lock or panic. Returns the errno of a failure.
