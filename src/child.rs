@@ -100,8 +100,16 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
             Candidate::Unusable(why) => Err(ExitKind::CannotRun.error(format!("`{shown}` cannot be run: {why}"))),
         };
     }
+    let not_found = || {
+        let searched = shortened(path);
+        ExitKind::NotFound
+            .error(format!("`{shown}` was not found in PATH={searched}; give its full path or set PATH{hint}"))
+    };
+    if name.is_empty() {
+        return Err(not_found());
+    }
     let mut unusable = None;
-    for directory in path.as_bytes().split(|byte| *byte == b':').filter(|_| !name.is_empty()) {
+    for directory in path.as_bytes().split(|byte| *byte == b':') {
         // An empty entry is the working directory.
         let directory = if directory.is_empty() { Path::new(".") } else { Path::new(OsStr::from_bytes(directory)) };
         let file = directory.join(name);
@@ -111,16 +119,19 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
             Candidate::Unusable(why) => unusable = unusable.or(Some((file, why))),
         }
     }
+    match unusable {
+        Some((file, why)) => Err(ExitKind::CannotRun.error(format!("`{}` cannot be run: {why}", file.display()))),
+        None => Err(not_found()),
+    }
+}
+
+/// `path` for display, without its middle if it is long.
+fn shortened(path: &OsStr) -> String {
     let mut chars: Vec<char> = path.to_string_lossy().chars().collect();
     if chars.len() > MAX_PATH_SHOWN {
         chars.splice(MAX_PATH_SHOWN / 2..chars.len() - MAX_PATH_SHOWN / 2, ['…']);
     }
-    let searched = String::from_iter(chars);
-    Err(match unusable {
-        Some((file, why)) => ExitKind::CannotRun.error(format!("`{}` cannot be run: {why}", file.display())),
-        None => ExitKind::NotFound
-            .error(format!("`{shown}` was not found in PATH={searched}; give its full path or set PATH{hint}")),
-    })
+    String::from_iter(chars)
 }
 
 enum Candidate {

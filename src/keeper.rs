@@ -114,10 +114,14 @@ pub enum KeeperEvent {
     Gone,
 }
 
+/// A message to the keeper.
 #[derive(Debug, Serialize, Deserialize)]
 enum Instruction {
+    /// Start the command.
     Spawn(Environment),
+    /// The deadlines in shared memory have changed.
     Reload,
+    /// Exit.
     Done,
 }
 
@@ -129,6 +133,7 @@ pub struct Keeper {
     /// A pipe that closes when the keeper dies and then resumes us if we are stopped: only we can still kill the tree.
     _liveness_pipe: OwnedFd,
     shared: SharedState,
+    /// The command's first process, once it has started.
     first: Option<Pid>,
     /// The first process is dead.
     has_ended: bool,
@@ -150,10 +155,12 @@ impl Keeper {
         let shared = SharedState::new().map_err(cannot_start)?;
         let unrelated_children = if sys::has_live_children() { proc::children_of(getpid()) } else { Vec::new() };
         let Some(pid) = sys::fork().map_err(cannot_start)? else {
-            drop((ours, our_pipe));
+            drop(ours);
+            drop(our_pipe);
             process::run(spec, theirs, their_pipe, shared);
         };
-        drop((theirs, their_pipe));
+        drop(theirs);
+        drop(their_pipe);
         sys::sigcont_on_hangup(our_pipe.as_fd()).map_err(cannot_start)?;
         Ok(Self {
             pid,
@@ -201,7 +208,12 @@ impl Keeper {
         self.shared.set_lease_end(ends_at);
         // Without a command there is nothing to wake the keeper for: it reads the deadlines before it starts one.
         let is_idle = !self.is_starting && self.first.is_none();
-        if self.shared.set_deadlines(deadlines) && (is_idle || send(&self.socket, &Instruction::Reload).is_err()) {
+        let needs_reload = self.shared.set_deadlines(deadlines);
+        if !needs_reload {
+            return;
+        }
+        let is_sent = if is_idle { false } else { send(&self.socket, &Instruction::Reload).is_ok() };
+        if !is_sent {
             self.shared.clear_reload_pending();
         }
     }
@@ -284,12 +296,16 @@ impl Keeper {
         if self.shared.is_empty() {
             return 0;
         }
-        self.tree().count(self.first.filter(|_| self.has_ended && !self.is_gone))
+        let known_zombie = if self.has_ended && !self.is_gone { self.first } else { None };
+        self.tree().count(known_zombie)
     }
 
     /// Whether `pid` is the command's first process.
     pub fn is_first(&self, pid: Pid) -> bool {
-        self.first.map_or_else(|| proc::parent_of(pid) == Some(self.pid), |first| pid == first)
+        match self.first {
+            Some(first) => pid == first,
+            None => proc::parent_of(pid) == Some(self.pid),
+        }
     }
 
     /// Reaps inherited orphans and unrelated children that have exited. Call it on SIGCHLD.
@@ -354,19 +370,21 @@ enum Incoming<T> {
     End,
 }
 
+/// The next message that can be parsed. Never blocks.
 fn receive<T: DeserializeOwned>(socket: &OwnedFd) -> Incoming<T> {
     loop {
-        return match sys::socket::receive_message(socket) {
-            Ok(bytes) if bytes.is_empty() => Incoming::End,
-            Ok(bytes) => match serde_json::from_slice(&bytes) {
-                Ok(message) => Incoming::Message(message),
-                Err(_) => continue,
-            },
-            Err(Errno::EAGAIN) => Incoming::Nothing,
+        match sys::socket::receive_message(socket) {
+            Ok(bytes) if bytes.is_empty() => return Incoming::End,
+            Ok(bytes) => {
+                if let Ok(message) = serde_json::from_slice(&bytes) {
+                    return Incoming::Message(message);
+                }
+            }
+            Err(Errno::EAGAIN) => return Incoming::Nothing,
             // ECONNRESET: the peer closed with unread messages. Our own queue may still hold some.
-            Err(Errno::ECONNRESET | Errno::EINTR) => continue,
-            Err(_) => Incoming::End,
-        };
+            Err(Errno::ECONNRESET | Errno::EINTR) => {}
+            Err(_) => return Incoming::End,
+        }
     }
 }
 

@@ -11,9 +11,9 @@ static ALLOCATOR: dlmalloc::GlobalDlmalloc = dlmalloc::GlobalDlmalloc;
 
 fn main() -> ExitCode {
     let exit = rlock::main(std::env::args_os());
-    if let Exit::Signal(number) = exit {
+    if let Exit::Signal(signal) = exit {
         // This returns if the signal does not kill.
-        rlock::signal::die_of(number);
+        rlock::signal::die_of(signal);
     }
     ExitCode::from(exit.shown())
 }

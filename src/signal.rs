@@ -42,13 +42,14 @@ impl Received {
     /// Whether the terminal sent it, in which case the whole process group already has it. The exception is a session
     /// leader's HUP and the CONT that follows, which only the leader gets.
     pub fn is_from_terminal(&self) -> bool {
-        let is_session_leader = || getsid(None) == Ok(getpid());
-        self.code == FROM_KERNEL
-            && match self.signal {
-                libc::SIGINT | libc::SIGQUIT | libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU | libc::SIGWINCH => true,
-                libc::SIGHUP | libc::SIGCONT => !is_session_leader(),
-                _ => false,
-            }
+        if self.code != FROM_KERNEL {
+            return false;
+        }
+        match self.signal {
+            libc::SIGINT | libc::SIGQUIT | libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU | libc::SIGWINCH => true,
+            libc::SIGHUP | libc::SIGCONT => getsid(None) != Ok(getpid()),
+            _ => false,
+        }
     }
 }
 
@@ -88,8 +89,10 @@ impl Signals {
     #[deprecated(note = "poll `Signals` itself, which is a descriptor")]
     pub fn lend(&self, work: impl FnOnce(Arc<RawSignalReader>)) {
         let urgent = (1..=sys::LAST_SIGNAL).filter(|signal| is_deadly(*signal) || *signal == libc::SIGTSTP);
-        // Cannot fail on an open descriptor.
-        let select = |bits: u64| _ = self.reader.set_signals(&sys::signal_set(bits & self.blocked));
+        let select = |bits: u64| {
+            // Cannot fail on an open descriptor.
+            let _ = self.reader.set_signals(&sys::signal_set(bits & self.blocked));
+        };
         select(urgent.map(sys::bit).sum());
         work(self.reader.raw());
         select(u64::MAX);

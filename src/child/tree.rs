@@ -87,7 +87,9 @@ pub struct Tree {
     root: Pid,
     /// See [`Tree::through`].
     through: Option<Pid>,
+    /// See [`Tree::without`].
     except: Vec<Pid>,
+    /// See [`Tree::keeping`].
     kept: Vec<Pid>,
 }
 
@@ -120,8 +122,8 @@ impl Tree {
 
     /// The live processes, parents before their children.
     fn members(&self) -> Vec<Pid> {
-        let found = self.scan(0).0.into_iter();
-        found.filter(|(pid, sent)| sent.is_some() && !is_dead(*pid)).map(|(pid, _)| pid).collect()
+        let (found, _) = self.scan(0);
+        found.into_iter().filter(|(pid, sent)| sent.is_some() && !is_dead(*pid)).map(|(pid, _)| pid).collect()
     }
 
     /// Sends `signal` to every process once, then SIGCONT so that stopped ones can handle it. Returns the processes
@@ -134,8 +136,10 @@ impl Tree {
         for pid in members {
             match listed.send(pid, signal) {
                 Some(SurvivalReason::NotPermitted) => survivors.push(Survivor::of(pid, SurvivalReason::NotPermitted)),
-                // The process may have exited meanwhile.
-                Some(SurvivalReason::NotDead) => _ = listed.send(pid, libc::SIGCONT),
+                Some(SurvivalReason::NotDead) => {
+                    // The process may have exited meanwhile.
+                    listed.send(pid, libc::SIGCONT);
+                }
                 None => {}
             }
         }
@@ -156,8 +160,8 @@ impl Tree {
         1
     }
 
-    /// Sends KILL repeatedly until only processes that we may not signal remain, or until the `deadline`. Scans at least once.
-    /// Returns the survivors.
+    /// Sends KILL repeatedly until only processes that we may not signal remain, or until the `deadline`. Scans at
+    /// least once. Returns the survivors.
     pub fn kill(&self, deadline: BootInstant) -> Vec<Survivor> {
         self.kill_in_bulk(deadline);
         let mut history = ScanHistory::default();
@@ -203,10 +207,12 @@ impl Tree {
         // process would be gone by then.
         let (found, is_listed) = self.scan(signal);
         for (pid, sent) in found {
-            match sent {
-                _ if is_dead(pid) => drop(dead.insert(pid)),
-                Some(why) => survivors.push((pid, why)),
-                None => is_steady = false,
+            if is_dead(pid) {
+                dead.insert(pid);
+            } else if let Some(why) = sent {
+                survivors.push((pid, why));
+            } else {
+                is_steady = false;
             }
         }
         // A process that forks and exits during a scan can hide its child, but not if it was already dead in the
@@ -236,7 +242,9 @@ impl Tree {
             // with 1,000 that took 0.8 ms, under locks that they needed to die.
             if self.kept.contains(&pid) || reaped.len() == MAX_BY_WAITID {
                 let others = children_of(self.root).into_iter().filter(|child| !self.kept.contains(child));
-                reaped.extend(others.filter_map(reap_one));
+                for child in others {
+                    reaped.extend(reap_one(child));
+                }
                 break;
             }
             reaped.extend(reap_one(pid));
@@ -273,8 +281,12 @@ impl Tree {
     fn walk(&self, signal: i32, list: fn(Pid) -> io::Result<Vec<Pid>>, passes: u32) -> (Vec<Signalled>, bool) {
         let mut signalled = Vec::new();
         let mut is_listed = true;
-        let by_parent = if has_children_files() { None } else { Some(all_by_parent()) };
-        let by_parent = by_parent.map(|map| map.inspect_err(|_| is_listed = false).unwrap_or_default());
+        let mut by_parent = None;
+        if !has_children_files() {
+            let all = all_by_parent();
+            is_listed &= all.is_ok();
+            by_parent = Some(all.unwrap_or_default());
+        }
         let mut listed = self.listed([]);
         // A process whose parent died during one pass is a child of the root in the next.
         for _ in 0..passes {
@@ -283,11 +295,13 @@ impl Tree {
                 let mut parents = VecDeque::from([root]);
                 while let Some(parent) = parents.pop_front() {
                     let children = match &by_parent {
-                        None => list(parent).inspect_err(|_| is_listed = false).unwrap_or_default(),
-                        Some(map) => map.get(&parent).cloned().unwrap_or_default(),
+                        None => list(parent),
+                        Some(map) => Ok(map.get(&parent).cloned().unwrap_or_default()),
                     };
-                    for pid in children {
-                        if !self.except.contains(&pid) && listed.add(pid) {
+                    is_listed &= children.is_ok();
+                    for pid in children.unwrap_or_default() {
+                        if !self.except.contains(&pid) && !listed.contains(pid) {
+                            listed.add(pid);
                             signalled.push((pid, listed.send(pid, signal)));
                             parents.push_back(pid);
                         }
@@ -312,8 +326,8 @@ impl Tree {
         TreeListing::of(members.into_iter().chain(self.through).chain([self.root]))
     }
 
-    /// A quick count of processes and threads: the kernel's workload if the tree is killed. Returns `limit` if there are
-    /// more, or if a tree of more than a few has not been counted by the `deadline`.
+    /// A quick count of processes and threads: the kernel's workload if the tree is killed. Returns `limit` if there
+    /// are more, or if a tree of more than a few has not been counted by the `deadline`.
     pub fn tasks(&self, limit: usize, deadline: BootInstant) -> usize {
         let mut listed = self.listed([]);
         let mut tasks = 0;
@@ -321,10 +335,11 @@ impl Tree {
         let list = if has_children_files() { children_of_first_thread } else { |pid| Ok(children_of(pid)) };
         while let Some(parent) = parents.pop_front() {
             for pid in list(parent).unwrap_or_default() {
-                if tasks >= limit || tasks > SMALL_TREE && BootInstant::now() >= deadline {
+                if tasks >= limit || (tasks > SMALL_TREE && BootInstant::now() >= deadline) {
                     return limit;
                 }
-                if !self.except.contains(&pid) && listed.add(pid) {
+                if !self.except.contains(&pid) && !listed.contains(pid) {
+                    listed.add(pid);
                     tasks += Stat::of(pid).map_or(0, |stat| stat.threads as usize);
                     parents.push_back(pid);
                 }
@@ -344,7 +359,8 @@ impl Survivor {
     }
 }
 
-/// Waits until a sample of the killed processes is dead, at most as long as all of them should need, or until the `deadline`.
+/// Waits until a sample of the killed processes is dead, at most as long as all of them should need, and at most until
+/// the `deadline`.
 fn wait_for_exits(signalled: &[Pid], deadline: BootInstant) {
     let sample: Vec<Pid> = signalled.iter().step_by(signalled.len().div_ceil(SAMPLE_SIZE)).copied().collect();
     let alive = || sample.iter().filter_map(|pid| Stat::of(*pid)).filter(|stat| !stat.is_dead());

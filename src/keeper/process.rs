@@ -26,7 +26,8 @@ use crate::timing;
 const KILL_ROUND: Duration = Duration::from_millis(200);
 const KILL_ROUND_GAP: Duration = Duration::from_millis(100);
 
-/// [`KeeperProcess::reap_orphans`] does nothing this close to a deadline: against 20 busy processes it can return 75 ms late.
+/// [`KeeperProcess::reap_orphans`] does nothing this close to a deadline: against 20 busy processes it can return 75 ms
+/// late.
 const NEAR_DEADLINE: Duration = Duration::from_millis(200);
 
 /// The timer's repeat interval after its deadline.
@@ -48,6 +49,7 @@ pub(super) fn run(spec: Spec, socket: OwnedFd, liveness_pipe: OwnedFd, shared: S
     sys::exit_now(ExitKind::Software.number().into())
 }
 
+/// The process that the keeper starts for the command.
 struct FirstProcess {
     pid: Pid,
     state: FirstState,
@@ -166,7 +168,10 @@ impl KeeperProcess {
             }
         }
         // Spawn only now: if we were stopped, rlock may since have finished or died, or a deadline may have passed.
-        let Some(environment) = self.to_spawn.take().filter(|_| !self.is_orphaned) else { return };
+        let Some(environment) = self.to_spawn.take() else { return };
+        if self.is_orphaned {
+            return;
+        }
         if let Err(errno) = self.spawn(&environment) {
             self.emit(KeeperEvent::NotStarted { errno: errno as i32 });
         }
@@ -211,14 +216,15 @@ impl KeeperProcess {
         self.emit(KeeperEvent::Ended(status));
     }
 
-    /// Whether rlock has stopped along with a command that somebody has since resumed or killed. If we did, the
-    /// lease is lost, and the job stays stopped until its shell resumes it.
+    /// Whether rlock has stopped along with a command that somebody has since resumed or killed. If the keeper did,
+    /// the lease is lost, and the job stays stopped until its shell resumes it.
     fn must_resume_rlock(&self) -> bool {
         let has_acted = self.has_signalled || self.kill != KillState::NotDue;
         self.shared.is_suspended() && !self.is_first_stopped && !has_acted && !self.is_orphaned
     }
 
-    /// An rlock that has not sent the first signal is not counting the tree either, which may have grown.
+    /// The published deadlines. If the first signal was left to us, KILL is due earlier by the time that the tree needs
+    /// to die: an rlock that has not sent that signal is not counting the tree either, which may have grown.
     fn deadlines(&self) -> Option<Deadlines> {
         let deadlines = self.shared.deadlines()?;
         let earlier = if deadlines.signal_at.is_some() { self.time_to_die } else { Duration::ZERO };
@@ -240,24 +246,29 @@ impl KeeperProcess {
             self.drive_pause(deadlines);
         }
         let now = BootInstant::now();
-        let deadlines = deadlines.filter(|_| self.pause.is_none());
+        // With `--on-lost pause`, only the driver goes by the deadlines.
+        let deadlines = if self.pause.is_some() { None } else { deadlines };
         let is_due = |at: BootInstant| now >= at + timing::KEEPER_LATER;
-        let is_due_to_kill =
-            self.kill == KillState::NotDue && deadlines.is_some_and(|deadlines| is_due(deadlines.kill_at));
+        let is_signal_due = !self.has_signalled && deadlines.and_then(|due| due.signal_at).is_some_and(is_due);
+        let is_kill_due = self.kill == KillState::NotDue && deadlines.is_some_and(|due| is_due(due.kill_at));
         // Once rlock is dead, do another round even if the tree was already killed, then exit.
-        if is_due_to_kill || (self.is_orphaned && !matches!(self.kill, KillState::InProgress(_))) {
+        if is_kill_due || (self.is_orphaned && !matches!(self.kill, KillState::InProgress(_))) {
             self.kill = KillState::InProgress(None);
         }
         if let KillState::InProgress(previous) = &mut self.kill {
             let previous = previous.take();
             self.kill_tree(previous.as_deref());
-        } else if !self.has_signalled && deadlines.and_then(|deadlines| deadlines.signal_at).is_some_and(is_due) {
-            self.has_signalled = true;
-            let tasks = self.tree.tasks(timing::MOST_TASKS, BootInstant::now() + timing::COUNTING);
-            self.time_to_die = timing::time_to_die(tasks);
-            let survivors = capped(self.tree.signal(self.spec.signal));
-            self.emit(KeeperEvent::Signalled { left: survivors });
+        } else if is_signal_due {
+            self.signal_tree();
         }
+    }
+
+    fn signal_tree(&mut self) {
+        self.has_signalled = true;
+        let tasks = self.tree.tasks(timing::MOST_TASKS, BootInstant::now() + timing::COUNTING);
+        self.time_to_die = timing::time_to_die(tasks);
+        let survivors = capped(self.tree.signal(self.spec.signal));
+        self.emit(KeeperEvent::Signalled { left: survivors });
     }
 
     /// With `--on-lost pause`, stops or continues the tree as the deadlines demand, or decides to kill it.
@@ -286,6 +297,7 @@ impl KeeperProcess {
         }
     }
 
+    /// One round of killing. `previous` has the survivors of the round before, if there was one.
     fn kill_tree(&mut self, previous: Option<&[Survivor]>) {
         let survivors = self.tree.kill(BootInstant::now() + KILL_ROUND);
         let is_over = survivors.iter().all(|survivor| survivor.why == SurvivalReason::NotPermitted);
@@ -304,7 +316,7 @@ impl KeeperProcess {
             survivor.why == SurvivalReason::NotPermitted || previous.unwrap_or_default().contains(survivor)
         };
         let stuck = capped(survivors.iter().filter(is_stuck).cloned().collect());
-        if previous.is_none() || !stuck.is_empty() && self.reported != stuck {
+        if previous.is_none() || (!stuck.is_empty() && self.reported != stuck) {
             self.reported.clone_from(&stuck);
             self.emit(KeeperEvent::Killed { left: stuck });
         }
@@ -323,7 +335,10 @@ impl KeeperProcess {
     }
 
     fn send_unsent(&mut self) {
-        while self.unsent.front().is_some_and(|event| send(&self.socket, event).is_ok()) {
+        while let Some(event) = self.unsent.front() {
+            if send(&self.socket, event).is_err() {
+                return;
+            }
             self.unsent.pop_front();
         }
     }
@@ -333,7 +348,7 @@ impl KeeperProcess {
         if let Some(pause) = &self.pause {
             return Some(pause.next_at(deadlines));
         }
-        let signal_at = deadlines.signal_at.filter(|_| !self.has_signalled);
+        let signal_at = if self.has_signalled { None } else { deadlines.signal_at };
         Some(signal_at.unwrap_or(deadlines.kill_at) + timing::KEEPER_LATER)
     }
 
@@ -348,19 +363,31 @@ impl KeeperProcess {
         let _ = self.timer.set(next.map(BootInstant::since_boot), REPEAT_INTERVAL);
     }
 
-    fn wait(&self) {
-        let until_next = self.armed_for.filter(|_| self.first.is_some()).map(BootInstant::left);
-        let timeout = if matches!(self.kill, KillState::InProgress(_)) { Some(KILL_ROUND_GAP) } else { until_next };
+    /// How long [`Self::wait`] may sleep; `None` for no limit.
+    fn timeout(&self) -> Option<Duration> {
+        let timeout = if matches!(self.kill, KillState::InProgress(_)) {
+            Some(KILL_ROUND_GAP)
+        } else if self.first.is_some() {
+            self.armed_for.map(BootInstant::left)
+        } else {
+            None
+        };
         // A SIGCONT that reached rlock just before it stopped must be repeated.
-        let timeout = timeout.into_iter().chain(self.must_resume_rlock().then_some(REPEAT_INTERVAL)).min();
-        let timeout = timeout.map_or(PollTimeout::NONE, poll_timeout);
-        let out = if self.unsent.is_empty() { PollFlags::empty() } else { PollFlags::POLLOUT };
+        if self.must_resume_rlock() {
+            return Some(timeout.unwrap_or(REPEAT_INTERVAL).min(REPEAT_INTERVAL));
+        }
+        timeout
+    }
+
+    fn wait(&self) {
+        let timeout = self.timeout().map_or(PollTimeout::NONE, poll_timeout);
+        let writable = if self.unsent.is_empty() { PollFlags::empty() } else { PollFlags::POLLOUT };
         let mut fds = vec![PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)];
         if let Some(FirstProcess { state: FirstState::Starting(reader), .. }) = &self.first {
             fds.push(PollFd::new(reader.as_fd(), PollFlags::POLLIN));
         }
         if !self.is_orphaned {
-            fds.push(PollFd::new(self.socket.as_fd(), PollFlags::POLLIN | out));
+            fds.push(PollFd::new(self.socket.as_fd(), PollFlags::POLLIN | writable));
         }
         // On error, just loop again.
         let _ = poll(&mut fds, timeout);

@@ -69,6 +69,7 @@ impl SharedState {
         self.0[IS_RELOAD_PENDING].store(0, Ordering::SeqCst);
     }
 
+    /// Reads the deadlines, and so uses up a pending wake-up: the next change needs a new one.
     pub(super) fn deadlines(self) -> Option<Deadlines> {
         self.clear_reload_pending();
         unpack(self.0[DEADLINES].load(Ordering::SeqCst))
@@ -86,7 +87,7 @@ const KILL_MAX: u64 = (1 << (64 - GRACE_BITS)) - 1;
 fn pack(deadlines: Deadlines) -> u64 {
     let kill = whole_ms(deadlines.kill_at).clamp(1, KILL_MAX);
     let grace = deadlines.signal_at.map_or(0, |at| kill.saturating_sub(whole_ms(at)).min(GRACE_MAX));
-    kill << GRACE_BITS | grace
+    (kill << GRACE_BITS) | grace
 }
 
 fn whole_ms(at: BootInstant) -> u64 {

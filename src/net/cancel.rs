@@ -43,7 +43,8 @@ impl Cancel {
         let watcher = thread::spawn(move || {
             while work_ended.try_recv() == Err(TryRecvError::Empty) {
                 if is_readable(signals.as_fd(), PollTimeout::from(10_u8)) {
-                    return cancel.fire();
+                    cancel.fire();
+                    return;
                 }
             }
         });

@@ -61,14 +61,19 @@ pub enum Change {
 /// Non-blocking `waitid` for child `which` (`None` for any). Returns `None` if nothing has changed or there is no such
 /// child. An error is permanent: no child's state can be read. nix's version fails on a death by real-time signal.
 pub fn wait_child(which: Option<Pid>, flags: WaitPidFlag) -> io::Result<Option<(Pid, Change)>> {
-    let (kind, id) = which.map_or((libc::P_ALL, 0), |pid| (libc::P_PID, pid.as_raw().unsigned_abs()));
+    let (kind, id) = match which {
+        Some(pid) => (libc::P_PID, pid.as_raw().unsigned_abs()),
+        None => (libc::P_ALL, 0),
+    };
     let mut info = MaybeUninit::<libc::siginfo_t>::zeroed();
     // SAFETY: the call writes at most one `siginfo_t`.
     let result = unsafe { libc::waitid(kind, id, info.as_mut_ptr(), (flags | WaitPidFlag::WNOHANG).bits()) };
     // SAFETY: all zeros is a valid value, which the call may have replaced.
     let info = unsafe { info.assume_init() };
-    // SAFETY: waitid has written both fields, or they are still zero.
-    let (pid, status) = unsafe { (info.si_pid(), info.si_status()) };
+    // SAFETY: waitid has written the field, or it is still zero.
+    let pid = unsafe { info.si_pid() };
+    // SAFETY: likewise.
+    let status = unsafe { info.si_status() };
     if result != 0 {
         let error = io::Error::last_os_error();
         return if matches!(error.raw_os_error(), Some(libc::ECHILD | libc::EINTR)) { Ok(None) } else { Err(error) };
@@ -132,7 +137,8 @@ pub fn shared_words<const N: usize>() -> io::Result<&'static [AtomicU64; N]> {
 
 /// By how many seconds local time is ahead of UTC at `seconds` since 1970; 0 if that is unknown.
 pub fn utc_offset(seconds: u64) -> i32 {
-    let (Ok(time), mut local) = (seconds.try_into(), MaybeUninit::<libc::tm>::uninit()) else { return 0 };
+    let Ok(time) = seconds.try_into() else { return 0 };
+    let mut local = MaybeUninit::<libc::tm>::uninit();
     // SAFETY: both pointers are valid, and the result is null or points to `local`, filled in. The call reads TZ, and
     // rlock never changes its own environment.
     let local = unsafe { libc::localtime_r(&raw const time, local.as_mut_ptr()).as_ref() };

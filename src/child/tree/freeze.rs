@@ -8,6 +8,7 @@
 
 use std::collections::HashSet;
 use std::ffi::CStr;
+use std::mem;
 
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::Pid;
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ScanHistory, SurvivalReason, Survivor, Tree};
 use crate::clock::BootInstant;
-use crate::sys::proc::{self, Stat};
+use crate::sys::proc::{self, Stat, ThreadState};
 use crate::sys::{self, Change};
 
 /// A process that keeps a tree from being paused.
@@ -76,26 +77,26 @@ impl Freezer {
         }
         let is_late = || deadline.is_some_and(|deadline| BootInstant::now() >= deadline);
         // Two thirds of the time remain for the children of a parent that is slow to stop.
-        self.parents_first_until = deadline
-            .map(|deadline| self.parents_first_until.unwrap_or_else(|| BootInstant::now() + deadline.left() / 3));
+        self.parents_first_until = match (deadline, self.parents_first_until) {
+            (None, _) => None,
+            (Some(deadline), None) => Some(BootInstant::now() + deadline.left() / 3),
+            (Some(_), Some(end)) => Some(end),
+        };
         let mut history = ScanHistory::default();
         // A process may fork between being listed and being seen stopped, so a second scan must find nothing new.
         for _ in 0..2 {
             let members = tree.send_all(0, &mut history);
-            if let Some(blocker) =
-                members.iter().take_while(|_| !is_late()).find_map(|(pid, why)| as_blocker(*pid, *why, keeper_name))
-            {
+            let mut in_time = members.iter().take_while(|_| !is_late());
+            if let Some(blocker) = in_time.find_map(|(pid, why)| as_blocker(*pid, *why, keeper_name)) {
                 return FreezeStatus::Unfit(blocker);
             }
             self.threads.clear();
             let mut running = HashSet::new();
             let listed = tree.listed(members.iter().map(|(pid, _)| *pid));
             for (pid, _) in &members {
-                if is_late()
-                    || !listed.is_member(*pid)
-                    || self.waits_for_parent(*pid, &running)
-                    || self.stop_process(*pid)
-                {
+                let is_skipped = is_late() || !listed.is_member(*pid) || self.waits_for_parent(*pid, &running);
+                let may_run = if is_skipped { true } else { self.stop_process(*pid) };
+                if may_run {
                     running.insert(*pid);
                 }
             }
@@ -132,18 +133,23 @@ impl Freezer {
         // A process that cannot be seen, as under hidepid, cannot be shown to have stopped.
         let threads = proc::threads_of(pid).unwrap_or_default();
         let mut may_run = threads.is_empty();
-        for (thread, state) in threads.into_iter().filter(|(_, state)| !matches!(state, b'Z' | b'X')) {
-            self.threads.push((pid, thread));
-            // Another tracer's `t` may last for only one system call.
-            if state != b'T' && !(state == b't' && self.pinned.contains(&thread)) {
-                let is_new = self.stopped.insert(pid);
-                if is_new {
-                    self.hide_from_parent(pid);
-                }
-                sys::stop_thread(pid, thread);
-                // A parent in vfork sleeps until its stopped child goes on, and then meets the signal first.
-                may_run |= is_new || state != b'D' || !proc::has_forked(pid);
+        for (thread, state) in threads {
+            if state == ThreadState::Dead {
+                continue;
             }
+            self.threads.push((pid, thread));
+            // Another tracer's stop may last for only one system call.
+            let is_pinned = state == ThreadState::Traced && self.pinned.contains(&thread);
+            if state == ThreadState::Stopped || is_pinned {
+                continue;
+            }
+            let is_new = self.stopped.insert(pid);
+            if is_new {
+                self.hide_from_parent(pid);
+            }
+            sys::stop_thread(pid, thread);
+            // A parent in vfork sleeps until its stopped child goes on, and then meets the signal first.
+            may_run |= is_new || state != ThreadState::Uninterruptible || !proc::has_forked(pid);
         }
         may_run
     }
@@ -151,7 +157,10 @@ impl Freezer {
     /// Pins the threads of a tree that has stopped, as far as permitted. Returns what makes the pause unsafe.
     pub fn pin(&mut self) -> Option<PauseBlocker> {
         for (pid, thread) in &self.threads {
-            if self.pinned.contains(thread) || sys::pin(*thread) {
+            if self.pinned.contains(thread) {
+                continue;
+            }
+            if sys::pin(*thread) {
                 self.pinned.insert(*thread);
             } else if !self.stopped.contains(pid) {
                 return Some(PauseBlocker::of(*pid, BlockReason::StoppedByOther));
@@ -165,40 +174,59 @@ impl Freezer {
         self.is_fully_pinned = false;
         self.parents_first_until = None;
         let members = if self.stopped.is_empty() { Vec::new() } else { tree.members() };
-        let listed: Vec<_> = members.into_iter().rev().filter(|pid| self.stopped.remove(pid)).collect();
-        for pid in listed.into_iter().chain(self.stopped.drain()) {
+        let mut to_resume = Vec::new();
+        for pid in members.into_iter().rev() {
+            let was_stopped = self.stopped.remove(&pid);
+            if was_stopped {
+                to_resume.push(pid);
+            }
+        }
+        to_resume.extend(self.stopped.drain());
+        for pid in to_resume {
             // The process may have been killed meanwhile.
             let _ = sys::kill(pid, libc::SIGCONT);
         }
         // Parents get a head start to read the SIGCHLD of the pause, before that of an exit is merged into it.
         for (_, thread) in self.threads.drain(..) {
-            if self.pinned.contains(&thread) && sys::unpin(thread) {
+            if !self.pinned.contains(&thread) {
+                continue;
+            }
+            if sys::unpin(thread) {
                 self.pinned.remove(&thread);
             }
         }
         // A parent in vfork can be unpinned only after its child has run. SIGCHLD says when to call this again.
-        self.pinned.retain(|thread| !sys::unpin(*thread) && Stat::of(*thread).is_some());
+        for thread in mem::take(&mut self.pinned) {
+            let is_unpinned = sys::unpin(thread);
+            if !is_unpinned && Stat::of(thread).is_some() {
+                self.pinned.insert(thread);
+            }
+        }
     }
 
     /// Collects pinned threads that were killed; until then their processes look alive.
     pub fn reap(&mut self, tree: &Tree) {
-        let is_dead = |thread: Pid| {
+        if self.pinned.is_empty() || !tree.has_dead() {
+            return;
+        }
+        let reapable: Vec<Pid> = self.pinned.iter().copied().filter(|thread| !tree.kept.contains(thread)).collect();
+        for thread in reapable {
             let change = sys::wait_child(Some(thread), WaitPidFlag::WEXITED);
-            matches!(change, Ok(Some((_, Change::Exited(_) | Change::Killed(_)))))
-        };
-        if !self.pinned.is_empty() && tree.has_dead() {
-            self.pinned.retain(|thread| tree.kept.contains(thread) || !is_dead(*thread));
+            if matches!(change, Ok(Some((_, Change::Exited(_) | Change::Killed(_))))) {
+                self.pinned.remove(&thread);
+            }
         }
     }
 }
 
+/// The process as a blocker, if its mere presence in the tree rules out a pause.
 fn as_blocker(pid: Pid, why: SurvivalReason, keeper_name: &CStr) -> Option<PauseBlocker> {
     match why {
         SurvivalReason::NotPermitted => Some(PauseBlocker::of(pid, BlockReason::NotPermitted)),
         SurvivalReason::NotDead => {
             let blocker = PauseBlocker::of(pid, BlockReason::Guards);
-            (blocker.comm.as_bytes() == keeper_name.to_bytes() || proc::is_keeper_name(&blocker.comm))
-                .then_some(blocker)
+            let is_keeper = blocker.comm.as_bytes() == keeper_name.to_bytes() || proc::is_keeper_name(&blocker.comm);
+            is_keeper.then_some(blocker)
         }
     }
 }

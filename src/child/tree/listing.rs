@@ -16,14 +16,17 @@ impl TreeListing {
         Self(pids.into_iter().collect())
     }
 
-    /// Returns whether `pid` is new.
-    pub(super) fn add(&mut self, pid: Pid) -> bool {
-        self.0.insert(pid)
+    pub(super) fn add(&mut self, pid: Pid) {
+        self.0.insert(pid);
+    }
+
+    pub(super) fn contains(&self, pid: Pid) -> bool {
+        self.0.contains(&pid)
     }
 
     /// Whether the present owner of `pid` is in the tree. In doubt it is: a survivor would run without the lock.
     pub(super) fn is_member(&self, pid: Pid) -> bool {
-        proc::parent_of(pid).is_none_or(|parent| self.0.contains(&parent))
+        proc::parent_of(pid).is_none_or(|parent| self.contains(parent))
     }
 
     /// Sends `signal` to a member. Returns why the process may still be there, or `None` if it is gone.

@@ -52,11 +52,12 @@ impl PauseDriver {
     ) -> Option<PauseEvent> {
         let began = BootInstant::now();
         let was_paused = self.is_paused;
-        let deadline = (began < kill_at && !was_paused).then_some(kill_at);
+        let deadline = if began < kill_at && !was_paused { Some(kill_at) } else { None };
         let status = self.freeze(tree, deadline);
-        let may_succeed = self.rule.saw(&status, began, BootInstant::now());
-        if may_succeed {
-            return (self.is_paused && !was_paused).then_some(PauseEvent::Paused(since.since_boot()));
+        let has_failed = !self.rule.saw(&status, began, BootInstant::now());
+        if !has_failed {
+            let is_newly_paused = self.is_paused && !was_paused;
+            return is_newly_paused.then_some(PauseEvent::Paused(since.since_boot()));
         }
         // The kill waits for the next step, which reads the deadlines again: after a renewal, running is no fault.
         self.shared.set_paused(false);

@@ -66,8 +66,8 @@ impl PauseRule {
             (None, _) | (_, PauseState::Failed) if is_due(kill_at) => PauseStep::Kill,
             (None, _) | (_, PauseState::Failed) => PauseStep::Wait,
             (Some(since), PauseState::Running) => {
-                // Give up just before rlock checks, so that it can say why. After a suspend both deadlines have passed,
-                // and SIGSTOP is as quick as KILL.
+                // Give up just before rlock checks, so that it can say why. After a suspend both deadlines have
+                // passed, and SIGSTOP is as quick as KILL.
                 let deadline = kill_at.before(timing::KEEPER_LATER).max(now + timing::slack(timing::LEAST_TTL, 0));
                 self.state = PauseState::Pausing { since, deadline, scan_at: now };
                 PauseStep::Stop(since)
@@ -77,17 +77,19 @@ impl PauseRule {
         }
     }
 
-    /// Takes the result of a scan that `began` then and ended `now`. Returns false if the pause has failed.
+    /// Records the result of a scan that `began` then and ended `now`. Returns false if the pause has failed.
     pub fn saw(&mut self, status: &FreezeStatus, began: BootInstant, now: BootInstant) -> bool {
         let PauseState::Pausing { since, deadline, scan_at } = &mut self.state else { return false };
+        let scan_time = now.since(began);
         // Scanning takes at most half of a CPU from a large tree that is stopping, and a tenth afterwards.
         match status {
             FreezeStatus::Halted => {
-                *scan_at = (now + SCAN_WHILE_STOPPED.max(now.since(began) * 9))
-                    .min(*since + self.at_most + timing::KEEPER_LATER);
+                let gap = SCAN_WHILE_STOPPED.max(scan_time * 9);
+                *scan_at = (now + gap).min(*since + self.at_most + timing::KEEPER_LATER);
             }
             FreezeStatus::Moving(_) if now < *deadline => {
-                *scan_at = (now + SCAN_WHILE_STOPPING.max(now.since(began))).min(*deadline)
+                let gap = SCAN_WHILE_STOPPING.max(scan_time);
+                *scan_at = (now + gap).min(*deadline);
             }
             FreezeStatus::Moving(_) | FreezeStatus::Unfit(_) => self.state = PauseState::Failed,
         }

@@ -20,11 +20,7 @@ impl KeeperProcess {
     pub(super) fn spawn(&mut self, environment: &Environment) -> Result<(), Errno> {
         // Arm the timer first: we could be stopped together with the command as soon as it exists.
         self.arm_timer();
-        let is_late = || {
-            self.shared
-                .deadlines()
-                .is_some_and(|deadlines| BootInstant::now() >= deadlines.signal_at.unwrap_or(deadlines.kill_at))
-        };
+        let is_late = || self.is_too_late_to_start();
         if is_late() {
             return Err(sys::errno::ETIME);
         }
@@ -53,6 +49,11 @@ impl KeeperProcess {
         Ok(())
     }
 
+    fn is_too_late_to_start(&self) -> bool {
+        let Some(deadlines) = self.shared.deadlines() else { return false };
+        BootInstant::now() >= deadlines.signal_at.unwrap_or(deadlines.kill_at)
+    }
+
     /// Closes the descriptors that only the command needs: a pipe must close when the command exits, not when we do.
     fn close_inherited(&self, reader: &OwnedFd) {
         let own = [self.socket.as_fd(), self.liveness_pipe.as_fd(), self.signals.as_fd(), reader.as_fd()]
@@ -67,6 +68,7 @@ impl KeeperProcess {
         let _ = dup2_stderr(placeholder);
     }
 
+    /// Reports the result of the first process's exec, once it is known.
     pub(super) fn check_exec(&mut self) {
         let Some(FirstProcess { pid, state: FirstState::Starting(reader) }) = &self.first else { return };
         let mut errno = [0; size_of::<i32>()];

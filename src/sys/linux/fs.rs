@@ -1,5 +1,6 @@
 //! Files and file systems: locks, flags and modes that only Linux has, and where a directory is stored.
 
+use std::ffi::CString;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
@@ -29,11 +30,13 @@ pub fn set_file_lock(fd: RawFd, kind: i32) -> bool {
 
 /// Renames an entry of `directory`; fails with `EEXIST` instead of replacing `to`. nix has this call only for glibc.
 pub fn rename_new(directory: &OwnedFd, from: &str, to: &str) -> nix::Result<()> {
-    let [Ok(from), Ok(to)] = [from, to].map(std::ffi::CString::new) else { return Err(Errno::EINVAL) };
+    let from = CString::new(from).map_err(|_| Errno::EINVAL)?;
+    let to = CString::new(to).map_err(|_| Errno::EINVAL)?;
     let fd = directory.as_raw_fd();
     let flags = libc::RENAME_NOREPLACE;
     // SAFETY: the call only reads the two strings, which outlive it.
-    Errno::result(unsafe { libc::syscall(libc::SYS_renameat2, fd, from.as_ptr(), fd, to.as_ptr(), flags) }).map(drop)
+    Errno::result(unsafe { libc::syscall(libc::SYS_renameat2, fd, from.as_ptr(), fd, to.as_ptr(), flags) })?;
+    Ok(())
 }
 
 /// Like `fchmod`, which does not accept a descriptor that was opened with [`PATH_ONLY`].

@@ -66,7 +66,7 @@ pub(crate) fn boot_id() -> io::Result<&'static str> {
 pub(crate) struct Stat {
     /// The kernel's name for the process.
     pub(crate) comm: String,
-    pub(crate) state: u8,
+    state: u8,
     flags: u32,
     parent: Pid,
     pub(crate) threads: u32,
@@ -116,13 +116,41 @@ pub(crate) fn is_stopped(pid: Pid) -> bool {
     Stat::of(pid).is_some_and(|stat| stat.state == b'T')
 }
 
-/// The threads of `pid` with their state letters. A process that is gone has none.
-pub(crate) fn threads_of(pid: Pid) -> io::Result<Vec<(Pid, u8)>> {
+/// What a thread is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ThreadState {
+    /// Running, or in a sleep that a signal ends.
+    Active,
+    /// In a sleep that a signal does not end.
+    Uninterruptible,
+    /// Stopped by a signal.
+    Stopped,
+    /// Stopped by a tracer.
+    Traced,
+    Dead,
+}
+
+impl ThreadState {
+    fn of(stat: &Stat) -> Self {
+        match stat.state {
+            b'D' => Self::Uninterruptible,
+            b'T' => Self::Stopped,
+            b't' => Self::Traced,
+            b'Z' | b'X' => Self::Dead,
+            _ => Self::Active,
+        }
+    }
+}
+
+/// The threads of `pid`. A process that is gone has none.
+pub(crate) fn threads_of(pid: Pid) -> io::Result<Vec<(Pid, ThreadState)>> {
     let mut threads = Vec::new();
     for thread in unless_gone(fs::read_dir(format!("/proc/{pid}/task")))?.into_iter().flatten() {
         let Some(thread) = unless_gone(thread)? else { break };
         let stat = unless_gone(fs::read(thread.path().join("stat")))?.and_then(|text| Stat::parse(&text));
-        threads.extend(thread.file_name().to_str().and_then(parse_pid).zip(stat.map(|stat| stat.state)));
+        let Some(stat) = stat else { continue };
+        let Some(id) = thread.file_name().to_str().and_then(parse_pid) else { continue };
+        threads.push((id, ThreadState::of(&stat)));
     }
     Ok(threads)
 }
@@ -140,8 +168,10 @@ pub(crate) fn has_children_files() -> bool {
 
 /// The children of `pid`, including zombies.
 pub(crate) fn children_of(pid: Pid) -> Vec<Pid> {
-    let by_parent = || Ok(all_by_parent()?.remove(&pid).unwrap_or_default());
-    if has_children_files() { listed_children(pid) } else { by_parent() }.unwrap_or_default()
+    if has_children_files() {
+        return listed_children(pid).unwrap_or_default();
+    }
+    all_by_parent().unwrap_or_default().remove(&pid).unwrap_or_default()
 }
 
 /// Whether a child of `pid` was seen alive. Unlike a scan of the tree, this can miss one.
@@ -149,6 +179,7 @@ pub(crate) fn has_live_child(pid: Pid) -> bool {
     children_of(pid).into_iter().rev().filter_map(Stat::of).any(|stat| !stat.is_dead())
 }
 
+/// As [`listed_children`], but only those of the main thread.
 pub(crate) fn children_of_first_thread(pid: Pid) -> io::Result<Vec<Pid>> {
     read_children(Path::new(&format!("/proc/{pid}/task/{pid}")))
 }
@@ -175,13 +206,13 @@ fn unless_gone<T>(read: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+/// The children of every process, from a scan of them all.
 pub(crate) fn all_by_parent() -> io::Result<HashMap<Pid, Vec<Pid>>> {
     let mut map: HashMap<Pid, Vec<Pid>> = HashMap::new();
     for name in fs::read_dir("/proc")? {
-        let pid = name?.file_name().to_str().and_then(parse_pid);
-        if let Some((pid, stat)) = pid.and_then(|pid| Some((pid, Stat::of(pid)?))) {
-            map.entry(stat.parent).or_default().push(pid);
-        }
+        let Some(pid) = name?.file_name().to_str().and_then(parse_pid) else { continue };
+        let Some(stat) = Stat::of(pid) else { continue };
+        map.entry(stat.parent).or_default().push(pid);
     }
     Ok(map)
 }
@@ -215,7 +246,8 @@ pub(crate) fn has_open(pid: Pid, name: &str) -> bool {
     descriptors_of(pid).any(|fd| fs::read_link(fd.path()).is_ok_and(|path| path.ends_with(name)))
 }
 
-/// Whether `pid` has or shares any lock on `file`. Compares paths, because a `stat` of another process's file could hang.
+/// Whether `pid` has or shares any lock on `file`. Compares paths, because a `stat` of another process's file could
+/// hang.
 pub(crate) fn has_lock(pid: Pid, file: &Path) -> bool {
     descriptors_of(pid)
         .filter(|fd| fs::read_link(fd.path()).is_ok_and(|path| path == file))
@@ -261,7 +293,10 @@ mod tests {
     fn a_stat_line_is_parsed_whatever_the_name() {
         let line = b"42 (a) b (c) Z 7 42 42 0 -1 4 0 0 0 0 0 0 0 0 20 0 3 0 100 0";
         let stat = Stat::parse(line).unwrap();
-        assert_eq!((stat.comm.as_str(), stat.state, stat.parent.as_raw(), stat.threads), ("a) b (c", b'Z', 7, 3));
+        assert_eq!(stat.comm, "a) b (c");
+        assert_eq!(stat.state, b'Z');
+        assert_eq!(stat.parent.as_raw(), 7);
+        assert_eq!(stat.threads, 3);
         assert!(!stat.is_dead(), "other threads run");
         assert!(Stat::parse(b"42 (x").is_none());
         let own = Stat::of(getpid()).unwrap();

@@ -69,9 +69,9 @@ struct ExecArrays {
 }
 
 impl Launch {
-    /// Starts the child, which dies with the caller, and moves the caller to a new session. Waits until the close-on-exec
-    /// pipe closes or delivers the child's errno. If `peer` hangs up or `is_late` holds first, kills the child, and
-    /// returns true with its pid. The caller must have all signals blocked.
+    /// Starts the child, which dies with the caller, and moves the caller to a new session. Waits until the
+    /// close-on-exec pipe closes or delivers the child's errno. If `peer` hangs up or `is_late` holds first, kills the
+    /// child, and returns true with its pid. The caller must have all signals blocked.
     pub fn start(
         self,
         (reader, writer): (&OwnedFd, OwnedFd),

@@ -6,24 +6,28 @@ use nix::unistd::Pid;
 
 use super::process::is_filtered;
 
-/// Sends SIGSTOP to one thread of `process`, which stops them all. Sent to the process, the signal may wait for a thread
-/// in uninterruptible sleep while the others run.
+/// Sends SIGSTOP to one thread of `process`, which stops them all. Sent to the process, the signal may wait for a
+/// thread in uninterruptible sleep while the others run.
 pub fn stop_thread(process: Pid, thread: Pid) {
     // SAFETY: the call touches no memory. The caller looks at the thread's state to see whether it worked.
     unsafe { libc::syscall(libc::SYS_tgkill, process.as_raw(), thread.as_raw(), libc::SIGSTOP) };
 }
 
-/// Attaches to `thread` as a debugger would: it does not run before [`unpin`], not even after SIGCONT, and is killed if we
-/// exit. Returns false if that is not permitted, or under a seccomp filter, which may kill the caller.
+/// Attaches to `thread` as a debugger would: it does not run before [`unpin`], not even after SIGCONT, and is killed if
+/// we exit. Returns false if that is not permitted, or under a seccomp filter, which may kill the caller.
 pub fn pin(thread: Pid) -> bool {
     let thread = thread.as_raw();
     let none = ptr::null_mut::<libc::c_void>();
-    // SAFETY: none of these requests reads or writes memory.
-    unsafe {
-        !is_filtered()
-            && libc::ptrace(libc::PTRACE_SEIZE, thread, none, libc::c_long::from(libc::PTRACE_O_EXITKILL)) == 0
-            && libc::ptrace(libc::PTRACE_INTERRUPT, thread, none, none) == 0
+    if is_filtered() {
+        return false;
     }
+    let options = libc::c_long::from(libc::PTRACE_O_EXITKILL);
+    // SAFETY: the request reads and writes no memory.
+    if unsafe { libc::ptrace(libc::PTRACE_SEIZE, thread, none, options) } != 0 {
+        return false;
+    }
+    // SAFETY: likewise.
+    unsafe { libc::ptrace(libc::PTRACE_INTERRUPT, thread, none, none) == 0 }
 }
 
 /// Undoes [`pin`]. Returns false if the thread is dying, or is still inside a system call.
