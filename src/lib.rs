@@ -10,6 +10,9 @@
 //!
 //! To read or change the source, start with `docs/architecture.md`.
 
+// Elsewhere the library is empty, so that the one error in `main.rs` is not buried under hundreds.
+#![cfg(target_os = "linux")]
+
 #[doc(hidden)]
 pub mod child;
 #[doc(hidden)]
