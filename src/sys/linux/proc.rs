@@ -277,8 +277,10 @@ fn descriptor_info(pid: Pid, fd: &fs::DirEntry) -> String {
 fn flock_on(line: &str, inode: u64) -> Option<Pid> {
     let fields: Vec<_> = line.split_ascii_whitespace().collect();
     let [_, "FLOCK", _, _, pid, file, ..] = fields[..] else { return None };
-    let is_this = file.rsplit(':').next()?.parse() == Ok(inode);
-    pid.parse().ok().filter(|_| is_this).map(Pid::from_raw)
+    if file.rsplit(':').next()?.parse() != Ok(inode) {
+        return None;
+    }
+    parse_pid(pid)
 }
 
 fn parse_pid(text: &str) -> Option<Pid> {
