@@ -9,6 +9,7 @@ pub mod endpoints;
 pub mod etcd;
 mod glob;
 pub mod local;
+mod policy;
 pub mod quorum;
 pub mod redis;
 mod status;

@@ -131,7 +131,7 @@ impl Store for Consul {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        looking::search(&mut self.agent, pattern.unwrap_or("*"), step, each)
+        looking::search(&mut self.agent, pattern, step, each)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {

@@ -1,17 +1,15 @@
 //! The URL of a cluster whose members all take every request: `scheme://[user[:password]@]host[:port],…[/path][?…]`.
 
 use std::fmt;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 
 use nix::errno::Errno;
 
-use super::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
-use super::{Options, StoreResult};
-use crate::clock::BootInstant;
+use super::StoreError::{self, Cancelled, Config, Indeterminate, Unavailable};
+use super::{Options, StoreResult, policy};
 use crate::file::read_password;
 use crate::net::cancel::Cancel;
 use crate::net::http::{HttpClient, HttpError, authority};
-use crate::net::reread::Rereader;
 use crate::net::stream::Abort;
 use crate::net::tls::{TlsFailure, TlsFiles};
 use crate::net::url::{UrlParts, pairs, parse_host, unknown};
@@ -64,23 +62,10 @@ impl Endpoints {
     pub fn password(&self, options: &Options, has_answered: bool) -> StoreResult<Option<String>> {
         match (&self.password, &options.password_file) {
             (None, Some(path)) => {
-                read_password(path).map(Some).map_err(if has_answered { Unavailable } else { Config })
+                let password = read_password(path).map(Some);
+                password.map_err(|why| policy::transient_once_answered(Config(why), has_answered, Unavailable))
             }
             (password, _) => Ok(password.clone()),
-        }
-    }
-
-    /// Like [`Self::password`], but gives up on the file at `by`.
-    pub(super) fn password_by(
-        &self,
-        reader: &mut Rereader<String>,
-        options: &Options,
-        has_answered: bool,
-        by: BootInstant,
-    ) -> StoreResult<Option<String>> {
-        match (&self.password, &options.password_file) {
-            (None, Some(path)) => reader.password(path, by).map(Some).map_err(|error| unread(&error, has_answered)),
-            _ => self.password(options, has_answered),
         }
     }
 
@@ -93,11 +78,7 @@ impl Endpoints {
             (Some(Abort::Cancelled), ..) => Cancelled,
             (Some(Abort::Late), ..) if *is_sent => Indeterminate(format!("{name} did not answer in time")),
             (Some(Abort::Late), ..) => Indeterminate(format!("{name} cannot be reached: no connection in time")),
-            (_, Some(TlsFailure::Refused(_)), _) => Refused(format!("{name} {cause}")),
-            (_, Some(TlsFailure::Untrusted(_)), _) => Config(format!("{name} {cause}")),
-            (_, Some(TlsFailure::NotTls), _) => {
-                Config(format!("{name} {cause}; name its TLS port, or write {scheme}:// for plain text"))
-            }
+            (_, Some(failure), _) => policy::tls_error(&name, failure, scheme),
             (.., ErrorKind::InvalidInput) => Config(format!("{self}: {cause}")),
             (.., ErrorKind::InvalidData) => {
                 Config(format!("{name} does not speak HTTP; check host and port, or write {scheme}s:// for TLS"))
@@ -106,19 +87,7 @@ impl Endpoints {
             _ => StoreError::of_os(&name, "cannot be reached", errno)
                 .unwrap_or_else(|| Indeterminate(format!("{name} cannot be reached: {cause}"))),
         };
-        match error {
-            Refused(text) | Config(text) if has_answered => Indeterminate(text),
-            error => error,
-        }
-    }
-}
-
-/// Classifies an error of a [`Rereader`]. If the store `has_answered`, an unusable file is being rewritten.
-pub(super) fn unread(error: &io::Error, has_answered: bool) -> StoreError {
-    match error.kind() {
-        _ if Abort::of(error) == Some(Abort::Cancelled) => Cancelled,
-        ErrorKind::InvalidInput if !has_answered => Config(error.to_string()),
-        _ => Unavailable(error.to_string()),
+        policy::transient_once_answered(error, has_answered, Indeterminate)
     }
 }
 

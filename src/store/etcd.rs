@@ -238,7 +238,7 @@ impl Store for Etcd {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        self.scan(pattern.unwrap_or("*"), step, each)
+        self.scan(pattern, step, each)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {

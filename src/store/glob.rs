@@ -1,5 +1,15 @@
 //! The glob patterns of `list`, the same for every store.
 
+/// Whether a search for `pattern` reports `key`. Without a pattern it reports every key.
+pub(super) fn selects(pattern: Option<&str>, key: &str) -> bool {
+    pattern.is_none_or(|pattern| matches(pattern.as_bytes(), key.as_bytes()))
+}
+
+/// What all keys that `pattern` selects begin with.
+pub(super) fn literal_prefix(pattern: Option<&str>) -> &str {
+    pattern.and_then(|pattern| pattern.split(['*', '?', '[', '\\']).next()).unwrap_or_default()
+}
+
 /// Whether `text` matches `glob` in Redis syntax: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape. Unlike in Redis, the
 /// unit is a character rather than a byte, so no store may leave the matching to its server.
 pub(super) fn matches(glob: &[u8], text: &[u8]) -> bool {
@@ -100,6 +110,13 @@ mod tests {
             let glob = [&b"*a".repeat(stars)[..], b"b"].concat();
             prop_assert!(!matches(&glob, &b"a".repeat(512)));
         }
+    }
+
+    #[test]
+    fn a_search_without_a_pattern_selects_every_key() {
+        assert!(selects(None, "job") && selects(Some("j*"), "job") && !selects(Some("j"), "job"));
+        let patterns = [None, Some("job"), Some("job:*"), Some("j?b"), Some("j[o]b"), Some("j\\*")];
+        assert_eq!(patterns.map(literal_prefix), ["", "job", "job:", "j", "j", "j"]);
     }
 
     #[test]

@@ -238,7 +238,7 @@ impl Store for Zk {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        self.walk(pattern.unwrap_or("*"), step, each)
+        self.walk(pattern, step, each)
     }
 
     fn remove_foreign(&mut self, _: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {

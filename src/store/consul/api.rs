@@ -14,7 +14,7 @@ use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
 use crate::net::reread::Rereader;
 use crate::store::StoreError::{self, Config, Indeterminate, Refused};
-use crate::store::{Options, StoreResult};
+use crate::store::{Options, StoreResult, policy};
 use crate::text::shown;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
@@ -112,7 +112,8 @@ impl Agent {
 
     /// Returns whether the token has changed.
     fn reload_token(&mut self, by: BootInstant) -> StoreResult<bool> {
-        let token = self.site.members.password_by(&mut self.token_file, &self.options, self.has_answered, by)?;
+        let in_url = self.site.members.password.as_deref();
+        let token = policy::password(in_url, &self.options, &mut self.token_file, self.has_answered, by)?;
         Ok(std::mem::replace(&mut self.token, token) != self.token)
     }
 

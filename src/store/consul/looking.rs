@@ -135,19 +135,20 @@ pub(super) fn remove_foreign(agent: &mut Agent, key: &Key, shown: &Foreign, by: 
 
 pub(super) fn search(
     agent: &mut Agent,
-    pattern: &str,
+    pattern: Option<&str>,
     step: Duration,
     each: &mut dyn FnMut(SearchEvent) -> bool,
 ) -> StoreResult<()> {
     let prefix = agent.site.prefix.clone();
-    let literal: String = pattern.chars().take_while(|c| c.is_ascii_alphanumeric() || "-_".contains(*c)).collect();
+    // Only the characters that every version of Consul takes in a name.
+    let literal: String =
+        glob::literal_prefix(pattern).chars().take_while(|c| c.is_ascii_alphanumeric() || "-_".contains(*c)).collect();
     let names: Vec<String> =
         agent.get(&format!("kv/{prefix}{literal}"), "keys", BootInstant::now() + step)?.unwrap_or_default();
     for (done, name) in (1..).zip(&names) {
         let dir = name.strip_prefix(&prefix).and_then(|name| name.strip_suffix(LOCK));
         let key = dir.and_then(|dir| if dir.is_empty() { Some(".") } else { dir.strip_suffix('/') });
-        let key =
-            key.filter(|key| glob::matches(pattern.as_bytes(), key.as_bytes())).and_then(|key| Key::parse(key).ok());
+        let key = key.filter(|key| glob::selects(pattern, key)).and_then(|key| Key::parse(key).ok());
         let Some(key) = key.filter(|key| agent.site.dir(key).is_ok_and(|dir| dir + LOCK == *name)) else { continue };
         let look = look(agent, &key, BootInstant::now() + step)?;
         let goes_on = look.is_free() || each(SearchEvent::Key(Box::new(Listed { key, look })));

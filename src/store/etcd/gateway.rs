@@ -12,7 +12,7 @@ use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpRespons
 use crate::net::reread::Rereader;
 use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
 use crate::store::endpoints::Endpoints;
-use crate::store::{Options, StoreResult};
+use crate::store::{Options, StoreResult, policy};
 use crate::text::shown;
 
 /// Makes a member without a leader refuse requests and end watches, rather than stay silent.
@@ -171,7 +171,8 @@ impl Gateway {
     }
 
     fn log_in(&mut self, by: BootInstant) -> StoreResult<String> {
-        let password = self.members.password_by(&mut self.password_file, &self.options, self.has_answered, by)?;
+        let in_url = self.members.password.as_deref();
+        let password = policy::password(in_url, &self.options, &mut self.password_file, self.has_answered, by)?;
         // Whether it works without a login is for the server to say.
         let Some((user, password)) = self.members.user.clone().zip(password) else { return Ok(String::new()) };
         let result = self.exchange("auth/authenticate", &json!({"name": user, "password": password}), by)?;

@@ -69,18 +69,18 @@ impl Etcd {
     /// Reads the names that begin like `pattern`, and values only where a name looks like a claim.
     pub(super) fn scan(
         &mut self,
-        pattern: &str,
+        pattern: Option<&str>,
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        let literal = pattern.split(['*', '?', '[', '\\']).next().unwrap_or_default();
+        let literal = glob::literal_prefix(pattern);
         let mut request = api::with(api::prefixed(literal), [("keys_only", true.into()), ("limit", PAGE.into())]);
         let mut seen = HashSet::new();
         let mut count = 0;
         loop {
             let page = self.gateway.range(&request, BootInstant::now() + step)?;
             for key in page.kvs.iter().filter_map(|kv| layout::claimed_key(&kv.key)) {
-                if glob::matches(pattern.as_bytes(), key.as_str().as_bytes()) && seen.insert(key.to_string()) {
+                if glob::selects(pattern, key.as_str()) && seen.insert(key.to_string()) {
                     let look = self.describe(&key, BootInstant::now() + step)?;
                     if !look.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look }))) {
                         return Ok(());

@@ -12,7 +12,7 @@ use super::layout::{self, CONDEMNED, EtcdTicket, TicketState};
 use crate::claim::{AcquireRequest, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{PAUSE_MEMBER, StoreResult};
+use crate::store::{StoreResult, policy};
 
 impl Etcd {
     pub(super) fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult> {
@@ -76,7 +76,7 @@ impl Etcd {
         if let Some(tombstone) = tombstone {
             return Ok(Some(if tombstone.value == CONDEMNED { RenewResult::Condemned } else { RenewResult::Gone }));
         }
-        if number.is_none() || !record.contains(&format!("\"{PAUSE_MEMBER}\":")) {
+        if number.is_none() || !policy::may_pause(&record) {
             return Ok(Some(RenewResult::Gone));
         }
         let listing =

@@ -167,13 +167,13 @@ impl Zk {
     /// Walks the tree below the chroot, except where the pattern's literal start rules out a match.
     pub(super) fn walk(
         &mut self,
-        pattern: &str,
+        pattern: Option<&str>,
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
         let site = self.session.site.clone();
-        let pattern = pattern.strip_prefix('/').unwrap_or(pattern);
-        let start = pattern.split(['*', '?', '[', '\\']).next().unwrap_or_default();
+        let pattern = pattern.map(|pattern| pattern.strip_prefix('/').unwrap_or(pattern));
+        let start = glob::literal_prefix(pattern);
         let may_match = |key: String| key.starts_with(start) || start.starts_with(&key);
         let mut pending = vec![site.chroot.clone()];
         let mut searched = 0;
@@ -198,7 +198,7 @@ impl Zk {
                 let below = below.iter().map(|name| format!("{path}/{name}"));
                 pending.extend(below.filter(|path| may_match(site.key_at(path))));
                 let key = Key::parse(&site.key_at(path)).ok().filter(|_| is_key);
-                if let Some(key) = key.filter(|key| glob::matches(pattern.as_bytes(), key.as_str().as_bytes())) {
+                if let Some(key) = key.filter(|key| glob::selects(pattern, key.as_str())) {
                     let look = self.see(&key, BootInstant::now() + step)?;
                     if !look.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look }))) {
                         return Ok(());

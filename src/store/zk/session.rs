@@ -20,7 +20,7 @@ use crate::net::reread::Rereader;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::TlsClient;
 use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
-use crate::store::{Options, StoreResult};
+use crate::store::{Options, StoreResult, policy};
 
 /// Lists the members of an ensemble; empty on a standalone server.
 pub(super) const GET_CONFIG: Packet<'_> = Packet::GetData { path: "/zookeeper/config", watch: false };
@@ -291,7 +291,7 @@ impl ZkSession {
         match cause.kind() {
             ErrorKind::InvalidData => {
                 let text = format!("{site}: {member} does not speak ZooKeeper's protocol; check host and port");
-                if has_answered { Indeterminate(text) } else { Config(text) }
+                policy::transient_once_answered(Config(text), has_answered, Indeterminate)
             }
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset if !is_sent => Unavailable(format!(
                 "{site}: {member} hung up: it has no quorum, this host exceeds its maxClientCnxns, or only one side \

@@ -13,7 +13,7 @@ use crate::net::cancel::Cancel;
 use crate::net::reread::Rereader;
 use crate::net::tls::TlsFiles;
 use crate::store::endpoints::Endpoints;
-use crate::store::{Options, Store, StoreError, StoreResult, StoreUrl};
+use crate::store::{Options, Store, StoreError, StoreResult, StoreUrl, policy};
 use crate::text::decode;
 
 /// Starts a name that is percent-encoded. No key contains it, so all other names can stay as other clients write them.
@@ -54,7 +54,8 @@ impl ZkUrl {
         options: &Options,
         by: BootInstant,
     ) -> StoreResult<Option<String>> {
-        match (&self.members.user, self.members.password_by(reader, options, false, by)?) {
+        let password = policy::password(self.members.password.as_deref(), options, reader, false, by)?;
+        match (&self.members.user, password) {
             (None, None) => Ok(None),
             (Some(user), Some(password)) => Ok(Some(format!("{user}:{password}"))),
             _ => Err(StoreError::Config(format!(

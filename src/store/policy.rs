@@ -1,0 +1,116 @@
+//! Decisions that every store makes alike.
+
+use std::fmt::Display;
+use std::io::{self, ErrorKind};
+
+use serde_json::{Map, Value};
+
+use super::StoreError::{self, Cancelled, Config, Refused, Unavailable};
+use super::{Options, PAUSE_MEMBER, StoreResult};
+use crate::clock::BootInstant;
+use crate::net::reread::Rereader;
+use crate::net::stream::Abort;
+use crate::net::tls::TlsFailure;
+
+/// Turns an error that looks like misconfiguration into a `transient` one if the store `has_answered`: the settings
+/// have worked, so a certificate or a file is probably being replaced, and a holder must keep trying.
+pub(super) fn transient_once_answered(
+    error: StoreError,
+    has_answered: bool,
+    transient: fn(String) -> StoreError,
+) -> StoreError {
+    match error {
+        Refused(text) | Config(text) if has_answered => transient(text),
+        error => error,
+    }
+}
+
+/// The error for a TLS failure with the server `name`. `scheme` is the store's scheme without TLS.
+pub(super) fn tls_error(name: &impl Display, failure: &TlsFailure, scheme: &str) -> StoreError {
+    match failure {
+        TlsFailure::Refused(_) => Refused(format!("{name} {failure}")),
+        TlsFailure::Untrusted(_) => Config(format!("{name} {failure}")),
+        TlsFailure::NotTls => {
+            Config(format!("{name} {failure}; name its TLS port, or write {scheme}:// for plain text"))
+        }
+    }
+}
+
+/// Classifies an error of a [`Rereader`], which reads a password or TLS file.
+pub(super) fn file_error(error: &io::Error, has_answered: bool) -> StoreError {
+    if Abort::of(error) == Some(Abort::Cancelled) {
+        Cancelled
+    } else if error.kind() == ErrorKind::InvalidInput {
+        transient_once_answered(Config(error.to_string()), has_answered, Unavailable)
+    } else {
+        Unavailable(error.to_string())
+    }
+}
+
+/// The password for a login: the URL's, or else what the password file has now.
+pub(super) fn password(
+    in_url: Option<&str>,
+    options: &Options,
+    reader: &mut Rereader<String>,
+    has_answered: bool,
+    deadline: BootInstant,
+) -> StoreResult<Option<String>> {
+    match (in_url, &options.password_file) {
+        (None, Some(path)) => reader.password(path, deadline).map(Some).map_err(|err| file_error(&err, has_answered)),
+        _ => Ok(in_url.map(str::to_owned)),
+    }
+}
+
+/// Whether the owner of the claim with this record may pause, and so may come back after its lease has expired.
+pub(super) fn may_pause(record: &str) -> bool {
+    let members = serde_json::from_str::<Map<String, Value>>(&format!("{{{record}}}"));
+    members.is_ok_and(|members| members.contains_key(PAUSE_MEMBER))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::net::cancel::Cancel;
+    use crate::store::StoreError::{Indeterminate, ProcessLimit};
+
+    #[test]
+    fn misconfiguration_is_final_only_before_the_first_answer() {
+        for error in [Refused("why".into()), Config("why".into())] {
+            assert_eq!(transient_once_answered(error.clone(), false, Indeterminate), error);
+            assert_eq!(transient_once_answered(error, true, Indeterminate), Indeterminate("why".into()));
+        }
+        for error in [Cancelled, Unavailable("why".into()), ProcessLimit("why".into())] {
+            assert_eq!(transient_once_answered(error.clone(), true, Indeterminate), error);
+        }
+    }
+
+    #[test]
+    fn a_tls_failure_says_which_side_objects() {
+        let error = |failure| tls_error(&"zks://a", &failure, "zk");
+        assert_eq!(error(TlsFailure::Refused("objects".into())), Refused("zks://a objects".into()));
+        assert_eq!(error(TlsFailure::Untrusted("is unknown".into())), Config("zks://a is unknown".into()));
+        assert!(matches!(error(TlsFailure::NotTls), Config(text) if text.contains("write zk://")));
+    }
+
+    #[test]
+    fn the_password_file_is_read_only_if_the_url_has_no_password() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options { password_file: Some(dir.path().join("missing")), ..Options::default() };
+        let mut reader = Rereader::new(&Cancel::new().unwrap());
+        let deadline = BootInstant::now() + Duration::from_secs(60);
+        let mut read = |in_url, has_answered| password(in_url, &options, &mut reader, has_answered, deadline);
+        assert_eq!(read(Some("secret"), false), Ok(Some("secret".into())));
+        assert!(matches!(read(None, false), Err(Config(_))));
+        assert!(matches!(read(None, true), Err(Unavailable(_))));
+    }
+
+    #[test]
+    fn only_a_member_of_the_record_allows_a_pause() {
+        assert!(may_pause(r#""pid":7,"pause_at_most_ms":9"#));
+        for record in ["", r#""label":"pause_at_most_ms""#, r#""label":"\"pause_at_most_ms\":9""#] {
+            assert!(!may_pause(record), "{record}");
+        }
+    }
+}
