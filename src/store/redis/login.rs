@@ -18,7 +18,7 @@ use crate::net::dial::{Dialer, Endpoint};
 use crate::net::reread::Rereader;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::{TlsClient, TlsFailure};
-use crate::store::endpoints::unread;
+use crate::store::policy::file_error as unread;
 use crate::store::{Options, StoreError, StoreResult};
 
 /// An empty TLS client hello. A TLS server replies with an alert; plain Redis waits for the end of the line.
