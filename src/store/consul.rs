@@ -3,23 +3,22 @@
 //! A session is the lease. Every write is a transaction that fails if what it was decided on has changed, and a claim's
 //! end destroys its session, so a late request revives nothing. Whoever asks first gets a free key.
 
-mod api;
-mod examine;
+mod client;
+mod doctor;
+mod inspect;
 mod layout;
-mod lineup;
-mod looking;
 mod ops;
-mod site;
+mod url;
 mod wait;
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use self::api::Agent;
+use self::client::Agent;
 use self::layout::Subtree;
-use self::lineup::LineupPlace;
-pub use self::site::ConsulUrl;
+pub use self::url::ConsulUrl;
 use self::wait::BlockingQuery;
+use self::wait::queue::{LineupPlace, REST};
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, Limits, Options, Requirement, SearchEvent, Store,
@@ -122,7 +121,7 @@ impl Store for Consul {
     }
 
     fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-        looking::look(&mut self.agent, key, by)
+        inspect::look(&mut self.agent, key, by)
     }
 
     fn search(
@@ -131,11 +130,11 @@ impl Store for Consul {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        looking::search(&mut self.agent, pattern, step, each)
+        inspect::search(&mut self.agent, pattern, step, each)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
-        looking::remove_foreign(&mut self.agent, key, shown, by)
+        inspect::remove_foreign(&mut self.agent, key, shown, by)
     }
 
     fn retrace(
@@ -145,14 +144,14 @@ impl Store for Consul {
         grant: Option<(Limit, u64)>,
         by: BootInstant,
     ) -> StoreResult<Option<ClaimOutcome>> {
-        looking::retrace(&mut self.agent, key, id, grant, by)
+        inspect::retrace(&mut self.agent, key, id, grant, by)
     }
 
     fn rest(&self, _position: usize, lapse: Option<Duration>) -> Duration {
-        lapse.unwrap_or(lineup::REST)
+        lapse.unwrap_or(REST)
     }
 
     fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        examine::examine(self, exam, step)
+        doctor::examine(self, exam, step)
     }
 }

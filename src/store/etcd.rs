@@ -4,26 +4,22 @@
 //! knows no rule: each client reads the list and works out whether it holds. Every write is conditional on what was
 //! read, so that a late one changes nothing.
 
-mod api;
-mod asking;
-mod ending;
-mod examine;
-mod gateway;
+mod client;
+mod doctor;
+mod history;
+mod inspect;
 mod layout;
-mod looking;
-mod passing;
-mod reading;
-mod renewing;
-mod replaying;
-mod watching;
+mod ops;
+mod wait;
 
 use std::collections::HashMap;
 use std::fmt;
 use std::time::Duration;
 
-use self::gateway::Gateway;
+use self::client::{Gateway, api};
 use self::layout::{EtcdTicket, TicketState};
-use self::watching::Vigil;
+use self::ops::listing::Gap;
+use self::wait::Vigil;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::endpoints::Endpoints;
 use super::{
@@ -117,7 +113,7 @@ struct ClaimState {
     epitaph: Option<&'static [u8]>,
     /// The entry right behind it, as last seen.
     successor: Option<api::KeyValue>,
-    gap: Option<reading::Gap>,
+    gap: Option<Gap>,
     vigil: Vigil,
 }
 

@@ -4,25 +4,22 @@
 //! removed and its sequence starts over. Claims with one ttl share a session, which their asks and renewals keep
 //! alive; the last drop ends it, so that a late request finds nothing to revive.
 
-mod asking;
-mod channel;
-mod examine;
-mod holding;
-mod jute;
-mod reading;
-mod recipe;
-mod session;
-mod site;
+mod client;
+mod doctor;
+mod inspect;
+mod layout;
+mod ops;
+mod url;
 
 use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use self::jute::{Packet, Znode};
-use self::reading::NodeData;
-use self::recipe::Recipe;
-use self::session::{LONGEST_MS, ZkSession};
-pub use self::site::ZkUrl;
+use self::client::jute::{Packet, Znode};
+use self::client::{LONGEST_MS, ZkSession};
+use self::inspect::NodeData;
+use self::layout::Recipe;
+pub use self::url::ZkUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Options, Requirement, SearchEvent, Store, StoreError,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::api::{Agent, Commit, TTLS_TO_EXPIRY};
+use super::client::{Agent, Commit, TTLS_TO_EXPIRY};
 use super::layout::{Admission, KvOp, LAYOUT, MOST_SWEPT, Subtree, Tenure, tombstone_key};
 use super::{ClaimState, Consul};
 use crate::claim::{
@@ -10,8 +10,8 @@ use crate::claim::{
 };
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
-use crate::store::StoreError::Config;
-use crate::store::{StoreError, StoreResult};
+use crate::store::StoreError::{self, Config};
+use crate::store::StoreResult;
 use crate::text::shown;
 use crate::timing;
 

@@ -1,5 +1,7 @@
 //! Wake-ups, from one blocking query for each claim.
 
+pub(super) mod queue;
+
 use std::time::Duration;
 
 use super::Consul;

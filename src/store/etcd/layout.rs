@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::api::{self, KeyValue, ResponseHeader};
+use super::client::api::{self, KeyValue, ResponseHeader};
 use crate::claim::{ClaimId, Entry, Limit, order};
 use crate::key::Key;
 

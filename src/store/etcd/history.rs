@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::Etcd;
-use super::api::{self, WatchEvent, WatchResponse};
+use super::client::api::{self, WatchEvent, WatchResponse};
 use super::layout::{self, EtcdTicket, Listing};
 use crate::claim::{ClaimId, Limit, order};
 use crate::clock::{BootInstant, ms};

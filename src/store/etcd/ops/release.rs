@@ -1,17 +1,17 @@
 //! The ends of a claim: drop, finish and condemn.
 
-use super::api::{self, RangeResponse};
-use super::layout::{self, CONDEMNED, EtcdTicket, TicketState};
-use super::{ClaimState, Etcd};
 use crate::claim::{ClaimId, ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
+use crate::store::etcd::client::api::{self, RangeResponse};
+use crate::store::etcd::layout::{self, CONDEMNED, EtcdTicket, TicketState};
+use crate::store::etcd::{ClaimState, Etcd};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 impl Etcd {
     /// An owner whose requests were all answered leaves no tombstone, since nothing of it can arrive late.
-    pub(super) fn drop_claim(
+    pub(crate) fn drop_claim(
         &mut self,
         key: &Key,
         id: ClaimId,
@@ -54,7 +54,7 @@ impl Etcd {
     }
 
     /// Moves the ticket to a lease of the remaining time, which etcd rounds up.
-    pub(super) fn finish(
+    pub(crate) fn finish(
         &mut self,
         key: &Key,
         id: ClaimId,
@@ -82,7 +82,7 @@ impl Etcd {
     }
 
     /// The tombstone outlasts the ticket. The ticket says so too, which wakes the holder that watches it.
-    pub(super) fn condemn(
+    pub(crate) fn condemn(
         &mut self,
         key: &Key,
         id: ClaimId,
@@ -104,7 +104,7 @@ impl Etcd {
     }
 
     /// Deletes a ticket unless it has changed, and returns whether it did.
-    pub(super) fn delete(&mut self, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<bool> {
+    pub(crate) fn delete(&mut self, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<bool> {
         Ok(self.gateway.txn(&api::txn(&[ticket.is_unchanged()], &[api::delete(&ticket.name)], &[]), by)?.succeeded)
     }
 

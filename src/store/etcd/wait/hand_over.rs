@@ -6,17 +6,18 @@
 //!
 //! In any other case the holder's ticket is just deleted, and the next claim confirms its grant itself.
 
-use super::layout::{self, EtcdTicket, TicketState};
-use super::{ClaimState, Etcd, api};
 use crate::claim::{AcquireRequest, AcquireResult, ClaimId};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
+use crate::store::etcd::client::api;
+use crate::store::etcd::layout::{self, EtcdTicket, TicketState};
+use crate::store::etcd::{ClaimState, Etcd};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 impl Etcd {
     /// Reads the entry behind an exclusive claim, unless it is known.
-    pub(super) fn find_successor(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<()> {
+    pub(crate) fn find_successor(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<()> {
         let ClaimState { seen: Some((own, _)), successor: None, .. } = self.memo(key, id) else { return Ok(()) };
         if own.created > 0 && own.claim.limit.is_exclusive() {
             let behind = api::created_between(layout::tickets(key), own.created + 1, 0);
@@ -27,7 +28,7 @@ impl Etcd {
     }
 
     /// Releases the claim in favour of its successor and returns its ticket; `None` if nothing was done.
-    pub(super) fn pass_on(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<Option<EtcdTicket>> {
+    pub(crate) fn pass_on(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<Option<EtcdTicket>> {
         let memo = self.memo(key, id);
         let own = memo.seen.clone().map(|(own, _)| own);
         let own = own.filter(|own| own.claim.state == TicketState::Granted && own.claim.limit.is_exclusive());
@@ -48,7 +49,7 @@ impl Etcd {
     }
 
     /// The grant that the last wake-up has brought, if the lease is as good as a holder's before its renewal.
-    pub(super) fn accept(&mut self, key: &Key, ask: &AcquireRequest) -> Option<AcquireResult> {
+    pub(crate) fn accept(&mut self, key: &Key, ask: &AcquireRequest) -> Option<AcquireResult> {
         let memo = self.memo(key, ask.id);
         let event = memo.vigil.take_event()?;
         let (ticket, renewed) = memo.seen.as_mut()?;

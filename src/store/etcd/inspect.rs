@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use super::Etcd;
-use super::api::{self, KeyValue};
+use super::client::api::{self, KeyValue};
 use super::layout::{self, EtcdTicket, TicketState};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::api::{Agent, TTLS_TO_EXPIRY};
-use super::site::LONGEST_DELAY;
-use super::{Consul, ConsulUrl};
+use super::Consul;
+use super::client::{Agent, TTLS_TO_EXPIRY};
+use super::url::{ConsulUrl, LONGEST_DELAY};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial};

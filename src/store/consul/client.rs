@@ -7,8 +7,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::ConsulUrl;
 use super::layout::{KvOp, KvPair, LOCK, MOST_OPS, Subtree};
+use super::url::ConsulUrl;
 use crate::clock::{BootInstant, ms};
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::api::{Agent, Commit, TTLS_TO_EXPIRY};
+use super::client::{Agent, Commit, TTLS_TO_EXPIRY};
 use super::layout::{KvPair, LOCK, Subtree, tombstone_key};
-use super::site::LONGEST_DELAY;
+use super::url::LONGEST_DELAY;
 use crate::claim::{ClaimId, Limit};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;

@@ -1,18 +1,18 @@
 //! Renewing, adopting, condemning and dropping a claim.
 
-use super::jute::{self, ANY_VERSION, NodeStat, Packet, Znode};
-use super::reading::{NodeData, entry};
-use super::recipe::LockNode;
-use super::{OwnNode, Zk};
 use crate::claim::{ClaimId, ReleaseResult, RenewRequest, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
 use crate::store::StoreResult;
+use crate::store::zk::client::jute::{self, ANY_VERSION, NodeStat, Packet, Znode};
+use crate::store::zk::inspect::{NodeData, entry};
+use crate::store::zk::layout::LockNode;
+use crate::store::zk::{OwnNode, Zk};
 use crate::timing;
 
 impl Zk {
     /// Never restores a claim: once its node has gone, nothing tells whether somebody else has held the key.
-    pub(super) fn renew(
+    pub(crate) fn renew(
         &mut self,
         key: &Key,
         renew: &RenewRequest,
@@ -36,7 +36,7 @@ impl Zk {
 
     /// Proves a holder's lease by a write to its node, unless that `is_new`, and watches the node. The lease counts
     /// from `extended`, and the answer says what was left of it when the operation `began`.
-    pub(super) fn confirm(
+    pub(crate) fn confirm(
         &mut self,
         own: &mut OwnNode,
         is_new: bool,
@@ -110,7 +110,7 @@ impl Zk {
     }
 
     /// Deletes all nodes of a claim, whoever created them.
-    pub(super) fn drop_claim(
+    pub(crate) fn drop_claim(
         &mut self,
         key: &Key,
         id: ClaimId,
@@ -139,7 +139,7 @@ impl Zk {
         Ok(dropped.map_or(ReleaseResult::Unknown, if holds { ReleaseResult::Held } else { ReleaseResult::Waited }))
     }
 
-    pub(super) fn delete<'a>(&mut self, names: impl Iterator<Item = &'a LockNode>, by: BootInstant) -> StoreResult<()> {
+    pub(crate) fn delete<'a>(&mut self, names: impl Iterator<Item = &'a LockNode>, by: BootInstant) -> StoreResult<()> {
         let paths: Vec<_> = names.map(|name| &name.path).collect();
         let packets: Vec<_> = paths.iter().map(|path| Packet::Delete { path, version: ANY_VERSION }).collect();
         for (path, response) in paths.iter().zip(self.session.call_all(&packets, by)?) {
@@ -149,7 +149,7 @@ impl Zk {
     }
 
     /// Sets the mark in the data of the claim's nodes, where it ends with them and fails the next renewal's write.
-    pub(super) fn condemn(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<RevokeResult> {
+    pub(crate) fn condemn(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<RevokeResult> {
         self.session.connect(by)?;
         let mut answer = RevokeResult::Unknown;
         let mut is_marked = false;
@@ -190,7 +190,7 @@ impl Zk {
     }
 
     /// Ends condemned claims whose lease is over, which the renewals of other keys in the session would keep alive.
-    pub(super) fn expire(&mut self, by: BootInstant) -> StoreResult<()> {
+    pub(crate) fn expire(&mut self, by: BootInstant) -> StoreResult<()> {
         for own in self.claims.values_mut().filter(|own| own.expires.is_some_and(|at| at <= BootInstant::now())) {
             let path = own.path.as_deref().unwrap_or_default();
             self.session.connect(by)?;

@@ -6,12 +6,15 @@
 //! the leader at once, and a write that commits on that connection proves that it still was the leader. A later leader
 //! starts every timeout afresh.
 
+mod connection;
+pub(super) mod jute;
+
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use super::channel::ZkChannel;
-use super::jute::{self, Packet, Returned, SessionTicket, Znode};
-use super::site::ZkUrl;
+use self::connection::ZkChannel;
+use self::jute::{Packet, Returned, SessionTicket, Znode};
+use super::url::ZkUrl;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::dial::{Dialer, Endpoint};

@@ -5,13 +5,13 @@ use std::time::Duration;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::api::{ResponseHeader, as_number};
-use super::gateway::{Gateway, MAKE_SPACE};
+use super::client::api::{ResponseHeader, as_number};
+use super::client::{Gateway, MAKE_SPACE};
 use super::{Etcd, SCHEME_AND_PORT};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::url::parse_host;
-use crate::store::doctor::{self, DoctorReport, DoctorRequest, Finding, ServerReport};
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial};
 use crate::store::{StoreError, StoreResult};
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -112,7 +112,7 @@ impl Etcd {
     fn check_lock(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<Option<Finding>> {
         let beside = exam.key.as_ref().and_then(|key| Key::parse(&format!("{}:{}", key.as_str(), exam.scratch)).ok());
         let exam = DoctorRequest { scratch: beside.unwrap_or_else(|| exam.scratch.clone()), ..exam.clone() };
-        match doctor::trial(self, &exam, step) {
+        match trial(self, &exam, step) {
             Err(StoreError::Refused(refusal)) if self.gateway.members.user.is_some() => {
                 let what = format!("`{}` cannot be locked (name a key of your jobs with --key)", exam.scratch);
                 return Ok(Some(Finding::problem("permissions", what, "a run on such a key exits 77", refusal)));

@@ -4,14 +4,14 @@ use std::io::{Read as _, Write as _};
 use std::time::Duration;
 
 use super::Zk;
-use super::jute::Packet;
-use super::session::{GET_CONFIG, LONGEST_MS, ZkSession};
+use super::client::jute::Packet;
+use super::client::{GET_CONFIG, LONGEST_MS, ZkSession};
 use crate::claim::{AcquireRequest, ClaimId, Limit, Op, OpResult, ReleaseResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::store::doctor::{
     DoctorReport, DoctorRequest, Finding, Offset, ServerReport, UNSYNCHRONISED_MS, in_parallel,
 };
-use crate::store::{Store as _, StoreResult};
+use crate::store::{Store, StoreResult};
 use crate::text::short;
 
 /// How much of the answer to `srvr` is read, in bytes; it has about 300.

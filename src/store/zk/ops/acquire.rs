@@ -1,19 +1,19 @@
 //! A claim's way from its first ask to its grant.
 
-use super::jute::{self, CreateMode, Packet};
-use super::reading::{NodeData, entry};
-use super::recipe::{Lineup, LockNode};
-use super::{OwnNode, Zk};
 use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
+use crate::store::zk::client::jute::{self, CreateMode, Packet};
+use crate::store::zk::inspect::{NodeData, entry};
+use crate::store::zk::layout::{Lineup, LockNode};
+use crate::store::zk::{OwnNode, Zk};
 use crate::store::{StoreError, StoreResult};
 
 /// How many holders an answer describes.
 const MOST_DESCRIBED: usize = 8;
 
 impl Zk {
-    pub(super) fn ask(
+    pub(crate) fn ask(
         &mut self,
         key: &Key,
         ask: &AcquireRequest,

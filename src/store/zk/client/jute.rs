@@ -1,30 +1,30 @@
 //! The wire format (jute) of the requests that rlock sends, and of their responses. No I/O.
 
 // The error codes of a response.
-pub(super) const UNIMPLEMENTED: i32 = -6;
-pub(super) const NO_NODE: i32 = -101;
-pub(super) const NO_AUTH: i32 = -102;
-pub(super) const BAD_VERSION: i32 = -103;
-pub(super) const EPHEMERAL_PARENT: i32 = -108;
-pub(super) const NOT_EMPTY: i32 = -111;
-pub(super) const SESSION_EXPIRED: i32 = -112;
-pub(super) const AUTH_FAILED: i32 = -115;
-pub(super) const NEEDS_SASL: i32 = -124;
-pub(super) const OVER_QUOTA: i32 = -125;
+pub(crate) const UNIMPLEMENTED: i32 = -6;
+pub(crate) const NO_NODE: i32 = -101;
+pub(crate) const NO_AUTH: i32 = -102;
+pub(crate) const BAD_VERSION: i32 = -103;
+pub(crate) const EPHEMERAL_PARENT: i32 = -108;
+pub(crate) const NOT_EMPTY: i32 = -111;
+pub(crate) const SESSION_EXPIRED: i32 = -112;
+pub(crate) const AUTH_FAILED: i32 = -115;
+pub(crate) const NEEDS_SASL: i32 = -124;
+pub(crate) const OVER_QUOTA: i32 = -125;
 
 /// The version that matches every version of a node.
-pub(super) const ANY_VERSION: i32 = -1;
+pub(crate) const ANY_VERSION: i32 = -1;
 /// A version that no node reaches.
-pub(super) const NO_VERSION: i32 = i32::MAX;
+pub(crate) const NO_VERSION: i32 = i32::MAX;
 /// The id of a watch event, in place of a request's.
-pub(super) const EVENT_XID: i32 = -1;
+pub(crate) const EVENT_XID: i32 = -1;
 
 const READ_PERMISSION: i32 = 1;
 const ALL_PERMISSIONS: i32 = 31;
 
 /// How long a node lives, and whether the server appends a sequence number to its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum CreateMode {
+pub(crate) enum CreateMode {
     Ephemeral = 1,
     EphemeralSequential = 3,
     /// Removed some time after its last child.
@@ -33,7 +33,7 @@ pub(super) enum CreateMode {
 
 /// One request. A `watch` fires once: that on children when the node is deleted, that on data also when it is written.
 #[derive(Clone, Copy)]
-pub(super) enum Packet<'a> {
+pub(crate) enum Packet<'a> {
     Create {
         path: &'a str,
         data: &'a [u8],
@@ -73,41 +73,41 @@ pub(super) enum Packet<'a> {
 
 /// A node's metadata.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct NodeStat {
+pub(crate) struct NodeStat {
     /// The transaction that created it.
-    pub(super) czxid: u64,
+    pub(crate) czxid: u64,
     /// When it was created and last written, by the leader's clock.
-    pub(super) ctime_ms: u64,
-    pub(super) mtime_ms: u64,
-    pub(super) version: i32,
+    pub(crate) ctime_ms: u64,
+    pub(crate) mtime_ms: u64,
+    pub(crate) version: i32,
     /// The session that it ends with, or 0.
-    pub(super) owner: u64,
+    pub(crate) owner: u64,
 }
 
 /// A successful response. What its request does not return is empty.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Znode {
-    pub(super) path: String,
-    pub(super) data: Vec<u8>,
-    pub(super) children: Vec<String>,
-    pub(super) stat: NodeStat,
+pub(crate) struct Znode {
+    pub(crate) path: String,
+    pub(crate) data: Vec<u8>,
+    pub(crate) children: Vec<String>,
+    pub(crate) stat: NodeStat,
 }
 
 /// A response, or its error code.
-pub(super) type Returned = Result<Znode, i32>;
+pub(crate) type Returned = Result<Znode, i32>;
 
 /// What resumes a session. An id of 0 asks for a new one, and in a response means that it has expired.
 #[derive(Clone, Copy, Default)]
-pub(super) struct SessionTicket {
-    pub(super) id: u64,
-    pub(super) timeout_ms: i32,
+pub(crate) struct SessionTicket {
+    pub(crate) id: u64,
+    pub(crate) timeout_ms: i32,
     password: [u8; 16],
 }
 
 impl SessionTicket {
     /// The first frame of a connection. It names no last transaction, or an ensemble that was set up anew would turn us
     /// away forever; [`Packet::Sync`] keeps reads from going back instead.
-    pub(super) fn encode(&self, timeout_ms: i32) -> Vec<u8> {
+    pub(crate) fn encode(&self, timeout_ms: i32) -> Vec<u8> {
         let protocol = 0;
         let last_zxid = 0;
         let accepts_read_only = false;
@@ -116,7 +116,7 @@ impl SessionTicket {
     }
 
     /// `None` if the response is malformed, or comes from a read-only server.
-    pub(super) fn decode(frame: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(frame: &[u8]) -> Option<Self> {
         let mut from = JuteReader(frame);
         let _protocol = from.int()?;
         let timeout_ms = from.int()?;
@@ -128,7 +128,7 @@ impl SessionTicket {
 
 impl Packet<'_> {
     /// The id that its response will carry, if `next` is the next free one.
-    pub(super) fn xid(&self, next: i32) -> i32 {
+    pub(crate) fn xid(&self, next: i32) -> i32 {
         match self {
             Self::Ping => -2,
             Self::Auth(_) => -4,
@@ -137,7 +137,7 @@ impl Packet<'_> {
     }
 
     /// The frame. Nodes that are created `with_login` can be changed only by that user, and read by all.
-    pub(super) fn encode(&self, xid: i32, with_login: bool) -> Vec<u8> {
+    pub(crate) fn encode(&self, xid: i32, with_login: bool) -> Vec<u8> {
         let op = |number| JuteWriter::default().int(xid).int(number);
         let written = match *self {
             Self::Create { path, data, mode } => {
@@ -160,7 +160,7 @@ impl Packet<'_> {
     }
 
     /// Reads the body of a response whose header has no error; `None` if it is malformed.
-    pub(super) fn decode(&self, mut from: JuteReader<'_>) -> Option<Returned> {
+    pub(crate) fn decode(&self, mut from: JuteReader<'_>) -> Option<Returned> {
         let mut node = Znode::default();
         match self {
             Self::Create { .. } => (node.path, node.stat) = (from.text()?, from.stat()?),
@@ -231,18 +231,18 @@ impl JuteWriter {
 }
 
 /// The unread part of a frame. A read past its end gives `None`.
-pub(super) struct JuteReader<'a>(pub(super) &'a [u8]);
+pub(crate) struct JuteReader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> JuteReader<'a> {
     /// The request's id and the error code, or 0.
-    pub(super) fn header(&mut self) -> Option<(i32, i32)> {
+    pub(crate) fn header(&mut self) -> Option<(i32, i32)> {
         let xid = self.int()?;
         let _zxid = self.long()?;
         Some((xid, self.int()?))
     }
 
     /// The path in a watch event.
-    pub(super) fn event(&mut self) -> Option<String> {
+    pub(crate) fn event(&mut self) -> Option<String> {
         let _kind = self.int()?;
         let _state = self.int()?;
         self.text()

@@ -6,15 +6,15 @@
 
 use std::time::Duration;
 
-use super::api::{Agent, Commit};
-use super::layout::{KvOp, KvPair, MOST_OPS};
 use crate::clock::BootInstant;
+use crate::store::consul::client::{Agent, Commit};
+use crate::store::consul::layout::{KvOp, KvPair, MOST_OPS};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 /// The time between a waiter's asks. A dead waiter delays the next by this and one try, which must stay within the
 /// grant window: 2 + 0.6 < 3 s.
-pub(super) const REST: Duration = Duration::from_secs(2);
+pub(crate) const REST: Duration = Duration::from_secs(2);
 /// From this position on, a waiter rests for at least [`ROUND_TRIPS`].
 const CROWD: usize = 16;
 /// Each hundred such waiters then have one request under way, however slow the server gets.
@@ -26,23 +26,23 @@ const GRANT_REQUESTS: u32 = 4;
 
 /// A waiter's place among the others.
 #[derive(Default)]
-pub(super) struct LineupPlace {
+pub(crate) struct LineupPlace {
     /// Its ticket, which may exist.
     ticket: Option<String>,
     is_stored: bool,
     /// The token may not write tickets, so this waiter watches the lock.
     is_refused: bool,
     /// Whether a waiter with nobody `ahead` may take itself for the first. A lost race suggests that two did.
-    pub(super) is_settled: bool,
+    pub(crate) is_settled: bool,
     /// How many tickets stood before its own in the last listing. Their number cannot grow.
     position: Option<usize>,
     /// The ticket to watch and its index; `None` for the first waiter.
-    pub(super) ahead: Option<(String, u64)>,
+    pub(crate) ahead: Option<(String, u64)>,
 }
 
 impl LineupPlace {
     /// Takes a ticket if `session` has none, finds the one before it, and removes those of ended sessions.
-    pub(super) fn settle(&mut self, agent: &mut Agent, dir: &str, session: &str, by: BootInstant) -> StoreResult<()> {
+    pub(crate) fn settle(&mut self, agent: &mut Agent, dir: &str, session: &str, by: BootInstant) -> StoreResult<()> {
         let stem = if dir == agent.site.prefix { dir } else { dir.trim_end_matches('/') };
         let prefix = format!("{stem}.rlock-waiter-");
         let own = prefix.clone() + session;
@@ -78,21 +78,21 @@ impl LineupPlace {
 
     /// Takes the present state of the ticket ahead, and returns whether its owner has stopped waiting. One that is gone
     /// was most likely granted, which makes this waiter the first without another listing.
-    pub(super) fn advance(&mut self, ahead: Option<&KvPair>) -> bool {
+    pub(crate) fn advance(&mut self, ahead: Option<&KvPair>) -> bool {
         self.ahead = ahead.filter(|pair| !pair.session.is_empty()).map(|pair| (pair.key.clone(), pair.modify_index));
         self.is_settled = ahead.is_none();
         self.ahead.is_none()
     }
 
     /// The time until the next ask.
-    pub(super) fn rest(&self, round_trip: Option<Duration>) -> Duration {
+    pub(crate) fn rest(&self, round_trip: Option<Duration>) -> Duration {
         let round_trip = round_trip.filter(|_| self.ahead.is_some() && self.position >= Some(CROWD));
         (round_trip.unwrap_or_default() * ROUND_TRIPS).clamp(REST, timing::HEARTBEAT)
     }
 
     /// When to ask in a wait from `now` to `until`, if before its end. A dead waiter ahead wakes nobody, and `until`
     /// may be the end of `--wait`, which no ask follows.
-    pub(super) fn early_ask(
+    pub(crate) fn early_ask(
         &self,
         now: BootInstant,
         until: BootInstant,
@@ -105,18 +105,18 @@ impl LineupPlace {
 
     /// What a grant adds to its transaction. An unconfirmed ticket may be forbidden, and must not fail the grant.
     /// The ticket ahead goes too: its owner has left a free key alone, and may be dead.
-    pub(super) fn removal(&self) -> impl Iterator<Item = KvOp> {
+    pub(crate) fn removal(&self) -> impl Iterator<Item = KvOp> {
         let ahead = self.ahead.iter().map(|(ticket, _)| ticket);
         self.ticket.iter().chain(ahead).filter(|_| self.is_stored).map(|ticket| KvOp::new("delete", ticket))
     }
 
     /// Notes a grant, whose transaction had [`Self::removal`].
-    pub(super) fn granted(&mut self) {
+    pub(crate) fn granted(&mut self) {
         *self = Self { ticket: self.ticket.take().filter(|_| !self.is_stored && !self.is_refused), ..Self::default() };
     }
 
     /// Removes the ticket of a session that has ended. If that fails, the next waiter does it.
-    pub(super) fn leave(self, agent: &mut Agent, by: BootInstant) {
+    pub(crate) fn leave(self, agent: &mut Agent, by: BootInstant) {
         if let Some(ticket) = self.ticket.filter(|_| !self.is_refused) {
             let _ = agent.write(&[KvOp::new("delete", &ticket)], by);
         }

@@ -6,16 +6,16 @@
 //! After an election the ticket moves to a new lease. In older versions of etcd, a leader that wakes from a stall
 //! revokes the leases that have expired on its own clock, although its successor has renewed them.
 
-use super::Etcd;
-use super::api::{self, ResponseHeader};
-use super::layout::{self, CONDEMNED, EtcdTicket, TicketState};
 use crate::claim::{AcquireRequest, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
+use crate::store::etcd::Etcd;
+use crate::store::etcd::client::api::{self, ResponseHeader};
+use crate::store::etcd::layout::{self, CONDEMNED, EtcdTicket, TicketState};
 use crate::store::{StoreResult, policy};
 
 impl Etcd {
-    pub(super) fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult> {
+    pub(crate) fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult> {
         let began = BootInstant::now();
         let mut restored = false;
         loop {
@@ -54,7 +54,7 @@ impl Etcd {
     }
 
     /// Restarts the lease of a ticket that was just read, with this header; `None` if it must be read again.
-    pub(super) fn prolong(
+    pub(crate) fn prolong(
         &mut self,
         mut ticket: EtcdTicket,
         read: ResponseHeader,

@@ -3,6 +3,8 @@
 //! A watch starts at the present, and a read then shows what happened before. One that starts at a past revision could
 //! find it compacted, and waits up to 100 ms for the server to catch up.
 
+mod hand_over;
+
 use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::Etcd;
-use super::api::{self, KeyValue, WatchResponse};
+use super::client::api::{self, KeyValue, WatchResponse};
 use super::layout::{self, EtcdTicket, TicketState};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::layout::{self, EtcdTicket, LAYOUT, Listing, TicketState, TicketValue};
-use super::{Etcd, api, reading};
+use super::listing;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
+use crate::store::etcd::Etcd;
+use crate::store::etcd::client::api;
+use crate::store::etcd::layout::{self, EtcdTicket, LAYOUT, Listing, TicketState, TicketValue};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -23,7 +25,7 @@ const LONGEST_WAITING_MS: u64 = 60_000;
 const SHORT_WAITING_MS: u64 = 8_000;
 
 impl Etcd {
-    pub(super) fn ask(&mut self, key: &Key, ask: &AcquireRequest, by: BootInstant) -> StoreResult<AcquireResult> {
+    pub(crate) fn ask(&mut self, key: &Key, ask: &AcquireRequest, by: BootInstant) -> StoreResult<AcquireResult> {
         let began = BootInstant::now();
         self.memo(key, ask.id).is_owner = ask.process;
         if let Some(granted) = self.accept(key, ask) {
@@ -101,7 +103,7 @@ impl Etcd {
             _ => (self.ticket(key, ask.id, by)?.0.map_or(0, |ticket| ticket.created), None),
         };
         if created > 0 {
-            let head = head.map_or_else(|| self.gateway.range(&reading::head(key, ask.limit), by), Ok)?;
+            let head = head.map_or_else(|| self.gateway.range(&listing::head(key, ask.limit), by), Ok)?;
             let listing = self.complete(key, ask, head, created, by)?;
             if listing.find(key, ask.id).is_some() {
                 return Ok(Some(listing));
@@ -114,7 +116,7 @@ impl Etcd {
     fn take_over(&mut self, key: &Key, ticket: EtcdTicket, by: BootInstant) -> StoreResult<api::RangeResponse> {
         let is_first = api::all_created(layout::tickets(key), "GREATER", ticket.created - 1);
         let is_unchanged = ticket.is_unchanged();
-        let head = api::get(&reading::head(key, ticket.claim.limit));
+        let head = api::get(&listing::head(key, ticket.claim.limit));
         let confirm = [ticket.granted(wall_ms()).put(), api::get(&api::oldest(layout::tickets(key), 2))];
         let [head] = self.gateway.txn(&api::txn(&[is_unchanged, is_first], &confirm, &[head]), by)?.into_reads();
         Ok(head)
@@ -122,7 +124,7 @@ impl Etcd {
 
     /// Creates the claim's lease and ticket, and returns as [`Self::find_place`]. A claim that is to be `restored` has
     /// that number, and is not confirmed.
-    pub(super) fn enter(
+    pub(crate) fn enter(
         &mut self,
         key: &Key,
         ask: &AcquireRequest,
@@ -138,7 +140,7 @@ impl Etcd {
         let holding = [holding];
         let waiting = Vec::from_iter(ask.wait.then(|| waiting.put()));
         let tombstone = layout::tombstone_name(key, ask.id);
-        let reads = [reading::head(key, ask.limit), api::single(&queued.name), api::single(&tombstone)]
+        let reads = [listing::head(key, ask.limit), api::single(&queued.name), api::single(&tombstone)]
             .map(|range| api::get(&range));
         let is_new = [api::is_at(&queued.name, 0), api::is_at(&tombstone, 0)];
         // The claim may hold beside all that were created up to this revision.

@@ -9,50 +9,50 @@ use serde_json::{Value, json};
 
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct ResponseHeader {
+pub(crate) struct ResponseHeader {
     #[serde(deserialize_with = "number")]
-    pub(super) cluster_id: u64,
+    pub(crate) cluster_id: u64,
     #[serde(deserialize_with = "number")]
-    pub(super) member_id: u64,
+    pub(crate) member_id: u64,
     #[serde(deserialize_with = "number")]
-    pub(super) revision: i64,
+    pub(crate) revision: i64,
     #[serde(deserialize_with = "number")]
-    pub(super) raft_term: u64,
+    pub(crate) raft_term: u64,
 }
 
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct KeyValue {
+pub(crate) struct KeyValue {
     #[serde(deserialize_with = "bytes")]
-    pub(super) key: Vec<u8>,
+    pub(crate) key: Vec<u8>,
     #[serde(deserialize_with = "bytes")]
-    pub(super) value: Vec<u8>,
+    pub(crate) value: Vec<u8>,
     #[serde(deserialize_with = "number")]
-    pub(super) create_revision: i64,
+    pub(crate) create_revision: i64,
     #[serde(deserialize_with = "number")]
-    pub(super) mod_revision: i64,
+    pub(crate) mod_revision: i64,
     #[serde(deserialize_with = "number")]
-    pub(super) lease: i64,
+    pub(crate) lease: i64,
 }
 
 /// The keys that were read or deleted.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct RangeResponse {
-    pub(super) header: ResponseHeader,
+pub(crate) struct RangeResponse {
+    pub(crate) header: ResponseHeader,
     #[serde(alias = "prev_kvs")]
-    pub(super) kvs: Vec<KeyValue>,
-    pub(super) more: bool,
+    pub(crate) kvs: Vec<KeyValue>,
+    pub(crate) more: bool,
     /// Of all keys in the range, whatever the limit and the filters.
     #[serde(deserialize_with = "number")]
-    pub(super) count: usize,
+    pub(crate) count: usize,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct TxnResponse {
-    pub(super) header: ResponseHeader,
-    pub(super) succeeded: bool,
+pub(crate) struct TxnResponse {
+    pub(crate) header: ResponseHeader,
+    pub(crate) succeeded: bool,
     responses: Vec<ResponseOp>,
 }
 
@@ -63,7 +63,7 @@ struct ResponseOp {
 
 impl TxnResponse {
     /// The results of its reads, in order; empty for those that it did not make.
-    pub(super) fn into_reads<const N: usize>(self) -> [RangeResponse; N] {
+    pub(crate) fn into_reads<const N: usize>(self) -> [RangeResponse; N] {
         let mut reads = self.responses.into_iter().filter_map(|op| op.response_range);
         std::array::from_fn(|_| RangeResponse { header: self.header, ..reads.next().unwrap_or_default() })
     }
@@ -72,36 +72,36 @@ impl TxnResponse {
 /// To a grant, a keep-alive or a question for the time to live.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct LeaseResponse {
-    pub(super) header: ResponseHeader,
+pub(crate) struct LeaseResponse {
+    pub(crate) header: ResponseHeader,
     #[serde(rename = "ID", deserialize_with = "number")]
-    pub(super) id: i64,
+    pub(crate) id: i64,
     /// Whole seconds, rounded down. If the lease is gone: 0 from a keep-alive, otherwise -1.
     #[serde(rename = "TTL", deserialize_with = "number")]
-    pub(super) ttl: i64,
+    pub(crate) ttl: i64,
     #[serde(rename = "grantedTTL", deserialize_with = "number")]
-    pub(super) granted_ttl: i64,
+    pub(crate) granted_ttl: i64,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct WatchResponse {
-    pub(super) canceled: bool,
+pub(crate) struct WatchResponse {
+    pub(crate) canceled: bool,
     #[serde(deserialize_with = "number")]
-    pub(super) compact_revision: i64,
-    pub(super) events: Vec<WatchEvent>,
+    pub(crate) compact_revision: i64,
+    pub(crate) events: Vec<WatchEvent>,
 }
 
 /// After a deletion, `kv` has only its name and the deletion's revision.
 #[derive(Deserialize)]
-pub(super) struct WatchEvent {
-    pub(super) kv: KeyValue,
-    pub(super) prev_kv: Option<KeyValue>,
+pub(crate) struct WatchEvent {
+    pub(crate) kv: KeyValue,
+    pub(crate) prev_kv: Option<KeyValue>,
 }
 
 impl WatchResponse {
     /// Parses one line of a watch. An error counts as its cancellation.
-    pub(super) fn parse(line: &[u8]) -> Self {
+    pub(crate) fn parse(line: &[u8]) -> Self {
         let mut line: Value = serde_json::from_slice(line).unwrap_or_default();
         let parsed = line.get_mut("result").and_then(|result| Self::deserialize(result.take()).ok());
         parsed.unwrap_or(Self { canceled: true, ..Self::default() })
@@ -109,7 +109,7 @@ impl WatchResponse {
 }
 
 /// A number, whether or not it is written as a string.
-pub(super) fn as_number<T: FromStr>(value: &Value) -> Option<T> {
+pub(crate) fn as_number<T: FromStr>(value: &Value) -> Option<T> {
     value.as_str().map_or_else(|| value.to_string().parse(), str::parse).ok()
 }
 
@@ -121,22 +121,22 @@ fn bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
     BASE64_STANDARD.decode(String::deserialize(from)?).map_err(D::Error::custom)
 }
 
-pub(super) fn encoded(bytes: &[u8]) -> Value {
+pub(crate) fn encoded(bytes: &[u8]) -> Value {
     BASE64_STANDARD.encode(bytes).into()
 }
 
 /// A length of lease in milliseconds.
-pub(super) fn lease_ms(seconds: i64) -> u64 {
+pub(crate) fn lease_ms(seconds: i64) -> u64 {
     u64::try_from(seconds).unwrap_or(0).saturating_mul(1000)
 }
 
 /// The range of one key.
-pub(super) fn single(key: &[u8]) -> Value {
+pub(crate) fn single(key: &[u8]) -> Value {
     json!({"key": encoded(key)})
 }
 
 /// The range of all keys that begin with `prefix`.
-pub(super) fn prefixed(prefix: &str) -> Value {
+pub(crate) fn prefixed(prefix: &str) -> Value {
     match prefix.as_bytes().split_last() {
         // No byte of UTF-8 is 255.
         Some((last, rest)) => with(single(prefix.as_bytes()), [("range_end", encoded(&[rest, &[last + 1]].concat()))]),
@@ -145,22 +145,22 @@ pub(super) fn prefixed(prefix: &str) -> Value {
 }
 
 /// Narrows a read to the keys that were created at these revisions or between them; 0 is no bound.
-pub(super) fn created_between(range: Value, first: i64, last: i64) -> Value {
+pub(crate) fn created_between(range: Value, first: i64, last: i64) -> Value {
     with(range, [("min_create_revision", first.to_string().into()), ("max_create_revision", last.to_string().into())])
 }
 
 /// Narrows a read to the `count` oldest keys.
-pub(super) fn oldest(range: Value, count: u32) -> Value {
+pub(crate) fn oldest(range: Value, count: u32) -> Value {
     with(range, [("sort_target", "CREATE".into()), ("sort_order", "ASCEND".into()), ("limit", count.into())])
 }
 
 /// A read of the past; of the present for 0.
-pub(super) fn as_of(range: Value, revision: i64) -> Value {
+pub(crate) fn as_of(range: Value, revision: i64) -> Value {
     with(range, [("revision", revision.to_string().into())])
 }
 
 /// `request` with more fields.
-pub(super) fn with<const N: usize>(mut request: Value, fields: [(&str, Value); N]) -> Value {
+pub(crate) fn with<const N: usize>(mut request: Value, fields: [(&str, Value); N]) -> Value {
     for (name, value) in fields {
         request[name] = value;
     }
@@ -168,28 +168,28 @@ pub(super) fn with<const N: usize>(mut request: Value, fields: [(&str, Value); N
 }
 
 /// The condition that `key` was last written at `revision`; for 0, that it does not exist.
-pub(super) fn is_at(key: &[u8], revision: i64) -> Value {
+pub(crate) fn is_at(key: &[u8], revision: i64) -> Value {
     with(single(key), [("target", "MOD".into()), ("mod_revision", revision.to_string().into())])
 }
 
 /// The condition that every key in `range` was created at a revision `LESS` or `GREATER` than this one.
-pub(super) fn all_created(range: Value, relation: &str, revision: i64) -> Value {
+pub(crate) fn all_created(range: Value, relation: &str, revision: i64) -> Value {
     let revision = revision.to_string().into();
     with(range, [("target", "CREATE".into()), ("result", relation.into()), ("create_revision", revision)])
 }
 
-pub(super) fn get(range: &Value) -> Value {
+pub(crate) fn get(range: &Value) -> Value {
     json!({"request_range": range})
 }
 
-pub(super) fn put(key: &[u8], value: &[u8], lease: i64) -> Value {
+pub(crate) fn put(key: &[u8], value: &[u8], lease: i64) -> Value {
     json!({"request_put": {"key": encoded(key), "value": encoded(value), "lease": lease.to_string()}})
 }
 
-pub(super) fn delete(key: &[u8]) -> Value {
+pub(crate) fn delete(key: &[u8]) -> Value {
     json!({"request_delete_range": single(key)})
 }
 
-pub(super) fn txn(conditions: &[Value], success: &[Value], failure: &[Value]) -> Value {
+pub(crate) fn txn(conditions: &[Value], success: &[Value], failure: &[Value]) -> Value {
     json!({"compare": conditions, "success": success, "failure": failure})
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Zk;
-use super::jute::{self, Packet, Returned, Znode};
-use super::recipe::{LEASES, LOCKS, Lineup, LockNode, Recipe};
-use super::session::{LONGEST_MS, PIPELINE};
+use super::client::jute::{self, Packet, Returned, Znode};
+use super::client::{LONGEST_MS, PIPELINE};
+use super::layout::{LEASES, LOCKS, Lineup, LockNode, Recipe};
 use crate::claim::Entry;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;

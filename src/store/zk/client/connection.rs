@@ -12,22 +12,22 @@ use crate::net::stream::{Abort, Stream};
 const LONGEST_FRAME: usize = 16 << 20;
 
 /// A connection to one member. A read can be resumed after a timeout or a cancel.
-pub(super) struct ZkChannel {
+pub(crate) struct ZkChannel {
     stream: Stream,
     unread: Vec<u8>,
     last_xid: i32,
     with_login: bool,
     /// The paths with a watch that has not fired.
-    pub(super) watched: BTreeSet<String>,
+    pub(crate) watched: BTreeSet<String>,
     /// Whether a write has succeeded.
-    pub(super) has_written: bool,
+    pub(crate) has_written: bool,
     /// The paths of the reads that [`Self::post`] has sent, by id, and then their responses, by path.
     posted: BTreeMap<i32, String>,
-    pub(super) read_back: BTreeMap<String, Returned>,
+    pub(crate) read_back: BTreeMap<String, Returned>,
 }
 
 impl ZkChannel {
-    pub(super) fn new(stream: Stream, with_login: bool) -> Self {
+    pub(crate) fn new(stream: Stream, with_login: bool) -> Self {
         Self {
             stream,
             unread: Vec::new(),
@@ -41,13 +41,13 @@ impl ZkChannel {
     }
 
     /// Resumes or creates a session, within the stream's deadline.
-    pub(super) fn greet(&mut self, ticket: &SessionTicket, timeout_ms: i32) -> io::Result<SessionTicket> {
+    pub(crate) fn greet(&mut self, ticket: &SessionTicket, timeout_ms: i32) -> io::Result<SessionTicket> {
         self.stream.write_all(&ticket.encode(timeout_ms))?;
         Ok(SessionTicket::decode(&self.frame()?).ok_or(InvalidData)?)
     }
 
     /// Sends the packets in one write, and returns their ids.
-    pub(super) fn send(&mut self, packets: &[Packet<'_>], by: BootInstant) -> io::Result<Vec<i32>> {
+    pub(crate) fn send(&mut self, packets: &[Packet<'_>], by: BootInstant) -> io::Result<Vec<i32>> {
         let mut xids = Vec::new();
         let mut bytes = Vec::new();
         for packet in packets {
@@ -61,7 +61,7 @@ impl ZkChannel {
     }
 
     /// Writes a node, reads it back and watches it, all without waiting.
-    pub(super) fn post(&mut self, path: &str, data: &[u8], version: i32, by: BootInstant) -> io::Result<()> {
+    pub(crate) fn post(&mut self, path: &str, data: &[u8], version: i32, by: BootInstant) -> io::Result<()> {
         let xids = self.send(&[Packet::SetData { path, data, version }, Packet::GetData { path, watch: true }], by)?;
         self.posted.insert(xids[1], path.into());
         self.watched.insert(path.into());
@@ -69,7 +69,7 @@ impl ZkChannel {
     }
 
     /// Reads the response to `packet`, skipping those that nobody waits for. A refused login answers for every request.
-    pub(super) fn receive(&mut self, packet: &Packet<'_>, xid: i32) -> io::Result<Returned> {
+    pub(crate) fn receive(&mut self, packet: &Packet<'_>, xid: i32) -> io::Result<Returned> {
         loop {
             let frame = self.frame()?;
             let mut from = JuteReader(&frame);
@@ -89,7 +89,7 @@ impl ZkChannel {
     }
 
     /// Waits until `until` for a frame, which is usually a watch event, and takes those that came with it too.
-    pub(super) fn listen(&mut self, until: BootInstant) -> io::Result<()> {
+    pub(crate) fn listen(&mut self, until: BootInstant) -> io::Result<()> {
         self.stream.set_deadline(until);
         loop {
             match self.frame() {
@@ -101,7 +101,7 @@ impl ZkChannel {
     }
 
     /// Takes the frames that have arrived. Fails if the member has closed the connection.
-    pub(super) fn drain(&mut self, by: BootInstant) -> io::Result<()> {
+    pub(crate) fn drain(&mut self, by: BootInstant) -> io::Result<()> {
         while self.stream.is_stale() && BootInstant::now() < by {
             self.listen(by)?;
         }

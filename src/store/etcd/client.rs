@@ -1,11 +1,13 @@
 //! Requests to the JSON gateway: the login, the version in the path, and what its errors mean.
 
+pub(super) mod api;
+
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::api::{LeaseResponse, RangeResponse, TxnResponse, lease_ms};
+use self::api::{LeaseResponse, RangeResponse, TxnResponse, lease_ms};
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};

@@ -5,20 +5,20 @@
 
 use serde_json::Value;
 
-use super::Etcd;
-use super::api::{self, RangeResponse};
-use super::layout::{self, Listing};
 use crate::claim::{AcquireRequest, Limit};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreResult;
+use crate::store::etcd::Etcd;
+use crate::store::etcd::client::api::{self, RangeResponse};
+use crate::store::etcd::layout::{self, Listing};
 
 /// How many entries one read takes beyond the claim's limit.
 const SPARE: u32 = 5;
 
 /// The number of entries between the head and a claim's neighbours, and the state of the list in which it was counted.
 #[derive(Clone, Copy)]
-pub(super) struct Gap {
+pub(crate) struct Gap {
     length: usize,
     /// The first revision of the oldest claim.
     oldest: i64,
@@ -26,13 +26,13 @@ pub(super) struct Gap {
 }
 
 /// The request for the head of the list.
-pub(super) fn head(key: &Key, limit: Limit) -> Value {
+pub(crate) fn head(key: &Key, limit: Limit) -> Value {
     api::oldest(layout::tickets(key), u32::from(limit).saturating_add(SPARE))
 }
 
 impl Etcd {
     /// Adds to the `head` what is needed to answer the claim that was `created` at this revision; 0 if it is not stored.
-    pub(super) fn complete(
+    pub(crate) fn complete(
         &mut self,
         key: &Key,
         ask: &AcquireRequest,
@@ -74,7 +74,7 @@ impl Etcd {
     }
 
     /// The whole list.
-    pub(super) fn listing(&mut self, key: &Key, by: BootInstant) -> StoreResult<Listing> {
+    pub(crate) fn listing(&mut self, key: &Key, by: BootInstant) -> StoreResult<Listing> {
         let found = self.gateway.range(&layout::tickets(key), by)?;
         Ok(Listing::new(key, found.kvs, found.header))
     }

@@ -1,0 +1,4 @@
+//! The operations on a claim.
+
+mod acquire;
+mod renew;
