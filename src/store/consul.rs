@@ -5,6 +5,7 @@
 
 mod client;
 mod doctor;
+mod history;
 mod inspect;
 mod layout;
 mod ops;
@@ -60,14 +61,6 @@ struct ClaimState {
     lock_index: Option<u64>,
     lineup: LineupPlace,
     query: Option<BlockingQuery>,
-}
-
-impl ClaimState {
-    fn saw(&mut self, tree: &Subtree) {
-        self.seen = Some((tree.extent(), tree.index));
-        self.lock_index = tree.lock().map(|lock| lock.modify_index);
-        self.guess = tree.is_complete().then(|| tree.clone());
-    }
 }
 
 impl Consul {
@@ -144,7 +137,7 @@ impl Store for Consul {
         grant: Option<(Limit, u64)>,
         by: BootInstant,
     ) -> StoreResult<Option<ClaimOutcome>> {
-        inspect::retrace(&mut self.agent, key, id, grant, by)
+        history::retrace(&mut self.agent, key, id, grant, by)
     }
 
     fn rest(&self, _position: usize, lapse: Option<Duration>) -> Duration {

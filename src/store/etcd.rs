@@ -10,91 +10,28 @@ mod history;
 mod inspect;
 mod layout;
 mod ops;
+mod url;
 mod wait;
 
 use std::collections::HashMap;
-use std::fmt;
 use std::time::Duration;
 
 use self::client::{Gateway, api};
-use self::layout::{EtcdTicket, TicketState};
+use self::layout::EtcdTicket;
 use self::ops::listing::Gap;
+pub(crate) use self::url::EtcdUrl;
 use self::wait::Vigil;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::endpoints::Endpoints;
 use super::{
-    Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, Limits, Options, SearchEvent, Store, StoreError,
-    StoreResult, StoreUrl,
+    Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, Limits, Options, SearchEvent, Store, StoreResult,
 };
-use crate::claim::{AcquireResult, ClaimId, Limit, Op, OpResult};
+use crate::claim::{ClaimId, Limit, Op, OpResult};
 use crate::clock::{self, BootInstant};
-use crate::history::{LogEntry, LogEvent};
+use crate::history::LogEntry;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::net::tls::TlsFiles;
 use crate::timing;
-
-const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
-/// How much longer a waiter sleeps for each one ahead of it. The server sorts the whole list for each ask, so 200
-/// waiters ask 50 times a second rather than 200.
-const REST_PER_POSITION: Duration = Duration::from_millis(50);
-
-/// The URL of an etcd cluster.
-#[derive(Debug)]
-pub(crate) struct EtcdUrl(Endpoints);
-
-impl EtcdUrl {
-    /// Parses the part after `etcd://` or `etcds://`. The error completes the sentence "the URL …".
-    pub(crate) fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
-        let members = Endpoints::parse(rest, SCHEME_AND_PORT, is_tls, |_, _| Ok(false))?;
-        if members.path.len() > 1 {
-            return Err("has a path, which means nothing to etcd; make it part of the key".into());
-        }
-        Ok(Self(members))
-    }
-}
-
-impl fmt::Display for EtcdUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl StoreUrl for EtcdUrl {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
-        Box::new(Etcd {
-            gateway: Gateway::new(self.0.clone(), options, cancel),
-            claims: HashMap::new(),
-            ttl: None,
-            heartbeat: timing::LEAST_TTL,
-            failed_after: Duration::ZERO,
-            queued_after: Duration::ZERO,
-            spent: Vec::new(),
-        })
-    }
-
-    /// A new leader adds its election timeout, 1 s by default, and looks for expired leases twice a second.
-    fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
-        Some(ttl + Duration::from_secs(2))
-    }
-
-    fn login(&self) -> Option<String> {
-        Some(format!("{self} {:?}", self.0.user))
-    }
-
-    fn has_password(&self) -> bool {
-        self.0.password.is_some()
-    }
-
-    fn tls(&self) -> Vec<TlsFiles> {
-        self.0.tls.iter().cloned().collect()
-    }
-
-    fn advice(&self, error: &StoreError) -> Option<&'static str> {
-        matches!(error, StoreError::Indeterminate(_))
-            .then_some("check that most members are up (etcdctl endpoint health), and whether they want etcds://")
-    }
-}
 
 /// What this process remembers of a claim. It saves requests; any process can renew or drop a claim without it.
 #[derive(Default)]
@@ -134,33 +71,20 @@ struct Etcd {
 }
 
 impl Etcd {
+    fn new(members: Endpoints, options: &Options, cancel: &Cancel) -> Self {
+        Self {
+            gateway: Gateway::new(members, options, cancel),
+            claims: HashMap::new(),
+            ttl: None,
+            heartbeat: timing::LEAST_TTL,
+            failed_after: Duration::ZERO,
+            queued_after: Duration::ZERO,
+            spent: Vec::new(),
+        }
+    }
+
     fn memo(&mut self, key: &Key, id: ClaimId) -> &mut ClaimState {
         self.claims.entry(layout::ticket_name(key, id)).or_default()
-    }
-
-    /// Renewals wait while a request is under way, and an expired claim is not restored. So beside a held claim, nothing
-    /// for a waiter may take longer than the interval between renewals.
-    fn sparing_holders(&self, waiter: ClaimId, by: BootInstant) -> BootInstant {
-        let tickets = self.claims.values().filter_map(|memo| Some(&memo.seen.as_ref()?.0));
-        let held = tickets.filter(|ticket| ticket.claim.state == TicketState::Granted && ticket.claim.id != waiter);
-        held.map(|ticket| BootInstant::now() + timing::renew_every(ticket.ttl())).fold(by, BootInstant::min)
-    }
-
-    /// The claim's key, and the header of the response.
-    fn ticket(
-        &mut self,
-        key: &Key,
-        id: ClaimId,
-        by: BootInstant,
-    ) -> StoreResult<(Option<EtcdTicket>, api::ResponseHeader)> {
-        let found = self.gateway.range(&api::single(&layout::ticket_name(key, id)), by)?;
-        Ok((found.kvs.first().and_then(EtcdTicket::parse).filter(|ticket| ticket.claim.id == id), found.header))
-    }
-
-    /// Stores a changed ticket; `None` if somebody else has changed or deleted it since it was read.
-    fn rewrite(&mut self, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<Option<EtcdTicket>> {
-        let done = self.gateway.txn(&api::txn(&[ticket.is_unchanged()], &[ticket.put()], &[]), by)?;
-        Ok(done.succeeded.then(|| ticket.clone().written_at(done.header.revision)))
     }
 }
 
@@ -194,30 +118,11 @@ impl Store for Etcd {
     }
 
     fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
-        let began = BootInstant::now();
-        let said = match op {
-            Op::Ask(ask) => self.ask(key, ask, self.sparing_holders(ask.id, by)).map(OpResult::Ask),
-            Op::Renew(renew) => self.renew(key, renew, by).map(OpResult::Renew),
-            &Op::Drop { id, ttl_ms } => self.drop_claim(key, id, ttl_ms, by).map(OpResult::Drop),
-            &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, by).map(OpResult::Renew),
-            &Op::Condemn { id, ttl_ms } => self.condemn(key, id, ttl_ms, by).map(OpResult::Condemn),
-        };
-        let is_failed_ask = matches!((op, &said), (Op::Ask(_), Err(_)));
-        self.failed_after = if is_failed_ask { BootInstant::now().since(began) } else { Duration::ZERO };
-        let is_queued = matches!(said, Ok(OpResult::Ask(AcquireResult::Waiting { .. })));
-        self.queued_after = if is_queued { BootInstant::now().since(began) } else { Duration::ZERO };
-        if said.is_err() {
-            self.memo(key, op.id()).is_unsure = true;
-            self.close_watches();
-        }
-        said
+        self.apply(key, op, by)
     }
 
     fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
-        // `release` and `force-release` send the same operations. Only the note tells them apart.
-        self.memo(key, op.id()).epitaph =
-            note.filter(|note| note.event == LogEvent::Finished).map(|_| layout::RELEASED);
-        self.obey(key, op, by)
+        self.apply_noted(key, op, note, by)
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
@@ -238,12 +143,7 @@ impl Store for Etcd {
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
-        let listing = self.listing(key, by)?;
-        let Some((kv, _)) = listing.all.iter().find(|(kv, _)| layout::snapshot(kv) == shown.seen) else {
-            return Ok(false);
-        };
-        let removal = api::txn(&[api::is_at(&kv.key, kv.mod_revision)], &[api::delete(&kv.key)], &[]);
-        Ok(self.gateway.txn(&removal, by)?.succeeded)
+        self.delete_foreign(key, shown, by)
     }
 
     fn retrace(
@@ -253,22 +153,14 @@ impl Store for Etcd {
         grant: Option<(Limit, u64)>,
         by: BootInstant,
     ) -> StoreResult<Option<ClaimOutcome>> {
-        match self.trace_lapse(key, id, grant, by) {
-            // A full database takes no mark, and waiting would not help.
-            Err(StoreError::Unavailable(_)) => Ok(grant.map(|_| ClaimOutcome::Untraced)),
-            verdict => verdict,
-        }
+        self.outcome(key, id, grant, by)
     }
 
     fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         self.check_up(exam, step)
     }
 
-    /// A waiter's asks renew its lease. An expiry wakes it like a release.
     fn rest(&self, position: usize, _lapse: Option<Duration>) -> Duration {
-        let ahead = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
-        // A slow server is asked less often: 1/4 + 1/8 + … + 1/800 = 1.5 asks of 200 waiters are under way at a time.
-        (timing::REFRESH + REST_PER_POSITION.max(self.queued_after * 4) * ahead)
-            .min(timing::renew_every(self.heartbeat))
+        self.poll_interval(position)
     }
 }

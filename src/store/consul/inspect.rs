@@ -5,12 +5,11 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::client::{Agent, Commit, TTLS_TO_EXPIRY};
-use super::layout::{KvPair, LOCK, Subtree, tombstone_key};
+use super::layout::{KvPair, LOCK, Subtree};
 use super::url::LONGEST_DELAY;
-use crate::claim::{ClaimId, Limit};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{ClaimOutcome, Foreign, KeyStatus, Listed, SearchEvent, StoreError, StoreResult, glob};
+use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreError, StoreResult, glob};
 use crate::text::{short, short_ms, shown};
 
 #[derive(Deserialize)]
@@ -100,24 +99,6 @@ fn lock_delay(agent: &mut Agent, tree: &Subtree, by: BootInstant) -> StoreResult
         Ok(_) | Err(StoreError::Refused(_)) => Ok(None),
         Err(error) => Err(error),
     }
-}
-
-/// `grant` is the claim's limit and number, if known. Every later grant, of any program, rewrites `.lock`.
-pub(super) fn retrace(
-    agent: &mut Agent,
-    key: &Key,
-    id: ClaimId,
-    grant: Option<(Limit, u64)>,
-    by: BootInstant,
-) -> StoreResult<Option<ClaimOutcome>> {
-    let dir = agent.site.dir(key)?;
-    if agent.get::<Vec<KvPair>>(&format!("kv/{}", tombstone_key(&dir, id)), "consistent", by)?.is_some() {
-        return Ok(Some(ClaimOutcome::Released));
-    }
-    let tree = agent.read(&dir, None, by)?;
-    let number = grant.map(|(_, number)| number);
-    let was_last = tree.lapsed() == Some(id) || tree.lock().is_some_and(|lock| Some(lock.modify_index) == number);
-    Ok(Some(if was_last { ClaimOutcome::Expired { was_overtaken: false } } else { ClaimOutcome::Untraced }))
 }
 
 /// Leaves the session alone, which may hold other locks.

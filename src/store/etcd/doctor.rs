@@ -5,9 +5,10 @@ use std::time::Duration;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
+use super::Etcd;
 use super::client::api::{ResponseHeader, as_number};
 use super::client::{Gateway, MAKE_SPACE};
-use super::{Etcd, SCHEME_AND_PORT};
+use super::url::SCHEME_AND_PORT;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::url::parse_host;

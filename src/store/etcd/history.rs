@@ -27,7 +27,21 @@ impl Etcd {
     }
 
     /// See [`Store::retrace`](crate::store::Store::retrace).
-    pub(super) fn trace_lapse(
+    pub(super) fn outcome(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        grant: Option<(Limit, u64)>,
+        by: BootInstant,
+    ) -> StoreResult<Option<ClaimOutcome>> {
+        match self.trace_lapse(key, id, grant, by) {
+            // A full database takes no mark, and waiting would not help.
+            Err(StoreError::Unavailable(_)) => Ok(grant.map(|_| ClaimOutcome::Untraced)),
+            verdict => verdict,
+        }
+    }
+
+    fn trace_lapse(
         &mut self,
         key: &Key,
         id: ClaimId,

@@ -94,4 +94,13 @@ impl Etcd {
             request["key"] = api::encoded(&[&last.key[..], &[0]].concat());
         }
     }
+
+    pub(super) fn delete_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
+        let listing = self.listing(key, by)?;
+        let Some((kv, _)) = listing.all.iter().find(|(kv, _)| layout::snapshot(kv) == shown.seen) else {
+            return Ok(false);
+        };
+        let removal = api::txn(&[api::is_at(&kv.key, kv.mod_revision)], &[api::delete(&kv.key)], &[]);
+        Ok(self.gateway.txn(&removal, by)?.succeeded)
+    }
 }

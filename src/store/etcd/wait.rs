@@ -26,6 +26,9 @@ const MOST_WATCHES: usize = 3;
 /// How often a waiter notes that its watch is quiet. An event more than two of these later may have lain unread while
 /// rlock was stopped, and is only a hint. 2 × 250 ms is within the 600 ms that the reply to an ask may take.
 const NAP: Duration = Duration::from_millis(250);
+/// How much longer a waiter sleeps for each one ahead of it. The server sorts the whole list for each ask, so 200
+/// waiters ask 50 times a second rather than 200.
+const REST_PER_POSITION: Duration = Duration::from_millis(50);
 
 /// How one claim learns of changes.
 #[derive(Default)]
@@ -98,6 +101,14 @@ impl Etcd {
             Err(StoreError::Indeterminate(_)) if until.left().is_zero() => Ok(None),
             other => other.map(|_| None),
         }
+    }
+
+    /// A waiter's asks renew its lease. An expiry wakes it like a release.
+    pub(super) fn poll_interval(&self, position: usize) -> Duration {
+        let ahead = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
+        // A slow server is asked less often: 1/4 + 1/8 + … + 1/800 = 1.5 asks of 200 waiters are under way at a time.
+        (timing::REFRESH + REST_PER_POSITION.max(self.queued_after * 4) * ahead)
+            .min(timing::renew_every(self.heartbeat))
     }
 
     /// After a failed request: the member that has the watches may be frozen.

@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use super::Zk;
-use super::client::jute::{self, Packet, Returned, Znode};
+use super::client::jute::{self, Packet, Znode};
 use super::client::{LONGEST_MS, PIPELINE};
-use super::layout::{LEASES, LOCKS, Lineup, LockNode, Recipe};
-use crate::claim::Entry;
+use super::layout::{LEASES, LOCKS, LockNode, NodeData, Recipe, entry};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreResult, glob};
@@ -19,53 +16,6 @@ const USUAL_LONGEST_SESSION: Duration = Duration::from_secs(40);
 /// How many columns of another program's data, usually its address, go into its description.
 const MOST_SHOWN: usize = 40;
 
-/// The data of a claim's node, as JSON. No other client reads it.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct NodeData {
-    pub(super) ttl_ms: u64,
-    /// When the claim was granted, unless that was the node's last write.
-    pub(super) since_ms: Option<u64>,
-    /// The claim's token, unless that is the node's `czxid`.
-    pub(super) token: Option<u64>,
-    pub(super) condemned: bool,
-    pub(super) record: String,
-}
-
-impl NodeData {
-    /// The data of `node`, completed from its metadata. Exclusion rests on names alone, so garbage reads as empty.
-    pub(super) fn of(node: &Znode) -> Self {
-        let data: Self = serde_json::from_slice(&node.data).unwrap_or_default();
-        Self {
-            since_ms: data.since_ms.or(Some(node.stat.mtime_ms)),
-            token: data.token.or(Some(node.stat.czxid)),
-            ..data
-        }
-    }
-
-    pub(super) fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).unwrap_or_default()
-    }
-}
-
-/// The claim in `node`; `None` if it is another program's.
-pub(super) fn entry(name: &LockNode, node: &Znode, holds: bool) -> Option<Entry> {
-    let NodeData { ttl_ms, since_ms, token, record, .. } = NodeData::of(node);
-    // The server shows no session's expiry, but each renewal is a write.
-    let until_ms = node.stat.mtime_ms.saturating_add(ttl_ms);
-    let number = token.filter(|_| holds).unwrap_or(0);
-    Some(Entry {
-        id: name.id?,
-        limit: name.limit,
-        process: true,
-        number,
-        since_ms: if holds { since_ms? } else { node.stat.ctime_ms },
-        until_ms,
-        ttl_ms,
-        record,
-    })
-}
-
 fn described(name: &LockNode, node: &Znode) -> String {
     if node.data.is_empty() {
         name.what.into()
@@ -75,52 +25,6 @@ fn described(name: &LockNode, node: &Znode) -> String {
 }
 
 impl Zk {
-    /// Lists the key's nodes right after the packets `first`, and returns their responses too.
-    pub(super) fn lineup(
-        &mut self,
-        key: &Key,
-        first: &[Packet<'_>],
-        by: BootInstant,
-    ) -> StoreResult<(Lineup, Vec<Returned>)> {
-        self.lineup_between(key, first, None, by)
-    }
-
-    /// Like [`Self::lineup`], with one more packet after the listing.
-    pub(super) fn lineup_between(
-        &mut self,
-        key: &Key,
-        first: &[Packet<'_>],
-        last: Option<Packet<'_>>,
-        by: BootInstant,
-    ) -> StoreResult<(Lineup, Vec<Returned>)> {
-        let recipe = self.session.site.recipe;
-        let path = self.session.site.path(key);
-        // In this order, because Curator takes its lease before it leaves the queue.
-        let parents = [Some(recipe.queue(&path)), (recipe == Recipe::Semaphore).then(|| format!("{path}/{LEASES}"))];
-        let lists = parents.iter().flatten().map(|path| Packet::GetChildren { path, watch: false });
-        let packets: Vec<_> = first.iter().copied().chain(lists).chain(last).collect();
-        let mut responses = self.session.call_all(&packets, by)?;
-        let listings = responses.drain(first.len()..packets.len() - usize::from(last.is_some()));
-        let mut names = [Vec::new(), Vec::new()];
-        for (names, response) in names.iter_mut().zip(listings) {
-            *names = self.session.found(response, &path)?.unwrap_or_default().children;
-        }
-        let lineup = Lineup::new(recipe, &path, &names[0], &names[1]);
-        self.blind = self.blind.or(lineup.blind);
-        Ok((lineup, responses))
-    }
-
-    /// Reads the nodes; `None` for one that has gone. One that may not be read counts as empty, in an unknown session.
-    pub(super) fn read(&mut self, names: &[LockNode], by: BootInstant) -> StoreResult<Vec<Option<Znode>>> {
-        let packets: Vec<_> = names.iter().map(|name| Packet::GetData { path: &name.path, watch: false }).collect();
-        let responses = self.session.call_all(&packets, by)?.into_iter().zip(names);
-        let found = responses.map(|(response, name)| match response {
-            Err(jute::NO_AUTH) => Ok(Some(Znode::default())),
-            response => self.session.found(response, &name.path),
-        });
-        found.collect()
-    }
-
     pub(super) fn see(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         self.session.connect(by)?;
         let (names, nodes) = loop {
@@ -207,5 +111,16 @@ impl Zk {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn delete_foreign(&mut self, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
+        let [path, czxid] = &shown.seen[..] else { return Ok(false) };
+        let path = &*String::from_utf8_lossy(path);
+        self.session.connect(by)?;
+        let [_, response] = self.session.call([Packet::Sync, Packet::GetData { path, watch: false }], by)?;
+        let node = self.session.found(response, path)?.filter(|node| *czxid == node.stat.czxid.to_be_bytes());
+        let Some(node) = node else { return Ok(false) };
+        let [response] = self.session.call([Packet::Delete { path, version: node.stat.version }], by)?;
+        Ok(self.session.found(response, path)?.is_some())
     }
 }

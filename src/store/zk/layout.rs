@@ -5,7 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::claim::{ClaimId, Limit, order};
+use serde::{Deserialize, Serialize};
+
+use super::client::jute::Znode;
+use crate::claim::{ClaimId, Entry, Limit, order};
 
 /// The children of a Curator semaphore: its queue, and its permits.
 pub(super) const LOCKS: &str = "locks";
@@ -112,6 +115,53 @@ impl LockNode {
 fn claim_in(name: &str) -> Option<(ClaimId, Limit)> {
     let (uuid, rest) = name.strip_prefix("_c_")?.split_once("-rlock1.")?;
     Some((ClaimId::parse(&uuid.replace('-', ""))?, Limit::of(rest.split(['-', '.']).next()?.parse().ok()?)))
+}
+
+/// The data of a claim's node, as JSON. No other client reads it.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeData {
+    pub(super) ttl_ms: u64,
+    /// When the claim was granted, unless that was the node's last write.
+    pub(super) since_ms: Option<u64>,
+    /// The claim's token, unless that is the node's `czxid`.
+    pub(super) token: Option<u64>,
+    pub(super) condemned: bool,
+    pub(super) record: String,
+}
+
+impl NodeData {
+    /// The data of `node`, completed from its metadata. Exclusion rests on names alone, so garbage reads as empty.
+    pub(super) fn of(node: &Znode) -> Self {
+        let data: Self = serde_json::from_slice(&node.data).unwrap_or_default();
+        Self {
+            since_ms: data.since_ms.or(Some(node.stat.mtime_ms)),
+            token: data.token.or(Some(node.stat.czxid)),
+            ..data
+        }
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+}
+
+/// The claim in `node`; `None` if it is another program's.
+pub(super) fn entry(name: &LockNode, node: &Znode, holds: bool) -> Option<Entry> {
+    let NodeData { ttl_ms, since_ms, token, record, .. } = NodeData::of(node);
+    // The server shows no session's expiry, but each renewal is a write.
+    let until_ms = node.stat.mtime_ms.saturating_add(ttl_ms);
+    let number = token.filter(|_| holds).unwrap_or(0);
+    Some(Entry {
+        id: name.id?,
+        limit: name.limit,
+        process: true,
+        number,
+        since_ms: if holds { since_ms? } else { node.stat.ctime_ms },
+        until_ms,
+        ttl_ms,
+        record,
+    })
 }
 
 /// The lock nodes of a key.

@@ -25,7 +25,7 @@ const LONGEST_WAITING_MS: u64 = 60_000;
 const SHORT_WAITING_MS: u64 = 8_000;
 
 impl Etcd {
-    pub(crate) fn ask(&mut self, key: &Key, ask: &AcquireRequest, by: BootInstant) -> StoreResult<AcquireResult> {
+    pub(super) fn ask(&mut self, key: &Key, ask: &AcquireRequest, by: BootInstant) -> StoreResult<AcquireResult> {
         let began = BootInstant::now();
         self.memo(key, ask.id).is_owner = ask.process;
         if let Some(granted) = self.accept(key, ask) {
@@ -124,7 +124,7 @@ impl Etcd {
 
     /// Creates the claim's lease and ticket, and returns as [`Self::find_place`]. A claim that is to be `restored` has
     /// that number, and is not confirmed.
-    pub(crate) fn enter(
+    pub(super) fn enter(
         &mut self,
         key: &Key,
         ask: &AcquireRequest,

@@ -26,13 +26,13 @@ pub(crate) struct Gap {
 }
 
 /// The request for the head of the list.
-pub(crate) fn head(key: &Key, limit: Limit) -> Value {
+pub(super) fn head(key: &Key, limit: Limit) -> Value {
     api::oldest(layout::tickets(key), u32::from(limit).saturating_add(SPARE))
 }
 
 impl Etcd {
     /// Adds to the `head` what is needed to answer the claim that was `created` at this revision; 0 if it is not stored.
-    pub(crate) fn complete(
+    pub(super) fn complete(
         &mut self,
         key: &Key,
         ask: &AcquireRequest,

@@ -11,7 +11,7 @@ use crate::timing;
 
 impl Etcd {
     /// An owner whose requests were all answered leaves no tombstone, since nothing of it can arrive late.
-    pub(crate) fn drop_claim(
+    pub(super) fn drop_claim(
         &mut self,
         key: &Key,
         id: ClaimId,
@@ -54,7 +54,7 @@ impl Etcd {
     }
 
     /// Moves the ticket to a lease of the remaining time, which etcd rounds up.
-    pub(crate) fn finish(
+    pub(super) fn finish(
         &mut self,
         key: &Key,
         id: ClaimId,
@@ -82,7 +82,7 @@ impl Etcd {
     }
 
     /// The tombstone outlasts the ticket. The ticket says so too, which wakes the holder that watches it.
-    pub(crate) fn condemn(
+    pub(super) fn condemn(
         &mut self,
         key: &Key,
         id: ClaimId,
@@ -101,11 +101,6 @@ impl Etcd {
                 return Ok(RevokeResult::Dropped);
             }
         }
-    }
-
-    /// Deletes a ticket unless it has changed, and returns whether it did.
-    pub(crate) fn delete(&mut self, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<bool> {
-        Ok(self.gateway.txn(&api::txn(&[ticket.is_unchanged()], &[api::delete(&ticket.name)], &[]), by)?.succeeded)
     }
 
     /// Leaves a tombstone, unless the claim has one.

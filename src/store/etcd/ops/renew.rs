@@ -15,7 +15,7 @@ use crate::store::etcd::layout::{self, CONDEMNED, EtcdTicket, TicketState};
 use crate::store::{StoreResult, policy};
 
 impl Etcd {
-    pub(crate) fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult> {
+    pub(super) fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult> {
         let began = BootInstant::now();
         let mut restored = false;
         loop {
@@ -54,7 +54,7 @@ impl Etcd {
     }
 
     /// Restarts the lease of a ticket that was just read, with this header; `None` if it must be read again.
-    pub(crate) fn prolong(
+    pub(super) fn prolong(
         &mut self,
         mut ticket: EtcdTicket,
         read: ResponseHeader,

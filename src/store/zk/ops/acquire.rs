@@ -4,8 +4,7 @@ use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
 use crate::store::zk::client::jute::{self, CreateMode, Packet};
-use crate::store::zk::inspect::{NodeData, entry};
-use crate::store::zk::layout::{Lineup, LockNode};
+use crate::store::zk::layout::{Lineup, LockNode, NodeData, entry};
 use crate::store::zk::{OwnNode, Zk};
 use crate::store::{StoreError, StoreResult};
 
@@ -13,7 +12,7 @@ use crate::store::{StoreError, StoreResult};
 const MOST_DESCRIBED: usize = 8;
 
 impl Zk {
-    pub(crate) fn ask(
+    pub(super) fn ask(
         &mut self,
         key: &Key,
         ask: &AcquireRequest,
@@ -141,20 +140,6 @@ impl Zk {
             let containers = ancestors.map(|path| Packet::Create { path, data: b"", mode: CreateMode::Container });
             packets = containers.chain([create]).collect();
         }
-    }
-
-    /// Watches for the deletion of these nodes, and returns those that can be watched. A watch on their data would fire
-    /// at every renewal. A node that has already gone stays unwatched, which counts as a wake-up.
-    fn watch(&mut self, mut paths: Vec<String>, by: BootInstant) -> StoreResult<Vec<String>> {
-        let new: Vec<_> = paths.iter().filter(|path| !self.session.watches(path)).cloned().collect();
-        let packets: Vec<_> = new.iter().map(|path| Packet::GetChildren { path, watch: true }).collect();
-        for (path, response) in new.iter().zip(self.session.call_all(&packets, by)?) {
-            match response {
-                Err(jute::NO_AUTH) => paths.retain(|other| other != path),
-                response => drop(self.session.found(response, path)?),
-            }
-        }
-        Ok(paths)
     }
 
     fn busy(&mut self, lineup: &Lineup, by: BootInstant) -> StoreResult<AcquireResult> {

@@ -1,0 +1,144 @@
+//! Acquires a key, and keeps a session ready while the claim waits.
+
+use std::time::Duration;
+
+use super::ConsulOp;
+use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
+use crate::clock::{BootInstant, ms, wall_ms};
+use crate::store::StoreError::Config;
+use crate::store::StoreResult;
+use crate::store::consul::client::Commit;
+use crate::store::consul::layout::{Admission, LAYOUT, MOST_SWEPT, Subtree, Tenure};
+use crate::text::shown;
+use crate::timing;
+
+/// The ttl divided by these is the age at which a session is renewed: by a waiter, before a run's grant, and before
+/// that of `acquire`. At the default ttl a waiter's is never too old for a run: 30/6 + a rest of 2 < 30/4 s.
+const WAITER_AGE: u32 = 6;
+const GRANT_AGE: u32 = 4;
+const DETACHED_AGE: u32 = 15;
+/// How often a waiter with nobody ahead tries again at once after a lost race.
+const RETRIES: u32 = 1;
+
+impl ConsulOp<'_> {
+    pub(super) fn ask(&mut self, ask: &AcquireRequest) -> StoreResult<AcquireResult> {
+        let mut delayed = Vec::new();
+        let mut current = None;
+        let mut losses = 0;
+        if self.memory.has_stray {
+            // A grant whose reply came too late is confirmed without a write, or the retry would be slower still.
+            let fresh = self.new_tenure(ask)?;
+            let tree = self.read()?;
+            if let Some(held) = self.own(&tree).filter(|held| held.session == fresh.session && !held.condemned) {
+                return Ok(self.granted(&held, &fresh));
+            }
+            current = Some(tree);
+        }
+        loop {
+            // A guess is good enough to try a write on, but never for an answer.
+            let has_room = |tree: &Subtree| matches!(tree.admission(ask.limit, wall_ms(), &[]), Admission::Beside(_));
+            let guess = self.memory.guess.take().filter(has_room);
+            let tree = current.take().or(guess).map_or_else(|| self.read(), Ok)?;
+            if let Some(held) = self.own(&tree) {
+                return Ok(match self.renew(ask.ttl_ms, false)? {
+                    RenewResult::Renewed { left_ms, .. } => {
+                        AcquireResult::Granted { number: held.claim.number, left_ms }
+                    }
+                    RenewResult::Condemned | RenewResult::Gone => AcquireResult::Gone,
+                });
+            }
+            if has_room(&tree) {
+                delayed.extend(self.agent.delayed(tree.abandoned().get(MOST_SWEPT..).unwrap_or_default(), self.by)?);
+            }
+            let others = match tree.admission(ask.limit, wall_ms(), &delayed) {
+                Admission::Beside(others) => others,
+                Admission::Full => {
+                    self.memory.lineup.is_settled &= losses == 0;
+                    return self.refuse(ask, &tree);
+                }
+                Admission::OtherLimit(permits) => {
+                    let name = &self.agent.site;
+                    let path = shown(&tree.lock_key(), 120);
+                    return Err(Config(format!(
+                        "{name}: `{path}` is held with {permits} permits, and Consul needs all holders to agree; \
+                         give --permits {permits}, or change it while nobody holds the key"
+                    )));
+                }
+            };
+            let tenure = self.new_tenure(ask)?;
+            let extent = if ask.limit.is_exclusive() { tree.lock_key() } else { self.dir.clone() };
+            let mut ops = tree.admit(&tenure, &others);
+            ops.extend(self.memory.lineup.removal());
+            match self.commit(extent, &ops)? {
+                Commit::Done(tree) => {
+                    let Some(held) = self.own(&tree) else { continue };
+                    return Ok(self.granted(&held, &tenure));
+                }
+                Commit::Delayed(keys) if keys.iter().any(|key| !delayed.contains(key)) => delayed.extend(keys),
+                Commit::Delayed(_) => return self.refuse(ask, &tree),
+                Commit::NoSession => self.memory.session = None,
+                // A crowd that retried until it won would leave the server time for nothing else. The state is out of
+                // date, so the first waiter's next query returns at once.
+                Commit::Conflict if ask.wait && (losses == RETRIES || self.memory.lineup.ahead.is_some()) => {
+                    self.memory.lineup.is_settled = false;
+                    return self.refuse(ask, &tree);
+                }
+                Commit::Conflict => losses += 1,
+            }
+        }
+    }
+
+    /// The grant that is stored as `held`, with the lease of `fresh`.
+    fn granted(&mut self, held: &Tenure, fresh: &Tenure) -> AcquireResult {
+        self.memory.awaits = None;
+        self.memory.lineup.granted();
+        AcquireResult::Granted { number: held.claim.number, left_ms: fresh.claim.until_ms - fresh.claim.since_ms }
+    }
+
+    /// What to store for a grant. Its lease is what the session had left when this operation began.
+    fn new_tenure(&mut self, ask: &AcquireRequest) -> StoreResult<Tenure> {
+        // A run renews an older lease sooner. Nobody does that for `acquire`.
+        let (session, renewed) = self.session(ask, if ask.process { GRANT_AGE } else { DETACHED_AGE })?;
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = ask.clone();
+        let since_ms = wall_ms();
+        let until_ms = since_ms + ttl_ms.saturating_sub(ms(self.began.since(renewed)));
+        let claim = Entry { id, limit, process, number: 0, since_ms, until_ms, ttl_ms, record };
+        let lock_delay_ms = ms(self.agent.site.lock_delay(Duration::from_millis(ttl_ms)));
+        Ok(Tenure { rlock: LAYOUT, claim, session, lock_delay_ms, condemned: false, finished: false })
+    }
+
+    /// A contender's session, renewed no more than ttl / `share` ago. One that has ended is replaced.
+    fn session(&mut self, ask: &AcquireRequest, share: u32) -> StoreResult<(String, BootInstant)> {
+        let ttl = Duration::from_millis(ask.ttl_ms);
+        let now = BootInstant::now();
+        let session = match self.memory.session.clone() {
+            Some(recent) if now.since(recent.1) < ttl / share => return Ok(recent),
+            Some((session, _)) if self.agent.renew_session(&session, self.by)? => session,
+            _ => {
+                let delay = self.agent.site.lock_delay(ttl);
+                self.agent.create_session(&self.dir, ttl, delay, !ask.limit.is_exclusive(), self.by)?
+            }
+        };
+        Ok(self.memory.session.insert((session, now)).clone())
+    }
+
+    /// A waiter keeps a session ready, so that a hand-over need not wait for one.
+    fn refuse(&mut self, ask: &AcquireRequest, tree: &Subtree) -> StoreResult<AcquireResult> {
+        let now_ms = wall_ms();
+        let holders = tree.holders(now_ms).map(|tenure| tenure.claim.clone()).collect();
+        let count = tree.sessions(now_ms).count();
+        if !ask.wait {
+            return self.end_session().map(|()| AcquireResult::Busy { count, holders });
+        }
+        self.session(ask, WAITER_AGE)?;
+        self.memory.awaits = Some(ask.limit);
+        // Nothing announces the end of a lock delay or of a finished claim, and the session must be renewed.
+        let is_delayed =
+            self.memory.lineup.ahead.is_none() && tree.admission(ask.limit, now_ms, &[]) != Admission::Full;
+        let renewal = timing::renew_every(Duration::from_millis(ask.ttl_ms));
+        let rest = if is_delayed { timing::REFRESH } else { self.memory.lineup.rest(self.agent.http.round_trip()) };
+        let finished = tree.holders(now_ms).filter(|tenure| tenure.finished);
+        let lapse_ms = finished.map(|tenure| tenure.claim.until_ms - now_ms).chain([ms(rest.min(renewal))]).min();
+        Ok(AcquireResult::Waiting { position: 0, lapse_ms, count, holders })
+    }
+}

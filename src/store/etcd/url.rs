@@ -1,0 +1,61 @@
+//! The URL `etcd://[user[:password]@]host[:port],…`.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::Etcd;
+use crate::net::cancel::Cancel;
+use crate::net::tls::TlsFiles;
+use crate::store::endpoints::Endpoints;
+use crate::store::{Options, Store, StoreError, StoreUrl};
+
+pub(super) const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
+
+/// The URL of an etcd cluster.
+#[derive(Debug)]
+pub(crate) struct EtcdUrl(Endpoints);
+
+impl EtcdUrl {
+    /// Parses the part after `etcd://` or `etcds://`. The error completes the sentence "the URL …".
+    pub(crate) fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
+        let members = Endpoints::parse(rest, SCHEME_AND_PORT, is_tls, |_, _| Ok(false))?;
+        if members.path.len() > 1 {
+            return Err("has a path, which means nothing to etcd; make it part of the key".into());
+        }
+        Ok(Self(members))
+    }
+}
+
+impl fmt::Display for EtcdUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl StoreUrl for EtcdUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Etcd::new(self.0.clone(), options, cancel))
+    }
+
+    /// A new leader adds its election timeout, 1 s by default, and looks for expired leases twice a second.
+    fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
+        Some(ttl + Duration::from_secs(2))
+    }
+
+    fn login(&self) -> Option<String> {
+        Some(format!("{self} {:?}", self.0.user))
+    }
+
+    fn has_password(&self) -> bool {
+        self.0.password.is_some()
+    }
+
+    fn tls(&self) -> Vec<TlsFiles> {
+        self.0.tls.iter().cloned().collect()
+    }
+
+    fn advice(&self, error: &StoreError) -> Option<&'static str> {
+        matches!(error, StoreError::Indeterminate(_))
+            .then_some("check that most members are up (etcdctl endpoint health), and whether they want etcds://")
+    }
+}
