@@ -119,21 +119,21 @@ impl Capabilities {
             Limits::ExclusiveAndPermits => limit != Limit::SHARED,
             Limits::Exclusive => limit.is_exclusive(),
         };
-        Some(match () {
-            () if !keeps_limit && limit == Limit::SHARED => "shared locks are not supported; omit --shared".into(),
-            () if !keeps_limit => "permits are not supported; omit --permits".into(),
-            () if ttl < self.least_ttl => {
-                format!("leases under {} are not supported; give a longer --ttl", short(self.least_ttl))
-            }
-            () if ttl > self.greatest_ttl => {
-                format!("leases over {} are not supported; give a shorter --ttl", short(self.greatest_ttl))
-            }
-            () if detached && !self.detached => {
-                "a claim cannot outlive its process in this store; use `run` without --hold-at-least".into()
-            }
-            () if replicas > 0 && !self.replicas => "this store has no replicas; omit --wait-replicas".into(),
-            () => return None,
-        })
+        if !keeps_limit && limit == Limit::SHARED {
+            Some("shared locks are not supported; omit --shared".into())
+        } else if !keeps_limit {
+            Some("permits are not supported; omit --permits".into())
+        } else if ttl < self.least_ttl {
+            Some(format!("leases under {} are not supported; give a longer --ttl", short(self.least_ttl)))
+        } else if ttl > self.greatest_ttl {
+            Some(format!("leases over {} are not supported; give a shorter --ttl", short(self.greatest_ttl)))
+        } else if detached && !self.detached {
+            Some("a claim cannot outlive its process in this store; use `run` without --hold-at-least".into())
+        } else if replicas > 0 && !self.replicas {
+            Some("this store has no replicas; omit --wait-replicas".into())
+        } else {
+            None
+        }
     }
 }
 

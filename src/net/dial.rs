@@ -91,8 +91,10 @@ impl Dialer {
     /// Returns at least one address.
     fn resolve(&mut self, host: String, port: u16, by: BootInstant) -> io::Result<Vec<SocketAddr>> {
         let lookup = self.lookup.take().map_or_else(|| Lookup::start(host, port), Ok)?;
-        let is_done = ready(&[(&self.lookup.insert(lookup).done, PollFlags::POLLIN)], &self.cancel, by)?;
-        let why = match self.lookup.take_if(|_| is_done).and_then(|lookup| lookup.result.try_recv().ok()) {
+        let lookup = self.lookup.insert(lookup);
+        let is_done = ready(&[(&lookup.done, PollFlags::POLLIN)], &self.cancel, by)?;
+        let finished = if is_done { self.lookup.take() } else { None };
+        let why = match finished.and_then(|lookup| lookup.result.try_recv().ok()) {
             None => "no answer from the resolver in time".to_owned(),
             Some(Ok(found)) if found.is_empty() => "the name has none".to_owned(),
             Some(Err(err)) if err.raw_os_error().is_none() => err.to_string(),
@@ -216,7 +218,8 @@ mod tests {
 
     #[test]
     fn a_silent_address_leaves_time_for_the_next() {
-        let [(silent, _full), (alive, _listener)] = [listen_tcp(), listen_tcp()];
+        let (silent, _full) = listen_tcp();
+        let (alive, _listener) = listen_tcp();
         let _backlog = [silent; 4].map(|address| start_connect(&address.into()).unwrap());
         let cancel = Cancel::new().unwrap();
         let by = in_ms(2000);

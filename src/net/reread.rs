@@ -51,16 +51,18 @@ impl<T: Clone + Send + 'static> Rereader<T> {
             return self.keep(load());
         };
         let by = if self.last_good.is_some() { BootInstant::now() + PATIENCE.min(by.left() / 4) } else { by };
-        let woken = poll::wait(&[(&self.pending.insert(read).done, PollFlags::POLLIN)], &self.cancel, by);
+        let read = self.pending.insert(read);
+        let woken = poll::wait(&[(&read.done, PollFlags::POLLIN)], &self.cancel, by);
         if woken == Woken::Cancelled {
             return Err(Abort::Cancelled.into());
         }
-        match self.pending.take_if(|_| woken == Woken::Ready) {
-            Some(read) => self.keep(read.finish()),
-            None => self
-                .last_good()
-                .ok_or_else(|| io::Error::new(ErrorKind::TimedOut, format!("cannot read {what} in time; {HUNG}"))),
+        if woken == Woken::Ready
+            && let Some(read) = self.pending.take()
+        {
+            return self.keep(read.finish());
         }
+        self.last_good()
+            .ok_or_else(|| io::Error::new(ErrorKind::TimedOut, format!("cannot read {what} in time; {HUNG}")))
     }
 
     fn keep(&mut self, result: Result<T, String>) -> io::Result<T> {

@@ -93,7 +93,11 @@ impl Stream {
     fn wait_for(&mut self, events: PollFlags) -> Result<(), Abort> {
         match ready(&[(&self.socket, events)], &self.cancel, self.deadline) {
             Ok(true) => Ok(()),
-            other => Err(*self.aborted.insert(other.err().unwrap_or(Abort::Late))),
+            other => {
+                let abort = other.err().unwrap_or(Abort::Late);
+                self.aborted = Some(abort);
+                Err(abort)
+            }
         }
     }
 }

@@ -44,10 +44,12 @@ impl Endpoints {
         let hosts = hosts.split(',').map(|host| parse_host(host, scheme, default_port)).collect::<Result<_, _>>()?;
         let mut tls = TlsFiles::default();
         for (name, value) in pairs(query) {
-            match tls.set("", name, value)? {
-                true if !is_tls => return Err(format!("has `{name}` but is not encrypted; write {scheme}s://")),
-                false if !parameter(name, value)? => return Err(unknown(name)),
-                _ => {}
+            if tls.set("", name, value)? {
+                if !is_tls {
+                    return Err(format!("has `{name}` but is not encrypted; write {scheme}s://"));
+                }
+            } else if !parameter(name, value)? {
+                return Err(unknown(name));
             }
         }
         Ok(Self { scheme, hosts, user, password, tls: is_tls.then_some(tls), path: path.into() })

@@ -34,14 +34,15 @@ fn matches_characters(mut glob: &[char], mut text: &[char]) -> bool {
             None if text.is_empty() => return true,
             Some(_) | None => None,
         };
-        (glob, text) = match (step, star) {
-            (Some(rest), _) => rest,
+        match (step, star) {
+            (Some(rest), _) => (glob, text) = rest,
             (None, Some((after, taken))) if !taken.is_empty() => {
-                star = Some((after, &taken[1..]));
-                (after, &taken[1..])
+                glob = after;
+                text = &taken[1..];
+                star = Some((glob, text));
             }
             (None, _) => return false,
-        };
+        }
     }
 }
 
@@ -102,7 +103,8 @@ mod tests {
             let escaped: String = plain.chars().flat_map(|character| ['\\', character]).collect();
             prop_assert!(matches(escaped.as_bytes(), plain.as_bytes()) && matches(b"*", &noise));
             // Arbitrary bytes on either side must not panic.
-            let _ = (matches(&noise, text.as_bytes()), matches(&noise, &noise));
+            matches(&noise, text.as_bytes());
+            matches(&noise, &noise);
         }
 
         #[test]

@@ -13,7 +13,6 @@ mod url;
 mod wait;
 
 use std::collections::BTreeMap;
-use std::mem;
 use std::time::Duration;
 
 use self::client::ZkSession;
@@ -150,7 +149,11 @@ impl Store for Zk {
     }
 
     fn warning(&mut self) -> Option<String> {
-        let layout = self.blind.filter(|_| !mem::replace(&mut self.has_warned, true))?.name();
+        if self.has_warned {
+            return None;
+        }
+        let layout = self.blind?.name();
+        self.has_warned = true;
         Some(format!("another program uses this key and does not wait for rlock; add ?layout={layout} to the URL"))
     }
 }

@@ -104,7 +104,11 @@ impl Agent {
             let header = self.token.as_deref().map(|token| ("X-Consul-Token", token));
             let request = HttpRequest { method, path, headers: header.as_slice(), body: body.as_bytes() };
             let response = self.http.call(&request, by).map_err(|error| self.explain(&error))?;
-            if response.status != 403 || !self.reload_token(by)? {
+            if response.status != 403 {
+                return Ok(response);
+            }
+            let has_changed = self.reload_token(by)?;
+            if !has_changed {
                 return Ok(response);
             }
         }
@@ -114,7 +118,9 @@ impl Agent {
     fn reload_token(&mut self, by: BootInstant) -> StoreResult<bool> {
         let in_url = self.site.members.password.as_deref();
         let token = policy::password(in_url, &self.options, &mut self.token_file, self.has_answered, by)?;
-        Ok(std::mem::replace(&mut self.token, token) != self.token)
+        let has_changed = token != self.token;
+        self.token = token;
+        Ok(has_changed)
     }
 
     /// The body of a response; `None` for "not found".
@@ -137,7 +143,7 @@ impl Agent {
         let config = |fix: &str| Config(format!("{name} says: {said}; {fix}"));
         match status {
             _ if matches!(status, 401 | 403) || text.contains("Permission denied") => {
-                let hint = self.options.login_hint.as_ref().filter(|_| self.token.is_none());
+                let hint = if self.token.is_none() { self.options.login_hint.as_ref() } else { None };
                 Refused(format!(
                     "{name} says: {said}; give --password-file with an ACL token that may write the key's key_prefix \
                      and the node's session{}",

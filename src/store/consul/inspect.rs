@@ -82,7 +82,7 @@ fn stranger(tree: &Subtree, session: &str, info: Option<&SessionInfo>, more: usi
 
 /// What identifies a holding of `session`. A semaphore's index also moves when others come and go.
 fn snapshot(tree: &Subtree, session: &str) -> Vec<Vec<u8>> {
-    let index = tree.lock().filter(|_| tree.permits.is_none()).map_or(0, |lock| lock.modify_index);
+    let index = if tree.permits.is_none() { tree.lock().map_or(0, |lock| lock.modify_index) } else { 0 };
     vec![session.into(), index.to_be_bytes().into()]
 }
 
@@ -105,7 +105,7 @@ fn lock_delay(agent: &mut Agent, tree: &Subtree, by: BootInstant) -> StoreResult
 pub(super) fn remove_foreign(agent: &mut Agent, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
     loop {
         let tree = agent.read(&agent.site.dir(key)?, None, by)?;
-        let alien = tree.lock().filter(|_| tree.is_alien()).map(|lock| &lock.session);
+        let alien = if tree.is_alien() { tree.lock().map(|lock| &lock.session) } else { None };
         let found = tree.sessions(wall_ms()).chain(alien).find(|session| snapshot(&tree, session) == shown.seen);
         let Some(session) = found else { return Ok(false) };
         if let Commit::Done(_) = agent.commit(&tree.dir, tree.lock_key(), &tree.vacate(session), by)? {

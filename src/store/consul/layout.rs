@@ -141,12 +141,15 @@ impl Subtree {
         let index = index.or(pairs.iter().map(|pair| pair.modify_index).max()).unwrap_or_default();
         let mut tree = Self { dir: dir.into(), read, pairs, index, permits: None, listed: vec![], tenures: vec![] };
         let semaphore = tree.lock().filter(|lock| lock.flags == SEMAPHORE_FLAGS);
-        (tree.permits, tree.listed) = match semaphore.and_then(|lock| serde_json::from_slice(&lock.bytes()).ok()) {
-            Some(Semaphore { limit, holders }) => (Some(limit), holders.unwrap_or_default().into_keys().collect()),
-            None => {
-                (None, tree.lock().map(|lock| lock.session.clone()).into_iter().filter(|id| !id.is_empty()).collect())
-            }
-        };
+        if let Some(Semaphore { limit, holders }) =
+            semaphore.and_then(|lock| serde_json::from_slice(&lock.bytes()).ok())
+        {
+            tree.permits = Some(limit);
+            tree.listed = holders.unwrap_or_default().into_keys().collect();
+        } else {
+            tree.listed =
+                tree.lock().map(|lock| lock.session.clone()).into_iter().filter(|id| !id.is_empty()).collect();
+        }
         tree.tenures = tree.pairs.iter().filter_map(|pair| tree.parse_tenure(pair)).collect();
         tree.tenures.sort_by_key(|tenure| tenure.claim.number);
         tree
@@ -244,9 +247,10 @@ impl Subtree {
     pub(super) fn admission(&self, limit: Limit, now_ms: u64, delayed: &[String]) -> Admission {
         let lingering = self.listed.iter().filter(|session| delayed.contains(&self.contender_key(session)));
         let others: Vec<_> = self.sessions(now_ms).chain(lingering).cloned().collect();
-        match self.permits.filter(|_| !limit.is_exclusive()) {
+        match self.permits {
             _ if self.is_alien() || delayed.contains(&self.lock_key()) => Admission::Full,
             _ if others.is_empty() => Admission::Beside(others),
+            _ if limit.is_exclusive() => Admission::Full,
             Some(permits) if permits != u32::from(limit) => Admission::OtherLimit(permits),
             Some(_) if limit.allows(others.len() + 1) => Admission::Beside(others),
             _ => Admission::Full,

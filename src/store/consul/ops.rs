@@ -36,17 +36,18 @@ impl Consul {
             Op::Finish { left_ms, .. } => turn.finish(*left_ms).map(OpResult::Renew),
             Op::Condemn { .. } => turn.condemn().map(OpResult::Condemn),
         };
-        if let (Op::Ask(_), Err(StoreError::Refused(_))) = (op, &said) {
+        let is_acquire = matches!(op, Op::Ask(_));
+        if is_acquire && matches!(said, Err(StoreError::Refused(_))) {
             // No drop follows a refusal. If this fails too, the session expires.
             let _ = turn.end_session();
         }
-        let is_unanswered = matches!((op, &said), (Op::Ask(_), Err(StoreError::Indeterminate(_))));
+        let is_unanswered = is_acquire && matches!(said, Err(StoreError::Indeterminate(_)));
         self.unanswered = if is_unanswered { BootInstant::now().since(turn.began) } else { Duration::ZERO };
         match said {
             // The blocking queries went to the agent that has just failed.
             Err(StoreError::Indeterminate(_)) => self.claims.values_mut().for_each(|memory| memory.query = None),
             Ok(OpResult::Drop(_) | OpResult::Ask(AcquireResult::Busy { .. })) => {
-                drop(self.claims.remove(&(key.clone(), id)));
+                self.claims.remove(&(key.clone(), id));
             }
             _ => {}
         }

@@ -49,20 +49,25 @@ impl Consul {
         let round_trip = self.agent.http.round_trip();
         let early =
             waiter.and_then(|claim| self.claims.get(claim)?.lineup.early_ask(BootInstant::now(), until, round_trip));
-        match (settled.and_then(|()| self.listen(&watched, early.unwrap_or(until))), waiter) {
-            (Ok(None), Some((_, id))) if early.is_some() => Ok(Some(*id)),
+        let woken = settled.and_then(|()| self.listen(&watched, early.unwrap_or(until)));
+        let Some(&(_, id)) = waiter else { return woken };
+        match woken {
+            Ok(None) if early.is_some() => Ok(Some(id)),
             // Without wake-ups, a waiter polls.
-            (Err(error), Some((_, id))) if error.is_transient() => {
-                self.listen(&[], until.min(BootInstant::now() + timing::REFRESH)).map(|_| Some(*id))
+            Err(error) if error.is_transient() => {
+                self.listen(&[], until.min(BootInstant::now() + timing::REFRESH)).map(|_| Some(id))
             }
-            (heard, _) => heard,
+            woken => woken,
         }
     }
 
     fn line_up(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<()> {
         let dir = self.agent.site.dir(&claim.0)?;
         let memory = self.claims.entry(claim.clone()).or_default();
-        let Some((session, _)) = memory.session.as_ref().filter(|_| until.left() >= LINING_UP) else { return Ok(()) };
+        let Some((session, _)) = &memory.session else { return Ok(()) };
+        if until.left() < LINING_UP {
+            return Ok(());
+        }
         memory.lineup.settle(&mut self.agent, &dir, session, until.min(BootInstant::now() + timing::LONGEST_TRY))
     }
 
@@ -84,7 +89,7 @@ impl Consul {
     fn begin_query(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<()> {
         let memory = self.claims.entry(claim.clone()).or_default();
         let began = BootInstant::now();
-        let ahead = memory.lineup.ahead.as_ref().filter(|_| memory.awaits.is_some());
+        let ahead = if memory.awaits.is_some() { memory.lineup.ahead.as_ref() } else { None };
         memory.query.take_if(|query| ahead.map_or(query.is_on_ticket, |(ticket, _)| *ticket != query.prefix));
         if memory.query.is_none() {
             let (prefix, index) =

@@ -94,7 +94,8 @@ impl Gateway {
 
     /// How long the next request should take.
     pub(super) fn round_trip(&self) -> Option<Duration> {
-        self.http.round_trip().max(self.login_time.filter(|_| self.token.is_none()))
+        let login_time = if self.token.is_none() { self.login_time } else { None };
+        self.http.round_trip().max(login_time)
     }
 
     /// A linearizable read. Unlike a transaction of reads, it also works while the database is full.
@@ -250,7 +251,9 @@ impl Gateway {
             )),
             status => {
                 // Some versions answer an expired token with nothing at all.
-                self.token.take_if(|_| status == 200 && rejection.message.is_empty());
+                if status == 200 && rejection.message.is_empty() {
+                    self.token = None;
+                }
                 self.http.next_member();
                 Indeterminate(format!("{name} is temporarily unavailable: {said}"))
             }

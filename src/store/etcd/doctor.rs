@@ -85,9 +85,11 @@ impl Etcd {
                 Ok((header, node)) => {
                     let why = "rlock fails over only to the URL's hosts";
                     let fix = "add it, unless the URL is a load balancer's";
-                    checkup.findings.extend(
-                        id.map(|_| Finding::note("members", "a member is not in the URL", why, fix).on(&node.name)),
-                    );
+                    if id.is_some() {
+                        checkup
+                            .findings
+                            .push(Finding::note("members", "a member is not in the URL", why, fix).on(&node.name));
+                    }
                     heard.push(header);
                     checkup.nodes.push(node);
                 }

@@ -70,7 +70,9 @@ impl Etcd {
         // An empty change at revision 0 has the first list judged too.
         for kv in [api::KeyValue::default()].into_iter().chain(changes) {
             let revision = kv.mod_revision;
-            match layout::limit_on(key, &kv).filter(|_| kv.create_revision != 0) {
+            let is_deleted = kv.create_revision == 0;
+            let stored_limit = if is_deleted { None } else { layout::limit_on(key, &kv) };
+            match stored_limit {
                 Some(limit) => list.extend((kv.create_revision == revision).then_some((kv, limit))),
                 None => list.retain(|(other, _)| other.key != kv.key),
             }
@@ -85,14 +87,14 @@ impl Etcd {
                 was_overtaken |= order::holding([limit].into_iter().chain(limits())) <= order::holding(limits());
             }
         }
-        Ok(match lapsed_at {
-            None => None,
+        let Some(revision) = lapsed_at else { return Ok(None) };
+        if revision == 0 && !was_overtaken {
             // It had ended before the oldest revision.
-            Some(0) if !was_overtaken => Some(ClaimOutcome::Untraced),
-            // A release leaves its tombstone before it deletes the ticket.
-            Some(revision) if self.was_released(key, id, revision, by)? => Some(ClaimOutcome::Released),
-            Some(_) => Some(ClaimOutcome::Expired { was_overtaken }),
-        })
+            return Ok(Some(ClaimOutcome::Untraced));
+        }
+        // A release leaves its tombstone before it deletes the ticket.
+        let was_released = self.was_released(key, id, revision, by)?;
+        Ok(Some(if was_released { ClaimOutcome::Released } else { ClaimOutcome::Expired { was_overtaken } }))
     }
 
     fn was_released(&mut self, key: &Key, id: ClaimId, revision: i64, by: BootInstant) -> StoreResult<bool> {

@@ -80,7 +80,8 @@ impl Etcd {
         loop {
             let page = self.gateway.range(&request, BootInstant::now() + step)?;
             for key in page.kvs.iter().filter_map(|kv| layout::claimed_key(&kv.key)) {
-                if glob::selects(pattern, key.as_str()) && seen.insert(key.to_string()) {
+                if glob::selects(pattern, key.as_str()) && !seen.contains(&key) {
+                    seen.insert(key.clone());
                     let look = self.describe(&key, BootInstant::now() + step)?;
                     if !look.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look }))) {
                         return Ok(());
@@ -88,9 +89,10 @@ impl Etcd {
                 }
             }
             count += PAGE;
-            let Some(last) = page.kvs.last().filter(|_| page.more && each(SearchEvent::Searched(count, None))) else {
+            let Some(last) = page.kvs.last() else { return Ok(()) };
+            if !page.more || !each(SearchEvent::Searched(count, None)) {
                 return Ok(());
-            };
+            }
             request["key"] = api::encoded(&[&last.key[..], &[0]].concat());
         }
     }

@@ -40,7 +40,8 @@ pub(super) fn tickets(key: &Key) -> Value {
 /// The key that `name` is a claim on, judging by the name alone. The leases that etcd chooses have 13 to 16 digits.
 pub(super) fn claimed_key(name: &[u8]) -> Option<Key> {
     let (key, lease) = str::from_utf8(name).ok()?.rsplit_once('/')?;
-    Key::parse(key).ok().filter(|_| (13..=16).contains(&lease.len()) && i64::from_str_radix(lease, 16).is_ok())
+    let is_lease = (13..=16).contains(&lease.len()) && i64::from_str_radix(lease, 16).is_ok();
+    if is_lease { Key::parse(key).ok() } else { None }
 }
 
 /// Whether `kv` was deleted, or has given way to a receipt.

@@ -27,7 +27,7 @@ impl Etcd {
             &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, by).map(OpResult::Renew),
             &Op::Condemn { id, ttl_ms } => self.condemn(key, id, ttl_ms, by).map(OpResult::Condemn),
         };
-        let is_failed_ask = matches!((op, &said), (Op::Ask(_), Err(_)));
+        let is_failed_ask = matches!(op, Op::Ask(_)) && said.is_err();
         self.failed_after = if is_failed_ask { BootInstant::now().since(began) } else { Duration::ZERO };
         let is_queued = matches!(said, Ok(OpResult::Ask(AcquireResult::Waiting { .. })));
         self.queued_after = if is_queued { BootInstant::now().since(began) } else { Duration::ZERO };
@@ -46,8 +46,8 @@ impl Etcd {
         by: BootInstant,
     ) -> StoreResult<OpResult> {
         // `release` and `force-release` send the same operations. Only the note tells them apart.
-        self.memo(key, op.id()).epitaph =
-            note.filter(|note| note.event == LogEvent::Finished).map(|_| layout::RELEASED);
+        let is_release = note.is_some_and(|note| note.event == LogEvent::Finished);
+        self.memo(key, op.id()).epitaph = is_release.then_some(layout::RELEASED);
         self.apply(key, op, by)
     }
 

@@ -135,7 +135,9 @@ impl Etcd {
             let nap = vigils.clone().any(|(_, vigil)| !vigil.blockers.is_empty()).then(|| BootInstant::now() + NAP);
             let polled = vigils.filter(|(_, vigil)| vigil.watch.is_none()).min_by_key(|(_, vigil)| vigil.next_poll);
             let due = polled.map_or(until, |(_, vigil)| vigil.next_poll.unwrap_or_else(BootInstant::now));
-            let called = if let Some(((key, id), _)) = polled.filter(|_| due.left().is_zero()) {
+            let called = if let Some(((key, id), _)) = polled
+                && due.left().is_zero()
+            {
                 self.poll(key, id, watches.len(), by).inspect_err(|_| self.close_watches())?.then_some((key, id))
             } else {
                 let wake_at = due.min(until).min(nap.unwrap_or(until));
@@ -145,7 +147,9 @@ impl Etcd {
                     continue;
                 };
                 let is_woken = self.hear(key, id, until)?;
-                self.memo(key, id).vigil.event.take_if(|_| BootInstant::now() > quiet_at + NAP * 2);
+                if BootInstant::now() > quiet_at + NAP * 2 {
+                    self.memo(key, id).vigil.event = None;
+                }
                 is_woken.then_some((key, id))
             };
             if called.is_some() {
@@ -161,17 +165,17 @@ impl Etcd {
         vigil.next_poll = Some(BootInstant::now() + timing::REFRESH);
         let range = vigil.range(key, id);
         let waits = !vigil.blockers.is_empty();
-        let [first, last] = [vigil.blockers.keys().next(), vigil.blockers.keys().next_back()]
-            .map(|revision| revision.copied().unwrap_or(0));
+        let first = vigil.blockers.keys().next().copied().unwrap_or(0);
+        let last = vigil.blockers.keys().next_back().copied().unwrap_or(0);
         let request = api::with(
             range.clone(),
             [("filters", (vigil.blockers.len() > 1).then_some("NOPUT").into_iter().collect())],
         );
-        let watch =
-            (waits || open < MOST_WATCHES).then(|| self.start_watch(&request, BootInstant::now() + by.left() / 2));
+        let may_watch = waits || open < MOST_WATCHES;
+        let watch = if may_watch { self.start_watch(&request, BootInstant::now() + by.left() / 2) } else { None };
         let found = self.gateway.range(&api::created_between(range, first, last), by)?;
         let vigil = &mut self.memo(key, id).vigil;
-        vigil.watch = watch.flatten();
+        vigil.watch = watch;
         Ok(vigil.is_woken_by_state(&found.kvs))
     }
 
@@ -190,7 +194,9 @@ impl Etcd {
             return Ok(false);
         };
         let response = WatchResponse::parse(&line.unwrap_or_default());
-        vigil.watch.take_if(|_| response.canceled);
+        if response.canceled {
+            vigil.watch = None;
+        }
         let mut changes = response.events.iter().map(|event| &event.kv);
         vigil.event = changes.clone().find(|kv| vigil.is_woken_by_event(kv)).cloned();
         let is_woken = vigil.event.is_some();

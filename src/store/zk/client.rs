@@ -114,7 +114,7 @@ impl ZkSession {
 
     /// The round trip for timeouts to allow for. On an ensemble, any operation may begin with a new connection.
     pub(super) fn slowest_step(&self) -> Option<Duration> {
-        self.round_trip.max(self.handshake.filter(|_| self.is_standalone == Some(false)))
+        if self.is_standalone == Some(false) { self.round_trip.max(self.handshake) } else { self.round_trip }
     }
 
     /// Connects unless connected, trying each member once. Only this changes the session's id to a new one.
@@ -122,9 +122,11 @@ impl ZkSession {
         if self.cancel.is_fired() {
             return Err(Cancelled);
         }
-        self.channel.take_if(|channel| channel.drain(by).is_err());
-        if self.channel.is_some() {
-            return Ok(());
+        if let Some(channel) = &mut self.channel {
+            match channel.drain(by) {
+                Ok(()) => return Ok(()),
+                Err(_) => self.channel = None,
+            }
         }
         // The password file may be in the middle of being replaced.
         let login = self.site.credentials(&mut self.password_file, &self.options, by);
@@ -288,7 +290,10 @@ impl ZkSession {
         let is_sent = self.channel.is_some();
         dialer.next_address();
         self.members.rotate_left(1);
-        self.abandoned = self.channel.take().filter(|_| Abort::of(&cause).is_some()).or(self.abandoned.take());
+        let failed = self.channel.take();
+        if failed.is_some() && Abort::of(&cause).is_some() {
+            self.abandoned = failed;
+        }
         let site = &self.site;
         let has_answered = self.is_standalone.is_some();
         match cause.kind() {

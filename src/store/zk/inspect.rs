@@ -46,7 +46,9 @@ impl Zk {
                 (None, true) => look.foreign = look.foreign.or_else(|| Some(self.foreign(name, node))),
                 (None, false) => look.foreign_queue.push((at + 1 - holding, described(name, node))),
             }
-            look.condemned.extend(name.id.filter(|_| NodeData::of(node).condemned));
+            if NodeData::of(node).condemned {
+                look.condemned.extend(name.id);
+            }
             look.facts.push(("node".into(), format!("{}, session {:#x}", name.path, node.stat.owner)));
         }
         // With its own token here, an adopter does not wait for a restore that cannot come.
@@ -101,8 +103,10 @@ impl Zk {
                 };
                 let below = below.iter().map(|name| format!("{path}/{name}"));
                 pending.extend(below.filter(|path| may_match(site.key_at(path))));
-                let key = Key::parse(&site.key_at(path)).ok().filter(|_| is_key);
-                if let Some(key) = key.filter(|key| glob::selects(pattern, key.as_str())) {
+                if is_key
+                    && let Ok(key) = Key::parse(&site.key_at(path))
+                    && glob::selects(pattern, key.as_str())
+                {
                     let look = self.see(&key, BootInstant::now() + step)?;
                     if !look.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look }))) {
                         return Ok(());

@@ -151,7 +151,7 @@ pub(super) fn entry(name: &LockNode, node: &Znode, holds: bool) -> Option<Entry>
     let NodeData { ttl_ms, since_ms, token, record, .. } = NodeData::of(node);
     // The server shows no session's expiry, but each renewal is a write.
     let until_ms = node.stat.mtime_ms.saturating_add(ttl_ms);
-    let number = token.filter(|_| holds).unwrap_or(0);
+    let number = if holds { token.unwrap_or(0) } else { 0 };
     Some(Entry {
         id: name.id?,
         limit: name.limit,
@@ -185,8 +185,17 @@ impl Lineup {
             nodes
         };
         let all = sorted(format!("{path}/{LEASES}"), leases).into_iter().chain(sorted(recipe.queue(path), queued));
+        let mut nodes = Vec::new();
+        let mut twins = Vec::new();
         let mut seen = BTreeSet::new();
-        let (nodes, twins): (Vec<_>, _) = all.partition(|node| node.id.is_none_or(|id| seen.insert(id)));
+        for node in all {
+            if node.id.is_some_and(|id| seen.contains(&id)) {
+                twins.push(node);
+            } else {
+                seen.extend(node.id);
+                nodes.push(node);
+            }
+        }
         let is_semaphore = [LOCKS, LEASES].iter().all(|part| queued.iter().any(|name| name == part));
         let others = nodes.iter().filter(|node| node.id.is_none()).filter_map(|node| node.recipe);
         let mut others = others.chain(is_semaphore.then_some(Recipe::Semaphore));
@@ -226,7 +235,8 @@ mod tests {
 
     #[test]
     fn every_known_layout_counts_in_the_order_of_its_sequence() {
-        let [read, also_read] = ["_c_a-__READ__0000000001", "b__rlock__0000000002"];
+        let read = "_c_a-__READ__0000000001";
+        let also_read = "b__rlock__0000000002";
         for writer in ["_c_c-lock-", "_c_c-__WRIT__", "c__lock__", "x-7-", "_c_c-rlock2.0-lock-"] {
             let all = lineup(&[&format!("{writer}0000000003"), "sub-key", "1700000000", "éééééa", also_read, read]);
             assert_eq!((all.nodes.len(), all.holding, all.admits(Limit::SHARED)), (3, 2, false), "{writer}");

@@ -33,10 +33,15 @@ impl ZkUrl {
     pub fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
         let mut recipe = None;
         let members = Endpoints::parse(rest, ("zk", if is_tls { 2281 } else { 2181 }), is_tls, |name, value| {
-            if name == "layout" && recipe.replace(Recipe::parse(value)?).is_some() {
+            if name != "layout" {
+                return Ok(false);
+            }
+            let parsed = Recipe::parse(value)?;
+            if recipe.is_some() {
                 return Err("has `layout` twice; remove one".into());
             }
-            Ok(name == "layout")
+            recipe = Some(parsed);
+            Ok(true)
         })?;
         if members.password.is_some() && members.user.is_none() {
             return Err("has a password but no user; write zk://user:password@host".into());

@@ -21,9 +21,10 @@ impl Zk {
         let new: Vec<_> = paths.iter().filter(|path| !self.session.watches(path)).cloned().collect();
         let packets: Vec<_> = new.iter().map(|path| Packet::GetChildren { path, watch: true }).collect();
         for (path, response) in new.iter().zip(self.session.call_all(&packets, by)?) {
-            match response {
-                Err(jute::NO_AUTH) => paths.retain(|other| other != path),
-                response => drop(self.session.found(response, path)?),
+            if matches!(response, Err(jute::NO_AUTH)) {
+                paths.retain(|other| other != path);
+            } else {
+                self.session.found(response, path)?;
             }
         }
         Ok(paths)
@@ -42,8 +43,14 @@ impl Zk {
             for &(key, id) in claims {
                 let Some(own) = self.claims.get_mut(&(key.clone(), id)) else { continue };
                 let read_back = own.path.as_ref().and_then(|path| self.session.read_back(path));
-                let is_over =
-                    read_back.is_some_and(|node| node.map(|node| own.saw(&node)).is_err() || own.data.condemned);
+                let is_over = match read_back {
+                    Some(Ok(node)) => {
+                        own.saw(&node);
+                        own.data.condemned
+                    }
+                    Some(Err(_)) => true,
+                    None => false,
+                };
                 if is_over
                     || own.renew_at.is_some_and(|at| at <= now)
                     || !own.watching.iter().all(|path| self.session.watches(path))

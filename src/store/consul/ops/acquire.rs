@@ -111,15 +111,19 @@ impl ConsulOp<'_> {
     fn session(&mut self, ask: &AcquireRequest, share: u32) -> StoreResult<(String, BootInstant)> {
         let ttl = Duration::from_millis(ask.ttl_ms);
         let now = BootInstant::now();
-        let session = match self.memory.session.clone() {
-            Some(recent) if now.since(recent.1) < ttl / share => return Ok(recent),
-            Some((session, _)) if self.agent.renew_session(&session, self.by)? => session,
-            _ => {
-                let delay = self.agent.site.lock_delay(ttl);
-                self.agent.create_session(&self.dir, ttl, delay, !ask.limit.is_exclusive(), self.by)?
+        if let Some((session, renewed)) = self.memory.session.clone() {
+            if now.since(renewed) < ttl / share {
+                return Ok((session, renewed));
             }
-        };
-        Ok(self.memory.session.insert((session, now)).clone())
+            if self.agent.renew_session(&session, self.by)? {
+                self.memory.session = Some((session.clone(), now));
+                return Ok((session, now));
+            }
+        }
+        let delay = self.agent.site.lock_delay(ttl);
+        let session = self.agent.create_session(&self.dir, ttl, delay, !ask.limit.is_exclusive(), self.by)?;
+        self.memory.session = Some((session.clone(), now));
+        Ok((session, now))
     }
 
     /// A waiter keeps a session ready, so that a hand-over need not wait for one.

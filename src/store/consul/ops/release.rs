@@ -19,9 +19,11 @@ impl ConsulOp<'_> {
             return self.end_session().map(|()| ReleaseResult::Unknown);
         }
         while let Some((tenure, tree)) = self.recall()? {
-            if self.leave(&tree, &tenure, tree.vacate(&tenure.session))?
-                || tree.permits.is_some() && self.leave(&tree, &tenure, tree.withdraw(&tenure).into())?
-            {
+            let mut has_left = self.leave(&tree, &tenure, tree.vacate(&tenure.session))?;
+            if !has_left && tree.permits.is_some() {
+                has_left = self.leave(&tree, &tenure, tree.withdraw(&tenure).into())?;
+            }
+            if has_left {
                 return Ok(ReleaseResult::Held(Box::new(tenure.claim)));
             }
         }
@@ -34,7 +36,8 @@ impl ConsulOp<'_> {
             if tenure.condemned {
                 return self.drop_claim().map(|_| RenewResult::Condemned);
             }
-            let is_repeated = std::mem::replace(&mut tenure.finished, true);
+            let is_repeated = tenure.finished;
+            tenure.finished = true;
             tenure.claim.until_ms = until_ms;
             tenure.claim.process = false;
             if is_repeated || self.transfer(&tree, tenure, left_ms)? {
@@ -66,16 +69,18 @@ impl ConsulOp<'_> {
         }
         // If the reply is lost, the repeated drop still has a session to end.
         self.memory.session = Some((tenure.session.clone(), BootInstant::at(Duration::ZERO)));
-        let is_done = self.commits(tree, &ops)?;
-        let ended = is_done.then(|| self.end_session());
-        if tree.permits.is_some() && ended == Some(Ok(())) {
+        if !self.commits(tree, &ops)? {
+            return Ok(false);
+        }
+        let ended = self.end_session();
+        if tree.permits.is_some() && ended.is_ok() {
             // The permit is released either way, and the next holder tries again.
             let _ = self.clear_semaphore();
         }
         match ended {
-            // Without a stray request to disarm, the key is released, and an idle session may as well expire.
-            Some(Err(error)) if self.memory.has_stray => Err(error),
-            _ => Ok(is_done),
+            // Unless a late request may still arrive, the key is released, and an idle session may as well expire.
+            Err(error) if self.memory.has_stray => Err(error),
+            _ => Ok(true),
         }
     }
 

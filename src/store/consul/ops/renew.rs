@@ -24,10 +24,12 @@ impl ConsulOp<'_> {
             tenure.claim.process |= process;
             let is_done = if grows {
                 self.transfer(&tree, tenure, left_ms)?
-            } else {
+            } else if self.agent.renew_session(&tenure.session, self.by)? {
                 // The state that it leaves shows whether a semaphore still lists the holder.
-                self.agent.renew_session(&tenure.session, self.by)?
-                    && matches!(self.commit(tree.extent(), &tree.update(&tenure))?, Commit::Done(left) if self.own(&left).is_some())
+                let commit = self.commit(tree.extent(), &tree.update(&tenure))?;
+                matches!(commit, Commit::Done(after) if self.own(&after).is_some())
+            } else {
+                false
             };
             if is_done {
                 return Ok(RenewResult::Renewed { left_ms, restored: false });

@@ -86,7 +86,9 @@ impl LineupPlace {
 
     /// The time until the next ask.
     pub(crate) fn rest(&self, round_trip: Option<Duration>) -> Duration {
-        let round_trip = round_trip.filter(|_| self.ahead.is_some() && self.position >= Some(CROWD));
+        if self.ahead.is_none() || self.position < Some(CROWD) {
+            return REST;
+        }
         (round_trip.unwrap_or_default() * ROUND_TRIPS).clamp(REST, timing::HEARTBEAT)
     }
 
@@ -105,19 +107,26 @@ impl LineupPlace {
 
     /// What a grant adds to its transaction. An unconfirmed ticket may be forbidden, and must not fail the grant.
     /// The ticket ahead goes too: its owner has left a free key alone, and may be dead.
-    pub(crate) fn removal(&self) -> impl Iterator<Item = KvOp> {
+    pub(crate) fn removal(&self) -> Vec<KvOp> {
+        if !self.is_stored {
+            return Vec::new();
+        }
         let ahead = self.ahead.iter().map(|(ticket, _)| ticket);
-        self.ticket.iter().chain(ahead).filter(|_| self.is_stored).map(|ticket| KvOp::new("delete", ticket))
+        self.ticket.iter().chain(ahead).map(|ticket| KvOp::new("delete", ticket)).collect()
     }
 
     /// Notes a grant, whose transaction had [`Self::removal`].
     pub(crate) fn granted(&mut self) {
-        *self = Self { ticket: self.ticket.take().filter(|_| !self.is_stored && !self.is_refused), ..Self::default() };
+        let is_unconfirmed = !self.is_stored && !self.is_refused;
+        let ticket = if is_unconfirmed { self.ticket.take() } else { None };
+        *self = Self { ticket, ..Self::default() };
     }
 
     /// Removes the ticket of a session that has ended. If that fails, the next waiter does it.
     pub(crate) fn leave(self, agent: &mut Agent, by: BootInstant) {
-        if let Some(ticket) = self.ticket.filter(|_| !self.is_refused) {
+        if !self.is_refused
+            && let Some(ticket) = self.ticket
+        {
             let _ = agent.write(&[KvOp::new("delete", &ticket)], by);
         }
     }

@@ -1,7 +1,6 @@
 //! The ask: joins the list, keeps the place, and confirms a grant with a write whose revision is the token.
 
 use std::collections::BTreeMap;
-use std::mem;
 use std::time::Duration;
 
 use serde_json::json;
@@ -42,19 +41,13 @@ impl Etcd {
                 self.delete(&ticket, by)?;
                 return self.busy(&listing, by);
             }
-            // A run renews in time whatever lease it is granted, so a hand-over needs no keep-alive.
-            let fresh = if holds && ask.process { timing::renew_every(ticket.ttl()) } else { ticket.ttl() / FRESH };
-            let (mut ticket, mut renewed) = match self.memo(key, ask.id).seen {
-                Some((EtcdTicket { lease, .. }, at))
-                    if lease == ticket.lease && BootInstant::now().since(at) < fresh =>
-                {
-                    (ticket, at)
-                }
-                _ => match self.prolong(ticket, listing.header, by)? {
-                    Some(ticket) => (ticket, began),
-                    None => continue,
-                },
-            };
+            let (mut ticket, mut renewed) =
+                if let Some(renewed) = self.recent_renewal(key, &ticket, holds && ask.process) {
+                    (ticket, renewed)
+                } else {
+                    let Some(ticket) = self.prolong(ticket, listing.header, by)? else { continue };
+                    (ticket, began)
+                };
             if holds && (ticket.claim.state == TicketState::Queued || ticket.claim.ttl_ms < ask.ttl_ms) {
                 if ticket.claim.ttl_ms < ask.ttl_ms {
                     ticket = ticket.on(&self.gateway.grant(0, ask.ttl_ms, by)?);
@@ -69,7 +62,9 @@ impl Etcd {
             let memo = self.memo(key, ask.id);
             let next = listing.all.get(at + 1).map(|(kv, _)| kv.clone());
             let has_kept_place = memo.seen.as_ref().is_some_and(|(last, _)| last.created == ticket.created);
-            memo.successor = next.or(memo.successor.take().filter(|_| has_kept_place && listing.is_partial));
+            if next.is_some() || !has_kept_place || !listing.is_partial {
+                memo.successor = next;
+            }
             memo.seen = Some((ticket, renewed));
             memo.vigil.wait_behind(listing.blockers(at));
             if holds {
@@ -83,6 +78,14 @@ impl Etcd {
             let lapse_ms = holders.first().map(|first| first.until_ms.saturating_sub(wall_ms()));
             return Ok(AcquireResult::Waiting { position: at + listing.skipped - count + 1, lapse_ms, count, holders });
         }
+    }
+
+    /// When the ticket's lease was renewed, if that is recent enough to do without a keep-alive. A run renews in time
+    /// whatever lease it is granted, so a hand-over to a run needs none.
+    fn recent_renewal(&mut self, key: &Key, ticket: &EtcdTicket, is_grant_to_run: bool) -> Option<BootInstant> {
+        let fresh = if is_grant_to_run { timing::renew_every(ticket.ttl()) } else { ticket.ttl() / FRESH };
+        let (seen, renewed) = self.memo(key, ticket.claim.id).seen.as_ref()?;
+        (seen.lease == ticket.lease && BootInstant::now().since(*renewed) < fresh).then_some(*renewed)
     }
 
     /// The list with the claim in it, unless the key is busy and it does not wait; `None` if it has a tombstone. A waiter
@@ -187,7 +190,8 @@ impl Etcd {
         {
             return Ok(unstored.clone());
         }
-        let is_first = !mem::replace(&mut self.memo(key, id).has_leased, true);
+        let is_first = !self.memo(key, id).has_leased;
+        self.memo(key, id).has_leased = true;
         let lease = self.gateway.grant(if is_first { layout::first_lease(id) } else { 0 }, ttl_ms, by)?;
         let ttl_ms = api::lease_ms(lease.ttl);
         let term = lease.header.raft_term;

@@ -54,7 +54,9 @@ impl Etcd {
         }
         let nearest = api::with(self::head(key, ask.limit), [("sort_order", "DESCEND".into())]);
         let near = self.gateway.range(&api::created_between(nearest, last + 1, created), by)?;
-        if let Some(farthest) = near.kvs.last().filter(|_| near.more) {
+        if near.more
+            && let Some(farthest) = near.kvs.last()
+        {
             let oldest = listing.all[0].0.create_revision;
             let total = head.count;
             // Only the position depends on this. If it errs it is too high, and only until the key changes hands.

@@ -36,7 +36,8 @@ impl Etcd {
         let next = memo.successor.take().as_ref().and_then(EtcdTicket::parse);
         let next =
             next.filter(|next| next.claim.state == TicketState::Queued && next.claim.number == 0 && next.claim.process);
-        let (Some(own), Some(next)) = (own, next) else { return Ok(None) };
+        let Some(own) = own else { return Ok(None) };
+        let Some(next) = next else { return Ok(None) };
         let conditions = [own.is_unchanged(), next.is_unchanged()];
         let writes = [api::put(&own.name, &next.receipt(), own.lease), next.granted(wall_ms()).put()];
         match self.gateway.txn(&api::txn(&conditions, &writes, &[]), by) {

@@ -163,14 +163,23 @@ impl Packet<'_> {
     pub(crate) fn decode(&self, mut from: JuteReader<'_>) -> Option<Returned> {
         let mut node = Znode::default();
         match self {
-            Self::Create { .. } => (node.path, node.stat) = (from.text()?, from.stat()?),
-            Self::GetData { .. } => (node.data, node.stat) = (from.bytes()?.into(), from.stat()?),
+            Self::Create { .. } => {
+                node.path = from.text()?;
+                node.stat = from.stat()?;
+            }
+            Self::GetData { .. } => {
+                node.data = from.bytes()?.into();
+                node.stat = from.stat()?;
+            }
             Self::SetData { .. } => node.stat = from.stat()?,
             Self::GetChildren { .. } => node.children = (0..from.int()?).map(|_| from.text()).collect::<Option<_>>()?,
             // Each part of a failed transaction has the type -1; those before the failure have the code 0.
             Self::CreateBeside { .. } => {
                 while from.int()? == -1 {
-                    if let (_, _, code @ ..0) = (from.take::<1>()?, from.int()?, from.int()?) {
+                    let _is_last = from.take::<1>()?;
+                    let _header_code = from.int()?;
+                    let code = from.int()?;
+                    if code < 0 {
                         return Some(Err(code));
                     }
                 }
@@ -292,17 +301,17 @@ mod tests {
     use super::*;
 
     proptest! {
-            #[test]
-            fn no_response_causes_a_panic(frame in vec(select(&[0_u8, 0, 0, 1, 127, 255][..]), 0..99)) {
-                let path = "/";
-    let watch = false;
-                let beside = Packet::CreateBeside { path, data: b"", sibling: path, version: 0 };
-                for packet in [Packet::GetData { path, watch }, Packet::GetChildren { path, watch }, beside] {
-                    packet.decode(JuteReader(&frame));
-                }
-                SessionTicket::decode(&frame);
+        #[test]
+        fn no_response_causes_a_panic(frame in vec(select(&[0_u8, 0, 0, 1, 127, 255][..]), 0..99)) {
+            let path = "/";
+            let watch = false;
+            let beside = Packet::CreateBeside { path, data: b"", sibling: path, version: 0 };
+            for packet in [Packet::GetData { path, watch }, Packet::GetChildren { path, watch }, beside] {
+                packet.decode(JuteReader(&frame));
             }
+            SessionTicket::decode(&frame);
         }
+    }
 
     #[test]
     fn a_read_only_server_is_refused() {

@@ -44,9 +44,9 @@ impl Zk {
         own.path = Some(lineup.nodes[at].path.clone());
         if at < lineup.holding {
             let is_plain = own.data.token.is_none() && !own.data.condemned && self.session.is_proven();
-            let renewal = match czxid.filter(|_| is_plain) {
-                Some(token) => self.accept(own, token, (began, extended), by)?,
-                None => self.confirm(own, is_new, (began, extended), by)?,
+            let renewal = match czxid {
+                Some(token) if is_plain => self.accept(own, token, (began, extended), by)?,
+                _ => self.confirm(own, is_new, (began, extended), by)?,
             };
             return Ok(match renewal {
                 RenewResult::Renewed { left_ms, .. } => {
@@ -86,7 +86,10 @@ impl Zk {
         let (lineup, mut responses) = self.lineup_between(key, proof.as_slice(), Some(read), by)?;
         let node = self.session.found(responses.remove(responses.len() - 1), path)?;
         let node = node.filter(|node| node.stat.owner == own.session);
-        Ok((lineup, node.inspect(|node| own.saw(node)).map(|node| node.stat.czxid)))
+        if let Some(node) = &node {
+            own.saw(node);
+        }
+        Ok((lineup, node.map(|node| node.stat.czxid)))
     }
 
     /// Takes a grant on a lease that is already proven. The write only dates it for `inspect`, so it is not awaited.
@@ -133,8 +136,11 @@ impl Zk {
                 return Err(StoreError::Config(text));
             }
             let refusal = responses.into_iter().filter_map(Result::err).rfind(|code| *code != jute::NO_NODE);
-            if let Some(code) = refusal.filter(|_| std::mem::replace(&mut is_refused, true)) {
-                return Err(self.session.error(code, &parent));
+            if let Some(code) = refusal {
+                if is_refused {
+                    return Err(self.session.error(code, &parent));
+                }
+                is_refused = true;
             }
             let ancestors = path.match_indices('/').skip(1).map(|(end, _)| &path[..end]);
             let containers = ancestors.map(|path| Packet::Create { path, data: b"", mode: CreateMode::Container });

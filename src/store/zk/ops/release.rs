@@ -19,7 +19,9 @@ impl Zk {
     ) -> StoreResult<ReleaseResult> {
         self.session.connect(by)?;
         // A holder's own node goes first, so that the next waiter does not wait for a listing.
-        if let (Some(path), Some(_)) = (&own.path, own.data.token) {
+        if own.data.token.is_some()
+            && let Some(path) = &own.path
+        {
             let (lineup, mut responses) = self.lineup(key, &[Packet::Delete { path, version: ANY_VERSION }], by)?;
             self.delete(lineup.of(id), by)?;
             let stat = NodeStat { mtime_ms: wall_ms(), ..NodeStat::default() };
@@ -69,7 +71,10 @@ impl Zk {
                     }
                 };
                 match self.session.call([packet], by)? {
-                    [Ok(_)] => (is_marked, is_done) = (true, false),
+                    [Ok(_)] => {
+                        is_marked = true;
+                        is_done = false;
+                    }
                     [Err(jute::NO_NODE | jute::BAD_VERSION)] => is_done = false,
                     [Err(code)] => return Err(self.session.error(code, path)),
                 }
