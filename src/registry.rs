@@ -42,8 +42,8 @@ const FORMS: &str = "write local:, redis://host:6379, unix:///path, etcd://host,
 pub struct Url(Arc<dyn StoreUrl>);
 
 impl Url {
-    fn new(site: impl StoreUrl + 'static) -> Self {
-        Self(Arc::new(site))
+    fn new(url: impl StoreUrl + 'static) -> Self {
+        Self(Arc::new(url))
     }
 
     /// This user's default local store, and whether it can exist: a user without a home has none.
@@ -71,9 +71,9 @@ impl Url {
             );
         }
         // A blank alone does not make a list: it may be part of a path.
-        let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).collect();
-        if words.iter().skip(1).any(|word| has_scheme(word)) {
-            return quorum::QuorumUrl::parse(&words, |one| Self::parse(one).map(|url| url.0)).map(Self::new);
+        let urls: Vec<_> = text.split(' ').filter(|url| !url.is_empty()).collect();
+        if urls.iter().skip(1).any(|url| has_scheme(url)) {
+            return quorum::QuorumUrl::parse(&urls, |one| Self::parse(one).map(|url| url.0)).map(Self::new);
         }
         for (prefixes, parse) in STORES {
             if let Some(rest) = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)) {
@@ -97,8 +97,8 @@ impl Deref for Url {
     }
 }
 
-fn has_scheme(word: &str) -> bool {
-    word.contains("://") || word.starts_with("local:")
+fn has_scheme(text: &str) -> bool {
+    text.contains("://") || text.starts_with("local:")
 }
 
 /// The one text for a list of URLs; `None` if it is empty, or one of several is no URL.
@@ -111,16 +111,17 @@ pub fn joined(urls: &[&str]) -> Option<String> {
 }
 
 /// Refuses, before anything is sent, what the store cannot do.
-pub fn check(store: &dyn Store, wanted: Requirement) -> Result<(), Error> {
-    let refusal = store.refusal(wanted);
+pub fn check(store: &dyn Store, requirement: Requirement) -> Result<(), Error> {
+    let refusal = store.refusal(requirement);
     refusal.map_or(Ok(()), |why| Err(ExitKind::Config.error(format!("{}: {why}", store.name()))))
 }
 
 /// Refuses `renew` and `release` on a store in which `acquire` cannot have made a claim.
 pub fn check_detached(store: &dyn Store) -> Result<(), Error> {
-    let can = store.can();
-    let claim = Requirement::Claim { limit: Limit::EXCLUSIVE, ttl: can.least_ttl, detached: true, replicas: 0 };
-    if can.detached { Ok(()) } else { check(store, claim) }
+    let capabilities = store.can();
+    let claim =
+        Requirement::Claim { limit: Limit::EXCLUSIVE, ttl: capabilities.least_ttl, detached: true, replicas: 0 };
+    if capabilities.detached { Ok(()) } else { check(store, claim) }
 }
 
 /// Why the store would refuse an exclusive run with this lease and `--wait-replicas`, and what to do instead.
@@ -150,8 +151,8 @@ mod tests {
     #[test]
     fn urls_joined_by_commas_are_explained_without_their_passwords() {
         for first in ["redis://a,", "redis://a, ", "unix:///a,", "local:/a;"] {
-            let told = Url::parse(&format!("{first}redis://:hunter2@b")).unwrap_err();
-            assert!(told.contains("put blanks") && !told.contains("hunter2"), "{told}");
+            let message = Url::parse(&format!("{first}redis://:hunter2@b")).unwrap_err();
+            assert!(message.contains("put blanks") && !message.contains("hunter2"), "{message}");
         }
         assert!(Url::parse("redis://:a,b@a unix:///b,c redis://c").is_ok());
     }
@@ -178,8 +179,8 @@ mod tests {
         for bad in
             ["", "db1:6379", "local", "redis:", "redis:/db1", "http://db1", "hunter2", "hunter2:x@db1", "hunter2://"]
         {
-            let told = Url::parse(bad).unwrap_err();
-            assert!(told.contains("redis://host") && !told.contains("hunter2"), "{told}");
+            let message = Url::parse(bad).unwrap_err();
+            assert!(message.contains("redis://host") && !message.contains("hunter2"), "{message}");
         }
     }
 }

@@ -1,7 +1,11 @@
-//! The port: what rlock asks of a store, and what a store can answer. It names no store.
+//! The [`Store`] trait, which every lock backend implements, and its arguments and results.
 //!
-//! An `Err` never means *no*: "held by another" and "gone" are answers. After [`StoreError::Indeterminate`] the
+//! An `Err` never means *no*: "held by another" and "gone" are results. After [`StoreError::Indeterminate`] the
 //! operation may or may not have happened. Every operation may be repeated with the same claim id.
+//!
+//! Each store has a folder, with the same file for the same role: `url` parses its URL, `client` talks to the server,
+//! `layout` says what is stored, `ops` acquires, renews and releases, `wait` wakes waiters, `inspect` reads the status
+//! of keys, `history` reads their past, and `doctor` checks the deployment.
 
 pub mod consul;
 pub mod doctor;
@@ -41,7 +45,7 @@ pub use crate::compat::in_store::*;
 /// The maximum length of a claim's record, in bytes.
 pub const LONGEST_RECORD: usize = 1024;
 
-/// The member of a record that says how long its owner may pause. A store must keep the key's number for that long.
+/// The member of a record that says how long its owner may pause. A store must keep the key's last token for that long.
 pub const PAUSE_MEMBER: &str = "pause_at_most_ms";
 
 /// What a store can do.
@@ -54,15 +58,16 @@ pub struct Capabilities {
     pub greatest_ttl: Duration,
     /// The kinds of lock.
     pub limits: Limits,
-    /// Whether waiters are queued, woken and served in order. If not, they poll at position 0 and no look shows them.
+    /// Whether waiters are queued, woken and served in order. If not, they poll at position 0 and a key's status omits
+    /// them.
     pub ordered: bool,
     /// Whether a dead waiter delays the next by the grant window at most, rather than until its own lease ends.
     pub grant_window: bool,
-    /// Whether a claim can be condemned.
+    /// Whether a claim can be revoked.
     pub condemn: bool,
-    /// Whether a claim outlives the process that asked for it.
+    /// Whether a claim outlives the process that acquired it.
     pub detached: bool,
-    /// Whether a key's last number outlasts its claims, so that a renewal can restore a claim that has expired.
+    /// Whether a key's last token outlasts its claims, so that a renewal can restore a claim that has expired.
     pub remembers: bool,
     /// Whether `--wait-replicas` works.
     pub replicas: bool,
@@ -97,19 +102,19 @@ pub enum Requirement {
         /// How many replicas must have it.
         replicas: u32,
     },
-    /// To make a holder stop.
+    /// To revoke a claim, which makes its holder stop.
     Condemn,
     /// To count the waiters.
     Queue,
 }
 
 impl Capabilities {
-    /// Why the store cannot provide `wanted`, and what to do instead; `None` if it can.
-    pub fn refusal(&self, wanted: Requirement) -> Option<String> {
-        if matches!(wanted, Requirement::Queue) {
+    /// Why the store cannot meet `requirement`, and what to do instead; `None` if it can.
+    pub fn refusal(&self, requirement: Requirement) -> Option<String> {
+        if matches!(requirement, Requirement::Queue) {
             return (!self.ordered).then(|| "this store has no queue to count; omit --max-queue".into());
         }
-        let Requirement::Claim { limit, ttl, detached, replicas } = wanted else {
+        let Requirement::Claim { limit, ttl, detached, replicas } = requirement else {
             return (!self.condemn)
                 .then(|| "this store cannot stop a holder; wait for the lease to end, or give --now".into());
         };
@@ -137,7 +142,7 @@ impl Capabilities {
     }
 }
 
-/// Why there is no answer.
+/// Why a request has no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreError {
     /// A timeout or a broken connection: the operation may have happened. A retry is safe.
@@ -152,9 +157,9 @@ pub enum StoreError {
     NotReplicated(String),
     /// The login failed or a permission is missing; the text says what to add.
     Refused(String),
-    /// The store cannot do what was asked.
+    /// The store cannot do what was requested.
     Config(String),
-    /// The cancel fired before there was an answer.
+    /// The cancel fired before there was a result.
     Cancelled,
 }
 
@@ -207,7 +212,7 @@ impl fmt::Display for StoreError {
     }
 }
 
-/// The answer of a store, or why there is none.
+/// The result of a request, or why there is none.
 pub type StoreResult<T> = Result<T, StoreError>;
 
 /// One key of a list.
@@ -215,7 +220,7 @@ pub type StoreResult<T> = Result<T, StoreError>;
 pub struct Listed {
     /// The key.
     pub key: Key,
-    /// Its state.
+    /// Its status.
     pub look: KeyStatus,
 }
 
@@ -255,10 +260,11 @@ pub enum Recovery {
     UnprovenReclaim,
 }
 
-/// What goes with an operation to one server of a quorum.
+/// The further arguments of an operation on one server of a quorum.
 #[derive(Clone, Debug, Default)]
 pub struct Ballot {
-    /// The claim's try, in which an ask is a vote, a renewal the write-back and a drop the undo; 0 outside a try.
+    /// The number of the claim's attempt, or 0 outside one. Within an attempt an acquire is a vote, a renewal writes
+    /// the token back, and a release undoes the vote.
     pub attempt: u32,
     /// A server that started less than this long ago declines.
     pub sit_out: Duration,
@@ -271,7 +277,7 @@ pub struct Ballot {
 /// The state of a store's connection to its server.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConnectionState {
-    /// The last measured time from a request to its answer.
+    /// The last measured time from a request to its response.
     pub round_trip: Option<Duration>,
     /// Whether the next request goes over a connection that has answered before.
     pub is_up: bool,
@@ -280,7 +286,7 @@ pub struct ConnectionState {
     pub clock: Option<(u64, BootInstant)>,
     /// An estimate of the store's clock now, in milliseconds since 1970, for display.
     pub now_ms: u64,
-    /// The length of the lease in the last answer to an ask, if the server has a say in it.
+    /// The length of the lease in the result of the last acquire, if the server may change it.
     pub ttl: Option<Duration>,
 }
 
@@ -289,7 +295,7 @@ pub trait StoreUrl: fmt::Debug + fmt::Display + Send + Sync {
     /// Opens the store, which connects at its first request. `cancel` ends its requests and waits.
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store>;
 
-    /// The one spelling of `key`, if the store takes several for the same lock.
+    /// The canonical form of `key`, if the store accepts several for the same lock.
     fn canonical(&self, _key: &Key) -> Option<Key> {
         None
     }
@@ -335,8 +341,12 @@ pub trait StoreUrl: fmt::Debug + fmt::Display + Send + Sync {
     }
 }
 
-/// A store of claims. Every request returns by the local instant `by`, or sooner with [`StoreError::Cancelled`]. Each
-/// thread opens its own store.
+/// A lock backend. It keeps the claims on each key: those that hold it under a lease, and those that wait for it.
+///
+/// [`Self::obey`] changes a claim, [`Self::wait`] sleeps until a claim may have changed, and [`Self::look`] reads a
+/// key. Methods with a default are optional.
+///
+/// A request returns by its `deadline`, or sooner with [`StoreError::Cancelled`]. Each thread opens its own store.
 pub trait Store: Send {
     /// The name for messages and reports, without secrets.
     fn name(&self) -> String;
@@ -344,79 +354,91 @@ pub trait Store: Send {
     /// The store's capabilities. Only [`crate::registry`] reads them.
     fn can(&self) -> Capabilities;
 
-    /// [`Capabilities::refusal`], which a store may put more exactly.
-    fn refusal(&self, wanted: Requirement) -> Option<String> {
-        self.can().refusal(wanted)
+    /// Why the store cannot meet `requirement`; `None` if it can. By default, [`Capabilities::refusal`].
+    fn refusal(&self, requirement: Requirement) -> Option<String> {
+        self.can().refusal(requirement)
     }
 
-    /// The state of the connection.
+    /// The state of the connection: whether it is up, its round trip, and the store's clock.
     fn line(&self) -> ConnectionState;
 
-    /// Carries out one operation of the rule. An unanswered drop is also sent on every connection that has an
-    /// unanswered request for the key, so that the server sees the drop last.
-    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult>;
+    /// Applies one operation to a claim on `key`: acquire, renew, release, finish or revoke.
+    ///
+    /// An unanswered release is also sent on every connection that has an unanswered request for the key, so that the
+    /// server sees the release last.
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult>;
 
-    /// Blocks until one of these claims is woken, and returns it, or until `until`. A wake-up is only a hint. After an
-    /// error, wake-ups may have been missed.
+    /// Blocks until one of these claims is woken, and returns its id; `None` at `until`.
+    ///
+    /// A wake-up is only a hint to acquire or renew again. After an error, wake-ups may have been missed.
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>>;
 
-    /// Reads the key's state. Changes nothing and needs no write permission.
-    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus>;
+    /// Inspects `key`: reads its holders and waiters. Changes nothing and needs no write permission.
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus>;
 
-    /// Calls `each` with progress and, in any order, with every held or awaited key that matches the glob `pattern`,
-    /// until it returns false. Fails if one request takes longer than `step`.
+    /// Lists the keys that are held or waited for and match the glob `pattern`, in any order.
+    ///
+    /// Calls `on_event` with each key and with progress, until it returns false. Fails if one request takes longer than
+    /// `request_timeout`.
     fn search(
         &mut self,
         pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
+        request_timeout: Duration,
+        on_event: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()>;
 
     /// Removes another program's lock if it still equals `shown`. Returns false if it has changed.
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool>;
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool>;
 
-    /// Like [`Self::obey`], and adds `note`, which has a result, to the key's log in the same request. The note of an ask
-    /// is added only if the answer is busy. Best effort: a log that cannot be written is no error.
-    fn obey_noted(&mut self, key: &Key, op: &Op, _note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
-        self.obey(key, op, by)
+    /// Like [`Self::obey`], and adds the entry `note`, which has a result, to the key's log in the same request.
+    ///
+    /// For an acquire it is added only if the key is busy. Best effort: a log that cannot be written is no error.
+    fn obey_noted(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        _note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        self.obey(key, op, deadline)
     }
 
     /// For each of at most 16 keys, the totals and the `newest` entries of its log. Needs no write permission.
-    fn history(&mut self, _keys: &[Key], _newest: usize, _by: BootInstant) -> StoreResult<Vec<History>> {
+    fn history(&mut self, _keys: &[Key], _newest: usize, _deadline: BootInstant) -> StoreResult<Vec<History>> {
         Err(StoreError::Config(format!("{} keeps no log; give your runs --report or --metrics", self.name())))
     }
 
-    /// Like [`Self::search`], for the keys that have a log. Their looks are empty.
+    /// Like [`Self::search`], for the keys that have a log. Their statuses are empty.
     fn search_logs(
         &mut self,
         _pattern: Option<&str>,
-        step: Duration,
-        _each: &mut dyn FnMut(SearchEvent) -> bool,
+        request_timeout: Duration,
+        _on_event: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        self.history(&[], 0, BootInstant::now() + step).map(drop)
+        self.history(&[], 0, BootInstant::now() + request_timeout).map(drop)
     }
 
     /// For a store without a log: what became of claim `id`, which no longer holds; `None` if it has nothing to add to
-    /// a look. `grant` is the claim's limit and number, if this host acquired it and has not released it.
+    /// the key's status. `grant` is the claim's limit and token, if this host acquired it and has not released it.
     fn retrace(
         &mut self,
         _key: &Key,
         _id: ClaimId,
         _grant: Option<(Limit, u64)>,
-        _by: BootInstant,
+        _deadline: BootInstant,
     ) -> StoreResult<Option<ClaimOutcome>> {
         Ok(None)
     }
 
     /// Like [`Self::obey`], as one server of a quorum.
-    fn vote(&mut self, _key: &Key, _op: &Op, _ballot: &Ballot, _by: BootInstant) -> StoreResult<OpResult> {
+    fn vote(&mut self, _key: &Key, _op: &Op, _ballot: &Ballot, _deadline: BootInstant) -> StoreResult<OpResult> {
         Err(StoreError::Config(format!("{} cannot be one of a quorum; give its URL alone", self.name())))
     }
 
-    /// Finds out what puts locks at risk here. Fails if the store as a whole cannot be reached, allowing `step` for
-    /// each request.
-    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        doctor::trial(self, exam, step)
+    /// Diagnoses the store for `rlock doctor`: finds out what puts locks at risk. Fails if the store as a whole cannot
+    /// be reached. Each request may take `request_timeout`.
+    fn examine(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        doctor::trial(self, request, request_timeout)
     }
 
     /// Registers a claim before the keeper is forked. A store that learns from the kernel when a claim's processes are
@@ -431,12 +453,13 @@ pub trait Store: Send {
         None
     }
 
-    /// The longest that a waiter at `position` sleeps between asks; `lapse` is the time until the next lease expires.
-    fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
-        timing::rest(position, lapse)
+    /// The longest that a waiter at `position` sleeps between acquire requests; `next_expiry` is the time until the
+    /// next lease expires.
+    fn rest(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
+        timing::rest(position, next_expiry)
     }
 
-    /// Takes a pending warning that the store works, but less well than it could.
+    /// Returns a pending warning, once: that the store works, but less well than it could.
     fn warning(&mut self) -> Option<String> {
         None
     }
@@ -444,7 +467,7 @@ pub trait Store: Send {
     /// Sets how long a server that has just started or been promoted grants nothing new. Until then it is zero.
     fn set_recovery_grace(&mut self, _grace: Duration) {}
 
-    /// Takes what the last operation has shown of a recovery.
+    /// Returns, once, what the last operation has shown of a recovery.
     #[doc(hidden)]
     fn recovery(&mut self) -> Option<Recovery> {
         None
@@ -457,7 +480,7 @@ mod tests {
 
     #[test]
     fn an_unsupported_request_is_refused_with_the_reason() {
-        let can = Capabilities {
+        let capabilities = Capabilities {
             least_ttl: Duration::from_secs(10),
             greatest_ttl: Duration::from_secs(60),
             limits: Limits::Exclusive,
@@ -471,7 +494,7 @@ mod tests {
         };
         let claim = |limit, secs, detached, replicas| {
             let ttl = Duration::from_secs(secs);
-            can.refusal(Requirement::Claim { limit, ttl, detached, replicas }).unwrap_or_default()
+            capabilities.refusal(Requirement::Claim { limit, ttl, detached, replicas }).unwrap_or_default()
         };
         assert_eq!(claim(Limit::EXCLUSIVE, 30, false, 0), "");
         for (why, refusal) in [
@@ -481,11 +504,11 @@ mod tests {
             ("over 1m", claim(Limit::EXCLUSIVE, 61, false, 0)),
             ("--hold-at-least", claim(Limit::EXCLUSIVE, 30, true, 0)),
             ("--wait-replicas", claim(Limit::EXCLUSIVE, 30, false, 1)),
-            ("--now", can.refusal(Requirement::Condemn).unwrap_or_default()),
+            ("--now", capabilities.refusal(Requirement::Condemn).unwrap_or_default()),
         ] {
             assert!(refusal.contains(why), "{refusal}");
         }
-        let both = Capabilities { limits: Limits::ExclusiveAndShared, ..can };
+        let both = Capabilities { limits: Limits::ExclusiveAndShared, ..capabilities };
         let ttl = Duration::from_secs(30);
         let refused = |limit| both.refusal(Requirement::Claim { limit, ttl, detached: false, replicas: 0 }).is_some();
         assert_eq!([Limit::EXCLUSIVE, Limit::SHARED, Limit::of(2)].map(refused), [false, false, true]);

@@ -51,35 +51,35 @@ impl Dialer {
         }
     }
 
-    /// Connects before `by`, which also becomes the stream's deadline. The error may carry an [`Abort`].
-    pub(crate) fn dial(&mut self, by: BootInstant) -> io::Result<Stream> {
+    /// Connects before `deadline`, which also becomes the stream's deadline. The error may carry an [`Abort`].
+    pub(crate) fn dial(&mut self, deadline: BootInstant) -> io::Result<Stream> {
         let socket = match self.endpoint.clone() {
-            Endpoint::Unix(path) => connect_unix(&path, &self.cancel, by)?,
+            Endpoint::Unix(path) => connect_unix(&path, &self.cancel, deadline)?,
             Endpoint::Tcp { host, port } => {
                 let found = match host.parse() {
                     Ok(ip) => vec![SocketAddr::new(ip, port)],
-                    Err(_) if self.known.is_empty() => self.resolve(host, port, by)?,
+                    Err(_) if self.known.is_empty() => self.resolve(host, port, deadline)?,
                     // With addresses to fall back on, a dead resolver costs no more than a silent address.
                     Err(_) => {
-                        let soon = BootInstant::now() + HEAD_START.min(by.left() / 2);
+                        let soon = BootInstant::now() + HEAD_START.min(deadline.left() / 2);
                         self.resolve(host, port, soon).unwrap_or_else(|_| self.known.clone())
                     }
                 };
-                self.connect(found, by)?
+                self.connect(found, deadline)?
             }
         };
-        Ok(Stream::new(socket, self.cancel.clone(), by))
+        Ok(Stream::new(socket, self.cancel.clone(), deadline))
     }
 
     /// Tries the last good address first, in whatever order the resolver has listed them this time.
-    fn connect(&mut self, mut found: Vec<SocketAddr>, by: BootInstant) -> io::Result<Socket> {
+    fn connect(&mut self, mut found: Vec<SocketAddr>, deadline: BootInstant) -> io::Result<Socket> {
         // A new address ranks behind the one in use, but before those that have failed.
         found.sort_by_key(|address| match self.known.iter().position(|known| known == address) {
             Some(0) if self.is_first_in_use => 0,
             None => 1,
             Some(at) => at + 2,
         });
-        let socket = connect_tcp(&found, &self.cancel, by)?;
+        let socket = connect_tcp(&found, &self.cancel, deadline)?;
         let reached = socket.peer_addr().ok().and_then(|peer| peer.as_socket());
         let failed = found.iter().position(|address| Some(*address) == reached).unwrap_or_default();
         found.rotate_left(failed);
@@ -89,10 +89,10 @@ impl Dialer {
     }
 
     /// Returns at least one address.
-    fn resolve(&mut self, host: String, port: u16, by: BootInstant) -> io::Result<Vec<SocketAddr>> {
+    fn resolve(&mut self, host: String, port: u16, deadline: BootInstant) -> io::Result<Vec<SocketAddr>> {
         let lookup = self.lookup.take().map_or_else(|| Lookup::start(host, port), Ok)?;
         let lookup = self.lookup.insert(lookup);
-        let is_done = ready(&[(&lookup.done, PollFlags::POLLIN)], &self.cancel, by)?;
+        let is_done = ready(&[(&lookup.done, PollFlags::POLLIN)], &self.cancel, deadline)?;
         let finished = if is_done { self.lookup.take() } else { None };
         let why = match finished.and_then(|lookup| lookup.result.try_recv().ok()) {
             None => "no answer from the resolver in time".to_owned(),
@@ -127,14 +127,14 @@ impl Lookup {
     }
 }
 
-fn connect_unix(path: &Path, cancel: &Cancel, by: BootInstant) -> io::Result<Socket> {
+fn connect_unix(path: &Path, cancel: &Cancel, deadline: BootInstant) -> io::Result<Socket> {
     loop {
         match start_connect(&SockAddr::unix(path)?) {
-            Err(err) if err.kind() == io::ErrorKind::WouldBlock && by.left().is_zero() => {
+            Err(err) if err.kind() == io::ErrorKind::WouldBlock && deadline.left().is_zero() => {
                 return Err(Abort::Late.into());
             }
             Err(err) if err.kind() == io::ErrorKind::WouldBlock => {
-                ready(&[], cancel, by.min(BootInstant::now() + BACKLOG_PAUSE))?
+                ready(&[], cancel, deadline.min(BootInstant::now() + BACKLOG_PAUSE))?
             }
             result => return result,
         };
@@ -142,8 +142,8 @@ fn connect_unix(path: &Path, cancel: &Cancel, by: BootInstant) -> io::Result<Soc
 }
 
 /// Returns the first connection to succeed. Attempts overlap, so a silent address costs only its head start.
-fn connect_tcp(addresses: &[SocketAddr], cancel: &Cancel, by: BootInstant) -> io::Result<Socket> {
-    let head_start = HEAD_START.min(by.left() / u32::try_from(addresses.len() + 1).unwrap_or(u32::MAX));
+fn connect_tcp(addresses: &[SocketAddr], cancel: &Cancel, deadline: BootInstant) -> io::Result<Socket> {
+    let head_start = HEAD_START.min(deadline.left() / u32::try_from(addresses.len() + 1).unwrap_or(u32::MAX));
     let mut pending = Vec::new();
     let mut last_error = Errno::EADDRNOTAVAIL.into();
     for (at, address) in addresses.iter().enumerate() {
@@ -152,7 +152,7 @@ fn connect_tcp(addresses: &[SocketAddr], cancel: &Cancel, by: BootInstant) -> io
             Err(err) => last_error = err,
         }
         let is_last = at + 1 == addresses.len();
-        let until = if is_last { by } else { by.min(BootInstant::now() + head_start) };
+        let until = if is_last { deadline } else { deadline.min(BootInstant::now() + head_start) };
         while !pending.is_empty() {
             let polled: Vec<_> = pending.iter().map(|socket| (socket as &dyn AsFd, PollFlags::POLLOUT)).collect();
             if !ready(&polled, cancel, until)? {
@@ -166,7 +166,7 @@ fn connect_tcp(addresses: &[SocketAddr], cancel: &Cancel, by: BootInstant) -> io
                 }
             }
         }
-        if by.left().is_zero() && !(is_last && pending.is_empty()) {
+        if deadline.left().is_zero() && !(is_last && pending.is_empty()) {
             return Err(Abort::Late.into());
         }
     }
@@ -222,15 +222,15 @@ mod tests {
         let (alive, _listener) = listen_tcp();
         let _backlog = [silent; 4].map(|address| start_connect(&address.into()).unwrap());
         let cancel = Cancel::new().unwrap();
-        let by = in_ms(2000);
-        let socket = connect_tcp(&[silent, silent, alive], &cancel, by).unwrap();
-        assert!(by.left() > Duration::from_millis(500) && socket.tcp_nodelay().unwrap());
+        let deadline = in_ms(2000);
+        let socket = connect_tcp(&[silent, silent, alive], &cancel, deadline).unwrap();
+        assert!(deadline.left() > Duration::from_millis(500) && socket.tcp_nodelay().unwrap());
         assert_eq!(socket.peer_addr().unwrap().as_socket(), Some(alive));
         assert_eq!(fcntl(&socket, FcntlArg::F_GETFD), Ok(libc::FD_CLOEXEC));
         // Alone, it takes all the time and no more.
-        let by = in_ms(200);
-        assert_eq!(Abort::of(&connect_tcp(&[silent], &cancel, by).unwrap_err()), Some(Abort::Late));
-        assert!(by.left().is_zero() && BootInstant::now().since(by) < Duration::from_secs(1));
+        let deadline = in_ms(200);
+        assert_eq!(Abort::of(&connect_tcp(&[silent], &cancel, deadline).unwrap_err()), Some(Abort::Late));
+        assert!(deadline.left().is_zero() && BootInstant::now().since(deadline) < Duration::from_secs(1));
     }
 
     #[test]
@@ -260,11 +260,14 @@ mod tests {
         let (alive, _listener) = listen_tcp();
         let closed = listen_tcp().0;
         let cancel = Cancel::new().unwrap();
-        let by = in_ms(2000);
-        assert!(connect_tcp(&[closed, alive], &cancel, by).is_ok());
-        assert_eq!(connect_tcp(&[closed, closed], &cancel, by).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
-        assert!(by.left() > Duration::from_secs(1));
-        assert!(connect_tcp(&[], &cancel, by).is_err());
+        let deadline = in_ms(2000);
+        assert!(connect_tcp(&[closed, alive], &cancel, deadline).is_ok());
+        assert_eq!(
+            connect_tcp(&[closed, closed], &cancel, deadline).unwrap_err().kind(),
+            io::ErrorKind::ConnectionRefused
+        );
+        assert!(deadline.left() > Duration::from_secs(1));
+        assert!(connect_tcp(&[], &cancel, deadline).is_err());
     }
 
     #[test]
@@ -290,8 +293,8 @@ mod tests {
         let cancel = Cancel::new().unwrap();
         let mut dialer = Dialer::new(Endpoint::Unix(PathBuf::new()), cancel.clone());
         dialer.lookup = Some(Lookup { result, done: done.clone() });
-        let by = in_ms(50);
-        assert!(dialer.resolve("host".into(), 1, by).is_err() && by.left().is_zero());
+        let deadline = in_ms(50);
+        assert!(dialer.resolve("host".into(), 1, deadline).is_err() && deadline.left().is_zero());
         cancel.fire();
         assert_eq!(Abort::of(&dialer.resolve("host".into(), 1, in_ms(2000)).unwrap_err()), Some(Abort::Cancelled));
         cancel.clear();

@@ -97,12 +97,13 @@ impl HttpClient {
         self.members.rotate_left(1);
     }
 
-    /// Sends a request and reads the whole response before `by`. The connection is kept for the next call.
-    pub fn call(&mut self, request: &HttpRequest<'_>, by: BootInstant) -> Result<HttpResponse, HttpError> {
-        let stream = self.idle.take().filter(|idle| !idle.is_stale()).map_or_else(|| self.connect(by), Ok)?;
+    /// Sends a request and reads the whole response before `deadline`. The connection is kept for the next call.
+    pub fn call(&mut self, request: &HttpRequest<'_>, deadline: BootInstant) -> Result<HttpResponse, HttpError> {
+        let stream = self.idle.take().filter(|idle| !idle.is_stale()).map_or_else(|| self.connect(deadline), Ok)?;
         let sent = BootInstant::now();
-        let mut exchange = self.send(stream, request, by).map_err(|err| self.failed(err, true))?;
-        let response = exchange.response(by).and_then(|whole| whole.ok_or_else(|| exchange.error(Abort::Late.into())));
+        let mut exchange = self.send(stream, request, deadline).map_err(|err| self.failed(err, true))?;
+        let response =
+            exchange.response(deadline).and_then(|whole| whole.ok_or_else(|| exchange.error(Abort::Late.into())));
         let response = response.map_err(|error| self.failed(error.cause, true))?;
         self.round_trip = Some(BootInstant::now().since(sent));
         self.idle = exchange.decoder.is_reusable().then_some(exchange.stream);
@@ -110,42 +111,42 @@ impl HttpClient {
     }
 
     /// Sends a request whose response takes long, on a connection of its own.
-    pub fn begin(&mut self, request: &HttpRequest<'_>, by: BootInstant) -> Result<Exchange, HttpError> {
+    pub fn begin(&mut self, request: &HttpRequest<'_>, deadline: BootInstant) -> Result<Exchange, HttpError> {
         if self.idle.as_ref().is_none_or(Stream::is_stale) {
-            let stream = self.connect(by)?;
-            return self.send(stream, request, by).map_err(|err| self.failed(err, true));
+            let stream = self.connect(deadline)?;
+            return self.send(stream, request, deadline).map_err(|err| self.failed(err, true));
         }
         // A member that takes no more connections may still serve the open one, so it is not given up.
-        let exchange = self.dial(by).and_then(|stream| self.send(stream, request, by));
+        let exchange = self.dial(deadline).and_then(|stream| self.send(stream, request, deadline));
         exchange.map_err(|cause| HttpError { member: self.members[0].authority.clone(), is_sent: true, cause })
     }
 
-    fn send(&self, mut stream: Stream, request: &HttpRequest<'_>, by: BootInstant) -> io::Result<Exchange> {
+    fn send(&self, mut stream: Stream, request: &HttpRequest<'_>, deadline: BootInstant) -> io::Result<Exchange> {
         let member = self.members[0].authority.clone();
-        stream.set_deadline(by);
+        stream.set_deadline(deadline);
         stream.write_all(&encode(request, &member)?)?;
         Ok(Exchange { stream, member, decoder: Decoder::default() })
     }
 
     /// Tries each member once. One that is silent uses up the time, and is the last to be tried next time.
-    fn connect(&mut self, by: BootInstant) -> Result<Stream, HttpError> {
+    fn connect(&mut self, deadline: BootInstant) -> Result<Stream, HttpError> {
         let mut untried = self.members.len();
         loop {
             untried -= 1;
-            match self.dial(by).map_err(|err| self.failed(err, false)) {
-                Err(error) if untried > 0 && Abort::of(&error.cause).is_none() && !by.left().is_zero() => {}
+            match self.dial(deadline).map_err(|err| self.failed(err, false)) {
+                Err(error) if untried > 0 && Abort::of(&error.cause).is_none() && !deadline.left().is_zero() => {}
                 result => return result,
             }
         }
     }
 
-    fn dial(&mut self, by: BootInstant) -> io::Result<Stream> {
+    fn dial(&mut self, deadline: BootInstant) -> io::Result<Stream> {
         let Origin { host, dialer, .. } = &mut self.members[0];
-        let session = self.tls.as_mut().map(|tls| tls.session(host, by)).transpose()?;
-        let mut stream = dialer.dial(by)?;
+        let session = self.tls.as_mut().map(|tls| tls.session(host, deadline)).transpose()?;
+        let mut stream = dialer.dial(deadline)?;
         if let Some(session) = session {
             stream.start_tls(session);
-            stream.handshake(by)?;
+            stream.handshake(deadline)?;
         }
         Ok(stream)
     }
@@ -182,23 +183,24 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// The whole response; `None` if it is not complete at `by`.
-    pub fn response(&mut self, by: BootInstant) -> Result<Option<HttpResponse>, HttpError> {
-        self.read(by, |decoder| Ok(decoder.take_response()))
+    /// The whole response; `None` if it is not complete at `deadline`.
+    pub fn response(&mut self, deadline: BootInstant) -> Result<Option<HttpResponse>, HttpError> {
+        self.read(deadline, |decoder| Ok(decoder.take_response()))
     }
 
-    /// The next line of the body, whatever the status; `None` if there is none at `by`. The body's end is an error.
-    pub fn line(&mut self, by: BootInstant) -> Result<Option<Vec<u8>>, HttpError> {
-        self.read(by, Decoder::take_line)
+    /// The next line of the body, whatever the status; `None` if there is none at `deadline`. The body's end is an
+    /// error.
+    pub fn line(&mut self, deadline: BootInstant) -> Result<Option<Vec<u8>>, HttpError> {
+        self.read(deadline, Decoder::take_line)
     }
 
     fn read<T>(
         &mut self,
-        by: BootInstant,
+        deadline: BootInstant,
         take: fn(&mut Decoder) -> io::Result<Option<T>>,
     ) -> Result<Option<T>, HttpError> {
         let mut buffer = [0; 8192];
-        self.stream.set_deadline(by);
+        self.stream.set_deadline(deadline);
         loop {
             if let Some(taken) = take(&mut self.decoder).map_err(|err| self.error(err))? {
                 return Ok(Some(taken));

@@ -14,7 +14,7 @@ use crate::clock::BootInstant;
 use crate::file::{HUNG, read_password};
 
 /// How long a file is waited for if its last good content can serve instead.
-const PATIENCE: Duration = Duration::from_millis(250);
+const WAIT_WITH_FALLBACK: Duration = Duration::from_millis(250);
 
 /// Reads the same files again and again, on a thread, since a file system can block for ever.
 pub(crate) struct Rereader<T> {
@@ -35,11 +35,11 @@ impl<T: Clone + Send + 'static> Rereader<T> {
     }
 
     /// The result of `load`, or the last good one if that takes long. The error is `InvalidInput` if `load` fails and
-    /// `TimedOut` at `by`, or carries a cancel. `what` names the files.
+    /// `TimedOut` at `deadline`, or carries a cancel. `what` names the files.
     pub(super) fn read(
         &mut self,
         what: &str,
-        by: BootInstant,
+        deadline: BootInstant,
         load: impl FnOnce() -> Result<T, String> + Clone + Send + 'static,
     ) -> io::Result<T> {
         // A result that came late may be hours old by now, so it serves only as a fallback.
@@ -50,9 +50,13 @@ impl<T: Clone + Send + 'static> Rereader<T> {
             // A holder that is out of threads must still be able to reconnect.
             return self.keep(load());
         };
-        let by = if self.last_good.is_some() { BootInstant::now() + PATIENCE.min(by.left() / 4) } else { by };
+        let deadline = if self.last_good.is_some() {
+            BootInstant::now() + WAIT_WITH_FALLBACK.min(deadline.left() / 4)
+        } else {
+            deadline
+        };
         let read = self.pending.insert(read);
-        let woken = poll::wait(&[(&read.done, PollFlags::POLLIN)], &self.cancel, by);
+        let woken = poll::wait(&[(&read.done, PollFlags::POLLIN)], &self.cancel, deadline);
         if woken == Woken::Cancelled {
             return Err(Abort::Cancelled.into());
         }
@@ -73,9 +77,9 @@ impl<T: Clone + Send + 'static> Rereader<T> {
 
 impl Rereader<String> {
     /// The password in the file at `path`.
-    pub(crate) fn password(&mut self, path: &Path, by: BootInstant) -> io::Result<String> {
+    pub(crate) fn password(&mut self, path: &Path, deadline: BootInstant) -> io::Result<String> {
         let owned = path.to_owned();
-        self.read(&format!("the password file {}", path.display()), by, move || read_password(&owned))
+        self.read(&format!("the password file {}", path.display()), deadline, move || read_password(&owned))
     }
 }
 

@@ -1,5 +1,5 @@
-//! A socket whose reads and writes end at an absolute deadline, or at once on a cancel, whatever the peer does. A timeout
-//! per read would not do: a peer that sends one byte at a time never trips it.
+//! A socket whose reads and writes end at an absolute deadline, or at once on a cancel, whatever the peer does. A
+//! timeout per read would not do: a peer that sends one byte at a time never trips it.
 
 use std::cell::RefCell;
 use std::io::ErrorKind::{Interrupted, WouldBlock};
@@ -17,9 +17,9 @@ use super::poll::{self, Woken};
 use super::tls::{TlsFailure, TlsSession};
 use crate::clock::BootInstant;
 
-/// Waits until one of `fds` is ready (true) or `by` has passed (false). Fails only with [`Abort::Cancelled`].
-pub(crate) fn ready(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, by: BootInstant) -> Result<bool, Abort> {
-    match poll::wait(fds, cancel, by) {
+/// Waits until one of `fds` is ready (true) or `deadline` has passed (false). Fails only with [`Abort::Cancelled`].
+pub(crate) fn ready(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: BootInstant) -> Result<bool, Abort> {
+    match poll::wait(fds, cancel, deadline) {
         Woken::Cancelled => Err(Abort::Cancelled),
         woken => Ok(woken == Woken::Ready),
     }

@@ -109,9 +109,9 @@ impl TlsClient {
     /// A session that accepts only a certificate for `host`. The files are read each time, since a run may outlive its
     /// certificate; while they are being replaced or hang, the last good ones serve. The error is as for
     /// [`Rereader::read`], and says what to fix.
-    pub(crate) fn session(&mut self, host: &str, by: BootInstant) -> io::Result<TlsSession> {
+    pub(crate) fn session(&mut self, host: &str, deadline: BootInstant) -> io::Result<TlsSession> {
         let files = self.files.clone();
-        let config = match self.reader.read(&self.files.names(), by, move || files.load().map(Arc::new)) {
+        let config = match self.reader.read(&self.files.names(), deadline, move || files.load().map(Arc::new)) {
             Err(err) if err.kind() == ErrorKind::InvalidInput => self.reader.last_good().ok_or(err)?,
             config => config?,
         };

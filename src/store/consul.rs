@@ -1,7 +1,7 @@
 //! Consul, with the sessions and keys of `consul lock`, so that each excludes the other.
 //!
 //! A session is the lease. Every write is a transaction that fails if what it was decided on has changed, and a claim's
-//! end destroys its session, so a late request revives nothing. Whoever asks first gets a free key.
+//! end destroys its session, so a late request revives nothing. Whoever tries first gets a free key.
 
 mod client;
 mod doctor;
@@ -15,11 +15,11 @@ mod wait;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use self::client::Agent;
+use self::client::Client;
 use self::layout::Subtree;
 pub use self::url::ConsulUrl;
 use self::wait::BlockingQuery;
-use self::wait::queue::{LineupPlace, REST};
+use self::wait::queue::{POLL_INTERVAL, QueuePlace};
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, Limits, Options, Requirement, SearchEvent, Store,
@@ -37,10 +37,10 @@ pub use crate::compat::in_consul::*;
 
 /// The store.
 struct Consul {
-    agent: Agent,
+    client: Client,
     claims: HashMap<(Key, ClaimId), ClaimState>,
-    /// How long the last ask went unanswered. An ask takes several requests, and a crowd that retries a slow server
-    /// with the same timeout never gets through.
+    /// How long the last acquire went unanswered. An acquire takes several requests, and a crowd that retries a slow
+    /// server with the same timeout never gets through.
     unanswered: Duration,
 }
 
@@ -50,33 +50,33 @@ struct ClaimState {
     /// Its session, and an instant no later than that session's last renewal.
     session: Option<(String, BootInstant)>,
     /// Whether one of its transactions went unanswered, and so may still arrive.
-    has_stray: bool,
-    /// The limit that it asks for, while it waits.
+    has_unanswered_request: bool,
+    /// The limit that it requests, while it waits.
     awaits: Option<Limit>,
     /// The last known state, which saves the next write its read.
-    guess: Option<Subtree>,
+    cached: Option<Subtree>,
     /// The prefix and the index of that state, for the next blocking query.
     seen: Option<(String, u64)>,
     /// The index of `.lock` in the last known state, which moves when holders come and go.
     lock_index: Option<u64>,
-    lineup: LineupPlace,
+    queue: QueuePlace,
     query: Option<BlockingQuery>,
 }
 
 impl Consul {
-    fn new(site: &ConsulUrl, options: &Options, cancel: &Cancel) -> Self {
-        Self { agent: Agent::new(site.clone(), options, cancel), claims: HashMap::new(), unanswered: Duration::ZERO }
+    fn new(url: &ConsulUrl, options: &Options, cancel: &Cancel) -> Self {
+        Self { client: Client::new(url.clone(), options, cancel), claims: HashMap::new(), unanswered: Duration::ZERO }
     }
 }
 
 impl Store for Consul {
     fn name(&self) -> String {
-        self.agent.site.to_string()
+        self.client.url.to_string()
     }
 
     fn can(&self) -> Capabilities {
         Capabilities {
-            least_ttl: self.agent.site.least_ttl,
+            least_ttl: self.client.url.least_ttl,
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::ExclusiveAndPermits,
             ordered: false,
@@ -89,45 +89,52 @@ impl Store for Consul {
         }
     }
 
-    fn refusal(&self, wanted: Requirement) -> Option<String> {
-        let objection = if let Requirement::Claim { ttl, .. } = wanted { self.agent.site.objection(ttl) } else { None };
-        objection.or_else(|| self.can().refusal(wanted))
+    fn refusal(&self, requirement: Requirement) -> Option<String> {
+        let refusal =
+            if let Requirement::Claim { ttl, .. } = requirement { self.client.url.ttl_refusal(ttl) } else { None };
+        refusal.or_else(|| self.can().refusal(requirement))
     }
 
     fn line(&self) -> ConnectionState {
-        let http = &self.agent.http;
+        let http = &self.client.http;
         // A try on a new connection gets eight round trips, so this doubles it.
         let round_trip = http.round_trip().map(|measured| measured.max(self.unanswered / 4));
         ConnectionState { round_trip, is_up: http.is_up(), now_ms: wall_ms(), ..ConnectionState::default() }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
-        self.carry_out(key, op, false, by)
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+        self.apply(key, op, false, deadline)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
-        self.carry_out(key, op, note.is_some_and(|note| note.result == Some(RunResult::Released)), by)
+    fn obey_noted(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        self.apply(key, op, note.is_some_and(|note| note.result == Some(RunResult::Released)), deadline)
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        self.await_change(claims, until)
+        self.wait_for_wake_up(claims, until)
     }
 
-    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-        inspect::look(&mut self.agent, key, by)
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        inspect::key_status(&mut self.client, key, deadline)
     }
 
     fn search(
         &mut self,
         pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
+        request_timeout: Duration,
+        on_event: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        inspect::search(&mut self.agent, pattern, step, each)
+        inspect::find_keys(&mut self.client, pattern, request_timeout, on_event)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
-        inspect::remove_foreign(&mut self.agent, key, shown, by)
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        inspect::delete_foreign(&mut self.client, key, shown, deadline)
     }
 
     fn retrace(
@@ -135,16 +142,16 @@ impl Store for Consul {
         key: &Key,
         id: ClaimId,
         grant: Option<(Limit, u64)>,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<Option<ClaimOutcome>> {
-        history::retrace(&mut self.agent, key, id, grant, by)
+        history::outcome(&mut self.client, key, id, grant, deadline)
     }
 
-    fn rest(&self, _position: usize, lapse: Option<Duration>) -> Duration {
-        lapse.unwrap_or(REST)
+    fn rest(&self, _position: usize, next_expiry: Option<Duration>) -> Duration {
+        next_expiry.unwrap_or(POLL_INTERVAL)
     }
 
-    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        doctor::examine(self, exam, step)
+    fn examine(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        doctor::diagnose(self, request, request_timeout)
     }
 }

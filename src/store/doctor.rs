@@ -1,4 +1,4 @@
-//! What `doctor` asks of a store and learns from it, and the checks that all stores share.
+//! The request and the report of `doctor`, and the checks that all stores share.
 
 use std::collections::BTreeMap;
 use std::thread::{Builder, scope};
@@ -14,10 +14,10 @@ use crate::timing;
 /// A clock this far off is not synchronised: NTP steps a clock that is 128 ms off, and this is eight times as much.
 pub(super) const UNSYNCHRONISED_MS: u64 = 1000;
 
-/// How many servers are examined at once; each takes a thread and a descriptor.
+/// How many servers are diagnosed at once; each takes a thread and a descriptor.
 const AT_ONCE: usize = 16;
 
-/// The use that a store is examined for.
+/// The use that a store is diagnosed for.
 #[derive(Clone, Debug)]
 pub struct DoctorRequest {
     /// A key that jobs lock, if the user named one. It is never changed.
@@ -34,7 +34,7 @@ pub struct DoctorRequest {
     pub sit_out: Option<Duration>,
 }
 
-/// The result of an examination.
+/// The result of a diagnosis.
 #[derive(Clone, Debug, Default)]
 pub struct DoctorReport {
     /// Every server or directory of the store.
@@ -111,7 +111,7 @@ pub struct Finding {
     pub what: String,
     /// Why it matters for a lock.
     pub why: &'static str,
-    /// How to mend it.
+    /// How to fix it.
     pub fix: String,
 }
 
@@ -184,35 +184,35 @@ fn clock(node: &ServerReport) -> Option<Finding> {
     Some(Finding::problem("clock", what, why, fix).on(&node.name))
 }
 
-/// Examines several nodes side by side, so that silent ones do not add up. Without threads it takes them in turn.
-pub(super) fn in_parallel<N: Sync, T: Send>(nodes: &[N], examine: impl Fn(&N) -> T + Sync) -> Vec<T> {
+/// Diagnoses several nodes side by side, so that silent ones do not add up. Without threads it takes them in turn.
+pub(super) fn in_parallel<N: Sync, T: Send>(nodes: &[N], diagnose: impl Fn(&N) -> T + Sync) -> Vec<T> {
     let mut results = Vec::new();
     for nodes in nodes.chunks(AT_ONCE) {
         scope(|scope| {
             let threads: Vec<_> =
-                nodes.iter().map(|node| Builder::new().spawn_scoped(scope, || examine(node))).collect();
+                nodes.iter().map(|node| Builder::new().spawn_scoped(scope, || diagnose(node))).collect();
             for (node, thread) in nodes.iter().zip(threads) {
-                results.push(thread.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(|| examine(node)));
+                results.push(thread.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(|| diagnose(node)));
             }
         });
     }
     results
 }
 
-/// Examines any store by taking the scratch key and releasing it.
+/// Diagnoses any store by taking the scratch key and releasing it.
 pub(super) fn trial(
     store: &mut (impl Store + ?Sized),
-    exam: &DoctorRequest,
-    step: Duration,
+    request: &DoctorRequest,
+    request_timeout: Duration,
 ) -> StoreResult<DoctorReport> {
-    let id = exam.id;
-    let ttl_ms = ms(exam.ttl);
-    let ask =
+    let id = request.id;
+    let ttl_ms = ms(request.ttl);
+    let acquire =
         AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process: false, wait: false, record: String::new() };
-    store.obey(&exam.scratch, &Op::Ask(ask), BootInstant::now() + step)?;
-    // The ask also had to connect.
+    store.obey(&request.scratch, &Op::Ask(acquire), BootInstant::now() + request_timeout)?;
+    // The acquire also had to connect.
     let start = BootInstant::now();
-    store.obey(&exam.scratch, &Op::Drop { id, ttl_ms }, start + step)?;
+    store.obey(&request.scratch, &Op::Drop { id, ttl_ms }, start + request_timeout)?;
     let node = ServerReport {
         name: store.name(),
         round_trip: Some(BootInstant::now().since(start)),
@@ -237,9 +237,9 @@ mod tests {
         let round_trip = Some(Duration::from_millis(round_trip_ms));
         let clock = Some(Offset { ahead_ms, error_ms });
         let node = ServerReport { round_trip, clock, ..ServerReport::default() };
-        let mut checkup = DoctorReport { nodes: vec![node; 2], ..DoctorReport::default() };
-        checkup.conclude(Duration::from_secs(5));
-        checkup.findings.iter().map(|finding| (finding.check, finding.nodes.len())).collect()
+        let mut report = DoctorReport { nodes: vec![node; 2], ..DoctorReport::default() };
+        report.conclude(Duration::from_secs(5));
+        report.findings.iter().map(|finding| (finding.check, finding.nodes.len())).collect()
     }
 
     #[test]

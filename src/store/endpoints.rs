@@ -71,7 +71,7 @@ impl Endpoints {
         }
     }
 
-    /// Classifies and words `error`. If the store `has_answered`, what looks like misconfiguration is transient.
+    /// Turns `error` into a [`StoreError`]. If the store `has_answered`, what looks like misconfiguration is transient.
     pub fn explain(&self, HttpError { member, is_sent, cause }: &HttpError, has_answered: bool) -> StoreError {
         let name = if self.hosts.len() > 1 { format!("{self} (last tried: {member})") } else { self.to_string() };
         let scheme = self.scheme;

@@ -98,8 +98,8 @@ mod tests {
     proptest! {
         #[test]
         fn any_glob_agrees_with_brute_force(glob in r"[abé鍵*?\[\]\\^-]{0,9}", text in "[abé鍵^-]{0,7}", plain: String, noise: Vec<u8>) {
-            let wanted = slowly(&characters(glob.as_bytes()), &characters(text.as_bytes()));
-            prop_assert_eq!(matches(glob.as_bytes(), text.as_bytes()), wanted);
+            let expected = slowly(&characters(glob.as_bytes()), &characters(text.as_bytes()));
+            prop_assert_eq!(matches(glob.as_bytes(), text.as_bytes()), expected);
             let escaped: String = plain.chars().flat_map(|character| ['\\', character]).collect();
             prop_assert!(matches(escaped.as_bytes(), plain.as_bytes()) && matches(b"*", &noise));
             // Arbitrary bytes on either side must not panic.
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn globs_match_as_in_redis() {
-        for (glob, text, wanted) in [
+        for (glob, text, expected) in [
             ("", "", true),
             ("", "a", false),
             ("*", "", true),
@@ -156,7 +156,7 @@ mod tests {
             ("[]", "]", false),
             ("*[b]", "ab", true),
         ] {
-            assert_eq!(matches(glob.as_bytes(), text.as_bytes()), wanted, "{glob} {text}");
+            assert_eq!(matches(glob.as_bytes(), text.as_bytes()), expected, "{glob} {text}");
         }
     }
 }

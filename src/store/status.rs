@@ -6,7 +6,7 @@ use super::StoreResult;
 use crate::claim::{ClaimId, Entry};
 use crate::history::LogEntry;
 
-/// What a look finds.
+/// Who holds a key and who waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyStatus {
     /// The holders whose leases have not expired.
@@ -17,11 +17,11 @@ pub struct KeyStatus {
     pub queue: Vec<Entry>,
     /// Whether waiters race for the key, so that the queue is empty however many there are.
     pub is_unordered: bool,
-    /// The condemned claims among both.
+    /// The revoked claims among holders and waiters.
     pub condemned: Vec<ClaimId>,
-    /// The log's entry on who condemned the claim of the one who looks. No store sets it.
+    /// The log's entry on who revoked the caller's own claim. No store sets it.
     pub revocation: Option<Box<LogEntry>>,
-    /// The last grant number, or 0 if unknown.
+    /// The key's last token, or 0 if unknown.
     pub number: u64,
     /// Another program's lock on the key. Where programs can share a key, it may stand beside holders.
     pub foreign: Option<Foreign>,
@@ -60,7 +60,8 @@ impl KeyStatus {
         self.holders.is_empty() && self.foreign.is_none()
     }
 
-    /// Whether a holder is older than `most`. Another program's lock has no known age, so it counts only if it never expires.
+    /// Whether a holder is older than `most`. Another program's lock has no known age, so it counts only if it never
+    /// expires.
     pub fn is_held_longer_than(&self, most: Duration) -> bool {
         self.holders.iter().any(|held| Duration::from_millis(self.now_ms.saturating_sub(held.since_ms)) > most)
             || self.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none())

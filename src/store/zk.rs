@@ -1,8 +1,8 @@
 //! ZooKeeper. A claim is an ephemeral sequential node below its key's path, and the session is its lease.
 //!
 //! [`crate::claim::order`] says who holds. The token is the node's `czxid`, which keeps growing when an empty parent is
-//! removed and its sequence starts over. Claims with one ttl share a session, which their asks and renewals keep
-//! alive; the last drop ends it, so that a late request finds nothing to revive.
+//! removed and its sequence starts over. Claims with one ttl share a session, which their acquire requests and renewals
+//! keep alive; the last release ends it, so that a late request finds nothing to revive.
 
 mod client;
 mod doctor;
@@ -15,7 +15,7 @@ mod wait;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use self::client::ZkSession;
+use self::client::Session;
 use self::layout::{NodeData, Recipe};
 use self::ops::NOT_DETACHED;
 pub use self::url::ZkUrl;
@@ -32,9 +32,9 @@ use crate::timing;
 #[doc(hidden)]
 pub use crate::compat::in_zk::*;
 
-/// What a store remembers of a node that it has created, or has tried to.
+/// What this process remembers of a claim whose node it has created, or has tried to.
 #[derive(Default)]
-struct OwnNode {
+struct ClaimState {
     /// The session in which the node may exist, or 0.
     session: u64,
     /// Its path, once it was seen.
@@ -45,30 +45,30 @@ struct OwnNode {
     watching: Vec<String>,
     /// A holder is also woken then, if its lease counts from before its last request.
     renew_at: Option<BootInstant>,
-    /// When the lease of a condemned claim is over.
+    /// When the lease of a revoked claim is over.
     expires: Option<BootInstant>,
 }
 
-type OwnNodes = BTreeMap<(Key, ClaimId), OwnNode>;
+type Claims = BTreeMap<(Key, ClaimId), ClaimState>;
 
 /// An ensemble as a store.
 struct Zk {
-    session: ZkSession,
-    claims: OwnNodes,
-    /// The sessions of claims with another ttl: a run may adopt one key and ask for another.
-    others: Vec<(ZkSession, OwnNodes)>,
+    session: Session,
+    claims: Claims,
+    /// The sessions of claims with another ttl: a run may adopt one key and acquire another.
+    others: Vec<(Session, Claims)>,
     /// The layout of a client that was seen on a key and does not wait for rlock.
-    blind: Option<Recipe>,
+    other_layout: Option<Recipe>,
     has_warned: bool,
 }
 
 impl Zk {
-    fn new(site: &ZkUrl, options: &Options, cancel: &Cancel) -> Self {
+    fn new(url: &ZkUrl, options: &Options, cancel: &Cancel) -> Self {
         Self {
-            session: ZkSession::new(site, options, cancel),
+            session: Session::new(url, options, cancel),
             claims: BTreeMap::new(),
             others: Vec::new(),
-            blind: None,
+            other_layout: None,
             has_warned: false,
         }
     }
@@ -76,7 +76,7 @@ impl Zk {
 
 impl Store for Zk {
     fn name(&self) -> String {
-        self.session.site.to_string()
+        self.session.url.to_string()
     }
 
     fn can(&self) -> Capabilities {
@@ -94,20 +94,20 @@ impl Store for Zk {
         }
     }
 
-    fn refusal(&self, wanted: Requirement) -> Option<String> {
-        match wanted {
+    fn refusal(&self, requirement: Requirement) -> Option<String> {
+        match requirement {
             Requirement::Claim { detached: true, .. } => Some(NOT_DETACHED.into()),
             Requirement::Claim { replicas: 1.., .. } => {
                 Some("a majority has every grant anyway; omit --wait-replicas".into())
             }
-            _ => self.can().refusal(wanted),
+            _ => self.can().refusal(requirement),
         }
     }
 
     fn line(&self) -> ConnectionState {
         ConnectionState {
             round_trip: self.session.slowest_step(),
-            is_up: self.session.channel.is_some(),
+            is_up: self.session.connection.is_some(),
             // Sessions are timed by a monotonic clock, so a step of the server's wall clock is harmless.
             clock: None,
             now_ms: wall_ms(),
@@ -115,33 +115,33 @@ impl Store for Zk {
         }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
-        self.apply(key, op, by)
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+        self.apply(key, op, deadline)
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        self.listen(claims, until)
+        self.wait_for_wake_up(claims, until)
     }
 
-    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-        self.see(key, by)
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.key_status(key, deadline)
     }
 
     fn search(
         &mut self,
         pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
+        request_timeout: Duration,
+        on_event: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        self.walk(pattern, step, each)
+        self.find_keys(pattern, request_timeout, on_event)
     }
 
-    fn remove_foreign(&mut self, _: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
-        self.delete_foreign(shown, by)
+    fn remove_foreign(&mut self, _: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        self.delete_foreign(shown, deadline)
     }
 
-    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        self.examine_members(exam, step)
+    fn examine(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        self.diagnose(request, request_timeout)
     }
 
     fn rest(&self, position: usize, _: Option<Duration>) -> Duration {
@@ -152,14 +152,14 @@ impl Store for Zk {
         if self.has_warned {
             return None;
         }
-        let layout = self.blind?.name();
+        let layout = self.other_layout?.name();
         self.has_warned = true;
         Some(format!("another program uses this key and does not wait for rlock; add ?layout={layout} to the URL"))
     }
 }
 
 impl Drop for Zk {
-    /// A claim that was not dropped keeps its lease: its command may still be running.
+    /// A claim that was not released keeps its lease: its command may still be running.
     fn drop(&mut self) {
         if self.claims.is_empty() && !std::thread::panicking() {
             self.session.close();

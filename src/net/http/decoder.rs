@@ -118,12 +118,13 @@ impl Decoder {
         let headers = head.headers.iter().map(|one| (one.name.into(), String::from_utf8_lossy(one.value).into()));
         self.response.status = head.code.unwrap_or_default();
         self.response.headers = headers.collect();
-        let says = |name, word| self.response.header(name).is_some_and(|value| value.eq_ignore_ascii_case(word));
-        self.closes = head.version == Some(0) || says("connection", "close");
+        let has_value =
+            |name, expected| self.response.header(name).is_some_and(|value| value.eq_ignore_ascii_case(expected));
+        self.closes = head.version == Some(0) || has_value("connection", "close");
         let next = match (self.response.status, self.response.header("content-length")) {
             (100..200, _) => Framing::Head,
             (204 | 304, _) => Framing::Done,
-            _ if says("transfer-encoding", "chunked") => Framing::ChunkSize,
+            _ if has_value("transfer-encoding", "chunked") => Framing::ChunkSize,
             (_, Some(length)) => Framing::Body(length.parse().map_err(|_| malformed())?),
             (_, None) => Framing::BodyUntilClose,
         };

@@ -1,4 +1,4 @@
-//! Explains the TLS errors that no retry will mend.
+//! Explains the TLS errors that no retry will fix.
 
 use std::time::{Duration, SystemTime};
 use std::{fmt, io};

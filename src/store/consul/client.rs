@@ -55,8 +55,8 @@ struct TxnError {
 }
 
 /// The connection to one of the URL's agents.
-pub(super) struct Agent {
-    pub(super) site: ConsulUrl,
+pub(super) struct Client {
+    pub(super) url: ConsulUrl,
     pub(super) options: Options,
     pub(super) cancel: Cancel,
     pub(super) http: HttpClient,
@@ -70,11 +70,11 @@ fn target(path: &str, query: &str) -> String {
     format!("/v1/{}?{query}", utf8_percent_encode(path, ESCAPED))
 }
 
-impl Agent {
-    pub(super) fn new(site: ConsulUrl, options: &Options, cancel: &Cancel) -> Self {
-        let http = site.members.client(options, cancel);
+impl Client {
+    pub(super) fn new(url: ConsulUrl, options: &Options, cancel: &Cancel) -> Self {
+        let http = url.endpoints.client(options, cancel);
         Self {
-            site,
+            url,
             options: options.clone(),
             cancel: cancel.clone(),
             http,
@@ -85,39 +85,39 @@ impl Agent {
     }
 
     pub(super) fn explain(&self, error: &HttpError) -> StoreError {
-        self.site.members.explain(error, self.has_answered)
+        self.url.endpoints.explain(error, self.has_answered)
     }
 
-    /// Any response. After a refusal the token is read again, since it may have been rotated.
+    /// Any response. After a refusal the ACL token is read again, since it may have been rotated.
     pub(super) fn send(
         &mut self,
         method: &str,
         (path, query): (&str, &str),
         body: &str,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<HttpResponse> {
         if self.token.is_none() {
-            self.reload_token(by)?;
+            self.reload_token(deadline)?;
         }
         let path = &target(path, query);
         loop {
             let header = self.token.as_deref().map(|token| ("X-Consul-Token", token));
             let request = HttpRequest { method, path, headers: header.as_slice(), body: body.as_bytes() };
-            let response = self.http.call(&request, by).map_err(|error| self.explain(&error))?;
+            let response = self.http.call(&request, deadline).map_err(|error| self.explain(&error))?;
             if response.status != 403 {
                 return Ok(response);
             }
-            let has_changed = self.reload_token(by)?;
+            let has_changed = self.reload_token(deadline)?;
             if !has_changed {
                 return Ok(response);
             }
         }
     }
 
-    /// Returns whether the token has changed.
-    fn reload_token(&mut self, by: BootInstant) -> StoreResult<bool> {
-        let in_url = self.site.members.password.as_deref();
-        let token = policy::password(in_url, &self.options, &mut self.token_file, self.has_answered, by)?;
+    /// Returns whether the ACL token has changed.
+    fn reload_token(&mut self, deadline: BootInstant) -> StoreResult<bool> {
+        let in_url = self.url.endpoints.password.as_deref();
+        let token = policy::password(in_url, &self.options, &mut self.token_file, self.has_answered, deadline)?;
         let has_changed = token != self.token;
         self.token = token;
         Ok(has_changed)
@@ -138,19 +138,19 @@ impl Agent {
     }
 
     fn failure(&mut self, status: u16, text: &str) -> StoreError {
-        let name = &self.site;
-        let said = if text.is_empty() { format!("HTTP {status}") } else { shown(text.trim(), 200) };
-        let config = |fix: &str| Config(format!("{name} says: {said}; {fix}"));
+        let name = &self.url;
+        let detail = if text.is_empty() { format!("HTTP {status}") } else { shown(text.trim(), 200) };
+        let config = |fix: &str| Config(format!("{name} says: {detail}; {fix}"));
         match status {
             _ if matches!(status, 401 | 403) || text.contains("Permission denied") => {
                 let hint = if self.token.is_none() { self.options.login_hint.as_ref() } else { None };
                 Refused(format!(
-                    "{name} says: {said}; give --password-file with an ACL token that may write the key's key_prefix \
+                    "{name} says: {detail}; give --password-file with an ACL token that may write the key's key_prefix \
                      and the node's session{}",
                     hint.map(|hint| format!("; {hint}")).unwrap_or_default()
                 ))
             }
-            // Every version refuses unprintable characters, without a word.
+            // Every version refuses unprintable characters, without a message.
             _ if text.contains("invalid key name") || status == 400 && text.is_empty() => {
                 config("this Consul restricts names: use only letters, digits and -_./ in the key, as in job/backup")
             }
@@ -163,7 +163,7 @@ impl Agent {
             400 if text.contains("HTTPS") => config("write consuls:// for TLS"),
             _ if self.has_answered || matches!(status, 408 | 429 | 500..) || status == 200 && text.is_empty() => {
                 self.http.next_member();
-                Indeterminate(format!("{name} says: {said}"))
+                Indeterminate(format!("{name} says: {detail}"))
             }
             _ => Config(format!("{name} does not answer like Consul (HTTP {status}); check host and port")),
         }
@@ -173,29 +173,29 @@ impl Agent {
         &mut self,
         path: &str,
         query: &str,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<Option<T>> {
-        let response = self.send("GET", (path, query), "", by)?;
+        let response = self.send("GET", (path, query), "", deadline)?;
         self.parse(&response)
     }
 
-    fn put<T: DeserializeOwned>(&mut self, path: &str, body: &str, by: BootInstant) -> StoreResult<Option<T>> {
-        let response = self.send("PUT", (path, ""), body, by)?;
+    fn put<T: DeserializeOwned>(&mut self, path: &str, body: &str, deadline: BootInstant) -> StoreResult<Option<T>> {
+        let response = self.send("PUT", (path, ""), body, deadline)?;
         self.parse(&response)
     }
 
     /// The current state under `dir`. `extent` is that of an earlier state, if one is known.
-    pub(super) fn read(&mut self, dir: &str, extent: Option<String>, by: BootInstant) -> StoreResult<Subtree> {
+    pub(super) fn read(&mut self, dir: &str, extent: Option<String>, deadline: BootInstant) -> StoreResult<Subtree> {
         let prefix = extent.unwrap_or_else(|| format!("{dir}{LOCK}"));
-        let response = self.send("GET", (&format!("kv/{prefix}"), "recurse&consistent"), "", by)?;
+        let response = self.send("GET", (&format!("kv/{prefix}"), "recurse&consistent"), "", deadline)?;
         let tree = self.subtree(dir, prefix, &response)?;
-        if tree.is_complete() { Ok(tree) } else { self.read(dir, Some(tree.extent()), by) }
+        if tree.is_complete() { Ok(tree) } else { self.read(dir, Some(tree.extent()), deadline) }
     }
 
-    /// Fails if `tree` is empty only because the token may not read it: Consul filters a listing without saying so.
-    pub(super) fn confirm(&mut self, tree: &Subtree, by: BootInstant) -> StoreResult<()> {
+    /// Fails if `tree` is empty only because the ACL token may not read it: Consul filters a listing without saying so.
+    pub(super) fn confirm(&mut self, tree: &Subtree, deadline: BootInstant) -> StoreResult<()> {
         if tree.lock().is_none() {
-            self.get::<Value>(&format!("kv/{}", tree.lock_key()), "", by)?;
+            self.get::<Value>(&format!("kv/{}", tree.lock_key()), "", deadline)?;
         }
         Ok(())
     }
@@ -211,34 +211,40 @@ impl Agent {
         prefix: &str,
         index: u64,
         wait: Duration,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<Exchange> {
         let path = &target(&format!("kv/{prefix}"), &format!("recurse&index={index}&wait={}ms", ms(wait)));
         let header = self.token.as_deref().map(|token| ("X-Consul-Token", token));
         let request = HttpRequest { method: "GET", path, headers: header.as_slice(), body: &[] };
-        self.http.begin(&request, by).map_err(|error| self.explain(&error))
+        self.http.begin(&request, deadline).map_err(|error| self.explain(&error))
     }
 
     /// Runs `ops`, and reads `prefix` in the same transaction.
-    pub(super) fn commit(&mut self, dir: &str, prefix: String, ops: &[KvOp], by: BootInstant) -> StoreResult<Commit> {
+    pub(super) fn commit(
+        &mut self,
+        dir: &str,
+        prefix: String,
+        ops: &[KvOp],
+        deadline: BootInstant,
+    ) -> StoreResult<Commit> {
         // A transaction cannot read the root.
         let prefix = if prefix.is_empty() { LOCK.into() } else { prefix };
         let read = KvOp::new("get-tree", &prefix);
-        self.transact(ops, Some(&read), |pairs| Subtree::new(dir, prefix, pairs, None), by)
+        self.transact(ops, Some(&read), |pairs| Subtree::new(dir, prefix, pairs, None), deadline)
     }
 
     /// Runs `ops`, and reads nothing.
-    pub(super) fn write(&mut self, ops: &[KvOp], by: BootInstant) -> StoreResult<Commit<()>> {
-        self.transact(ops, None, drop, by)
+    pub(super) fn write(&mut self, ops: &[KvOp], deadline: BootInstant) -> StoreResult<Commit<()>> {
+        self.transact(ops, None, drop, deadline)
     }
 
     /// Those of `keys` on which a lock delay runs. No read shows that. An attempt to lock without a session always
     /// fails, and its error tells.
-    pub(super) fn delayed(&mut self, keys: &[String], by: BootInstant) -> StoreResult<Vec<String>> {
-        let attempts: Vec<_> = keys.iter().map(|key| KvOp::new("lock", key).by(NO_SESSION)).collect();
+    pub(super) fn delayed(&mut self, keys: &[String], deadline: BootInstant) -> StoreResult<Vec<String>> {
+        let attempts: Vec<_> = keys.iter().map(|key| KvOp::new("lock", key).with_session(NO_SESSION)).collect();
         let mut delayed = Vec::new();
         for batch in attempts.chunks(MOST_OPS) {
-            if let Commit::Delayed(keys) = self.write(batch, by)? {
+            if let Commit::Delayed(keys) = self.write(batch, deadline)? {
                 delayed.extend(keys);
             }
         }
@@ -250,11 +256,11 @@ impl Agent {
         ops: &[KvOp],
         read: Option<&KvOp>,
         take: impl FnOnce(Vec<KvPair>) -> T,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<Commit<T>> {
         let body: Value = ops.iter().chain(read).map(|op| json!({"KV": op})).collect();
         let TxnReply { results, errors } =
-            self.put("txn", &body.to_string(), by)?.ok_or_else(|| self.failure(404, ""))?;
+            self.put("txn", &body.to_string(), deadline)?.ok_or_else(|| self.failure(404, ""))?;
         let errors = errors.unwrap_or_default();
         let with = |part: &'static str| errors.iter().filter(move |error| error.what.contains(part));
         let delayed: Vec<_> =
@@ -279,32 +285,32 @@ impl Agent {
         ttl: Duration,
         delay: Duration,
         deletes: bool,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<String> {
         let mut session = json!({
             "Name": format!("rlock at '{}', pid {}", dir.trim_end_matches('/'), std::process::id()),
-            "TTL": format!("{}ms", ms(ttl.max(self.site.least_ttl))),
+            "TTL": format!("{}ms", ms(ttl.max(self.url.least_ttl))),
             "LockDelay": format!("{}ms", ms(delay)),
             "Behavior": if deletes { "delete" } else { "release" },
             // A failing health check would end the session before the holder's deadline.
             "Checks": [], "NodeChecks": [],
         });
-        if let Some(node) = &self.site.node {
+        if let Some(node) = &self.url.node {
             session["Node"] = node.as_str().into();
         }
-        let created: Value = self.put("session/create", &session.to_string(), by)?.unwrap_or_default();
+        let created: Value = self.put("session/create", &session.to_string(), deadline)?.unwrap_or_default();
         created["ID"].as_str().map(Into::into).ok_or_else(|| self.failure(200, ""))
     }
 
     /// Returns false if the session has ended.
-    pub(super) fn renew_session(&mut self, session: &str, by: BootInstant) -> StoreResult<bool> {
-        Ok(self.put::<[Value; 1]>(&format!("session/renew/{session}"), "", by)?.is_some())
+    pub(super) fn renew_session(&mut self, session: &str, deadline: BootInstant) -> StoreResult<bool> {
+        Ok(self.put::<[Value; 1]>(&format!("session/renew/{session}"), "", deadline)?.is_some())
     }
 
     /// Ends a session that locks nothing. A refusal is no error: an operator may lack the permission for another
     /// host's node, and with ACLs Consul 1.7 objects to a session that has ended already.
-    pub(super) fn destroy_session(&mut self, session: &str, by: BootInstant) -> StoreResult<()> {
-        let response = self.send("PUT", (&format!("session/destroy/{session}"), ""), "", by)?;
+    pub(super) fn destroy_session(&mut self, session: &str, deadline: BootInstant) -> StoreResult<()> {
+        let response = self.send("PUT", (&format!("session/destroy/{session}"), ""), "", deadline)?;
         if response.status == 403 || String::from_utf8_lossy(&response.body).contains("Unknown session") {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::Consul;
-use super::client::{Agent, TTLS_TO_EXPIRY};
+use super::client::{Client, TTLS_TO_EXPIRY};
 use super::url::{ConsulUrl, LONGEST_DELAY};
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -16,57 +16,64 @@ use crate::text::short;
 /// Every version of Consul takes this name.
 const SCRATCH: &str = "rlock-doctor";
 
-pub(super) fn examine(store: &mut Consul, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+pub(super) fn diagnose(
+    store: &mut Consul,
+    request: &DoctorRequest,
+    request_timeout: Duration,
+) -> StoreResult<DoctorReport> {
     // The permission that a key needs covers what is below it.
-    let scratch = exam.key.as_ref().map_or(SCRATCH.into(), |key| format!("{}/{SCRATCH}", key.as_str()));
-    let scratch = Key::parse(&scratch).unwrap_or_else(|_| exam.scratch.clone());
-    trial(store, &DoctorRequest { scratch, ..exam.clone() }, step)?;
-    let agent = &mut store.agent;
-    let mut checkup = DoctorReport { findings: servers(agent, step)?, ..DoctorReport::default() };
-    checkup.findings.push(lock_delay(&agent.site, exam.ttl));
-    for host in &agent.site.members.hosts {
-        let mut one = agent.site.clone();
-        one.members.hosts = vec![host.clone()];
-        let name = one.members.to_string();
-        let found = member(&mut Agent::new(one, &agent.options, &agent.cancel), &name, step);
-        checkup.add(name, found.as_ref().cloned());
+    let scratch = request.key.as_ref().map_or(SCRATCH.into(), |key| format!("{}/{SCRATCH}", key.as_str()));
+    let scratch = Key::parse(&scratch).unwrap_or_else(|_| request.scratch.clone());
+    trial(store, &DoctorRequest { scratch, ..request.clone() }, request_timeout)?;
+    let client = &mut store.client;
+    let mut report = DoctorReport { findings: servers(client, request_timeout)?, ..DoctorReport::default() };
+    report.findings.push(lock_delay(&client.url, request.ttl));
+    for host in &client.url.endpoints.hosts {
+        let mut one = client.url.clone();
+        one.endpoints.hosts = vec![host.clone()];
+        let name = one.endpoints.to_string();
+        let found = member(&mut Client::new(one, &client.options, &client.cancel), &name, request_timeout);
+        report.add(name, found.as_ref().cloned());
     }
-    Ok(checkup)
+    Ok(report)
 }
 
 /// The JSON of any response, or null: these need permissions that locks do not, and bad health comes with HTTP 429.
-fn optional(agent: &mut Agent, path: &str, step: Duration) -> StoreResult<Value> {
-    Ok(serde_json::from_slice(&agent.send("GET", (path, ""), "", BootInstant::now() + step)?.body).unwrap_or_default())
+fn optional(client: &mut Client, path: &str, request_timeout: Duration) -> StoreResult<Value> {
+    Ok(serde_json::from_slice(&client.send("GET", (path, ""), "", BootInstant::now() + request_timeout)?.body)
+        .unwrap_or_default())
 }
 
-fn member(agent: &mut Agent, name: &str, step: Duration) -> StoreResult<DoctorReport> {
-    let own = optional(agent, "agent/self", step)?;
-    let leader =
-        agent.get::<String>("status/leader", "", BootInstant::now() + step)?.filter(|leader| !leader.is_empty());
+fn member(client: &mut Client, name: &str, request_timeout: Duration) -> StoreResult<DoctorReport> {
+    let own = optional(client, "agent/self", request_timeout)?;
+    let leader = client
+        .get::<String>("status/leader", "", BootInstant::now() + request_timeout)?
+        .filter(|leader| !leader.is_empty());
     let leader = leader.ok_or_else(|| StoreError::Unavailable(format!("{name} knows no leader")))?;
     let fields = [("version", "Version"), ("node", "NodeName"), ("datacenter", "Datacenter"), ("server", "Server")];
     let facts = fields.into_iter().filter_map(|(fact, field)| Some((fact, own["Config"].get(field)?.clone())));
     let facts = facts.chain([("leader", leader.into())]).collect();
     let node =
-        ServerReport { name: name.into(), round_trip: agent.http.round_trip(), facts, ..ServerReport::default() };
-    let mut checkup = DoctorReport { nodes: vec![node], ..DoctorReport::default() };
+        ServerReport { name: name.into(), round_trip: client.http.round_trip(), facts, ..ServerReport::default() };
+    let mut report = DoctorReport { nodes: vec![node], ..DoctorReport::default() };
     if own["DebugConfig"]["DevMode"] == true {
         let why = "a restart forgets every lock while its command still runs, and tokens start over";
         let fix = "run it with -server and a -data-dir";
-        checkup.findings.push(Finding::problem("persistence", "the agent runs with -dev", why, fix).on(name));
+        report.findings.push(Finding::problem("persistence", "the agent runs with -dev", why, fix).on(name));
     }
-    Ok(checkup)
+    Ok(report)
 }
 
-fn servers(agent: &mut Agent, step: Duration) -> StoreResult<Vec<Finding>> {
+fn servers(client: &mut Client, request_timeout: Duration) -> StoreResult<Vec<Finding>> {
     let mut findings = Vec::new();
     let why = "without a majority of the servers, every running command is stopped";
-    let peers = agent.get::<Vec<String>>("status/peers", "", BootInstant::now() + step)?.unwrap_or_default().len();
+    let peers =
+        client.get::<Vec<String>>("status/peers", "", BootInstant::now() + request_timeout)?.unwrap_or_default().len();
     if peers < 3 {
         let what = format!("a cluster of {peers} survives the loss of no server");
         findings.push(Finding::note("quorum", what, why, "run three or five servers"));
     }
-    let health = optional(agent, "operator/autopilot/health", step)?;
+    let health = optional(client, "operator/autopilot/health", request_timeout)?;
     if health.is_null() {
         let fix = r#"examine with a token that has operator = "read""#;
         findings.push(Finding::note("health", "the health of the servers cannot be seen", why, fix));
@@ -78,9 +85,9 @@ fn servers(agent: &mut Agent, step: Duration) -> StoreResult<Vec<Finding>> {
     Ok(findings)
 }
 
-fn lock_delay(site: &ConsulUrl, ttl: Duration) -> Finding {
-    let delay = site.lock_delay(ttl);
-    if site.node.is_none() && delay < ttl {
+fn lock_delay(url: &ConsulUrl, ttl: Duration) -> Finding {
+    let delay = url.lock_delay(ttl);
+    if url.node.is_none() && delay < ttl {
         let what = format!("the lock delay of {} is shorter than the ttl of {}", short(delay), short(ttl));
         let why = "when an agent leaves the cluster its sessions end at once, so the key may pass while a command runs";
         let first = if ttl > LONGEST_DELAY { "give --ttl 60s or less" } else { "omit ?lock-delay=" };

@@ -1,10 +1,10 @@
-//! Looks and searches, and the holders of other programs.
+//! Reads a key's status, searches for keys, and removes other programs' locks.
 
 use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::client::{Agent, Commit, TTLS_TO_EXPIRY};
+use super::client::{Client, Commit, TTLS_TO_EXPIRY};
 use super::layout::{KvPair, LOCK, Subtree};
 use super::url::LONGEST_DELAY;
 use crate::clock::{BootInstant, wall_ms};
@@ -23,23 +23,28 @@ struct SessionInfo {
     lock_delay: u64,
 }
 
-pub(super) fn look(agent: &mut Agent, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-    let tree = agent.read(&agent.site.dir(key)?, None, by)?;
-    agent.confirm(&tree, by)?;
-    let mut look = KeyStatus { now_ms: wall_ms(), is_unordered: true, ..KeyStatus::default() };
-    look.number =
-        tree.tenures.iter().rfind(|tenure| tenure.claim.limit.is_exclusive()).map_or(0, |last| last.claim.number);
-    look.facts.push(("path".into(), tree.lock_key()));
-    look.facts.extend(tree.lock().map(|lock| ("flags".into(), format!("{:#x}", lock.flags))));
-    for tenure in tree.holders(look.now_ms) {
-        look.holders.push(tenure.claim.clone());
-        look.condemned.extend(tenure.condemned.then_some(tenure.claim.id));
-        look.facts
-            .push(("session".into(), format!("{}, lock delay {}", tenure.session, short_ms(tenure.lock_delay_ms))));
+pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+    let tree = client.read(&client.url.dir(key)?, None, deadline)?;
+    client.confirm(&tree, deadline)?;
+    let mut status = KeyStatus { now_ms: wall_ms(), is_unordered: true, ..KeyStatus::default() };
+    status.number = tree
+        .holder_records
+        .iter()
+        .rfind(|holder| holder.claim.limit.is_exclusive())
+        .map_or(0, |last| last.claim.number);
+    status.facts.push(("path".into(), tree.lock_key()));
+    status.facts.extend(tree.lock().map(|lock| ("flags".into(), format!("{:#x}", lock.flags))));
+    for holder in tree.holders(status.now_ms) {
+        status.holders.push(holder.claim.clone());
+        status.condemned.extend(holder.revoked.then_some(holder.claim.id));
+        status
+            .facts
+            .push(("session".into(), format!("{}, lock delay {}", holder.session, short_ms(holder.lock_delay_ms))));
     }
-    let strangers: Vec<_> = tree.sessions(look.now_ms).filter(|session| tree.tenure_of(session).is_none()).collect();
-    look.foreign = match (strangers.first(), tree.lock()) {
-        (_, Some(pair)) if tree.is_alien() => {
+    let foreign_sessions: Vec<_> =
+        tree.sessions(status.now_ms).filter(|session| tree.holder_of(session).is_none()).collect();
+    status.foreign = match (foreign_sessions.first(), tree.lock()) {
+        (_, Some(pair)) if tree.has_foreign_value() => {
             let what = format!("another program's value at {LOCK}");
             Some(Foreign {
                 kind: "value".into(),
@@ -50,20 +55,21 @@ pub(super) fn look(agent: &mut Agent, key: &Key, by: BootInstant) -> StoreResult
             })
         }
         (Some(session), _) => {
-            let found: Option<Option<Vec<SessionInfo>>> = agent.get(&format!("session/info/{session}"), "", by)?;
+            let found: Option<Option<Vec<SessionInfo>>> =
+                client.get(&format!("session/info/{session}"), "", deadline)?;
             let info = found.flatten().unwrap_or_default().pop();
             let delay = info.as_ref().map_or("unknown".into(), |info| short(Duration::from_nanos(info.lock_delay)));
-            look.facts.push(("session".into(), format!("{session}, lock delay {delay}")));
-            Some(stranger(&tree, session, info.as_ref(), strangers.len() - 1))
+            status.facts.push(("session".into(), format!("{session}, lock delay {delay}")));
+            Some(describe_foreign(&tree, session, info.as_ref(), foreign_sessions.len() - 1))
         }
-        _ if look.holders.is_empty() => lock_delay(agent, &tree, by)?,
+        _ if status.holders.is_empty() => lock_delay(client, &tree, deadline)?,
         _ => None,
     };
-    Ok(look)
+    Ok(status)
 }
 
-/// Describes another program's session, beside which `more` hold. `info` is missing if the token may not read it.
-fn stranger(tree: &Subtree, session: &str, info: Option<&SessionInfo>, more: usize) -> Foreign {
+/// Describes another program's session, beside which `more` hold. `info` is missing if the ACL token may not read it.
+fn describe_foreign(tree: &Subtree, session: &str, info: Option<&SessionInfo>, more: usize) -> Foreign {
     let who = info.map_or(format!("session {session}"), |SessionInfo { name, node, .. }| match name {
         // The rest of that name is the command line, which may hold a secret.
         _ if name.starts_with("Consul lock for ") => format!("`consul lock` on node {node}"),
@@ -86,14 +92,16 @@ fn snapshot(tree: &Subtree, session: &str) -> Vec<Vec<u8>> {
     vec![session.into(), index.to_be_bytes().into()]
 }
 
-/// The running lock delay, if the token may test for one.
-fn lock_delay(agent: &mut Agent, tree: &Subtree, by: BootInstant) -> StoreResult<Option<Foreign>> {
-    match agent.delayed(&tree.abandoned(), by) {
+/// The running lock delay, if the ACL token may test for one.
+fn lock_delay(client: &mut Client, tree: &Subtree, deadline: BootInstant) -> StoreResult<Option<Foreign>> {
+    match client.delayed(&tree.abandoned(), deadline) {
         Ok(keys) if !keys.is_empty() => Ok(Some(Foreign {
             kind: Foreign::DELAY.into(),
             what: "Consul's lock delay after a holder's session ended".into(),
             value: Vec::new(),
-            left: Some(tree.tenures.last().map_or(LONGEST_DELAY, |last| Duration::from_millis(last.lock_delay_ms))),
+            left: Some(
+                tree.holder_records.last().map_or(LONGEST_DELAY, |last| Duration::from_millis(last.lock_delay_ms)),
+            ),
             seen: Vec::new(),
         })),
         Ok(_) | Err(StoreError::Refused(_)) => Ok(None),
@@ -102,38 +110,43 @@ fn lock_delay(agent: &mut Agent, tree: &Subtree, by: BootInstant) -> StoreResult
 }
 
 /// Leaves the session alone, which may hold other locks.
-pub(super) fn remove_foreign(agent: &mut Agent, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
+pub(super) fn delete_foreign(
+    client: &mut Client,
+    key: &Key,
+    shown: &Foreign,
+    deadline: BootInstant,
+) -> StoreResult<bool> {
     loop {
-        let tree = agent.read(&agent.site.dir(key)?, None, by)?;
-        let alien = if tree.is_alien() { tree.lock().map(|lock| &lock.session) } else { None };
-        let found = tree.sessions(wall_ms()).chain(alien).find(|session| snapshot(&tree, session) == shown.seen);
+        let tree = client.read(&client.url.dir(key)?, None, deadline)?;
+        let foreign = if tree.has_foreign_value() { tree.lock().map(|lock| &lock.session) } else { None };
+        let found = tree.sessions(wall_ms()).chain(foreign).find(|session| snapshot(&tree, session) == shown.seen);
         let Some(session) = found else { return Ok(false) };
-        if let Commit::Done(_) = agent.commit(&tree.dir, tree.lock_key(), &tree.vacate(session), by)? {
+        if let Commit::Done(_) = client.commit(&tree.dir, tree.lock_key(), &tree.vacate(session), deadline)? {
             return Ok(true);
         }
     }
 }
 
-pub(super) fn search(
-    agent: &mut Agent,
+pub(super) fn find_keys(
+    client: &mut Client,
     pattern: Option<&str>,
-    step: Duration,
-    each: &mut dyn FnMut(SearchEvent) -> bool,
+    request_timeout: Duration,
+    on_event: &mut dyn FnMut(SearchEvent) -> bool,
 ) -> StoreResult<()> {
-    let prefix = agent.site.prefix.clone();
+    let prefix = client.url.prefix.clone();
     // Only the characters that every version of Consul takes in a name.
     let literal: String =
         glob::literal_prefix(pattern).chars().take_while(|c| c.is_ascii_alphanumeric() || "-_".contains(*c)).collect();
     let names: Vec<String> =
-        agent.get(&format!("kv/{prefix}{literal}"), "keys", BootInstant::now() + step)?.unwrap_or_default();
+        client.get(&format!("kv/{prefix}{literal}"), "keys", BootInstant::now() + request_timeout)?.unwrap_or_default();
     for (done, name) in (1..).zip(&names) {
         let dir = name.strip_prefix(&prefix).and_then(|name| name.strip_suffix(LOCK));
         let key = dir.and_then(|dir| if dir.is_empty() { Some(".") } else { dir.strip_suffix('/') });
         let key = key.filter(|key| glob::selects(pattern, key)).and_then(|key| Key::parse(key).ok());
-        let Some(key) = key.filter(|key| agent.site.dir(key).is_ok_and(|dir| dir + LOCK == *name)) else { continue };
-        let look = look(agent, &key, BootInstant::now() + step)?;
-        let goes_on = look.is_free() || each(SearchEvent::Key(Box::new(Listed { key, look })));
-        if !goes_on || !each(SearchEvent::Searched(done, Some(names.len() as u64))) {
+        let Some(key) = key.filter(|key| client.url.dir(key).is_ok_and(|dir| dir + LOCK == *name)) else { continue };
+        let status = key_status(client, &key, BootInstant::now() + request_timeout)?;
+        let goes_on = status.is_free() || on_event(SearchEvent::Key(Box::new(Listed { key, look: status })));
+        if !goes_on || !on_event(SearchEvent::Searched(done, Some(names.len() as u64))) {
             break;
         }
     }

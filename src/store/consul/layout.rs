@@ -2,7 +2,7 @@
 //!
 //! As with `consul lock`, `KEY/.lock` is either locked by the holder's session, or is a semaphore that lists the
 //! holders' sessions, each of which locks `KEY/SESSION` to show that it lives. rlock adds `KEY/.lock-CLAIM` for each
-//! holder, so that a renewal or a condemnation leaves `.lock` and its index, the token, alone.
+//! holder, so that a renewal or a revocation leaves `.lock` and its index, the token, alone.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub(super) const LOCK: &str = ".lock";
 /// The flags by which Consul's client library tells its two recipes from other data.
 const LOCK_FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
-/// The version of [`Tenure`].
+/// The version of [`HolderRecord`].
 pub(super) const LAYOUT: u32 = 1;
 /// The most operations in a transaction.
 pub(super) const MOST_OPS: usize = 64;
@@ -69,7 +69,7 @@ impl KvOp {
         Self { verb, key: key.into(), ..Self::default() }
     }
 
-    pub(super) fn by(self, session: &str) -> Self {
+    pub(super) fn with_session(self, session: &str) -> Self {
         Self { session: session.into(), ..self }
     }
 
@@ -85,18 +85,19 @@ impl KvOp {
 
 /// The value of `KEY/.lock-CLAIM`. Its times are by the clock of the host that wrote it: Consul reveals none.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Tenure {
+pub(super) struct HolderRecord {
     pub(super) rlock: u32,
-    /// A number of 0 stands for the index at which this key was created.
+    /// A token of 0 stands for the index at which this key was created.
     pub(super) claim: Entry,
     pub(super) session: String,
     pub(super) lock_delay_ms: u64,
-    pub(super) condemned: bool,
+    #[serde(rename = "condemned")]
+    pub(super) revoked: bool,
     /// No command runs under it any more, so any contender may remove it after `until_ms`.
     pub(super) finished: bool,
 }
 
-impl Tenure {
+impl HolderRecord {
     fn is_over(&self, now_ms: u64) -> bool {
         self.finished && self.claim.until_ms <= now_ms
     }
@@ -133,13 +134,14 @@ pub(super) struct Subtree {
     pub(super) permits: Option<u32>,
     /// The sessions that `.lock` names, dead or alive.
     listed: Vec<String>,
-    pub(super) tenures: Vec<Tenure>,
+    pub(super) holder_records: Vec<HolderRecord>,
 }
 
 impl Subtree {
     pub(super) fn new(dir: &str, read: String, pairs: Vec<KvPair>, index: Option<u64>) -> Self {
         let index = index.or(pairs.iter().map(|pair| pair.modify_index).max()).unwrap_or_default();
-        let mut tree = Self { dir: dir.into(), read, pairs, index, permits: None, listed: vec![], tenures: vec![] };
+        let mut tree =
+            Self { dir: dir.into(), read, pairs, index, permits: None, listed: vec![], holder_records: vec![] };
         let semaphore = tree.lock().filter(|lock| lock.flags == SEMAPHORE_FLAGS);
         if let Some(Semaphore { limit, holders }) =
             semaphore.and_then(|lock| serde_json::from_slice(&lock.bytes()).ok())
@@ -150,17 +152,17 @@ impl Subtree {
             tree.listed =
                 tree.lock().map(|lock| lock.session.clone()).into_iter().filter(|id| !id.is_empty()).collect();
         }
-        tree.tenures = tree.pairs.iter().filter_map(|pair| tree.parse_tenure(pair)).collect();
-        tree.tenures.sort_by_key(|tenure| tenure.claim.number);
+        tree.holder_records = tree.pairs.iter().filter_map(|pair| tree.parse_holder(pair)).collect();
+        tree.holder_records.sort_by_key(|holder| holder.claim.number);
         tree
     }
 
-    fn parse_tenure(&self, pair: &KvPair) -> Option<Tenure> {
-        let mut tenure: Tenure = serde_json::from_slice(&pair.bytes()).ok()?;
-        if tenure.claim.number == 0 {
-            tenure.claim.number = pair.create_index;
+    fn parse_holder(&self, pair: &KvPair) -> Option<HolderRecord> {
+        let mut holder: HolderRecord = serde_json::from_slice(&pair.bytes()).ok()?;
+        if holder.claim.number == 0 {
+            holder.claim.number = pair.create_index;
         }
-        (tenure.rlock == LAYOUT && pair.key == self.tenure_key(tenure.claim.id)).then_some(tenure)
+        (holder.rlock == LAYOUT && pair.key == self.holder_key(holder.claim.id)).then_some(holder)
     }
 
     /// The prefix to read. Only a semaphore needs all of `KEY/`, where applications may keep data of their own.
@@ -176,7 +178,7 @@ impl Subtree {
         self.dir.clone() + LOCK
     }
 
-    fn tenure_key(&self, id: ClaimId) -> String {
+    fn holder_key(&self, id: ClaimId) -> String {
         format!("{}{LOCK}-{id}", self.dir)
     }
 
@@ -198,7 +200,7 @@ impl Subtree {
     }
 
     /// Whether `.lock` is something other than a lock or a semaphore.
-    pub(super) fn is_alien(&self) -> bool {
+    pub(super) fn has_foreign_value(&self) -> bool {
         self.permits.is_none() && self.lock().is_some_and(|lock| lock.flags != LOCK_FLAGS)
     }
 
@@ -206,20 +208,20 @@ impl Subtree {
         self.pairs.iter().any(|pair| pair.session == session)
     }
 
-    pub(super) fn tenure_of(&self, session: &str) -> Option<&Tenure> {
-        self.tenures.iter().find(|tenure| tenure.session == session)
+    pub(super) fn holder_of(&self, session: &str) -> Option<&HolderRecord> {
+        self.holder_records.iter().find(|holder| holder.session == session)
     }
 
     /// The sessions that hold, of any program.
     pub(super) fn sessions(&self, now_ms: u64) -> impl Iterator<Item = &String> {
-        let is_over = move |session| self.tenure_of(session).is_some_and(|tenure| tenure.is_over(now_ms));
+        let is_over = move |session| self.holder_of(session).is_some_and(|holder| holder.is_over(now_ms));
         self.listed.iter().filter(move |session| self.is_alive(session) && !is_over(session))
     }
 
     /// rlock's holders, oldest first.
-    pub(super) fn holders(&self, now_ms: u64) -> impl Iterator<Item = &Tenure> {
+    pub(super) fn holders(&self, now_ms: u64) -> impl Iterator<Item = &HolderRecord> {
         let sessions: Vec<_> = self.sessions(now_ms).collect();
-        self.tenures.iter().filter(move |tenure| sessions.contains(&&tenure.session))
+        self.holder_records.iter().filter(move |holder| sessions.contains(&&holder.session))
     }
 
     /// The keys that dead sessions had locked, on which a lock delay may be running.
@@ -231,10 +233,10 @@ impl Subtree {
     }
 
     /// The exclusive claim whose session ended, if no program has taken `.lock` since: that end wrote both keys last.
-    pub(super) fn lapsed(&self) -> Option<ClaimId> {
+    pub(super) fn last_expired(&self) -> Option<ClaimId> {
         let ended = self.lock().filter(|lock| self.permits.is_none() && lock.session.is_empty())?.modify_index;
-        let mut ids = self.tenures.iter().map(|tenure| tenure.claim.id);
-        ids.find(|id| self.pair(&self.tenure_key(*id)).is_some_and(|own| own.modify_index == ended))
+        let mut ids = self.holder_records.iter().map(|holder| holder.claim.id);
+        ids.find(|id| self.pair(&self.holder_key(*id)).is_some_and(|own| own.modify_index == ended))
     }
 
     /// The listed sessions that have ended or left.
@@ -248,7 +250,7 @@ impl Subtree {
         let lingering = self.listed.iter().filter(|session| delayed.contains(&self.contender_key(session)));
         let others: Vec<_> = self.sessions(now_ms).chain(lingering).cloned().collect();
         match self.permits {
-            _ if self.is_alien() || delayed.contains(&self.lock_key()) => Admission::Full,
+            _ if self.has_foreign_value() || delayed.contains(&self.lock_key()) => Admission::Full,
             _ if others.is_empty() => Admission::Beside(others),
             _ if limit.is_exclusive() => Admission::Full,
             Some(permits) if permits != u32::from(limit) => Admission::OtherLimit(permits),
@@ -261,9 +263,9 @@ impl Subtree {
         self.lock().map_or_else(|| KvOp::new("check-not-exists", &self.lock_key()), KvPair::unchanged)
     }
 
-    /// Makes `tenure` a holder beside `others`, and clears away everybody else. It fails on a lock delay among the
+    /// Makes `holder` a holder beside `others`, and clears away everybody else. It fails on a lock delay among the
     /// first [`MOST_SWEPT`] abandoned keys; the caller must have tested the rest.
-    pub(super) fn admit(&self, tenure: &Tenure, others: &[String]) -> Vec<KvOp> {
+    pub(super) fn admit(&self, holder: &HolderRecord, others: &[String]) -> Vec<KvOp> {
         let mut ops = vec![self.guard()];
         // Consul enforces a lock delay only against locking the same key, which a semaphore would never do.
         let abandoned = self.abandoned();
@@ -272,24 +274,27 @@ impl Subtree {
             .take(MOST_SWEPT)
             .filter(|key| others.iter().all(|other| self.contender_key(other) != **key))
         {
-            ops.extend([KvOp::new("lock", key).by(&tenure.session), KvOp::new("delete", key)]);
+            ops.extend([KvOp::new("lock", key).with_session(&holder.session), KvOp::new("delete", key)]);
         }
-        let stale = self.tenures.iter().filter(|old| !others.contains(&old.session)).take(MOST_SWEPT);
-        ops.extend(stale.map(|old| KvOp::new("delete", &self.tenure_key(old.claim.id))));
-        ops.extend(self.occupy(tenure, others.iter()));
+        let stale = self.holder_records.iter().filter(|old| !others.contains(&old.session)).take(MOST_SWEPT);
+        ops.extend(stale.map(|old| KvOp::new("delete", &self.holder_key(old.claim.id))));
+        ops.extend(self.occupy(holder, others.iter()));
         ops
     }
 
-    fn occupy<'a>(&self, tenure: &'a Tenure, others: impl Iterator<Item = &'a String>) -> Vec<KvOp> {
-        let Tenure { claim, session, .. } = tenure;
+    fn occupy<'a>(&self, holder: &'a HolderRecord, others: impl Iterator<Item = &'a String>) -> Vec<KvOp> {
+        let HolderRecord { claim, session, .. } = holder;
         let lock = self.lock_key();
-        let own = self.tenure_key(claim.id);
+        let own = self.holder_key(claim.id);
         let mark = json!({"rlock": LAYOUT, "id": claim.id});
-        let mut ops = vec![KvOp::new("delete", &lock), KvOp::new("lock", &own).by(session).with(0, &json!(tenure))];
+        let mut ops =
+            vec![KvOp::new("delete", &lock), KvOp::new("lock", &own).with_session(session).with(0, &json!(holder))];
         if claim.limit.is_exclusive() {
-            ops.push(KvOp::new("lock", &lock).by(session).with(LOCK_FLAGS, &mark));
+            ops.push(KvOp::new("lock", &lock).with_session(session).with(LOCK_FLAGS, &mark));
         } else {
-            ops.push(KvOp::new("lock", &self.contender_key(session)).by(session).with(SEMAPHORE_FLAGS, &mark));
+            ops.push(
+                KvOp::new("lock", &self.contender_key(session)).with_session(session).with(SEMAPHORE_FLAGS, &mark),
+            );
             ops.push(self.semaphore(claim.limit.into(), others.chain([session])));
         }
         ops
@@ -303,7 +308,7 @@ impl Subtree {
     /// Removes a holder of any program. Its session then locks nothing, so its end starts no lock delay.
     pub(super) fn vacate(&self, session: &str) -> Vec<KvOp> {
         let mut ops = vec![self.guard(), KvOp::new("delete", &self.locked_key(session))];
-        if let Some(own) = self.tenure_of(session).and_then(|tenure| self.pair(&self.tenure_key(tenure.claim.id))) {
+        if let Some(own) = self.holder_of(session).and_then(|holder| self.pair(&self.holder_key(holder.claim.id))) {
             ops.extend([own.unchanged(), KvOp::new("delete", &own.key)]);
         }
         ops.extend(self.permits.map(|limit| match self.listed.len() {
@@ -314,33 +319,33 @@ impl Subtree {
     }
 
     /// Gives up a permit without touching `.lock`, which others keep changing. The next grant strikes it off that list.
-    pub(super) fn withdraw(&self, Tenure { claim, session, .. }: &Tenure) -> [KvOp; 3] {
+    pub(super) fn withdraw(&self, HolderRecord { claim, session, .. }: &HolderRecord) -> [KvOp; 3] {
         let locked = &self.contender_key(session);
         [
-            KvOp::new("check-session", locked).by(session),
+            KvOp::new("check-session", locked).with_session(session),
             KvOp::new("delete", locked),
-            KvOp::new("delete", &self.tenure_key(claim.id)),
+            KvOp::new("delete", &self.holder_key(claim.id)),
         ]
     }
 
     /// Deletes a semaphore that lists no live session. The caller must have ruled out a lock delay.
-    pub(super) fn dissolve(&self) -> Option<[KvOp; 2]> {
+    pub(super) fn delete_if_deserted(&self) -> Option<[KvOp; 2]> {
         let is_deserted = self.permits.is_some() && !self.listed.iter().any(|session| self.is_alive(session));
         is_deserted.then(|| [self.guard(), KvOp::new("delete", &self.lock_key())])
     }
 
-    /// Stores the changed `tenure` of a holder.
-    pub(super) fn update(&self, tenure: &Tenure) -> Vec<KvOp> {
-        let own = self.tenure_key(tenure.claim.id);
-        let holds = KvOp::new("check-session", &self.locked_key(&tenure.session)).by(&tenure.session);
+    /// Stores the changed `holder` of a holder.
+    pub(super) fn update(&self, holder: &HolderRecord) -> Vec<KvOp> {
+        let own = self.holder_key(holder.claim.id);
+        let holds = KvOp::new("check-session", &self.locked_key(&holder.session)).with_session(&holder.session);
         let guard = self.pair(&own).map(KvPair::unchanged);
-        guard.into_iter().chain([holds, KvOp::new("set", &own).with(0, &json!(tenure))]).collect()
+        guard.into_iter().chain([holds, KvOp::new("set", &own).with(0, &json!(holder))]).collect()
     }
 
-    /// Moves a holder from the session `old` to that of `tenure` in one step.
-    pub(super) fn transfer(&self, old: &str, tenure: &Tenure) -> Vec<KvOp> {
+    /// Moves a holder from the session `old` to that of `holder` in one step.
+    pub(super) fn transfer(&self, old: &str, holder: &HolderRecord) -> Vec<KvOp> {
         let mut ops = self.vacate(old);
-        ops.extend(self.occupy(tenure, self.listed.iter().filter(|other| *other != old)));
+        ops.extend(self.occupy(holder, self.listed.iter().filter(|other| *other != old)));
         ops
     }
 }

@@ -6,8 +6,8 @@ mod renew;
 
 use std::time::Duration;
 
-use super::client::{Agent, Commit};
-use super::layout::{KvOp, Subtree, Tenure};
+use super::client::{Client, Commit};
+use super::layout::{HolderRecord, KvOp, Subtree};
 use super::{ClaimState, Consul};
 use crate::claim::{AcquireResult, ClaimId, Op, OpResult};
 use crate::clock::{BootInstant, wall_ms};
@@ -15,92 +15,101 @@ use crate::key::Key;
 use crate::store::{StoreError, StoreResult};
 
 impl ClaimState {
-    pub(super) fn saw(&mut self, tree: &Subtree) {
+    pub(super) fn observe(&mut self, tree: &Subtree) {
         self.seen = Some((tree.extent(), tree.index));
         self.lock_index = tree.lock().map(|lock| lock.modify_index);
-        self.guess = tree.is_complete().then(|| tree.clone());
+        self.cached = tree.is_complete().then(|| tree.clone());
     }
 }
 
 impl Consul {
     /// `is_release`: the operation is that of `rlock release`, which a script may repeat.
-    pub(super) fn carry_out(&mut self, key: &Key, op: &Op, is_release: bool, by: BootInstant) -> StoreResult<OpResult> {
-        let dir = self.agent.site.dir(key)?;
+    pub(super) fn apply(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        is_release: bool,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        let dir = self.client.url.dir(key)?;
         let id = op.id();
-        let memory = self.claims.entry((key.clone(), id)).or_default();
-        let mut turn = ConsulOp { agent: &mut self.agent, memory, dir, id, is_release, began: BootInstant::now(), by };
-        let said = match op {
-            Op::Ask(ask) => turn.ask(ask).map(OpResult::Ask),
-            Op::Renew(renew) => turn.renew(renew.ttl_ms, renew.process).map(OpResult::Renew),
-            Op::Drop { .. } => turn.drop_claim().map(OpResult::Drop),
-            Op::Finish { left_ms, .. } => turn.finish(*left_ms).map(OpResult::Renew),
-            Op::Condemn { .. } => turn.condemn().map(OpResult::Condemn),
+        let state = self.claims.entry((key.clone(), id)).or_default();
+        let mut operation =
+            Operation { client: &mut self.client, state, dir, id, is_release, began: BootInstant::now(), deadline };
+        let result = match op {
+            Op::Ask(request) => operation.acquire(request).map(OpResult::Ask),
+            Op::Renew(request) => operation.renew(request.ttl_ms, request.process).map(OpResult::Renew),
+            Op::Drop { .. } => operation.release().map(OpResult::Drop),
+            Op::Finish { left_ms, .. } => operation.finish(*left_ms).map(OpResult::Renew),
+            Op::Condemn { .. } => operation.revoke().map(OpResult::Condemn),
         };
         let is_acquire = matches!(op, Op::Ask(_));
-        if is_acquire && matches!(said, Err(StoreError::Refused(_))) {
-            // No drop follows a refusal. If this fails too, the session expires.
-            let _ = turn.end_session();
+        if is_acquire && matches!(result, Err(StoreError::Refused(_))) {
+            // No release follows a refusal. If this fails too, the session expires.
+            let _ = operation.end_session();
         }
-        let is_unanswered = is_acquire && matches!(said, Err(StoreError::Indeterminate(_)));
-        self.unanswered = if is_unanswered { BootInstant::now().since(turn.began) } else { Duration::ZERO };
-        match said {
+        let is_unanswered = is_acquire && matches!(result, Err(StoreError::Indeterminate(_)));
+        self.unanswered = if is_unanswered { BootInstant::now().since(operation.began) } else { Duration::ZERO };
+        match result {
             // The blocking queries went to the agent that has just failed.
-            Err(StoreError::Indeterminate(_)) => self.claims.values_mut().for_each(|memory| memory.query = None),
+            Err(StoreError::Indeterminate(_)) => self.claims.values_mut().for_each(|state| state.query = None),
             Ok(OpResult::Drop(_) | OpResult::Ask(AcquireResult::Busy { .. })) => {
                 self.claims.remove(&(key.clone(), id));
             }
             _ => {}
         }
-        said
+        result
     }
 }
 
-/// One operation on one claim. Its loops end at `by`, since every round makes a request.
-struct ConsulOp<'a> {
-    agent: &'a mut Agent,
-    memory: &'a mut ClaimState,
+/// One operation on one claim. Its loops end at `deadline`, since every round makes a request.
+struct Operation<'a> {
+    client: &'a mut Client,
+    state: &'a mut ClaimState,
     dir: String,
     id: ClaimId,
     is_release: bool,
     began: BootInstant,
-    by: BootInstant,
+    deadline: BootInstant,
 }
 
-impl ConsulOp<'_> {
+impl Operation<'_> {
     fn read(&mut self) -> StoreResult<Subtree> {
-        let tree = self.agent.read(&self.dir, self.memory.seen.clone().map(|(extent, _)| extent), self.by)?;
-        self.memory.saw(&tree);
+        let tree = self.client.read(&self.dir, self.state.seen.clone().map(|(extent, _)| extent), self.deadline)?;
+        self.state.observe(&tree);
         Ok(tree)
     }
 
-    fn own(&self, tree: &Subtree) -> Option<Tenure> {
-        tree.holders(wall_ms()).find(|tenure| tenure.claim.id == self.id).cloned()
+    fn own(&self, tree: &Subtree) -> Option<HolderRecord> {
+        tree.holders(wall_ms()).find(|holder| holder.claim.id == self.id).cloned()
     }
 
     /// The current state and the claim's part of it, if it holds.
-    fn find(&mut self) -> StoreResult<Option<(Tenure, Subtree)>> {
+    fn find(&mut self) -> StoreResult<Option<(HolderRecord, Subtree)>> {
         let tree = self.read()?;
-        self.agent.confirm(&tree, self.by)?;
-        Ok(self.own(&tree).map(|tenure| (tenure, tree)))
+        self.client.confirm(&tree, self.deadline)?;
+        Ok(self.own(&tree).map(|holder| (holder, tree)))
     }
 
     /// Like [`Self::find`], but trusts the last known state once. The write that follows must check it.
-    fn recall(&mut self) -> StoreResult<Option<(Tenure, Subtree)>> {
-        let guess = self.memory.guess.take().and_then(|tree| Some((self.own(&tree)?, tree)));
-        let found = match guess.filter(|(tenure, _)| !tenure.condemned) {
+    fn find_cached(&mut self) -> StoreResult<Option<(HolderRecord, Subtree)>> {
+        let cached = self.state.cached.take().and_then(|tree| Some((self.own(&tree)?, tree)));
+        let found = match cached.filter(|(holder, _)| !holder.revoked) {
             None => self.find()?,
-            guess => guess,
+            cached => cached,
         };
-        self.memory.guess = None;
+        self.state.cached = None;
         Ok(found)
     }
 
     fn commit(&mut self, extent: String, ops: &[KvOp]) -> StoreResult<Commit> {
-        self.memory.guess = None;
-        let commit =
-            self.agent.commit(&self.dir, extent, ops, self.by).inspect_err(|_| self.memory.has_stray = true)?;
+        self.state.cached = None;
+        let commit = self
+            .client
+            .commit(&self.dir, extent, ops, self.deadline)
+            .inspect_err(|_| self.state.has_unanswered_request = true)?;
         if let Commit::Done(tree) = &commit {
-            self.memory.saw(tree);
+            self.state.observe(tree);
         }
         Ok(commit)
     }

@@ -23,7 +23,7 @@ const LEAST_TTL: Duration = Duration::from_secs(10);
 /// The agents of one Consul datacenter, and how to lock there.
 #[derive(Clone, Debug)]
 pub struct ConsulUrl {
-    pub(super) members: Endpoints,
+    pub(super) endpoints: Endpoints,
     /// What every key starts with: nothing, or a path that ends in a slash.
     pub(super) prefix: String,
     /// The node that sessions belong to, if not the agent's.
@@ -38,7 +38,7 @@ impl ConsulUrl {
         let mut node = None;
         let mut least_ttl = LEAST_TTL;
         let mut lock_delay = None;
-        let members = Endpoints::parse(rest, ("consul", if is_tls { 8501 } else { 8500 }), is_tls, |name, value| {
+        let endpoints = Endpoints::parse(rest, ("consul", if is_tls { 8501 } else { 8500 }), is_tls, |name, value| {
             match name {
                 "lock-delay" => lock_delay = Some(duration(name, value, Duration::ZERO..=LONGEST_DELAY)?),
                 "session-ttl-min" => least_ttl = duration(name, value, timing::LEAST_TTL..=timing::GREATEST_TTL)?,
@@ -50,23 +50,24 @@ impl ConsulUrl {
             }
             Ok(true)
         })?;
-        if members.user.is_some() {
+        if endpoints.user.is_some() {
             return Err("has a user, but Consul takes only an ACL token; put that into --password-file".into());
         }
-        let prefix = decode(&members.path).filter(|path| !path.contains(char::is_control)).as_deref().and_then(folder);
+        let prefix =
+            decode(&endpoints.path).filter(|path| !path.contains(char::is_control)).as_deref().and_then(folder);
         let prefix = prefix.ok_or("has a path that is no key prefix; write consul://host:8500/locks")?;
-        Ok(Self { members, prefix, node, least_ttl, lock_delay })
+        Ok(Self { endpoints, prefix, node, least_ttl, lock_delay })
     }
 
     /// Why a lease of `ttl` would be unsafe, unless the URL has chosen a lock delay and with it that risk.
-    pub(super) fn objection(&self, ttl: Duration) -> Option<String> {
+    pub(super) fn ttl_refusal(&self, ttl: Duration) -> Option<String> {
         let why = "leases over 1m are not supported, since the key passes 1m after the holder's agent leaves; give a \
                    shorter --ttl, or ?node= (see: man rlock-stores)";
         (ttl > LONGEST_DELAY && self.node.is_none() && self.lock_delay.is_none()).then(|| why.into())
     }
 
     /// The lock delay for a lease of `ttl`. Consul ends a session at once when its agent leaves the cluster. The holder
-    /// may be unable to hear of that, so the delay has to cover the rest of its lease.
+    /// may be unable to learn of that, so the delay has to cover the rest of its lease.
     pub(super) fn lock_delay(&self, ttl: Duration) -> Duration {
         self.lock_delay.unwrap_or(if self.node.is_some() { USUAL_DELAY } else { ttl.clamp(USUAL_DELAY, LONGEST_DELAY) })
     }
@@ -102,7 +103,7 @@ fn duration(name: &str, value: &str, range: RangeInclusive<Duration>) -> Result<
 
 impl fmt::Display for ConsulUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.members, self.members.path.trim_end_matches('/'))
+        write!(f, "{}{}", self.endpoints, self.endpoints.path.trim_end_matches('/'))
     }
 }
 
@@ -121,15 +122,15 @@ impl StoreUrl for ConsulUrl {
     }
 
     fn login(&self) -> Option<String> {
-        Some(self.members.to_string())
+        Some(self.endpoints.to_string())
     }
 
     fn has_password(&self) -> bool {
-        self.members.password.is_some()
+        self.endpoints.password.is_some()
     }
 
     fn tls(&self) -> Vec<TlsFiles> {
-        self.members.tls.iter().cloned().collect()
+        self.endpoints.tls.iter().cloned().collect()
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {

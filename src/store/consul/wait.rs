@@ -17,10 +17,11 @@ use crate::timing;
 const BLOCKING: Duration = Duration::from_secs(30);
 /// Consul adds up to a sixteenth. A query that is older than this has a dead connection.
 const OVERDUE: Duration = Duration::from_secs(35);
-/// Each query takes one of the 200 connections that an agent allows a host. Further claims hear at their renewals.
+/// Each query takes one of the 200 connections that an agent allows a host. Further claims learn of changes at their
+/// renewals.
 const MOST_QUERIES: usize = 16;
 /// A shorter wait takes no ticket, since a request that it cut short would cost the connection.
-const LINING_UP: Duration = Duration::from_millis(250);
+const SHORTEST_QUEUED_WAIT: Duration = Duration::from_millis(250);
 
 /// A read that Consul answers when something has changed.
 pub(super) struct BlockingQuery {
@@ -32,51 +33,50 @@ pub(super) struct BlockingQuery {
 }
 
 impl Consul {
-    pub(super) fn await_change(
+    pub(super) fn wait_for_wake_up(
         &mut self,
         claims: &[(&Key, ClaimId)],
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
         let mut watched: Vec<_> = claims.iter().map(|&(key, id)| (key.clone(), id)).collect();
-        watched.sort_by_key(|claim| (self.claims.get(claim).is_none_or(|memory| memory.awaits.is_none()), claim.1));
+        watched.sort_by_key(|claim| (self.claims.get(claim).is_none_or(|state| state.awaits.is_none()), claim.1));
         watched.truncate(MOST_QUERIES);
-        for (claim, memory) in &mut self.claims {
-            memory.query.take_if(|query| !watched.contains(claim) || BootInstant::now().since(query.began) > OVERDUE);
+        for (claim, state) in &mut self.claims {
+            state.query.take_if(|query| !watched.contains(claim) || BootInstant::now().since(query.began) > OVERDUE);
         }
-        let waiter =
-            watched.first().filter(|claim| self.claims.get(claim).is_some_and(|memory| memory.awaits.is_some()));
-        let settled = waiter.map_or(Ok(()), |claim| self.line_up(claim, until));
-        let round_trip = self.agent.http.round_trip();
+        let waiter = watched.first().filter(|claim| self.claims.get(claim).is_some_and(|state| state.awaits.is_some()));
+        let settled = waiter.map_or(Ok(()), |claim| self.join_queue(claim, until));
+        let round_trip = self.client.http.round_trip();
         let early =
-            waiter.and_then(|claim| self.claims.get(claim)?.lineup.early_ask(BootInstant::now(), until, round_trip));
-        let woken = settled.and_then(|()| self.listen(&watched, early.unwrap_or(until)));
+            waiter.and_then(|claim| self.claims.get(claim)?.queue.early_attempt(BootInstant::now(), until, round_trip));
+        let woken = settled.and_then(|()| self.next_wake_up(&watched, early.unwrap_or(until)));
         let Some(&(_, id)) = waiter else { return woken };
         match woken {
             Ok(None) if early.is_some() => Ok(Some(id)),
             // Without wake-ups, a waiter polls.
             Err(error) if error.is_transient() => {
-                self.listen(&[], until.min(BootInstant::now() + timing::REFRESH)).map(|_| Some(id))
+                self.next_wake_up(&[], until.min(BootInstant::now() + timing::REFRESH)).map(|_| Some(id))
             }
             woken => woken,
         }
     }
 
-    fn line_up(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<()> {
-        let dir = self.agent.site.dir(&claim.0)?;
-        let memory = self.claims.entry(claim.clone()).or_default();
-        let Some((session, _)) = &memory.session else { return Ok(()) };
-        if until.left() < LINING_UP {
+    fn join_queue(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<()> {
+        let dir = self.client.url.dir(&claim.0)?;
+        let state = self.claims.entry(claim.clone()).or_default();
+        let Some((session, _)) = &state.session else { return Ok(()) };
+        if until.left() < SHORTEST_QUEUED_WAIT {
             return Ok(());
         }
-        memory.lineup.settle(&mut self.agent, &dir, session, until.min(BootInstant::now() + timing::LONGEST_TRY))
+        state.queue.settle(&mut self.client, &dir, session, until.min(BootInstant::now() + timing::LONGEST_TRY))
     }
 
-    fn listen(&mut self, watched: &[(Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
+    fn next_wake_up(&mut self, watched: &[(Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         while BootInstant::now() < until {
             watched.iter().try_for_each(|claim| self.begin_query(claim, until))?;
             let queries = watched.iter().filter_map(|claim| self.claims.get(claim)?.query.as_ref());
             let exchanges: Vec<_> = queries.map(|query| &query.exchange).collect();
-            let ready = first_ready(&exchanges, &self.agent.cancel, until).map_err(|_| StoreError::Cancelled)?;
+            let ready = first_ready(&exchanges, &self.client.cancel, until).map_err(|_| StoreError::Cancelled)?;
             if let Some(claim) = ready.map(|at| &watched[at])
                 && self.is_woken(claim, until)?
             {
@@ -87,48 +87,48 @@ impl Consul {
     }
 
     fn begin_query(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<()> {
-        let memory = self.claims.entry(claim.clone()).or_default();
+        let state = self.claims.entry(claim.clone()).or_default();
         let began = BootInstant::now();
-        let ahead = if memory.awaits.is_some() { memory.lineup.ahead.as_ref() } else { None };
-        memory.query.take_if(|query| ahead.map_or(query.is_on_ticket, |(ticket, _)| *ticket != query.prefix));
-        if memory.query.is_none() {
+        let ahead = if state.awaits.is_some() { state.queue.ahead.as_ref() } else { None };
+        state.query.take_if(|query| ahead.map_or(query.is_on_ticket, |(ticket, _)| *ticket != query.prefix));
+        if state.query.is_none() {
             let (prefix, index) =
-                ahead.or(memory.seen.as_ref()).cloned().unwrap_or((self.agent.site.dir(&claim.0)? + LOCK, 0));
+                ahead.or(state.seen.as_ref()).cloned().unwrap_or((self.client.url.dir(&claim.0)? + LOCK, 0));
             // A connection that times out counts against the agent, so it gets a moment even at the end of a wait.
-            let by = until.clamp(began + timing::FIRST_PAUSE, began + timing::LONGEST_TRY);
-            let exchange = self.agent.begin_read(&prefix, index, BLOCKING, by)?;
-            memory.query = Some(BlockingQuery { exchange, prefix, is_on_ticket: ahead.is_some(), began });
+            let deadline = until.clamp(began + timing::FIRST_PAUSE, began + timing::LONGEST_TRY);
+            let exchange = self.client.begin_read(&prefix, index, BLOCKING, deadline)?;
+            state.query = Some(BlockingQuery { exchange, prefix, is_on_ticket: ahead.is_some(), began });
         }
         Ok(())
     }
 
-    /// Takes the answer to the claim's query. A holder is woken if it must stop. A waiter is woken if there is room,
+    /// Takes the response to the claim's query. A holder is woken if it must stop. A waiter is woken if there is room,
     /// if it has become the first, and if it has missed a hand-over, so that it finds its place again.
     fn is_woken(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<bool> {
-        let memory = self.claims.entry(claim.clone()).or_default();
-        let Some(mut query) = memory.query.take() else { return Ok(false) };
-        let Some(response) = query.exchange.response(until).map_err(|error| self.agent.explain(&error))? else {
-            memory.query = Some(query);
+        let state = self.claims.entry(claim.clone()).or_default();
+        let Some(mut query) = state.query.take() else { return Ok(false) };
+        let Some(response) = query.exchange.response(until).map_err(|error| self.client.explain(&error))? else {
+            state.query = Some(query);
             return Ok(false);
         };
-        // The next operation finds out whether an error lasts: the token may merely have been rotated.
-        let passing = |error: StoreError| StoreError::Unavailable(error.to_string());
+        // The next operation finds out whether an error lasts: the ACL token may merely have been rotated.
+        let transient = |error: StoreError| StoreError::Unavailable(error.to_string());
         if query.is_on_ticket {
-            let ahead: Vec<KvPair> = self.agent.parse(&response).map_err(passing)?.unwrap_or_default();
-            return Ok(memory.lineup.advance(ahead.first()));
+            let ahead: Vec<KvPair> = self.client.parse(&response).map_err(transient)?.unwrap_or_default();
+            return Ok(state.queue.advance(ahead.first()));
         }
-        let tree = self.agent.subtree(&self.agent.site.dir(&claim.0)?, query.prefix, &response);
-        let tree = tree.map_err(passing)?;
+        let tree = self.client.subtree(&self.client.url.dir(&claim.0)?, query.prefix, &response);
+        let tree = tree.map_err(transient)?;
         let now_ms = wall_ms();
-        let before = memory.lock_index;
-        memory.saw(&tree);
-        Ok(match memory.awaits {
+        let before = state.lock_index;
+        state.observe(&tree);
+        Ok(match state.awaits {
             Some(limit) if tree.admission(limit, now_ms, &[]) != Admission::Full => true,
             Some(_) => {
-                memory.lineup.is_settled &= memory.lock_index == before;
-                memory.lock_index != before
+                state.queue.is_settled &= state.lock_index == before;
+                state.lock_index != before
             }
-            None => !tree.holders(now_ms).any(|tenure| tenure.claim.id == claim.1 && !tenure.condemned),
+            None => !tree.holders(now_ms).any(|holder| holder.claim.id == claim.1 && !holder.revoked),
         })
     }
 }

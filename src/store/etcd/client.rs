@@ -19,7 +19,7 @@ use crate::text::shown;
 
 /// Makes a member without a leader refuse requests and end watches, rather than stay silent.
 const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
-/// How servers say that a token is missing or has expired. Their codes for that differ between versions.
+/// How servers say that an auth token is missing or has expired. Their codes for that differ between versions.
 const NO_TOKEN: [&str; 3] = ["invalid auth token", "user name is empty", "revision of auth store is old"];
 /// How much of a server's message is shown, in characters.
 const LONGEST_MESSAGE: usize = 200;
@@ -51,8 +51,8 @@ fn result_of(method: &str, HttpResponse { status, body, .. }: &HttpResponse) -> 
 }
 
 /// A client of one cluster.
-pub(super) struct Gateway {
-    pub(super) members: Endpoints,
+pub(super) struct Client {
+    pub(super) endpoints: Endpoints,
     pub(super) http: HttpClient,
     pub(super) cancel: Cancel,
     options: Options,
@@ -60,26 +60,26 @@ pub(super) struct Gateway {
     /// `v3`, or `v3beta` for etcd 3.3.
     version: &'static str,
     /// `None` if a login is due; empty if none is needed.
-    token: Option<String>,
+    auth_token: Option<String>,
     /// How long the last login took. Hashing the password makes it the slowest request by far.
     login_time: Option<Duration>,
     has_answered: bool,
 }
 
-impl Gateway {
-    pub(super) fn new(members: Endpoints, options: &Options, cancel: &Cancel) -> Self {
-        let http = members.client(options, cancel);
+impl Client {
+    pub(super) fn new(endpoints: Endpoints, options: &Options, cancel: &Cancel) -> Self {
+        let http = endpoints.client(options, cancel);
         let cancel = cancel.clone();
         let options = options.clone();
         let password_file = Rereader::new(&cancel);
         Self {
-            members,
+            endpoints,
             http,
             cancel,
             options,
             password_file,
             version: "v3",
-            token: None,
+            auth_token: None,
             login_time: None,
             has_answered: false,
         }
@@ -87,113 +87,120 @@ impl Gateway {
 
     /// A client of one member.
     pub(super) fn only(&self, host: (String, u16)) -> Self {
-        let mut members = self.members.clone();
-        members.hosts = vec![host];
-        Self::new(members, &self.options, &self.cancel)
+        let mut endpoints = self.endpoints.clone();
+        endpoints.hosts = vec![host];
+        Self::new(endpoints, &self.options, &self.cancel)
     }
 
     /// How long the next request should take.
     pub(super) fn round_trip(&self) -> Option<Duration> {
-        let login_time = if self.token.is_none() { self.login_time } else { None };
+        let login_time = if self.auth_token.is_none() { self.login_time } else { None };
         self.http.round_trip().max(login_time)
     }
 
     /// A linearizable read. Unlike a transaction of reads, it also works while the database is full.
-    pub(super) fn range(&mut self, range: &Value, by: BootInstant) -> StoreResult<RangeResponse> {
-        self.call("kv/range", range, by)
+    pub(super) fn range(&mut self, range: &Value, deadline: BootInstant) -> StoreResult<RangeResponse> {
+        self.call("kv/range", range, deadline)
     }
 
-    pub(super) fn txn(&mut self, txn: &Value, by: BootInstant) -> StoreResult<TxnResponse> {
-        self.call("kv/txn", txn, by)
+    pub(super) fn txn(&mut self, txn: &Value, deadline: BootInstant) -> StoreResult<TxnResponse> {
+        self.call("kv/txn", txn, deadline)
     }
 
     /// Creates a lease of at least `ttl_ms`. The server chooses its id if `id` is 0, or taken by an earlier try.
-    pub(super) fn grant(&mut self, id: i64, ttl_ms: u64, by: BootInstant) -> StoreResult<LeaseResponse> {
+    pub(super) fn grant_lease(&mut self, id: i64, ttl_ms: u64, deadline: BootInstant) -> StoreResult<LeaseResponse> {
         let request = json!({"ID": id.to_string(), "TTL": ttl_ms.div_ceil(1000).to_string()});
-        match self.send("lease/grant", &request, by)? {
-            Err(rejection) if id != 0 && rejection.message.contains("already exists") => self.grant(0, ttl_ms, by),
-            result => self.conclude(result),
+        match self.send("lease/grant", &request, deadline)? {
+            Err(rejection) if id != 0 && rejection.message.contains("already exists") => {
+                self.grant_lease(0, ttl_ms, deadline)
+            }
+            result => self.decode(result),
         }
     }
 
-    /// Restarts a lease. Returns false if it has ended, or the member takes a deposed leader's word for that.
-    pub(super) fn keep_alive(&mut self, id: i64, by: BootInstant) -> StoreResult<bool> {
-        Ok(self.call::<LeaseResponse>("lease/keepalive", &json!({"ID": id.to_string()}), by)?.ttl > 0)
+    /// Restarts a lease. Returns false if it has ended, or the member has that from a deposed leader.
+    pub(super) fn keep_alive(&mut self, id: i64, deadline: BootInstant) -> StoreResult<bool> {
+        Ok(self.call::<LeaseResponse>("lease/keepalive", &json!({"ID": id.to_string()}), deadline)?.ttl > 0)
     }
 
-    /// The milliseconds that a lease has left. etcd says only the second; within it, the value nearest to where a
-    /// renewal is due neither overstates a punctual holder's lease nor makes it look late.
-    pub(super) fn time_to_live(&mut self, id: i64, by: BootInstant) -> StoreResult<u64> {
-        let lease: LeaseResponse = self.call("kv/lease/timetolive", &json!({"ID": id.to_string()}), by)?;
+    /// The milliseconds that a lease has left. etcd reports whole seconds only; within that second, the value nearest
+    /// to where a renewal is due neither overstates a punctual holder's lease nor makes it look late.
+    pub(super) fn time_to_live(&mut self, id: i64, deadline: BootInstant) -> StoreResult<u64> {
+        let lease: LeaseResponse = self.call("kv/lease/timetolive", &json!({"ID": id.to_string()}), deadline)?;
         let due_ms = lease_ms(lease.granted_ttl) / 3 * 2;
         Ok(due_ms.clamp(lease_ms(lease.ttl), lease_ms(lease.ttl.saturating_add(1))))
     }
 
     /// Ends a lease, if it exists, and deletes its keys.
-    pub(super) fn revoke(&mut self, id: i64, by: BootInstant) -> StoreResult<()> {
-        match self.send("kv/lease/revoke", &json!({"ID": id.to_string()}), by)? {
+    pub(super) fn revoke_lease(&mut self, id: i64, deadline: BootInstant) -> StoreResult<()> {
+        match self.send("kv/lease/revoke", &json!({"ID": id.to_string()}), deadline)? {
             Err(rejection) if !rejection.message.contains("lease not found") => Err(self.rejected(&rejection)),
             _ => Ok(()),
         }
     }
 
-    /// Starts a watch, with the token of the last request.
-    pub(super) fn watch(&mut self, watch: &Value, by: BootInstant) -> StoreResult<Exchange> {
-        self.post(HttpClient::begin, "watch", &json!({"create_request": watch}), by)
+    /// Starts a watch, with the auth token of the last request.
+    pub(super) fn watch(&mut self, watch: &Value, deadline: BootInstant) -> StoreResult<Exchange> {
+        self.post(HttpClient::begin, "watch", &json!({"create_request": watch}), deadline)
     }
 
     pub(super) fn call<T: DeserializeOwned>(
         &mut self,
         method: &str,
         request: &Value,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<T> {
-        let result = self.send(method, request, by)?;
-        self.conclude(result)
+        let result = self.send(method, request, deadline)?;
+        self.decode(result)
     }
 
     pub(super) fn explain(&self, error: &HttpError) -> StoreError {
-        self.members.explain(error, self.has_answered)
+        self.endpoints.explain(error, self.has_answered)
     }
 
-    fn conclude<T: DeserializeOwned>(&mut self, result: Result<Value, Rejection>) -> StoreResult<T> {
+    fn decode<T: DeserializeOwned>(&mut self, result: Result<Value, Rejection>) -> StoreResult<T> {
         let result = result.map_err(|rejection| self.rejected(&rejection))?;
-        T::deserialize(result).map_err(|_| Indeterminate(format!("{} sent a malformed reply", self.members)))
+        T::deserialize(result).map_err(|_| Indeterminate(format!("{} sent a malformed reply", self.endpoints)))
     }
 
-    /// Logs in first if that is due, and once more if the token has expired.
-    fn send(&mut self, method: &str, request: &Value, by: BootInstant) -> StoreResult<Result<Value, Rejection>> {
-        if self.token.is_some() {
-            match self.exchange(method, request, by)? {
-                Err(rejection) if rejection.wants_login() => self.token = None,
+    /// Logs in first if that is due, and once more if the auth token has expired.
+    fn send(&mut self, method: &str, request: &Value, deadline: BootInstant) -> StoreResult<Result<Value, Rejection>> {
+        if self.auth_token.is_some() {
+            match self.exchange(method, request, deadline)? {
+                Err(rejection) if rejection.wants_login() => self.auth_token = None,
                 result => return Ok(result),
             }
         }
-        self.token = Some(self.log_in(by)?);
-        self.exchange(method, request, by)
+        self.auth_token = Some(self.log_in(deadline)?);
+        self.exchange(method, request, deadline)
     }
 
-    fn log_in(&mut self, by: BootInstant) -> StoreResult<String> {
-        let in_url = self.members.password.as_deref();
-        let password = policy::password(in_url, &self.options, &mut self.password_file, self.has_answered, by)?;
+    fn log_in(&mut self, deadline: BootInstant) -> StoreResult<String> {
+        let in_url = self.endpoints.password.as_deref();
+        let password = policy::password(in_url, &self.options, &mut self.password_file, self.has_answered, deadline)?;
         // Whether it works without a login is for the server to say.
-        let Some((user, password)) = self.members.user.clone().zip(password) else { return Ok(String::new()) };
-        let result = self.exchange("auth/authenticate", &json!({"name": user, "password": password}), by)?;
+        let Some((user, password)) = self.endpoints.user.clone().zip(password) else { return Ok(String::new()) };
+        let result = self.exchange("auth/authenticate", &json!({"name": user, "password": password}), deadline)?;
         self.login_time = self.http.round_trip();
         match result {
             Ok(result) => Ok(result["token"].as_str().unwrap_or_default().into()),
             Err(rejection) if rejection.message.contains("authentication is not enabled") => Ok(String::new()),
-            // Only a known message is worded; an unknown one could be a proxy's echo of the password.
+            // Only a known message is shown; an unknown one could be a proxy's echo of the password.
             Err(rejection) => Err(self.classify(&rejection, &format!("HTTP {} to the login", rejection.status))),
         }
     }
 
-    fn exchange(&mut self, method: &str, request: &Value, by: BootInstant) -> StoreResult<Result<Value, Rejection>> {
-        let mut result = result_of(method, &self.post(HttpClient::call, method, request, by)?);
+    fn exchange(
+        &mut self,
+        method: &str,
+        request: &Value,
+        deadline: BootInstant,
+    ) -> StoreResult<Result<Value, Rejection>> {
+        let mut result = result_of(method, &self.post(HttpClient::call, method, request, deadline)?);
         if result.as_ref().is_err_and(|rejection| rejection.status == 404 && !rejection.message.contains("etcdserver"))
         {
             self.version = if self.version == "v3" { "v3beta" } else { "v3" };
-            result = result_of(method, &self.post(HttpClient::call, method, request, by)?);
+            result = result_of(method, &self.post(HttpClient::call, method, request, deadline)?);
         }
         self.has_answered |= result.is_ok();
         Ok(result)
@@ -204,58 +211,60 @@ impl Gateway {
         send: fn(&mut HttpClient, &HttpRequest<'_>, BootInstant) -> Result<T, HttpError>,
         method: &str,
         request: &Value,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<T> {
         if self.cancel.is_fired() {
             return Err(Cancelled);
         }
-        let token = self.token.as_deref().filter(|token| !token.is_empty()).map(|token| ("Authorization", token));
+        let token = self.auth_token.as_deref().filter(|token| !token.is_empty()).map(|token| ("Authorization", token));
         let headers: Vec<_> = [REQUIRE_LEADER].into_iter().chain(token).collect();
         let path = format!("/{}/{method}", self.version);
         let body = request.to_string();
         let request = HttpRequest { method: "POST", path: &path, headers: &headers, body: body.as_bytes() };
-        send(&mut self.http, &request, by).map_err(|error| self.explain(&error))
+        send(&mut self.http, &request, deadline).map_err(|error| self.explain(&error))
     }
 
     fn rejected(&mut self, rejection: &Rejection) -> StoreError {
-        let said = format!("HTTP {} {}", rejection.status, shown(&rejection.message, LONGEST_MESSAGE));
-        self.classify(rejection, said.trim_end())
+        let detail = format!("HTTP {} {}", rejection.status, shown(&rejection.message, LONGEST_MESSAGE));
+        self.classify(rejection, detail.trim_end())
     }
 
-    /// Moves on to the next member if that may do better. `said` is what may be shown of the reply.
-    fn classify(&mut self, rejection: &Rejection, said: &str) -> StoreError {
-        let name = &self.members;
-        let says = |phrase| rejection.message.contains(phrase);
+    /// Moves on to the next member if that may do better. `detail` is what may be shown of the reply.
+    fn classify(&mut self, rejection: &Rejection, detail: &str) -> StoreError {
+        let name = &self.endpoints;
+        let mentions = |phrase| rejection.message.contains(phrase);
         let user = shown(name.user.as_deref().unwrap_or_default(), LONGEST_MESSAGE);
         match rejection.status {
-            _ if says("CommonName of client") => Refused(format!(
+            _ if mentions("CommonName of client") => Refused(format!(
                 "{name} has logins enabled, so its JSON gateway refuses a client certificate with a common name (CN); \
                  use one without, and log in as etcds://user@host with a --password-file"
             )),
-            _ if says("authentication failed") => {
+            _ if mentions("authentication failed") => {
                 Refused(format!("{name} refuses the login of user {user}; check the user and the password file"))
             }
-            _ if rejection.wants_login() && self.token.as_deref() == Some("") => {
+            _ if rejection.wants_login() && self.auth_token.as_deref() == Some("") => {
                 let hint = self.options.login_hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
                 Refused(format!("{name} wants a login; give a --password-file, and a user as etcd://user@host{hint}"))
             }
-            _ if says("permission denied") => Refused(format!(
+            _ if mentions("permission denied") => Refused(format!(
                 "{name} denies permission to user {user}; grant it with: etcdctl role grant-permission ROLE --prefix \
                  readwrite KEY (list needs a pattern that begins with such a prefix)"
             )),
-            _ if says("database space exceeded") => Unavailable(format!("{name} is full (NOSPACE); {MAKE_SPACE}")),
-            _ if says("to an HTTPS server") => Config(format!("{name} wants TLS; write etcds://")),
-            200..=407 if !self.has_answered && !rejection.message.is_empty() && !says("etcdserver") => Config(format!(
-                "{name} is not the JSON gateway of etcd 3.3 or newer ({said}); check the port, and that the server has \
+            _ if mentions("database space exceeded") => Unavailable(format!("{name} is full (NOSPACE); {MAKE_SPACE}")),
+            _ if mentions("to an HTTPS server") => Config(format!("{name} wants TLS; write etcds://")),
+            200..=407 if !self.has_answered && !rejection.message.is_empty() && !mentions("etcdserver") => {
+                Config(format!(
+                    "{name} is not the JSON gateway of etcd 3.3 or newer ({detail}); check the port, and that the server has \
                  enable-grpc-gateway: true"
-            )),
+                ))
+            }
             status => {
-                // Some versions answer an expired token with nothing at all.
+                // Some versions answer an expired auth token with nothing at all.
                 if status == 200 && rejection.message.is_empty() {
-                    self.token = None;
+                    self.auth_token = None;
                 }
                 self.http.next_member();
-                Indeterminate(format!("{name} is temporarily unavailable: {said}"))
+                Indeterminate(format!("{name} is temporarily unavailable: {detail}"))
             }
         }
     }

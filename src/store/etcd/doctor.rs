@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::Etcd;
 use super::client::api::{ResponseHeader, as_number};
-use super::client::{Gateway, MAKE_SPACE};
+use super::client::{Client, MAKE_SPACE};
 use super::url::SCHEME_AND_PORT;
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -25,12 +25,13 @@ fn advertised(member: &Value) -> Option<(String, u16)> {
     parse_host(member["clientURLs"][0].as_str()?.split_once("://")?.1, scheme, port).ok()
 }
 
-/// Asks one member. It refuses to answer if it has no leader.
-fn question(member: &mut Gateway, step: Duration) -> StoreResult<(ResponseHeader, ServerReport)> {
-    let list: Value = member.call("cluster/member/list", &json!({}), BootInstant::now() + step)?;
+/// Queries one member. It refuses to answer if it has no leader.
+fn query_member(member: &mut Client, request_timeout: Duration) -> StoreResult<(ResponseHeader, ServerReport)> {
+    let list: Value = member.call("cluster/member/list", &json!({}), BootInstant::now() + request_timeout)?;
     let header = ResponseHeader::deserialize(&list["header"]).unwrap_or_default();
     // Newer versions show the status to root alone.
-    let status: Value = member.call("maintenance/status", &json!({}), BootInstant::now() + step).unwrap_or_default();
+    let status: Value =
+        member.call("maintenance/status", &json!({}), BootInstant::now() + request_timeout).unwrap_or_default();
     let role = as_number(&status["leader"]).map(|id: u64| if id == header.member_id { "leader" } else { "follower" });
     let mut facts = vec![
         ("version", status["version"].clone()),
@@ -42,7 +43,7 @@ fn question(member: &mut Gateway, step: Duration) -> StoreResult<(ResponseHeader
     Ok((
         header,
         ServerReport {
-            name: member.members.to_string(),
+            name: member.endpoints.to_string(),
             round_trip: member.round_trip(),
             facts,
             ..ServerReport::default()
@@ -51,78 +52,80 @@ fn question(member: &mut Gateway, step: Duration) -> StoreResult<(ResponseHeader
 }
 
 impl Etcd {
-    pub(super) fn check_up(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        let list: Value = self.gateway.call("cluster/member/list", &json!({}), BootInstant::now() + step)?;
+    pub(super) fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        let list: Value = self.client.call("cluster/member/list", &json!({}), BootInstant::now() + request_timeout)?;
         let voters: Vec<_> = items(&list["members"]).filter(|member| member["isLearner"] != true).collect();
-        let mut checkup = self.check_members(&voters, step);
-        let alarms: Value = match self.gateway.call("maintenance/alarm", &json!({}), BootInstant::now() + step) {
-            Err(StoreError::Refused(_)) => Value::Null,
-            alarms => alarms?,
-        };
+        let mut report = self.check_members(&voters, request_timeout);
+        let alarms: Value =
+            match self.client.call("maintenance/alarm", &json!({}), BootInstant::now() + request_timeout) {
+                Err(StoreError::Refused(_)) => Value::Null,
+                alarms => alarms?,
+            };
         if let Some(alarm) = alarms["alarms"][0]["alarm"].as_str() {
             let fix = if alarm == "NOSPACE" { MAKE_SPACE } else { "replace the member that etcdctl alarm list names" };
             let what = format!("the alarm {alarm} is raised");
-            checkup.findings.push(Finding::problem("alarm", what, "no lock can be taken until it is disarmed", fix));
-            return Ok(checkup);
+            report.findings.push(Finding::problem("alarm", what, "no lock can be taken until it is disarmed", fix));
+            return Ok(report);
         }
-        checkup.findings.extend(self.check_lock(exam, step)?);
-        Ok(checkup)
+        report.findings.extend(self.check_lock(request, request_timeout)?);
+        Ok(report)
     }
 
-    /// Asks the URL's hosts, and then the members that were not among them.
-    fn check_members(&self, voters: &[&Value], step: Duration) -> DoctorReport {
-        let mut checkup = DoctorReport::default();
-        let mut heard = Vec::<ResponseHeader>::new();
-        let hosts = &self.gateway.members.hosts;
+    /// Queries the URL's hosts, and then the members that were not among them.
+    fn check_members(&self, voters: &[&Value], request_timeout: Duration) -> DoctorReport {
+        let mut report = DoctorReport::default();
+        let mut responded = Vec::<ResponseHeader>::new();
+        let hosts = &self.client.endpoints.hosts;
         let others =
             voters.iter().filter_map(|member| Some((advertised(member)?, Some(as_number::<u64>(&member["ID"])?))));
         for (host, id) in hosts.iter().map(|host| (host.clone(), None)).chain(others) {
-            if id.is_some_and(|id| hosts.contains(&host) || heard.iter().any(|header| header.member_id == id)) {
+            if id.is_some_and(|id| hosts.contains(&host) || responded.iter().any(|header| header.member_id == id)) {
                 continue;
             }
-            let mut member = self.gateway.only(host);
-            match question(&mut member, step) {
+            let mut member = self.client.only(host);
+            match query_member(&mut member, request_timeout) {
                 Ok((header, node)) => {
                     let why = "rlock fails over only to the URL's hosts";
                     let fix = "add it, unless the URL is a load balancer's";
                     if id.is_some() {
-                        checkup
+                        report
                             .findings
                             .push(Finding::note("members", "a member is not in the URL", why, fix).on(&node.name));
                     }
-                    heard.push(header);
-                    checkup.nodes.push(node);
+                    responded.push(header);
+                    report.nodes.push(node);
                 }
-                Err(error) => checkup.add(member.members.to_string(), Err(&error)),
+                Err(error) => report.add(member.endpoints.to_string(), Err(&error)),
             }
         }
-        if heard.iter().any(|header| header.cluster_id != heard[0].cluster_id) {
+        if responded.iter().any(|header| header.cluster_id != responded[0].cluster_id) {
             let what = "the URL names members of different clusters";
             let why = "each grants the same key to another holder";
-            checkup.findings.push(Finding::problem("members", what, why, "name the members of one cluster"));
+            report.findings.push(Finding::problem("members", what, why, "name the members of one cluster"));
         }
-        heard.sort_by_key(|header| header.member_id);
-        heard.dedup_by_key(|header| header.member_id);
-        if heard.len() <= voters.len() / 2 + 1 {
-            let what = format!("the quorum has no member to spare: {} of {} answer", heard.len(), voters.len());
+        responded.sort_by_key(|header| header.member_id);
+        responded.dedup_by_key(|header| header.member_id);
+        if responded.len() <= voters.len() / 2 + 1 {
+            let what = format!("the quorum has no member to spare: {} of {} answer", responded.len(), voters.len());
             let why = "if one fails, every command is stopped at the end of its lease";
-            checkup.findings.push(Finding::note("quorum", what, why, "keep three or five members running"));
+            report.findings.push(Finding::note("quorum", what, why, "keep three or five members running"));
         }
-        checkup
+        report
     }
 
     /// Takes and releases a scratch key, which begins with the user's so that the same permissions apply.
-    fn check_lock(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<Option<Finding>> {
-        let beside = exam.key.as_ref().and_then(|key| Key::parse(&format!("{}:{}", key.as_str(), exam.scratch)).ok());
-        let exam = DoctorRequest { scratch: beside.unwrap_or_else(|| exam.scratch.clone()), ..exam.clone() };
-        match trial(self, &exam, step) {
-            Err(StoreError::Refused(refusal)) if self.gateway.members.user.is_some() => {
-                let what = format!("`{}` cannot be locked (name a key of your jobs with --key)", exam.scratch);
+    fn check_lock(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<Option<Finding>> {
+        let beside =
+            request.key.as_ref().and_then(|key| Key::parse(&format!("{}:{}", key.as_str(), request.scratch)).ok());
+        let request = DoctorRequest { scratch: beside.unwrap_or_else(|| request.scratch.clone()), ..request.clone() };
+        match trial(self, &request, request_timeout) {
+            Err(StoreError::Refused(refusal)) if self.client.endpoints.user.is_some() => {
+                let what = format!("`{}` cannot be locked (name a key of your jobs with --key)", request.scratch);
                 return Ok(Some(Finding::problem("permissions", what, "a run on such a key exits 77", refusal)));
             }
             result => result?,
         };
-        Ok(self.ttl.filter(|granted| *granted != exam.ttl).map(|granted| {
+        Ok(self.ttl.filter(|granted| *granted != request.ttl).map(|granted| {
             let seconds = granted.as_secs();
             let why = "etcd counts whole seconds, and at least 1.5 election timeouts";
             Finding::note("ttl", format!("the lease in force is {seconds}s"), why, format!("give --ttl {seconds}s"))

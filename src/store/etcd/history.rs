@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::Etcd;
 use super::client::api::{self, WatchEvent, WatchResponse};
-use super::layout::{self, EtcdTicket, Listing};
+use super::layout::{self, Listing, Ticket};
 use crate::claim::{ClaimId, Limit, order};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
@@ -16,10 +16,10 @@ const MOST_REVISIONS: i64 = 10_000;
 
 impl Etcd {
     /// Whether a claim that is being restored with this new ticket has met a rival. True also if history cannot tell.
-    pub(super) fn may_be_overtaken(&mut self, key: &Key, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<bool> {
+    pub(super) fn may_be_overtaken(&mut self, key: &Key, ticket: &Ticket, deadline: BootInstant) -> StoreResult<bool> {
         // A compaction at the start revision would hide a deletion there, so start at one where the claim still held.
-        let start = self.memo(key, ticket.claim.id).held_at.max(ticket.claim.number.cast_signed());
-        let Ok(events) = self.replay(key, start..ticket.created, by)? else { return Ok(true) };
+        let start = self.claim_state(key, ticket.claim.id).held_at.max(ticket.claim.token.cast_signed());
+        let Ok(events) = self.replay(key, start..ticket.created, deadline)? else { return Ok(true) };
         let since = events.iter().skip_while(|event| event.kv.key != ticket.name || event.kv.create_revision != 0);
         let others = since.filter(|event| event.kv.key != ticket.name);
         let mut limits = others.filter_map(|event| layout::limit_on(key, event.prev_kv.as_ref().unwrap_or(&event.kv)));
@@ -32,39 +32,39 @@ impl Etcd {
         key: &Key,
         id: ClaimId,
         grant: Option<(Limit, u64)>,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<Option<ClaimOutcome>> {
-        match self.trace_lapse(key, id, grant, by) {
-            // A full database takes no mark, and waiting would not help.
+        match self.replay_outcome(key, id, grant, deadline) {
+            // A full database takes no marker, and waiting would not help.
             Err(StoreError::Unavailable(_)) => Ok(grant.map(|_| ClaimOutcome::Untraced)),
             verdict => verdict,
         }
     }
 
-    fn trace_lapse(
+    fn replay_outcome(
         &mut self,
         key: &Key,
         id: ClaimId,
         grant: Option<(Limit, u64)>,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<Option<ClaimOutcome>> {
-        if self.was_released(key, id, 0, by)? {
+        if self.was_released(key, id, 0, deadline)? {
             return Ok(Some(ClaimOutcome::Released));
         }
-        let end = self.mark_present(key, by)?;
-        let mut start = grant.map_or(1, |(_, number)| number.cast_signed()).max(end - MOST_REVISIONS).min(end);
+        let end = self.write_marker(key, deadline)?;
+        let mut start = grant.map_or(1, |(_, token)| token.cast_signed()).max(end - MOST_REVISIONS).min(end);
         let events = loop {
-            match self.replay(key, start..end, by)? {
+            match self.replay(key, start..end, deadline)? {
                 Ok(events) => break events,
                 Err(compacted) if start < compacted && compacted < end => start = compacted,
                 Err(_) => return Ok(grant.map(|_| ClaimOutcome::Untraced)),
             }
         };
-        let then = self.gateway.range(&api::as_of(layout::tickets(key), start), by)?;
+        let then = self.client.range(&api::as_of(layout::tickets(key), start), deadline)?;
         let mut list = Listing::new(key, then.kvs, then.header).all;
         let name = layout::ticket_name(key, id);
         let mut limit = grant.map(|(limit, _)| limit);
-        let mut lapsed_at = None;
+        let mut expired_at = None;
         let mut was_overtaken = false;
         let changes = events.into_iter().map(|event| event.kv).filter(|kv| kv.mod_revision > start);
         // An empty change at revision 0 has the first list judged too.
@@ -80,34 +80,34 @@ impl Etcd {
             if let Some((_, own)) = list.iter().find(|(kv, _)| kv.key == name) {
                 // While it waited, it may have started over.
                 limit = Some(*own);
-                lapsed_at = None;
+                expired_at = None;
                 was_overtaken = false;
             } else if let Some(limit) = limit {
-                lapsed_at.get_or_insert(revision);
+                expired_at.get_or_insert(revision);
                 was_overtaken |= order::holding([limit].into_iter().chain(limits())) <= order::holding(limits());
             }
         }
-        let Some(revision) = lapsed_at else { return Ok(None) };
+        let Some(revision) = expired_at else { return Ok(None) };
         if revision == 0 && !was_overtaken {
             // It had ended before the oldest revision.
             return Ok(Some(ClaimOutcome::Untraced));
         }
         // A release leaves its tombstone before it deletes the ticket.
-        let was_released = self.was_released(key, id, revision, by)?;
+        let was_released = self.was_released(key, id, revision, deadline)?;
         Ok(Some(if was_released { ClaimOutcome::Released } else { ClaimOutcome::Expired { was_overtaken } }))
     }
 
-    fn was_released(&mut self, key: &Key, id: ClaimId, revision: i64, by: BootInstant) -> StoreResult<bool> {
+    fn was_released(&mut self, key: &Key, id: ClaimId, revision: i64, deadline: BootInstant) -> StoreResult<bool> {
         let tombstone = api::as_of(api::single(&layout::tombstone_name(key, id)), revision);
-        Ok(self.gateway.range(&tombstone, by)?.kvs.iter().any(|kv| kv.value == layout::RELEASED))
+        Ok(self.client.range(&tombstone, deadline)?.kvs.iter().any(|kv| kv.value == layout::RELEASED))
     }
 
     /// A watch does not say when it has caught up, so this causes an event under the key and returns its revision.
-    fn mark_present(&mut self, key: &Key, by: BootInstant) -> StoreResult<i64> {
-        let lease = self.gateway.grant(0, ms(timing::LEAST_TTL), by)?.id;
+    fn write_marker(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<i64> {
+        let lease = self.client.grant_lease(0, ms(timing::LEAST_TTL), deadline)?.id;
         let mark = api::put(format!("{}/:rlock1:now", key.as_str()).as_bytes(), &[], lease);
-        let revision = self.gateway.txn(&api::txn(&[], &[mark], &[]), by)?.header.revision;
-        self.gateway.revoke(lease, by).map(|()| revision)
+        let revision = self.client.txn(&api::txn(&[], &[mark], &[]), deadline)?.header.revision;
+        self.client.revoke_lease(lease, deadline).map(|()| revision)
     }
 
     /// The key's events at these revisions, at whose end there must be another; or how far history has been compacted.
@@ -115,12 +115,12 @@ impl Etcd {
         &mut self,
         key: &Key,
         revisions: Range<i64>,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<Result<Vec<WatchEvent>, i64>> {
         let fields = [("start_revision", revisions.start.to_string().into()), ("prev_kv", true.into())];
-        let mut watch = self.gateway.watch(&api::with(layout::tickets(key), fields), by)?;
+        let mut watch = self.client.watch(&api::with(layout::tickets(key), fields), deadline)?;
         let mut events = Vec::new();
-        while let Some(line) = watch.line(by).map_err(|error| self.gateway.explain(&error))? {
+        while let Some(line) = watch.line(deadline).map_err(|error| self.client.explain(&error))? {
             let response = WatchResponse::parse(&line);
             if response.compact_revision != 0 {
                 return Ok(Err(response.compact_revision));
@@ -132,6 +132,6 @@ impl Etcd {
                 events.push(event);
             }
         }
-        Err(StoreError::Indeterminate(format!("{} did not answer in time", self.gateway.members)))
+        Err(StoreError::Indeterminate(format!("{} did not answer in time", self.client.endpoints)))
     }
 }

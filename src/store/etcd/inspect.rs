@@ -1,21 +1,21 @@
-//! Looks at a key, and searches for keys.
+//! Reads a key's status, searches for keys, and removes other programs' locks.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
 use super::Etcd;
 use super::client::api::{self, KeyValue};
-use super::layout::{self, EtcdTicket, TicketState};
+use super::layout::{self, Ticket, TicketState};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreResult, glob};
 
-/// For how many holders the remaining lease is asked, at one request each. The others are shown with their whole ttl.
+/// For how many holders the remaining lease is read, at one request each. The others are shown with their whole ttl.
 const MOST_TIMED: usize = 16;
 /// Names in one page of a search: about 200 KiB of JSON.
 const PAGE: u64 = 1000;
 
-fn guess(kv: &KeyValue) -> String {
+fn describe_foreign(kv: &KeyValue) -> String {
     let what = match &kv.value[..] {
         [] if kv.key.ends_with(format!("/{:x}", kv.lease).as_bytes()) => "etcdctl lock or a Go concurrency.Mutex",
         value if value.starts_with(b"{\"rlock\":") && !value.starts_with(b"{\"rlock\":1,") => "a newer rlock",
@@ -25,84 +25,86 @@ fn guess(kv: &KeyValue) -> String {
 }
 
 impl Etcd {
-    pub(super) fn describe(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-        let listing = self.listing(key, by)?;
-        let mut look = KeyStatus { now_ms: wall_ms(), ..KeyStatus::default() };
+    pub(super) fn key_status(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        let listing = self.read_listing(key, deadline)?;
+        let mut status = KeyStatus { now_ms: wall_ms(), ..KeyStatus::default() };
         let api::ResponseHeader { cluster_id, revision, .. } = listing.header;
-        look.facts.push(("etcd".into(), format!("cluster {cluster_id:x} at revision {revision}")));
+        status.facts.push(("etcd".into(), format!("cluster {cluster_id:x} at revision {revision}")));
         for (at, (kv, _)) in listing.all.iter().enumerate() {
             let name = String::from_utf8_lossy(&kv.key);
             let fact = format!("{name}, lease {:x}, created at revision {}", kv.lease, kv.create_revision);
-            look.facts.push(("entry".into(), fact));
-            match (EtcdTicket::parse(kv), at.checked_sub(listing.holding)) {
-                (Some(ticket), None) => self.add_holder(&mut look, &ticket, by)?,
+            status.facts.push(("entry".into(), fact));
+            match (Ticket::parse(kv), at.checked_sub(listing.holding)) {
+                (Some(ticket), None) => self.add_holder(&mut status, &ticket, deadline)?,
                 (Some(ticket), Some(_)) => {
-                    look.queue.push(ticket.entry(look.now_ms.saturating_add(ticket.claim.ttl_ms)));
+                    status.queue.push(ticket.entry(status.now_ms.saturating_add(ticket.claim.ttl_ms)));
                 }
-                (None, None) if look.foreign.is_none() => look.foreign = Some(self.foreign(kv, by)?),
+                (None, None) if status.foreign.is_none() => status.foreign = Some(self.foreign(kv, deadline)?),
                 (None, None) => {}
-                (None, Some(ahead)) => look.foreign_queue.push((ahead + 1, guess(kv))),
+                (None, Some(ahead)) => status.foreign_queue.push((ahead + 1, describe_foreign(kv))),
             }
         }
-        Ok(look)
+        Ok(status)
     }
 
-    fn add_holder(&mut self, look: &mut KeyStatus, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<()> {
+    fn add_holder(&mut self, status: &mut KeyStatus, ticket: &Ticket, deadline: BootInstant) -> StoreResult<()> {
         let claim = &ticket.claim;
-        let is_timed = look.holders.len() < MOST_TIMED;
-        let left_ms = if is_timed { self.gateway.time_to_live(ticket.lease, by)? } else { claim.ttl_ms };
-        look.holders.push(ticket.entry(look.now_ms.saturating_add(left_ms)));
-        look.condemned.extend((claim.state == TicketState::Condemned).then_some(claim.id));
+        let is_timed = status.holders.len() < MOST_TIMED;
+        let left_ms = if is_timed { self.client.time_to_live(ticket.lease, deadline)? } else { claim.ttl_ms };
+        status.holders.push(ticket.entry(status.now_ms.saturating_add(left_ms)));
+        status.condemned.extend((claim.state == TicketState::Revoked).then_some(claim.id));
         if claim.limit.is_exclusive() {
-            look.number = claim.number;
+            status.number = claim.token;
         }
         Ok(())
     }
 
-    fn foreign(&mut self, kv: &KeyValue, by: BootInstant) -> StoreResult<Foreign> {
-        let left =
-            (kv.lease != 0).then(|| self.gateway.time_to_live(kv.lease, by)).transpose()?.map(Duration::from_millis);
+    fn foreign(&mut self, kv: &KeyValue, deadline: BootInstant) -> StoreResult<Foreign> {
+        let left = (kv.lease != 0)
+            .then(|| self.client.time_to_live(kv.lease, deadline))
+            .transpose()?
+            .map(Duration::from_millis);
         let kind = if left.is_some() { "lease" } else { "key" }.into();
-        Ok(Foreign { kind, what: guess(kv), value: kv.value.clone(), left, seen: layout::snapshot(kv) })
+        Ok(Foreign { kind, what: describe_foreign(kv), value: kv.value.clone(), left, seen: layout::snapshot(kv) })
     }
 
     /// Reads the names that begin like `pattern`, and values only where a name looks like a claim.
-    pub(super) fn scan(
+    pub(super) fn find_keys(
         &mut self,
         pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
+        request_timeout: Duration,
+        on_event: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
         let literal = glob::literal_prefix(pattern);
         let mut request = api::with(api::prefixed(literal), [("keys_only", true.into()), ("limit", PAGE.into())]);
         let mut seen = HashSet::new();
         let mut count = 0;
         loop {
-            let page = self.gateway.range(&request, BootInstant::now() + step)?;
+            let page = self.client.range(&request, BootInstant::now() + request_timeout)?;
             for key in page.kvs.iter().filter_map(|kv| layout::claimed_key(&kv.key)) {
                 if glob::selects(pattern, key.as_str()) && !seen.contains(&key) {
                     seen.insert(key.clone());
-                    let look = self.describe(&key, BootInstant::now() + step)?;
-                    if !look.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look }))) {
+                    let status = self.key_status(&key, BootInstant::now() + request_timeout)?;
+                    if !status.is_unknown() && !on_event(SearchEvent::Key(Box::new(Listed { key, look: status }))) {
                         return Ok(());
                     }
                 }
             }
             count += PAGE;
             let Some(last) = page.kvs.last() else { return Ok(()) };
-            if !page.more || !each(SearchEvent::Searched(count, None)) {
+            if !page.more || !on_event(SearchEvent::Searched(count, None)) {
                 return Ok(());
             }
             request["key"] = api::encoded(&[&last.key[..], &[0]].concat());
         }
     }
 
-    pub(super) fn delete_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
-        let listing = self.listing(key, by)?;
+    pub(super) fn delete_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        let listing = self.read_listing(key, deadline)?;
         let Some((kv, _)) = listing.all.iter().find(|(kv, _)| layout::snapshot(kv) == shown.seen) else {
             return Ok(false);
         };
         let removal = api::txn(&[api::is_at(&kv.key, kv.mod_revision)], &[api::delete(&kv.key)], &[]);
-        Ok(self.gateway.txn(&removal, by)?.succeeded)
+        Ok(self.client.txn(&removal, deadline)?.succeeded)
     }
 }

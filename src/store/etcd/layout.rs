@@ -1,4 +1,4 @@
-//! What is stored: `KEY/<lease in hex>` for a claim, `KEY:rlock1:gone:<claim>` for its tombstone. No I/O.
+//! What is stored: `KEY/<lease in hex>` for a claim's ticket, `KEY:rlock1:gone:<claim>` for its tombstone. No I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use super::client::api::{self, KeyValue, ResponseHeader};
 use crate::claim::{ClaimId, Entry, Limit, order};
 use crate::key::Key;
 
-/// The layout number in a ticket. One with another number counts as another program's exclusive lock.
+/// The layout version in a ticket. One with another version counts as another program's exclusive lock.
 pub(super) const LAYOUT: u32 = 1;
-/// The value of a tombstone if the claim was condemned.
-pub(super) const CONDEMNED: &[u8] = b"condemned";
-/// The value of a tombstone if the claim was given up by its owner.
+/// The value of a tombstone if the claim was revoked.
+pub(super) const REVOKED: &[u8] = b"condemned";
+/// The value of a tombstone if the claim was released by its owner.
 pub(super) const RELEASED: &[u8] = b"released";
 /// Begins the value that replaces a ticket in a hand-over.
 const RECEIPT: &[u8] = b"rlock1:passed:";
@@ -55,7 +55,7 @@ pub(super) fn limit_on(key: &Key, kv: &KeyValue) -> Option<Limit> {
     match name.split_once('/') {
         _ if kv.value.starts_with(RECEIPT) => None,
         _ if name.contains(":rlock1:") || kv.lease == 0 && claimed_key(&kv.key).is_none() => None,
-        None => Some(EtcdTicket::parse(kv).map_or(Limit::EXCLUSIVE, |ticket| ticket.claim.limit)),
+        None => Some(Ticket::parse(kv).map_or(Limit::EXCLUSIVE, |ticket| ticket.claim.limit)),
         // Go's `recipes.RWMutex` names its keys after the nanoseconds since 1970.
         Some((_, time)) if time.len() != 19 || time.parse::<u64>().is_err() => None,
         Some(("read", _)) => Some(Limit::SHARED),
@@ -75,7 +75,8 @@ pub(super) enum TicketState {
     /// Nobody has found yet that it holds.
     Queued,
     Granted,
-    Condemned,
+    #[serde(rename = "condemned")]
+    Revoked,
     /// Kept for `--hold-at-least`.
     Finished,
 }
@@ -89,7 +90,8 @@ pub(super) struct TicketValue {
     pub(super) state: TicketState,
     pub(super) process: bool,
     /// 0 stands for the revision that writes this value.
-    pub(super) number: u64,
+    #[serde(rename = "number")]
+    pub(super) token: u64,
     /// On the clock of the owner, or of the holder before it: etcd shows none.
     pub(super) since_ms: u64,
     pub(super) ttl_ms: u64,
@@ -103,7 +105,7 @@ pub(super) struct TicketValue {
 
 /// The etcd key of one of rlock's claims.
 #[derive(Clone)]
-pub(super) struct EtcdTicket {
+pub(super) struct Ticket {
     pub(super) name: Vec<u8>,
     pub(super) lease: i64,
     /// The revisions of its first and its last write; 0 before it is stored.
@@ -112,7 +114,7 @@ pub(super) struct EtcdTicket {
     pub(super) claim: TicketValue,
 }
 
-impl EtcdTicket {
+impl Ticket {
     pub(super) fn parse(kv: &KeyValue) -> Option<Self> {
         let claim = serde_json::from_slice(&kv.value).ok().filter(|claim: &TicketValue| claim.rlock == LAYOUT)?;
         let ticket = Self { name: kv.key.clone(), lease: kv.lease, created: kv.create_revision, modified: 0, claim };
@@ -122,8 +124,8 @@ impl EtcdTicket {
 
     pub(super) fn written_at(mut self, revision: i64) -> Self {
         self.modified = revision;
-        if self.claim.number == 0 && self.claim.state != TicketState::Queued {
-            self.claim.number = revision.unsigned_abs();
+        if self.claim.token == 0 && self.claim.state != TicketState::Queued {
+            self.claim.token = revision.unsigned_abs();
         }
         self
     }
@@ -159,8 +161,8 @@ impl EtcdTicket {
     }
 
     pub(super) fn entry(&self, until_ms: u64) -> Entry {
-        let TicketValue { id, limit, process, number, since_ms, ttl_ms, record, .. } = self.claim.clone();
-        Entry { id, limit, process, number, since_ms, until_ms, ttl_ms, record }
+        let TicketValue { id, limit, process, token, since_ms, ttl_ms, record, .. } = self.claim.clone();
+        Entry { id, limit, process, number: token, since_ms, until_ms, ttl_ms, record }
     }
 }
 
@@ -190,10 +192,10 @@ impl Listing {
     }
 
     /// The index and the ticket of a claim.
-    pub(super) fn find(&self, key: &Key, id: ClaimId) -> Option<(usize, EtcdTicket)> {
+    pub(super) fn find(&self, key: &Key, id: ClaimId) -> Option<(usize, Ticket)> {
         let name = ticket_name(key, id);
         let at = self.all.iter().position(|(kv, _)| kv.key == name)?;
-        Some((at, EtcdTicket::parse(&self.all[at].0).filter(|ticket| ticket.claim.id == id)?))
+        Some((at, Ticket::parse(&self.all[at].0).filter(|ticket| ticket.claim.id == id)?))
     }
 
     /// Whether one more claim with this limit would hold at once.

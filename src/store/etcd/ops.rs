@@ -1,4 +1,4 @@
-//! The operations on a claim.
+//! Dispatches the operations on a claim, and has the reads and writes that they share.
 
 mod acquire;
 pub(super) mod listing;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Etcd;
 use super::client::api;
-use super::layout::{self, EtcdTicket, TicketState};
+use super::layout::{self, Ticket, TicketState};
 use crate::claim::{AcquireResult, ClaimId, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::history::{LogEntry, LogEvent};
@@ -18,24 +18,26 @@ use crate::store::StoreResult;
 use crate::timing;
 
 impl Etcd {
-    pub(super) fn apply(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
+    pub(super) fn apply(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
         let began = BootInstant::now();
-        let said = match op {
-            Op::Ask(ask) => self.ask(key, ask, self.sparing_holders(ask.id, by)).map(OpResult::Ask),
-            Op::Renew(renew) => self.renew(key, renew, by).map(OpResult::Renew),
-            &Op::Drop { id, ttl_ms } => self.drop_claim(key, id, ttl_ms, by).map(OpResult::Drop),
-            &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, by).map(OpResult::Renew),
-            &Op::Condemn { id, ttl_ms } => self.condemn(key, id, ttl_ms, by).map(OpResult::Condemn),
+        let result = match op {
+            Op::Ask(request) => {
+                self.acquire(key, request, self.acquire_deadline(request.id, deadline)).map(OpResult::Ask)
+            }
+            Op::Renew(request) => self.renew(key, request, deadline).map(OpResult::Renew),
+            &Op::Drop { id, ttl_ms } => self.release(key, id, ttl_ms, deadline).map(OpResult::Drop),
+            &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, deadline).map(OpResult::Renew),
+            &Op::Condemn { id, ttl_ms } => self.revoke(key, id, ttl_ms, deadline).map(OpResult::Condemn),
         };
-        let is_failed_ask = matches!(op, Op::Ask(_)) && said.is_err();
-        self.failed_after = if is_failed_ask { BootInstant::now().since(began) } else { Duration::ZERO };
-        let is_queued = matches!(said, Ok(OpResult::Ask(AcquireResult::Waiting { .. })));
+        let is_failed_acquire = matches!(op, Op::Ask(_)) && result.is_err();
+        self.failed_after = if is_failed_acquire { BootInstant::now().since(began) } else { Duration::ZERO };
+        let is_queued = matches!(result, Ok(OpResult::Ask(AcquireResult::Waiting { .. })));
         self.queued_after = if is_queued { BootInstant::now().since(began) } else { Duration::ZERO };
-        if said.is_err() {
-            self.memo(key, op.id()).is_unsure = true;
+        if result.is_err() {
+            self.claim_state(key, op.id()).has_unanswered_request = true;
             self.close_watches();
         }
-        said
+        result
     }
 
     pub(super) fn apply_noted(
@@ -43,41 +45,41 @@ impl Etcd {
         key: &Key,
         op: &Op,
         note: Option<&LogEntry>,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<OpResult> {
         // `release` and `force-release` send the same operations. Only the note tells them apart.
         let is_release = note.is_some_and(|note| note.event == LogEvent::Finished);
-        self.memo(key, op.id()).epitaph = is_release.then_some(layout::RELEASED);
-        self.apply(key, op, by)
+        self.claim_state(key, op.id()).tombstone_value = is_release.then_some(layout::RELEASED);
+        self.apply(key, op, deadline)
     }
 
-    /// Renewals wait while a request is under way, and an expired claim is not restored. So beside a held claim, nothing
-    /// for a waiter may take longer than the interval between renewals.
-    fn sparing_holders(&self, waiter: ClaimId, by: BootInstant) -> BootInstant {
-        let tickets = self.claims.values().filter_map(|memo| Some(&memo.seen.as_ref()?.0));
+    /// Renewals wait while a request is under way, and an expired claim is not restored. So beside a held claim,
+    /// nothing for a waiter may take longer than the interval between renewals.
+    fn acquire_deadline(&self, waiter: ClaimId, deadline: BootInstant) -> BootInstant {
+        let tickets = self.claims.values().filter_map(|state| Some(&state.seen.as_ref()?.0));
         let held = tickets.filter(|ticket| ticket.claim.state == TicketState::Granted && ticket.claim.id != waiter);
-        held.map(|ticket| BootInstant::now() + timing::renew_every(ticket.ttl())).fold(by, BootInstant::min)
+        held.map(|ticket| BootInstant::now() + timing::renew_every(ticket.ttl())).fold(deadline, BootInstant::min)
     }
 
-    /// The claim's key, and the header of the response.
-    fn ticket(
+    /// The claim's ticket, and the header of the response.
+    fn read_ticket(
         &mut self,
         key: &Key,
         id: ClaimId,
-        by: BootInstant,
-    ) -> StoreResult<(Option<EtcdTicket>, api::ResponseHeader)> {
-        let found = self.gateway.range(&api::single(&layout::ticket_name(key, id)), by)?;
-        Ok((found.kvs.first().and_then(EtcdTicket::parse).filter(|ticket| ticket.claim.id == id), found.header))
+        deadline: BootInstant,
+    ) -> StoreResult<(Option<Ticket>, api::ResponseHeader)> {
+        let found = self.client.range(&api::single(&layout::ticket_name(key, id)), deadline)?;
+        Ok((found.kvs.first().and_then(Ticket::parse).filter(|ticket| ticket.claim.id == id), found.header))
     }
 
     /// Stores a changed ticket; `None` if somebody else has changed or deleted it since it was read.
-    fn rewrite(&mut self, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<Option<EtcdTicket>> {
-        let done = self.gateway.txn(&api::txn(&[ticket.is_unchanged()], &[ticket.put()], &[]), by)?;
+    fn rewrite(&mut self, ticket: &Ticket, deadline: BootInstant) -> StoreResult<Option<Ticket>> {
+        let done = self.client.txn(&api::txn(&[ticket.is_unchanged()], &[ticket.put()], &[]), deadline)?;
         Ok(done.succeeded.then(|| ticket.clone().written_at(done.header.revision)))
     }
 
     /// Deletes a ticket unless it has changed, and returns whether it did.
-    fn delete(&mut self, ticket: &EtcdTicket, by: BootInstant) -> StoreResult<bool> {
-        Ok(self.gateway.txn(&api::txn(&[ticket.is_unchanged()], &[api::delete(&ticket.name)], &[]), by)?.succeeded)
+    fn delete(&mut self, ticket: &Ticket, deadline: BootInstant) -> StoreResult<bool> {
+        Ok(self.client.txn(&api::txn(&[ticket.is_unchanged()], &[api::delete(&ticket.name)], &[]), deadline)?.succeeded)
     }
 }

@@ -18,11 +18,11 @@ pub(crate) struct EtcdUrl(Endpoints);
 impl EtcdUrl {
     /// Parses the part after `etcd://` or `etcds://`. The error completes the sentence "the URL …".
     pub(crate) fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
-        let members = Endpoints::parse(rest, SCHEME_AND_PORT, is_tls, |_, _| Ok(false))?;
-        if members.path.len() > 1 {
+        let endpoints = Endpoints::parse(rest, SCHEME_AND_PORT, is_tls, |_, _| Ok(false))?;
+        if endpoints.path.len() > 1 {
             return Err("has a path, which means nothing to etcd; make it part of the key".into());
         }
-        Ok(Self(members))
+        Ok(Self(endpoints))
     }
 }
 

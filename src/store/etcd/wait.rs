@@ -1,4 +1,5 @@
-//! Wake-ups. A waiter watches those ahead of it, and a holder its own ticket; a claim without a watch is polled.
+//! Wake-ups. A waiter watches those ahead of it, and a holder its own ticket; a claim without a watch is polled. A
+//! waiter is woken when such a ticket is deleted, by a release or an expiry, or is replaced in a [`hand_over`].
 //!
 //! A watch starts at the present, and a read then shows what happened before. One that starts at a past revision could
 //! find it compacted, and waits up to 100 ms for the server to catch up.
@@ -13,7 +14,7 @@ use serde_json::Value;
 
 use super::Etcd;
 use super::client::api::{self, KeyValue, WatchResponse};
-use super::layout::{self, EtcdTicket, TicketState};
+use super::layout::{self, Ticket, TicketState};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -24,26 +25,26 @@ use crate::timing;
 /// Each watch takes a connection, so holders get none beyond this many. A run waits for only one key at a time.
 const MOST_WATCHES: usize = 3;
 /// How often a waiter notes that its watch is quiet. An event more than two of these later may have lain unread while
-/// rlock was stopped, and is only a hint. 2 × 250 ms is within the 600 ms that the reply to an ask may take.
-const NAP: Duration = Duration::from_millis(250);
-/// How much longer a waiter sleeps for each one ahead of it. The server sorts the whole list for each ask, so 200
-/// waiters ask 50 times a second rather than 200.
-const REST_PER_POSITION: Duration = Duration::from_millis(50);
+/// rlock was stopped, and is only a hint. 2 × 250 ms is within the 600 ms that the reply to an acquire may take.
+const QUIET_CHECK: Duration = Duration::from_millis(250);
+/// How much longer a waiter sleeps for each one ahead of it. The server sorts the whole list for each acquire request,
+/// so 200 waiters send 50 a second rather than 200.
+const INTERVAL_PER_POSITION: Duration = Duration::from_millis(50);
 
 /// How one claim learns of changes.
 #[derive(Default)]
-pub(super) struct Vigil {
+pub(super) struct Watcher {
     /// The names of the claims that it waits behind; none if it holds.
     blockers: BTreeMap<i64, Vec<u8>>,
     watch: Option<Exchange>,
     /// Without a watch: when to try for one, and to read. `None` for at once.
     next_poll: Option<BootInstant>,
-    is_called: bool,
+    was_woken: bool,
     /// The event that has woken it, if that is fresh.
     event: Option<KeyValue>,
 }
 
-impl Vigil {
+impl Watcher {
     pub(super) fn wait_behind(&mut self, blockers: BTreeMap<i64, Vec<u8>>) {
         if blockers.len() > 1 && self.blockers.len() > 1 && self.watch.is_some() {
             // The watch covers the whole list, and has not been read since the list was.
@@ -54,8 +55,8 @@ impl Vigil {
     }
 
     /// Whether the claim was woken since the last call, and may be the oldest now.
-    pub(super) fn take_call(&mut self) -> bool {
-        mem::take(&mut self.is_called) && self.blockers.len() == 1
+    pub(super) fn take_wake_up(&mut self) -> bool {
+        mem::take(&mut self.was_woken) && self.blockers.len() == 1
     }
 
     pub(super) fn take_event(&mut self) -> Option<KeyValue> {
@@ -70,7 +71,7 @@ impl Vigil {
         }
     }
 
-    /// Whether this state of the range calls for an ask or a renewal.
+    /// Whether this state of the range calls for an acquire request or a renewal.
     fn is_woken_by_state(&self, kvs: &[KeyValue]) -> bool {
         if self.blockers.is_empty() {
             return !kvs.iter().any(is_granted);
@@ -88,14 +89,18 @@ impl Vigil {
 }
 
 fn is_granted(kv: &KeyValue) -> bool {
-    EtcdTicket::parse(kv).is_some_and(|ticket| ticket.claim.state == TicketState::Granted)
+    Ticket::parse(kv).is_some_and(|ticket| ticket.claim.state == TicketState::Granted)
 }
 
 impl Etcd {
-    pub(super) fn listen(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        match self.next_call(claims, until) {
+    pub(super) fn wait_for_wake_up(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
+        match self.next_wake_up(claims, until) {
             Ok(Some((key, id))) => {
-                self.memo(key, id).vigil.is_called = true;
+                self.claim_state(key, id).watcher.was_woken = true;
                 Ok(Some(id))
             }
             Err(StoreError::Indeterminate(_)) if until.left().is_zero() => Ok(None),
@@ -103,111 +108,116 @@ impl Etcd {
         }
     }
 
-    /// A waiter's asks renew its lease. An expiry wakes it like a release.
+    /// A waiter's acquire requests renew its lease. An expiry wakes it like a release.
     pub(super) fn poll_interval(&self, position: usize) -> Duration {
         let ahead = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
-        // A slow server is asked less often: 1/4 + 1/8 + … + 1/800 = 1.5 asks of 200 waiters are under way at a time.
-        (timing::REFRESH + REST_PER_POSITION.max(self.queued_after * 4) * ahead)
-            .min(timing::renew_every(self.heartbeat))
+        // A slow server is polled less often: 1/4 + 1/8 + … + 1/800 = 1.5 requests of 200 waiters are under way at a
+        // time.
+        (timing::REFRESH + INTERVAL_PER_POSITION.max(self.queued_after * 4) * ahead)
+            .min(timing::renew_every(self.waiter_ttl))
     }
 
     /// After a failed request: the member that has the watches may be frozen.
     pub(super) fn close_watches(&mut self) {
-        for Vigil { watch, next_poll, .. } in self.claims.values_mut().map(|memo| &mut memo.vigil) {
+        for Watcher { watch, next_poll, .. } in self.claims.values_mut().map(|state| &mut state.watcher) {
             *watch = None;
             *next_poll = None;
         }
     }
 
-    fn next_call<'a>(
+    fn next_wake_up<'a>(
         &mut self,
         claims: &[(&'a Key, ClaimId)],
         until: BootInstant,
     ) -> StoreResult<Option<(&'a Key, ClaimId)>> {
         let mut quiet_at = BootInstant::now();
         while !until.left().is_zero() {
-            let by = self.try_ends(until);
-            let vigils = claims
+            let deadline = self.request_deadline(until);
+            let watchers = claims
                 .iter()
-                .filter_map(|&(key, id)| Some(((key, id), &self.claims.get(&layout::ticket_name(key, id))?.vigil)));
+                .filter_map(|&(key, id)| Some(((key, id), &self.claims.get(&layout::ticket_name(key, id))?.watcher)));
             let (listeners, watches): (Vec<_>, Vec<_>) =
-                vigils.clone().filter_map(|(claim, vigil)| Some((claim, vigil.watch.as_ref()?))).unzip();
-            let nap = vigils.clone().any(|(_, vigil)| !vigil.blockers.is_empty()).then(|| BootInstant::now() + NAP);
-            let polled = vigils.filter(|(_, vigil)| vigil.watch.is_none()).min_by_key(|(_, vigil)| vigil.next_poll);
-            let due = polled.map_or(until, |(_, vigil)| vigil.next_poll.unwrap_or_else(BootInstant::now));
-            let called = if let Some(((key, id), _)) = polled
+                watchers.clone().filter_map(|(claim, watcher)| Some((claim, watcher.watch.as_ref()?))).unzip();
+            let quiet_check = watchers
+                .clone()
+                .any(|(_, watcher)| !watcher.blockers.is_empty())
+                .then(|| BootInstant::now() + QUIET_CHECK);
+            let polled =
+                watchers.filter(|(_, watcher)| watcher.watch.is_none()).min_by_key(|(_, watcher)| watcher.next_poll);
+            let due = polled.map_or(until, |(_, watcher)| watcher.next_poll.unwrap_or_else(BootInstant::now));
+            let woken = if let Some(((key, id), _)) = polled
                 && due.left().is_zero()
             {
-                self.poll(key, id, watches.len(), by).inspect_err(|_| self.close_watches())?.then_some((key, id))
+                self.poll(key, id, watches.len(), deadline).inspect_err(|_| self.close_watches())?.then_some((key, id))
             } else {
-                let wake_at = due.min(until).min(nap.unwrap_or(until));
-                let ready = http::first_ready(&watches, &self.gateway.cancel, wake_at);
+                let wake_at = due.min(until).min(quiet_check.unwrap_or(until));
+                let ready = http::first_ready(&watches, &self.client.cancel, wake_at);
                 let Some((key, id)) = ready.map_err(|_| StoreError::Cancelled)?.map(|at| listeners[at]) else {
                     quiet_at = wake_at;
                     continue;
                 };
-                let is_woken = self.hear(key, id, until)?;
-                if BootInstant::now() > quiet_at + NAP * 2 {
-                    self.memo(key, id).vigil.event = None;
+                let is_woken = self.read_watch(key, id, until)?;
+                if BootInstant::now() > quiet_at + QUIET_CHECK * 2 {
+                    self.claim_state(key, id).watcher.event = None;
                 }
                 is_woken.then_some((key, id))
             };
-            if called.is_some() {
-                return Ok(called);
+            if woken.is_some() {
+                return Ok(woken);
             }
         }
         Ok(None)
     }
 
     /// Tries to start a watch beside the `open` ones, then reads. Returns whether the claim is woken.
-    fn poll(&mut self, key: &Key, id: ClaimId, open: usize, by: BootInstant) -> StoreResult<bool> {
-        let vigil = &mut self.memo(key, id).vigil;
-        vigil.next_poll = Some(BootInstant::now() + timing::REFRESH);
-        let range = vigil.range(key, id);
-        let waits = !vigil.blockers.is_empty();
-        let first = vigil.blockers.keys().next().copied().unwrap_or(0);
-        let last = vigil.blockers.keys().next_back().copied().unwrap_or(0);
+    fn poll(&mut self, key: &Key, id: ClaimId, open: usize, deadline: BootInstant) -> StoreResult<bool> {
+        let watcher = &mut self.claim_state(key, id).watcher;
+        watcher.next_poll = Some(BootInstant::now() + timing::REFRESH);
+        let range = watcher.range(key, id);
+        let waits = !watcher.blockers.is_empty();
+        let first = watcher.blockers.keys().next().copied().unwrap_or(0);
+        let last = watcher.blockers.keys().next_back().copied().unwrap_or(0);
         let request = api::with(
             range.clone(),
-            [("filters", (vigil.blockers.len() > 1).then_some("NOPUT").into_iter().collect())],
+            [("filters", (watcher.blockers.len() > 1).then_some("NOPUT").into_iter().collect())],
         );
         let may_watch = waits || open < MOST_WATCHES;
-        let watch = if may_watch { self.start_watch(&request, BootInstant::now() + by.left() / 2) } else { None };
-        let found = self.gateway.range(&api::created_between(range, first, last), by)?;
-        let vigil = &mut self.memo(key, id).vigil;
-        vigil.watch = watch;
-        Ok(vigil.is_woken_by_state(&found.kvs))
+        let watch = if may_watch { self.start_watch(&request, BootInstant::now() + deadline.left() / 2) } else { None };
+        let found = self.client.range(&api::created_between(range, first, last), deadline)?;
+        let watcher = &mut self.claim_state(key, id).watcher;
+        watcher.watch = watch;
+        Ok(watcher.is_woken_by_state(&found.kvs))
     }
 
     /// A watch that the server has confirmed. Whatever prevents it, polling takes its place.
-    fn start_watch(&mut self, request: &Value, by: BootInstant) -> Option<Exchange> {
-        let mut watch = self.gateway.watch(request, by).ok()?;
-        let line = watch.line(by).ok()??;
+    fn start_watch(&mut self, request: &Value, deadline: BootInstant) -> Option<Exchange> {
+        let mut watch = self.client.watch(request, deadline).ok()?;
+        let line = watch.line(deadline).ok()??;
         (!WatchResponse::parse(&line).canceled).then_some(watch)
     }
 
     /// Reads a line from the claim's watch, and returns whether that wakes it.
-    fn hear(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool> {
-        let vigil = &mut self.memo(key, id).vigil;
-        let Some(watch) = &mut vigil.watch else { return Ok(false) };
+    fn read_watch(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool> {
+        let watcher = &mut self.claim_state(key, id).watcher;
+        let Some(watch) = &mut watcher.watch else { return Ok(false) };
         let Some(line) = watch.line(until.min(BootInstant::now() + timing::FIRST_PAUSE)).transpose() else {
             return Ok(false);
         };
         let response = WatchResponse::parse(&line.unwrap_or_default());
         if response.canceled {
-            vigil.watch = None;
+            watcher.watch = None;
         }
         let mut changes = response.events.iter().map(|event| &event.kv);
-        vigil.event = changes.clone().find(|kv| vigil.is_woken_by_event(kv)).cloned();
-        let is_woken = vigil.event.is_some();
+        watcher.event = changes.clone().find(|kv| watcher.is_woken_by_event(kv)).cloned();
+        let is_woken = watcher.event.is_some();
         // The claim is next, and has time to prepare its own hand-over.
-        if !is_woken && !vigil.blockers.is_empty() && changes.any(is_granted) {
-            self.find_successor(key, id, self.try_ends(until)).inspect_err(|_| self.close_watches())?;
+        if !is_woken && !watcher.blockers.is_empty() && changes.any(is_granted) {
+            self.find_successor(key, id, self.request_deadline(until)).inspect_err(|_| self.close_watches())?;
         }
         Ok(is_woken)
     }
 
-    fn try_ends(&self, until: BootInstant) -> BootInstant {
-        until.min(BootInstant::now() + timing::waiter_try_limit(self.gateway.round_trip(), false))
+    fn request_deadline(&self, until: BootInstant) -> BootInstant {
+        until.min(BootInstant::now() + timing::waiter_try_limit(self.client.round_trip(), false))
     }
 }

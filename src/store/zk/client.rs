@@ -12,8 +12,8 @@ pub(super) mod jute;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use self::connection::ZkChannel;
-use self::jute::{Packet, Returned, SessionTicket, Znode};
+use self::connection::Connection;
+use self::jute::{Packet, Response, SessionTicket, Znode};
 use super::url::ZkUrl;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
@@ -27,14 +27,14 @@ use crate::store::{Options, StoreResult, policy};
 
 /// Lists the members of an ensemble; empty on a standalone server.
 pub(super) const GET_CONFIG: Packet<'_> = Packet::GetData { path: "/zookeeper/config", watch: false };
-/// The timeout to ask for in order to get the server's longest.
+/// The timeout to request in order to get the server's longest.
 pub(super) const LONGEST_MS: i32 = i32::MAX;
 /// How many requests are in flight at most. A server stops reading at 1,000 from all its clients.
 pub(super) const PIPELINE: usize = 128;
 
 /// A session, which begins with the first request and is replaced when it has expired.
-pub(super) struct ZkSession {
-    pub(super) site: ZkUrl,
+pub(super) struct Session {
+    pub(super) url: ZkUrl,
     pub(super) options: Options,
     pub(super) cancel: Cancel,
     /// Hosts, ports and their dialers. The member in use comes first.
@@ -42,12 +42,12 @@ pub(super) struct ZkSession {
     tls: Option<TlsClient>,
     login: Option<String>,
     password_file: Rereader<String>,
-    pub(super) channel: Option<ZkChannel>,
+    pub(super) connection: Option<Connection>,
     /// The last connection that timed out. Its member may yet carry out what it was sent.
-    abandoned: Option<ZkChannel>,
+    abandoned: Option<Connection>,
     ticket: SessionTicket,
-    /// The timeout that is asked for.
-    pub(super) asked_ms: i32,
+    /// The timeout that is requested.
+    pub(super) requested_ms: i32,
     /// When the session was last created or resumed.
     resumed: BootInstant,
     /// `None` until a member has answered.
@@ -57,23 +57,23 @@ pub(super) struct ZkSession {
     handshake: Option<Duration>,
 }
 
-impl ZkSession {
-    pub(super) fn new(site: &ZkUrl, options: &Options, cancel: &Cancel) -> Self {
+impl Session {
+    pub(super) fn new(url: &ZkUrl, options: &Options, cancel: &Cancel) -> Self {
         let member = |(host, port): (String, u16)| {
             (host.clone(), port, Dialer::new(Endpoint::Tcp { host, port }, cancel.clone()))
         };
         Self {
-            members: site.members.hosts.iter().cloned().map(member).collect(),
-            tls: site.members.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls), cancel)),
-            site: site.clone(),
+            members: url.endpoints.hosts.iter().cloned().map(member).collect(),
+            tls: url.endpoints.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls), cancel)),
+            url: url.clone(),
             options: options.clone(),
             cancel: cancel.clone(),
             login: None,
             password_file: Rereader::new(cancel),
-            channel: None,
+            connection: None,
             abandoned: None,
             ticket: SessionTicket::default(),
-            asked_ms: LONGEST_MS,
+            requested_ms: LONGEST_MS,
             resumed: BootInstant::now(),
             is_standalone: None,
             round_trip: None,
@@ -92,24 +92,24 @@ impl ZkSession {
     }
 
     pub(super) fn watches(&self, path: &str) -> bool {
-        self.channel.as_ref().is_some_and(|channel| channel.watched.contains(path))
+        self.connection.as_ref().is_some_and(|connection| connection.watched.contains(path))
     }
 
     /// Connects, and returns an instant at most `age` ago. Once a write has succeeded on this connection, the session
     /// is certain to live for its timeout from that instant.
-    pub(super) fn extend(&mut self, age: Duration, by: BootInstant) -> StoreResult<BootInstant> {
+    pub(super) fn extend(&mut self, age: Duration, deadline: BootInstant) -> StoreResult<BootInstant> {
         let now = BootInstant::now();
         if self.is_standalone == Some(false) && now.since(self.resumed) > age {
             // Closing first frees a descriptor here and a connection slot there.
-            self.channel = None;
+            self.connection = None;
         }
-        self.connect(by)?;
+        self.connect(deadline)?;
         Ok(if self.is_standalone == Some(true) { now } else { self.resumed })
     }
 
     /// Whether the instant from [`Self::extend`] is certain without a further write, once a request is answered.
     pub(super) fn is_proven(&self) -> bool {
-        self.is_standalone == Some(true) || self.channel.as_ref().is_some_and(|channel| channel.has_written)
+        self.is_standalone == Some(true) || self.connection.as_ref().is_some_and(|connection| connection.has_written)
     }
 
     /// The round trip for timeouts to allow for. On an ensemble, any operation may begin with a new connection.
@@ -118,60 +118,61 @@ impl ZkSession {
     }
 
     /// Connects unless connected, trying each member once. Only this changes the session's id to a new one.
-    pub(super) fn connect(&mut self, by: BootInstant) -> StoreResult<()> {
+    pub(super) fn connect(&mut self, deadline: BootInstant) -> StoreResult<()> {
         if self.cancel.is_fired() {
             return Err(Cancelled);
         }
-        if let Some(channel) = &mut self.channel {
-            match channel.drain(by) {
+        if let Some(connection) = &mut self.connection {
+            match connection.drain(deadline) {
                 Ok(()) => return Ok(()),
-                Err(_) => self.channel = None,
+                Err(_) => self.connection = None,
             }
         }
         // The password file may be in the middle of being replaced.
-        let login = self.site.credentials(&mut self.password_file, &self.options, by);
+        let login = self.url.credentials(&mut self.password_file, &self.options, deadline);
         self.login = login.or_else(|error| self.login.clone().map(Some).ok_or(error))?;
         let mut untried = self.members.len();
-        while let Err(cause) = self.greet(self.ticket, by) {
+        while let Err(cause) = self.open_session(self.ticket, deadline) {
             untried -= 1;
             let error = self.failed(cause);
-            if untried == 0 || error == Cancelled || by.left().is_zero() {
+            if untried == 0 || error == Cancelled || deadline.left().is_zero() {
                 return Err(error);
             }
         }
         if self.is_standalone.is_none() {
-            let [config] = self.call([GET_CONFIG], by).inspect_err(|_| self.channel = None)?;
+            let [config] = self.call([GET_CONFIG], deadline).inspect_err(|_| self.connection = None)?;
             self.is_standalone = Some(config.is_ok_and(|config| config.data.is_empty()));
         }
         Ok(())
     }
 
     /// Opens a connection to the member in use.
-    pub(super) fn dial(&mut self, by: BootInstant) -> io::Result<Stream> {
+    pub(super) fn dial(&mut self, deadline: BootInstant) -> io::Result<Stream> {
         let (host, _, dialer) = &mut self.members[0];
-        let tls = self.tls.as_mut().map(|tls| tls.session(host, by)).transpose()?;
-        let mut stream = dialer.dial(by)?;
+        let tls = self.tls.as_mut().map(|tls| tls.session(host, deadline)).transpose()?;
+        let mut stream = dialer.dial(deadline)?;
         if let Some(tls) = tls {
             stream.start_tls(tls);
-            stream.handshake(by)?;
+            stream.handshake(deadline)?;
         }
         Ok(stream)
     }
 
     /// Resumes the session of `old`, or else creates one.
-    fn greet(&mut self, old: SessionTicket, by: BootInstant) -> io::Result<()> {
+    fn open_session(&mut self, old: SessionTicket, deadline: BootInstant) -> io::Result<()> {
         let dialed = BootInstant::now();
-        let mut channel = ZkChannel::new(self.dial(by)?, self.login.is_some());
+        let mut connection = Connection::new(self.dial(deadline)?, self.login.is_some());
         let sent = BootInstant::now();
         let is_resuming = old.id != 0;
-        let ticket = channel.greet(&old, self.asked_ms)?;
+        let ticket = connection.open_session(&old, self.requested_ms)?;
         self.round_trip = Some(BootInstant::now().since(sent));
         self.handshake = Some(BootInstant::now().since(dialed));
         if ticket.id == 0 {
-            // A deposed leader calls every younger session expired. It cannot create one, so keep ours until that works.
-            drop(channel);
+            // A deposed leader calls every younger session expired. It cannot create one, so keep ours until that
+            // works.
+            drop(connection);
             return if is_resuming {
-                self.greet(SessionTicket::default(), by)
+                self.open_session(SessionTicket::default(), deadline)
             } else {
                 Err(ErrorKind::UnexpectedEof.into())
             };
@@ -181,8 +182,8 @@ impl ZkSession {
         self.abandoned = None;
         // This member may not have seen what the session wrote through another.
         let first = self.login.as_deref().map(Packet::Auth).into_iter().chain(is_resuming.then_some(Packet::Sync));
-        channel.send(&first.collect::<Vec<_>>(), by)?;
-        self.channel = Some(channel);
+        connection.send(&first.collect::<Vec<_>>(), deadline)?;
+        self.connection = Some(connection);
         Ok(())
     }
 
@@ -190,22 +191,24 @@ impl ZkSession {
     pub(super) fn call<const N: usize>(
         &mut self,
         packets: [Packet<'_>; N],
-        by: BootInstant,
-    ) -> StoreResult<[Returned; N]> {
-        self.call_all(&packets, by)?.try_into().map_err(|_| self.closed())
+        deadline: BootInstant,
+    ) -> StoreResult<[Response; N]> {
+        self.call_all(&packets, deadline)?.try_into().map_err(|_| self.closed())
     }
 
     /// Sends the packets on the open connection, and returns a response for each. The server keeps their order.
-    pub(super) fn call_all(&mut self, packets: &[Packet<'_>], by: BootInstant) -> StoreResult<Vec<Returned>> {
+    pub(super) fn call_all(&mut self, packets: &[Packet<'_>], deadline: BootInstant) -> StoreResult<Vec<Response>> {
         let mut responses = Vec::new();
         for batch in packets.chunks(PIPELINE) {
             let sent = BootInstant::now();
             // A write that was cut short leaves half a frame behind.
-            let xids = self.on_channel(|channel| channel.send(batch, by)).inspect_err(|_| self.channel = None)?;
+            let xids = self
+                .with_connection(|connection| connection.send(batch, deadline))
+                .inspect_err(|_| self.connection = None)?;
             for (packet, xid) in batch.iter().zip(xids) {
-                match self.on_channel(|channel| channel.receive(packet, xid))? {
+                match self.with_connection(|connection| connection.receive(packet, xid))? {
                     Err(code @ (jute::AUTH_FAILED | jute::NEEDS_SASL | jute::UNIMPLEMENTED)) => {
-                        self.channel = None;
+                        self.connection = None;
                         return Err(self.error(code, "/"));
                     }
                     response => responses.push(response),
@@ -216,68 +219,69 @@ impl ZkSession {
         Ok(responses)
     }
 
-    /// [`ZkChannel::post`] on the open connection.
-    pub(super) fn post(&mut self, path: &str, data: &[u8], version: i32, by: BootInstant) -> StoreResult<()> {
-        self.on_channel(|channel| channel.post(path, data, version, by)).inspect_err(|_| self.channel = None)
+    /// [`Connection::post`] on the open connection.
+    pub(super) fn post(&mut self, path: &str, data: &[u8], version: i32, deadline: BootInstant) -> StoreResult<()> {
+        self.with_connection(|connection| connection.post(path, data, version, deadline))
+            .inspect_err(|_| self.connection = None)
     }
 
     /// Takes the node as it was after [`Self::post`], if that response has arrived.
-    pub(super) fn read_back(&mut self, path: &str) -> Option<Returned> {
-        self.channel.as_mut()?.read_back.remove(path)
+    pub(super) fn read_back(&mut self, path: &str) -> Option<Response> {
+        self.connection.as_mut()?.read_back.remove(path)
     }
 
     /// Does `work` on the open connection, which is given up if that fails for another reason than a cancel.
-    pub(super) fn on_channel<T>(&mut self, work: impl FnOnce(&mut ZkChannel) -> io::Result<T>) -> StoreResult<T> {
-        let Some(channel) = &mut self.channel else { return Err(self.closed()) };
-        work(channel).map_err(|cause| self.failed(cause))
+    pub(super) fn with_connection<T>(&mut self, work: impl FnOnce(&mut Connection) -> io::Result<T>) -> StoreResult<T> {
+        let Some(connection) = &mut self.connection else { return Err(self.closed()) };
+        work(connection).map_err(|cause| self.failed(cause))
     }
 
     /// Ends the session, and with it its nodes, without waiting. If that gets lost, the session times out.
     pub(super) fn close(&mut self) {
-        for mut channel in [self.channel.take(), self.abandoned.take()].into_iter().flatten() {
-            let _ = channel.send(&[Packet::CloseSession], BootInstant::now());
+        for mut connection in [self.connection.take(), self.abandoned.take()].into_iter().flatten() {
+            let _ = connection.send(&[Packet::CloseSession], BootInstant::now());
         }
         self.ticket.id = 0;
     }
 
     /// The node in a response about `path`; `None` if there is no such node.
-    pub(super) fn found(&mut self, response: Returned, path: &str) -> StoreResult<Option<Znode>> {
+    pub(super) fn found(&mut self, response: Response, path: &str) -> StoreResult<Option<Znode>> {
         match response {
             Err(jute::NO_NODE) => Ok(None),
             response => response.map(Some).map_err(|code| self.error(code, path)),
         }
     }
 
-    /// Classifies and words an error code.
+    /// The error for an error code.
     pub(super) fn error(&mut self, code: i32, path: &str) -> StoreError {
-        let site = &self.site;
+        let url = &self.url;
         match code {
             jute::NO_AUTH => Refused(format!(
-                "{site} denies access to {path}; check the user (zk://user@host) and --password-file, or grant \
+                "{url} denies access to {path}; check the user (zk://user@host) and --password-file, or grant \
                  cdrw on it and its parent with setAcl"
             )),
             jute::AUTH_FAILED | jute::NEEDS_SASL => Refused(format!(
-                "{site} refuses the login; rlock has digest (zk://user@host) and TLS certificates, but no SASL"
+                "{url} refuses the login; rlock has digest (zk://user@host) and TLS certificates, but no SASL"
             )),
-            jute::UNIMPLEMENTED => Config(format!("{site} lacks an operation; use ZooKeeper 3.5 or newer")),
+            jute::UNIMPLEMENTED => Config(format!("{url} lacks an operation; use ZooKeeper 3.5 or newer")),
             jute::EPHEMERAL_PARENT | jute::NOT_EMPTY => {
-                Config(format!("{site}: {path} is in use for something other than a lock; choose another key"))
+                Config(format!("{url}: {path} is in use for something other than a lock; choose another key"))
             }
-            jute::OVER_QUOTA => Unavailable(format!("{site}: {path} is over its quota (see listquota)")),
+            jute::OVER_QUOTA => Unavailable(format!("{url}: {path} is over its quota (see listquota)")),
             jute::SESSION_EXPIRED => {
-                self.channel = None;
-                Indeterminate(format!("{site} has let the session expire"))
+                self.connection = None;
+                Indeterminate(format!("{url} has let the session expire"))
             }
             // The session has moved, or the member is overloaded. A new connection finds out which.
             _ => {
-                self.channel = None;
-                Indeterminate(format!("{site} answered with error {code} for {path}"))
+                self.connection = None;
+                Indeterminate(format!("{url} answered with error {code} for {path}"))
             }
         }
     }
 
     fn closed(&self) -> StoreError {
-        Indeterminate(format!("{} closed the connection", self.site))
+        Indeterminate(format!("{} closed the connection", self.url))
     }
 
     /// Moves on to the next member, unless the cause is a cancel.
@@ -287,26 +291,26 @@ impl ZkSession {
         }
         let (host, port, dialer) = &mut self.members[0];
         let member = authority(host, *port);
-        let is_sent = self.channel.is_some();
+        let is_sent = self.connection.is_some();
         dialer.next_address();
         self.members.rotate_left(1);
-        let failed = self.channel.take();
+        let failed = self.connection.take();
         if failed.is_some() && Abort::of(&cause).is_some() {
             self.abandoned = failed;
         }
-        let site = &self.site;
+        let url = &self.url;
         let has_answered = self.is_standalone.is_some();
         match cause.kind() {
             ErrorKind::InvalidData => {
-                let text = format!("{site}: {member} does not speak ZooKeeper's protocol; check host and port");
+                let text = format!("{url}: {member} does not speak ZooKeeper's protocol; check host and port");
                 policy::transient_once_answered(Config(text), has_answered, Indeterminate)
             }
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset if !is_sent => Unavailable(format!(
-                "{site}: {member} hung up: it has no quorum, this host exceeds its maxClientCnxns, or only one side \
+                "{url}: {member} hung up: it has no quorum, this host exceeds its maxClientCnxns, or only one side \
                  uses TLS (zks://)"
             )),
             ErrorKind::UnexpectedEof => self.closed(),
-            _ => site.members.explain(&HttpError { member, is_sent, cause }, has_answered),
+            _ => url.endpoints.explain(&HttpError { member, is_sent, cause }, has_answered),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Zk;
 use super::client::jute::Packet;
-use super::client::{GET_CONFIG, LONGEST_MS, ZkSession};
+use super::client::{GET_CONFIG, LONGEST_MS, Session};
 use crate::claim::{AcquireRequest, ClaimId, Limit, Op, OpResult, ReleaseResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::store::doctor::{
@@ -18,42 +18,47 @@ use crate::text::short;
 const LONGEST_STATUS: u64 = 4096;
 
 impl Zk {
-    /// Examines all members at once, each through a store of its own.
-    pub(super) fn examine_members(&self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        let ZkSession { site, options, cancel, .. } = &self.session;
-        let results = in_parallel(&site.members.hosts, |host| {
-            let mut alone = site.clone();
-            alone.members.hosts = vec![host.clone()];
+    /// Diagnoses all members at once, each through a store of its own.
+    pub(super) fn diagnose(&self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        let Session { url, options, cancel, .. } = &self.session;
+        let results = in_parallel(&url.endpoints.hosts, |host| {
+            let mut alone = url.clone();
+            alone.endpoints.hosts = vec![host.clone()];
             let mut member = Self::new(&alone, options, cancel);
             (
-                alone.members.to_string(),
-                member.examine_member(exam, site.members.hosts.len(), BootInstant::now() + step),
+                alone.endpoints.to_string(),
+                member.diagnose_member(request, url.endpoints.hosts.len(), BootInstant::now() + request_timeout),
             )
         });
-        let mut checkup = DoctorReport::default();
+        let mut report = DoctorReport::default();
         let is_down = results.iter().all(|(_, result)| result.is_err());
         for (name, result) in results {
             match result {
                 Err(error) if is_down => return Err(error),
-                result => checkup.add(name, result.as_ref().cloned()),
+                result => report.add(name, result.as_ref().cloned()),
             }
         }
-        Ok(checkup)
+        Ok(report)
     }
 
-    /// Examines the only member of this store; the user's URL has `named` members.
-    fn examine_member(&mut self, exam: &DoctorRequest, named: usize, by: BootInstant) -> StoreResult<DoctorReport> {
-        let least = self.negotiate(1, by)?;
-        let most = self.negotiate(LONGEST_MS, by)?;
-        let [config] = self.session.call([GET_CONFIG], by)?;
+    /// Diagnoses the only member of this store; the user's URL has `named` members.
+    fn diagnose_member(
+        &mut self,
+        request: &DoctorRequest,
+        named: usize,
+        deadline: BootInstant,
+    ) -> StoreResult<DoctorReport> {
+        let least = self.negotiate(1, deadline)?;
+        let most = self.negotiate(LONGEST_MS, deadline)?;
+        let [config] = self.session.call([GET_CONFIG], deadline)?;
         let voters =
             config.ok().map(|config| String::from_utf8_lossy(&config.data).matches(":participant").count().max(1));
-        self.session.call_all(&[Packet::Ping], by)?;
-        let name = self.session.site.members.to_string();
+        self.session.call_all(&[Packet::Ping], deadline)?;
+        let name = self.session.url.endpoints.to_string();
         let round_trip = self.session.round_trip;
         let mut findings: Vec<_> = voters.and_then(|voters| quorum(voters, named)).into_iter().collect();
-        if !(least..=most).contains(&exam.ttl) {
-            let what = format!("a ttl of {} becomes {}", short(exam.ttl), short(exam.ttl.clamp(least, most)));
+        if !(least..=most).contains(&request.ttl) {
+            let what = format!("a ttl of {} becomes {}", short(request.ttl), short(request.ttl.clamp(least, most)));
             let why = "the lease is a session, and the server keeps its timeout within bounds";
             let fix = format!(
                 "give a --ttl from {} to {}, or change minSessionTimeout and maxSessionTimeout",
@@ -62,17 +67,18 @@ impl Zk {
             );
             findings.push(Finding::problem("session", what, why, fix).on(&name));
         }
-        if let Some(key) = &exam.key
-            && let Some(recipe) = self.lineup(key, &[], by)?.0.blind
+        if let Some(key) = &request.key
+            && let Some(recipe) = self.list_queue(key, &[], deadline)?.0.other_layout
         {
             let what = "another program locks this key in another layout";
             let fix = format!("add ?layout={} to the URL", recipe.name());
             findings.push(Finding::problem("layout", what, "it does not wait for rlock, so both may run", fix));
         }
-        let mut facts = self.status(by);
+        let mut facts = self.status(deadline);
         facts.extend(voters.map(|voters| ("voters", voters.into())));
         facts.extend([("min_session_ms", ms(least).into()), ("max_session_ms", ms(most).into())]);
-        if let Some(ahead) = self.trial(exam, by)?.filter(|clock| clock.apart_ms(Offset::default()) > UNSYNCHRONISED_MS)
+        if let Some(ahead) =
+            self.trial_lock(request, deadline)?.filter(|clock| clock.apart_ms(Offset::default()) > UNSYNCHRONISED_MS)
         {
             facts.push(("leader_clock_ahead_ms", ahead.ahead_ms.into()));
             let what = "the leader's clock is over 1s off this host's";
@@ -86,33 +92,33 @@ impl Zk {
         })
     }
 
-    /// The timeout of a new session that asks for this one.
-    fn negotiate(&mut self, asked_ms: i32, by: BootInstant) -> StoreResult<Duration> {
+    /// The timeout of a new session that requests this one.
+    fn negotiate(&mut self, requested_ms: i32, deadline: BootInstant) -> StoreResult<Duration> {
         self.session.close();
-        self.session.asked_ms = asked_ms;
-        self.session.connect(by).map(|()| self.session.timeout())
+        self.session.requested_ms = requested_ms;
+        self.session.connect(deadline).map(|()| self.session.timeout())
     }
 
     /// Takes the scratch key and releases it, which takes a quorum and the permissions of a run, and shows the clock.
-    fn trial(&mut self, exam: &DoctorRequest, by: BootInstant) -> StoreResult<Option<Offset>> {
+    fn trial_lock(&mut self, request: &DoctorRequest, deadline: BootInstant) -> StoreResult<Option<Offset>> {
         // The trials of all members run side by side.
-        let id = ClaimId::from_bits(exam.id.bits() ^ u128::from(self.session.id()));
-        let ttl_ms = ms(exam.ttl);
+        let id = ClaimId::from_bits(request.id.bits() ^ u128::from(self.session.id()));
+        let ttl_ms = ms(request.ttl);
         let before = wall_ms();
-        let ask =
+        let acquire =
             AcquireRequest { id, limit: Limit::SHARED, ttl_ms, process: true, wait: false, record: String::new() };
-        self.obey(&exam.scratch, &Op::Ask(ask), by)?;
+        self.obey(&request.scratch, &Op::Ask(acquire), deadline)?;
         let error_ms = wall_ms().saturating_sub(before).div_ceil(2);
-        let said = self.obey(&exam.scratch, &Op::Drop { id, ttl_ms }, by)?;
-        let OpResult::Drop(ReleaseResult::Held(held)) = said else { return Ok(None) };
+        let result = self.obey(&request.scratch, &Op::Drop { id, ttl_ms }, deadline)?;
+        let OpResult::Drop(ReleaseResult::Held(held)) = result else { return Ok(None) };
         Ok(Some(Offset { ahead_ms: held.since_ms.wrapping_sub(before + error_ms).cast_signed(), error_ms }))
     }
 
     /// The version and the role, if the member answers `srvr`, as it does by default.
-    fn status(&mut self, by: BootInstant) -> Vec<(&'static str, serde_json::Value)> {
+    fn status(&mut self, deadline: BootInstant) -> Vec<(&'static str, serde_json::Value)> {
         let mut text = String::new();
         // What has arrived before an error is still of use.
-        let _ = self.session.dial(by).and_then(|mut stream| {
+        let _ = self.session.dial(deadline).and_then(|mut stream| {
             stream.write_all(b"srvr")?;
             stream.take(LONGEST_STATUS).read_to_string(&mut text)
         });

@@ -1,4 +1,4 @@
-//! What a node's data says, and the reads behind `inspect` and `list`.
+//! Reads a key's status, searches for keys, and removes other programs' locks.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const USUAL_LONGEST_SESSION: Duration = Duration::from_secs(40);
 /// How many columns of another program's data, usually its address, go into its description.
 const MOST_SHOWN: usize = 40;
 
-fn described(name: &LockNode, node: &Znode) -> String {
+fn describe_foreign(name: &LockNode, node: &Znode) -> String {
     if node.data.is_empty() {
         name.what.into()
     } else {
@@ -25,11 +25,11 @@ fn described(name: &LockNode, node: &Znode) -> String {
 }
 
 impl Zk {
-    pub(super) fn see(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-        self.session.connect(by)?;
+    pub(super) fn key_status(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.session.connect(deadline)?;
         let (names, nodes) = loop {
-            let names = self.lineup(key, &[Packet::Sync], by)?.0.nodes;
-            let nodes = self.read(&names, by)?;
+            let names = self.list_queue(key, &[Packet::Sync], deadline)?.0.nodes;
+            let nodes = self.read(&names, deadline)?;
             // If all have gone since the listing, others may have come: the key need not have been free.
             if nodes.is_empty() || nodes.iter().any(Option::is_some) {
                 break (names, nodes);
@@ -37,33 +37,34 @@ impl Zk {
         };
         let present: Vec<_> = names.iter().zip(nodes).filter_map(|(name, node)| Some((name, node?))).collect();
         let holding = crate::claim::order::holding(present.iter().map(|(name, _)| name.limit));
-        let mut look = KeyStatus { now_ms: wall_ms(), ..KeyStatus::default() };
-        look.facts.push(("path".into(), self.session.site.path(key)));
+        let mut status = KeyStatus { now_ms: wall_ms(), ..KeyStatus::default() };
+        status.facts.push(("path".into(), self.session.url.path(key)));
         for (at, (name, node)) in present.iter().enumerate() {
             match (entry(name, node, at < holding), at < holding) {
-                (Some(held), true) => look.holders.push(held),
-                (Some(waiter), false) => look.queue.push(waiter),
-                (None, true) => look.foreign = look.foreign.or_else(|| Some(self.foreign(name, node))),
-                (None, false) => look.foreign_queue.push((at + 1 - holding, described(name, node))),
+                (Some(held), true) => status.holders.push(held),
+                (Some(waiter), false) => status.queue.push(waiter),
+                (None, true) => status.foreign = status.foreign.or_else(|| Some(self.foreign(name, node))),
+                (None, false) => status.foreign_queue.push((at + 1 - holding, describe_foreign(name, node))),
             }
-            if NodeData::of(node).condemned {
-                look.condemned.extend(name.id);
+            if NodeData::of(node).revoked {
+                status.condemned.extend(name.id);
             }
-            look.facts.push(("node".into(), format!("{}, session {:#x}", name.path, node.stat.owner)));
+            status.facts.push(("node".into(), format!("{}, session {:#x}", name.path, node.stat.owner)));
         }
         // With its own token here, an adopter does not wait for a restore that cannot come.
-        let own = self.claims.iter().filter(|((own, _), _)| own == key).filter_map(|(_, own)| own.data.token);
-        look.number = look.holders.iter().map(|held| held.number).chain(own).max().unwrap_or(0);
-        Ok(look)
+        let own = self.claims.iter().filter(|((other, _), _)| other == key).filter_map(|(_, state)| state.data.token);
+        status.number = status.holders.iter().map(|held| held.number).chain(own).max().unwrap_or(0);
+        Ok(status)
     }
 
     fn foreign(&self, name: &LockNode, node: &Znode) -> Foreign {
         let timeout = self.session.timeout();
-        let longest = if self.session.asked_ms == LONGEST_MS { timeout } else { timeout.max(USUAL_LONGEST_SESSION) };
+        let longest =
+            if self.session.requested_ms == LONGEST_MS { timeout } else { timeout.max(USUAL_LONGEST_SESSION) };
         let is_persistent = node.stat.owner == 0 && node.stat.czxid != 0;
         Foreign {
             kind: "znode".into(),
-            what: described(name, node),
+            what: describe_foreign(name, node),
             value: node.data.clone(),
             left: (!is_persistent).then_some(longest),
             seen: vec![name.path.clone().into(), node.stat.czxid.to_be_bytes().into()],
@@ -71,44 +72,44 @@ impl Zk {
     }
 
     /// Walks the tree below the chroot, except where the pattern's literal start rules out a match.
-    pub(super) fn walk(
+    pub(super) fn find_keys(
         &mut self,
         pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
+        request_timeout: Duration,
+        on_event: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        let site = self.session.site.clone();
+        let url = self.session.url.clone();
         let pattern = pattern.map(|pattern| pattern.strip_prefix('/').unwrap_or(pattern));
         let start = glob::literal_prefix(pattern);
         let may_match = |key: String| key.starts_with(start) || start.starts_with(&key);
-        let mut pending = vec![site.chroot.clone()];
+        let mut pending = vec![url.chroot.clone()];
         let mut searched = 0;
-        while !pending.is_empty() && each(SearchEvent::Searched(searched, None)) {
+        while !pending.is_empty() && on_event(SearchEvent::Searched(searched, None)) {
             let paths = pending.split_off(pending.len().saturating_sub(PIPELINE));
-            let by = BootInstant::now() + step;
+            let deadline = BootInstant::now() + request_timeout;
             let listed = paths.iter().map(|path| if path.is_empty() { "/" } else { path });
             let packets: Vec<_> = listed.map(|path| Packet::GetChildren { path, watch: false }).collect();
-            self.session.connect(by)?;
-            for (path, response) in paths.iter().zip(self.session.call_all(&packets, by)?) {
+            self.session.connect(deadline)?;
+            for (path, response) in paths.iter().zip(self.session.call_all(&packets, deadline)?) {
                 searched += 1;
                 // Other applications keep their own trees closed.
-                if matches!(response, Err(jute::NO_AUTH)) && *path != site.chroot {
+                if matches!(response, Err(jute::NO_AUTH)) && *path != url.chroot {
                     continue;
                 }
                 let names = self.session.found(response, path)?.unwrap_or_default().children;
                 let (locks, below): (Vec<_>, _) = names.iter().partition(|name| LockNode::parse(path, name).is_some());
-                let is_key = match site.recipe {
+                let is_key = match url.recipe {
                     Recipe::Semaphore => names.iter().any(|name| name == LOCKS || name == LEASES),
                     _ => !locks.is_empty(),
                 };
                 let below = below.iter().map(|name| format!("{path}/{name}"));
-                pending.extend(below.filter(|path| may_match(site.key_at(path))));
+                pending.extend(below.filter(|path| may_match(url.key_at(path))));
                 if is_key
-                    && let Ok(key) = Key::parse(&site.key_at(path))
+                    && let Ok(key) = Key::parse(&url.key_at(path))
                     && glob::selects(pattern, key.as_str())
                 {
-                    let look = self.see(&key, BootInstant::now() + step)?;
-                    if !look.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look }))) {
+                    let status = self.key_status(&key, BootInstant::now() + request_timeout)?;
+                    if !status.is_unknown() && !on_event(SearchEvent::Key(Box::new(Listed { key, look: status }))) {
                         return Ok(());
                     }
                 }
@@ -117,14 +118,14 @@ impl Zk {
         Ok(())
     }
 
-    pub(super) fn delete_foreign(&mut self, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
+    pub(super) fn delete_foreign(&mut self, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         let [path, czxid] = &shown.seen[..] else { return Ok(false) };
         let path = &*String::from_utf8_lossy(path);
-        self.session.connect(by)?;
-        let [_, response] = self.session.call([Packet::Sync, Packet::GetData { path, watch: false }], by)?;
+        self.session.connect(deadline)?;
+        let [_, response] = self.session.call([Packet::Sync, Packet::GetData { path, watch: false }], deadline)?;
         let node = self.session.found(response, path)?.filter(|node| *czxid == node.stat.czxid.to_be_bytes());
         let Some(node) = node else { return Ok(false) };
-        let [response] = self.session.call([Packet::Delete { path, version: node.stat.version }], by)?;
+        let [response] = self.session.call([Packet::Delete { path, version: node.stat.version }], deadline)?;
         Ok(self.session.found(response, path)?.is_some())
     }
 }

@@ -1,4 +1,5 @@
-//! The names of lock nodes in the recipes of Curator, kazoo and go-zookeeper, and who holds among them. No I/O.
+//! The names of lock nodes in the recipes of Curator, kazoo and go-zookeeper, the data of rlock's, and who holds. No
+//! I/O.
 //!
 //! Other clients read only the end of a name: their marker and the sequence number. rlock puts its claim and limit in
 //! front, `_c_<claim as a UUID>-rlock1.<limit>-<marker><sequence>`, so one listing says who holds.
@@ -55,7 +56,7 @@ impl Recipe {
     }
 
     /// The parent of the queue's nodes, for the key at `path`.
-    pub(super) fn queue(self, path: &str) -> String {
+    pub(super) fn queue_path(self, path: &str) -> String {
         if self == Self::Semaphore { format!("{path}/{LOCKS}") } else { path.into() }
     }
 
@@ -105,7 +106,7 @@ impl LockNode {
     }
 
     /// The path of an adopter's node in `session`: the same claim at the same place in the queue.
-    pub(super) fn twin(&self, session: u64) -> String {
+    pub(super) fn adopter_path(&self, session: u64) -> String {
         let (front, back) = self.path.rsplit_once("-rlock1.").unwrap_or_default();
         let marker_and_sequence = back.split_once('-').unwrap_or_default().1;
         format!("{front}-rlock1.{}.{session:x}-{marker_and_sequence}", u32::from(self.limit))
@@ -126,7 +127,8 @@ pub(super) struct NodeData {
     pub(super) since_ms: Option<u64>,
     /// The claim's token, unless that is the node's `czxid`.
     pub(super) token: Option<u64>,
-    pub(super) condemned: bool,
+    #[serde(rename = "condemned")]
+    pub(super) revoked: bool,
     pub(super) record: String,
 }
 
@@ -151,12 +153,12 @@ pub(super) fn entry(name: &LockNode, node: &Znode, holds: bool) -> Option<Entry>
     let NodeData { ttl_ms, since_ms, token, record, .. } = NodeData::of(node);
     // The server shows no session's expiry, but each renewal is a write.
     let until_ms = node.stat.mtime_ms.saturating_add(ttl_ms);
-    let number = if holds { token.unwrap_or(0) } else { 0 };
+    let token = if holds { token.unwrap_or(0) } else { 0 };
     Some(Entry {
         id: name.id?,
         limit: name.limit,
         process: true,
-        number,
+        number: token,
         since_ms: if holds { since_ms? } else { node.stat.ctime_ms },
         until_ms,
         ttl_ms,
@@ -165,18 +167,18 @@ pub(super) fn entry(name: &LockNode, node: &Znode, holds: bool) -> Option<Entry>
 }
 
 /// The lock nodes of a key.
-pub(super) struct Lineup {
+pub(super) struct Queue {
     /// One for each holder and waiter, oldest first.
     pub(super) nodes: Vec<LockNode>,
     /// Further nodes of the same claims: those of adopters.
-    twins: Vec<LockNode>,
+    adopters: Vec<LockNode>,
     /// How many of `nodes` hold.
     pub(super) holding: usize,
     /// The layout of clients that use this key but do not see rlock's nodes.
-    pub(super) blind: Option<Recipe>,
+    pub(super) other_layout: Option<Recipe>,
 }
 
-impl Lineup {
+impl Queue {
     /// From the names in the queue of the key at `path`, and those of a semaphore's leases.
     pub(super) fn new(recipe: Recipe, path: &str, queued: &[String], leases: &[String]) -> Self {
         let sorted = |parent: String, names: &[String]| {
@@ -184,13 +186,13 @@ impl Lineup {
             nodes.sort_by_key(|node| (node.sequence, node.path.len()));
             nodes
         };
-        let all = sorted(format!("{path}/{LEASES}"), leases).into_iter().chain(sorted(recipe.queue(path), queued));
+        let all = sorted(format!("{path}/{LEASES}"), leases).into_iter().chain(sorted(recipe.queue_path(path), queued));
         let mut nodes = Vec::new();
-        let mut twins = Vec::new();
+        let mut adopters = Vec::new();
         let mut seen = BTreeSet::new();
         for node in all {
             if node.id.is_some_and(|id| seen.contains(&id)) {
-                twins.push(node);
+                adopters.push(node);
             } else {
                 seen.extend(node.id);
                 nodes.push(node);
@@ -199,18 +201,18 @@ impl Lineup {
         let is_semaphore = [LOCKS, LEASES].iter().all(|part| queued.iter().any(|name| name == part));
         let others = nodes.iter().filter(|node| node.id.is_none()).filter_map(|node| node.recipe);
         let mut others = others.chain(is_semaphore.then_some(Recipe::Semaphore));
-        let blind = others.find(|other| *other != recipe && recipe != Recipe::Semaphore);
-        Self { holding: order::holding(nodes.iter().map(|node| node.limit)), nodes, twins, blind }
+        let other_layout = others.find(|other| *other != recipe && recipe != Recipe::Semaphore);
+        Self { holding: order::holding(nodes.iter().map(|node| node.limit)), nodes, adopters, other_layout }
     }
 
     /// The index of a claim in `nodes`.
-    pub(super) fn place(&self, id: ClaimId) -> Option<usize> {
+    pub(super) fn index_of(&self, id: ClaimId) -> Option<usize> {
         self.nodes.iter().position(|node| node.id == Some(id))
     }
 
     /// All nodes of a claim, the owner's first.
     pub(super) fn of(&self, id: ClaimId) -> impl Iterator<Item = &LockNode> {
-        self.nodes.iter().chain(&self.twins).filter(move |node| node.id == Some(id))
+        self.nodes.iter().chain(&self.adopters).filter(move |node| node.id == Some(id))
     }
 
     /// Whether a new claim would hold at once.
@@ -229,8 +231,8 @@ impl Lineup {
 mod tests {
     use super::*;
 
-    fn lineup(names: &[&str]) -> Lineup {
-        Lineup::new(Recipe::Mutex, "", &names.iter().map(ToString::to_string).collect::<Vec<_>>(), &[])
+    fn queue_of(names: &[&str]) -> Queue {
+        Queue::new(Recipe::Mutex, "", &names.iter().map(ToString::to_string).collect::<Vec<_>>(), &[])
     }
 
     #[test]
@@ -238,9 +240,9 @@ mod tests {
         let read = "_c_a-__READ__0000000001";
         let also_read = "b__rlock__0000000002";
         for writer in ["_c_c-lock-", "_c_c-__WRIT__", "c__lock__", "x-7-", "_c_c-rlock2.0-lock-"] {
-            let all = lineup(&[&format!("{writer}0000000003"), "sub-key", "1700000000", "éééééa", also_read, read]);
+            let all = queue_of(&[&format!("{writer}0000000003"), "sub-key", "1700000000", "éééééa", also_read, read]);
             assert_eq!((all.nodes.len(), all.holding, all.admits(Limit::SHARED)), (3, 2, false), "{writer}");
-            assert_eq!(all.blind, Some(Recipe::ReadWrite));
+            assert_eq!(all.other_layout, Some(Recipe::ReadWrite));
         }
     }
 
@@ -250,7 +252,7 @@ mod tests {
         let limit = Limit::of(2);
         let name = Recipe::Kazoo.prefix(id, limit) + "0000000007";
         assert_eq!(name, "_c_00000000-0000-0000-0000-0000000000ab-rlock1.2-__lock__0000000007");
-        let both = lineup(&[&lineup(&[&name]).nodes[0].twin(9)[1..], &name]);
+        let both = queue_of(&[&queue_of(&[&name]).nodes[0].adopter_path(9)[1..], &name]);
         assert_eq!((both.of(id).count(), both.admits(limit), &both.nodes[0].path[1..]), (2, true, name.as_str()));
     }
 }

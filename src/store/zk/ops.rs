@@ -1,4 +1,4 @@
-//! The operations on a claim.
+//! Dispatches the operations on a claim to its session, and has the reads and writes that they share.
 
 mod acquire;
 mod release;
@@ -7,10 +7,10 @@ mod renew;
 use std::mem;
 use std::time::Duration;
 
-use super::client::jute::{self, ANY_VERSION, Packet, Returned, Znode};
-use super::client::{LONGEST_MS, ZkSession};
-use super::layout::{LEASES, Lineup, LockNode, NodeData, Recipe};
-use super::{OwnNode, Zk};
+use super::client::jute::{self, ANY_VERSION, Packet, Response, Znode};
+use super::client::{LONGEST_MS, Session};
+use super::layout::{LEASES, LockNode, NodeData, Queue, Recipe};
+use super::{ClaimState, Zk};
 use crate::claim::{AcquireRequest, ClaimId, Op, OpResult, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
@@ -20,18 +20,18 @@ use crate::timing;
 pub(super) const NOT_DETACHED: &str =
     "a claim cannot outlive its process, which keeps its ZooKeeper session alive; use `run` without --hold-at-least";
 
-impl OwnNode {
-    /// Takes note of a read. The version never comes without the mark, or the next write would erase that.
-    pub(super) fn saw(&mut self, node: &Znode) {
+impl ClaimState {
+    /// Takes note of a read. The version never comes without the revocation mark, or the next write would erase that.
+    pub(super) fn observe(&mut self, node: &Znode) {
         let seen = NodeData::of(node);
         self.version = self.version.max(node.stat.version);
-        self.data.condemned |= seen.condemned;
+        self.data.revoked |= seen.revoked;
         if self.data.token.is_some() {
             self.data.since_ms = self.data.since_ms.or(seen.since_ms);
         }
     }
 
-    /// The answer for a lease of `timeout` from `extended`, as it stood when the operation `began`.
+    /// The result for a lease of `timeout` from `extended`, as it stood when the operation `began`.
     fn renewed(&mut self, timeout: Duration, (began, extended): (BootInstant, BootInstant)) -> RenewResult {
         self.watching = self.path.iter().cloned().collect();
         self.renew_at = (extended < began).then(|| extended + timing::renew_every(timeout));
@@ -40,34 +40,34 @@ impl OwnNode {
 }
 
 impl Zk {
-    pub(super) fn apply(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
+    pub(super) fn apply(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
         let claim = (key.clone(), op.id());
         if let Op::Ask(AcquireRequest { ttl_ms, .. }) | Op::Renew(RenewRequest { ttl_ms, .. }) = op {
             self.choose_session(&claim, Some(*ttl_ms));
-            self.expire(by)?;
+            self.expire_revoked(deadline)?;
         } else {
             self.choose_session(&claim, None);
         }
-        let mut own = self.claims.remove(&claim).unwrap_or_default();
-        let said = match op {
-            Op::Ask(ask) => self.ask(key, ask, &mut own, by).map(OpResult::Ask),
-            Op::Renew(renew) => self.renew(key, renew, &mut own, by).map(OpResult::Renew),
-            Op::Drop { id, .. } => self.drop_claim(key, *id, &own, by).map(OpResult::Drop),
-            Op::Condemn { id, .. } => self.condemn(key, *id, by).map(OpResult::Condemn),
-            Op::Finish { .. } => Err(StoreError::Config(format!("{}: {NOT_DETACHED}", self.session.site))),
+        let mut state = self.claims.remove(&claim).unwrap_or_default();
+        let result = match op {
+            Op::Ask(request) => self.acquire(key, request, &mut state, deadline).map(OpResult::Ask),
+            Op::Renew(request) => self.renew(key, request, &mut state, deadline).map(OpResult::Renew),
+            Op::Drop { id, .. } => self.release(key, *id, &state, deadline).map(OpResult::Drop),
+            Op::Condemn { id, .. } => self.revoke(key, *id, deadline).map(OpResult::Condemn),
+            Op::Finish { .. } => Err(StoreError::Config(format!("{}: {NOT_DETACHED}", self.session.url))),
         };
-        let is_over = match (op, &said) {
-            (Op::Drop { .. }, said) => said != &Err(StoreError::Cancelled),
+        let is_over = match (op, &result) {
+            (Op::Drop { .. }, result) => result != &Err(StoreError::Cancelled),
             (Op::Ask(_), Err(StoreError::Config(_) | StoreError::Refused(_))) => true,
-            (Op::Ask(_), said) => said.is_ok() && own.session == 0,
+            (Op::Ask(_), result) => result.is_ok() && state.session == 0,
             _ => false,
         };
         if is_over && self.claims.is_empty() {
             self.session.close();
-        } else if !is_over && own.session != 0 {
-            self.claims.insert(claim, own);
+        } else if !is_over && state.session != 0 {
+            self.claims.insert(claim, state);
         }
-        said
+        result
     }
 
     /// Switches to the session that has `claim`, or else to one with the timeout `ttl_ms`.
@@ -75,61 +75,64 @@ impl Zk {
         if self.claims.contains_key(claim) {
             return;
         }
-        let asked_ms = ttl_ms.map_or(self.session.asked_ms, |ms| i32::try_from(ms).unwrap_or(LONGEST_MS));
+        let requested_ms = ttl_ms.map_or(self.session.requested_ms, |ms| i32::try_from(ms).unwrap_or(LONGEST_MS));
         let known = self.others.iter().position(|(_, claims)| claims.contains_key(claim));
-        if let Some(at) = known.or_else(|| self.others.iter().position(|(session, _)| session.asked_ms == asked_ms)) {
+        if let Some(at) =
+            known.or_else(|| self.others.iter().position(|(session, _)| session.requested_ms == requested_ms))
+        {
             mem::swap(&mut self.session, &mut self.others[at].0);
             mem::swap(&mut self.claims, &mut self.others[at].1);
-        } else if self.session.asked_ms != asked_ms {
+        } else if self.session.requested_ms != requested_ms {
             if self.claims.is_empty() {
                 self.session.close();
             } else {
-                let new = ZkSession::new(&self.session.site, &self.session.options, &self.session.cancel);
+                let new = Session::new(&self.session.url, &self.session.options, &self.session.cancel);
                 self.others.push((mem::replace(&mut self.session, new), mem::take(&mut self.claims)));
             }
-            self.session.asked_ms = asked_ms;
+            self.session.requested_ms = requested_ms;
         }
     }
 
     /// Lists the key's nodes right after the packets `first`, and returns their responses too.
-    pub(super) fn lineup(
+    pub(super) fn list_queue(
         &mut self,
         key: &Key,
         first: &[Packet<'_>],
-        by: BootInstant,
-    ) -> StoreResult<(Lineup, Vec<Returned>)> {
-        self.lineup_between(key, first, None, by)
+        deadline: BootInstant,
+    ) -> StoreResult<(Queue, Vec<Response>)> {
+        self.list_queue_between(key, first, None, deadline)
     }
 
-    /// Like [`Self::lineup`], with one more packet after the listing.
-    fn lineup_between(
+    /// Like [`Self::list_queue`], with one more packet after the listing.
+    fn list_queue_between(
         &mut self,
         key: &Key,
         first: &[Packet<'_>],
         last: Option<Packet<'_>>,
-        by: BootInstant,
-    ) -> StoreResult<(Lineup, Vec<Returned>)> {
-        let recipe = self.session.site.recipe;
-        let path = self.session.site.path(key);
+        deadline: BootInstant,
+    ) -> StoreResult<(Queue, Vec<Response>)> {
+        let recipe = self.session.url.recipe;
+        let path = self.session.url.path(key);
         // In this order, because Curator takes its lease before it leaves the queue.
-        let parents = [Some(recipe.queue(&path)), (recipe == Recipe::Semaphore).then(|| format!("{path}/{LEASES}"))];
+        let parents =
+            [Some(recipe.queue_path(&path)), (recipe == Recipe::Semaphore).then(|| format!("{path}/{LEASES}"))];
         let lists = parents.iter().flatten().map(|path| Packet::GetChildren { path, watch: false });
         let packets: Vec<_> = first.iter().copied().chain(lists).chain(last).collect();
-        let mut responses = self.session.call_all(&packets, by)?;
+        let mut responses = self.session.call_all(&packets, deadline)?;
         let listings = responses.drain(first.len()..packets.len() - usize::from(last.is_some()));
         let mut names = [Vec::new(), Vec::new()];
         for (names, response) in names.iter_mut().zip(listings) {
             *names = self.session.found(response, &path)?.unwrap_or_default().children;
         }
-        let lineup = Lineup::new(recipe, &path, &names[0], &names[1]);
-        self.blind = self.blind.or(lineup.blind);
-        Ok((lineup, responses))
+        let queue = Queue::new(recipe, &path, &names[0], &names[1]);
+        self.other_layout = self.other_layout.or(queue.other_layout);
+        Ok((queue, responses))
     }
 
     /// Reads the nodes; `None` for one that has gone. One that may not be read counts as empty, in an unknown session.
-    pub(super) fn read(&mut self, names: &[LockNode], by: BootInstant) -> StoreResult<Vec<Option<Znode>>> {
+    pub(super) fn read(&mut self, names: &[LockNode], deadline: BootInstant) -> StoreResult<Vec<Option<Znode>>> {
         let packets: Vec<_> = names.iter().map(|name| Packet::GetData { path: &name.path, watch: false }).collect();
-        let responses = self.session.call_all(&packets, by)?.into_iter().zip(names);
+        let responses = self.session.call_all(&packets, deadline)?.into_iter().zip(names);
         let found = responses.map(|(response, name)| match response {
             Err(jute::NO_AUTH) => Ok(Some(Znode::default())),
             response => self.session.found(response, &name.path),
@@ -137,10 +140,10 @@ impl Zk {
         found.collect()
     }
 
-    fn delete<'a>(&mut self, names: impl Iterator<Item = &'a LockNode>, by: BootInstant) -> StoreResult<()> {
+    fn delete<'a>(&mut self, names: impl Iterator<Item = &'a LockNode>, deadline: BootInstant) -> StoreResult<()> {
         let paths: Vec<_> = names.map(|name| &name.path).collect();
         let packets: Vec<_> = paths.iter().map(|path| Packet::Delete { path, version: ANY_VERSION }).collect();
-        for (path, response) in paths.iter().zip(self.session.call_all(&packets, by)?) {
+        for (path, response) in paths.iter().zip(self.session.call_all(&packets, deadline)?) {
             self.session.found(response, path)?;
         }
         Ok(())

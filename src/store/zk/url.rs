@@ -22,7 +22,7 @@ const ENCODED: &str = ":rlock1:";
 /// An ensemble, and how locks are laid out in it.
 #[derive(Clone, Debug)]
 pub struct ZkUrl {
-    pub(super) members: Endpoints,
+    pub(super) endpoints: Endpoints,
     /// Empty, or a path.
     pub(super) chroot: String,
     pub(super) recipe: Recipe,
@@ -32,7 +32,7 @@ impl ZkUrl {
     /// Parses the part after `zk://` or `zks://`. The error completes the sentence "the URL …".
     pub fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
         let mut recipe = None;
-        let members = Endpoints::parse(rest, ("zk", if is_tls { 2281 } else { 2181 }), is_tls, |name, value| {
+        let endpoints = Endpoints::parse(rest, ("zk", if is_tls { 2281 } else { 2181 }), is_tls, |name, value| {
             if name != "layout" {
                 return Ok(false);
             }
@@ -43,13 +43,13 @@ impl ZkUrl {
             recipe = Some(parsed);
             Ok(true)
         })?;
-        if members.password.is_some() && members.user.is_none() {
+        if endpoints.password.is_some() && endpoints.user.is_none() {
             return Err("has a password but no user; write zk://user:password@host".into());
         }
-        let chroot = decode(members.path.trim_end_matches('/'))
+        let chroot = decode(endpoints.path.trim_end_matches('/'))
             .filter(|path| path.split('/').skip(1).all(is_legal))
             .ok_or("has a chroot that is not a ZooKeeper path; write zk://host/locks")?;
-        Ok(Self { members, chroot, recipe: recipe.unwrap_or(Recipe::Mutex) })
+        Ok(Self { endpoints, chroot, recipe: recipe.unwrap_or(Recipe::Mutex) })
     }
 
     /// `user:password`, if there is a login.
@@ -57,10 +57,10 @@ impl ZkUrl {
         &self,
         reader: &mut Rereader<String>,
         options: &Options,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<Option<String>> {
-        let password = policy::password(self.members.password.as_deref(), options, reader, false, by)?;
-        match (&self.members.user, password) {
+        let password = policy::password(self.endpoints.password.as_deref(), options, reader, false, deadline)?;
+        match (&self.endpoints.user, password) {
             (None, None) => Ok(None),
             (Some(user), Some(password)) => Ok(Some(format!("{user}:{password}"))),
             _ => Err(StoreError::Config(format!(
@@ -100,7 +100,7 @@ fn is_legal(name: &str) -> bool {
 
 impl fmt::Display for ZkUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.members, self.members.path.trim_end_matches('/'))?;
+        write!(f, "{}{}", self.endpoints, self.endpoints.path.trim_end_matches('/'))?;
         // The other layouts share their queue, so they are one store.
         if self.recipe == Recipe::Semaphore { write!(f, "?layout={}", self.recipe.name()) } else { Ok(()) }
     }
@@ -121,15 +121,15 @@ impl StoreUrl for ZkUrl {
     }
 
     fn login(&self) -> Option<String> {
-        Some(format!("{}@{}", self.members.user.as_deref().unwrap_or_default(), self.members))
+        Some(format!("{}@{}", self.endpoints.user.as_deref().unwrap_or_default(), self.endpoints))
     }
 
     fn has_password(&self) -> bool {
-        self.members.password.is_some()
+        self.endpoints.password.is_some()
     }
 
     fn tls(&self) -> Vec<TlsFiles> {
-        self.members.tls.iter().cloned().collect()
+        self.endpoints.tls.iter().cloned().collect()
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
@@ -143,22 +143,22 @@ mod tests {
 
     #[test]
     fn a_url_is_named_without_its_login_or_refused_with_the_way_out() {
-        let site = ZkUrl::parse("u:hunter2@a,b:7/x/y/?layout=kazoo", false).unwrap();
-        assert_eq!((site.to_string().as_str(), site.recipe), ("zk://a:2181,b:7/x/y", Recipe::Kazoo));
-        for (bad, told) in [("a/x//y", "chroot"), ("a/..", "chroot"), ("a?layout=x", "kazoo"), (":p@a", "no user")] {
-            assert!(ZkUrl::parse(bad, false).unwrap_err().contains(told), "{bad}");
+        let url = ZkUrl::parse("u:hunter2@a,b:7/x/y/?layout=kazoo", false).unwrap();
+        assert_eq!((url.to_string().as_str(), url.recipe), ("zk://a:2181,b:7/x/y", Recipe::Kazoo));
+        for (bad, message) in [("a/x//y", "chroot"), ("a/..", "chroot"), ("a?layout=x", "kazoo"), (":p@a", "no user")] {
+            assert!(ZkUrl::parse(bad, false).unwrap_err().contains(message), "{bad}");
         }
     }
 
     #[test]
     fn every_key_has_a_legal_path_that_reads_back() {
-        let site = ZkUrl::parse("a", false).unwrap();
-        let path = |key| site.path(&Key::parse(key).unwrap());
+        let url = ZkUrl::parse("a", false).unwrap();
+        let path = |key| url.path(&Key::parse(key).unwrap());
         assert_eq!(["a/job:5%", "/a/job:5%"].map(path), ["/a/job:5%"; 2]);
         for key in ["/", "//a", "a/", "a/../b", "zookeeper", "a/lock-0000000001", "🔒"] {
             let path = path(key);
             assert!(path[1..].split('/').all(|name| is_legal(name) && LockNode::parse("", name).is_none()), "{path}");
-            assert_eq!(site.key_at(&path), key);
+            assert_eq!(url.key_at(&path), key);
         }
     }
 }

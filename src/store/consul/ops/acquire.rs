@@ -2,45 +2,46 @@
 
 use std::time::Duration;
 
-use super::ConsulOp;
+use super::Operation;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::store::StoreError::Config;
 use crate::store::StoreResult;
 use crate::store::consul::client::Commit;
-use crate::store::consul::layout::{Admission, LAYOUT, MOST_SWEPT, Subtree, Tenure};
+use crate::store::consul::layout::{Admission, HolderRecord, LAYOUT, MOST_SWEPT, Subtree};
 use crate::text::shown;
 use crate::timing;
 
 /// The ttl divided by these is the age at which a session is renewed: by a waiter, before a run's grant, and before
-/// that of `acquire`. At the default ttl a waiter's is never too old for a run: 30/6 + a rest of 2 < 30/4 s.
+/// that of `acquire`. At the default ttl a waiter's is never too old for a run: 30/6 + a sleep of 2 < 30/4 s.
 const WAITER_AGE: u32 = 6;
 const GRANT_AGE: u32 = 4;
 const DETACHED_AGE: u32 = 15;
 /// How often a waiter with nobody ahead tries again at once after a lost race.
 const RETRIES: u32 = 1;
 
-impl ConsulOp<'_> {
-    pub(super) fn ask(&mut self, ask: &AcquireRequest) -> StoreResult<AcquireResult> {
+impl Operation<'_> {
+    pub(super) fn acquire(&mut self, request: &AcquireRequest) -> StoreResult<AcquireResult> {
         let mut delayed = Vec::new();
         let mut current = None;
         let mut losses = 0;
-        if self.memory.has_stray {
+        if self.state.has_unanswered_request {
             // A grant whose reply came too late is confirmed without a write, or the retry would be slower still.
-            let fresh = self.new_tenure(ask)?;
+            let fresh = self.new_holder(request)?;
             let tree = self.read()?;
-            if let Some(held) = self.own(&tree).filter(|held| held.session == fresh.session && !held.condemned) {
+            if let Some(held) = self.own(&tree).filter(|held| held.session == fresh.session && !held.revoked) {
                 return Ok(self.granted(&held, &fresh));
             }
             current = Some(tree);
         }
         loop {
-            // A guess is good enough to try a write on, but never for an answer.
-            let has_room = |tree: &Subtree| matches!(tree.admission(ask.limit, wall_ms(), &[]), Admission::Beside(_));
-            let guess = self.memory.guess.take().filter(has_room);
-            let tree = current.take().or(guess).map_or_else(|| self.read(), Ok)?;
+            // The cached state is good enough to try a write on, but never for a result.
+            let has_room =
+                |tree: &Subtree| matches!(tree.admission(request.limit, wall_ms(), &[]), Admission::Beside(_));
+            let cached = self.state.cached.take().filter(has_room);
+            let tree = current.take().or(cached).map_or_else(|| self.read(), Ok)?;
             if let Some(held) = self.own(&tree) {
-                return Ok(match self.renew(ask.ttl_ms, false)? {
+                return Ok(match self.renew(request.ttl_ms, false)? {
                     RenewResult::Renewed { left_ms, .. } => {
                         AcquireResult::Granted { number: held.claim.number, left_ms }
                     }
@@ -48,16 +49,18 @@ impl ConsulOp<'_> {
                 });
             }
             if has_room(&tree) {
-                delayed.extend(self.agent.delayed(tree.abandoned().get(MOST_SWEPT..).unwrap_or_default(), self.by)?);
+                delayed.extend(
+                    self.client.delayed(tree.abandoned().get(MOST_SWEPT..).unwrap_or_default(), self.deadline)?,
+                );
             }
-            let others = match tree.admission(ask.limit, wall_ms(), &delayed) {
+            let others = match tree.admission(request.limit, wall_ms(), &delayed) {
                 Admission::Beside(others) => others,
                 Admission::Full => {
-                    self.memory.lineup.is_settled &= losses == 0;
-                    return self.refuse(ask, &tree);
+                    self.state.queue.is_settled &= losses == 0;
+                    return self.not_granted(request, &tree);
                 }
                 Admission::OtherLimit(permits) => {
-                    let name = &self.agent.site;
+                    let name = &self.client.url;
                     let path = shown(&tree.lock_key(), 120);
                     return Err(Config(format!(
                         "{name}: `{path}` is held with {permits} permits, and Consul needs all holders to agree; \
@@ -65,23 +68,23 @@ impl ConsulOp<'_> {
                     )));
                 }
             };
-            let tenure = self.new_tenure(ask)?;
-            let extent = if ask.limit.is_exclusive() { tree.lock_key() } else { self.dir.clone() };
-            let mut ops = tree.admit(&tenure, &others);
-            ops.extend(self.memory.lineup.removal());
+            let holder = self.new_holder(request)?;
+            let extent = if request.limit.is_exclusive() { tree.lock_key() } else { self.dir.clone() };
+            let mut ops = tree.admit(&holder, &others);
+            ops.extend(self.state.queue.removal());
             match self.commit(extent, &ops)? {
                 Commit::Done(tree) => {
                     let Some(held) = self.own(&tree) else { continue };
-                    return Ok(self.granted(&held, &tenure));
+                    return Ok(self.granted(&held, &holder));
                 }
                 Commit::Delayed(keys) if keys.iter().any(|key| !delayed.contains(key)) => delayed.extend(keys),
-                Commit::Delayed(_) => return self.refuse(ask, &tree),
-                Commit::NoSession => self.memory.session = None,
+                Commit::Delayed(_) => return self.not_granted(request, &tree),
+                Commit::NoSession => self.state.session = None,
                 // A crowd that retried until it won would leave the server time for nothing else. The state is out of
                 // date, so the first waiter's next query returns at once.
-                Commit::Conflict if ask.wait && (losses == RETRIES || self.memory.lineup.ahead.is_some()) => {
-                    self.memory.lineup.is_settled = false;
-                    return self.refuse(ask, &tree);
+                Commit::Conflict if request.wait && (losses == RETRIES || self.state.queue.ahead.is_some()) => {
+                    self.state.queue.is_settled = false;
+                    return self.not_granted(request, &tree);
                 }
                 Commit::Conflict => losses += 1,
             }
@@ -89,60 +92,62 @@ impl ConsulOp<'_> {
     }
 
     /// The grant that is stored as `held`, with the lease of `fresh`.
-    fn granted(&mut self, held: &Tenure, fresh: &Tenure) -> AcquireResult {
-        self.memory.awaits = None;
-        self.memory.lineup.granted();
+    fn granted(&mut self, held: &HolderRecord, fresh: &HolderRecord) -> AcquireResult {
+        self.state.awaits = None;
+        self.state.queue.granted();
         AcquireResult::Granted { number: held.claim.number, left_ms: fresh.claim.until_ms - fresh.claim.since_ms }
     }
 
     /// What to store for a grant. Its lease is what the session had left when this operation began.
-    fn new_tenure(&mut self, ask: &AcquireRequest) -> StoreResult<Tenure> {
+    fn new_holder(&mut self, request: &AcquireRequest) -> StoreResult<HolderRecord> {
         // A run renews an older lease sooner. Nobody does that for `acquire`.
-        let (session, renewed) = self.session(ask, if ask.process { GRANT_AGE } else { DETACHED_AGE })?;
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = ask.clone();
+        let (session, renewed) = self.session(request, if request.process { GRANT_AGE } else { DETACHED_AGE })?;
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
         let since_ms = wall_ms();
         let until_ms = since_ms + ttl_ms.saturating_sub(ms(self.began.since(renewed)));
         let claim = Entry { id, limit, process, number: 0, since_ms, until_ms, ttl_ms, record };
-        let lock_delay_ms = ms(self.agent.site.lock_delay(Duration::from_millis(ttl_ms)));
-        Ok(Tenure { rlock: LAYOUT, claim, session, lock_delay_ms, condemned: false, finished: false })
+        let lock_delay_ms = ms(self.client.url.lock_delay(Duration::from_millis(ttl_ms)));
+        Ok(HolderRecord { rlock: LAYOUT, claim, session, lock_delay_ms, revoked: false, finished: false })
     }
 
     /// A contender's session, renewed no more than ttl / `share` ago. One that has ended is replaced.
-    fn session(&mut self, ask: &AcquireRequest, share: u32) -> StoreResult<(String, BootInstant)> {
-        let ttl = Duration::from_millis(ask.ttl_ms);
+    fn session(&mut self, request: &AcquireRequest, share: u32) -> StoreResult<(String, BootInstant)> {
+        let ttl = Duration::from_millis(request.ttl_ms);
         let now = BootInstant::now();
-        if let Some((session, renewed)) = self.memory.session.clone() {
+        if let Some((session, renewed)) = self.state.session.clone() {
             if now.since(renewed) < ttl / share {
                 return Ok((session, renewed));
             }
-            if self.agent.renew_session(&session, self.by)? {
-                self.memory.session = Some((session.clone(), now));
+            if self.client.renew_session(&session, self.deadline)? {
+                self.state.session = Some((session.clone(), now));
                 return Ok((session, now));
             }
         }
-        let delay = self.agent.site.lock_delay(ttl);
-        let session = self.agent.create_session(&self.dir, ttl, delay, !ask.limit.is_exclusive(), self.by)?;
-        self.memory.session = Some((session.clone(), now));
+        let delay = self.client.url.lock_delay(ttl);
+        let session =
+            self.client.create_session(&self.dir, ttl, delay, !request.limit.is_exclusive(), self.deadline)?;
+        self.state.session = Some((session.clone(), now));
         Ok((session, now))
     }
 
     /// A waiter keeps a session ready, so that a hand-over need not wait for one.
-    fn refuse(&mut self, ask: &AcquireRequest, tree: &Subtree) -> StoreResult<AcquireResult> {
+    fn not_granted(&mut self, request: &AcquireRequest, tree: &Subtree) -> StoreResult<AcquireResult> {
         let now_ms = wall_ms();
-        let holders = tree.holders(now_ms).map(|tenure| tenure.claim.clone()).collect();
+        let holders = tree.holders(now_ms).map(|holder| holder.claim.clone()).collect();
         let count = tree.sessions(now_ms).count();
-        if !ask.wait {
+        if !request.wait {
             return self.end_session().map(|()| AcquireResult::Busy { count, holders });
         }
-        self.session(ask, WAITER_AGE)?;
-        self.memory.awaits = Some(ask.limit);
+        self.session(request, WAITER_AGE)?;
+        self.state.awaits = Some(request.limit);
         // Nothing announces the end of a lock delay or of a finished claim, and the session must be renewed.
         let is_delayed =
-            self.memory.lineup.ahead.is_none() && tree.admission(ask.limit, now_ms, &[]) != Admission::Full;
-        let renewal = timing::renew_every(Duration::from_millis(ask.ttl_ms));
-        let rest = if is_delayed { timing::REFRESH } else { self.memory.lineup.rest(self.agent.http.round_trip()) };
-        let finished = tree.holders(now_ms).filter(|tenure| tenure.finished);
-        let lapse_ms = finished.map(|tenure| tenure.claim.until_ms - now_ms).chain([ms(rest.min(renewal))]).min();
+            self.state.queue.ahead.is_none() && tree.admission(request.limit, now_ms, &[]) != Admission::Full;
+        let renewal = timing::renew_every(Duration::from_millis(request.ttl_ms));
+        let interval =
+            if is_delayed { timing::REFRESH } else { self.state.queue.poll_interval(self.client.http.round_trip()) };
+        let finished = tree.holders(now_ms).filter(|holder| holder.finished);
+        let lapse_ms = finished.map(|holder| holder.claim.until_ms - now_ms).chain([ms(interval.min(renewal))]).min();
         Ok(AcquireResult::Waiting { position: 0, lapse_ms, count, holders })
     }
 }

@@ -2,29 +2,29 @@
 
 use std::time::Duration;
 
-use super::ConsulOp;
+use super::Operation;
 use crate::claim::{ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, wall_ms};
 use crate::store::StoreError::{self, Config};
 use crate::store::StoreResult;
 use crate::store::consul::client::TTLS_TO_EXPIRY;
-use crate::store::consul::layout::{KvOp, Subtree, Tenure, tombstone_key};
+use crate::store::consul::layout::{HolderRecord, KvOp, Subtree, tombstone_key};
 use crate::timing;
 
-impl ConsulOp<'_> {
-    pub(super) fn drop_claim(&mut self) -> StoreResult<ReleaseResult> {
+impl Operation<'_> {
+    pub(super) fn release(&mut self) -> StoreResult<ReleaseResult> {
         // A run that gives up on a silent store leaves no time. One request must still go out, to undo a late grant.
-        if self.by.left().is_zero() && self.memory.session.is_some() {
-            self.by = BootInstant::now() + timing::FIRST_PAUSE;
+        if self.deadline.left().is_zero() && self.state.session.is_some() {
+            self.deadline = BootInstant::now() + timing::FIRST_PAUSE;
             return self.end_session().map(|()| ReleaseResult::Unknown);
         }
-        while let Some((tenure, tree)) = self.recall()? {
-            let mut has_left = self.leave(&tree, &tenure, tree.vacate(&tenure.session))?;
+        while let Some((holder, tree)) = self.find_cached()? {
+            let mut has_left = self.leave(&tree, &holder, tree.vacate(&holder.session))?;
             if !has_left && tree.permits.is_some() {
-                has_left = self.leave(&tree, &tenure, tree.withdraw(&tenure).into())?;
+                has_left = self.leave(&tree, &holder, tree.withdraw(&holder).into())?;
             }
             if has_left {
-                return Ok(ReleaseResult::Held(Box::new(tenure.claim)));
+                return Ok(ReleaseResult::Held(Box::new(holder.claim)));
             }
         }
         self.end_session().map(|()| ReleaseResult::Unknown)
@@ -32,15 +32,15 @@ impl ConsulOp<'_> {
 
     pub(super) fn finish(&mut self, left_ms: u64) -> StoreResult<RenewResult> {
         let until_ms = wall_ms() + left_ms;
-        while let Some((mut tenure, tree)) = self.find()? {
-            if tenure.condemned {
-                return self.drop_claim().map(|_| RenewResult::Condemned);
+        while let Some((mut holder, tree)) = self.find()? {
+            if holder.revoked {
+                return self.release().map(|_| RenewResult::Condemned);
             }
-            let is_repeated = tenure.finished;
-            tenure.finished = true;
-            tenure.claim.until_ms = until_ms;
-            tenure.claim.process = false;
-            if is_repeated || self.transfer(&tree, tenure, left_ms)? {
+            let is_repeated = holder.finished;
+            holder.finished = true;
+            holder.claim.until_ms = until_ms;
+            holder.claim.process = false;
+            if is_repeated || self.transfer(&tree, holder, left_ms)? {
                 return Ok(RenewResult::Renewed { left_ms: until_ms.saturating_sub(wall_ms()), restored: false });
             }
         }
@@ -48,14 +48,14 @@ impl ConsulOp<'_> {
     }
 
     /// An unknown claim needs no mark, since nothing restores it.
-    pub(super) fn condemn(&mut self) -> StoreResult<RevokeResult> {
-        while let Some((tenure, tree)) = self.find()? {
-            let left_ms = tenure.claim.ttl_ms.saturating_mul(TTLS_TO_EXPIRY.into());
-            if !tenure.claim.process {
-                if self.leave(&tree, &tenure, tree.vacate(&tenure.session))? {
+    pub(super) fn revoke(&mut self) -> StoreResult<RevokeResult> {
+        while let Some((holder, tree)) = self.find()? {
+            let left_ms = holder.claim.ttl_ms.saturating_mul(TTLS_TO_EXPIRY.into());
+            if !holder.claim.process {
+                if self.leave(&tree, &holder, tree.vacate(&holder.session))? {
                     return Ok(RevokeResult::Dropped);
                 }
-            } else if self.commits(&tree, &tree.update(&Tenure { condemned: true, ..tenure }))? {
+            } else if self.commits(&tree, &tree.update(&HolderRecord { revoked: true, ..holder }))? {
                 return Ok(RevokeResult::Marked { left_ms });
             }
         }
@@ -63,12 +63,12 @@ impl ConsulOp<'_> {
     }
 
     /// Commits `ops`, which remove the holder, and then ends its session.
-    fn leave(&mut self, tree: &Subtree, tenure: &Tenure, mut ops: Vec<KvOp>) -> StoreResult<bool> {
+    fn leave(&mut self, tree: &Subtree, holder: &HolderRecord, mut ops: Vec<KvOp>) -> StoreResult<bool> {
         if self.is_release {
-            ops.extend(self.bury(tenure)?);
+            ops.extend(self.tombstone_op(holder)?);
         }
-        // If the reply is lost, the repeated drop still has a session to end.
-        self.memory.session = Some((tenure.session.clone(), BootInstant::at(Duration::ZERO)));
+        // If the reply is lost, the repeated release still has a session to end.
+        self.state.session = Some((holder.session.clone(), BootInstant::at(Duration::ZERO)));
         if !self.commits(tree, &ops)? {
             return Ok(false);
         }
@@ -79,38 +79,38 @@ impl ConsulOp<'_> {
         }
         match ended {
             // Unless a late request may still arrive, the key is released, and an idle session may as well expire.
-            Err(error) if self.memory.has_stray => Err(error),
+            Err(error) if self.state.has_unanswered_request => Err(error),
             _ => Ok(true),
         }
     }
 
     /// Holders that withdrew or died stay listed in `.lock`, and while that exists `consul lock KEY` fails.
     fn clear_semaphore(&mut self) -> StoreResult<()> {
-        let tree = self.memory.guess.take().map_or_else(|| self.read(), Ok)?;
-        if let Some(ops) = tree.dissolve()
-            && self.agent.delayed(&tree.abandoned(), self.by)?.is_empty()
+        let tree = self.state.cached.take().map_or_else(|| self.read(), Ok)?;
+        if let Some(ops) = tree.delete_if_deserted()
+            && self.client.delayed(&tree.abandoned(), self.deadline)?.is_empty()
         {
-            self.agent.write(&ops, self.by)?;
+            self.client.write(&ops, self.deadline)?;
         }
         Ok(())
     }
 
-    /// Writes a tombstone, which ends with a session of its own. A token that may create none can still release.
-    fn bury(&mut self, tenure: &Tenure) -> StoreResult<Option<KvOp>> {
-        let ttl = (Duration::from_millis(tenure.claim.ttl_ms) + timing::TOMBSTONE).min(timing::GREATEST_TTL);
+    /// Writes a tombstone, which ends with a session of its own. An ACL token that may create none can still release.
+    fn tombstone_op(&mut self, holder: &HolderRecord) -> StoreResult<Option<KvOp>> {
+        let ttl = (Duration::from_millis(holder.claim.ttl_ms) + timing::TOMBSTONE).min(timing::GREATEST_TTL);
         let tombstone = tombstone_key(&self.dir, self.id);
-        match self.agent.create_session(&tombstone, ttl, Duration::ZERO, true, self.by) {
+        match self.client.create_session(&tombstone, ttl, Duration::ZERO, true, self.deadline) {
             Err(StoreError::Refused(_) | Config(_)) => Ok(None),
-            session => Ok(Some(KvOp::new("lock", &tombstone).by(&session?))),
+            session => Ok(Some(KvOp::new("lock", &tombstone).with_session(&session?))),
         }
     }
 
     pub(super) fn end_session(&mut self) -> StoreResult<()> {
-        if let Some((session, _)) = &self.memory.session {
-            self.agent.destroy_session(session, self.by)?;
+        if let Some((session, _)) = &self.state.session {
+            self.client.destroy_session(session, self.deadline)?;
         }
-        self.memory.session = None;
-        std::mem::take(&mut self.memory.lineup).leave(self.agent, self.by);
+        self.state.session = None;
+        std::mem::take(&mut self.state.queue).leave(self.client, self.deadline);
         Ok(())
     }
 }

@@ -1,36 +1,37 @@
 //! Keeps a release from waking every waiter.
 //!
-//! Each waiter locks a ticket, `KEY.rlock-waiter-SESSION`, and watches the ticket before its own; only the first watches
-//! the lock. Tickets decide who is woken, never who may hold: any ask takes a free key, so a dead waiter delays the
-//! others only until their next ask. They lie outside `KEY/`, all of which every user of a semaphore reads.
+//! Each waiter locks a ticket, `KEY.rlock-waiter-SESSION`, and watches the ticket before its own; only the first
+//! watches the lock. Tickets decide who is woken, never who may hold: any acquire request takes a free key, so a dead
+//! waiter delays the others only until their next request. They lie outside `KEY/`, all of which every user of a
+//! semaphore reads.
 
 use std::time::Duration;
 
 use crate::clock::BootInstant;
-use crate::store::consul::client::{Agent, Commit};
+use crate::store::consul::client::{Client, Commit};
 use crate::store::consul::layout::{KvOp, KvPair, MOST_OPS};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
-/// The time between a waiter's asks. A dead waiter delays the next by this and one try, which must stay within the
-/// grant window: 2 + 0.6 < 3 s.
-pub(crate) const REST: Duration = Duration::from_secs(2);
-/// From this position on, a waiter rests for at least [`ROUND_TRIPS`].
+/// The time between a waiter's acquire requests. A dead waiter delays the next by this and one try, which must stay
+/// within the grant window: 2 + 0.6 < 3 s.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// From this position on, a waiter sleeps for at least [`ROUND_TRIPS`].
 const CROWD: usize = 16;
 /// Each hundred such waiters then have one request under way, however slow the server gets.
 const ROUND_TRIPS: u32 = 100;
-/// The time allowed for the last ask of a wait on a fast server.
+/// The time allowed for the last acquire request of a wait on a fast server.
 const LEAST_LEAD: Duration = Duration::from_millis(250);
 /// A grant takes up to two reads, a renewal and a transaction.
 const GRANT_REQUESTS: u32 = 4;
 
 /// A waiter's place among the others.
 #[derive(Default)]
-pub(crate) struct LineupPlace {
+pub(crate) struct QueuePlace {
     /// Its ticket, which may exist.
     ticket: Option<String>,
     is_stored: bool,
-    /// The token may not write tickets, so this waiter watches the lock.
+    /// The ACL token may not write tickets, so this waiter watches the lock.
     is_refused: bool,
     /// Whether a waiter with nobody `ahead` may take itself for the first. A lost race suggests that two did.
     pub(crate) is_settled: bool,
@@ -40,17 +41,23 @@ pub(crate) struct LineupPlace {
     pub(crate) ahead: Option<(String, u64)>,
 }
 
-impl LineupPlace {
+impl QueuePlace {
     /// Takes a ticket if `session` has none, finds the one before it, and removes those of ended sessions.
-    pub(crate) fn settle(&mut self, agent: &mut Agent, dir: &str, session: &str, by: BootInstant) -> StoreResult<()> {
-        let stem = if dir == agent.site.prefix { dir } else { dir.trim_end_matches('/') };
+    pub(crate) fn settle(
+        &mut self,
+        client: &mut Client,
+        dir: &str,
+        session: &str,
+        deadline: BootInstant,
+    ) -> StoreResult<()> {
+        let stem = if dir == client.url.prefix { dir } else { dir.trim_end_matches('/') };
         let prefix = format!("{stem}.rlock-waiter-");
         let own = prefix.clone() + session;
         if self.ticket.as_ref() != Some(&own) {
             *self = Self { ticket: Some(own.clone()), ..Self::default() };
         }
         if !self.is_stored && !self.is_refused {
-            match agent.write(&[KvOp::new("lock", &own).by(session)], by) {
+            match client.write(&[KvOp::new("lock", &own).with_session(session)], deadline) {
                 Err(StoreError::Refused(_)) => self.is_refused = true,
                 commit => self.is_stored = matches!(commit?, Commit::Done(())),
             }
@@ -58,7 +65,7 @@ impl LineupPlace {
         if self.is_settled || self.position == Some(0) || self.ahead.is_some() || !self.is_stored {
             return Ok(());
         }
-        let mut all: Vec<KvPair> = agent.get(&format!("kv/{prefix}"), "recurse", by)?.unwrap_or_default();
+        let mut all: Vec<KvPair> = client.get(&format!("kv/{prefix}"), "recurse", deadline)?.unwrap_or_default();
         all.retain(|pair| pair.key.len() == own.len() && pair.flags == 0 && pair.bytes().is_empty());
         all.sort_by_key(|pair| pair.create_index);
         let (ended, live): (Vec<_>, Vec<_>) = all.iter().partition(|pair| pair.session.is_empty());
@@ -71,7 +78,7 @@ impl LineupPlace {
             self.is_settled = false;
         }
         for batch in ended.chunks(MOST_OPS) {
-            agent.write(&batch.iter().map(|pair| KvOp::new("delete", &pair.key)).collect::<Vec<_>>(), by)?;
+            client.write(&batch.iter().map(|pair| KvOp::new("delete", &pair.key)).collect::<Vec<_>>(), deadline)?;
         }
         Ok(())
     }
@@ -84,17 +91,17 @@ impl LineupPlace {
         self.ahead.is_none()
     }
 
-    /// The time until the next ask.
-    pub(crate) fn rest(&self, round_trip: Option<Duration>) -> Duration {
+    /// The time until the next acquire request.
+    pub(crate) fn poll_interval(&self, round_trip: Option<Duration>) -> Duration {
         if self.ahead.is_none() || self.position < Some(CROWD) {
-            return REST;
+            return POLL_INTERVAL;
         }
-        (round_trip.unwrap_or_default() * ROUND_TRIPS).clamp(REST, timing::HEARTBEAT)
+        (round_trip.unwrap_or_default() * ROUND_TRIPS).clamp(POLL_INTERVAL, timing::HEARTBEAT)
     }
 
-    /// When to ask in a wait from `now` to `until`, if before its end. A dead waiter ahead wakes nobody, and `until`
-    /// may be the end of `--wait`, which no ask follows.
-    pub(crate) fn early_ask(
+    /// When to try to acquire in a wait from `now` to `until`, if before its end. A dead waiter ahead wakes nobody, and
+    /// `until` may be the end of `--wait`, which no request follows.
+    pub(crate) fn early_attempt(
         &self,
         now: BootInstant,
         until: BootInstant,
@@ -123,11 +130,11 @@ impl LineupPlace {
     }
 
     /// Removes the ticket of a session that has ended. If that fails, the next waiter does it.
-    pub(crate) fn leave(self, agent: &mut Agent, by: BootInstant) {
+    pub(crate) fn leave(self, client: &mut Client, deadline: BootInstant) {
         if !self.is_refused
             && let Some(ticket) = self.ticket
         {
-            let _ = agent.write(&[KvOp::new("delete", &ticket)], by);
+            let _ = client.write(&[KvOp::new("delete", &ticket)], deadline);
         }
     }
 }

@@ -1,48 +1,48 @@
-//! The ends of a claim: drop, finish and condemn.
+//! The ends of a claim: release, finish and revoke.
 
 use crate::claim::{ClaimId, ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
 use crate::store::etcd::client::api::{self, RangeResponse};
-use crate::store::etcd::layout::{self, CONDEMNED, EtcdTicket, TicketState};
+use crate::store::etcd::layout::{self, REVOKED, Ticket, TicketState};
 use crate::store::etcd::{ClaimState, Etcd};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 impl Etcd {
     /// An owner whose requests were all answered leaves no tombstone, since nothing of it can arrive late.
-    pub(super) fn drop_claim(
+    pub(super) fn release(
         &mut self,
         key: &Key,
         id: ClaimId,
         ttl_ms: u64,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<ReleaseResult> {
         let name = layout::ticket_name(key, id);
-        let &mut ClaimState { is_owner, is_unsure, .. } = self.memo(key, id);
+        let &mut ClaimState { is_owner, has_unanswered_request, .. } = self.claim_state(key, id);
         // Otherwise a waiter would take the missing ticket for an expiry, and start over.
         if !is_owner {
-            self.bury(key, id, b"dropped", ttl_ms, by)?;
+            self.write_tombstone(key, id, b"dropped", ttl_ms, deadline)?;
         }
-        if !is_unsure && let Some(ticket) = self.pass_on(key, id, by)? {
+        if !has_unanswered_request && let Some(ticket) = self.hand_over(key, id, deadline)? {
             self.claims.remove(&name);
             return Ok(ReleaseResult::Held(Box::new(ticket.entry(wall_ms()))));
         }
         let request = api::with(api::single(&name), [("prev_kv", true.into())]);
-        let deleted: RangeResponse = self.gateway.call("kv/deleterange", &request, by)?;
-        let ticket = deleted.kvs.first().and_then(EtcdTicket::parse);
-        let memo = self.claims.remove(&name).unwrap_or_default();
-        let last = ticket.as_ref().or(memo.seen.as_ref().map(|(last, _)| last));
+        let deleted: RangeResponse = self.client.call("kv/deleterange", &request, deadline)?;
+        let ticket = deleted.kvs.first().and_then(Ticket::parse);
+        let state = self.claims.remove(&name).unwrap_or_default();
+        let last = ticket.as_ref().or(state.seen.as_ref().map(|(last, _)| last));
         // A lease that only bears the claim's name may be holding another key.
-        let lease = last.map(|last| last.lease).or((memo.has_leased && is_owner).then(|| layout::first_lease(id)));
-        // The key has passed on. If the rest fails, a late ask can cost others a ttl of waiting, but never safety.
-        self.spent.extend(lease);
+        let lease = last.map(|last| last.lease).or((state.has_leased && is_owner).then(|| layout::first_lease(id)));
+        // The key has passed on. If the rest fails, a late acquire can cost others a ttl of waiting, but never safety.
+        self.unrevoked_leases.extend(lease);
         // A set frees all its keys first.
-        let is_due = is_unsure || self.claims.values().all(|other| other.seen.is_none());
-        let due = if is_due { std::mem::take(&mut self.spent) } else { Vec::new() };
-        let tidied = due.into_iter().rev().try_for_each(|lease| self.gateway.revoke(lease, by));
-        if tidied.is_ok() && is_owner && is_unsure {
-            let _ = self.bury(key, id, b"dropped", ttl_ms, by);
+        let is_due = has_unanswered_request || self.claims.values().all(|other| other.seen.is_none());
+        let due = if is_due { std::mem::take(&mut self.unrevoked_leases) } else { Vec::new() };
+        let revoked_all = due.into_iter().rev().try_for_each(|lease| self.client.revoke_lease(lease, deadline));
+        if revoked_all.is_ok() && is_owner && has_unanswered_request {
+            let _ = self.write_tombstone(key, id, b"dropped", ttl_ms, deadline);
         }
         Ok(match ticket {
             Some(ticket) if ticket.claim.state == TicketState::Queued => {
@@ -60,61 +60,70 @@ impl Etcd {
         id: ClaimId,
         left_ms: u64,
         ttl_ms: u64,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<RenewResult> {
         let loss = loop {
-            let (Some(mut ticket), _) = self.ticket(key, id, by)? else { break RenewResult::Gone };
+            let (Some(mut ticket), _) = self.read_ticket(key, id, deadline)? else { break RenewResult::Gone };
             match ticket.claim.state {
                 TicketState::Queued => break RenewResult::Gone,
-                TicketState::Condemned => break RenewResult::Condemned,
+                TicketState::Revoked => break RenewResult::Condemned,
                 TicketState::Finished => return Ok(RenewResult::Renewed { left_ms, restored: false }),
                 TicketState::Granted => {}
             }
-            let lease = self.gateway.grant(0, left_ms, by)?;
+            let lease = self.client.grant_lease(0, left_ms, deadline)?;
             ticket.lease = lease.id;
             ticket.claim.state = TicketState::Finished;
             ticket.claim.process = false;
-            if self.rewrite(&ticket, by)?.is_some() {
+            if self.rewrite(&ticket, deadline)?.is_some() {
                 return Ok(RenewResult::Renewed { left_ms: api::lease_ms(lease.ttl), restored: false });
             }
         };
-        self.drop_claim(key, id, ttl_ms, by).map(|_| loss)
+        self.release(key, id, ttl_ms, deadline).map(|_| loss)
     }
 
     /// The tombstone outlasts the ticket. The ticket says so too, which wakes the holder that watches it.
-    pub(super) fn condemn(
+    pub(super) fn revoke(
         &mut self,
         key: &Key,
         id: ClaimId,
         ttl_ms: u64,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<RevokeResult> {
-        self.bury(key, id, CONDEMNED, ttl_ms, by)?;
+        self.write_tombstone(key, id, REVOKED, ttl_ms, deadline)?;
         loop {
-            let (Some(mut ticket), _) = self.ticket(key, id, by)? else { return Ok(RevokeResult::Unknown) };
+            let (Some(mut ticket), _) = self.read_ticket(key, id, deadline)? else { return Ok(RevokeResult::Unknown) };
             if ticket.claim.process && ticket.claim.state != TicketState::Queued {
-                ticket.claim.state = TicketState::Condemned;
-                if self.rewrite(&ticket, by)?.is_some() {
-                    return Ok(RevokeResult::Marked { left_ms: self.gateway.time_to_live(ticket.lease, by)? });
+                ticket.claim.state = TicketState::Revoked;
+                if self.rewrite(&ticket, deadline)?.is_some() {
+                    return Ok(RevokeResult::Marked { left_ms: self.client.time_to_live(ticket.lease, deadline)? });
                 }
-            } else if self.delete(&ticket, by)? {
+            } else if self.delete(&ticket, deadline)? {
                 return Ok(RevokeResult::Dropped);
             }
         }
     }
 
     /// Leaves a tombstone, unless the claim has one.
-    fn bury(&mut self, key: &Key, id: ClaimId, cause: &[u8], ttl_ms: u64, by: BootInstant) -> StoreResult<()> {
+    fn write_tombstone(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        cause: &[u8],
+        ttl_ms: u64,
+        deadline: BootInstant,
+    ) -> StoreResult<()> {
         // An owner names no ttl, but a repeated `release` looks for the tombstone.
-        let ticket = if ttl_ms == 0 { self.ticket(key, id, by)?.0 } else { None };
+        let ticket = if ttl_ms == 0 { self.read_ticket(key, id, deadline)?.0 } else { None };
         let ttl_ms = ticket.map_or(ttl_ms, |ticket| ticket.entry(wall_ms()).ttl_ms);
         let name = layout::tombstone_name(key, id);
-        let lease = match self.gateway.grant(0, ttl_ms.saturating_add(ms(timing::TOMBSTONE)), by) {
+        let lease = match self.client.grant_lease(0, ttl_ms.saturating_add(ms(timing::TOMBSTONE)), deadline) {
             // A full database takes no ticket either, and must not prevent a release.
-            Err(StoreError::Unavailable(_)) if cause != CONDEMNED => return Ok(()),
+            Err(StoreError::Unavailable(_)) if cause != REVOKED => return Ok(()),
             lease => lease?,
         };
-        let cause = self.memo(key, id).epitaph.unwrap_or(cause);
-        self.gateway.txn(&api::txn(&[api::is_at(&name, 0)], &[api::put(&name, cause, lease.id)], &[]), by).map(drop)
+        let cause = self.claim_state(key, id).tombstone_value.unwrap_or(cause);
+        self.client
+            .txn(&api::txn(&[api::is_at(&name, 0)], &[api::put(&name, cause, lease.id)], &[]), deadline)
+            .map(drop)
     }
 }

@@ -11,17 +11,22 @@ use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::etcd::Etcd;
 use crate::store::etcd::client::api::{self, ResponseHeader};
-use crate::store::etcd::layout::{self, CONDEMNED, EtcdTicket, TicketState};
+use crate::store::etcd::layout::{self, REVOKED, Ticket, TicketState};
 use crate::store::{StoreResult, policy};
 
 impl Etcd {
-    pub(super) fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult> {
+    pub(super) fn renew(
+        &mut self,
+        key: &Key,
+        request: &RenewRequest,
+        deadline: BootInstant,
+    ) -> StoreResult<RenewResult> {
         let began = BootInstant::now();
         let mut restored = false;
         loop {
-            let (ticket, header) = self.ticket(key, renew.id, by)?;
+            let (ticket, header) = self.read_ticket(key, request.id, deadline)?;
             let Some(mut ticket) = ticket.filter(|ticket| ticket.claim.state != TicketState::Queued) else {
-                if let Some(loss) = self.restore(key, renew, by)? {
+                if let Some(loss) = self.restore(key, request, deadline)? {
                     return Ok(loss);
                 }
                 restored = true;
@@ -29,68 +34,77 @@ impl Etcd {
             };
             let claim = &mut ticket.claim;
             match claim.state {
-                TicketState::Condemned => return Ok(RenewResult::Condemned),
-                // With another number, a late ask has made the ticket anew.
-                TicketState::Granted if renew.number.is_none_or(|number| number == claim.number) => {}
+                TicketState::Revoked => return Ok(RenewResult::Condemned),
+                // With another token, a late acquire has made the ticket anew.
+                TicketState::Granted if request.number.is_none_or(|token| token == claim.token) => {}
                 _ => return Ok(RenewResult::Gone),
             }
-            if renew.ttl_ms > claim.ttl_ms {
+            if request.ttl_ms > claim.ttl_ms {
                 // A lease cannot grow. Retire it before its successor starts, or another process could renew it to
                 // outlast that.
-                claim.ttl_ms = renew.ttl_ms;
+                claim.ttl_ms = request.ttl_ms;
                 claim.term = 0;
-                self.rewrite(&ticket, by)?;
-            } else if renew.process && !claim.process {
+                self.rewrite(&ticket, deadline)?;
+            } else if request.process && !claim.process {
                 claim.process = true;
-                self.rewrite(&ticket, by)?;
-            } else if let Some(ticket) = self.prolong(ticket, header, by)? {
+                self.rewrite(&ticket, deadline)?;
+            } else if let Some(ticket) = self.refresh_lease(ticket, header, deadline)? {
                 let left_ms = ticket.claim.ttl_ms;
-                let memo = self.memo(key, renew.id);
-                memo.seen = Some((ticket, began));
-                memo.held_at = header.revision;
+                let state = self.claim_state(key, request.id);
+                state.seen = Some((ticket, began));
+                state.held_at = header.revision;
                 return Ok(RenewResult::Renewed { left_ms, restored });
             }
         }
     }
 
     /// Restarts the lease of a ticket that was just read, with this header; `None` if it must be read again.
-    pub(super) fn prolong(
+    pub(super) fn refresh_lease(
         &mut self,
-        mut ticket: EtcdTicket,
+        mut ticket: Ticket,
         read: ResponseHeader,
-        by: BootInstant,
-    ) -> StoreResult<Option<EtcdTicket>> {
+        deadline: BootInstant,
+    ) -> StoreResult<Option<Ticket>> {
         if ticket.claim.term == read.raft_term {
-            return Ok(self.gateway.keep_alive(ticket.lease, by)?.then_some(ticket));
+            return Ok(self.client.keep_alive(ticket.lease, deadline)?.then_some(ticket));
         }
-        let lease = self.gateway.grant(0, ticket.claim.ttl_ms, by)?;
+        let lease = self.client.grant_lease(0, ticket.claim.ttl_ms, deadline)?;
         ticket.claim.term = read.raft_term;
-        self.rewrite(&ticket.on(&lease), by)
+        self.rewrite(&ticket.on(&lease), deadline)
     }
 
-    /// Puts back the expired claim of a run that may pause, if nobody has had the key since; otherwise returns why it is
-    /// lost. For any other run a missing ticket is final, since etcd loses no data by itself.
-    fn restore(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<Option<RenewResult>> {
-        let RenewRequest { id, limit, ttl_ms, process, number, record } = renew.clone();
-        let tombstone = self.gateway.range(&api::single(&layout::tombstone_name(key, id)), by)?.kvs.pop();
+    /// Puts back the expired claim of a run that may pause, if nobody has had the key since; otherwise returns why it
+    /// is lost. For any other run a missing ticket is final, since etcd loses no data by itself.
+    fn restore(
+        &mut self,
+        key: &Key,
+        request: &RenewRequest,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<RenewResult>> {
+        let RenewRequest { id, limit, ttl_ms, process, number: token, record } = request.clone();
+        let tombstone = self.client.range(&api::single(&layout::tombstone_name(key, id)), deadline)?.kvs.pop();
         if let Some(tombstone) = tombstone {
-            return Ok(Some(if tombstone.value == CONDEMNED { RenewResult::Condemned } else { RenewResult::Gone }));
+            return Ok(Some(if tombstone.value == REVOKED { RenewResult::Condemned } else { RenewResult::Gone }));
         }
-        if number.is_none() || !policy::may_pause(&record) {
+        if token.is_none() || !policy::may_pause(&record) {
             return Ok(Some(RenewResult::Gone));
         }
-        let listing =
-            self.enter(key, &AcquireRequest { id, limit, ttl_ms, process, wait: false, record }, number, by)?;
+        let listing = self.create_ticket(
+            key,
+            &AcquireRequest { id, limit, ttl_ms, process, wait: false, record },
+            token,
+            deadline,
+        )?;
         let Some((_, ticket)) = listing.and_then(|listing| listing.find(key, id)) else {
             return Ok(Some(RenewResult::Gone));
         };
         if ticket.claim.state != TicketState::Queued {
             return Ok(None);
         }
-        if Some(ticket.claim.number) != number || self.may_be_overtaken(key, &ticket, by)? {
-            self.delete(&ticket, by)?;
+        if Some(ticket.claim.token) != token || self.may_be_overtaken(key, &ticket, deadline)? {
+            self.delete(&ticket, deadline)?;
             return Ok(Some(RenewResult::Gone));
         }
-        self.rewrite(&ticket.granted(wall_ms()), by).map(|_| None)
+        self.rewrite(&ticket.granted(wall_ms()), deadline).map(|_| None)
     }
 }

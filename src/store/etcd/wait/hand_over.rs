@@ -10,39 +10,39 @@ use crate::claim::{AcquireRequest, AcquireResult, ClaimId};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
 use crate::store::etcd::client::api;
-use crate::store::etcd::layout::{self, EtcdTicket, TicketState};
+use crate::store::etcd::layout::{self, Ticket, TicketState};
 use crate::store::etcd::{ClaimState, Etcd};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 impl Etcd {
     /// Reads the entry behind an exclusive claim, unless it is known.
-    pub(crate) fn find_successor(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<()> {
-        let ClaimState { seen: Some((own, _)), successor: None, .. } = self.memo(key, id) else { return Ok(()) };
+    pub(crate) fn find_successor(&mut self, key: &Key, id: ClaimId, deadline: BootInstant) -> StoreResult<()> {
+        let ClaimState { seen: Some((own, _)), successor: None, .. } = self.claim_state(key, id) else { return Ok(()) };
         if own.created > 0 && own.claim.limit.is_exclusive() {
             let behind = api::created_between(layout::tickets(key), own.created + 1, 0);
-            let next = self.gateway.range(&api::oldest(behind, 1), by)?.kvs.pop();
-            self.memo(key, id).successor = next.filter(|kv| layout::limit_on(key, kv).is_some());
+            let next = self.client.range(&api::oldest(behind, 1), deadline)?.kvs.pop();
+            self.claim_state(key, id).successor = next.filter(|kv| layout::limit_on(key, kv).is_some());
         }
         Ok(())
     }
 
     /// Releases the claim in favour of its successor and returns its ticket; `None` if nothing was done.
-    pub(crate) fn pass_on(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<Option<EtcdTicket>> {
-        let memo = self.memo(key, id);
-        let own = memo.seen.clone().map(|(own, _)| own);
+    pub(crate) fn hand_over(&mut self, key: &Key, id: ClaimId, deadline: BootInstant) -> StoreResult<Option<Ticket>> {
+        let state = self.claim_state(key, id);
+        let own = state.seen.clone().map(|(own, _)| own);
         let own = own.filter(|own| own.claim.state == TicketState::Granted && own.claim.limit.is_exclusive());
-        // A queued ticket with a number is being restored, which only its owner may decide.
-        let next = memo.successor.take().as_ref().and_then(EtcdTicket::parse);
+        // A queued ticket with a token is being restored, which only its owner may decide.
+        let next = state.successor.take().as_ref().and_then(Ticket::parse);
         let next =
-            next.filter(|next| next.claim.state == TicketState::Queued && next.claim.number == 0 && next.claim.process);
+            next.filter(|next| next.claim.state == TicketState::Queued && next.claim.token == 0 && next.claim.process);
         let Some(own) = own else { return Ok(None) };
         let Some(next) = next else { return Ok(None) };
         let conditions = [own.is_unchanged(), next.is_unchanged()];
         let writes = [api::put(&own.name, &next.receipt(), own.lease), next.granted(wall_ms()).put()];
-        match self.gateway.txn(&api::txn(&conditions, &writes, &[]), by) {
+        match self.client.txn(&api::txn(&conditions, &writes, &[]), deadline) {
             // Other programs wait until the receipt is gone.
-            Ok(done) if done.succeeded => self.gateway.revoke(own.lease, by).map(|()| Some(own)),
+            Ok(done) if done.succeeded => self.client.revoke_lease(own.lease, deadline).map(|()| Some(own)),
             // A full database takes only deletions.
             Ok(_) | Err(StoreError::Unavailable(_)) => Ok(None),
             Err(error) => Err(error),
@@ -50,19 +50,19 @@ impl Etcd {
     }
 
     /// The grant that the last wake-up has brought, if the lease is as good as a holder's before its renewal.
-    pub(crate) fn accept(&mut self, key: &Key, ask: &AcquireRequest) -> Option<AcquireResult> {
-        let memo = self.memo(key, ask.id);
-        let event = memo.vigil.take_event()?;
-        let (ticket, renewed) = memo.seen.as_mut()?;
+    pub(crate) fn accept_hand_over(&mut self, key: &Key, request: &AcquireRequest) -> Option<AcquireResult> {
+        let state = self.claim_state(key, request.id);
+        let event = state.watcher.take_event()?;
+        let (ticket, renewed) = state.seen.as_mut()?;
         let age = BootInstant::now().since(*renewed);
         if event.value != ticket.receipt()
-            || ticket.claim.ttl_ms < ask.ttl_ms
+            || ticket.claim.ttl_ms < request.ttl_ms
             || age >= timing::renew_every(ticket.ttl())
         {
             return None;
         }
         *ticket = ticket.clone().granted(wall_ms()).written_at(event.mod_revision);
-        memo.vigil.wait_behind([].into());
-        Some(AcquireResult::Granted { number: ticket.claim.number, left_ms: ticket.claim.ttl_ms - ms(age) })
+        state.watcher.wait_behind([].into());
+        Some(AcquireResult::Granted { number: ticket.claim.token, left_ms: ticket.claim.ttl_ms - ms(age) })
     }
 }

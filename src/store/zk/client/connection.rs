@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind::{InvalidData, UnexpectedEof};
 use std::io::{self, Read as _, Write as _};
 
-use super::jute::{AUTH_FAILED, EVENT_XID, JuteReader, NEEDS_SASL, Packet, Returned, SessionTicket};
+use super::jute::{AUTH_FAILED, EVENT_XID, JuteReader, NEEDS_SASL, Packet, Response, SessionTicket};
 use crate::clock::BootInstant;
 use crate::net::stream::{Abort, Stream};
 
@@ -12,7 +12,7 @@ use crate::net::stream::{Abort, Stream};
 const LONGEST_FRAME: usize = 16 << 20;
 
 /// A connection to one member. A read can be resumed after a timeout or a cancel.
-pub(crate) struct ZkChannel {
+pub(crate) struct Connection {
     stream: Stream,
     unread: Vec<u8>,
     last_xid: i32,
@@ -23,10 +23,10 @@ pub(crate) struct ZkChannel {
     pub(crate) has_written: bool,
     /// The paths of the reads that [`Self::post`] has sent, by id, and then their responses, by path.
     posted: BTreeMap<i32, String>,
-    pub(crate) read_back: BTreeMap<String, Returned>,
+    pub(crate) read_back: BTreeMap<String, Response>,
 }
 
-impl ZkChannel {
+impl Connection {
     pub(crate) fn new(stream: Stream, with_login: bool) -> Self {
         Self {
             stream,
@@ -41,13 +41,13 @@ impl ZkChannel {
     }
 
     /// Resumes or creates a session, within the stream's deadline.
-    pub(crate) fn greet(&mut self, ticket: &SessionTicket, timeout_ms: i32) -> io::Result<SessionTicket> {
+    pub(crate) fn open_session(&mut self, ticket: &SessionTicket, timeout_ms: i32) -> io::Result<SessionTicket> {
         self.stream.write_all(&ticket.encode(timeout_ms))?;
         Ok(SessionTicket::decode(&self.frame()?).ok_or(InvalidData)?)
     }
 
     /// Sends the packets in one write, and returns their ids.
-    pub(crate) fn send(&mut self, packets: &[Packet<'_>], by: BootInstant) -> io::Result<Vec<i32>> {
+    pub(crate) fn send(&mut self, packets: &[Packet<'_>], deadline: BootInstant) -> io::Result<Vec<i32>> {
         let mut xids = Vec::new();
         let mut bytes = Vec::new();
         for packet in packets {
@@ -56,20 +56,21 @@ impl ZkChannel {
             bytes.extend(packet.encode(xid, self.with_login));
             xids.push(xid);
         }
-        self.stream.set_deadline(by);
+        self.stream.set_deadline(deadline);
         self.stream.write_all(&bytes).map(|()| xids)
     }
 
     /// Writes a node, reads it back and watches it, all without waiting.
-    pub(crate) fn post(&mut self, path: &str, data: &[u8], version: i32, by: BootInstant) -> io::Result<()> {
-        let xids = self.send(&[Packet::SetData { path, data, version }, Packet::GetData { path, watch: true }], by)?;
+    pub(crate) fn post(&mut self, path: &str, data: &[u8], version: i32, deadline: BootInstant) -> io::Result<()> {
+        let xids =
+            self.send(&[Packet::SetData { path, data, version }, Packet::GetData { path, watch: true }], deadline)?;
         self.posted.insert(xids[1], path.into());
         self.watched.insert(path.into());
         Ok(())
     }
 
     /// Reads the response to `packet`, skipping those that nobody waits for. A refused login answers for every request.
-    pub(crate) fn receive(&mut self, packet: &Packet<'_>, xid: i32) -> io::Result<Returned> {
+    pub(crate) fn receive(&mut self, packet: &Packet<'_>, xid: i32) -> io::Result<Response> {
         loop {
             let frame = self.frame()?;
             let mut from = JuteReader(&frame);
@@ -101,9 +102,9 @@ impl ZkChannel {
     }
 
     /// Takes the frames that have arrived. Fails if the member has closed the connection.
-    pub(crate) fn drain(&mut self, by: BootInstant) -> io::Result<()> {
-        while self.stream.is_stale() && BootInstant::now() < by {
-            self.listen(by)?;
+    pub(crate) fn drain(&mut self, deadline: BootInstant) -> io::Result<()> {
+        while self.stream.is_stale() && BootInstant::now() < deadline {
+            self.listen(deadline)?;
         }
         Ok(())
     }

@@ -94,7 +94,7 @@ pub(crate) struct Znode {
 }
 
 /// A response, or its error code.
-pub(crate) type Returned = Result<Znode, i32>;
+pub(crate) type Response = Result<Znode, i32>;
 
 /// What resumes a session. An id of 0 asks for a new one, and in a response means that it has expired.
 #[derive(Clone, Copy, Default)]
@@ -138,7 +138,7 @@ impl Packet<'_> {
 
     /// The frame. Nodes that are created `with_login` can be changed only by that user, and read by all.
     pub(crate) fn encode(&self, xid: i32, with_login: bool) -> Vec<u8> {
-        let op = |number| JuteWriter::default().int(xid).int(number);
+        let op = |opcode| JuteWriter::default().int(xid).int(opcode);
         let written = match *self {
             Self::Create { path, data, mode } => {
                 op(if mode == CreateMode::Container { 19 } else { 15 }).node(path, data, mode, with_login)
@@ -160,7 +160,7 @@ impl Packet<'_> {
     }
 
     /// Reads the body of a response whose header has no error; `None` if it is malformed.
-    pub(crate) fn decode(&self, mut from: JuteReader<'_>) -> Option<Returned> {
+    pub(crate) fn decode(&self, mut from: JuteReader<'_>) -> Option<Response> {
         let mut node = Znode::default();
         match self {
             Self::Create { .. } => {

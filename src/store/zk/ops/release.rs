@@ -6,61 +6,63 @@ use crate::key::Key;
 use crate::store::StoreResult;
 use crate::store::zk::client::jute::{self, ANY_VERSION, NodeStat, Packet, Znode};
 use crate::store::zk::layout::{LockNode, NodeData, entry};
-use crate::store::zk::{OwnNode, Zk};
+use crate::store::zk::{ClaimState, Zk};
 
 impl Zk {
     /// Deletes all nodes of a claim, whoever created them.
-    pub(super) fn drop_claim(
+    pub(super) fn release(
         &mut self,
         key: &Key,
         id: ClaimId,
-        own: &OwnNode,
-        by: BootInstant,
+        state: &ClaimState,
+        deadline: BootInstant,
     ) -> StoreResult<ReleaseResult> {
-        self.session.connect(by)?;
+        self.session.connect(deadline)?;
         // A holder's own node goes first, so that the next waiter does not wait for a listing.
-        if own.data.token.is_some()
-            && let Some(path) = &own.path
+        if state.data.token.is_some()
+            && let Some(path) = &state.path
         {
-            let (lineup, mut responses) = self.lineup(key, &[Packet::Delete { path, version: ANY_VERSION }], by)?;
-            self.delete(lineup.of(id), by)?;
+            let (queue, mut responses) =
+                self.list_queue(key, &[Packet::Delete { path, version: ANY_VERSION }], deadline)?;
+            self.delete(queue.of(id), deadline)?;
             let stat = NodeStat { mtime_ms: wall_ms(), ..NodeStat::default() };
             let deleted = self.session.found(responses.remove(0), path)?;
-            let node = deleted.map(|node| Znode { data: own.data.encode(), stat, ..node });
+            let node = deleted.map(|node| Znode { data: state.data.encode(), stat, ..node });
             let name = path.rsplit_once('/').and_then(|(parent, name)| LockNode::parse(parent, name));
             return Ok(name
                 .and_then(|name| entry(&name, &node?, true))
                 .map_or(ReleaseResult::Unknown, |held| ReleaseResult::Held(held.into())));
         }
-        let lineup = self.lineup(key, &[Packet::Sync], by)?.0;
-        let Some(at) = lineup.place(id) else { return Ok(ReleaseResult::Unknown) };
-        let node = self.read(&lineup.nodes[at..=at], by)?.remove(0);
-        let holds = at < lineup.holding;
-        self.delete(lineup.of(id), by)?;
-        let dropped = node.and_then(|node| entry(&lineup.nodes[at], &node, holds)).map(Box::new);
+        let queue = self.list_queue(key, &[Packet::Sync], deadline)?.0;
+        let Some(at) = queue.index_of(id) else { return Ok(ReleaseResult::Unknown) };
+        let node = self.read(&queue.nodes[at..=at], deadline)?.remove(0);
+        let holds = at < queue.holding;
+        self.delete(queue.of(id), deadline)?;
+        let dropped = node.and_then(|node| entry(&queue.nodes[at], &node, holds)).map(Box::new);
         Ok(dropped.map_or(ReleaseResult::Unknown, if holds { ReleaseResult::Held } else { ReleaseResult::Waited }))
     }
 
-    /// Sets the mark in the data of the claim's nodes, where it ends with them and fails the next renewal's write.
-    pub(super) fn condemn(&mut self, key: &Key, id: ClaimId, by: BootInstant) -> StoreResult<RevokeResult> {
-        self.session.connect(by)?;
-        let mut answer = RevokeResult::Unknown;
+    /// Sets the revocation mark in the data of the claim's nodes, where it ends with them and fails the next renewal's
+    /// write.
+    pub(super) fn revoke(&mut self, key: &Key, id: ClaimId, deadline: BootInstant) -> StoreResult<RevokeResult> {
+        self.session.connect(deadline)?;
+        let mut result = RevokeResult::Unknown;
         let mut is_marked = false;
         // Repeats until a listing shows no unmarked node: a renewal or an adopter may come in between.
         loop {
-            let lineup = self.lineup(key, &[Packet::Sync], by)?.0;
+            let queue = self.list_queue(key, &[Packet::Sync], deadline)?.0;
             let was_marked = is_marked;
-            let is_waiter = lineup.place(id).is_some_and(|at| at >= lineup.holding);
-            let names = lineup.of(id).cloned().collect::<Vec<_>>();
+            let is_waiter = queue.index_of(id).is_some_and(|at| at >= queue.holding);
+            let names = queue.of(id).cloned().collect::<Vec<_>>();
             let mut is_done = true;
-            for (LockNode { path, .. }, node) in names.iter().zip(self.read(&names, by)?) {
+            for (LockNode { path, .. }, node) in names.iter().zip(self.read(&names, deadline)?) {
                 let Some(node) = node else { continue };
                 let old = NodeData::of(&node);
                 let version = node.stat.version;
                 // The holder extends its session once more by reading the mark.
-                answer = if is_waiter { RevokeResult::Dropped } else { RevokeResult::Marked { left_ms: old.ttl_ms } };
-                let data = &NodeData { condemned: true, ..old }.encode();
-                let packet = match (old.condemned, is_waiter && was_marked) {
+                result = if is_waiter { RevokeResult::Dropped } else { RevokeResult::Marked { left_ms: old.ttl_ms } };
+                let data = &NodeData { revoked: true, ..old }.encode();
+                let packet = match (old.revoked, is_waiter && was_marked) {
                     (false, _) => Packet::SetData { path, data, version },
                     // It still waited after it was marked, so it will see the mark in place of a grant.
                     (true, true) => Packet::Delete { path, version },
@@ -70,7 +72,7 @@ impl Zk {
                         continue;
                     }
                 };
-                match self.session.call([packet], by)? {
+                match self.session.call([packet], deadline)? {
                     [Ok(_)] => {
                         is_marked = true;
                         is_done = false;
@@ -80,19 +82,19 @@ impl Zk {
                 }
             }
             if is_done {
-                return Ok(answer);
+                return Ok(result);
             }
         }
     }
 
-    /// Ends condemned claims whose lease is over, which the renewals of other keys in the session would keep alive.
-    pub(super) fn expire(&mut self, by: BootInstant) -> StoreResult<()> {
-        for own in self.claims.values_mut().filter(|own| own.expires.is_some_and(|at| at <= BootInstant::now())) {
-            let path = own.path.as_deref().unwrap_or_default();
-            self.session.connect(by)?;
-            let [response] = self.session.call([Packet::Delete { path, version: ANY_VERSION }], by)?;
+    /// Ends revoked claims whose lease is over, which the renewals of other keys in the session would keep alive.
+    pub(super) fn expire_revoked(&mut self, deadline: BootInstant) -> StoreResult<()> {
+        for state in self.claims.values_mut().filter(|state| state.expires.is_some_and(|at| at <= BootInstant::now())) {
+            let path = state.path.as_deref().unwrap_or_default();
+            self.session.connect(deadline)?;
+            let [response] = self.session.call([Packet::Delete { path, version: ANY_VERSION }], deadline)?;
             self.session.found(response, path)?;
-            own.expires = None;
+            state.expires = None;
         }
         Ok(())
     }
