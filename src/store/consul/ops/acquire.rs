@@ -5,10 +5,9 @@ use std::time::Duration;
 use super::Operation;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
 use crate::clock::{BootInstant, ms, wall_ms};
-use crate::store::StoreError::Config;
-use crate::store::StoreResult;
 use crate::store::consul::client::Commit;
 use crate::store::consul::layout::{Admission, HolderRecord, LAYOUT, MOST_SWEPT, Subtree};
+use crate::store::{StoreError, StoreResult};
 use crate::text::shown;
 use crate::timing;
 
@@ -49,9 +48,8 @@ impl Operation<'_> {
                 });
             }
             if has_room(&tree) {
-                delayed.extend(
-                    self.client.delayed(tree.abandoned().get(MOST_SWEPT..).unwrap_or_default(), self.deadline)?,
-                );
+                let abandoned = tree.abandoned();
+                delayed.extend(self.client.delayed(abandoned.get(MOST_SWEPT..).unwrap_or_default(), self.deadline)?);
             }
             let others = match tree.admission(request.limit, wall_ms(), &delayed) {
                 Admission::Beside(others) => others,
@@ -59,14 +57,7 @@ impl Operation<'_> {
                     self.state.queue.is_settled &= losses == 0;
                     return self.not_granted(request, &tree);
                 }
-                Admission::OtherLimit(permits) => {
-                    let name = &self.client.url;
-                    let path = shown(&tree.lock_key(), 120);
-                    return Err(Config(format!(
-                        "{name}: `{path}` is held with {permits} permits, and Consul needs all holders to agree; \
-                         give --permits {permits}, or change it while nobody holds the key"
-                    )));
-                }
+                Admission::OtherLimit(permits) => return Err(self.other_limit(&tree, permits)),
             };
             let holder = self.new_holder(request)?;
             let extent = if request.limit.is_exclusive() { tree.lock_key() } else { self.dir.clone() };
@@ -89,6 +80,15 @@ impl Operation<'_> {
                 Commit::Conflict => losses += 1,
             }
         }
+    }
+
+    fn other_limit(&self, tree: &Subtree, permits: u32) -> StoreError {
+        let name = &self.client.url;
+        let path = shown(&tree.lock_key(), 120);
+        StoreError::Config(format!(
+            "{name}: `{path}` is held with {permits} permits, and Consul needs all holders to agree; \
+             give --permits {permits}, or change it while nobody holds the key"
+        ))
     }
 
     /// The grant that is stored as `held`, with the lease of `fresh`.

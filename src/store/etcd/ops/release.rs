@@ -122,8 +122,7 @@ impl Etcd {
             lease => lease?,
         };
         let cause = self.claim_state(key, id).tombstone_value.unwrap_or(cause);
-        self.client
-            .txn(&api::txn(&[api::is_at(&name, 0)], &[api::put(&name, cause, lease.id)], &[]), deadline)
-            .map(drop)
+        let create = api::txn(&[api::is_at(&name, 0)], &[api::put(&name, cause, lease.id)], &[]);
+        self.client.txn(&create, deadline).map(drop)
     }
 }
