@@ -349,3 +349,22 @@ impl Subtree {
         ops
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_holder_record_keeps_its_stored_names() {
+        let claim = json!({
+            "id": ClaimId::from_bits(0xab), "limit": 1, "process": true, "number": 7, "since_ms": 1, "until_ms": 3,
+            "ttl_ms": 2, "record": "",
+        });
+        let stored = json!({
+            "rlock": 1, "claim": claim, "session": "s", "lock_delay_ms": 4, "condemned": true, "finished": false,
+        });
+        let holder = HolderRecord::deserialize(&stored).unwrap();
+        assert!(holder.revoked);
+        assert_eq!(json!(holder), stored);
+    }
+}

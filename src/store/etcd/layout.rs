@@ -234,4 +234,15 @@ mod tests {
             assert_eq!(limit_on(&Key::parse("job").unwrap(), &kv), limit.map(Limit::of), "{name}");
         }
     }
+
+    #[test]
+    fn a_ticket_keeps_its_stored_names() {
+        let text = concat!(
+            r#"{"rlock":1,"id":"000000000000000000000000000000ab","limit":1,"state":"condemned","process":true,"#,
+            r#""number":7,"since_ms":1,"ttl_ms":2,"term":3,"record":""}"#,
+        );
+        let value: TicketValue = serde_json::from_str(text).unwrap();
+        assert!(value.state == TicketState::Revoked && value.token == 7);
+        assert_eq!(serde_json::to_string(&value).unwrap(), text);
+    }
 }

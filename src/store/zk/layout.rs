@@ -255,4 +255,12 @@ mod tests {
         let both = queue_of(&[&queue_of(&[&name]).nodes[0].adopter_path(9)[1..], &name]);
         assert_eq!((both.of(id).count(), both.admits(limit), &both.nodes[0].path[1..]), (2, true, name.as_str()));
     }
+
+    #[test]
+    fn node_data_keeps_its_stored_names() {
+        let text = r#"{"ttl_ms":2,"since_ms":1,"token":7,"condemned":true,"record":""}"#;
+        let data = NodeData::of(&Znode { data: text.into(), ..Znode::default() });
+        assert!(data.revoked);
+        assert_eq!(data.encode(), text.as_bytes());
+    }
 }
