@@ -14,6 +14,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 use super::cancel::Cancel;
 use super::stream::{Abort, Stream, ready};
 use crate::clock::BootInstant;
+use crate::sys;
 
 /// How long one address is tried alone before the next is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -174,7 +175,7 @@ fn connect_tcp(addresses: &[SocketAddr], cancel: &Cancel, deadline: BootInstant)
 }
 
 fn start_connect(address: &SockAddr) -> io::Result<Socket> {
-    let socket = Socket::new(address.domain(), Type::STREAM.nonblocking(), None)?;
+    let socket = sys::socket::nonblocking_stream(address.domain())?;
     if !address.is_unix() {
         socket.set_tcp_nodelay(true)?;
     }
