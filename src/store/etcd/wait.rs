@@ -133,17 +133,17 @@ impl Etcd {
         let mut quiet_at = BootInstant::now();
         while !until.left().is_zero() {
             let deadline = self.request_deadline(until);
-            let watchers = claims
+            let by_claim = claims
                 .iter()
                 .filter_map(|&(key, id)| Some(((key, id), &self.claims.get(&layout::ticket_name(key, id))?.watcher)));
             let (listeners, watches): (Vec<_>, Vec<_>) =
-                watchers.clone().filter_map(|(claim, watcher)| Some((claim, watcher.watch.as_ref()?))).unzip();
-            let quiet_check = watchers
+                by_claim.clone().filter_map(|(claim, watcher)| Some((claim, watcher.watch.as_ref()?))).unzip();
+            let quiet_check = by_claim
                 .clone()
                 .any(|(_, watcher)| !watcher.blockers.is_empty())
                 .then(|| BootInstant::now() + QUIET_CHECK);
             let polled =
-                watchers.filter(|(_, watcher)| watcher.watch.is_none()).min_by_key(|(_, watcher)| watcher.next_poll);
+                by_claim.filter(|(_, watcher)| watcher.watch.is_none()).min_by_key(|(_, watcher)| watcher.next_poll);
             let due = polled.map_or(until, |(_, watcher)| watcher.next_poll.unwrap_or_else(BootInstant::now));
             let woken = if let Some(((key, id), _)) = polled
                 && due.left().is_zero()
