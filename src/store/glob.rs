@@ -1,5 +1,15 @@
 //! The glob patterns of `list`, the same for every store.
 
+/// Whether a search for `pattern` reports `key`. Without a pattern it reports every key.
+pub(super) fn selects(pattern: Option<&str>, key: &str) -> bool {
+    pattern.is_none_or(|pattern| matches(pattern.as_bytes(), key.as_bytes()))
+}
+
+/// What all keys that `pattern` selects begin with.
+pub(super) fn literal_prefix(pattern: Option<&str>) -> &str {
+    pattern.and_then(|pattern| pattern.split(['*', '?', '[', '\\']).next()).unwrap_or_default()
+}
+
 /// Whether `text` matches `glob` in Redis syntax: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape. Unlike in Redis, the
 /// unit is a character rather than a byte, so no store may leave the matching to its server.
 pub(super) fn matches(glob: &[u8], text: &[u8]) -> bool {
@@ -24,14 +34,15 @@ fn matches_characters(mut glob: &[char], mut text: &[char]) -> bool {
             None if text.is_empty() => return true,
             Some(_) | None => None,
         };
-        (glob, text) = match (step, star) {
-            (Some(rest), _) => rest,
+        match (step, star) {
+            (Some(rest), _) => (glob, text) = rest,
             (None, Some((after, taken))) if !taken.is_empty() => {
-                star = Some((after, &taken[1..]));
-                (after, &taken[1..])
+                glob = after;
+                text = &taken[1..];
+                star = Some((glob, text));
             }
             (None, _) => return false,
-        };
+        }
     }
 }
 
@@ -87,12 +98,13 @@ mod tests {
     proptest! {
         #[test]
         fn any_glob_agrees_with_brute_force(glob in r"[abé鍵*?\[\]\\^-]{0,9}", text in "[abé鍵^-]{0,7}", plain: String, noise: Vec<u8>) {
-            let wanted = slowly(&characters(glob.as_bytes()), &characters(text.as_bytes()));
-            prop_assert_eq!(matches(glob.as_bytes(), text.as_bytes()), wanted);
+            let expected = slowly(&characters(glob.as_bytes()), &characters(text.as_bytes()));
+            prop_assert_eq!(matches(glob.as_bytes(), text.as_bytes()), expected);
             let escaped: String = plain.chars().flat_map(|character| ['\\', character]).collect();
             prop_assert!(matches(escaped.as_bytes(), plain.as_bytes()) && matches(b"*", &noise));
             // Arbitrary bytes on either side must not panic.
-            let _ = (matches(&noise, text.as_bytes()), matches(&noise, &noise));
+            matches(&noise, text.as_bytes());
+            matches(&noise, &noise);
         }
 
         #[test]
@@ -103,8 +115,15 @@ mod tests {
     }
 
     #[test]
+    fn a_search_without_a_pattern_selects_every_key() {
+        assert!(selects(None, "job") && selects(Some("j*"), "job") && !selects(Some("j"), "job"));
+        let patterns = [None, Some("job"), Some("job:*"), Some("j?b"), Some("j[o]b"), Some("j\\*")];
+        assert_eq!(patterns.map(literal_prefix), ["", "job", "job:", "j", "j", "j"]);
+    }
+
+    #[test]
     fn globs_match_as_in_redis() {
-        for (glob, text, wanted) in [
+        for (glob, text, expected) in [
             ("", "", true),
             ("", "a", false),
             ("*", "", true),
@@ -137,7 +156,7 @@ mod tests {
             ("[]", "]", false),
             ("*[b]", "ab", true),
         ] {
-            assert_eq!(matches(glob.as_bytes(), text.as_bytes()), wanted, "{glob} {text}");
+            assert_eq!(matches(glob.as_bytes(), text.as_bytes()), expected, "{glob} {text}");
         }
     }
 }

@@ -1,0 +1,99 @@
+//! `doctor` on Consul.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::Consul;
+use super::client::{Client, TTLS_TO_EXPIRY};
+use super::url::{ConsulUrl, LONGEST_DELAY};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial};
+use crate::store::{StoreError, StoreResult};
+use crate::text::short;
+
+/// Every version of Consul takes this name.
+const SCRATCH: &str = "rlock-doctor";
+
+pub(super) fn diagnose(
+    store: &mut Consul,
+    request: &DoctorRequest,
+    request_timeout: Duration,
+) -> StoreResult<DoctorReport> {
+    // The permission that a key needs covers what is below it.
+    let scratch = request.key.as_ref().map_or(SCRATCH.into(), |key| format!("{}/{SCRATCH}", key.as_str()));
+    let scratch = Key::parse(&scratch).unwrap_or_else(|_| request.scratch.clone());
+    trial(store, &DoctorRequest { scratch, ..request.clone() }, request_timeout)?;
+    let client = &mut store.client;
+    let mut report = DoctorReport { findings: servers(client, request_timeout)?, ..DoctorReport::default() };
+    report.findings.push(lock_delay(&client.url, request.ttl));
+    for host in &client.url.endpoints.hosts {
+        let mut one = client.url.clone();
+        one.endpoints.hosts = vec![host.clone()];
+        let name = one.endpoints.to_string();
+        let found = member(&mut Client::new(one, &client.options, &client.cancel), &name, request_timeout);
+        report.add(name, found.as_ref().cloned());
+    }
+    Ok(report)
+}
+
+/// The JSON of any response, or null: these need permissions that locks do not, and bad health comes with HTTP 429.
+fn optional(client: &mut Client, path: &str, request_timeout: Duration) -> StoreResult<Value> {
+    Ok(serde_json::from_slice(&client.send("GET", (path, ""), "", BootInstant::now() + request_timeout)?.body)
+        .unwrap_or_default())
+}
+
+fn member(client: &mut Client, name: &str, request_timeout: Duration) -> StoreResult<DoctorReport> {
+    let own = optional(client, "agent/self", request_timeout)?;
+    let leader = client
+        .get::<String>("status/leader", "", BootInstant::now() + request_timeout)?
+        .filter(|leader| !leader.is_empty());
+    let leader = leader.ok_or_else(|| StoreError::Unavailable(format!("{name} knows no leader")))?;
+    let fields = [("version", "Version"), ("node", "NodeName"), ("datacenter", "Datacenter"), ("server", "Server")];
+    let facts = fields.into_iter().filter_map(|(fact, field)| Some((fact, own["Config"].get(field)?.clone())));
+    let facts = facts.chain([("leader", leader.into())]).collect();
+    let node =
+        ServerReport { name: name.into(), round_trip: client.http.round_trip(), facts, ..ServerReport::default() };
+    let mut report = DoctorReport { nodes: vec![node], ..DoctorReport::default() };
+    if own["DebugConfig"]["DevMode"] == true {
+        let why = "a restart forgets every lock while its command still runs, and tokens start over";
+        let fix = "run it with -server and a -data-dir";
+        report.findings.push(Finding::problem("persistence", "the agent runs with -dev", why, fix).on(name));
+    }
+    Ok(report)
+}
+
+fn servers(client: &mut Client, request_timeout: Duration) -> StoreResult<Vec<Finding>> {
+    let mut findings = Vec::new();
+    let why = "without a majority of the servers, every running command is stopped";
+    let peers =
+        client.get::<Vec<String>>("status/peers", "", BootInstant::now() + request_timeout)?.unwrap_or_default().len();
+    if peers < 3 {
+        let what = format!("a cluster of {peers} survives the loss of no server");
+        findings.push(Finding::note("quorum", what, why, "run three or five servers"));
+    }
+    let health = optional(client, "operator/autopilot/health", request_timeout)?;
+    if health.is_null() {
+        let fix = r#"examine with a token that has operator = "read""#;
+        findings.push(Finding::note("health", "the health of the servers cannot be seen", why, fix));
+    }
+    for server in health["Servers"].as_array().into_iter().flatten().filter(|server| server["Healthy"] == false) {
+        let what = format!("the server {} is not healthy", server["Name"]);
+        findings.push(Finding::problem("health", what, why, "restart or replace it; see: consul members"));
+    }
+    Ok(findings)
+}
+
+fn lock_delay(url: &ConsulUrl, ttl: Duration) -> Finding {
+    let delay = url.lock_delay(ttl);
+    if url.node.is_none() && delay < ttl {
+        let what = format!("the lock delay of {} is shorter than the ttl of {}", short(delay), short(ttl));
+        let why = "when an agent leaves the cluster its sessions end at once, so the key may pass while a command runs";
+        let first = if ttl > LONGEST_DELAY { "give --ttl 60s or less" } else { "omit ?lock-delay=" };
+        return Finding::problem("lock-delay", what, why, format!("{first}, or give ?node= (see: man rlock-stores)"));
+    }
+    let what = format!("a dead holder blocks its key for up to {}", short(ttl * TTLS_TO_EXPIRY + delay));
+    let why = "Consul ends a session after twice its ttl, and then keeps the key locked for the lock delay";
+    Finding::note("lock-delay", what, why, "if that is too long, give a shorter --ttl, or ?node= with ?lock-delay=0s")
+}

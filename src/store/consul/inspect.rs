@@ -1,0 +1,154 @@
+//! Reads a key's status, searches for keys, and removes other programs' locks.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::client::{Client, Commit, TTLS_TO_EXPIRY};
+use super::layout::{KvPair, LOCK, Subtree};
+use super::url::LONGEST_DELAY;
+use crate::clock::{BootInstant, wall_ms};
+use crate::key::Key;
+use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreError, StoreResult, glob};
+use crate::text::{short, short_ms, shown};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct SessionInfo {
+    name: String,
+    node: String,
+    #[serde(rename = "TTL")]
+    ttl: String,
+    /// In nanoseconds.
+    lock_delay: u64,
+}
+
+pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+    let tree = client.read(&client.url.dir(key)?, None, deadline)?;
+    client.confirm(&tree, deadline)?;
+    let mut status = KeyStatus { now_ms: wall_ms(), is_unordered: true, ..KeyStatus::default() };
+    status.number = tree
+        .holder_records
+        .iter()
+        .rfind(|holder| holder.claim.limit.is_exclusive())
+        .map_or(0, |last| last.claim.number);
+    status.facts.push(("path".into(), tree.lock_key()));
+    status.facts.extend(tree.lock().map(|lock| ("flags".into(), format!("{:#x}", lock.flags))));
+    for holder in tree.holders(status.now_ms) {
+        status.holders.push(holder.claim.clone());
+        status.condemned.extend(holder.revoked.then_some(holder.claim.id));
+        status
+            .facts
+            .push(("session".into(), format!("{}, lock delay {}", holder.session, short_ms(holder.lock_delay_ms))));
+    }
+    let foreign_sessions: Vec<_> =
+        tree.sessions(status.now_ms).filter(|session| tree.holder_of(session).is_none()).collect();
+    status.foreign = match (foreign_sessions.first(), tree.lock()) {
+        (_, Some(pair)) if tree.has_foreign_value() => {
+            let what = format!("another program's value at {LOCK}");
+            Some(Foreign {
+                kind: "value".into(),
+                what,
+                value: pair.bytes(),
+                left: None,
+                seen: snapshot(&tree, &pair.session),
+            })
+        }
+        (Some(session), _) => {
+            let found: Option<Option<Vec<SessionInfo>>> =
+                client.get(&format!("session/info/{session}"), "", deadline)?;
+            let info = found.flatten().unwrap_or_default().pop();
+            let delay = info.as_ref().map_or("unknown".into(), |info| short(Duration::from_nanos(info.lock_delay)));
+            status.facts.push(("session".into(), format!("{session}, lock delay {delay}")));
+            Some(describe_foreign(&tree, session, info.as_ref(), foreign_sessions.len() - 1))
+        }
+        _ if status.holders.is_empty() => lock_delay(client, &tree, deadline)?,
+        _ => None,
+    };
+    Ok(status)
+}
+
+/// Describes another program's session, beside which `more` hold. `info` is missing if the ACL token may not read it.
+fn describe_foreign(tree: &Subtree, session: &str, info: Option<&SessionInfo>, more: usize) -> Foreign {
+    let who = info.map_or(format!("session {session}"), |SessionInfo { name, node, .. }| match name {
+        // The rest of that name is the command line, which may hold a secret.
+        _ if name.starts_with("Consul lock for ") => format!("`consul lock` on node {node}"),
+        _ if name.starts_with("rlock at ") => format!("a newer rlock on node {node}"),
+        _ => format!("session `{}` on node {node}", shown(name, 60)),
+    });
+    let ttl = info.map_or(Some(crate::timing::GREATEST_TTL), |info| humantime::parse_duration(&info.ttl).ok());
+    Foreign {
+        kind: if tree.permits.is_some() { "semaphore" } else { "session" }.into(),
+        what: if more == 0 { who } else { format!("{who} and {more} more") },
+        value: tree.lock().map(KvPair::bytes).unwrap_or_default(),
+        left: ttl.filter(|ttl| !ttl.is_zero()).map(|ttl| ttl.saturating_mul(TTLS_TO_EXPIRY)),
+        seen: snapshot(tree, session),
+    }
+}
+
+/// What identifies a holding of `session`. A semaphore's index also moves when others come and go.
+fn snapshot(tree: &Subtree, session: &str) -> Vec<Vec<u8>> {
+    let index = if tree.permits.is_none() { tree.lock().map_or(0, |lock| lock.modify_index) } else { 0 };
+    vec![session.into(), index.to_be_bytes().into()]
+}
+
+/// The running lock delay, if the ACL token may test for one.
+fn lock_delay(client: &mut Client, tree: &Subtree, deadline: BootInstant) -> StoreResult<Option<Foreign>> {
+    match client.delayed(&tree.abandoned(), deadline) {
+        Ok(keys) if !keys.is_empty() => Ok(Some(Foreign {
+            kind: Foreign::DELAY.into(),
+            what: "Consul's lock delay after a holder's session ended".into(),
+            value: Vec::new(),
+            left: Some(
+                tree.holder_records.last().map_or(LONGEST_DELAY, |last| Duration::from_millis(last.lock_delay_ms)),
+            ),
+            seen: Vec::new(),
+        })),
+        Ok(_) | Err(StoreError::Refused(_)) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Leaves the session alone, which may hold other locks.
+pub(super) fn delete_foreign(
+    client: &mut Client,
+    key: &Key,
+    shown: &Foreign,
+    deadline: BootInstant,
+) -> StoreResult<bool> {
+    loop {
+        let tree = client.read(&client.url.dir(key)?, None, deadline)?;
+        let foreign = if tree.has_foreign_value() { tree.lock().map(|lock| &lock.session) } else { None };
+        let found = tree.sessions(wall_ms()).chain(foreign).find(|session| snapshot(&tree, session) == shown.seen);
+        let Some(session) = found else { return Ok(false) };
+        if let Commit::Done(_) = client.commit(&tree.dir, tree.lock_key(), &tree.vacate(session), deadline)? {
+            return Ok(true);
+        }
+    }
+}
+
+pub(super) fn find_keys(
+    client: &mut Client,
+    pattern: Option<&str>,
+    request_timeout: Duration,
+    on_event: &mut dyn FnMut(SearchEvent) -> bool,
+) -> StoreResult<()> {
+    let prefix = client.url.prefix.clone();
+    // Only the characters that every version of Consul takes in a name.
+    let literal: String =
+        glob::literal_prefix(pattern).chars().take_while(|c| c.is_ascii_alphanumeric() || "-_".contains(*c)).collect();
+    let names: Vec<String> =
+        client.get(&format!("kv/{prefix}{literal}"), "keys", BootInstant::now() + request_timeout)?.unwrap_or_default();
+    for (done, name) in (1..).zip(&names) {
+        let dir = name.strip_prefix(&prefix).and_then(|name| name.strip_suffix(LOCK));
+        let key = dir.and_then(|dir| if dir.is_empty() { Some(".") } else { dir.strip_suffix('/') });
+        let key = key.filter(|key| glob::selects(pattern, key)).and_then(|key| Key::parse(key).ok());
+        let Some(key) = key.filter(|key| client.url.dir(key).is_ok_and(|dir| dir + LOCK == *name)) else { continue };
+        let status = key_status(client, &key, BootInstant::now() + request_timeout)?;
+        let goes_on = status.is_free() || on_event(SearchEvent::Key(Box::new(Listed { key, look: status })));
+        if !goes_on || !on_event(SearchEvent::Searched(done, Some(names.len() as u64))) {
+            break;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! The ends of a claim: release, finish and revoke.
+
+use std::time::Duration;
+
+use super::Operation;
+use crate::claim::{ReleaseResult, RenewResult, RevokeResult};
+use crate::clock::{BootInstant, wall_ms};
+use crate::store::StoreError::{self, Config};
+use crate::store::StoreResult;
+use crate::store::consul::client::TTLS_TO_EXPIRY;
+use crate::store::consul::layout::{HolderRecord, KvOp, Subtree, tombstone_key};
+use crate::timing;
+
+impl Operation<'_> {
+    pub(super) fn release(&mut self) -> StoreResult<ReleaseResult> {
+        // A run that gives up on a silent store leaves no time. One request must still go out, to undo a late grant.
+        if self.deadline.left().is_zero() && self.state.session.is_some() {
+            self.deadline = BootInstant::now() + timing::FIRST_PAUSE;
+            return self.end_session().map(|()| ReleaseResult::Unknown);
+        }
+        while let Some((holder, tree)) = self.find_cached()? {
+            let mut has_left = self.leave(&tree, &holder, tree.vacate(&holder.session))?;
+            if !has_left && tree.permits.is_some() {
+                has_left = self.leave(&tree, &holder, tree.withdraw(&holder).into())?;
+            }
+            if has_left {
+                return Ok(ReleaseResult::Held(Box::new(holder.claim)));
+            }
+        }
+        self.end_session().map(|()| ReleaseResult::Unknown)
+    }
+
+    pub(super) fn finish(&mut self, left_ms: u64) -> StoreResult<RenewResult> {
+        let until_ms = wall_ms() + left_ms;
+        while let Some((mut holder, tree)) = self.find()? {
+            if holder.revoked {
+                return self.release().map(|_| RenewResult::Condemned);
+            }
+            let is_repeated = holder.finished;
+            holder.finished = true;
+            holder.claim.until_ms = until_ms;
+            holder.claim.process = false;
+            if is_repeated || self.transfer(&tree, holder, left_ms)? {
+                return Ok(RenewResult::Renewed { left_ms: until_ms.saturating_sub(wall_ms()), restored: false });
+            }
+        }
+        self.end_session().map(|()| RenewResult::Gone)
+    }
+
+    /// An unknown claim needs no mark, since nothing restores it.
+    pub(super) fn revoke(&mut self) -> StoreResult<RevokeResult> {
+        while let Some((holder, tree)) = self.find()? {
+            let left_ms = holder.claim.ttl_ms.saturating_mul(TTLS_TO_EXPIRY.into());
+            if !holder.claim.process {
+                if self.leave(&tree, &holder, tree.vacate(&holder.session))? {
+                    return Ok(RevokeResult::Dropped);
+                }
+            } else if self.commits(&tree, &tree.update(&HolderRecord { revoked: true, ..holder }))? {
+                return Ok(RevokeResult::Marked { left_ms });
+            }
+        }
+        Ok(RevokeResult::Unknown)
+    }
+
+    /// Commits `ops`, which remove the holder, and then ends its session.
+    fn leave(&mut self, tree: &Subtree, holder: &HolderRecord, mut ops: Vec<KvOp>) -> StoreResult<bool> {
+        if self.is_release {
+            ops.extend(self.tombstone_op(holder)?);
+        }
+        // If the reply is lost, the repeated release still has a session to end.
+        self.state.session = Some((holder.session.clone(), BootInstant::at(Duration::ZERO)));
+        if !self.commits(tree, &ops)? {
+            return Ok(false);
+        }
+        let ended = self.end_session();
+        if tree.permits.is_some() && ended.is_ok() {
+            // The permit is released either way, and the next holder tries again.
+            let _ = self.clear_semaphore();
+        }
+        match ended {
+            // Unless a late request may still arrive, the key is released, and an idle session may as well expire.
+            Err(error) if self.state.has_unanswered_request => Err(error),
+            _ => Ok(true),
+        }
+    }
+
+    /// Holders that withdrew or died stay listed in `.lock`, and while that exists `consul lock KEY` fails.
+    fn clear_semaphore(&mut self) -> StoreResult<()> {
+        let tree = self.state.cached.take().map_or_else(|| self.read(), Ok)?;
+        if let Some(ops) = tree.delete_if_deserted()
+            && self.client.delayed(&tree.abandoned(), self.deadline)?.is_empty()
+        {
+            self.client.write(&ops, self.deadline)?;
+        }
+        Ok(())
+    }
+
+    /// Writes a tombstone, which ends with a session of its own. An ACL token that may create none can still release.
+    fn tombstone_op(&mut self, holder: &HolderRecord) -> StoreResult<Option<KvOp>> {
+        let ttl = (Duration::from_millis(holder.claim.ttl_ms) + timing::TOMBSTONE).min(timing::GREATEST_TTL);
+        let tombstone = tombstone_key(&self.dir, self.id);
+        match self.client.create_session(&tombstone, ttl, Duration::ZERO, true, self.deadline) {
+            Err(StoreError::Refused(_) | Config(_)) => Ok(None),
+            session => Ok(Some(KvOp::new("lock", &tombstone).with_session(&session?))),
+        }
+    }
+
+    pub(super) fn end_session(&mut self) -> StoreResult<()> {
+        if let Some((session, _)) = &self.state.session {
+            self.client.destroy_session(session, self.deadline)?;
+        }
+        self.state.session = None;
+        std::mem::take(&mut self.state.queue).leave(self.client, self.deadline);
+        Ok(())
+    }
+}

@@ -1,0 +1,134 @@
+//! `doctor` on etcd. Clocks are not compared: leases run on the leader's monotonic clock.
+
+use std::time::Duration;
+
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+
+use super::Etcd;
+use super::client::api::{ResponseHeader, as_number};
+use super::client::{Client, MAKE_SPACE};
+use super::url::SCHEME_AND_PORT;
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::net::url::parse_host;
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial};
+use crate::store::{StoreError, StoreResult};
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Where a member says that clients reach it.
+fn advertised(member: &Value) -> Option<(String, u16)> {
+    let (scheme, port) = SCHEME_AND_PORT;
+    parse_host(member["clientURLs"][0].as_str()?.split_once("://")?.1, scheme, port).ok()
+}
+
+/// Queries one member. It refuses to answer if it has no leader.
+fn query_member(member: &mut Client, request_timeout: Duration) -> StoreResult<(ResponseHeader, ServerReport)> {
+    let list: Value = member.call("cluster/member/list", &json!({}), BootInstant::now() + request_timeout)?;
+    let header = ResponseHeader::deserialize(&list["header"]).unwrap_or_default();
+    // Newer versions show the status to root alone.
+    let status: Value =
+        member.call("maintenance/status", &json!({}), BootInstant::now() + request_timeout).unwrap_or_default();
+    let role = as_number(&status["leader"]).map(|id: u64| if id == header.member_id { "leader" } else { "follower" });
+    let mut facts = vec![
+        ("version", status["version"].clone()),
+        ("member", format!("{:x}", header.member_id).into()),
+        ("role", role.into()),
+        ("database_bytes", as_number::<u64>(&status["dbSize"]).into()),
+    ];
+    facts.retain(|(_, value)| !value.is_null());
+    Ok((
+        header,
+        ServerReport {
+            name: member.endpoints.to_string(),
+            round_trip: member.round_trip(),
+            facts,
+            ..ServerReport::default()
+        },
+    ))
+}
+
+impl Etcd {
+    pub(super) fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        let list: Value = self.client.call("cluster/member/list", &json!({}), BootInstant::now() + request_timeout)?;
+        let voters: Vec<_> = items(&list["members"]).filter(|member| member["isLearner"] != true).collect();
+        let mut report = self.check_members(&voters, request_timeout);
+        let alarms: Value =
+            match self.client.call("maintenance/alarm", &json!({}), BootInstant::now() + request_timeout) {
+                Err(StoreError::Refused(_)) => Value::Null,
+                alarms => alarms?,
+            };
+        if let Some(alarm) = alarms["alarms"][0]["alarm"].as_str() {
+            let fix = if alarm == "NOSPACE" { MAKE_SPACE } else { "replace the member that etcdctl alarm list names" };
+            let what = format!("the alarm {alarm} is raised");
+            report.findings.push(Finding::problem("alarm", what, "no lock can be taken until it is disarmed", fix));
+            return Ok(report);
+        }
+        report.findings.extend(self.check_lock(request, request_timeout)?);
+        Ok(report)
+    }
+
+    /// Queries the URL's hosts, and then the members that were not among them.
+    fn check_members(&self, voters: &[&Value], request_timeout: Duration) -> DoctorReport {
+        let mut report = DoctorReport::default();
+        let mut responded = Vec::<ResponseHeader>::new();
+        let hosts = &self.client.endpoints.hosts;
+        let others =
+            voters.iter().filter_map(|member| Some((advertised(member)?, Some(as_number::<u64>(&member["ID"])?))));
+        for (host, id) in hosts.iter().map(|host| (host.clone(), None)).chain(others) {
+            if id.is_some_and(|id| hosts.contains(&host) || responded.iter().any(|header| header.member_id == id)) {
+                continue;
+            }
+            let mut member = self.client.only(host);
+            match query_member(&mut member, request_timeout) {
+                Ok((header, node)) => {
+                    let why = "rlock fails over only to the URL's hosts";
+                    let fix = "add it, unless the URL is a load balancer's";
+                    if id.is_some() {
+                        report
+                            .findings
+                            .push(Finding::note("members", "a member is not in the URL", why, fix).on(&node.name));
+                    }
+                    responded.push(header);
+                    report.nodes.push(node);
+                }
+                Err(error) => report.add(member.endpoints.to_string(), Err(&error)),
+            }
+        }
+        if responded.iter().any(|header| header.cluster_id != responded[0].cluster_id) {
+            let what = "the URL names members of different clusters";
+            let why = "each grants the same key to another holder";
+            report.findings.push(Finding::problem("members", what, why, "name the members of one cluster"));
+        }
+        responded.sort_by_key(|header| header.member_id);
+        responded.dedup_by_key(|header| header.member_id);
+        if responded.len() <= voters.len() / 2 + 1 {
+            let what = format!("the quorum has no member to spare: {} of {} answer", responded.len(), voters.len());
+            let why = "if one fails, every command is stopped at the end of its lease";
+            report.findings.push(Finding::note("quorum", what, why, "keep three or five members running"));
+        }
+        report
+    }
+
+    /// Takes and releases a scratch key, which begins with the user's so that the same permissions apply.
+    fn check_lock(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<Option<Finding>> {
+        let beside =
+            request.key.as_ref().and_then(|key| Key::parse(&format!("{}:{}", key.as_str(), request.scratch)).ok());
+        let request = DoctorRequest { scratch: beside.unwrap_or_else(|| request.scratch.clone()), ..request.clone() };
+        match trial(self, &request, request_timeout) {
+            Err(StoreError::Refused(refusal)) if self.client.endpoints.user.is_some() => {
+                let what = format!("`{}` cannot be locked (name a key of your jobs with --key)", request.scratch);
+                return Ok(Some(Finding::problem("permissions", what, "a run on such a key exits 77", refusal)));
+            }
+            result => result?,
+        };
+        Ok(self.ttl.filter(|granted| *granted != request.ttl).map(|granted| {
+            let seconds = granted.as_secs();
+            let why = "etcd counts whole seconds, and at least 1.5 election timeouts";
+            Finding::note("ttl", format!("the lease in force is {seconds}s"), why, format!("give --ttl {seconds}s"))
+        }))
+    }
+}

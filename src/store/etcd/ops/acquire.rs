@@ -1,0 +1,266 @@
+//! Acquires a key: joins the list, keeps the place, and confirms a grant with a write whose revision is the token.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::listing;
+use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit};
+use crate::clock::{BootInstant, ms, wall_ms};
+use crate::key::Key;
+use crate::store::etcd::Etcd;
+use crate::store::etcd::client::api;
+use crate::store::etcd::layout::{self, LAYOUT, Listing, Ticket, TicketState, TicketValue};
+use crate::store::{StoreError, StoreResult};
+use crate::timing;
+
+/// A waiter does not renew a lease that is younger than the ttl divided by this: a tenth of the renewal interval.
+const FRESH: u32 = 30;
+/// A dead waiter keeps its place until its lease ends. With a ttl above this it waits on a short lease instead, at the
+/// price of two more requests in the hand-over.
+const LONGEST_WAITING_MS: u64 = 60_000;
+/// That short lease: the heartbeat of 10 s, less 2 s for etcd to notice an expiry.
+const SHORT_WAITING_MS: u64 = 8_000;
+
+impl Etcd {
+    pub(super) fn acquire(
+        &mut self,
+        key: &Key,
+        request: &AcquireRequest,
+        deadline: BootInstant,
+    ) -> StoreResult<AcquireResult> {
+        let began = BootInstant::now();
+        self.claim_state(key, request.id).is_owner = request.process;
+        if let Some(granted) = self.accept_hand_over(key, request) {
+            return Ok(granted);
+        }
+        loop {
+            let Some(listing) = self.find_place(key, request, deadline)? else { return Ok(AcquireResult::Gone) };
+            let Some((at, ticket)) = listing.find(key, request.id) else { return self.busy(&listing, deadline) };
+            if matches!(ticket.claim.state, TicketState::Revoked | TicketState::Finished) {
+                return Ok(AcquireResult::Gone);
+            }
+            let holds = at < listing.holding;
+            if !holds && !request.wait {
+                self.delete(&ticket, deadline)?;
+                return self.busy(&listing, deadline);
+            }
+            let (mut ticket, mut renewed) =
+                if let Some(renewed) = self.recent_renewal(key, &ticket, holds && request.process) {
+                    (ticket, renewed)
+                } else {
+                    let Some(ticket) = self.refresh_lease(ticket, listing.header, deadline)? else { continue };
+                    (ticket, began)
+                };
+            if holds && (ticket.claim.state == TicketState::Queued || ticket.claim.ttl_ms < request.ttl_ms) {
+                if ticket.claim.ttl_ms < request.ttl_ms {
+                    ticket = ticket.on(&self.client.grant_lease(0, request.ttl_ms, deadline)?);
+                    renewed = began;
+                }
+                let Some(granted) = self.rewrite(&ticket.granted(wall_ms()), deadline)? else { continue };
+                ticket = granted;
+            }
+            let TicketValue { token, ttl_ms, .. } = ticket.claim;
+            self.waiter_ttl = Duration::from_millis(ttl_ms);
+            self.ttl = (ttl_ms >= request.ttl_ms).then_some(self.waiter_ttl);
+            let state = self.claim_state(key, request.id);
+            let next = listing.all.get(at + 1).map(|(kv, _)| kv.clone());
+            let has_kept_place = state.seen.as_ref().is_some_and(|(last, _)| last.created == ticket.created);
+            if next.is_some() || !has_kept_place || !listing.is_partial {
+                state.successor = next;
+            }
+            state.seen = Some((ticket, renewed));
+            state.watcher.wait_behind(listing.blockers(at));
+            if holds {
+                return Ok(AcquireResult::Granted {
+                    number: token,
+                    left_ms: ttl_ms.saturating_sub(ms(began.since(renewed))),
+                });
+            }
+            if has_kept_place && listing.is_partial {
+                self.find_successor(key, request.id, deadline)?;
+            }
+            let count = listing.holding;
+            let holders = self.named_holders(&listing, deadline)?;
+            let lapse_ms = holders.first().map(|first| first.until_ms.saturating_sub(wall_ms()));
+            return Ok(AcquireResult::Waiting { position: at + listing.skipped - count + 1, lapse_ms, count, holders });
+        }
+    }
+
+    /// When the ticket's lease was renewed, if that is recent enough to do without a keep-alive. A run renews in time
+    /// whatever lease it is granted, so a hand-over to a run needs none.
+    fn recent_renewal(&mut self, key: &Key, ticket: &Ticket, is_grant_to_run: bool) -> Option<BootInstant> {
+        let fresh = if is_grant_to_run { timing::renew_every(ticket.ttl()) } else { ticket.ttl() / FRESH };
+        let (seen, renewed) = self.claim_state(key, ticket.claim.id).seen.as_ref()?;
+        (seen.lease == ticket.lease && BootInstant::now().since(*renewed) < fresh).then_some(*renewed)
+    }
+
+    /// The list with the claim in it, unless the key is busy and it does not wait; `None` if it has a tombstone. A
+    /// waiter whose ticket has vanished starts over.
+    fn find_place(
+        &mut self,
+        key: &Key,
+        request: &AcquireRequest,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<Listing>> {
+        let state = self.claim_state(key, request.id);
+        let may_be_next = state.watcher.take_wake_up();
+        let has_unanswered_request = state.has_unanswered_request;
+        let is_ready = |ticket: &Ticket| {
+            ticket.created > 0 && ticket.claim.state == TicketState::Queued && ticket.claim.ttl_ms >= request.ttl_ms
+        };
+        let (created, head) = match state.seen.clone() {
+            Some((ticket, _)) if may_be_next && is_ready(&ticket) => {
+                (ticket.created, Some(self.confirm_if_first(key, ticket, deadline)?))
+            }
+            Some((ticket, _)) if ticket.created > 0 => (ticket.created, None),
+            None if !has_unanswered_request => (0, None),
+            _ => (self.read_ticket(key, request.id, deadline)?.0.map_or(0, |ticket| ticket.created), None),
+        };
+        if created > 0 {
+            let head = head.map_or_else(|| self.client.range(&listing::head(key, request.limit), deadline), Ok)?;
+            let listing = self.complete_listing(key, request, head, created, deadline)?;
+            if listing.find(key, request.id).is_some() {
+                return Ok(Some(listing));
+            }
+        }
+        self.create_ticket(key, request, None, deadline)
+    }
+
+    /// Confirms the grant if the ticket is the oldest, and reads the head of the list.
+    fn confirm_if_first(
+        &mut self,
+        key: &Key,
+        ticket: Ticket,
+        deadline: BootInstant,
+    ) -> StoreResult<api::RangeResponse> {
+        let is_first = api::all_created(layout::tickets(key), "GREATER", ticket.created - 1);
+        let is_unchanged = ticket.is_unchanged();
+        let head = api::get(&listing::head(key, ticket.claim.limit));
+        let confirm = [ticket.granted(wall_ms()).put(), api::get(&api::oldest(layout::tickets(key), 2))];
+        let [head] = self.client.txn(&api::txn(&[is_unchanged, is_first], &confirm, &[head]), deadline)?.into_reads();
+        Ok(head)
+    }
+
+    /// Creates the claim's lease and ticket, and returns as [`Self::find_place`]. A claim that is to be `restored` has
+    /// that token, and is not confirmed.
+    pub(super) fn create_ticket(
+        &mut self,
+        key: &Key,
+        request: &AcquireRequest,
+        restored: Option<u64>,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<Listing>> {
+        let queued = self.new_ticket(key, request, restored.unwrap_or(0), deadline)?;
+        let holding = if restored.is_some() { queued.put() } else { queued.clone().granted(wall_ms()).put() };
+        let mut waiting = queued.clone();
+        if request.wait && request.ttl_ms > LONGEST_WAITING_MS {
+            waiting = waiting.on(&self.client.grant_lease(0, SHORT_WAITING_MS, deadline)?);
+        }
+        let holding = [holding];
+        let waiting = Vec::from_iter(request.wait.then(|| waiting.put()));
+        let tombstone = layout::tombstone_name(key, request.id);
+        let reads = [listing::head(key, request.limit), api::single(&queued.name), api::single(&tombstone)]
+            .map(|range| api::get(&range));
+        let is_new = [api::is_at(&queued.name, 0), api::is_at(&tombstone, 0)];
+        // The claim may hold beside all that were created up to this revision.
+        let mut admitted_at = 0;
+        let outcome = loop {
+            let may_hold = api::all_created(layout::tickets(key), "LESS", admitted_at + 1);
+            let put = json!({"request_txn": api::txn(&[may_hold], &holding, &waiting)});
+            let done = self.client.txn(&api::txn(&is_new, &[put, reads[0].clone()], &reads), deadline)?;
+            let header = done.header;
+            let was_new = done.succeeded;
+            let [head, own, tombstones] = done.into_reads();
+            if !tombstones.kvs.is_empty() {
+                break None;
+            }
+            let created = if was_new && request.wait {
+                header.revision
+            } else {
+                own.kvs.first().map_or(0, |kv| kv.create_revision)
+            };
+            let listing = self.complete_listing(key, request, head, created, deadline)?;
+            match listing.find(key, request.id) {
+                Some((_, ticket)) if ticket.lease == queued.lease => return Ok(Some(listing)),
+                // Somebody has overwritten the ticket.
+                None if own.kvs.iter().any(|kv| Ticket::parse(kv).is_none_or(|found| found.claim.id != request.id)) => {
+                    break None;
+                }
+                // It was deleted between two reads.
+                None if request.wait => {}
+                None if listing.admits(request.limit) => admitted_at = listing.header.revision,
+                _ => break Some(listing),
+            }
+        };
+        self.claim_state(key, request.id).seen = None;
+        // The lease was not used. If this fails, it ends by itself.
+        match self.client.revoke_lease(queued.lease, deadline) {
+            Err(StoreError::Cancelled) => Err(StoreError::Cancelled),
+            _ => Ok(outcome),
+        }
+    }
+
+    fn new_ticket(
+        &mut self,
+        key: &Key,
+        request: &AcquireRequest,
+        token: u64,
+        deadline: BootInstant,
+    ) -> StoreResult<Ticket> {
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
+        let sent = BootInstant::now();
+        // A retry goes on where the last try was cut short, rather than burden a slow server with another lease.
+        if let Some((unstored @ Ticket { created: 0, .. }, leased)) = &self.claim_state(key, id).seen
+            && sent.since(*leased) < timing::renew_every(unstored.ttl())
+        {
+            return Ok(unstored.clone());
+        }
+        let is_first = !self.claim_state(key, id).has_leased;
+        self.claim_state(key, id).has_leased = true;
+        let lease = self.client.grant_lease(if is_first { layout::first_lease(id) } else { 0 }, ttl_ms, deadline)?;
+        let ttl_ms = api::lease_ms(lease.ttl);
+        let term = lease.header.raft_term;
+        let unknown = BTreeMap::new();
+        let since_ms = wall_ms();
+        let claim = TicketValue {
+            rlock: LAYOUT,
+            id,
+            limit,
+            state: TicketState::Queued,
+            process,
+            token,
+            since_ms,
+            ttl_ms,
+            term,
+            record,
+            unknown,
+        };
+        let ticket = Ticket { name: layout::ticket_name(key, id), lease: lease.id, created: 0, modified: 0, claim };
+        let state = self.claim_state(key, id);
+        state.seen = Some((ticket.clone(), sent));
+        state.successor = None;
+        state.gap = None;
+        Ok(ticket)
+    }
+
+    fn busy(&mut self, listing: &Listing, deadline: BootInstant) -> StoreResult<AcquireResult> {
+        Ok(AcquireResult::Busy { count: listing.holding, holders: self.named_holders(listing, deadline)? })
+    }
+
+    /// Each holder's remaining lease costs a request, so a result names only the first, and the one whose limit is in
+    /// force. None if either is another program's.
+    fn named_holders(&mut self, listing: &Listing, deadline: BootInstant) -> StoreResult<Vec<Entry>> {
+        let holders = &listing.all[..listing.holding];
+        let in_force = holders.iter().map(|(_, limit)| *limit).reduce(Limit::stricter);
+        let strictest = holders.iter().position(|(_, limit)| Some(*limit) == in_force).filter(|at| *at > 0);
+        let mut named = Vec::new();
+        for (kv, _) in holders.first().into_iter().chain(strictest.map(|at| &holders[at])) {
+            let Some(ticket) = Ticket::parse(kv) else { return Ok(Vec::new()) };
+            let left_ms = self.client.time_to_live(ticket.lease, deadline)?;
+            named.push(ticket.entry(wall_ms().saturating_add(left_ms)));
+        }
+        Ok(named)
+    }
+}

@@ -1,0 +1,128 @@
+//! The ends of a claim: release, finish and revoke.
+
+use crate::claim::{ClaimId, ReleaseResult, RenewResult, RevokeResult};
+use crate::clock::{BootInstant, ms, wall_ms};
+use crate::key::Key;
+use crate::store::etcd::client::api::{self, RangeResponse};
+use crate::store::etcd::layout::{self, REVOKED, Ticket, TicketState};
+use crate::store::etcd::{ClaimState, Etcd};
+use crate::store::{StoreError, StoreResult};
+use crate::timing;
+
+impl Etcd {
+    /// An owner whose requests were all answered leaves no tombstone, since nothing of it can arrive late.
+    pub(super) fn release(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        ttl_ms: u64,
+        deadline: BootInstant,
+    ) -> StoreResult<ReleaseResult> {
+        let name = layout::ticket_name(key, id);
+        let &mut ClaimState { is_owner, has_unanswered_request, .. } = self.claim_state(key, id);
+        // Otherwise a waiter would take the missing ticket for an expiry, and start over.
+        if !is_owner {
+            self.write_tombstone(key, id, b"dropped", ttl_ms, deadline)?;
+        }
+        if !has_unanswered_request && let Some(ticket) = self.hand_over(key, id, deadline)? {
+            self.claims.remove(&name);
+            return Ok(ReleaseResult::Held(Box::new(ticket.entry(wall_ms()))));
+        }
+        let request = api::with(api::single(&name), [("prev_kv", true.into())]);
+        let deleted: RangeResponse = self.client.call("kv/deleterange", &request, deadline)?;
+        let ticket = deleted.kvs.first().and_then(Ticket::parse);
+        let state = self.claims.remove(&name).unwrap_or_default();
+        let last = ticket.as_ref().or(state.seen.as_ref().map(|(last, _)| last));
+        // A lease that only bears the claim's name may be holding another key.
+        let lease = last.map(|last| last.lease).or((state.has_leased && is_owner).then(|| layout::first_lease(id)));
+        // The key has passed on. If the rest fails, a late acquire can cost others a ttl of waiting, but never safety.
+        self.unrevoked_leases.extend(lease);
+        // A set frees all its keys first.
+        let is_due = has_unanswered_request || self.claims.values().all(|other| other.seen.is_none());
+        let due = if is_due { std::mem::take(&mut self.unrevoked_leases) } else { Vec::new() };
+        let revoked_all = due.into_iter().rev().try_for_each(|lease| self.client.revoke_lease(lease, deadline));
+        if revoked_all.is_ok() && is_owner && has_unanswered_request {
+            let _ = self.write_tombstone(key, id, b"dropped", ttl_ms, deadline);
+        }
+        Ok(match ticket {
+            Some(ticket) if ticket.claim.state == TicketState::Queued => {
+                ReleaseResult::Waited(Box::new(ticket.entry(wall_ms())))
+            }
+            Some(ticket) => ReleaseResult::Held(Box::new(ticket.entry(wall_ms()))),
+            None => ReleaseResult::Unknown,
+        })
+    }
+
+    /// Moves the ticket to a lease of the remaining time, which etcd rounds up.
+    pub(super) fn finish(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        left_ms: u64,
+        ttl_ms: u64,
+        deadline: BootInstant,
+    ) -> StoreResult<RenewResult> {
+        let loss = loop {
+            let (Some(mut ticket), _) = self.read_ticket(key, id, deadline)? else { break RenewResult::Gone };
+            match ticket.claim.state {
+                TicketState::Queued => break RenewResult::Gone,
+                TicketState::Revoked => break RenewResult::Condemned,
+                TicketState::Finished => return Ok(RenewResult::Renewed { left_ms, restored: false }),
+                TicketState::Granted => {}
+            }
+            let lease = self.client.grant_lease(0, left_ms, deadline)?;
+            ticket.lease = lease.id;
+            ticket.claim.state = TicketState::Finished;
+            ticket.claim.process = false;
+            if self.rewrite(&ticket, deadline)?.is_some() {
+                return Ok(RenewResult::Renewed { left_ms: api::lease_ms(lease.ttl), restored: false });
+            }
+        };
+        self.release(key, id, ttl_ms, deadline).map(|_| loss)
+    }
+
+    /// The tombstone outlasts the ticket. The ticket says so too, which wakes the holder that watches it.
+    pub(super) fn revoke(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        ttl_ms: u64,
+        deadline: BootInstant,
+    ) -> StoreResult<RevokeResult> {
+        self.write_tombstone(key, id, REVOKED, ttl_ms, deadline)?;
+        loop {
+            let (Some(mut ticket), _) = self.read_ticket(key, id, deadline)? else { return Ok(RevokeResult::Unknown) };
+            if ticket.claim.process && ticket.claim.state != TicketState::Queued {
+                ticket.claim.state = TicketState::Revoked;
+                if self.rewrite(&ticket, deadline)?.is_some() {
+                    return Ok(RevokeResult::Marked { left_ms: self.client.time_to_live(ticket.lease, deadline)? });
+                }
+            } else if self.delete(&ticket, deadline)? {
+                return Ok(RevokeResult::Dropped);
+            }
+        }
+    }
+
+    /// Leaves a tombstone, unless the claim has one.
+    fn write_tombstone(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        cause: &[u8],
+        ttl_ms: u64,
+        deadline: BootInstant,
+    ) -> StoreResult<()> {
+        // An owner names no ttl, but a repeated `release` looks for the tombstone.
+        let ticket = if ttl_ms == 0 { self.read_ticket(key, id, deadline)?.0 } else { None };
+        let ttl_ms = ticket.map_or(ttl_ms, |ticket| ticket.entry(wall_ms()).ttl_ms);
+        let name = layout::tombstone_name(key, id);
+        let lease = match self.client.grant_lease(0, ttl_ms.saturating_add(ms(timing::TOMBSTONE)), deadline) {
+            // A full database takes no ticket either, and must not prevent a release.
+            Err(StoreError::Unavailable(_)) if cause != REVOKED => return Ok(()),
+            lease => lease?,
+        };
+        let cause = self.claim_state(key, id).tombstone_value.unwrap_or(cause);
+        let create = api::txn(&[api::is_at(&name, 0)], &[api::put(&name, cause, lease.id)], &[]);
+        self.client.txn(&create, deadline).map(drop)
+    }
+}

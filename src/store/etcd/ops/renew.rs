@@ -1,0 +1,110 @@
+//! The renewal: a linearizable read of the ticket, then a keep-alive.
+//!
+//! A keep-alive alone proves nothing: a deposed leader answers it too, and so does any leader if only the key was
+//! deleted. The read shows that the leader still led after the renewal began, and every later one restarts all leases.
+//!
+//! After an election the ticket moves to a new lease. In older versions of etcd, a leader that wakes from a stall
+//! revokes the leases that have expired on its own clock, although its successor has renewed them.
+
+use crate::claim::{AcquireRequest, RenewRequest, RenewResult};
+use crate::clock::{BootInstant, wall_ms};
+use crate::key::Key;
+use crate::store::etcd::Etcd;
+use crate::store::etcd::client::api::{self, ResponseHeader};
+use crate::store::etcd::layout::{self, REVOKED, Ticket, TicketState};
+use crate::store::{StoreResult, policy};
+
+impl Etcd {
+    pub(super) fn renew(
+        &mut self,
+        key: &Key,
+        request: &RenewRequest,
+        deadline: BootInstant,
+    ) -> StoreResult<RenewResult> {
+        let began = BootInstant::now();
+        let mut restored = false;
+        loop {
+            let (ticket, header) = self.read_ticket(key, request.id, deadline)?;
+            let Some(mut ticket) = ticket.filter(|ticket| ticket.claim.state != TicketState::Queued) else {
+                if let Some(loss) = self.restore(key, request, deadline)? {
+                    return Ok(loss);
+                }
+                restored = true;
+                continue;
+            };
+            let claim = &mut ticket.claim;
+            match claim.state {
+                TicketState::Revoked => return Ok(RenewResult::Condemned),
+                // With another token, a late acquire has made the ticket anew.
+                TicketState::Granted if request.number.is_none_or(|token| token == claim.token) => {}
+                _ => return Ok(RenewResult::Gone),
+            }
+            if request.ttl_ms > claim.ttl_ms {
+                // A lease cannot grow. Retire it before its successor starts, or another process could renew it to
+                // outlast that.
+                claim.ttl_ms = request.ttl_ms;
+                claim.term = 0;
+                self.rewrite(&ticket, deadline)?;
+            } else if request.process && !claim.process {
+                claim.process = true;
+                self.rewrite(&ticket, deadline)?;
+            } else if let Some(ticket) = self.refresh_lease(ticket, header, deadline)? {
+                let left_ms = ticket.claim.ttl_ms;
+                let state = self.claim_state(key, request.id);
+                state.seen = Some((ticket, began));
+                state.held_at = header.revision;
+                return Ok(RenewResult::Renewed { left_ms, restored });
+            }
+        }
+    }
+
+    /// Restarts the lease of a ticket that was just read, with this header; `None` if it must be read again.
+    pub(super) fn refresh_lease(
+        &mut self,
+        mut ticket: Ticket,
+        read: ResponseHeader,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<Ticket>> {
+        if ticket.claim.term == read.raft_term {
+            return Ok(self.client.keep_alive(ticket.lease, deadline)?.then_some(ticket));
+        }
+        let lease = self.client.grant_lease(0, ticket.claim.ttl_ms, deadline)?;
+        ticket.claim.term = read.raft_term;
+        self.rewrite(&ticket.on(&lease), deadline)
+    }
+
+    /// Puts back the expired claim of a run that may pause, if nobody has had the key since; otherwise returns why it
+    /// is lost. For any other run a missing ticket is final, since etcd loses no data by itself.
+    fn restore(
+        &mut self,
+        key: &Key,
+        request: &RenewRequest,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<RenewResult>> {
+        let RenewRequest { id, limit, ttl_ms, process, number: token, record } = request.clone();
+        let tombstone = self.client.range(&api::single(&layout::tombstone_name(key, id)), deadline)?.kvs.pop();
+        if let Some(tombstone) = tombstone {
+            return Ok(Some(if tombstone.value == REVOKED { RenewResult::Condemned } else { RenewResult::Gone }));
+        }
+        if token.is_none() || !policy::may_pause(&record) {
+            return Ok(Some(RenewResult::Gone));
+        }
+        let listing = self.create_ticket(
+            key,
+            &AcquireRequest { id, limit, ttl_ms, process, wait: false, record },
+            token,
+            deadline,
+        )?;
+        let Some((_, ticket)) = listing.and_then(|listing| listing.find(key, id)) else {
+            return Ok(Some(RenewResult::Gone));
+        };
+        if ticket.claim.state != TicketState::Queued {
+            return Ok(None);
+        }
+        if Some(ticket.claim.token) != token || self.may_be_overtaken(key, &ticket, deadline)? {
+            self.delete(&ticket, deadline)?;
+            return Ok(Some(RenewResult::Gone));
+        }
+        self.rewrite(&ticket.granted(wall_ms()), deadline).map(|_| None)
+    }
+}

@@ -1,0 +1,316 @@
+//! A session across connections and members, and how long it is certain to live.
+//!
+//! Only the leader expires sessions. A follower tells it of its clients' activity twice a tick, and a forwarded write
+//! does not count as activity. So an answer from a follower, even to a write, does not prove that the session was
+//! extended: the follower may be cut off before its next report. Resuming the session on a new connection does reach
+//! the leader at once, and a write that commits on that connection proves that it still was the leader. A later leader
+//! starts every timeout afresh.
+
+mod connection;
+pub(super) mod jute;
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use self::connection::Connection;
+use self::jute::{Packet, Response, SessionTicket, Znode};
+use super::url::ZkUrl;
+use crate::clock::BootInstant;
+use crate::net::cancel::Cancel;
+use crate::net::dial::{Dialer, Endpoint};
+use crate::net::http::{HttpError, authority};
+use crate::net::reread::Rereader;
+use crate::net::stream::{Abort, Stream};
+use crate::net::tls::TlsClient;
+use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
+use crate::store::{Options, StoreResult, policy};
+
+/// Lists the members of an ensemble; empty on a standalone server.
+pub(super) const GET_CONFIG: Packet<'_> = Packet::GetData { path: "/zookeeper/config", watch: false };
+/// The timeout to request in order to get the server's longest.
+pub(super) const LONGEST_MS: i32 = i32::MAX;
+/// How many requests are in flight at most. A server stops reading at 1,000 from all its clients.
+pub(super) const PIPELINE: usize = 128;
+
+/// A session, which begins with the first request and is replaced when it has expired.
+pub(super) struct Session {
+    pub(super) url: ZkUrl,
+    pub(super) options: Options,
+    pub(super) cancel: Cancel,
+    /// Hosts, ports and their dialers. The member in use comes first.
+    members: Vec<(String, u16, Dialer)>,
+    tls: Option<TlsClient>,
+    login: Option<String>,
+    password_file: Rereader<String>,
+    pub(super) connection: Option<Connection>,
+    /// The last connection that timed out. Its member may yet carry out what it was sent.
+    abandoned: Option<Connection>,
+    ticket: SessionTicket,
+    /// The timeout that is requested.
+    pub(super) requested_ms: i32,
+    /// When the session was last created or resumed.
+    resumed: BootInstant,
+    /// `None` until a member has answered.
+    is_standalone: Option<bool>,
+    pub(super) round_trip: Option<Duration>,
+    /// How long the last connection took, from dialling to the session.
+    handshake: Option<Duration>,
+}
+
+impl Session {
+    pub(super) fn new(url: &ZkUrl, options: &Options, cancel: &Cancel) -> Self {
+        let member = |(host, port): (String, u16)| {
+            (host.clone(), port, Dialer::new(Endpoint::Tcp { host, port }, cancel.clone()))
+        };
+        Self {
+            members: url.endpoints.hosts.iter().cloned().map(member).collect(),
+            tls: url.endpoints.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls), cancel)),
+            url: url.clone(),
+            options: options.clone(),
+            cancel: cancel.clone(),
+            login: None,
+            password_file: Rereader::new(cancel),
+            connection: None,
+            abandoned: None,
+            ticket: SessionTicket::default(),
+            requested_ms: LONGEST_MS,
+            resumed: BootInstant::now(),
+            is_standalone: None,
+            round_trip: None,
+            handshake: None,
+        }
+    }
+
+    /// The session's id, or 0.
+    pub(super) fn id(&self) -> u64 {
+        self.ticket.id
+    }
+
+    /// The timeout that the server granted last, or zero.
+    pub(super) fn timeout(&self) -> Duration {
+        Duration::from_millis(self.ticket.timeout_ms.try_into().unwrap_or(0))
+    }
+
+    pub(super) fn watches(&self, path: &str) -> bool {
+        self.connection.as_ref().is_some_and(|connection| connection.watched.contains(path))
+    }
+
+    /// Connects, and returns an instant at most `age` ago. Once a write has succeeded on this connection, the session
+    /// is certain to live for its timeout from that instant.
+    pub(super) fn extend(&mut self, age: Duration, deadline: BootInstant) -> StoreResult<BootInstant> {
+        let now = BootInstant::now();
+        if self.is_standalone == Some(false) && now.since(self.resumed) > age {
+            // Closing first frees a descriptor here and a connection slot there.
+            self.connection = None;
+        }
+        self.connect(deadline)?;
+        Ok(if self.is_standalone == Some(true) { now } else { self.resumed })
+    }
+
+    /// Whether the instant from [`Self::extend`] is certain without a further write, once a request is answered.
+    pub(super) fn is_proven(&self) -> bool {
+        self.is_standalone == Some(true) || self.connection.as_ref().is_some_and(|connection| connection.has_written)
+    }
+
+    /// The round trip for timeouts to allow for. On an ensemble, any operation may begin with a new connection.
+    pub(super) fn slowest_step(&self) -> Option<Duration> {
+        if self.is_standalone == Some(false) { self.round_trip.max(self.handshake) } else { self.round_trip }
+    }
+
+    /// Connects unless connected, trying each member once. Only this changes the session's id to a new one.
+    pub(super) fn connect(&mut self, deadline: BootInstant) -> StoreResult<()> {
+        if self.cancel.is_fired() {
+            return Err(Cancelled);
+        }
+        if let Some(connection) = &mut self.connection {
+            match connection.drain(deadline) {
+                Ok(()) => return Ok(()),
+                Err(_) => self.connection = None,
+            }
+        }
+        // The password file may be in the middle of being replaced.
+        let login = self.url.credentials(&mut self.password_file, &self.options, deadline);
+        self.login = login.or_else(|error| self.login.clone().map(Some).ok_or(error))?;
+        let mut untried = self.members.len();
+        while let Err(cause) = self.open_session(self.ticket, deadline) {
+            untried -= 1;
+            let error = self.failed(cause);
+            if untried == 0 || error == Cancelled || deadline.left().is_zero() {
+                return Err(error);
+            }
+        }
+        if self.is_standalone.is_none() {
+            let [config] = self.call([GET_CONFIG], deadline).inspect_err(|_| self.connection = None)?;
+            self.is_standalone = Some(config.is_ok_and(|config| config.data.is_empty()));
+        }
+        Ok(())
+    }
+
+    /// Opens a connection to the member in use.
+    pub(super) fn dial(&mut self, deadline: BootInstant) -> io::Result<Stream> {
+        let (host, _, dialer) = &mut self.members[0];
+        let tls = self.tls.as_mut().map(|tls| tls.session(host, deadline)).transpose()?;
+        let mut stream = dialer.dial(deadline)?;
+        if let Some(tls) = tls {
+            stream.start_tls(tls);
+            stream.handshake(deadline)?;
+        }
+        Ok(stream)
+    }
+
+    /// Resumes the session of `old`, or else creates one.
+    fn open_session(&mut self, old: SessionTicket, deadline: BootInstant) -> io::Result<()> {
+        let dialed = BootInstant::now();
+        let mut connection = Connection::new(self.dial(deadline)?, self.login.is_some());
+        let sent = BootInstant::now();
+        let is_resuming = old.id != 0;
+        let ticket = connection.open_session(&old, self.requested_ms)?;
+        self.round_trip = Some(BootInstant::now().since(sent));
+        self.handshake = Some(BootInstant::now().since(dialed));
+        if ticket.id == 0 {
+            // A deposed leader calls every younger session expired. It cannot create one, so keep ours until that
+            // works.
+            drop(connection);
+            return if is_resuming {
+                self.open_session(SessionTicket::default(), deadline)
+            } else {
+                Err(ErrorKind::UnexpectedEof.into())
+            };
+        }
+        self.ticket = ticket;
+        self.resumed = sent;
+        self.abandoned = None;
+        // This member may not have seen what the session wrote through another.
+        let first = self.login.as_deref().map(Packet::Auth).into_iter().chain(is_resuming.then_some(Packet::Sync));
+        connection.send(&first.collect::<Vec<_>>(), deadline)?;
+        self.connection = Some(connection);
+        Ok(())
+    }
+
+    /// [`Self::call_all`] for a fixed number of packets.
+    pub(super) fn call<const N: usize>(
+        &mut self,
+        packets: [Packet<'_>; N],
+        deadline: BootInstant,
+    ) -> StoreResult<[Response; N]> {
+        self.call_all(&packets, deadline)?.try_into().map_err(|_| self.closed())
+    }
+
+    /// Sends the packets on the open connection, and returns a response for each. The server keeps their order.
+    pub(super) fn call_all(&mut self, packets: &[Packet<'_>], deadline: BootInstant) -> StoreResult<Vec<Response>> {
+        let mut responses = Vec::new();
+        for batch in packets.chunks(PIPELINE) {
+            let sent = BootInstant::now();
+            // A write that was cut short leaves half a frame behind.
+            let xids = self
+                .with_connection(|connection| connection.send(batch, deadline))
+                .inspect_err(|_| self.connection = None)?;
+            for (packet, xid) in batch.iter().zip(xids) {
+                match self.with_connection(|connection| connection.receive(packet, xid))? {
+                    Err(code @ (jute::AUTH_FAILED | jute::NEEDS_SASL | jute::UNIMPLEMENTED)) => {
+                        self.connection = None;
+                        return Err(self.error(code, "/"));
+                    }
+                    response => responses.push(response),
+                }
+            }
+            self.round_trip = Some(BootInstant::now().since(sent));
+        }
+        Ok(responses)
+    }
+
+    /// [`Connection::post`] on the open connection.
+    pub(super) fn post(&mut self, path: &str, data: &[u8], version: i32, deadline: BootInstant) -> StoreResult<()> {
+        self.with_connection(|connection| connection.post(path, data, version, deadline))
+            .inspect_err(|_| self.connection = None)
+    }
+
+    /// Takes the node as it was after [`Self::post`], if that response has arrived.
+    pub(super) fn read_back(&mut self, path: &str) -> Option<Response> {
+        self.connection.as_mut()?.read_back.remove(path)
+    }
+
+    /// Does `work` on the open connection, which is given up if that fails for another reason than a cancel.
+    pub(super) fn with_connection<T>(&mut self, work: impl FnOnce(&mut Connection) -> io::Result<T>) -> StoreResult<T> {
+        let Some(connection) = &mut self.connection else { return Err(self.closed()) };
+        work(connection).map_err(|cause| self.failed(cause))
+    }
+
+    /// Ends the session, and with it its nodes, without waiting. If that gets lost, the session times out.
+    pub(super) fn close(&mut self) {
+        for mut connection in [self.connection.take(), self.abandoned.take()].into_iter().flatten() {
+            let _ = connection.send(&[Packet::CloseSession], BootInstant::now());
+        }
+        self.ticket.id = 0;
+    }
+
+    /// The node in a response about `path`; `None` if there is no such node.
+    pub(super) fn found(&mut self, response: Response, path: &str) -> StoreResult<Option<Znode>> {
+        match response {
+            Err(jute::NO_NODE) => Ok(None),
+            response => response.map(Some).map_err(|code| self.error(code, path)),
+        }
+    }
+
+    /// The error for an error code.
+    pub(super) fn error(&mut self, code: i32, path: &str) -> StoreError {
+        let url = &self.url;
+        match code {
+            jute::NO_AUTH => Refused(format!(
+                "{url} denies access to {path}; check the user (zk://user@host) and --password-file, or grant \
+                 cdrw on it and its parent with setAcl"
+            )),
+            jute::AUTH_FAILED | jute::NEEDS_SASL => Refused(format!(
+                "{url} refuses the login; rlock has digest (zk://user@host) and TLS certificates, but no SASL"
+            )),
+            jute::UNIMPLEMENTED => Config(format!("{url} lacks an operation; use ZooKeeper 3.5 or newer")),
+            jute::EPHEMERAL_PARENT | jute::NOT_EMPTY => {
+                Config(format!("{url}: {path} is in use for something other than a lock; choose another key"))
+            }
+            jute::OVER_QUOTA => Unavailable(format!("{url}: {path} is over its quota (see listquota)")),
+            jute::SESSION_EXPIRED => {
+                self.connection = None;
+                Indeterminate(format!("{url} has let the session expire"))
+            }
+            // The session has moved, or the member is overloaded. A new connection finds out which.
+            _ => {
+                self.connection = None;
+                Indeterminate(format!("{url} answered with error {code} for {path}"))
+            }
+        }
+    }
+
+    fn closed(&self) -> StoreError {
+        Indeterminate(format!("{} closed the connection", self.url))
+    }
+
+    /// Moves on to the next member, unless the cause is a cancel.
+    fn failed(&mut self, cause: io::Error) -> StoreError {
+        if Abort::of(&cause) == Some(Abort::Cancelled) {
+            return Cancelled;
+        }
+        let (host, port, dialer) = &mut self.members[0];
+        let member = authority(host, *port);
+        let is_sent = self.connection.is_some();
+        dialer.next_address();
+        self.members.rotate_left(1);
+        let failed = self.connection.take();
+        if failed.is_some() && Abort::of(&cause).is_some() {
+            self.abandoned = failed;
+        }
+        let url = &self.url;
+        let has_answered = self.is_standalone.is_some();
+        match cause.kind() {
+            ErrorKind::InvalidData => {
+                let text = format!("{url}: {member} does not speak ZooKeeper's protocol; check host and port");
+                policy::transient_once_answered(Config(text), has_answered, Indeterminate)
+            }
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset if !is_sent => Unavailable(format!(
+                "{url}: {member} hung up: it has no quorum, this host exceeds its maxClientCnxns, or only one side \
+                 uses TLS (zks://)"
+            )),
+            ErrorKind::UnexpectedEof => self.closed(),
+            _ => url.endpoints.explain(&HttpError { member, is_sent, cause }, has_answered),
+        }
+    }
+}

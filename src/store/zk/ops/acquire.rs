@@ -1,0 +1,167 @@
+//! Acquires a key: creates the claim's node, keeps its place, and takes the grant.
+
+use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
+use crate::clock::{BootInstant, ms, wall_ms};
+use crate::key::Key;
+use crate::store::zk::client::jute::{self, CreateMode, Packet};
+use crate::store::zk::layout::{LockNode, NodeData, Queue, entry};
+use crate::store::zk::{ClaimState, Zk};
+use crate::store::{StoreError, StoreResult};
+
+/// How many holders a result describes.
+const MOST_DESCRIBED: usize = 8;
+
+impl Zk {
+    pub(super) fn acquire(
+        &mut self,
+        key: &Key,
+        request: &AcquireRequest,
+        state: &mut ClaimState,
+        deadline: BootInstant,
+    ) -> StoreResult<AcquireResult> {
+        let began = BootInstant::now();
+        // A grant then leaves three quarters of the lease, so its first renewal, at a third, is still ahead.
+        let extended = self.session.extend(self.session.timeout() / 4, deadline)?;
+        if state.session != self.session.id() {
+            // Any earlier node has ended with its session: start over at the back.
+            let data =
+                NodeData { ttl_ms: ms(self.session.timeout()), record: request.record.clone(), ..NodeData::default() };
+            *state = ClaimState { data, ..ClaimState::default() };
+        }
+        let (listed, czxid) = match state.path.clone() {
+            Some(path) => self.revisit(key, &path, state, deadline).map(|(queue, czxid)| (Some(queue), czxid))?,
+            // A create whose response was lost is found by its name. And a claim that will not wait should not queue.
+            None if state.session != 0 || !request.wait => (Some(self.list_queue(key, &[], deadline)?.0), None),
+            None => (None, None),
+        };
+        let (queue, is_new) = match listed {
+            Some(queue) if state.path.is_some() || queue.index_of(request.id).is_some() => (queue, false),
+            Some(queue) if !request.wait && !queue.admits(request.limit) => return self.busy(&queue, deadline),
+            _ => (self.enqueue(key, request, state, deadline)?, true),
+        };
+        let Some(at) = queue.index_of(request.id) else { return self.confirm_removal(state, deadline) };
+        state.session = self.session.id();
+        state.path = Some(queue.nodes[at].path.clone());
+        if at < queue.holding {
+            let is_plain = state.data.token.is_none() && !state.data.revoked && self.session.is_proven();
+            let renewal = match czxid {
+                Some(token) if is_plain => self.accept_grant(state, token, (began, extended), deadline)?,
+                _ => self.confirm(state, is_new, (began, extended), deadline)?,
+            };
+            return Ok(match renewal {
+                RenewResult::Renewed { left_ms, .. } => {
+                    AcquireResult::Granted { number: state.data.token.unwrap_or(0), left_ms }
+                }
+                RenewResult::Condemned => AcquireResult::Gone,
+                RenewResult::Gone => self.confirm_removal(state, deadline)?,
+            });
+        }
+        if state.data.revoked {
+            return Ok(AcquireResult::Gone);
+        }
+        if !request.wait {
+            state.path = None;
+            self.delete(queue.of(request.id), deadline)?;
+            state.session = 0;
+            return self.busy(&queue, deadline);
+        }
+        state.watching = self.watch(queue.to_watch(at), deadline)?;
+        let holders = self.holders(&queue, deadline)?;
+        let lapse_ms = holders.iter().map(|held| held.until_ms.saturating_sub(wall_ms())).min();
+        Ok(AcquireResult::Waiting { position: at + 1 - queue.holding, lapse_ms, count: queue.holding, holders })
+    }
+
+    /// Lists the key and then reads the claim's node, in one round trip, and returns its `czxid` if it exists. The
+    /// write that proves the lease goes ahead of the first listing on each connection, so that a grant need not wait
+    /// for one.
+    fn revisit(
+        &mut self,
+        key: &Key,
+        path: &str,
+        state: &mut ClaimState,
+        deadline: BootInstant,
+    ) -> StoreResult<(Queue, Option<u64>)> {
+        let data = &state.data.encode();
+        let proof = (!self.session.is_proven()).then_some(Packet::SetData { path, data, version: state.version });
+        let read = Packet::GetData { path, watch: false };
+        let (queue, mut responses) = self.list_queue_between(key, proof.as_slice(), Some(read), deadline)?;
+        let node = self.session.found(responses.remove(responses.len() - 1), path)?;
+        let node = node.filter(|node| node.stat.owner == state.session);
+        if let Some(node) = &node {
+            state.observe(node);
+        }
+        Ok((queue, node.map(|node| node.stat.czxid)))
+    }
+
+    /// Takes a grant on a lease that is already proven. The write only dates it for `inspect`, so it is not awaited.
+    fn accept_grant(
+        &mut self,
+        state: &mut ClaimState,
+        token: u64,
+        times: (BootInstant, BootInstant),
+        deadline: BootInstant,
+    ) -> StoreResult<RenewResult> {
+        self.session.post(state.path.as_deref().unwrap_or_default(), &state.data.encode(), state.version, deadline)?;
+        state.data.token = Some(token);
+        Ok(state.renewed(self.session.timeout(), times))
+    }
+
+    /// Whether somebody has removed a node that a read does not show. It may also have just ended with its session, or
+    /// the member may be a deposed leader that never saw it. Only the refusal of a write comes from a majority.
+    fn confirm_removal(&mut self, state: &ClaimState, deadline: BootInstant) -> StoreResult<AcquireResult> {
+        let path = state.path.as_deref().unwrap_or_default();
+        let [response] =
+            self.session.call([Packet::SetData { path, data: b"", version: jute::NO_VERSION }], deadline)?;
+        self.session.found(response, path).map(|_| AcquireResult::Gone)
+    }
+
+    /// Creates the claim's node, and its parents if they are missing.
+    fn enqueue(
+        &mut self,
+        key: &Key,
+        request: &AcquireRequest,
+        state: &mut ClaimState,
+        deadline: BootInstant,
+    ) -> StoreResult<Queue> {
+        let url = &self.session.url;
+        let parent = url.recipe.queue_path(&url.path(key));
+        let path = format!("{parent}/{}", url.recipe.prefix(request.id, request.limit));
+        let data = state.data.encode();
+        let create = Packet::Create { path: &path, data: &data, mode: CreateMode::EphemeralSequential };
+        let mut packets = vec![create];
+        state.session = self.session.id();
+        let mut is_refused = false;
+        // The server may remove an empty container at any moment, so this can take several turns.
+        loop {
+            let (queue, mut responses) = self.list_queue(key, &packets, deadline)?;
+            if let Some(node) = self.session.found(responses.remove(packets.len() - 1), &parent)? {
+                if LockNode::parse("", &node.path).is_some_and(|name| name.is_in_order()) {
+                    state.path = Some(node.path);
+                    return Ok(queue);
+                }
+                let url = &self.session.url;
+                let text = format!("{url}: {parent} has run out of sequence numbers; delete it while it is free");
+                return Err(StoreError::Config(text));
+            }
+            let refusal = responses.into_iter().filter_map(Result::err).rfind(|code| *code != jute::NO_NODE);
+            if let Some(code) = refusal {
+                if is_refused {
+                    return Err(self.session.error(code, &parent));
+                }
+                is_refused = true;
+            }
+            let ancestors = path.match_indices('/').skip(1).map(|(end, _)| &path[..end]);
+            let containers = ancestors.map(|path| Packet::Create { path, data: b"", mode: CreateMode::Container });
+            packets = containers.chain([create]).collect();
+        }
+    }
+
+    fn busy(&mut self, queue: &Queue, deadline: BootInstant) -> StoreResult<AcquireResult> {
+        Ok(AcquireResult::Busy { count: queue.holding, holders: self.holders(queue, deadline)? })
+    }
+
+    fn holders(&mut self, queue: &Queue, deadline: BootInstant) -> StoreResult<Vec<Entry>> {
+        let names = &queue.nodes[..queue.holding.min(MOST_DESCRIBED)];
+        Ok(names.iter().zip(self.read(names, deadline)?).filter_map(|(name, node)| entry(name, &node?, true)).collect())
+    }
+}
