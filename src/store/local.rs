@@ -13,24 +13,13 @@
 //! The store's clock is `CLOCK_BOOTTIME`, aligned with the wall clock when the key's record was created. Setting the
 //! wall clock therefore affects no lease, and tokens keep growing even if a record is lost.
 
-mod backlog;
-mod examine;
-mod extras;
-mod fifo;
-mod folder;
-mod host;
-mod journal;
-mod location;
-mod newer;
-mod path;
-mod queue;
-mod reading;
-mod record;
-mod resume;
-mod root;
-mod saved;
-mod sharing;
-mod tracked;
+mod claim_state;
+mod client;
+mod doctor;
+mod history;
+mod layout;
+mod url;
+mod wait;
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -39,16 +28,16 @@ use std::time::Duration;
 
 use nix::poll::PollFlags;
 
-use self::fifo::{Fifos, Liveness, OwnFifo, is_ready};
-use self::folder::{Access, Folder, key_in, name_of};
-use self::host::Host;
-use self::journal::FullLog;
-pub(crate) use self::location::LocalUrl;
-use self::newer::Newer;
-use self::reading::Decoded;
-use self::root::Root;
-use self::saved::Saved;
-use self::tracked::ClaimState;
+use self::claim_state::ClaimState;
+use self::client::host::Host;
+use self::client::key_dir::{self, Access, Folder, key_in, name_of};
+use self::client::root::Root;
+use self::history::FullLog;
+use self::layout::newer::Newer;
+use self::layout::saved::Saved;
+use self::layout::{Decoded, queue};
+pub(crate) use self::url::LocalUrl;
+use self::wait::fifo::{Fifos, Liveness, OwnFifo, is_ready};
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Listed, Options, SearchEvent, Store, StoreResult,
@@ -128,7 +117,7 @@ impl Local {
                 Decoded::Foreign(newer) => {
                     drop(record);
                     let said = newer.answer(op);
-                    self.log(&folder, key, journal::entries(op, &said, note, &[], 0));
+                    self.log(&folder, key, history::entries(op, &said, note, &[], 0));
                     fifos.remove((claim.fifo.is_some() && is_last(op, &said)).then_some(id));
                     claim.forget_place();
                     return Ok(said);
@@ -164,7 +153,7 @@ impl Local {
         if was_long {
             queue::discard_if_unused(&folder, &saved);
         }
-        let full = self.log(&folder, key, journal::entries(op, &said, note, &events, saved.now_us(&host) / 1000));
+        let full = self.log(&folder, key, history::entries(op, &said, note, &events, saved.now_us(&host) / 1000));
 
         // Unlock first: a woken claim needs the directory at once.
         drop(folder);
@@ -184,7 +173,7 @@ impl Local {
 
     /// Close the record first: the log needs its descriptors. A failure to write the log undoes nothing.
     fn log(&self, folder: &Folder, key: &Key, entries: Vec<LogEntry>) -> Option<FullLog> {
-        journal::append(folder, key, entries, self.retention).ok()?
+        history::append(folder, key, entries, self.retention).ok()?
     }
 
     /// Best effort: a later writer makes up for a failure.
@@ -258,7 +247,7 @@ impl Local {
         let polled: Vec<_> = fds.iter().map(|(_, fd)| (fd as &dyn AsFd, PollFlags::POLLIN)).collect();
         let is_woken = |id| fds.iter().any(|(owner, fd)| *owner == id && is_ready(*fd));
         loop {
-            let is_any = folder::wait(&polled, &self.cancel, until.min(BootInstant::now() + RECHECK))? == Woken::Ready;
+            let is_any = key_dir::wait(&polled, &self.cancel, until.min(BootInstant::now() + RECHECK))? == Woken::Ready;
             if let (true, [(_, id)]) = (is_any, claims) {
                 return Ok([*id].into());
             }
@@ -326,7 +315,7 @@ impl Local {
         }
         Fifos::new(&root).sweep();
         Folder::sweep(&root);
-        journal::sweep(&root);
+        history::sweep(&root);
     }
 }
 
@@ -428,7 +417,7 @@ impl Store for Local {
     }
 
     fn history(&mut self, keys: &[Key], newest: usize, _: BootInstant) -> StoreResult<Vec<History>> {
-        keys.iter().map(|key| journal::history(&self.location, key, newest)).collect()
+        keys.iter().map(|key| history::history(&self.location, key, newest)).collect()
     }
 
     fn search_logs(
@@ -437,7 +426,7 @@ impl Store for Local {
         _: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        journal::search(&self.location, pattern, each)
+        history::search(&self.location, pattern, each)
     }
 
     fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {

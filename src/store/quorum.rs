@@ -14,14 +14,14 @@
 //! permits: with two permits on each of three servers, three claims can each have a majority.
 
 pub mod contender;
-mod crew;
-mod examine;
+mod doctor;
 mod health;
-mod logs;
-mod merge;
-mod rounds;
-mod site;
+mod history;
+mod inspect;
+mod ops;
+mod pool;
 pub mod tally;
+mod url;
 mod worker;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -30,8 +30,9 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use self::contender::Contender;
-use self::crew::{STRAGGLER, WorkerPool};
-pub(crate) use self::site::QuorumUrl;
+use self::inspect::merge;
+use self::pool::{STRAGGLER, WorkerPool};
+pub(crate) use self::url::QuorumUrl;
 use self::worker::JobKind;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
@@ -314,10 +315,10 @@ impl Store for Quorum {
 
     fn history(&mut self, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
         let wanted = keys.to_vec();
-        let most = newest.saturating_add(logs::SPARE_ENTRIES);
+        let most = newest.saturating_add(history::SPARE_ENTRIES);
         let servers = self.crew()?.survey(by, move |store, by| store.history(&wanted, most, by))?;
         let of_key = |at| servers.iter().filter_map(|(_, all)| all.as_ref().ok()?.get(at)).collect::<Vec<_>>();
-        Ok((0..keys.len()).map(|at| logs::history(&of_key(at), servers.len(), newest)).collect())
+        Ok((0..keys.len()).map(|at| history::history(&of_key(at), servers.len(), newest)).collect())
     }
 
     fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {

@@ -4,53 +4,37 @@
 //! uses a new connection.
 
 mod acl;
-mod call;
-mod deployment;
-mod discovery;
-mod errors;
-mod examine;
-mod failover;
-mod findings;
-mod foreign;
+mod client;
+mod doctor;
 mod history;
-mod holders;
-mod list;
-mod login;
-mod look;
-mod probe;
-mod reads;
+mod inspect;
+mod ops;
 // Public for the simulator.
 #[doc(hidden)]
 pub mod recovery;
-mod rights;
-mod round_trips;
 mod router;
 pub mod script;
-mod survey;
-mod sweep;
-mod topology;
 mod url;
-mod vote;
 mod wait;
-mod watch;
-mod wire;
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use redis::{ConnectionLike, RedisError, RedisResult};
 
-pub(crate) use self::deployment::Deployment;
-use self::login::Connector;
-use self::reads::ReadMode;
+use self::acl::rights::Purpose;
+use self::client::connection::Wire;
+use self::client::connector::Connector;
+use self::client::errors;
+use self::client::reads::ReadMode;
+use self::client::round_trips::RoundTrips;
+use self::inspect::{foreign, search};
 use self::recovery::Witnesses;
-use self::rights::Purpose;
-use self::round_trips::RoundTrips;
+use self::router::topology::Redirect;
+pub(crate) use self::router::url::Deployment;
 use self::script::Call;
-use self::topology::Redirect;
 pub(crate) use self::url::RedisUrl;
-use self::watch::Watch;
-use self::wire::Wire;
+use self::wait::watch::Watch;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Ballot, Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Options, Recovery, SearchEvent, Store,
@@ -391,7 +375,7 @@ impl Store for Redis {
 
     fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
         self.look_at((Purpose::Look, Some(key)), by, |wire, mode| {
-            look::look(wire, mode, std::slice::from_ref(key))?.remove(0)
+            inspect::look(wire, mode, std::slice::from_ref(key))?.remove(0)
         })
     }
 
@@ -401,7 +385,7 @@ impl Store for Redis {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        list::search(self, pattern, step, each)
+        search::search(self, pattern, step, each)
     }
 
     fn history(&mut self, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {

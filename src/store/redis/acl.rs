@@ -1,8 +1,10 @@
 //! The smallest ACL rule for each subcommand.
 
+pub(super) mod rights;
+
 use std::collections::BTreeSet;
 
-use super::rights::{LOOK, SCRIPT, glob_rule};
+use self::rights::{LOOK, SCRIPT, glob_rule};
 use super::url::RedisUrl;
 use crate::exit::{Error, ExitKind};
 use crate::store::Options;

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use redis::{RedisResult, Value, cmd};
 
-use super::reads::{ReadMode, malformed, read};
-use super::rights::Purpose;
+use super::Redis;
+use super::acl::rights::Purpose;
+use super::client::connection::Wire;
+use super::client::reads::{ReadMode, malformed, read};
+use super::inspect::{self, search};
 use super::script::{items, key_of, side_key, text};
-use super::wire::Wire;
-use super::{Redis, list, look};
 use crate::clock::BootInstant;
 use crate::history::{History, LogEntry, LogEvent, RunResult};
 use crate::key::Key;
@@ -49,7 +50,7 @@ fn decode(answers: &[Value]) -> RedisResult<History> {
     }
     let [time, totals, entries] = answers else { return Err(malformed()) };
     Ok(History {
-        now_ms: look::now(time).ok_or_else(malformed)?,
+        now_ms: inspect::now(time).ok_or_else(malformed)?,
         totals: text(totals).and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default(),
         entries: items(entries).iter().rev().filter_map(entry).collect(),
     })
@@ -99,8 +100,8 @@ pub(super) fn search(
     let mut seen = HashSet::new();
     let mut cursor = "0".to_owned();
     let is_wanted = |key: &Key| pattern.is_none_or(|glob| glob::matches(glob.as_bytes(), key.as_str().as_bytes()));
-    for searched in (0..).step_by(list::STEP) {
-        let (next, names) = list::scan(store, &cursor, "*:rlock1:log*", step)?;
+    for searched in (0..).step_by(search::STEP) {
+        let (next, names) = search::scan(store, &cursor, "*:rlock1:log*", step)?;
         let names = names.iter().filter_map(|name| str::from_utf8(name).ok());
         let keys = names.filter_map(|name| key_of(name, "log").or_else(|| key_of(name, "log-totals")));
         let fresh = keys.filter(|key| is_wanted(key) && seen.insert(key.clone()));

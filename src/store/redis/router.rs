@@ -1,19 +1,22 @@
 //! The store for Sentinel and Cluster: sends each request to the master that has its key, and follows when that changes.
 
-mod examine;
-mod listening;
+mod discovery;
+mod doctor;
 mod migration;
+pub(super) mod topology;
+pub(super) mod url;
+mod wait;
 
 use std::mem;
 use std::time::Duration;
 
-use super::deployment::Deployment;
-use super::discovery::Discovery;
-use super::list::Tally;
-use super::topology::{Redirect, Topology, slot};
+use self::discovery::Discovery;
+use self::topology::{Redirect, Topology, slot};
+use self::url::Deployment;
+use super::inspect::search::{self, Tally};
 use super::wait::sleep;
-use super::watch::Watch;
-use super::{Membership, Redis, acl, list};
+use super::wait::watch::Watch;
+use super::{Membership, Redis, acl};
 use crate::claim::{ClaimId, Op, OpResult};
 use crate::clock::{self, BootInstant};
 use crate::exit::Error;
@@ -301,7 +304,7 @@ impl Store for Router {
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
         let mut tally = Tally::default();
-        if !self.on_all_masters(step, |node| list::search_node(node, pattern, step, &mut tally, each))? {
+        if !self.on_all_masters(step, |node| search::search_node(node, pattern, step, &mut tally, each))? {
             return Ok(());
         }
         for key in mem::take(&mut tally.redirected) {

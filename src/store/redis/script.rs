@@ -24,14 +24,14 @@ use crate::text::cut;
 
 /// The script. Each part uses those before it.
 pub const SOURCE: &str = concat!(
-    include_str!("log.lua"),
-    include_str!("keys.lua"),
-    include_str!("server.lua"),
-    include_str!("pins.lua"),
-    include_str!("holders.lua"),
-    include_str!("recovery.lua"),
-    include_str!("claim.lua"),
-    include_str!("vote.lua")
+    include_str!("lua/log.lua"),
+    include_str!("lua/keys.lua"),
+    include_str!("lua/server.lua"),
+    include_str!("lua/pins.lua"),
+    include_str!("lua/holders.lua"),
+    include_str!("lua/recovery.lua"),
+    include_str!("lua/claim.lua"),
+    include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
 pub const SHA1: &str = "febe0dede39c3ab4e75adc9e2fc2f1e537ced229";
@@ -135,7 +135,7 @@ impl Call {
     /// The `EVAL` command for a cluster node that is importing the key's slot.
     pub(super) fn for_importing(&self) -> Cmd {
         let mut command = redis::cmd("EVAL");
-        command.arg([include_str!("importing.lua"), SOURCE].concat()).arg(1).arg(&self.keys[0]);
+        command.arg([include_str!("lua/importing.lua"), SOURCE].concat()).arg(1).arg(&self.keys[0]);
         // What follows the verb and the script.
         for word in self.by_name().args_iter().skip(2) {
             if let Arg::Simple(word) = word {

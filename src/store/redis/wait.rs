@@ -1,13 +1,17 @@
 //! Waits for a wake-up with BLPOP, or polls where a proxy does not let that through.
 
+mod holders;
+pub(super) mod watch;
+
 use std::time::Duration;
 
 use redis::{RedisError, RedisResult, Value, cmd};
 
-use super::rights::Purpose;
+use super::acl::rights::Purpose;
+use super::client::connection::Wire;
+use super::client::errors;
 use super::script::{self, wake_key};
-use super::wire::Wire;
-use super::{ClaimState, Redis, errors};
+use super::{ClaimState, Redis};
 use crate::claim::{AcquireResult, ClaimId, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::key::Key;

@@ -6,13 +6,13 @@
 use redis::{Value, cmd};
 
 use super::Router;
+use super::topology::Redirect;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::dial::Endpoint;
 use crate::store::StoreResult;
-use crate::store::redis::reads::ReadMode;
-use crate::store::redis::rights::Purpose;
-use crate::store::redis::topology::Redirect;
+use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::client::reads::ReadMode;
 use crate::store::redis::{Membership, Redis, script};
 
 impl Router {

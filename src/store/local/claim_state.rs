@@ -1,0 +1,68 @@
+//! What a store remembers about each of its claims.
+
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use super::RECHECK;
+use super::client::path::FileId;
+use super::layout::queue::{QueuePlace, Ticket};
+use super::layout::saved::Saved;
+use super::wait::fifo::OwnFifo;
+use crate::claim::{AcquireResult, ClaimId, Entry};
+use crate::clock::BootInstant;
+
+/// After the directory was deleted, how long a waiter leaves the holder to restore its claim.
+const HEAD_START: Duration = RECHECK.saturating_mul(2);
+/// How many holders the first waiter watches. It notices the death of any other at its next refresh.
+const MOST_WATCHED: usize = 32;
+
+/// The state of a claim between two of its operations.
+#[derive(Default)]
+pub(super) struct ClaimState {
+    /// Set once the claim is enrolled.
+    pub(super) fifo: Option<OwnFifo>,
+    /// An adopter's end of the FIFO. It keeps the claim alive and is never read: wake-ups are for the owner.
+    pub(super) joined: Option<OwnedFd>,
+    /// The last ask left the claim in the queue.
+    is_waiting: bool,
+    pub(super) ticket: Ticket,
+    /// The claims ahead whose death makes room for this one.
+    pub(super) watched: Vec<ClaimId>,
+    /// The key's directory as of the last operation.
+    pub(super) directory: Option<FileId>,
+    /// When this waiter first found that its directory had been replaced.
+    pub(super) replaced_at: Option<BootInstant>,
+    /// While the claim holds exclusively: enough to rebuild a broken record.
+    pub(super) backup: Option<Saved>,
+}
+
+impl ClaimState {
+    /// Whether an ask that finds an empty record must hold back. If the claim was queued, the directory was deleted,
+    /// and the holder needs up to [`RECHECK`] to notice and restore its own claim.
+    pub(super) fn yields_to_holder(&mut self) -> bool {
+        self.is_waiting && BootInstant::now() < *self.replaced_at.get_or_insert_with(BootInstant::now) + HEAD_START
+    }
+
+    /// For a claim that a record of a later layout has displaced.
+    pub(super) fn forget_place(&mut self) {
+        self.is_waiting = false;
+        self.watched = Vec::new();
+        self.backup = None;
+    }
+
+    /// Chooses the claims to watch after an ask, and updates the answer: dead claims may have been expired since.
+    pub(super) fn note_answer(&mut self, answer: &mut AcquireResult, place: Option<QueuePlace>, holders: &[Entry]) {
+        self.watched.clear();
+        self.is_waiting = matches!(answer, AcquireResult::Waiting { .. });
+        let AcquireResult::Waiting { position, lapse_ms, .. } = answer else { return };
+        if let Some(place) = place {
+            let ahead = place.ahead.as_ref().map_or(holders, std::slice::from_ref);
+            self.watched.extend(ahead.iter().filter(|entry| entry.process).map(|entry| entry.id).take(MOST_WATCHED));
+            *position = place.position;
+        } else {
+            // The claim has been served: make it ask again at once.
+            *position = 1;
+            *lapse_ms = Some(0);
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! A key's directory: named after the key, locked for one operation at a time, removed once the key is idle.
+//!
+//! The directory is created under a temporary name and renamed once it contains its first record. A directory without
+//! a record is therefore always damaged, never merely unused.
+
+use std::fmt::Write as _;
+use std::fs::File;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
+use std::{io, thread};
+
+use nix::errno::Errno;
+use nix::fcntl::{Flock, FlockArg, OFlag, renameat};
+use nix::poll::PollFlags;
+use nix::unistd::{UnlinkatFlags, unlinkat};
+
+use super::path::{FileId, KEYS, READ_DIR, file_id, is_stale, names_in};
+use super::resume;
+use super::root::Root;
+use super::sharing::temporary_name;
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::net::poll::{self, Woken};
+use crate::store::local::Local;
+use crate::store::local::layout::record::{Record, fnv1a};
+use crate::store::local::url::LocalUrl;
+use crate::store::{StoreError, StoreResult};
+use crate::{sys, text, timing};
+
+/// Longer names are cut and end in a hash of the key: file systems allow 255 bytes.
+const LONGEST_NAME: usize = 200;
+/// The pauses between non-blocking attempts to lock. Another process's operation takes a fraction of a millisecond.
+const PAUSES_US: [u64; 6] = [20, 40, 80, 160, 320, 640];
+/// During a longer wait: the first and the longest interval between checks that other processes make progress.
+const FIRST_CHECK: Duration = Duration::from_millis(20);
+const LONGEST_CHECK: Duration = Duration::from_secs(1);
+/// Enough stack for a thread that only calls `flock`, in bytes.
+const STACK: usize = 64 * 1024;
+
+/// Whether a directory is locked shared, to read, or exclusively, to write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::store::local) enum Access {
+    Look,
+    Change,
+}
+
+type Locked = Flock<OwnedFd>;
+
+/// A locked directory.
+pub(in crate::store::local) struct Folder {
+    pub(in crate::store::local) root: Arc<Root>,
+    pub(in crate::store::local) name: String,
+    pub(in crate::store::local) fd: Locked,
+    pub(in crate::store::local) identity: FileId,
+}
+
+impl Local {
+    /// Opens and locks the directory `name`, if it exists.
+    pub(in crate::store::local) fn lock(
+        &mut self,
+        name: &str,
+        access: Access,
+        by: BootInstant,
+    ) -> StoreResult<Option<Folder>> {
+        if self.cancel.is_fired() {
+            return Err(StoreError::Cancelled);
+        }
+        loop {
+            let (Some(root), at) = (self.root(false)?, &self.location) else { return Ok(None) };
+            let opened = root.dir(KEYS).and_then(|keys| Ok((root.sharing.open_dir(&keys, name, READ_DIR)?, keys)));
+            let ((fd, stat), parent) = match opened {
+                Err(Errno::ENOENT) => return Ok(None),
+                opened => opened.map_err(at.cannot("open a key's directory"))?,
+            };
+            let identity = (stat.st_dev, stat.st_ino);
+            let fd = lock(at, fd, identity, access, by, &self.cancel)?;
+            // The directory may have been removed or replaced while we waited.
+            if file_id(&parent, name) == Some(identity) {
+                return Ok(Some(Folder { root, name: name.to_owned(), fd, identity }));
+            }
+        }
+    }
+}
+
+impl Folder {
+    /// Creates the directory `name` with its first record. Losing a race with a creation or a removal is not an error.
+    pub(in crate::store::local) fn create(at: &LocalUrl, root: &Root, name: &str, first: &[u8]) -> StoreResult<()> {
+        let sharing = root.sharing;
+        let created = root.create_dir(KEYS).and_then(|keys| {
+            let draft = temporary_name();
+            sharing.create_dir(&keys, &draft)?;
+            let (fd, _) = sharing.open_dir(&keys, &draft, READ_DIR)?;
+            let written = Record::create(&fd, sharing, first);
+            let named = written.and_then(|()| renameat(&keys, draft.as_str(), &keys, name));
+            named.inspect_err(|_| remove(&keys, &draft, &fd))
+        });
+        match created {
+            Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOENT) => Ok(()),
+            created => created.map_err(at.cannot("create a key's directory")),
+        }
+    }
+
+    /// Opens a regular file in the directory. With `O_CREAT`, a new one gets the mode that the store's users need.
+    pub(in crate::store::local) fn open(&self, name: &str, access: OFlag) -> nix::Result<File> {
+        self.root.sharing.open_file(&self.fd, name, access).map(|(file, _)| file)
+    }
+
+    /// Removes the directory and all its files. Processes that are waiting for the lock notice and start over.
+    pub(in crate::store::local) fn remove(self) {
+        // Rename first, so that a kill cannot leave the key without a record.
+        let trash = temporary_name();
+        if let Ok(keys) = self.root.dir(KEYS)
+            && renameat(&keys, self.name.as_str(), &keys, trash.as_str()).is_ok()
+        {
+            remove(&keys, &trash, &self.fd);
+        }
+    }
+
+    /// Removes the temporary directories of processes that were killed.
+    pub(in crate::store::local) fn sweep(root: &Root) {
+        let Ok(keys) = root.dir(KEYS) else { return };
+        let names = names_in(&keys, ".").unwrap_or_default();
+        for name in names.iter().filter(|name| name.starts_with('.') && is_stale(&keys, name)) {
+            let Ok((fd, _)) = root.sharing.open_dir(&keys, name, READ_DIR) else { continue };
+            remove(&keys, name, &fd);
+        }
+    }
+
+    /// The directory names of all keys.
+    pub(in crate::store::local) fn names(root: Option<&Root>, at: &LocalUrl) -> StoreResult<Vec<String>> {
+        match root.map(|root| names_in(&root.dir(KEYS)?, ".")) {
+            None | Some(Err(Errno::ENOENT)) => Ok(Vec::new()),
+            Some(Err(errno)) => Err(at.failed("list the keys", errno)),
+            Some(Ok(names)) => Ok(names.into_iter().filter(|name| !name.starts_with('.')).collect()),
+        }
+    }
+
+    /// The identity of the key's current directory.
+    pub(in crate::store::local) fn identity_of(root: &Root, key: &Key) -> Option<FileId> {
+        file_id(&root.fd, &format!("{KEYS}/{}", name_of(key)))
+    }
+}
+
+fn remove(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
+    // Best effort: the name is a temporary one, so what stays is in nobody's way.
+    for file in names_in(fd, ".").unwrap_or_default() {
+        let _ = unlinkat(fd, file.as_str(), UnlinkatFlags::NoRemoveDir);
+    }
+    let _ = unlinkat(parent, name, UnlinkatFlags::RemoveDir);
+}
+
+/// `flock` with a deadline: a process that is frozen in the middle of an operation keeps the lock.
+///
+/// The lock is usually free within moments. For a longer wait a thread joins the kernel's queue, which is fair and
+/// wakes one waiter at a time: a thousand polling waiters would starve the lock's holder of CPU.
+fn lock(
+    at: &LocalUrl,
+    mut fd: OwnedFd,
+    identity: FileId,
+    access: Access,
+    by: BootInstant,
+    cancel: &Cancel,
+) -> StoreResult<Locked> {
+    let failed = at.cannot("lock a key's directory");
+    let (nonblocking, blocking) = match access {
+        Access::Look => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
+        Access::Change => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
+    };
+    for pause in PAUSES_US.map(Duration::from_micros) {
+        match Flock::lock(fd, nonblocking) {
+            Err((back, Errno::EWOULDBLOCK | Errno::EINTR)) => fd = back,
+            locked => return locked.map_err(|(_, errno)| failed(errno)),
+        }
+        wait(&[], cancel, by.min(BootInstant::now() + pause))?;
+    }
+    let mut last_write = Record::written_at(&fd);
+    let mut interval = FIRST_CHECK;
+    let (done, result) = lock_in_thread(&fd, blocking).map_err(|error| failed(sys::errno_of(&error)))?;
+    loop {
+        wait(&[(&done, PollFlags::POLLIN)], cancel, by.min(BootInstant::now() + interval))?;
+        if let Ok(locked) = result.try_recv() {
+            return locked.map_err(failed);
+        }
+        if by.left().is_zero() {
+            let why = "another rlock is stuck in the middle of an operation; was it stopped or frozen?";
+            return Err(at.unavailable(format!("{why} (fuser -v {}/*)", at.quoted(KEYS))));
+        }
+        let written = Record::written_at(&fd);
+        if written == last_write && resume::take_turn(&fd, written.into_iter().flatten().max()) {
+            resume::holders_of(identity, || Record::written_at(&fd) == written && !done.is_fired());
+        }
+        last_write = written;
+        interval = timing::backoff(interval, LONGEST_CHECK);
+    }
+}
+
+/// Starts a thread that blocks in `flock`. The returned eventfd fires once the result can be received.
+fn lock_in_thread(fd: &OwnedFd, kind: FlockArg) -> io::Result<(Cancel, Receiver<nix::Result<Locked>>)> {
+    let fd = fd.try_clone()?;
+    let done = Cancel::new()?;
+    let (sender, result) = mpsc::channel();
+    let notifier = done.clone();
+    thread::Builder::new().name("lock".into()).stack_size(STACK).spawn(move || {
+        // If the caller has given up, the failed send drops the lock and so releases it.
+        let _ = sender.send(Flock::lock(fd, kind).map_err(|(_, errno)| errno));
+        notifier.fire();
+    })?;
+    Ok((done, result))
+}
+
+/// [`poll::wait`], with cancellation as an error.
+pub(in crate::store::local) fn wait(
+    fds: &[(&dyn AsFd, PollFlags)],
+    cancel: &Cancel,
+    until: BootInstant,
+) -> StoreResult<Woken> {
+    Some(poll::wait(fds, cancel, until)).filter(|woken| *woken != Woken::Cancelled).ok_or(StoreError::Cancelled)
+}
+
+/// The name of a key's directory: the key, percent-encoded. The lower-case hex digits are part of the stored format.
+pub(in crate::store::local) fn name_of(key: &Key) -> String {
+    let mut name = String::new();
+    for byte in key.as_str().bytes() {
+        if byte.is_ascii_alphanumeric() || b"-_:".contains(&byte) || byte == b'.' && !name.is_empty() {
+            name.push(char::from(byte));
+        } else {
+            let _ = write!(name, "%{byte:02x}");
+        }
+    }
+    if name.len() > LONGEST_NAME {
+        // A tilde, which no other name contains, and 16 digits.
+        name.truncate(LONGEST_NAME - 17);
+        let _ = write!(name, "~{:016x}", fnv1a(key.as_str().bytes().map(u64::from)));
+    }
+    name
+}
+
+/// The key that [`name_of`] gave this name, unless the name was cut.
+pub(in crate::store::local) fn key_in(name: &str) -> Option<String> {
+    text::decode(name).filter(|_| !name.contains('~'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(text: &str) -> String {
+        name_of(&Key::parse(text).unwrap())
+    }
+
+    #[test]
+    fn every_key_has_a_distinct_valid_file_name() {
+        assert_eq!(name("job:backup"), "job:backup");
+        for (key, wanted) in [("a b/c", "a%20b%2fc"), (".", "%2e"), ("..", "%2e."), ("ü~%", "%c3%bc%7e%25")] {
+            assert_eq!(name(key), wanted);
+        }
+        let long = ["x".repeat(512), "x".repeat(511), "ü".repeat(256), format!("{}y", "x".repeat(511))];
+        let mut names: Vec<_> = long.iter().map(|key| name(key)).collect();
+        assert!(names.iter().all(|name| name.len() == LONGEST_NAME), "{names:?}");
+        names.dedup();
+        assert_eq!(names.len(), long.len());
+    }
+}

@@ -1,0 +1,293 @@
+//! A key's log: one file in `logs`, so that it outlives the key's directory.
+//!
+//! The first line has the size at which the file is next compacted, and the bounds of its last writer. The second is a
+//! [`Snapshot`], and each further line an entry. A writer, which has the key's directory locked, only appends; readers do
+//! the counting, and take no lock.
+//!
+//! Counting depends on the order of the entries, so they are appended before the next holder is woken. Compaction takes
+//! far longer than any operation, so it comes afterwards, and needs the lock only to replace the file.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, renameat};
+use nix::sys::statfs::fstatfs;
+use nix::unistd::{UnlinkatFlags, unlinkat};
+use serde::{Deserialize, Serialize};
+
+use super::client::key_dir::{Folder, key_in, name_of};
+use super::client::path::{file_id, lstat, names_in};
+use super::client::root::Root;
+use super::url::LocalUrl;
+use crate::claim::{AcquireResult, ClaimId, Event, EventKind, Limit, Op, OpResult};
+use crate::clock::{self, ms, wall_ms};
+use crate::history::{History, LogEntry, LogEvent, Retention, RunResult, Totals};
+use crate::key::Key;
+use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob};
+use crate::{sys, timing};
+
+/// The subdirectory with one log per key.
+const LOGS: &str = "logs";
+const APPEND: OFlag = OFlag::O_RDWR.union(OFlag::O_APPEND);
+/// The most bytes in the first line: three numbers.
+const HEAD: usize = 64;
+/// A file is compacted when it has doubled and grown by this many bytes, which is about 50 runs.
+const GROWTH: usize = 32 << 10;
+/// How many bytes of a file are read: more than three times the largest snapshot.
+const LONGEST: u64 = 64 << 20;
+/// A tenth of the disk's blocks and inodes is left to the locks, but at most this many: 64 MiB in blocks of 4 KiB.
+const RESERVE: u128 = 16_384;
+
+/// A log with its runs counted.
+#[derive(Default, Serialize, Deserialize)]
+struct Snapshot {
+    key: String,
+    totals: Totals,
+    /// The grant of each holder whose run is not counted yet.
+    open: BTreeMap<ClaimId, LogEntry>,
+    entries: VecDeque<LogEntry>,
+}
+
+impl Snapshot {
+    /// Reads the first `size` bytes. Skips whatever is damaged.
+    fn read(mut file: &File, size: u64) -> io::Result<Self> {
+        let (_, retention) = head(file).unwrap_or_default();
+        let size = size.min(LONGEST);
+        let mut bytes = Vec::new();
+        bytes.try_reserve_exact(size.try_into().unwrap_or_default())?;
+        file.rewind()?;
+        file.take(size).read_to_end(&mut bytes)?;
+        let mut lines = bytes.split(|byte| *byte == b'\n');
+        let mut log: Self = lines.nth(1).and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default();
+        lines.filter_map(|line| serde_json::from_slice(line).ok()).for_each(|entry| log.add(entry));
+        let oldest_ms = wall_ms().saturating_sub(ms(retention.age));
+        log.entries.retain(|entry| entry.at_ms >= oldest_ms);
+        log.entries.drain(..log.entries.len().saturating_sub(retention.entries));
+        log.totals.kept_ms = Some(ms(retention.of_totals()));
+        Ok(log)
+    }
+
+    fn add(&mut self, entry: LogEntry) {
+        let Some(id) = entry.id else { return };
+        let is_grant = matches!(entry.event, LogEvent::Acquired | LogEvent::Restored);
+        let is_end = entry.result.is_some() || matches!(entry.event, LogEvent::Released | LogEvent::Lost);
+        let is_open = (is_grant || is_end) && self.open.remove(&id).is_some();
+        if is_grant {
+            // A holder that excludes this one has vanished without an event, as in a reboot.
+            let is_alone = |entry: &LogEntry| entry.limit == Some(Limit::EXCLUSIVE);
+            while let Some(old) = self.open.values().next().filter(|old| is_alone(old) || is_alone(&entry)).cloned() {
+                self.open.pop_first();
+                let lost = LogEntry { event: LogEvent::Lost, result: Some(RunResult::Lost), waited_ms: None, ..old };
+                self.entries.extend(self.totals.add(LogEntry { at_ms: entry.at_ms, ..lost }, true));
+            }
+            self.open.insert(id, entry.clone());
+        }
+        self.entries.extend(if entry.result.is_some() { self.totals.add(entry, is_open) } else { Some(entry) });
+    }
+
+    /// The first two lines of a file.
+    fn encode(self, key: &Key, Retention { entries, age }: Retention) -> io::Result<Vec<u8>> {
+        let json = serde_json::to_string(&Self { key: key.to_string(), ..self })?;
+        Ok(format!("{} {entries} {}\n{json}", 2 * json.len() + GROWTH, ms(age)).into_bytes())
+    }
+}
+
+/// A log that an append has made due for compaction.
+pub(super) struct FullLog {
+    file: File,
+    /// Its size in bytes after that append. Later bytes may be half written unless the key's directory is locked.
+    size: u64,
+}
+
+impl FullLog {
+    /// Compacts the log, and calls `lock` once only the replacement is left to do.
+    pub(super) fn compact(
+        self,
+        key: &Key,
+        retention: Retention,
+        lock: impl FnOnce() -> Option<Folder>,
+    ) -> io::Result<()> {
+        let mut text = Snapshot::read(&self.file, self.size)?.encode(key, retention)?;
+        let stat = self.file.metadata()?;
+        let Some(folder) = lock() else { return Ok(()) };
+        let logs = folder.root.dir(LOGS)?;
+        if file_id(&logs, &folder.name) == Some((stat.dev(), stat.ino())) {
+            // What others have appended meanwhile.
+            (&self.file).take(LONGEST).read_to_end(&mut text)?;
+            replace(&folder, &logs, &text)?;
+        }
+        Ok(())
+    }
+}
+
+/// The entries for one operation at `now_ms` of the store's clock, in the order that the Redis script writes them.
+pub(super) fn entries(
+    op: &Op,
+    said: &OpResult,
+    note: Option<&LogEntry>,
+    events: &[Event],
+    now_ms: u64,
+) -> Vec<LogEntry> {
+    let note = note.filter(|_| !matches!(op, Op::Ask(_)) || matches!(said, OpResult::Ask(AcquireResult::Busy { .. })));
+    let own = events.iter().position(|event| matches!(event.what, EventKind::Released | EventKind::Condemned));
+    let (before, after) = events.split_at(own.unwrap_or(events.len()));
+    // The note of a condemnation says the same, and by whom.
+    let after = after.iter().filter(|event| event.what != EventKind::Condemned || note.is_none());
+    let is_kept = matches!(op, Op::Finish { .. });
+    // A run whose expired claim is restored at once is not over.
+    let restored = events.iter().find(|event| event.what == EventKind::Restored).map(|event| event.entry.id);
+    let entry = |event| {
+        let entry = entry(event, is_kept, now_ms);
+        LogEntry { result: entry.result.filter(|_| entry.id != restored), ..entry }
+    };
+    before.iter().map(entry).chain(note.cloned()).chain(after.map(entry)).collect()
+}
+
+fn entry(Event { what, entry }: &Event, is_kept: bool, now_ms: u64) -> LogEntry {
+    let until = |end_ms: u64| Some(end_ms.saturating_sub(entry.since_ms));
+    let held = |event, end_ms| LogEntry { held_ms: until(end_ms), ..LogEntry::about(event, entry) };
+    match what {
+        EventKind::Acquired | EventKind::Served => {
+            LogEntry { waited_ms: until(now_ms), ..LogEntry::about(LogEvent::Acquired, entry) }
+        }
+        EventKind::Restored => held(LogEvent::Restored, now_ms),
+        EventKind::Condemned => held(LogEvent::Condemned, now_ms),
+        EventKind::Released => {
+            held(LogEvent::Released, if is_kept && !entry.process { entry.until_ms } else { now_ms })
+        }
+        EventKind::Lost => {
+            // A waiter that missed its grant window may queue again: its run is not over.
+            let missed = until(entry.until_ms) == Some(ms(timing::WINDOW)) && entry.ttl_ms > ms(timing::WINDOW);
+            LogEntry { result: (!missed).then_some(RunResult::Lost), ..held(LogEvent::Lost, entry.until_ms) }
+        }
+    }
+}
+
+/// Appends to a key's log. The one writer that fills it gets it back, to compact it after unlocking.
+pub(super) fn append(
+    folder: &Folder,
+    key: &Key,
+    entries: Vec<LogEntry>,
+    retention: Retention,
+) -> io::Result<Option<FullLog>> {
+    if entries.is_empty() || retention.entries == 0 {
+        return Ok(None);
+    }
+    // Room for the three entries of a hand-over, at about 300 bytes each.
+    let at_ms = wall_ms();
+    let mut lines = Vec::with_capacity(1024);
+    for entry in entries {
+        // The newline comes first, so that a torn write spoils only its own entry.
+        lines.push(b'\n');
+        serde_json::to_writer(&mut lines, &LogEntry { at_ms, ..entry })?;
+    }
+    let Folder { root, name, .. } = folder;
+    let logs = root.create_dir(LOGS)?;
+    let (mut file, size) = match open(root, &logs, name, APPEND) {
+        Err(_) if has_room(root) => open(root, &logs, name, APPEND | OFlag::O_CREAT)?,
+        opened => opened?,
+    };
+    // At one and a half times the limit, the writer that filled the log has evidently been killed or stopped.
+    let head = head(&file).filter(|(most, bounds)| size / 3 < most / 2 && *bounds == retention);
+    if size == 0 {
+        file.write_all(&Snapshot::default().encode(key, retention)?)?;
+    } else if head.is_none() {
+        let text = Snapshot::read(&file, size)?.encode(key, retention)?;
+        // The draft needs its descriptor.
+        drop(file);
+        file = replace(folder, &logs, &text)?;
+    }
+    file.write_all(&lines)?;
+    let grown = size + lines.len() as u64;
+    Ok(head.filter(|(most, _)| size < *most && *most <= grown).map(|_| FullLog { file, size: grown }))
+}
+
+/// Replaces a key's log atomically, and returns the new file.
+fn replace(folder: &Folder, logs: &OwnedFd, text: &[u8]) -> io::Result<File> {
+    let draft = format!(".{}", folder.name);
+    let remove_draft = || _ = unlinkat(logs, draft.as_str(), UnlinkatFlags::NoRemoveDir);
+    // A killed writer may have left one.
+    remove_draft();
+    let (mut file, _) = open(&folder.root, logs, &draft, APPEND | OFlag::O_CREAT | OFlag::O_EXCL)?;
+    // A draft that does not fit has taken all the space that was left.
+    file.write_all(text).inspect_err(|_| remove_draft())?;
+    renameat(logs, draft.as_str(), logs, folder.name.as_str())?;
+    Ok(file)
+}
+
+/// Whether another log may be created. Keys that are used once would otherwise fill a small disk such as /run for weeks.
+fn has_room(root: &Root) -> bool {
+    fstatfs(&root.fd).is_ok_and(|disk| {
+        let counts = [(disk.blocks_available(), disk.blocks()), (disk.files_free(), disk.files())];
+        counts.into_iter().all(|(free, all)| u128::from(free) >= RESERVE.min(u128::from(all) / 10))
+    })
+}
+
+/// The first line.
+fn head(file: &File) -> Option<(u64, Retention)> {
+    let mut bytes = [0; HEAD];
+    file.read_exact_at(&mut bytes, 0).ok()?;
+    let mut words = str::from_utf8(bytes.split(|byte| *byte == b'\n').next()?).ok()?.split(' ');
+    let mut number = || words.next()?.parse::<u64>().ok();
+    Some((number()?, Retention { entries: number()?.try_into().ok()?, age: Duration::from_millis(number()?) }))
+}
+
+/// Opens a regular file, and returns its size too.
+fn open(root: &Root, logs: &OwnedFd, name: &str, access: OFlag) -> io::Result<(File, u64)> {
+    Ok(root.sharing.open_file(logs, name, access)?)
+}
+
+fn read(at: &LocalUrl, name: &str) -> StoreResult<Snapshot> {
+    let Some(root) = at.open(false)? else { return Ok(Snapshot::default()) };
+    let opened = root.dir(LOGS).map_err(Into::into).and_then(|logs| open(&root, &logs, name, OFlag::O_RDONLY));
+    match opened.and_then(|(file, size)| Snapshot::read(&file, size)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Snapshot::default()),
+        log => log.map_err(|error| at.failed(&format!("read {LOGS}/{name}"), sys::errno_of(&error))),
+    }
+}
+
+pub(super) fn history(at: &LocalUrl, key: &Key, newest: usize) -> StoreResult<History> {
+    let Snapshot { mut entries, totals, .. } = read(at, &name_of(key))?;
+    entries.drain(..entries.len().saturating_sub(newest));
+    Ok(History { entries: entries.into(), totals, now_ms: wall_ms() })
+}
+
+pub(super) fn search(
+    at: &LocalUrl,
+    pattern: Option<&str>,
+    each: &mut dyn FnMut(SearchEvent) -> bool,
+) -> StoreResult<()> {
+    let names = match at.open(false)?.map(|root| names_in(&root.dir(LOGS)?, ".")) {
+        None | Some(Err(Errno::ENOENT)) => return Ok(()),
+        Some(names) => names.map_err(at.cannot("list the logs"))?,
+    };
+    for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
+        let key = key_in(name).map_or_else(|| read(at, name).map(|log| log.key), Ok)?;
+        let is_wanted = pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
+        let key = Key::parse(&key).ok().filter(|_| is_wanted);
+        let find = key.map(|key| SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() })));
+        if !find.into_iter().chain([SearchEvent::Searched(searched, Some(names.len() as u64))]).all(&mut *each) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the logs whose totals have expired. Best effort: a later sweep gets the rest.
+pub(super) fn sweep(root: &Root) {
+    let Ok(logs) = root.dir(LOGS) else { return };
+    let oldest = |retention: Retention| clock::wall().saturating_sub(retention.of_totals()).as_secs().cast_signed();
+    for name in names_in(&logs, ".").unwrap_or_default() {
+        let is_beyond = |retention| lstat(&logs, &name).is_some_and(|stat| stat.st_mtime < oldest(retention));
+        let own = || open(root, &logs, &name, OFlag::O_RDONLY).map(|(file, _)| head(&file).unwrap_or_default().1);
+        // No totals expire sooner than the default, so most files need not be opened.
+        if is_beyond(Retention::default()) && own().is_ok_and(is_beyond) {
+            let _ = unlinkat(&logs, name.as_str(), UnlinkatFlags::NoRemoveDir);
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! A record of a later layout is a foreign holder.
+//!
+//! A record outlives its claims, so it has to say when it stops being in force. Every later layout must therefore keep
+//! the directory lock, the two copies and their header, begin its text with an [`LaterRecord`], and read earlier layouts:
+//! once the envelope has expired, this version replaces the record. Without an envelope, a record never expires.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::record::Frame;
+use super::saved::GREATEST;
+use crate::claim::{AcquireResult, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
+use crate::clock::{ms, wall_ms};
+use crate::store::Foreign;
+use crate::store::local::client::host::Host;
+
+/// The JSON object at the start of a later layout's text. It may have more members, and anything may follow it.
+#[derive(Deserialize)]
+struct LaterRecord {
+    key: String,
+    /// The boot id, and the store's clock at that boot.
+    boot: String,
+    origin_us: u64,
+    /// The last grant number.
+    number: u64,
+    /// When the last lease expires on the store's clock: in the past if the key is free, absent if never.
+    until_ms: Option<u64>,
+}
+
+/// What this version can tell from a record of a later layout.
+pub(in crate::store::local) struct Newer {
+    /// The key, if the record names it.
+    pub(in crate::store::local) key: Option<String>,
+    /// The last grant number, or 0 if unknown.
+    pub(in crate::store::local) number: u64,
+    pub(in crate::store::local) foreign: Foreign,
+}
+
+impl Newer {
+    pub(in crate::store::local) fn read(frame: &Frame, host: &Host) -> Self {
+        let envelope = LaterRecord::deserialize(&mut serde_json::Deserializer::from_slice(&frame.text));
+        let envelope =
+            envelope.ok().filter(|found| frame.is_intact() && found.number.max(found.until_ms.unwrap_or(0)) < GREATEST);
+        let left = envelope.as_ref().and_then(|LaterRecord { boot, origin_us, until_ms, .. }| {
+            // Another boot id may be a container's. The wall clock is then the only one in common.
+            let now_ms = if *boot == host.boot { origin_us.saturating_add(host.uptime_us()) / 1000 } else { wall_ms() };
+            until_ms.map(|until_ms| Duration::from_millis(until_ms.saturating_sub(now_ms)))
+        });
+        let foreign = Foreign {
+            kind: format!("layout {}", frame.layout),
+            what: "the lock of a newer rlock".into(),
+            value: frame.text.iter().copied().take_while(|byte| *byte != 0).collect(),
+            left,
+            seen: vec![Frame::encode(frame.layout, frame.generation, &frame.text)],
+        };
+        let (key, number) = envelope.map_or((None, 0), |envelope| (Some(envelope.key), envelope.number));
+        Self { key, number, foreign }
+    }
+
+    pub(super) fn has_expired(&self) -> bool {
+        self.foreign.left == Some(Duration::ZERO)
+    }
+
+    /// The answer to `op`. Nothing can be written, so there is no queue: every waiter polls as if it were the first.
+    pub(in crate::store::local) fn answer(&self, op: &Op) -> OpResult {
+        let lapse_ms = self.foreign.left.map(ms);
+        let holders = Vec::new();
+        match op {
+            Op::Ask(ask) if ask.wait => {
+                OpResult::Ask(AcquireResult::Waiting { position: 1, lapse_ms, count: 0, holders })
+            }
+            Op::Ask(_) => OpResult::Ask(AcquireResult::Busy { count: 0, holders }),
+            Op::Renew(_) | Op::Finish { .. } => OpResult::Renew(RenewResult::Gone),
+            Op::Drop { .. } => OpResult::Drop(ReleaseResult::Unknown),
+            Op::Condemn { .. } => OpResult::Condemn(RevokeResult::Unknown),
+        }
+    }
+}

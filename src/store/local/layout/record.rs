@@ -1,0 +1,358 @@
+//! A key's record: two copies, written one after the other so that one is always intact.
+//!
+//! If a writer is killed during the first write, the older copy applies: the operation was never answered. After an
+//! answer the copies are equal, so damage to one loses nothing. Both are preallocated and overwritten in place, so that
+//! a running command's lease can be renewed and released on a full disk.
+//!
+//! Layout 1 was released with two checksums. The first release (3073d74) takes a record with the second for a free key,
+//! and refuses layout 2; the second release (2b857de) takes one with the first for damage, and reads layout 2. So this
+//! version reads all three, and writes layout 2 unless the first release is using the key.
+
+use std::fs::File;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::FileExt;
+
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, posix_fallocate};
+
+use crate::store::local::client::path::lstat;
+use crate::store::local::client::sharing::Sharing;
+use crate::sys;
+
+/// The file names of the two copies.
+const NAMES: [&str; 2] = ["a", "b"];
+/// The name of the queue file.
+pub(super) const QUEUE: &str = "queue";
+/// The layout of a record that contains all its waiters. This version writes it with the first checksum.
+pub(super) const SELF_CONTAINED: u8 = 1;
+/// The layout of a record that may have waiters in the queue file, and the latest that this version knows.
+pub(super) const WITH_QUEUE: u8 = 2;
+/// The length of the header line: `rlock` and the layout, generation, length, checksum.
+const HEAD: usize = 7 + 17 + 9 + 17;
+/// The longest copy in bytes: enough for over ten thousand claims with records of the maximum size.
+const LONGEST: usize = 32 << 20;
+/// Files grow in steps of this many bytes.
+pub(super) const BLOCK: usize = 4096;
+
+/// A text under a header line: one copy of a record, or one slot of the queue file.
+#[derive(Debug, Default)]
+pub(in crate::store::local) struct Frame {
+    /// 1 to 9, or 0 if nothing usable was read.
+    pub(in crate::store::local) layout: u8,
+    /// How many times the record has been written; 0 if the frame is not intact.
+    pub(super) generation: u64,
+    pub(in crate::store::local) text: Vec<u8>,
+    /// Only the first release and this one can read such a frame.
+    pub(super) has_first_checksum: bool,
+}
+
+impl Frame {
+    pub(in crate::store::local) fn encode(layout: u8, generation: u64, text: &[u8]) -> Vec<u8> {
+        let sum = if layout == SELF_CONTAINED { first_checksum(generation, text) } else { checksum(generation, text) };
+        let head = format!("rlock{layout} {generation:016x} {:08x} {sum:016x}\n", text.len());
+        [head.as_bytes(), text].concat()
+    }
+
+    /// Reads a frame of at most `longest` bytes. One that is not intact comes back empty, unless it has a later layout:
+    /// then its text is all that was read.
+    pub(in crate::store::local) fn read(file: &File, offset: u64, longest: usize) -> nix::Result<Self> {
+        let read = |length: usize| {
+            let mut bytes = vec![0; length];
+            let length = file.read_at(&mut bytes, offset).map_err(|error| sys::errno_of(&error))?;
+            bytes.truncate(length);
+            nix::Result::Ok(bytes)
+        };
+        let mut bytes = read(BLOCK)?;
+        let Some([digit @ b'1'..=b'9', rest @ ..]) = bytes.strip_prefix(b"rlock") else { return Ok(Self::default()) };
+        let hex = |field| u64::from_str_radix(str::from_utf8(rest.get(field)?).ok()?, 16).ok();
+        let layout = digit - b'0';
+        let fields = [1..17, 18..26, 27..43].map(hex);
+        // The last generation would have no successor; rlock never gets that far.
+        if let [Some(generation), Some(length), Some(sum)] = fields
+            && (1..u64::MAX).contains(&generation)
+            && let Some(end) = usize::try_from(length + HEAD as u64).ok().filter(|end| *end <= longest)
+        {
+            if end > BLOCK {
+                bytes = read(end)?;
+            }
+            if let Some(text) = bytes.get(HEAD..end) {
+                // That checksum misses a length that takes in the zeros behind the text.
+                let has_first_checksum =
+                    layout == SELF_CONTAINED && !text.ends_with(&[0]) && first_checksum(generation, text) == sum;
+                if has_first_checksum || checksum(generation, text) == sum {
+                    return Ok(Self { layout, generation, text: text.to_vec(), has_first_checksum });
+                }
+            }
+        }
+        Ok(Some(Self { layout, text: bytes, ..Self::default() }).filter(Self::is_newer).unwrap_or_default())
+    }
+
+    pub(super) fn is_intact(&self) -> bool {
+        self.generation > 0
+    }
+
+    pub(super) fn is_newer(&self) -> bool {
+        self.layout > WITH_QUEUE
+    }
+
+    /// Of two copies, the greater applies. One of a later layout that cannot be dated may be the more recent.
+    fn rank(&self) -> (bool, u64) {
+        (self.is_newer() && !self.is_intact(), self.generation)
+    }
+
+    /// Whether the first release wrote this copy without being able to read `other`. It then started again at
+    /// generation 1, so the generations say nothing.
+    fn ignores(&self, other: &Self) -> bool {
+        self.has_first_checksum && other.layout == SELF_CONTAINED && !other.has_first_checksum
+    }
+}
+
+/// A record as it was read.
+#[derive(Debug, Default)]
+pub(in crate::store::local) struct Record {
+    /// The copy that applies, and its index.
+    pub(super) frame: Frame,
+    at: usize,
+    /// The other copy, if the first release has taken it for a free key. Its holders may still be running.
+    pub(super) ignored: Option<Frame>,
+    /// The copies that exist, and their sizes in bytes.
+    files: [Option<(File, u64)>; 2],
+    sharing: Sharing,
+}
+
+impl Record {
+    /// Writes the first record into a directory that nobody uses yet, one copy at a time: descriptors may be scarce.
+    pub(in crate::store::local) fn create(folder: &OwnedFd, sharing: Sharing, text: &[u8]) -> nix::Result<()> {
+        let bytes = Frame::encode(WITH_QUEUE, 1, text);
+        NAMES.iter().try_for_each(|name| {
+            let (file, size) = sharing.open_file(folder, name, OFlag::O_RDWR | OFlag::O_CREAT)?;
+            preallocate(&file, size, bytes.len())?;
+            file.write_all_at(&bytes, 0).map_err(|error| sys::errno_of(&error))
+        })
+    }
+
+    /// Reads the newest intact copy in `folder`. If there is none, the result [is broken](Self::is_broken).
+    pub(in crate::store::local) fn read(folder: &OwnedFd, sharing: Sharing, writable: bool) -> nix::Result<Self> {
+        let mut record = Self { sharing, ..Self::default() };
+        for (at, name) in NAMES.iter().enumerate() {
+            let (file, size) =
+                match sharing.open_file(folder, name, if writable { OFlag::O_RDWR } else { OFlag::O_RDONLY }) {
+                    Err(Errno::ENOENT) => continue,
+                    file => file?,
+                };
+            // A read error is damage like any other.
+            let frame = Frame::read(&file, 0, LONGEST).unwrap_or_default();
+            if record.frame.ignores(&frame) {
+                record.ignored = Some(frame);
+            } else if frame.ignores(&record.frame) {
+                record.ignored = Some(std::mem::replace(&mut record.frame, frame));
+                record.at = at;
+            } else if frame.rank() > record.frame.rank() {
+                record.frame = frame;
+                record.at = at;
+            }
+            record.files[at] = Some((file, size));
+        }
+        Ok(record)
+    }
+
+    /// Whether neither copy is usable. No writer can cause that: a key's directory is created with its first record.
+    pub(in crate::store::local) fn is_broken(&self) -> bool {
+        self.frame.layout == 0
+    }
+
+    /// Whether neither copy exists.
+    pub(super) fn is_absent(&self) -> bool {
+        self.files.iter().all(Option::is_none)
+    }
+
+    /// Frees a descriptor until the record is written.
+    pub(in crate::store::local) fn close_one(&mut self) {
+        self.files[1] = None;
+    }
+
+    /// Writes `text` as the next generation, with room for `spare` more bytes. On error, this one remains in force.
+    pub(in crate::store::local) fn write(
+        &mut self,
+        folder: &OwnedFd,
+        layout: u8,
+        text: &[u8],
+        spare: usize,
+    ) -> nix::Result<()> {
+        let bytes = Frame::encode(layout, self.frame.generation + 1, text);
+        let mut files = Vec::new();
+        if bytes.len() > LONGEST {
+            return Err(Errno::EFBIG);
+        }
+        let first = if self.is_broken() { 0 } else { 1 - self.at };
+        for (name, slot) in NAMES.iter().zip(&mut self.files) {
+            let create = || self.sharing.open_file(folder, name, OFlag::O_RDWR | OFlag::O_CREAT);
+            let (file, size) = slot.take().map_or_else(create, Ok)?;
+            preallocate(&file, size, bytes.len().saturating_add(spare).min(LONGEST))?;
+            files.push(file);
+        }
+        files[first].write_all_at(&bytes, 0).map_err(|error| sys::errno_of(&error))?;
+        // The write has taken effect. If the second copy fails, the next write catches it up.
+        let _ = files[1 - first].write_all_at(&bytes, 0);
+        Ok(())
+    }
+
+    /// The modification times of both copies and the queue file, to detect whether any process is writing.
+    pub(in crate::store::local) fn written_at(folder: &OwnedFd) -> [Option<(i64, i64)>; 3] {
+        [NAMES[0], NAMES[1], QUEUE].map(|name| lstat(folder, name).map(|stat| (stat.st_mtime, stat.st_mtime_nsec)))
+    }
+}
+
+fn preallocate(file: impl AsFd, size: u64, length: usize) -> nix::Result<()> {
+    let room = length.next_multiple_of(BLOCK) as u64;
+    if size >= room {
+        return Ok(());
+    }
+    match posix_fallocate(file, 0, i64::try_from(room).unwrap_or(i64::MAX)) {
+        // The file system does not support preallocation.
+        Err(Errno::EOPNOTSUPP | Errno::EINVAL) => Ok(()),
+        done => done,
+    }
+}
+
+/// Hashes eight bytes at a time. It only has to detect torn writes, not tampering.
+fn checksum(generation: u64, text: &[u8]) -> u64 {
+    // Include the length: the last word is padded with zeros, and zeros also follow the text in the file.
+    fnv1a([generation, text.len() as u64].into_iter().chain(words(text)))
+}
+
+/// The checksum of the first release.
+fn first_checksum(generation: u64, text: &[u8]) -> u64 {
+    fnv1a([generation].into_iter().chain(words(text)))
+}
+
+fn words(text: &[u8]) -> impl Iterator<Item = u64> {
+    text.chunks(8).map(|bytes| bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)))
+}
+
+/// The 64-bit FNV-1a hash.
+pub(in crate::store::local) fn fnv1a(words: impl Iterator<Item = u64>) -> u64 {
+    words.fold(0xcbf2_9ce4_8422_2325, |sum, word| (sum ^ word).wrapping_mul(0x0100_0000_01b3))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn folder() -> (tempfile::TempDir, OwnedFd) {
+        let dir = tempfile::tempdir().unwrap();
+        let fd = File::open(dir.path()).unwrap().into();
+        (dir, fd)
+    }
+
+    fn read(fd: &OwnedFd) -> Record {
+        Record::read(fd, Sharing::Private, true).unwrap()
+    }
+
+    #[test]
+    fn the_newest_intact_copy_wins() {
+        let (dir, fd) = folder();
+        assert!(read(&fd).is_broken());
+        for text in ["one", "two", "three", &"long".repeat(5000), "", "before"] {
+            read(&fd).write(&fd, WITH_QUEUE, text.as_bytes(), 0).unwrap();
+            assert_eq!(read(&fd).frame.text, text.as_bytes());
+        }
+        // A write that is cut off at any byte leaves an intact copy.
+        let mut before = read(&fd);
+        let [path, other] = [1 - before.at, before.at].map(|at| dir.path().join(NAMES[at]));
+        let [old, others] = [&path, &other].map(|path| std::fs::read(path).unwrap());
+        before.write(&fd, WITH_QUEUE, b"last", 0).unwrap();
+        let whole = std::fs::read(&path).unwrap();
+        assert_eq!(whole, std::fs::read(&other).unwrap());
+        for torn in 0..HEAD + 4 {
+            // Tear the second write, then the first.
+            std::fs::write(&other, [&whole[..torn], &others[torn..]].concat()).unwrap();
+            assert_eq!(read(&fd).frame.text, b"last", "{torn}");
+            std::fs::write(&other, &others).unwrap();
+            std::fs::write(&path, [&whole[..torn], &old[torn..]].concat()).unwrap();
+            assert_eq!(read(&fd).frame.text, before.frame.text, "{torn}");
+            std::fs::write(&path, &whole).unwrap();
+        }
+        std::fs::write(&path, b"").unwrap();
+        assert_eq!(read(&fd).frame.text, before.frame.text);
+    }
+
+    #[test]
+    fn a_newer_layout_is_not_mistaken_for_a_broken_record() {
+        let (dir, fd) = folder();
+        std::fs::write(dir.path().join("a"), format!("rlock3 {:4096}", "")).unwrap();
+        assert!(read(&fd).frame.is_newer() && !read(&fd).is_broken());
+    }
+
+    #[test]
+    fn a_huge_length_in_the_header_allocates_nothing() {
+        let (dir, fd) = folder();
+        let text = b"whole";
+        let head = |nth: u64, length: usize| format!("rlock1 {nth:016x} {length:08x} {:016x}\n", checksum(nth, text));
+        std::fs::write(dir.path().join("a"), [head(1, 5).as_bytes(), text].concat()).unwrap();
+        // A sparse file as large as its header claims.
+        std::fs::write(dir.path().join("b"), head(2, 0xffff_ffff)).unwrap();
+        File::options().write(true).open(dir.path().join("b")).unwrap().set_len(5 << 30).unwrap();
+        let began = resident();
+        assert_eq!(read(&fd).frame.text, text);
+        assert!(resident() < began + (1 << 30));
+        std::fs::write(dir.path().join("b"), [head(u64::MAX, 5).as_bytes(), text].concat()).unwrap();
+        read(&fd).write(&fd, WITH_QUEUE, b"next", 0).unwrap();
+        assert_eq!(read(&fd).frame.text, b"next");
+    }
+
+    /// The peak resident memory of this process, in bytes.
+    fn resident() -> u64 {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+        line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
+    }
+
+    proptest! {
+        #[test]
+        fn corruption_never_yields_a_text_that_was_not_written(
+            layout in SELF_CONTAINED..=WITH_QUEUE,
+            at in 0..HEAD + 13,
+            byte: u8,
+            both: bool,
+        ) {
+            let (dir, fd) = folder();
+            for text in ["the first one", "the second one"] {
+                read(&fd).write(&fd, layout, text.as_bytes(), 0).unwrap();
+            }
+            for name in NAMES.iter().take(1 + usize::from(both)) {
+                let path = dir.path().join(name);
+                let mut bytes = std::fs::read(&path).unwrap();
+                bytes[at] = byte;
+                std::fs::write(&path, bytes).unwrap();
+            }
+            let Record { frame, .. } = read(&fd);
+            prop_assert!(matches!(&frame.text[..], b"the first one" | b"the second one" | b""));
+        }
+    }
+
+    #[test]
+    fn a_corrupt_length_is_detected() {
+        for layout in [SELF_CONTAINED, WITH_QUEUE] {
+            let (dir, fd) = folder();
+            read(&fd).write(&fd, layout, b"fourteen bytes", 0).unwrap();
+            for name in NAMES {
+                let path = dir.path().join(name);
+                let text = String::from_utf8(std::fs::read(&path).unwrap()).unwrap();
+                std::fs::write(&path, text.replace(" 0000000e ", " 0000000f ")).unwrap();
+            }
+            assert!(read(&fd).is_broken(), "layout {layout}");
+        }
+    }
+
+    #[test]
+    fn both_copies_are_preallocated() {
+        let (dir, fd) = folder();
+        read(&fd).write(&fd, WITH_QUEUE, &[b'x'; 5000], 0).unwrap();
+        for name in NAMES {
+            assert_eq!(std::fs::metadata(dir.path().join(name)).unwrap().len(), 2 * BLOCK as u64);
+        }
+    }
+}

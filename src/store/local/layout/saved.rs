@@ -1,0 +1,199 @@
+//! The stored state of a key, and its reconciliation with the processes that are actually alive.
+
+use serde::{Deserialize, Serialize};
+
+use super::backlog::Backlog;
+use super::extras::Extras;
+use crate::claim::{AcquireRequest, ClaimId, Entry, Event, EventKind, Op, OpResult, RenewRequest, State};
+use crate::clock::{us, wall, wall_ms};
+use crate::store::PAUSE_MEMBER;
+use crate::store::local::client::host::Host;
+use crate::store::local::wait::fifo::{Fifos, Liveness};
+use crate::timing;
+
+/// The greatest number in a record. Up to here, every JSON parser represents integers exactly.
+pub(super) const GREATEST: u64 = (1 << 53) - 1;
+
+/// The content of a key's record.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(in crate::store::local) struct Saved {
+    /// The boot id that the times refer to.
+    pub(in crate::store::local) boot: String,
+    pub(in crate::store::local) key: String,
+    /// The wall-clock time of that boot in microseconds, as computed when the record was created.
+    pub(super) origin_us: u64,
+    /// Its queue continues in the queue file.
+    pub(in crate::store::local) state: State,
+    /// `None` while the key is shared with the first release, which has no queue file and could not renew its lease in
+    /// the later layout. All waiters then stay in the record.
+    pub(super) backlog: Option<Backlog>,
+    #[serde(skip)]
+    pub(super) extras: Extras,
+    /// Until then a paused claim may come back, and only the number tells it whether it was overtaken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    keep_until_us: Option<u64>,
+}
+
+impl Saved {
+    pub(in crate::store::local) fn new(host: &Host, key: &str, number: u64) -> Self {
+        let origin_us = us(wall()).saturating_sub(host.uptime_us());
+        let state = State { number, ..State::default() };
+        let backlog = Some(Backlog::default());
+        Self {
+            boot: host.boot.to_owned(),
+            key: key.to_owned(),
+            origin_us,
+            keep_until_us: None,
+            state,
+            backlog,
+            extras: Extras::default(),
+        }
+    }
+
+    pub(in crate::store::local) fn parse(text: &[u8]) -> serde_json::Result<Self> {
+        let mut extras = Extras::default();
+        let saved: Self = extras.parse(text)?;
+        Ok(Self { extras, ..saved })
+    }
+
+    pub(in crate::store::local) fn encode(&self) -> Vec<u8> {
+        self.extras.encode(self)
+    }
+
+    /// If claim `id` holds exclusively: the part of the record that no other claim can change.
+    pub(in crate::store::local) fn into_backup(mut self, id: ClaimId) -> Option<Self> {
+        self.state.queue = Vec::new();
+        self.state.traces = Vec::new();
+        self.backlog = Some(Backlog::default());
+        matches!(&self.state.holders[..], [held] if held.id == id && held.limit.is_exclusive()).then_some(self)
+    }
+
+    /// Stops sharing the key with the first release once no claim but `own` holds it or has yet to learn that it was
+    /// revoked. Waiters of that release are refused from then on; those that came before `own` have had their turn.
+    pub(in crate::store::local) fn upgrade_if_alone(&mut self, own: Option<ClaimId>) {
+        let holders = self.state.holders.iter().map(|held| held.id);
+        let revoked = self.state.traces.iter().map(|trace| trace.id);
+        if holders.chain(revoked).all(|id| Some(id) == own) {
+            self.backlog.get_or_insert_default();
+        }
+    }
+
+    /// Adds the last token of a record that the first release ignored, and those of its holders that `is_kept`.
+    pub(super) fn merge(&mut self, ignored: Self, is_kept: impl Fn(ClaimId) -> bool) {
+        self.state.number = self.state.number.max(ignored.state.number);
+        if ignored.boot != self.boot {
+            return;
+        }
+        let on_our_clock = |ms: u64| (ms + self.origin_us / 1000).saturating_sub(ignored.origin_us / 1000);
+        let holders = ignored.state.holders.into_iter().filter(|held| is_kept(held.id) && !self.has_holder(held.id));
+        let holders: Vec<_> = holders
+            .map(|held| Entry { since_ms: on_our_clock(held.since_ms), until_ms: on_our_clock(held.until_ms), ..held })
+            .collect();
+        self.state.holders.splice(..0, holders);
+    }
+
+    /// Whether claim `id` is listed as a holder. Its lease may have expired.
+    pub(super) fn has_holder(&self, id: ClaimId) -> bool {
+        self.state.holders.iter().any(|held| held.id == id)
+    }
+
+    /// Whether every number is in the range that rlock writes, so that adding two cannot overflow.
+    pub(super) fn is_sane(&self) -> bool {
+        let State { number, holders, queue, traces } = &self.state;
+        let mut others = traces.iter().map(|trace| trace.until_ms).chain([*number, self.origin_us]);
+        holders.iter().chain(queue).all(is_in_range)
+            && others.all(|number| number <= GREATEST)
+            && self.backlog.as_ref().is_none_or(Backlog::is_sane)
+    }
+
+    pub(in crate::store::local) fn now_us(&self, host: &Host) -> u64 {
+        self.origin_us + host.uptime_us()
+    }
+
+    /// For a record with another boot id: a claim that is still alive, which shows that there was no reboot. A claim
+    /// without a FIFO is judged by the wall clock.
+    pub(super) fn live_claim(&self, fifos: &Fifos) -> Option<&Entry> {
+        let lives = |entry: &Entry| match fifos.liveness(entry.id) {
+            Liveness::Alive(_) => true,
+            Liveness::Dead => false,
+            Liveness::Unknown => entry.until_ms > wall_ms(),
+        };
+        let State { holders, queue, .. } = &self.state;
+        holders.iter().chain(queue).find(|entry| entry.process && lives(entry))
+    }
+
+    /// Runs the rule on the live claims. Returns its answer, its events, and the claims that were found dead.
+    pub(in crate::store::local) fn obey(
+        &mut self,
+        op: &Op,
+        fifos: &Fifos,
+        now_us: u64,
+    ) -> (OpResult, Vec<Event>, Vec<ClaimId>) {
+        if let Op::Ask(AcquireRequest { record, .. }) | Op::Renew(RenewRequest { record, .. }) = op
+            && record.contains(PAUSE_MEMBER)
+        {
+            self.keep_until_us = Some(now_us + us(timing::GREATEST_TTL + timing::LONGEST_PAUSE));
+        }
+        let asker = Some(op.id()).filter(|id| matches!(op, Op::Ask(_)) && !self.has_holder(*id));
+        let mut expired = self.expire_dead(fifos, asker, now_us);
+        let mut step = self.state.at(now_us);
+        let said = step.obey(op);
+        let mut events = step.events;
+        // The rule may have granted the key to a dead process: repeat until the new holder is alive.
+        while events.last().is_some_and(|event| event.what == EventKind::Served) {
+            let dead = self.expire_dead(fifos, None, now_us);
+            if dead.is_empty() {
+                break;
+            }
+            expired.extend(dead);
+            let mut step = self.state.at(now_us);
+            step.serve();
+            events.extend(step.events);
+        }
+        (said, events, expired)
+    }
+
+    /// Expires the leases of dead holders. Removes the dead waiters at the head of the queue and those directly ahead
+    /// of `asker`, which then watches the nearest live one. Returns the claims expired.
+    pub(in crate::store::local) fn expire_dead(
+        &mut self,
+        fifos: &Fifos,
+        asker: Option<ClaimId>,
+        now_us: u64,
+    ) -> Vec<ClaimId> {
+        let is_dead = |entry: &Entry| entry.process && fifos.is_dead(entry.id);
+        let State { holders, queue, .. } = &mut self.state;
+        let mut expired = Vec::new();
+        for held in holders.iter_mut().filter(|held| is_dead(held)) {
+            held.until_ms = held.until_ms.min(now_us / 1000);
+            expired.push(held.id);
+        }
+        while queue.first().is_some_and(is_dead) {
+            expired.push(queue.remove(0).id);
+        }
+        let end = asker.map_or(0, |asker| queue.iter().position(|waiter| waiter.id == asker).unwrap_or(queue.len()));
+        let start = queue[..end].iter().rposition(|waiter| !is_dead(waiter)).map_or(0, |live| live + 1);
+        expired.extend(queue.drain(start..end).map(|waiter| waiter.id));
+        expired
+    }
+
+    /// For a claim whose last request was answered. Kept for a minute plus a ttl, such tombstones grew the record of a
+    /// busy key to hundreds of KiB, which every operation reads and writes.
+    pub(in crate::store::local) fn remove_tombstone(&mut self, id: ClaimId) {
+        let holds = self.has_holder(id);
+        self.state.traces.retain(|trace| trace.id != id || holds);
+    }
+
+    /// Whether the record can be deleted: it contains only the last token, and the clock will yield a greater one. A
+    /// recent token is kept, because the wall clock may have been set back a little since the record was created.
+    pub(in crate::store::local) fn is_idle(&self, now_us: u64) -> bool {
+        let State { number, holders, queue, traces } = &self.state;
+        let is_old = number.saturating_add(us(timing::TOMBSTONE)) < now_us;
+        holders.is_empty() && queue.is_empty() && traces.is_empty() && is_old && self.keep_until_us < Some(now_us)
+    }
+}
+
+/// Whether every number of a claim is in the range that rlock writes.
+pub(super) fn is_in_range(entry: &Entry) -> bool {
+    [entry.number, entry.since_ms, entry.until_ms, entry.ttl_ms].iter().all(|number| *number <= GREATEST)
+}

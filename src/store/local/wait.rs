@@ -1,0 +1,3 @@
+//! Waits for wake-ups, and for the death of the claims ahead.
+
+pub(super) mod fifo;

@@ -1,0 +1,123 @@
+//! One FIFO per claim, which shows whether the claim's processes are alive and wakes them.
+//!
+//! rlock opens the FIFO read-write and shares it with its keeper; the kernel closes it when both are gone, however they
+//! exit. Other processes open it for writing: the open fails if no reader remains, `poll` reports an error when the
+//! last reader exits, and writing a byte wakes the owner. So nothing busy-waits and no pid is ever trusted. A file lock
+//! would also report the death, but only to a thread that blocks on it.
+
+use std::cell::{Cell, OnceCell};
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::sync::Arc;
+
+use nix::errno::Errno;
+use nix::fcntl::OFlag;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::stat::fstat;
+use nix::unistd::{UnlinkatFlags, read, unlinkat, write};
+
+use crate::claim::ClaimId;
+use crate::store::local::client::path::{CLAIMS, is_stale, names_in};
+use crate::store::local::client::root::Root;
+
+/// The state of a claim's processes according to the kernel.
+pub(in crate::store::local) enum Liveness {
+    Dead,
+    /// At least one is alive. `poll` reports an error on the descriptor when the last one exits.
+    Alive(OwnedFd),
+    /// The claim was never enrolled, or its FIFO was deleted: only its lease and heartbeat count.
+    Unknown,
+}
+
+/// The owner's end of a claim's FIFO.
+pub(in crate::store::local) struct OwnFifo(pub(in crate::store::local) OwnedFd);
+
+impl OwnFifo {
+    pub(in crate::store::local) fn create(root: &Root, id: ClaimId) -> nix::Result<Self> {
+        root.sharing.create_fifo(&root.create_dir(CLAIMS)?, &id.to_string()).map(Self)
+    }
+
+    pub(in crate::store::local) fn is_unlinked(&self) -> bool {
+        fstat(&self.0).is_ok_and(|stat| stat.st_nlink == 0)
+    }
+
+    /// Discards the wake-ups received so far.
+    pub(in crate::store::local) fn drain(&self) {
+        while let Ok(64) = read(&self.0, &mut [0; 64]) {}
+    }
+}
+
+/// Whether a descriptor is readable or has an error. Never blocks.
+pub(in crate::store::local) fn is_ready(fd: BorrowedFd<'_>) -> bool {
+    matches!(poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], PollTimeout::ZERO), Ok(1..))
+}
+
+/// The FIFOs of all claims, for the length of one operation.
+pub(in crate::store::local) struct Fifos {
+    root: Arc<Root>,
+    /// Their directory, opened on first use. An ask for a free key never needs it.
+    folder: OnceCell<OwnedFd>,
+    /// The last claim that was found alive. If it dies during the operation, whoever watches it is told.
+    alive: Cell<Option<ClaimId>>,
+}
+
+impl Fifos {
+    pub(in crate::store::local) fn new(root: &Arc<Root>) -> Self {
+        Self { root: Arc::clone(root), folder: OnceCell::new(), alive: Cell::new(None) }
+    }
+
+    fn folder(&self) -> Option<&OwnedFd> {
+        // A failure is not remembered: there may be a descriptor to spare by the time of the wake-up.
+        self.folder.get().or_else(|| self.root.dir(CLAIMS).ok().map(|fd| self.folder.get_or_init(|| fd)))
+    }
+
+    /// Saves asking the kernel about a claim whose FIFO this process has open.
+    pub(in crate::store::local) fn assume_alive(&self, id: Option<ClaimId>) {
+        self.alive.set(id);
+    }
+
+    pub(in crate::store::local) fn liveness(&self, id: ClaimId) -> Liveness {
+        match self.folder().map(|folder| self.root.sharing.open_fifo(folder, &id.to_string(), OFlag::O_WRONLY)) {
+            Some(Ok(fd)) => Liveness::Alive(fd),
+            Some(Err(Errno::ENXIO)) => Liveness::Dead,
+            _ => Liveness::Unknown,
+        }
+    }
+
+    pub(in crate::store::local) fn is_dead(&self, id: ClaimId) -> bool {
+        let is_dead = self.alive.get() != Some(id) && matches!(self.liveness(id), Liveness::Dead);
+        if !is_dead {
+            self.alive.set(Some(id));
+        }
+        is_dead
+    }
+
+    /// Becomes one of the processes that keep a claim alive, unless it is dead already.
+    pub(in crate::store::local) fn join(&self, id: ClaimId) -> Option<OwnedFd> {
+        let folder = self.folder().filter(|_| !self.is_dead(id))?;
+        self.root.sharing.open_fifo(folder, &id.to_string(), OFlag::O_RDWR).ok()
+    }
+
+    /// Wakes the owner of a claim.
+    pub(in crate::store::local) fn wake(&self, id: ClaimId) {
+        if let Liveness::Alive(fd) = self.liveness(id) {
+            // If the FIFO is full, a wake-up is already pending.
+            let _ = write(fd, b"!");
+        }
+    }
+
+    /// Removes the FIFOs of claims that have ended.
+    pub(in crate::store::local) fn remove(&self, ids: impl IntoIterator<Item = ClaimId>) {
+        for id in ids {
+            let Some(folder) = self.folder() else { return };
+            // A claim without a process has no FIFO.
+            let _ = unlinkat(folder, id.to_string().as_str(), UnlinkatFlags::NoRemoveDir);
+        }
+    }
+
+    /// Removes the FIFOs of processes that were killed before their first ask or after their lease had expired.
+    pub(in crate::store::local) fn sweep(&self) {
+        let Some(folder) = self.folder() else { return };
+        let stale = names_in(folder, ".").unwrap_or_default().into_iter().filter(|name| is_stale(folder, name));
+        self.remove(stale.filter_map(|name| ClaimId::parse(&name)).filter(|id| self.is_dead(*id)));
+    }
+}

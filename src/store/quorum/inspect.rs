@@ -1,0 +1,3 @@
+//! Reads and searches keys on all servers.
+
+pub(super) mod merge;

@@ -1,0 +1,89 @@
+//! One view of a key from the views of several servers. No clock, no I/O.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::claim::Entry;
+use crate::store::quorum::tally::{is_vote, majority};
+use crate::store::{KeyStatus, StoreResult};
+
+/// Merges the looks of these servers, on the clock of the first that answered. A claim holds if a majority may have it:
+/// a silent server counts as having it, so that a held key is never shown as free.
+pub(in crate::store::quorum) fn look(mut servers: Vec<(String, StoreResult<KeyStatus>)>) -> KeyStatus {
+    servers.iter_mut().flat_map(|(_, look)| look).for_each(|look| look.holders.retain(|held| !is_vote(held)));
+    let looks: Vec<&KeyStatus> = servers.iter().flat_map(|(_, look)| look).collect();
+    let needed = majority(&servers).saturating_sub(servers.len() - looks.len()).max(1);
+    let mut merged = agreed(&looks, needed);
+    // Different minorities can block a key together.
+    if merged.is_free() && looks.iter().filter(|look| !look.is_free()).count() >= needed {
+        merged = agreed(&looks, 1);
+    }
+    KeyStatus { servers, ..merged }
+}
+
+/// What at least `needed` of the looks have. A lease lasts as long as that many have it.
+fn agreed(looks: &[&KeyStatus], needed: usize) -> KeyStatus {
+    let now_ms = looks.iter().map(|look| look.now_ms).find(|now_ms| *now_ms > 0).unwrap_or_default();
+    let mut claims = BTreeMap::<_, Vec<_>>::new();
+    for look in looks {
+        let shift = |then_ms: u64| then_ms.saturating_add(now_ms).saturating_sub(look.now_ms);
+        for held in &look.holders {
+            let copy = Entry { since_ms: shift(held.since_ms), until_ms: shift(held.until_ms), ..held.clone() };
+            claims.entry(held.id).or_default().push((copy, look.condemned.contains(&held.id)));
+        }
+    }
+    let mut merged =
+        KeyStatus { now_ms, number: looks.iter().map(|look| look.number).max().unwrap_or(0), ..KeyStatus::default() };
+    for (id, mut copies) in claims.into_iter().filter(|(_, copies)| copies.len() >= needed) {
+        copies.sort_by_key(|(copy, _)| Reverse(copy.until_ms));
+        // `force-release` marks again until every copy has the mark.
+        merged.condemned.extend(copies.iter().all(|(_, is_condemned)| *is_condemned).then_some(id));
+        merged.holders.push(copies.iter().fold(copies[needed - 1].0.clone(), |held, (copy, _)| Entry {
+            process: held.process || copy.process,
+            number: held.number.max(copy.number),
+            since_ms: held.since_ms.min(copy.since_ms),
+            ..held
+        }));
+    }
+    merged.holders.sort_by_key(|held| held.since_ms);
+    let mut foreign: Vec<_> = looks.iter().filter_map(|look| look.foreign.as_ref()).collect();
+    foreign.sort_by_key(|found| found.left.map(Reverse));
+    KeyStatus { foreign: foreign.get(needed - 1).copied().cloned(), ..merged }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::claim::{ClaimId, Limit};
+    use crate::store::StoreError;
+
+    /// A server at `now_ms` on which the claim `id` has `left_ms`.
+    fn holding(id: u128, now_ms: u64, left_ms: u64) -> KeyStatus {
+        let id = ClaimId::from_bits(id);
+        let limit = Limit::EXCLUSIVE;
+        let record = String::new();
+        let until_ms = now_ms + left_ms;
+        let held = Entry { id, limit, process: true, number: 1, since_ms: now_ms, until_ms, ttl_ms: 99, record };
+        KeyStatus { holders: vec![held], now_ms, ..KeyStatus::default() }
+    }
+
+    fn leases(looks: [StoreResult<KeyStatus>; 3]) -> Vec<(u128, u64)> {
+        let merged = look(looks.map(|look| (String::new(), look)).into());
+        merged.holders.iter().map(|held| (held.id.bits(), held.until_ms - merged.now_ms)).collect()
+    }
+
+    #[test]
+    fn a_lease_lasts_while_a_majority_has_it_whatever_their_clocks() {
+        assert_eq!(leases([holding(1, 500, 90), holding(1, 9000, 10), holding(1, 7, 40)].map(Ok)), [(1, 40)]);
+    }
+
+    #[test]
+    fn a_minority_is_shown_only_if_it_may_block_the_key() {
+        let free = || Ok(KeyStatus::default());
+        let held = |id| Ok(holding(id, 5, 9));
+        assert_eq!(leases([held(1), free(), free()]), []);
+        assert_eq!(leases([held(1), held(2), held(2)]), [(2, 9)]);
+        assert_eq!(leases([held(1), free(), Err(StoreError::Cancelled)]), [(1, 9)]);
+        assert_eq!(leases([held(1), free(), held(2)]), [(1, 9), (2, 9)]);
+    }
+}

@@ -1,0 +1,3 @@
+//! Acquire, renew, release and revoke on a quorum.
+
+mod rounds;

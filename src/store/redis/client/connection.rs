@@ -1,0 +1,330 @@
+//! The Redis protocol over a [`Stream`]. The `redis` crate's own connection has neither a deadline nor a cancel.
+
+use std::io::{self, Read, Write as _};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use redis::{Cmd, ConnectionLike, ErrorKind, Parser, RedisResult, Value};
+
+use crate::clock::BootInstant;
+use crate::net::stream::{Abort, Stream};
+use crate::net::tls::TlsFailure;
+
+/// The largest reply, in bytes: enough for over ten thousand waiters with full records.
+const LARGEST_REPLY: usize = 16 << 20;
+/// The most lines in one reply. A line of a few bytes parses into a 56-byte value.
+const MOST_LINES: usize = 1 << 20;
+
+/// The state of a login that travels with the first request.
+#[derive(PartialEq, Eq)]
+enum DeferredLogin {
+    Unsent(Vec<u8>),
+    Sent,
+    Refused,
+}
+
+/// A connection to a server.
+pub(in crate::store::redis) struct Wire {
+    stream: Stream,
+    parser: Parser,
+    is_open: bool,
+    login: Option<DeferredLogin>,
+    /// Sends ASKING before each request, which lets its first command use a slot that the server is importing.
+    pub(in crate::store::redis) is_asking: bool,
+    /// The number of replies due for a request that was written in full, until their first byte arrives.
+    owed: Option<usize>,
+    /// How long the last answered request took.
+    pub(in crate::store::redis) round_trip: Option<Duration>,
+}
+
+impl Wire {
+    pub(in crate::store::redis) fn new(stream: Stream) -> Self {
+        Self {
+            stream,
+            parser: Parser::new(),
+            is_open: true,
+            login: None,
+            is_asking: false,
+            owed: None,
+            round_trip: None,
+        }
+    }
+
+    /// Sends `auth` in the same write as the next request, which fails with its error if it is refused.
+    pub(super) fn defer_login(&mut self, auth: &Cmd) {
+        self.login = Some(DeferredLogin::Unsent(auth.get_packed_command()));
+    }
+
+    /// Whether a deferred login was refused. The connection takes no further request.
+    pub(in crate::store::redis) fn is_login_refused(&self) -> bool {
+        self.login == Some(DeferredLogin::Refused)
+    }
+
+    /// Sends `undo` if the server has run the command behind a refused login. Best effort: the refusal is what matters.
+    pub(in crate::store::redis) fn undo(&mut self, undo: &Cmd) {
+        let has_run = self.read_replies(1).is_ok_and(|replies| !matches!(replies[..], [Value::ServerError(_)]));
+        if (has_run || self.aborted().is_some()) && self.stream.write_all(&undo.get_packed_command()).is_ok() {
+            let _ = self.read_replies(1);
+        }
+        self.owed = None;
+    }
+
+    /// Sets the deadline for later requests.
+    pub(in crate::store::redis) fn until(&mut self, by: BootInstant) -> &mut Self {
+        self.stream.set_deadline(by);
+        self
+    }
+
+    /// Whether the last request timed out or was cancelled.
+    pub(in crate::store::redis) fn aborted(&self) -> Option<Abort> {
+        self.stream.aborted
+    }
+
+    /// The server's address; `None` on a unix socket.
+    pub(in crate::store::redis) fn peer(&self) -> Option<IpAddr> {
+        self.stream.peer()
+    }
+
+    /// Whether a complete request got no reply at all, so that the server may still execute it.
+    pub(in crate::store::redis) fn is_unanswered(&self) -> bool {
+        self.owed.is_some()
+    }
+
+    /// Whether the peer has closed the connection or sent unexpected data.
+    pub(in crate::store::redis) fn is_stale(&self) -> bool {
+        self.stream.is_stale()
+    }
+
+    /// Waits until the server pushes a message or closes the connection.
+    pub(in crate::store::redis) fn await_push(&mut self, until: BootInstant) -> Result<(), Abort> {
+        self.until(until);
+        // Polling the socket would miss a push that the parser buffered with the last reply.
+        let _ = self.parser.parse_value(BoundedReader { stream: &mut self.stream, bytes: 0, lines: 0 });
+        self.aborted().map_or(Ok(()), Err)
+    }
+
+    /// Writes as much of `request` as fits without waiting, then closes. Best effort: nobody could act on an error.
+    pub(in crate::store::redis) fn post_and_close(mut self, request: &[u8]) {
+        let _ = self.until(BootInstant::now()).stream.write_all(request);
+    }
+
+    /// Sends the commands in one round trip. Error replies are returned as values.
+    pub(in crate::store::redis) fn pipeline<'a>(
+        &mut self,
+        commands: impl IntoIterator<Item = &'a Cmd>,
+    ) -> RedisResult<Vec<Value>> {
+        let packed: Vec<_> = commands.into_iter().map(Cmd::get_packed_command).collect();
+        if packed.is_empty() { Ok(Vec::new()) } else { self.req_packed_commands(&packed.concat(), 0, packed.len()) }
+    }
+
+    /// Reads and discards the replies to an abandoned request. Returns whether the connection is usable again.
+    pub(in crate::store::redis) fn drain(&mut self) -> bool {
+        self.owed.is_some_and(|count| self.read(count).is_ok())
+    }
+
+    fn read(&mut self, count: usize) -> RedisResult<Vec<Value>> {
+        if self.login == Some(DeferredLogin::Sent) {
+            let mut replies = self.read_replies(1).inspect_err(|_| self.owed = self.owed.map(|_| count))?;
+            let accepted = replies.remove(0).extract_error();
+            self.login = accepted.is_err().then_some(DeferredLogin::Refused);
+            accepted?;
+        }
+        let replies = self.read_replies(count)?;
+        // The parser may have buffered these replies with the login's.
+        self.is_open = true;
+        self.owed = None;
+        Ok(replies)
+    }
+
+    fn read_replies(&mut self, count: usize) -> RedisResult<Vec<Value>> {
+        let mut reader = BoundedReader { stream: &mut self.stream, bytes: 0, lines: 0 };
+        let mut replies = Vec::new();
+        while replies.len() < count {
+            let reply = self.parser.parse_value(&mut reader);
+            self.owed = (reader.bytes == 0).then_some(count);
+            match reply? {
+                Value::Push { .. } => {}
+                reply => replies.push(reply),
+            }
+        }
+        Ok(replies)
+    }
+}
+
+/// Counts the bytes and lines of one exchange and fails when they exceed the limits.
+struct BoundedReader<'a> {
+    stream: &'a mut Stream,
+    bytes: usize,
+    lines: usize,
+}
+
+impl Read for BoundedReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.stream.read(buffer)?;
+        self.bytes += count;
+        self.lines += buffer[..count].split(|byte| *byte == b'\n').count() - 1;
+        match count {
+            0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it was closed")),
+            _ if self.bytes > LARGEST_REPLY || self.lines > MOST_LINES => {
+                Err(io::Error::other("its reply is too large"))
+            }
+            _ => Ok(count),
+        }
+    }
+}
+
+impl ConnectionLike for Wire {
+    fn req_packed_command(&mut self, request: &[u8]) -> RedisResult<Value> {
+        Ok(self.req_packed_commands(request, 0, 1)?.remove(0))
+    }
+
+    fn req_packed_commands(&mut self, request: &[u8], offset: usize, count: usize) -> RedisResult<Vec<Value>> {
+        // Closed until the last reply is read: half a request or half a reply leaves the connection unusable.
+        if !std::mem::take(&mut self.is_open) {
+            return Err(io::Error::from(io::ErrorKind::NotConnected).into());
+        }
+        let request =
+            if self.is_asking { &[&redis::cmd("ASKING").get_packed_command(), request].concat() } else { request };
+        let request = match self.login.take() {
+            Some(DeferredLogin::Unsent(auth)) => {
+                self.login = Some(DeferredLogin::Sent);
+                &[&auth, request].concat()
+            }
+            _ => request,
+        };
+        let offset = offset + usize::from(self.is_asking);
+        let started = BootInstant::now();
+        let replies = self.stream.write_all(request).map_err(Into::into).and_then(|()| self.read(offset + count));
+        let mut replies = replies.map_err(|err| match self.stream.tls_failure() {
+            Some(TlsFailure::Refused(why)) => (ErrorKind::AuthenticationFailed, "TLS", why).into(),
+            _ => err,
+        })?;
+        self.round_trip = Some(BootInstant::now().since(started));
+        // The skipped replies are a MULTI's `QUEUED`s; an error among them says more than EXEC's.
+        replies.drain(..offset).try_for_each(|reply| reply.extract_error().map(drop))?;
+        Ok(replies)
+    }
+
+    fn get_db(&self) -> i64 {
+        0
+    }
+
+    fn check_connection(&mut self) -> bool {
+        redis::cmd("PING").exec(self).is_ok()
+    }
+
+    fn is_open(&self) -> bool {
+        self.is_open
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixStream;
+
+    use redis::RedisError;
+
+    use super::*;
+    use crate::net::cancel::Cancel;
+
+    fn pair() -> (Wire, UnixStream, Cancel) {
+        let (ours, peer) = UnixStream::pair().unwrap();
+        let cancel = Cancel::new().unwrap();
+        ours.set_nonblocking(true).unwrap();
+        (
+            Wire::new(Stream::new(ours.into(), cancel.clone(), BootInstant::now() + Duration::from_secs(60))),
+            peer,
+            cancel,
+        )
+    }
+
+    fn soon() -> BootInstant {
+        BootInstant::now() + Duration::from_millis(200)
+    }
+
+    fn failed_ping(wire: &mut Wire) -> RedisError {
+        redis::cmd("PING").exec(wire).unwrap_err()
+    }
+
+    /// Writes `bytes` over and over until the connection is closed.
+    fn flood(mut peer: UnixStream, bytes: Vec<u8>) {
+        std::thread::spawn(move || while peer.write_all(&bytes).is_ok() {});
+    }
+
+    #[test]
+    fn a_push_is_noticed_and_never_taken_for_a_reply() {
+        const PUSH: &[u8] = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
+        let (mut wire, mut peer, cancel) = pair();
+        assert_eq!(wire.await_push(BootInstant::now()), Err(Abort::Late));
+        // Half a push; then its other half, a reply and a second push.
+        peer.write_all(&PUSH[..9]).unwrap();
+        assert_eq!(wire.await_push(BootInstant::now()), Err(Abort::Late));
+        peer.write_all(&[&PUSH[9..], b":5\r\n", PUSH].concat()).unwrap();
+        assert_eq!(wire.until(soon()).req_packed_command(b"x").unwrap(), Value::Int(5));
+        assert_eq!(wire.await_push(soon()), Ok(()), "buffered with the reply");
+        assert_eq!(wire.await_push(BootInstant::now()), Err(Abort::Late));
+        cancel.fire();
+        assert_eq!(wire.await_push(soon()), Err(Abort::Cancelled));
+        cancel.clear();
+        drop(peer);
+        assert_eq!(wire.await_push(soon()), Ok(()));
+    }
+
+    #[test]
+    fn a_silent_or_dripping_peer_cannot_outlast_the_deadline() {
+        for drips in [false, true] {
+            let (mut wire, peer, _) = pair();
+            let by = soon();
+            if drips {
+                flood(peer, b"+".into());
+            }
+            failed_ping(wire.until(by));
+            assert!(by.left().is_zero() && BootInstant::now().since(by) < Duration::from_secs(1));
+            assert!(wire.aborted() == Some(Abort::Late) && !wire.is_open() && (drips || wire.is_unanswered()));
+        }
+    }
+
+    #[test]
+    fn a_cancel_ends_a_request_at_once() {
+        let (mut wire, _peer, cancel) = pair();
+        cancel.fire();
+        failed_ping(&mut wire);
+        assert_eq!(wire.aborted(), Some(Abort::Cancelled));
+    }
+
+    #[test]
+    fn a_half_written_request_is_not_in_flight() {
+        let (mut wire, _peer, _) = pair();
+        assert!(wire.until(soon()).req_packed_command(&vec![b'x'; 64 << 20]).is_err());
+        assert!(wire.aborted() == Some(Abort::Late) && !wire.is_open() && !wire.is_unanswered());
+    }
+
+    #[test]
+    fn an_error_reply_keeps_the_connection() {
+        let (mut wire, mut peer, _) = pair();
+        peer.write_all(b"-LOADING x\r\n").unwrap();
+        assert_eq!(failed_ping(&mut wire).code(), Some("LOADING"));
+        assert!(wire.is_open() && !wire.is_stale());
+        peer.write_all(b"+stray\r\n").unwrap();
+        assert!(wire.is_stale());
+    }
+
+    #[test]
+    fn garbage_or_deep_nesting_closes_the_connection() {
+        for reply in ["HTTP/1.1 400 Bad Request\r\n\r\n", &"*1\r\n".repeat(5000)] {
+            let (mut wire, mut peer, _) = pair();
+            peer.write_all(reply.as_bytes()).unwrap();
+            assert_eq!((failed_ping(&mut wire).kind(), wire.is_open()), (ErrorKind::Parse, false));
+        }
+    }
+
+    #[test]
+    fn an_endless_reply_is_cut_off() {
+        for (head, body) in [("*1000000000\r\n", ":1\r\n"), ("$1000000000000\r\n", ":1\r\n"), ("+", "xxxx")] {
+            let (mut wire, mut peer, _) = pair();
+            peer.write_all(head.as_bytes()).unwrap();
+            flood(peer, body.repeat(16 << 10).into());
+            assert_eq!(failed_ping(&mut wire).to_string(), "its reply is too large", "{head}");
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Opens a connection, logs in and selects the database, all within one deadline.
+
+use std::io::{self, Read as _, Write as _};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use redis::{RedisResult, Value, cmd};
+
+use super::connection::Wire;
+use super::errors::Context;
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::net::dial::{Dialer, Endpoint};
+use crate::net::reread::Rereader;
+use crate::net::stream::{Abort, Stream};
+use crate::net::tls::{TlsClient, TlsFailure};
+use crate::store::endpoints::unread;
+use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::script::{items, text};
+use crate::store::redis::url::RedisUrl;
+use crate::store::{Options, StoreError, StoreResult};
+
+/// An empty TLS client hello. A TLS server replies with an alert; plain Redis waits for the end of the line.
+const TLS_HELLO: &[u8] = b"\x16\x03\x01\x00\x04\x01\x00\x00\x00";
+/// The first bytes of a TLS alert record and of a handshake record.
+const TLS_REPLIES: [[u8; 2]; 2] = [*b"\x15\x03", *b"\x16\x03"];
+/// After this long, a first handshake may be waiting for a plain port. It exceeds a round trip around the world.
+const TLS_SILENCE: Duration = Duration::from_millis(400);
+const TLS_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Opens logged-in connections to one server.
+pub(in crate::store::redis) struct Connector {
+    pub(in crate::store::redis) address: RedisUrl,
+    /// The server has answered a request, so errors that look like misconfiguration are probably transient.
+    pub(in crate::store::redis) answered: bool,
+    /// Each login checks the role, since a sentinel may name a server that has been demoted.
+    pub(in crate::store::redis) must_be_master: bool,
+    /// The current request will be undone if the login is refused, so it need not wait for the login.
+    pub(in crate::store::redis) can_undo: bool,
+    options: Options,
+    dialer: Dialer,
+    tls: Option<TlsClient>,
+    /// Whether the TLS probe was sent; `None` until the server accepts a connection.
+    probed: Option<bool>,
+    /// The password sent at the last login.
+    password: Option<String>,
+    password_file: Rereader<String>,
+}
+
+impl Connector {
+    pub(in crate::store::redis) fn new(address: RedisUrl, options: Options, cancel: Cancel) -> Self {
+        let tls = address.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls), &cancel));
+        let password_file = Rereader::new(&cancel);
+        let dialer = Dialer::new(address.endpoint.clone(), cancel);
+        Self {
+            address,
+            answered: false,
+            must_be_master: false,
+            can_undo: false,
+            options,
+            dialer,
+            tls,
+            probed: None,
+            password: None,
+            password_file,
+        }
+    }
+
+    /// The context for a request's error messages.
+    pub(in crate::store::redis) fn context<'a>(&'a self, key: Option<&'a Key>, purpose: Purpose) -> Context<'a> {
+        let password = self.password.as_deref();
+        let hint = self.options.login_hint.as_deref();
+        Context { address: &self.address, key, purpose, password, hint, answered: self.answered }
+    }
+
+    /// Prefers the host's next address from now on: the current one is silent, or is a replica.
+    pub(in crate::store::redis) fn next_address(&mut self) {
+        self.dialer.next_address();
+    }
+
+    pub(in crate::store::redis) fn connect(&mut self, by: BootInstant) -> StoreResult<Wire> {
+        self.password = match (&self.address.password, &self.options.password_file) {
+            (None, Some(path)) => {
+                Some(self.password_file.password(path, by).map_err(|err| unread(&err, self.answered))?)
+            }
+            (password, _) => password.clone(),
+        };
+        let mut wire = Wire::new(self.dial(by)?);
+        self.probed.get_or_insert(false);
+        let role = self.log_in(&mut wire).map_err(|err| {
+            self.next_address();
+            self.context(None, Purpose::Login).explain(&err, wire.aborted())
+        })?;
+        role.map_or(Ok(()), |role| self.check_role(role))?;
+        Ok(wire)
+    }
+
+    /// Connects, with TLS if the address asks for it.
+    fn dial(&mut self, by: BootInstant) -> StoreResult<Stream> {
+        let session = match (&mut self.tls, &self.address.endpoint) {
+            (Some(tls), Endpoint::Tcp { host, .. }) => Some(tls.session(host, by).map_err(|err| unread(&err, false))?),
+            _ => None,
+        };
+        let mut stream = self.dialer.dial(by).map_err(|err| self.unreachable(&err))?;
+        let Some(session) = session else { return Ok(stream) };
+        stream.start_tls(session);
+        if let Err(err) = self.handshake(&mut stream, by) {
+            if Abort::of(&err) != Some(Abort::Cancelled) {
+                self.next_address();
+            }
+            return Err(self.no_session(&err));
+        }
+        Ok(stream)
+    }
+
+    /// A plain port never answers a TLS hello, so a server that is silent from the start also gets a plain PING.
+    fn handshake(&mut self, stream: &mut Stream, by: BootInstant) -> io::Result<()> {
+        let soon = BootInstant::now() + TLS_SILENCE;
+        if !self.answered && soon < by {
+            match stream.handshake(soon) {
+                Err(err) if Abort::of(&err) == Some(Abort::Late) => {
+                    if let Some([b'+' | b'-', _]) = self.probe(&cmd("PING").get_packed_command(), soon + by.left() / 2)
+                    {
+                        return Err(io::Error::other(TlsFailure::NotTls));
+                    }
+                }
+                result => result?,
+            }
+        }
+        stream.handshake(by)
+    }
+
+    /// The first bytes of the reply to `request` on a connection of its own.
+    fn probe(&mut self, request: &[u8], by: BootInstant) -> Option<[u8; 2]> {
+        let mut stream = self.dialer.dial(by.min(BootInstant::now() + TLS_PROBE_TIMEOUT)).ok()?;
+        let mut reply = [0; 2];
+        stream.write_all(request).and_then(|()| stream.read_exact(&mut reply)).ok().map(|()| reply)
+    }
+
+    /// Probes, once, a server that accepts connections but has never answered: most TLS servers just hang up on plain text.
+    pub(in crate::store::redis) fn wants_tls(&mut self, by: BootInstant) -> bool {
+        if self.answered || self.tls.is_some() || self.probed != Some(false) {
+            return false;
+        }
+        self.probed = Some(true);
+        self.probe(TLS_HELLO, by).is_some_and(|reply| TLS_REPLIES.contains(&reply))
+    }
+
+    /// Sends AUTH, SELECT and ROLE, if needed, in one round trip, and returns the role. A request that is pipelined with
+    /// them runs even if they are refused: as the default user, or in database 0. So only a store's first request goes out
+    /// with AUTH, and only if it can be undone.
+    fn log_in(&self, wire: &mut Wire) -> RedisResult<Option<Value>> {
+        let mut commands = Vec::new();
+        if self.address.user.is_some() || self.password.is_some() {
+            // A `nopass` user accepts any password.
+            commands.push(cmd("AUTH").arg(&self.address.user).arg(self.password.as_deref().unwrap_or("")).clone());
+        }
+        if self.can_undo && !self.answered && self.address.db == 0 && !self.must_be_master {
+            if let Some(auth) = commands.first() {
+                wire.defer_login(auth);
+            }
+            return Ok(None);
+        }
+        if self.address.db != 0 {
+            commands.push(cmd("SELECT").arg(self.address.db).clone());
+        }
+        commands.extend(self.must_be_master.then(|| cmd("ROLE")));
+        let mut replies = wire.pipeline(&commands)?;
+        let role = replies.pop_if(|_| self.must_be_master);
+        replies.into_iter().try_for_each(|reply| reply.extract_error().map(drop)).map(|()| role)
+    }
+
+    fn check_role(&self, role: Value) -> StoreResult<()> {
+        let role = role.extract_error().map_err(|err| self.context(None, Purpose::CheckRole).explain(&err, None))?;
+        if items(&role).first().and_then(text).as_deref() == Some("master") {
+            return Ok(());
+        }
+        Err(StoreError::Unavailable(format!(
+            "{} is a READONLY replica, but the sentinels name it as the master",
+            self.address
+        )))
+    }
+
+    /// The error for a failed TLS handshake.
+    fn no_session(&self, err: &io::Error) -> StoreError {
+        let name = &self.address;
+        match (Abort::of(err), TlsFailure::of(err)) {
+            (Some(Abort::Cancelled), _) => StoreError::Cancelled,
+            (Some(Abort::Late), _) => {
+                StoreError::Indeterminate(format!("{name} (TLS handshake) did not answer in time"))
+            }
+            (_, None) => StoreError::Indeterminate(format!("{name} broke the connection in the TLS handshake: {err}")),
+            // Certificates that worked before are probably being replaced.
+            _ if self.answered => StoreError::Unavailable(format!("{name} {err}")),
+            (_, Some(TlsFailure::Refused(_))) => StoreError::Refused(format!("{name} {err}")),
+            (_, Some(TlsFailure::Untrusted(_))) => StoreError::Config(format!("{name} {err}")),
+            (_, Some(TlsFailure::NotTls)) => {
+                StoreError::Config(format!("{name} {err}; name its TLS port, or write redis:// for plain text"))
+            }
+        }
+    }
+
+    fn unreachable(&self, err: &io::Error) -> StoreError {
+        let name = &self.address;
+        let errno = Errno::from_raw(err.raw_os_error().unwrap_or_default());
+        match Abort::of(err) {
+            Some(Abort::Cancelled) => StoreError::Cancelled,
+            Some(Abort::Late) => StoreError::Indeterminate(format!("{name} cannot be reached: no connection in time")),
+            None if err.kind() == io::ErrorKind::PermissionDenied && matches!(name.endpoint, Endpoint::Unix(_)) => {
+                StoreError::Refused(format!(
+                    "{name} cannot be opened by this user; join the group that owns the socket"
+                ))
+            }
+            None => StoreError::of_os(name, "cannot be reached", errno)
+                .unwrap_or_else(|| StoreError::Indeterminate(format!("{name} cannot be reached: {err}"))),
+        }
+    }
+}

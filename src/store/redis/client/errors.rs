@@ -1,0 +1,438 @@
+//! Turns Redis errors into [`StoreError`]s: classified by code, with the server's message quoted on one line.
+
+use redis::{ErrorKind, RedisError};
+
+use crate::key::Key;
+use crate::net::stream::Abort;
+use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
+use crate::store::redis::acl::rights::{self, Purpose};
+use crate::store::redis::url::RedisUrl;
+
+/// The advice when a proxy rejects a command that rlock needs.
+pub(in crate::store::redis) const BYPASS_PROXY: &str = "if that is a proxy, name the server behind it with --url";
+/// How much of a server's message is shown, in characters.
+const LONGEST_MESSAGE: usize = 200;
+const WITHHELD: &str = "its message is not shown, since it may contain the password";
+
+/// What an error reply means for us.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Meaning {
+    Retry,
+    /// This server is full or no longer the right one; a new connection may reach a better one.
+    Reconnect,
+    NoRight,
+    NoLogin,
+    BadLogin,
+    Denied,
+    InTheWay,
+    TooOld,
+    NoCommand,
+    NoScan,
+    NoDatabase,
+}
+
+/// Each meaning with its error codes, and the phrases that identify it under the generic code `ERR`.
+const MEANINGS: [(Meaning, &[&str], &[&str]); 8] = [
+    (Meaning::Reconnect, &["READONLY", "MOVED", "ASK", "UNBLOCKED", "MASTERDOWN"], &["max number of clients"]),
+    (Meaning::NoRight, &["NOPERM"], &[]),
+    // Before login, the server rejects requests of more than ten arguments as a protocol error.
+    (Meaning::NoLogin, &["NOAUTH"], &["unauthenticated"]),
+    (Meaning::BadLogin, &["WRONGPASS"], &["without any password", "invalid password", "no password is set"]),
+    (Meaning::Denied, &["DENIED"], &[]),
+    (Meaning::InTheWay, &["CROSSSLOT", "WRONGTYPE"], &[]),
+    (Meaning::TooOld, &[], &["non deterministic", "number of arguments"]),
+    (Meaning::NoDatabase, &[], &["db index", "select is not allowed"]),
+];
+
+/// How servers and proxies say that they lack or forbid a command.
+const NO_COMMAND: [&str; 7] = [
+    "unknown command",
+    "unknown redis command",
+    "unsupported",
+    "not supported",
+    "is not allowed",
+    "is disabled",
+    "are disabled",
+];
+
+fn meaning(code: &str, detail: &str, is_scan: bool) -> Meaning {
+    let text = format!("{code} {detail}").to_ascii_lowercase();
+    let says = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+    match MEANINGS.iter().find(|(_, codes, phrases)| codes.contains(&code) || (code == "ERR" && says(phrases))) {
+        Some((meaning, ..)) if code != "ERR" => *meaning,
+        // No proxy supports SCAN, and each phrases its refusal differently.
+        _ if is_scan && says(&["unknown", "unsupported", "not supported", "is not allowed"]) => Meaning::NoScan,
+        None if is_unspecific(code) && says(&NO_COMMAND) => Meaning::NoCommand,
+        // An unknown error most likely comes from a proxy and may be transient.
+        row => row.map_or(Meaning::Retry, |(meaning, ..)| *meaning),
+    }
+}
+
+/// Some proxies send no error code, and so does Redis 6 inside a script.
+fn is_unspecific(code: &str) -> bool {
+    code == "ERR" || code.contains(char::is_lowercase)
+}
+
+/// Whether the connection should be replaced after `err`.
+pub(in crate::store::redis) fn needs_reconnect(err: &RedisError) -> bool {
+    let meaning = innermost(err).map(|(code, detail)| meaning(code, detail, false));
+    matches!(meaning, None | Some(Meaning::Reconnect | Meaning::NoLogin | Meaning::BadLogin | Meaning::Denied))
+}
+
+/// Why a command cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::store::redis) enum Obstacle {
+    /// The server does not have it.
+    Lacking,
+    /// The user may not run it.
+    Denied,
+    /// The user may run it, but not on this key.
+    KeyDenied,
+}
+
+/// The obstacle that `err` reports, if any.
+pub(in crate::store::redis) fn obstacle(err: &RedisError) -> Option<Obstacle> {
+    let (code, detail) = innermost(err)?;
+    match meaning(code, detail, false) {
+        Meaning::NoRight if detail.contains("to access") || detail.contains("can't access") => {
+            Some(Obstacle::KeyDenied)
+        }
+        Meaning::NoRight => Some(Obstacle::Denied),
+        Meaning::NoCommand => Some(Obstacle::Lacking),
+        _ => None,
+    }
+}
+
+/// Whether the server would give `err` whatever it is asked.
+pub(in crate::store::redis) fn stops_every_command(err: &RedisError) -> bool {
+    matches!(err.code(), Some("NOAUTH" | "DENIED" | "LOADING" | "BUSY"))
+        || err.code() == Some("ERR") && needs_reconnect(err)
+}
+
+/// The circumstances of a failed request.
+pub(in crate::store::redis) struct Context<'a> {
+    pub(in crate::store::redis) address: &'a RedisUrl,
+    pub(in crate::store::redis) key: Option<&'a Key>,
+    pub(in crate::store::redis) purpose: Purpose,
+    /// The password sent at the last login.
+    pub(in crate::store::redis) password: Option<&'a str>,
+    /// Extra advice for a login refused without a password.
+    pub(in crate::store::redis) hint: Option<&'a str>,
+    /// The server has answered before, so it is a Redis, whatever it sends now.
+    pub(in crate::store::redis) answered: bool,
+}
+
+impl Context<'_> {
+    /// Classifies and words `err`. `aborted` is set if the request timed out or was cancelled.
+    pub(in crate::store::redis) fn explain(&self, err: &RedisError, aborted: Option<Abort>) -> StoreError {
+        let address = self.address;
+        let why = one_line(&err.to_string());
+        let broke = |why: &str| Indeterminate(format!("{address} broke the connection: {why}"));
+        match (aborted, err.kind(), innermost(err)) {
+            (Some(Abort::Cancelled), ..) => Cancelled,
+            (Some(Abort::Late), ..) => Indeterminate(format!("{address} did not answer in time")),
+            (_, ErrorKind::Parse, _) if self.answered => broke("its reply violates the Redis protocol"),
+            (_, ErrorKind::Parse, _) => Config(format!(
+                "{address} does not speak the Redis protocol; check host and port, and whether it wants TLS"
+            )),
+            // A refused client certificate. One that worked before is probably being replaced.
+            (_, ErrorKind::AuthenticationFailed, None) => {
+                let error = if self.answered { Unavailable } else { Refused };
+                error(format!("{address} {}", err.detail().unwrap_or_default()))
+            }
+            (_, ErrorKind::Io, _) => broke(&why),
+            (.., Some((code, detail))) => self.error_reply(code, detail),
+            (.., None) => Config(format!("{address} sent an unexpected reply: {why}")),
+        }
+    }
+
+    fn error_reply(&self, code: &str, detail: &str) -> StoreError {
+        let address = self.address;
+        let user = self.address.user.as_deref().unwrap_or("default");
+        let meaning = meaning(code, detail, self.purpose == Purpose::List);
+        let said = self.quote(code, detail, meaning);
+        let hint = self.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+        let config = |what: &str| Config(format!("{address} {what}: {said}"));
+        let refused = |what: &str, advice: &str| Refused(format!("{address} {what}: {said}; {advice}"));
+        let grant = |user| format!("grant it with: {}", rights::rule(user, self.key, self.purpose));
+        let bad_login = |advice: &str| refused(&format!("refuses the login of user {user}"), advice);
+        let log_in = format!("give a --password-file, and a user as redis://user@host{hint}");
+        match meaning {
+            Meaning::Reconnect if code == "MOVED" => {
+                Unavailable(format!("{address} redirects: {said} (a cluster is named redis+cluster://HOSTS)"))
+            }
+            // A proxy may report its own timeout, while the server goes on to run the request.
+            Meaning::Retry if self.purpose == Purpose::Change && is_unspecific(code) => {
+                Indeterminate(format!("{address} is temporarily unavailable: {said}"))
+            }
+            Meaning::Retry | Meaning::Reconnect => Unavailable(format!("{address} is temporarily unavailable: {said}")),
+            Meaning::NoRight if self.doubtful_user().is_some() => {
+                refused("denies permission to the URL's user", &grant("USER"))
+            }
+            Meaning::NoRight => refused(&format!("denies permission to user {user}"), &grant(user)),
+            // The protocol error's text would only mislead.
+            Meaning::NoLogin if code == "ERR" => Refused(format!("{address} wants a login; {log_in}")),
+            Meaning::NoLogin => refused("wants a login", &log_in),
+            Meaning::BadLogin if self.password.is_some() => bad_login("check the user and the password file"),
+            Meaning::BadLogin if address.user.is_none() => {
+                bad_login(&format!("no password was given: give it in a --password-file or in RLOCK_URL{hint}"))
+            }
+            // The user name is left out: it may really be a password.
+            Meaning::BadLogin => Refused(format!(
+                "{address} refuses the login: {said}; the URL names a user and no password: give it in a --password-file, \
+                 or in RLOCK_URL as redis://USER:PASSWORD@HOST, or redis://:PASSWORD@HOST without a user{hint}"
+            )),
+            Meaning::Denied => Refused(format!("{address} refuses connections: {said}")),
+            Meaning::InTheWay => {
+                let keys = self.key.map_or(String::new(), |key| format!(" ({key}:rlock1:*)"));
+                config(&format!("has foreign data in the key's side keys{keys}; remove it"))
+            }
+            Meaning::TooOld => config("is too old; Redis 6.0 or Valkey 7.2 is needed"),
+            Meaning::NoCommand => {
+                let is_eval = ["eval", "scripting", "scripts"].iter().any(|word| said.to_lowercase().contains(word));
+                let what = if is_eval { "Lua scripts (EVAL and EVALSHA), which" } else { "a command that" };
+                let advice = format!("have it enabled under its own name or, {BYPASS_PROXY}");
+                Config(format!("{address} lacks {what} rlock needs: {said}; {advice}"))
+            }
+            Meaning::NoScan => Config(format!("{address} rejects SCAN, which list needs: {said}; {BYPASS_PROXY}")),
+            Meaning::NoDatabase => config("has no such database"),
+        }
+    }
+
+    /// The URL's user name if it may really be a password, which is how redis-cli reads `redis://WORD@host`. A separate
+    /// password or a successful login removes the doubt.
+    fn doubtful_user(&self) -> Option<&str> {
+        self.address.user.as_deref().filter(|_| self.password.is_none() && self.purpose == Purpose::Login)
+    }
+
+    /// The server's message, made safe to show. Servers and proxies echo input they do not understand, so unknown login
+    /// errors are withheld, as is any message that contains the password.
+    fn quote(&self, code: &str, detail: &str, meaning: Meaning) -> String {
+        let refused = self.address.user.as_deref().filter(|_| meaning == Meaning::BadLogin);
+        // Search before truncating, which could leave part of the password.
+        let text = format!("{code} {}", without_arguments(detail));
+        let is_unknown_at_login = self.purpose == Purpose::Login
+            && (meaning == Meaning::Retry || meaning == Meaning::NoCommand && !detail.starts_with("unknown command"));
+        match self.password.or(self.doubtful_user()).or(refused) {
+            Some(password) if is_unknown_at_login || text.contains(password) => WITHHELD.to_owned(),
+            _ if code == "ERR" => one_line(detail),
+            _ => format!("{} {}", one_line(code), one_line(detail)),
+        }
+    }
+}
+
+/// Whether `err` is how Redis before 6.0 rejects a fractional BLPOP timeout.
+pub(in crate::store::redis) fn is_from_old_server(err: &RedisError) -> bool {
+    err.detail().is_some_and(|detail| detail.contains("timeout is not an integer"))
+}
+
+/// The warning about a server older than 6.0; `info` is its reply to INFO.
+pub(in crate::store::redis) fn old_server(address: &RedisUrl, info: &str) -> String {
+    let version = info.lines().find_map(|line| line.strip_prefix("redis_version:")).unwrap_or_default().trim();
+    let is_number = (1..20).contains(&version.len()) && version.bytes().all(|b| b.is_ascii_digit() || b == b'.');
+    let version = if is_number { format!("Redis {version}, ") } else { String::new() };
+    format!(
+        "{address} is {version}older than Redis 6.0: it cannot wake waiters, so a key passes up to 1s late; use Redis \
+         6.0 or Valkey 7.2, or newer"
+    )
+}
+
+/// Strips the arguments that a server echoes after an unknown command.
+fn without_arguments(text: &str) -> &str {
+    text.split(", with args beginning with").next().unwrap_or(text)
+}
+
+/// The code and detail of an error reply, unwrapped from a script's or transaction's error. Servers before 7 wrap
+/// whatever stopped a script, and all versions wrap an ACL refusal.
+fn innermost(err: &RedisError) -> Option<(&str, &str)> {
+    let code = err.code()?;
+    let detail = err.detail().unwrap_or_default();
+    // Redis 6 gives the position in the script, then the error, sometimes after a dash.
+    let in_script = || detail.split_once("@user_script:")?.1.split_once(": ");
+    let wrapped = detail.split_once(": -").or_else(in_script).or_else(|| detail.split_once("because of: "));
+    let is_acl = detail.contains("The user executing the script can't") || detail.contains("ACL failure in script");
+    Some(match wrapped.map(|(_, inner)| inner.split_once(' ').unwrap_or((inner, ""))) {
+        Some(inner) if matches!(code, "ERR" | "EXECABORT") && inner.0.bytes().all(|b| b.is_ascii_uppercase()) => inner,
+        _ if is_acl => ("NOPERM", detail),
+        _ => (code, detail),
+    })
+}
+
+/// The server's message on one line, without echoed arguments or a script's trace.
+fn one_line(text: &str) -> String {
+    let text = without_arguments(text).trim_start_matches("ACL failure in script: ");
+    let plain = text.split(" script: ").next().unwrap_or(text).trim().trim_end_matches('.');
+    let line: String = plain.chars().map(|c| if c.is_control() { ' ' } else { c }).take(LONGEST_MESSAGE).collect();
+    if plain.chars().count() > LONGEST_MESSAGE { line + "…" } else { line }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PASSWORD: Option<&str> = Some("hunter2");
+
+    fn parse(line: &str) -> RedisError {
+        redis::parse_redis_value(format!("{line}\r\n").as_bytes()).and_then(redis::Value::extract_error).unwrap_err()
+    }
+
+    fn explain(purpose: Purpose, answer: &str) -> StoreError {
+        explain_line(purpose, PASSWORD, false, &format!("-{answer}"))
+    }
+
+    fn explain_line(purpose: Purpose, password: Option<&str>, answered: bool, line: &str) -> StoreError {
+        let address = &RedisUrl::parse_tcp("app:hunter2@db1").unwrap();
+        let key = Key::parse("job:b").unwrap();
+        let context = Context { address, key: Some(&key), purpose, password, hint: None, answered };
+        let error = context.explain(&parse(line), None);
+        assert!(!["hunter2", "\n", "@user_script"].iter().any(|part| error.to_string().contains(part)), "{error}");
+        error
+    }
+
+    #[test]
+    fn transient_errors_are_retried() {
+        for (answer, closes) in [
+            ("READONLY You can't write against a read only replica. script: 78, on @user_script:1.", true),
+            ("MOVED 12182 127.0.0.1:21406", true),
+            ("UNBLOCKED force unblock from blocking operation", true),
+            ("MASTERDOWN Link with MASTER is down", true),
+            ("LOADING Redis is loading the dataset in memory", false),
+            ("CLUSTERDOWN Hash slot not served", false),
+            ("TRYAGAIN Multiple keys request during rehashing of slot", false),
+            ("BUSY Redis is busy running a script.", false),
+            ("NOREPLICAS Not enough good replicas to write.", false),
+            ("OOM command not allowed when used memory > 'maxmemory'. script: 78, on @user_script:30.", false),
+            ("MISCONF Redis is configured to save RDB snapshots", false),
+            ("NOSCRIPT No matching script.", false),
+            ("ERR max number of clients reached", true),
+            ("ERR Error running script (call to f_78): @user_script:1: -OOM command not allowed", false),
+            ("ERR Error running script (call to f_78): @user_script:1: -READONLY You can't", true),
+            ("NEWCODE what may this be", false),
+        ] {
+            assert!(matches!(explain(Purpose::Change, answer), Unavailable(_)), "{answer}");
+            assert_eq!(needs_reconnect(&parse(&format!("-{answer}"))), closes, "{answer}");
+        }
+        let error = explain(Purpose::Change, "OOM command not allowed. script: 7, on @user_script:3.");
+        assert_eq!(error, Unavailable("redis://db1:6379 is temporarily unavailable: OOM command not allowed".into()));
+        assert!(matches!(explain(Purpose::Change, "ERR upstream failure"), Indeterminate(_)), "it may yet be run");
+    }
+
+    #[test]
+    fn a_missing_permission_comes_with_the_acl_rule() {
+        for answer in [
+            "NOPERM this user has no permissions to run the 'eval' command",
+            "NOPERM No permissions to access a key",
+            "ERR The user executing the script can't run this command or subcommand script: 7, on @user_script:1.",
+            "ERR The user executing the script can't access at least one of the keys mentioned in the command arguments",
+            "ERR ACL failure in script: User app has no permissions to run the 'xadd' command script: 7, on @user_script:1.",
+            "NOPERM ACL failure in script: User app has no permissions",
+            "EXECABORT Transaction discarded because of: NOPERM this user has no permissions to run the 'exec' command",
+            "ERR Error running script (call to f_78): @user_script:1: -NOPERM this user has no permissions",
+        ] {
+            let Refused(text) = explain(Purpose::Change, answer) else { panic!("{answer}") };
+            assert!(text.contains("ACL SETUSER app '~job:b' '~job:b:rlock1:*' +eval +evalsha +blpop +del "), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_refused_login_and_a_wrong_server() {
+        for answer in [
+            "NOAUTH Authentication required.",
+            "ERR Protocol error: unauthenticated multibulk length",
+            "WRONGPASS invalid username-password pair or user is disabled.",
+            "DENIED Redis is running in protected mode",
+            "ERR AUTH <password> called without any password configured for the default user.",
+            "ERR invalid password",
+        ] {
+            assert!(matches!(explain(Purpose::Change, answer), Refused(_)), "{answer}");
+        }
+        for answer in [
+            "ERR unknown command 'EVALSHA', with args beginning with:",
+            "ERR DB index is out of range",
+            "ERR SELECT is not allowed in cluster mode",
+            "CROSSSLOT Keys in request don't hash to the same slot",
+            "WRONGTYPE Operation against a key holding the wrong kind of value",
+            "ERR Error running script (call to f_78): @user_script:259: WRONGTYPE Operation against a key holding the \
+             wrong kind of value",
+            "ERR wrong number of arguments for 'auth' command",
+        ] {
+            assert!(matches!(explain(Purpose::Change, answer), Config(_)), "{answer}");
+        }
+    }
+
+    #[test]
+    fn the_old_server_warning_shows_only_a_plausible_version() {
+        let address = RedisUrl::parse_tcp("db1").unwrap();
+        let is = |info| old_server(&address, info).split(':').nth(2).unwrap_or_default().to_owned();
+        let info = "# Server\r\nredis_version:5.0.14\r\nredis_mode:standalone\r\n";
+        assert_eq!(is(info), "6379 is Redis 5.0.14, older than Redis 6.0");
+        for info in ["", "redis_version:\r\n", "redis_version:5\u{1b}[31m\r\n", "redis_version:12345678901234567890"] {
+            assert_eq!(is(info), "6379 is older than Redis 6.0");
+        }
+    }
+
+    #[test]
+    fn a_rejected_scan_is_recognised_in_any_proxys_wording() {
+        for answer in [
+            "ERR unknown command 'SCAN', with args beginning with: '0'",
+            "ERR unknown command `SCAN`, with args beginning with: `0`, ",
+            "ERR unsupported command 'scan'",
+            "unsupported command 'scan'",
+            "ERR command 'SCAN' is not allowed",
+        ] {
+            let Config(text) = explain(Purpose::List, answer) else { panic!("{answer}") };
+            assert!(text.contains("SCAN, which list needs: ") && text.ends_with(BYPASS_PROXY), "{text}");
+        }
+        assert!(matches!(explain(Purpose::List, "ERR upstream failure"), Unavailable(_)));
+    }
+
+    #[test]
+    fn no_error_reveals_the_password() {
+        for answer in [
+            "ERR unknown command 'AUTH', with args beginning with: 'hunter2' ",
+            "ERR unknown command `AUTH`, with args beginning with: `app`, `hunter2`, ",
+            "ERR unknown command 'AUTH hunter2'",
+            "ERR syntax error near 'hunter2'",
+            "ERR cannot parse 'hunt' 'er2'",
+            "PROXYERR AUTH hunt-er2",
+            "WRONGPASS hunter2 is wrong",
+            "hunter2 what",
+        ] {
+            let text = explain(Purpose::Login, answer).to_string();
+            assert!(!text.contains("er2") && !text.contains("args"), "{text}");
+        }
+        let known = "WRONGPASS invalid username-password pair or user is disabled.";
+        let text = explain(Purpose::Login, known).to_string();
+        assert!(text.contains("WRONGPASS invalid") && text.ends_with("check the user and the password file"), "{text}");
+        let without_password = |answer| explain_line(Purpose::Login, None, false, &format!("-{answer}")).to_string();
+        let text = without_password(known);
+        assert!(text.contains("a user and no password") && !text.contains("check"), "{text}");
+        // The user name may really be a password.
+        assert!(!text.contains("app") && text.contains("redis://:PASSWORD@HOST"), "{text}");
+        for answer in
+            ["WRONGPASS app is wrong", "NOPERM no permissions", "NOPERM User app has none", "ERR app", "NEW app"]
+        {
+            assert!(!without_password(answer).contains("app"), "{answer}");
+        }
+        // After login too, and even if truncation would split the password.
+        for before in ["a proxy's message with ".to_owned(), "x".repeat(LONGEST_MESSAGE - 3)] {
+            assert!(explain(Purpose::Look, &format!("ERR {before}hunter2 in it")).to_string().ends_with(WITHHELD));
+        }
+        let noise = explain(Purpose::Look, "ERR Protocol error: unauthenticated multibulk length");
+        assert!(noise.to_string().starts_with("redis://db1:6379 wants a login; give a --password-file"), "{noise}");
+    }
+
+    #[test]
+    fn garbage_is_transient_once_the_server_has_answered() {
+        let odd = "HTTP/1.1 502 Bad Gateway";
+        assert!(matches!(explain_line(Purpose::Change, PASSWORD, false, odd), Config(_)));
+        assert!(matches!(explain_line(Purpose::Change, PASSWORD, true, odd), Indeterminate(_)));
+        assert!(needs_reconnect(&parse(odd)));
+    }
+
+    #[test]
+    fn a_message_becomes_one_short_line() {
+        assert_eq!(one_line("a\r\nb\u{1b}[31m script: 7"), "a  b [31m");
+        assert_eq!(one_line(&"x".repeat(500)).chars().count(), LONGEST_MESSAGE + 1);
+    }
+}

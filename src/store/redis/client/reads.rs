@@ -1,0 +1,86 @@
+//! Reads a key and its side keys atomically.
+
+use redis::{Arg, Cmd, RedisError, RedisResult, Value, cmd};
+
+use super::connection::Wire;
+use crate::key::Key;
+
+/// Runs a list of reads. KEYS: the key. ARGV: for each read, its argument count and then its arguments.
+const READ: &str = "
+local answers, at = {}, 1
+while ARGV[at] do
+  local last = at + tonumber(ARGV[at])
+  answers[#answers + 1] = redis.pcall(unpack(ARGV, at + 1, last))
+  at = last + 1
+end
+return answers
+";
+
+/// The codes with which a server, as opposed to a proxy, rejects a MULTI.
+const STANDARD_ERRORS: [&str; 8] = ["EXECABORT", "NOAUTH", "NOPERM", "OOM", "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"];
+
+/// How a key's reads are made atomic. Both modes are correct on every server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::store::redis) enum ReadMode {
+    /// In a MULTI.
+    #[default]
+    Multi,
+    /// In a script. A proxy may reject MULTI and keyless commands (TIME), or route a side key away from the key's
+    /// server, where `claim.lua` keeps it. But it must forward scripts, or locking would not work at all.
+    Script,
+}
+
+impl ReadMode {
+    pub(in crate::store::redis) fn other(self) -> Self {
+        if self == Self::Multi { Self::Script } else { Self::Multi }
+    }
+
+    /// Whether to try the other mode after this result. Proxies reject commands with their own error codes; the
+    /// server's standard errors would recur in the other mode.
+    pub(in crate::store::redis) fn is_refused<T>(self, look: &RedisResult<T>) -> bool {
+        let Err(err) = look else { return false };
+        match self {
+            Self::Multi => !err.code().is_some_and(|code| STANDARD_ERRORS.contains(&code)),
+            // A user who may not run scripts may still look.
+            Self::Script => err.code() == Some("NOPERM"),
+        }
+    }
+}
+
+/// Returns the replies in order, error replies as values. Only script mode makes each key's reads atomic here.
+pub(in crate::store::redis) fn read(
+    wire: &mut Wire,
+    mode: ReadMode,
+    asks: &[(&Key, Vec<Cmd>)],
+) -> RedisResult<Vec<Value>> {
+    if mode == ReadMode::Multi {
+        return wire.pipeline(asks.iter().flat_map(|(_, reads)| reads));
+    }
+    let asks = || asks.iter().filter(|(_, reads)| !reads.is_empty());
+    let answers = wire.pipeline(&asks().map(|(key, reads)| script(key, reads)).collect::<Vec<_>>())?;
+    let mut values = Vec::new();
+    for (answer, (_, reads)) in answers.into_iter().zip(asks()) {
+        match answer {
+            Value::Array(all) if all.len() == reads.len() => values.extend(all),
+            Value::ServerError(_) => values.extend(vec![answer; reads.len()]),
+            _ => return Err(malformed()),
+        }
+    }
+    Ok(values)
+}
+
+/// Wraps a key's reads in one EVAL.
+fn script(key: &Key, reads: &[Cmd]) -> Cmd {
+    let mut call = cmd("EVAL");
+    call.arg(READ).arg(1).arg(key.as_str());
+    for read in reads {
+        let words = read.args_iter().filter_map(|word| if let Arg::Simple(word) = word { Some(word) } else { None });
+        let words: Vec<&[u8]> = words.collect();
+        call.arg(words.len()).arg(words);
+    }
+    call
+}
+
+pub(in crate::store::redis) fn malformed() -> RedisError {
+    (redis::ErrorKind::UnexpectedReturnType, "malformed reply to a read").into()
+}

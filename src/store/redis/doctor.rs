@@ -1,0 +1,190 @@
+//! Gathers what `doctor` needs to know about a server. `findings.rs` judges it.
+
+pub(super) mod failover;
+pub(super) mod findings;
+mod losses;
+pub(super) mod probe;
+pub(super) mod survey;
+
+use std::time::Duration;
+
+use redis::{Cmd, ConnectionLike as _, RedisResult, Value, cmd};
+
+use self::findings::Usage;
+use self::survey::{Survey, THIS_HOST};
+use super::acl::rights::Purpose;
+use super::client::connection::Wire;
+use super::client::errors::{self, Obstacle};
+use super::script::{items, text};
+use super::{Redis, acl, inspect};
+use crate::clock::{self, BootInstant, ms};
+use crate::key::Key;
+use crate::store::doctor::{DoctorReport, DoctorRequest, Offset};
+use crate::store::{StoreError, StoreResult};
+
+/// How many round trips are timed. Their median survives two slow ones.
+const SAMPLES: usize = 5;
+/// The settings that INFO does not show.
+const SETTINGS: [&str; 4] =
+    ["appendfsync", "cluster-node-timeout", "min-replicas-to-write", "no-appendfsync-on-rewrite"];
+
+impl Redis {
+    pub(super) fn checkup(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        let user = self.connector.address.user.clone();
+        let usage = Usage { exam, user, replicas: self.replicas, recovery_grace: self.grace, routing: None };
+        Ok(self.survey(&usage, step)?.checkup(&usage))
+    }
+
+    /// A survey with what the open connection itself reveals.
+    pub(super) fn blank_survey(&self) -> Survey {
+        let address = &self.connector.address;
+        let peer = self.wire.as_ref().and_then(Wire::peer);
+        let machine = peer.filter(|peer| !peer.is_loopback()).map_or(THIS_HOST.into(), |peer| peer.to_string());
+        Survey { name: address.to_string(), machine, is_tls: address.tls.is_some(), ..Survey::default() }
+    }
+
+    pub(super) fn survey(&mut self, usage: &Usage<'_>, step: Duration) -> StoreResult<Survey> {
+        let key = usage.exam.key.as_ref().unwrap_or(&usage.exam.scratch);
+        // Every server and proxy answers this, so from here on a closed connection is a refusal.
+        let first = self.exchange(cmd("PTTL").arg(key.as_str()), step)?;
+        let mut survey = self.blank_survey();
+        survey.obstacles.extend(first.err().and_then(|err| errors::obstacle(&err)).map(|obstacle| ("pttl", obstacle)));
+        self.read_info(&mut survey, step)?;
+        if survey.mode() == Some("sentinel") {
+            return Err(self.keeps_no_locks());
+        }
+        self.measure(&mut survey, key, step)?;
+        self.try_commands(&mut survey, key, usage, step)?;
+        survey.script_info = self.try_script_info(&survey, key, step)?;
+        survey.tracking = self.try_tracking(step)?;
+        Ok(survey)
+    }
+
+    /// Asks on the open connection. To any other request, a sentinel looks like a server that lacks a command.
+    pub(super) fn is_sentinel(&mut self, by: BootInstant) -> bool {
+        let role = self.wire.as_mut().and_then(|wire| wire.until(by).req_command(&cmd("ROLE")).ok());
+        self.wire.take_if(|wire| !wire.is_open());
+        role.is_some_and(|role| items(&role).first().and_then(text).as_deref() == Some("sentinel"))
+    }
+
+    /// The error for a sentinel that was taken for a data server.
+    pub(super) fn keeps_no_locks(&self) -> StoreError {
+        let address = &self.connector.address;
+        let scheme = if address.tls.is_some() { "rediss" } else { "redis" };
+        StoreError::Config(format!(
+            "{address} is a sentinel, which keeps no locks; write {scheme}+sentinel://HOST/SERVICE"
+        ))
+    }
+
+    /// Sends one command. An error reply is an answer, unless it means that no command would be answered.
+    fn exchange(&mut self, command: &Cmd, step: Duration) -> StoreResult<RedisResult<Value>> {
+        self.request((Purpose::Examine, None), BootInstant::now() + step, |wire| {
+            match wire.req_command(command)?.extract_error() {
+                Err(err) if errors::stops_every_command(&err) => Err(err),
+                reply => Ok(reply),
+            }
+        })
+    }
+
+    /// Sends a command that the server may lack or deny. Any other error reply counts as an empty one.
+    fn attempt(&mut self, command: &Cmd, step: Duration) -> StoreResult<Result<Value, Obstacle>> {
+        let by = BootInstant::now() + step;
+        let reply = match self.exchange(command, step) {
+            // Some proxies refuse by hanging up. It was no accident if that recurs on a connection that works.
+            Err(StoreError::Indeterminate(_)) if !by.left().is_zero() => {
+                drop(self.exchange(&cmd("PING"), step)?);
+                match self.exchange(command, step) {
+                    Err(StoreError::Indeterminate(_)) if !by.left().is_zero() => return Ok(Err(Obstacle::Lacking)),
+                    again => again?,
+                }
+            }
+            reply => reply?,
+        };
+        Ok(reply.or_else(|err| errors::obstacle(&err).map_or(Ok(Value::Nil), Err)))
+    }
+
+    pub(super) fn read_info(&mut self, survey: &mut Survey, step: Duration) -> StoreResult<()> {
+        match self.attempt(&cmd("INFO"), step)? {
+            Ok(reply) => survey.add_info(&text(&reply).unwrap_or_default()),
+            Err(obstacle) => survey.is_info_denied = obstacle == Obstacle::Denied,
+        }
+        for name in SETTINGS {
+            let Ok(reply) = self.attempt(cmd("CONFIG").arg("GET").arg(name), step)? else { break };
+            survey.info.extend(items(&reply).get(1).and_then(text).map(|value| (name.into(), value.into())));
+        }
+        Ok(())
+    }
+
+    /// Times a few requests, and compares the clocks during the fastest.
+    fn measure(&mut self, survey: &mut Survey, key: &Key, step: Duration) -> StoreResult<()> {
+        let has_time = self.attempt(&cmd("TIME"), step)?.is_ok();
+        let command = probe::sample(if has_time { "time" } else { "pttl" }, key);
+        let mut samples = Vec::new();
+        for _ in 0..SAMPLES {
+            let start = BootInstant::now();
+            let wall_ms = clock::wall_ms();
+            let there_ms = self.exchange(&command, step)?.ok().as_ref().and_then(inspect::now);
+            let took = BootInstant::now().since(start);
+            let ahead = there_ms.map(|there_ms| i128::from(there_ms) - i128::from(wall_ms + ms(took / 2)));
+            // Both clocks are rounded to a millisecond.
+            let offset = |ahead_ms| Offset { ahead_ms, error_ms: ms(took / 2) + 2 };
+            samples.push((took, ahead.and_then(|ahead| ahead.try_into().ok()).map(offset)));
+        }
+        samples.sort_by_key(|(took, _)| *took);
+        survey.round_trip = samples[SAMPLES / 2].0;
+        survey.clock = samples[0].1;
+        Ok(())
+    }
+
+    fn try_script_info(&mut self, survey: &Survey, key: &Key, step: Duration) -> StoreResult<Option<Obstacle>> {
+        let script = cmd("EVAL").arg("return type(redis.pcall('INFO', 'server'))").arg(1).arg(key.as_str()).clone();
+        let kind = self.attempt(&script, step)?.ok().as_ref().and_then(text).map(|kind| kind == "string");
+        // Where this user can run no script on this key, the plain call has to do.
+        let works = kind.unwrap_or(survey.get("role").is_some());
+        Ok((!works).then_some(if survey.is_info_denied { Obstacle::Denied } else { Obstacle::Lacking }))
+    }
+
+    fn try_tracking(&mut self, step: Duration) -> StoreResult<Option<Obstacle>> {
+        let mut obstacle = None;
+        for command in [&*cmd("HELLO").arg(3), &*cmd("CLIENT").arg("TRACKING").arg("ON")] {
+            obstacle = match self.attempt(command, step) {
+                // A proxy may give any error, or never answer.
+                Ok(Ok(Value::Nil)) | Err(StoreError::Indeterminate(_)) => Some(Obstacle::Lacking),
+                reply => reply?.err(),
+            };
+            if obstacle.is_some() {
+                break;
+            }
+        }
+        // It speaks another protocol now.
+        self.wire = None;
+        Ok(obstacle)
+    }
+
+    fn try_commands(&mut self, survey: &mut Survey, key: &Key, usage: &Usage<'_>, step: Duration) -> StoreResult<()> {
+        let mut names = acl::outside_script();
+        names.extend((usage.replicas > 0).then_some("wait"));
+        names.extend(usage.routing.unwrap_or_default().split_whitespace());
+        // MULTI comes last: it would swallow the others.
+        names.sort_by_key(|name| *name == "multi");
+        for name in names {
+            survey.obstacles.extend(self.attempt(&probe::sample(name, key), step)?.err().map(|found| (name, found)));
+        }
+        self.wire = None;
+        if survey.obstacles.get("eval") == Some(&Obstacle::Lacking) {
+            return Ok(());
+        }
+        let by = BootInstant::now() + step;
+        for (name, err) in self.request((Purpose::Examine, None), by, |wire| probe::script_commands(wire, key))? {
+            match errors::obstacle(&err) {
+                Some(obstacle) => drop(survey.obstacles.insert(name, obstacle)),
+                None if name == "set" && !matches!(err.code(), Some("MOVED" | "ASK")) => {
+                    let said = self.connector.context(Some(key), Purpose::Change).explain(&err, None);
+                    survey.write_error = Some(said.to_string());
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,269 @@
+//! Judges what `examine.rs` has gathered about a server. No I/O.
+
+use std::time::Duration;
+
+use super::survey::{Survey, THIS_HOST};
+use crate::store::StoreError;
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
+use crate::store::redis::acl::{self, rights};
+use crate::store::redis::client::errors::{BYPASS_PROXY, Obstacle};
+use crate::text::{quoted, short, size};
+
+/// Memory or client slots are nearly used up when less than one part in this many is left.
+const RESERVE: u64 = 10;
+
+/// How jobs use the store.
+pub(in crate::store::redis) struct Usage<'a> {
+    pub(in crate::store::redis) exam: &'a DoctorRequest,
+    pub(in crate::store::redis) user: Option<String>,
+    /// `--wait-replicas`.
+    pub(in crate::store::redis) replicas: u32,
+    /// `--recovery-grace`.
+    pub(in crate::store::redis) recovery_grace: Duration,
+    /// The commands with which rlock finds the master; `None` if the URL names this very server.
+    pub(in crate::store::redis) routing: Option<&'static str>,
+}
+
+impl Usage<'_> {
+    pub(in crate::store::redis) fn grant(&self, rules: &str) -> String {
+        format!("ACL SETUSER {} {rules}", quoted(self.user.as_deref().unwrap_or("default")))
+    }
+}
+
+impl Survey {
+    /// How to change a setting. Managed servers have no CONFIG.
+    pub(in crate::store::redis) fn set(&self, setting: &str) -> String {
+        match self.get("appendfsync") {
+            Some(_) => format!("CONFIG SET {setting}, and the same in the server's configuration file"),
+            None => format!("set `{setting}` in the server's configuration, or in the provider's console"),
+        }
+    }
+
+    pub(in crate::store::redis) fn checkup(&self, usage: &Usage<'_>) -> DoctorReport {
+        let sit_out = usage.exam.sit_out.filter(|time| !time.is_zero());
+        let findings = [
+            self.version(),
+            self.role(usage).or_else(|| self.writes()),
+            self.lacking(),
+            self.denied(usage),
+            self.key_denied(usage),
+            // A server that sits out the longest lease may forget it.
+            sit_out.map_or_else(|| self.persistence(usage), |time| self.restart(time)),
+            self.fsync(usage).filter(|_| sit_out.is_none()),
+            self.eviction(usage),
+            self.replication(usage),
+            self.split_brain(usage).filter(|_| usage.exam.sit_out.is_none()),
+            self.memory(usage),
+            self.clients(),
+            self.encryption(),
+        ];
+        let findings = findings.into_iter().flatten().chain(self.missing_protections(usage));
+        let findings = findings.map(|finding| finding.on(&self.name)).collect();
+        DoctorReport { nodes: vec![self.node()], findings, blind: self.blindness(usage) }
+    }
+
+    fn blindness(&self, usage: &Usage<'_>) -> Option<StoreError> {
+        let fields = [("role", "role"), ("aof_enabled", "persistence"), ("maxmemory_policy", "eviction policy")];
+        let unknown: Vec<_> = fields.iter().filter(|(field, _)| self.get(field).is_none()).map(|one| one.1).collect();
+        let what = format!("{}: cannot check the {}", self.name, unknown.join(", "));
+        (!unknown.is_empty()).then(|| {
+            if self.is_info_denied {
+                StoreError::Refused(format!("{what}: INFO is denied; grant it with: {}", usage.grant("+info")))
+            } else {
+                StoreError::Config(format!(
+                    "{what}: INFO is missing or incomplete; ask the provider or, {BYPASS_PROXY}"
+                ))
+            }
+        })
+    }
+
+    fn version(&self) -> Option<Finding> {
+        let (flavour, version) = self.flavour()?;
+        let why = match flavour {
+            "Redis" if version.split('.').next()?.parse::<u32>().ok()? < 6 => {
+                "it cannot wake waiters, so a key passes up to 1s late"
+            }
+            "Redis" | "Valkey" => return None,
+            _ => "rlock is not tested with it, and relies on how Redis runs scripts and persists their writes",
+        };
+        let what = format!("the server is {flavour} {version}");
+        Some(Finding::problem("version", what, why, "use Redis 6.0 or Valkey 7.2, or newer"))
+    }
+
+    fn role(&self, usage: &Usage<'_>) -> Option<Finding> {
+        let (what, why, fix) = match () {
+            () if usage.routing.is_some() && self.get("master_link_status") == Some("down") => (
+                "the replica is not in sync with its master",
+                "a failover to it forgets the latest grants",
+                "unless it has just started, see its log",
+            ),
+            () if usage.routing.is_some() => return None,
+            () if self.mode() == Some("cluster") => (
+                "the server is a node of a cluster",
+                "keys in the other nodes' slots cannot be locked",
+                "write redis+cluster://HOST,HOST",
+            ),
+            () if self.is_replica() => (
+                "the server is a replica",
+                "it refuses every lock or, if it is writable, grants locks that its master knows nothing of",
+                "name the master, or its sentinels with redis+sentinel://HOST,HOST/SERVICE",
+            ),
+            () if self.get("role") == Some("active-replica") => (
+                "the server is one of several masters of the same data",
+                "each of them can grant the same key",
+                "use a server with a single master",
+            ),
+            () => return None,
+        };
+        Some(Finding::problem("role", what, why, fix))
+    }
+
+    fn writes(&self) -> Option<Finding> {
+        let what = format!("a trial write failed: {}", self.write_error.as_ref().filter(|_| !self.is_replica())?);
+        Some(Finding::problem("writes", what, "taking a lock is a write", "remove the cause; see the server's log"))
+    }
+
+    fn lacking(&self) -> Option<Finding> {
+        let names = self.commands(Obstacle::Lacking);
+        let fix = format!("remove the `rename-command` or, {BYPASS_PROXY}");
+        if names.contains(&"blpop") && names.iter().all(|name| *name == "blpop" || acl::only_looks(name)) {
+            let why = "`run` works, but waiters must poll, so keys pass later; `list` needs SCAN";
+            return Some(Finding::note(
+                "commands",
+                format!("the server lacks {}", names.join(", ").to_uppercase()),
+                why,
+                fix,
+            ));
+        }
+        unusable("commands", "the server lacks", &names, fix)
+    }
+
+    fn denied(&self, usage: &Usage<'_>) -> Option<Finding> {
+        let names = self.commands(Obstacle::Denied);
+        unusable("permissions", "the user may not run", &names, usage.grant(&acl::grants(names.clone())))
+    }
+
+    fn key_denied(&self, usage: &Usage<'_>) -> Option<Finding> {
+        self.commands(Obstacle::KeyDenied).first()?;
+        Some(if let Some(key) = &usage.exam.key {
+            let what = format!("the user may not read and write `{key}` and its side keys");
+            Finding::problem("keys", what, "every run on this key exits 77", usage.grant(&rights::key_rules(key)))
+        } else {
+            let why = "doctor does not know which, so it tried no write";
+            Finding::note("keys", "the user may touch only some keys", why, "name one: rlock doctor -k KEY")
+        })
+    }
+
+    fn restart(&self, sit_out: Duration) -> Option<Finding> {
+        // As in `vote.lua`, the uptime may be a second too large.
+        let uptime = Duration::from_secs(self.number("uptime_in_seconds")?.saturating_sub(1));
+        let what = format!("the server started less than {} ago", short(sit_out));
+        let why = "it has no vote until the leases that it may have forgotten are over";
+        (uptime < sit_out)
+            .then(|| Finding::problem("restart", what, why, "wait, and restart no other server meanwhile"))
+    }
+
+    fn encryption(&self) -> Option<Finding> {
+        let why = "whoever can read the traffic learns the login, and can take locks away";
+        let finding =
+            Finding::note("tls", "the connection is not encrypted", why, "use TLS (rediss://), or a trusted network");
+        (!self.is_tls && self.machine != THIS_HOST).then_some(finding)
+    }
+
+    fn memory(&self, usage: &Usage<'_>) -> Option<Finding> {
+        let left = self.memory_left()?;
+        let most = self.number("maxmemory")?;
+        let what = format!("{} of the maxmemory of {} is left", size(left), size(most));
+        let why = "a full server evicts keys or refuses writes";
+        let finding = Finding::problem("memory", what, why, "raise maxmemory, or remove data");
+        // A cache is meant to be full. If it has nothing left to evict, the trial write fails.
+        (left <= most / RESERVE).then_some(Finding { is_problem: !self.has_pins(usage), ..finding })
+    }
+
+    fn clients(&self) -> Option<Finding> {
+        let used = self.number("connected_clients")?;
+        let most = self.number("maxclients")?;
+        let what = format!("{used} of the {most} connections of maxclients are in use");
+        let why = "each waiter needs a connection, and each holder two";
+        (most.saturating_sub(used) <= most / RESERVE)
+            .then(|| Finding::problem("clients", what, why, "raise maxclients"))
+    }
+}
+
+/// A user who only locks may well lack the commands that only look.
+fn unusable(check: &'static str, start: &str, names: &[&str], fix: String) -> Option<Finding> {
+    names.first()?;
+    let what = format!("{start} {}", names.join(", ").to_uppercase());
+    Some(if names.iter().all(|name| acl::only_looks(name)) {
+        Finding::note(check, what, "`run` works, but other subcommands may not; `man rlock-redis` says which", fix)
+    } else {
+        Finding::problem(check, what, "locks cannot be taken, awaited, logged or released as they should", fix)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SAFE: &str = "redis_version:7.2.4\nrole:master\nconnected_slaves:0\naof_enabled:1\nappendfsync:always\n\
+                        maxmemory:1000\nused_memory:899\nmaxmemory_policy:noeviction\nmaxclients:100";
+
+    fn survey(changes: &str) -> Survey {
+        let mut survey = Survey { is_tls: true, ..Survey::default() };
+        survey.add_info(SAFE);
+        survey.add_info(&changes.replace(',', "\r\n"));
+        survey
+    }
+
+    /// The names of the findings; notes are in parentheses.
+    fn found(survey: &Survey, replicas: u32, grace_seconds: u64) -> String {
+        let recovery_grace = Duration::from_secs(grace_seconds);
+        let usage = Usage { exam: &DoctorRequest::example(), user: None, replicas, recovery_grace, routing: None };
+        let name = |one: &Finding| if one.is_problem { one.check.into() } else { format!("({})", one.check) };
+        survey.checkup(&usage).findings.iter().map(name).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn each_fact_leads_to_its_finding() {
+        for (changes, replicas, expected) in [
+            ("", 0, ""),
+            ("redis_version:5.0.14", 0, "version"),
+            ("redis_version:10.0.0", 0, ""),
+            ("# KeyDB,role:active-replica", 0, "version role"),
+            ("server_mode:cluster", 0, "role"),
+            ("no-appendfsync-on-rewrite:yes", 0, "fsync"),
+            ("maxmemory_policy:allkeys-lru,maxmemory:0", 0, "(eviction)"),
+            ("maxmemory_policy:allkeys-lru,maxmemory:", 0, "eviction"),
+            ("maxmemory_policy:volatile-lru,used_memory:1000", 0, "(eviction) (memory)"),
+            ("used_memory:900", 0, "memory"),
+            ("connected_clients:89", 0, ""),
+            ("connected_clients:90", 0, "clients"),
+            ("connected_slaves:2", 0, "replication min_replicas"),
+            ("connected_slaves:2,min_slaves_good_slaves:2", 0, "replication"),
+            ("connected_slaves:2", 1, "(replication)"),
+            ("connected_slaves:2", 2, "(replication)"),
+            ("connected_slaves:1,min_slaves_good_slaves:1", 0, "replication (min_replicas)"),
+            ("connected_slaves:2,min_slaves_good_slaves:2,min-replicas-to-write:2", 1, "(replication) (min_replicas)"),
+            ("connected_slaves:2", 3, "replication"),
+        ] {
+            assert_eq!(found(&survey(changes), replicas, 3), expected, "{changes}");
+        }
+    }
+
+    #[test]
+    fn a_grace_as_long_as_the_ttl_and_the_pins_count_only_with_info() {
+        let mut lossy = survey("aof_enabled:0,appendfsync:no,maxmemory_policy:volatile-lru,connected_slaves:2");
+        assert_eq!(found(&lossy, 1, 29), "persistence fsync (eviction) (replication)");
+        assert_eq!(found(&lossy, 1, 30), "(persistence) (fsync) (eviction)");
+        lossy.script_info = Some(Obstacle::Lacking);
+        assert_eq!(found(&lossy, 1, 30), "persistence fsync eviction (replication) (recovery)");
+    }
+
+    #[test]
+    fn a_server_is_called_what_it_calls_itself() {
+        assert_eq!(survey("").flavour(), Some(("Redis", "7.2.4")));
+        assert_eq!(survey("valkey_version:9.1.0").flavour(), Some(("Valkey", "9.1.0")));
+        assert_eq!(survey("dragonfly_version:df-v1.27.1").flavour(), Some(("Dragonfly", "1.27.1")));
+        assert_eq!(survey("# KeyDB,redis_version:6.3.4").flavour(), Some(("KeyDB", "6.3.4")));
+    }
+}

@@ -1,0 +1,228 @@
+//! Judges how a server can lose locks, and how much of that rlock's recovery makes up for. No I/O.
+
+use std::time::Duration;
+
+use super::findings::Usage;
+use super::survey::Survey;
+use crate::store::doctor::Finding;
+use crate::store::redis::acl;
+use crate::store::redis::client::errors::{BYPASS_PROXY, Obstacle};
+
+/// What a run needs after a recovery grace and a failover, each of which may take up to a ttl.
+const SPARE_SECONDS: u64 = 10;
+
+/// How far the recovery grace makes up for a restart or a failover that loses locks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cover {
+    None,
+    /// For the holders that reclaim in time.
+    Reclaims,
+    /// It outlasts their leases.
+    Leases,
+}
+
+/// Why such an `event` matters under a [`Cover`]. A macro, because a finding's reason is a constant.
+macro_rules! why {
+    ($cover:expr, $event:literal) => {
+        match $cover {
+            Cover::None => concat!($event, ", so a second command can start beside the first"),
+            Cover::Reclaims => concat!(
+                $event,
+                "; `run` reclaims its lock, but a second command can start if it is cut off for longer than the \
+                 recovery grace, or after `acquire` or --hold-at-least"
+            ),
+            Cover::Leases => concat!(
+                $event,
+                "; the recovery grace outlasts the ttl, so only a longer lease or --hold-at-least can be cut short"
+            ),
+        }
+    };
+}
+
+impl Survey {
+    /// Whether holders get a grace and pins here. A quorum relies on its other servers instead.
+    fn recovers(&self, usage: &Usage<'_>) -> bool {
+        usage.exam.sit_out.is_none() && self.script_info.is_none()
+    }
+
+    fn cover(&self, usage: &Usage<'_>) -> Cover {
+        match usage.recovery_grace {
+            grace if grace.is_zero() || !self.recovers(usage) => Cover::None,
+            grace if grace < usage.exam.ttl => Cover::Reclaims,
+            _ => Cover::Leases,
+        }
+    }
+
+    /// Whether claims are copied to a key that this server's policy cannot evict.
+    pub(in crate::store::redis) fn has_pins(&self, usage: &Usage<'_>) -> bool {
+        self.recovers(usage) && self.get("maxmemory_policy").is_some_and(|policy| policy.starts_with("volatile"))
+    }
+
+    /// A finding about a loss that a grace as long as the ttl would make harmless.
+    fn loss(&self, usage: &Usage<'_>, mut finding: Finding) -> Finding {
+        if self.cover(usage) == Cover::Leases {
+            finding.is_problem = false;
+        } else if self.recovers(usage) {
+            finding.fix = format!("{}; or {}", finding.fix, longer_grace(usage.exam.ttl));
+        }
+        finding
+    }
+
+    pub(super) fn persistence(&self, usage: &Usage<'_>) -> Option<Finding> {
+        let why = why!(self.cover(usage), "a restart forgets who holds a key");
+        let finding = Finding::problem("persistence", "appendonly is off", why, self.set("appendonly yes"));
+        (self.number("aof_enabled")? == 0).then(|| self.loss(usage, finding))
+    }
+
+    pub(super) fn fsync(&self, usage: &Usage<'_>) -> Option<Finding> {
+        let why = why!(self.cover(usage), "unless each write is synced, a power cut forgets the latest grants");
+        let always = self.set("appendfsync always");
+        let finding = match (self.get("appendfsync"), self.get("no-appendfsync-on-rewrite")) {
+            (None, _) => Finding::note("fsync", "appendfsync cannot be checked without CONFIG GET", why, always),
+            (Some("always"), Some("yes")) => {
+                let fix = self.set("no-appendfsync-on-rewrite no");
+                Finding::problem("fsync", "no-appendfsync-on-rewrite is on", why, fix)
+            }
+            (Some("always"), _) => return None,
+            (Some(other), _) => Finding::problem("fsync", format!("appendfsync is {other}"), why, always),
+        };
+        Some(self.loss(usage, finding))
+    }
+
+    pub(super) fn eviction(&self, usage: &Usage<'_>) -> Option<Finding> {
+        let policy = self.get("maxmemory_policy").filter(|policy| *policy != "noeviction")?;
+        let what = format!("maxmemory-policy is {policy}");
+        let mut finding = if self.has_pins(usage) {
+            let why = "locks are pinned against it, but a full server evicts their logs, and the locks of other \
+                       programs and of rlock 0.1";
+            Finding::note("eviction", what, why, "if those matter, use a server that is no cache, with noeviction")
+        } else if let Some(order) = policy.strip_prefix("allkeys-").filter(|_| self.recovers(usage)) {
+            let why = "a full server evicts held locks; `run` reclaims its lock and waiters let it, but a second command \
+                       can start if it arrives just then, or after `acquire` or --hold-at-least";
+            // Under noeviction, a cache would fill up and then refuse new entries.
+            let fix = self.set(&format!("maxmemory-policy volatile-{order}")) + " (a cache's entries must then expire)";
+            Finding::problem("eviction", what, why, fix)
+        } else {
+            let why =
+                "a full server evicts held locks (they expire, so volatile-* too), and a second command can start";
+            let fix = self.set("maxmemory-policy noeviction") + " (once full, it then refuses other programs' writes)";
+            Finding::problem("eviction", what, why, fix)
+        };
+        if self.number("maxmemory") == Some(0) {
+            finding.what += ", though there is no maxmemory yet";
+            finding.is_problem = false;
+        }
+        Some(finding)
+    }
+
+    /// A failover uses up one replica, so jobs go on only if they demand fewer than there are.
+    pub(super) fn replication(&self, usage: &Usage<'_>) -> Option<Finding> {
+        let have = self.replicas()?;
+        let awaited = u64::from(usage.replicas);
+        let what = format!("--wait-replicas is {awaited}, but the number of replicas is {have}");
+        let why = why!(self.cover(usage), "a failover to a replica that lags forgets the latest grants");
+        let fewer = format!("give --wait-replicas {}", have.saturating_sub(1));
+        Some(match () {
+            () if have == 0 && (awaited == 0 || usage.exam.sit_out.is_some()) => return None,
+            () if usage.exam.sit_out.is_some() => {
+                let why = why!(Cover::None, "a failover to a replica that lags forgets the latest grants");
+                let fix = "remove them: a promoted replica votes at once, without sitting out";
+                Finding::problem("replication", "a server of the quorum has replicas", why, fix)
+            }
+            () if awaited > have => {
+                let fix = format!("bring the replicas back; or {fewer}");
+                Finding::problem("replication", what, "no grant can be confirmed, so every run exits 69", fix)
+            }
+            () if awaited == have => {
+                let what = format!("--wait-replicas is {awaited}, which needs every replica");
+                let why =
+                    "after a failover, or while a replica is down, commands are stopped (79) and none starts (69)";
+                Finding::note("replication", what, why, format!("add a replica; or {fewer}"))
+            }
+            () if awaited == 0 => {
+                let fix = match have {
+                    1 => "add a second replica, and only then give --wait-replicas 1",
+                    _ => "give --wait-replicas 1, provided that every master has two replicas",
+                };
+                self.loss(usage, Finding::problem("replication", what, why, fix))
+            }
+            () if self.cover(usage) == Cover::Leases => return None,
+            () => {
+                let fix = "use fencing tokens, in case another replica is promoted than the ones that had a grant";
+                self.loss(usage, Finding::note("replication", what, why, fix))
+            }
+        })
+    }
+
+    /// With `--wait-replicas`, a master without its replicas confirms nothing anyway. In a cluster, one that is cut off
+    /// stops by itself.
+    pub(super) fn split_brain(&self, usage: &Usage<'_>) -> Option<Finding> {
+        let have = self.replicas()?;
+        if self.least_replicas() > 0 {
+            return self.demands_every_replica(have);
+        }
+        let why = "a master that is cut off goes on granting and renewing after a replica has replaced it";
+        let set = self.set("min-replicas-to-write 1");
+        let set = format!("{set}, also on the replicas (Redis 6 exempts scripts, and needs --wait-replicas)");
+        let fix = if have == 1 { format!("add a second replica, and only then {set}") } else { set };
+        let is_open = have > 0 && usage.replicas == 0 && self.mode() != Some("cluster");
+        is_open.then(|| Finding::problem("min_replicas", "min-replicas-to-write is off", why, fix))
+    }
+
+    /// The finding about a master that has `have` replicas, or about one of those: its setting counts once it is promoted.
+    pub(super) fn demands_every_replica(&self, have: u64) -> Option<Finding> {
+        let why = "after a failover, or while a replica is down, the master refuses every write, and all jobs stop";
+        let fix =
+            format!("add a replica; or {}", self.set(&format!("min-replicas-to-write {}", have.saturating_sub(1))));
+        let finding = Finding::note("min_replicas", "min-replicas-to-write needs every replica", why, fix);
+        (self.least_replicas() >= have.max(1)).then_some(finding)
+    }
+
+    /// A lower bound of `min-replicas-to-write`. INFO has its field only while the setting is in force.
+    fn least_replicas(&self) -> u64 {
+        self.get("min_slaves_good_slaves").map_or(0, |_| self.number("min-replicas-to-write").unwrap_or(1))
+    }
+
+    /// The parts of the recovery that do not work with this server and user. Locks work without them.
+    pub(super) fn missing_protections(&self, usage: &Usage<'_>) -> Vec<Finding> {
+        let sweep = self.obstacles.get("scan").copied().filter(|_| self.has_pins(usage));
+        let protections = [
+            (
+                "recovery",
+                self.script_info,
+                acl::INFO,
+                "rlock's script cannot call INFO",
+                "there is no recovery grace after a restart or a failover, and locks are not pinned against volatile-* \
+                 eviction",
+            ),
+            (
+                "tracking",
+                self.tracking,
+                acl::TRACKING,
+                "HELLO 3 or CLIENT TRACKING cannot be used",
+                "a holder notices that the server has lost its lock within a second instead of at once",
+            ),
+            (
+                "sweep",
+                sweep,
+                acl::SWEEP,
+                "SCAN cannot be used",
+                "the pins of a killed run are not swept: they block nothing, but stay until their key is used again",
+            ),
+        ];
+        let finding = |(check, obstacle, commands, what, why): (_, Option<Obstacle>, &str, &str, _)| {
+            let fix = match obstacle? {
+                Obstacle::Lacking => format!("have it enabled under its own name or, {BYPASS_PROXY}"),
+                Obstacle::Denied | Obstacle::KeyDenied => usage.grant(&acl::grants(commands.split(' '))),
+            };
+            Some(Finding::note(check, what, why, fix))
+        };
+        protections.into_iter().filter(|_| usage.exam.sit_out.is_none()).filter_map(finding).collect()
+    }
+}
+
+/// The advice that makes a grace outlast every lease. New runs wait for it, within their `--store-timeout`.
+fn longer_grace(ttl: Duration) -> String {
+    let grace = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
+    format!("give --recovery-grace {grace}s and --store-timeout {}s on every host", grace * 2 + SPARE_SECONDS)
+}

@@ -1,0 +1,66 @@
+//! Finds out which commands a server lacks or denies, by trying them on a side key that no lock uses.
+
+use redis::{Cmd, RedisError, RedisResult, Value, cmd};
+
+use crate::key::Key;
+use crate::store::redis::acl::rights::SCRIPT;
+use crate::store::redis::client::connection::Wire;
+use crate::store::redis::client::errors::{self, Obstacle};
+use crate::store::redis::client::reads::{ReadMode, read};
+use crate::store::redis::script::side_key;
+
+/// Harmless arguments for each command; `K` is the scratch key. Their number must be right, because a server checks it
+/// before the permission. A command that is not listed takes none.
+const ARGUMENTS: &[(&str, &str)] = &[
+    ("del get hgetall hlen hvals object|encoding pttl strlen type zcard", "K"),
+    ("hdel hget pexpire pexpireat rpush zrank zrem zscore", "K 1000"),
+    ("getrange hset xrevrange xtrim zadd zrange zremrangebyscore zrevrange", "K 0 0"),
+    ("set", "K 0 PX 1000"),
+    ("xadd", "K * 0 0"),
+    // An invalid timeout, so that it does not block.
+    ("blpop", "K x"),
+    ("eval evalsha", "return 1 K"),
+    ("scan", "0 COUNT 1"),
+    ("wait", "0 1"),
+];
+
+/// A harmless call of the command `name`, spelled as in an ACL rule.
+pub(super) fn sample(name: &str, key: &Key) -> Cmd {
+    let row = ARGUMENTS.iter().find(|(names, _)| names.split(' ').any(|listed| listed == name));
+    let scratch = side_key(key, "probe");
+    let mut command = Cmd::new();
+    for word in name.to_uppercase().split('|').chain(row.into_iter().flat_map(|(_, words)| words.split(' '))) {
+        command.arg(if word == "K" { &scratch } else { word });
+    }
+    command
+}
+
+/// Tries every command that `claim.lua` calls, and returns the errors.
+pub(super) fn script_commands(wire: &mut Wire, key: &Key) -> RedisResult<Vec<(&'static str, RedisError)>> {
+    let mut names: Vec<_> = SCRIPT.split_whitespace().collect();
+    // After SET, the other writes fail on the key's type. Without it, any one of the last three cleans up.
+    names.sort_by_key(|name| (*name != "set", matches!(*name, "del" | "pexpire" | "pexpireat")));
+    let samples = [(key, names.iter().map(|name| sample(name, key)).collect())];
+    // Some servers have other rules inside a script. If none can run here, a plain call still shows the permission.
+    let can_run = wire.pipeline([&*cmd("EVAL").arg("return").arg(1).arg(key.as_str())])? == [Value::Nil];
+    let replies = read(wire, if can_run { ReadMode::Script } else { ReadMode::Multi }, &samples)?;
+    Ok(names.into_iter().zip(replies).filter_map(|(name, reply)| Some((name, reply.extract_error().err()?))).collect())
+}
+
+/// Replaces an error from inside the script by one that names every missing command. The server names only the first,
+/// and mostly none. Any other error is returned as it is, without a request.
+pub(in crate::store::redis) fn name_missing(wire: &mut Wire, key: &Key, err: RedisError) -> RedisError {
+    let obstacle = errors::obstacle(&err).filter(|_| err.detail().is_some_and(|text| text.contains("user_script")));
+    let start = match obstacle {
+        Some(Obstacle::Denied) => "NOPERM the lock's script may not run",
+        Some(Obstacle::Lacking) => "ERR unknown command in the lock's script,",
+        Some(Obstacle::KeyDenied) | None => return err,
+    };
+    let failed = script_commands(wire, key).unwrap_or_default();
+    let names: Vec<_> = failed.iter().filter(|(_, err)| errors::obstacle(err) == obstacle).map(|one| one.0).collect();
+    let reply = format!("-{start} {}\r\n", names.join(", ").to_uppercase());
+    match redis::parse_redis_value(reply.as_bytes()).and_then(Value::extract_error) {
+        Err(better) if !names.is_empty() => better,
+        _ => err,
+    }
+}

@@ -1,0 +1,194 @@
+//! Carries out an operation with the script, and acts on what its reply says of a recovery.
+
+mod sweep;
+mod vote;
+
+use std::time::Duration;
+
+use redis::cmd;
+
+use super::acl::rights::Purpose;
+use super::doctor::probe;
+use super::recovery::{Envelope, Reclaim, Witness, WitnessKind};
+use super::script::{self, Call, ScriptReply};
+use super::wait::watch::Watch;
+use super::{ClaimState, Membership, Redis};
+use crate::claim::{AcquireResult, Op, OpResult, RenewResult};
+use crate::clock::{BootInstant, ms};
+use crate::history::LogEntry;
+use crate::key::Key;
+use crate::store::{Recovery, Store as _, StoreError, StoreResult};
+use crate::text::short_ms;
+
+impl Redis {
+    /// [`Store::obey_noted`](crate::store::Store::obey_noted).
+    pub(super) fn operate(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        by: BootInstant,
+    ) -> StoreResult<OpResult> {
+        let sent = BootInstant::now();
+        let least_left = self.loading_at.map_or(Duration::ZERO, |at| (at + self.grace).since(sent));
+        let call = Call::of(key, op).logging(self.retention, note);
+        let call = call.recovering(key, self.grace_for(op, sent), least_left, self.witness(key, op, sent));
+        let reply = self.call(key, op, &call, by);
+        let envelope = reply.as_ref().map(|(envelope, _)| envelope.clone()).unwrap_or_default();
+        let said = reply.and_then(|(_, reply)| self.take_reply(key, op, sent, &envelope, reply));
+        match envelope.own.as_ref().filter(|_| said.is_ok()) {
+            Some(own) => self.renewed.insert(op.id(), own.clone()),
+            None => self.renewed.remove(&op.id()),
+        };
+        self.note_waiter(op, &said);
+        self.note(key, op, &call, &said);
+        if envelope.awaited_ms > 0 {
+            // A key without holders is not another program's.
+            self.standing.remove(&op.id());
+        }
+        // A finish is answered like a renewal, but needs no replica.
+        let is_leased = matches!(
+            said,
+            Ok(OpResult::Ask(AcquireResult::Granted { .. }) | OpResult::Renew(RenewResult::Renewed { .. }))
+        );
+        if is_leased && !matches!(op, Op::Finish { .. }) {
+            self.replicate(key, by)?;
+        }
+        if envelope.has_pins && matches!(op, Op::Drop { .. }) {
+            self.sweep_sometimes(op.id(), by);
+        }
+        said
+    }
+
+    /// A promoted server times its grace for each key, so the keys of one run would wait one after the other. A new
+    /// connection may lead to another server.
+    fn grace_for(&self, op: &Op, now: BootInstant) -> Duration {
+        let is_over = matches!(op, Op::Ask(_)) && self.line().is_up && self.grace_ends.is_some_and(|ends| now >= ends);
+        if is_over { Duration::ZERO } else { self.grace }
+    }
+
+    fn take_reply(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        sent: BootInstant,
+        envelope: &Envelope,
+        reply: ScriptReply,
+    ) -> StoreResult<OpResult> {
+        let name = self.name();
+        if envelope.put_off_ms > 0 {
+            self.recovery = Some(Recovery::Grace);
+            if matches!(op, Op::Ask(_)) {
+                self.grace_ends = Some(BootInstant::now() + Duration::from_millis(envelope.put_off_ms));
+            }
+            let left = short_ms(envelope.put_off_ms);
+            let why = "has just started, been promoted or lost data, so holders get to reclaim their locks first";
+            let hint = "--recovery-grace, which must fit in --store-timeout";
+            return Err(StoreError::Unavailable(format!("{name} {why}, for another {left} ({hint})")));
+        }
+        if envelope.reclaim == Reclaim::Unproven {
+            self.recovery = Some(Recovery::UnprovenReclaim);
+        }
+        let was_recovering = self.witness(key, op, sent).is_some_and(|it| it.kind == WitnessKind::Recovering);
+        if envelope.awaited_ms > 0 && !was_recovering {
+            let left = short_ms(envelope.awaited_ms);
+            self.warning = Some(format!("{name} has lost the lock `{key}`; its holders have {left} to reclaim it"));
+        }
+        let witnesses = self.witnesses.entry(key.clone()).or_default();
+        let said = witnesses.heard(op, sent, reply.now_ms, envelope, reply.said);
+        if witnesses.is_empty() {
+            self.witnesses.remove(key);
+        }
+        Ok(said)
+    }
+
+    fn witness(&self, key: &Key, op: &Op, sent: BootInstant) -> Option<&Witness> {
+        self.witnesses.get(key)?.of(op.id(), sent)
+    }
+
+    /// Runs the script.
+    pub(super) fn call(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        call: &Call,
+        by: BootInstant,
+    ) -> StoreResult<(Envelope, ScriptReply)> {
+        self.await_overdue_pop(op, by)?;
+        let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
+        let undo = if let Op::Ask(ask) = op { Some(Op::Drop { id: ask.id, ttl_ms: ask.ttl_ms }) } else { None };
+        let retention = self.retention;
+        self.connector.can_undo = undo.is_some() && self.membership == Membership::Alone;
+        let value = self.request((Purpose::Change, Some(key)), by, |wire| {
+            let reply = match first.query(wire) {
+                Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(wire),
+                cached => cached,
+            };
+            if let Some(undo) = undo.as_ref().filter(|_| wire.is_login_refused()) {
+                wire.undo(&Call::of(key, undo).logging(retention, None).by_text());
+                return reply;
+            }
+            reply.map_err(|err| probe::name_missing(wire, key, err))
+        });
+        self.connector.can_undo = false;
+        let value = value?;
+        vote::abstention(&self.connector.address, &value).map_or(Ok(()), Err)?;
+        let (envelope, inner) = Envelope::open(&value);
+        let reply = script::read(op, inner).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
+        self.clock = Some((reply.now_ms, BootInstant::now()));
+        Ok((envelope, reply))
+    }
+
+    /// Records the claim's state after `said`. A failed drop is sent again behind every request still in flight.
+    pub(super) fn note(&mut self, key: &Key, op: &Op, call: &Call, said: &StoreResult<OpResult>) {
+        let standing = match (op, said) {
+            (Op::Ask(_), Ok(OpResult::Ask(AcquireResult::Granted { .. })))
+            | (Op::Renew(_), Ok(OpResult::Renew(RenewResult::Renewed { .. }))) => Some(ClaimState::Holds),
+            (Op::Ask(_), Ok(OpResult::Ask(AcquireResult::Waiting { position: 1, count: 0, .. }))) => {
+                Some(ClaimState::BehindForeign)
+            }
+            (Op::Ask(_), Ok(_)) | (Op::Drop { .. }, _) => None,
+            _ => return,
+        };
+        match standing {
+            Some(standing) => self.standing.insert(op.id(), standing),
+            None => self.standing.remove(&op.id()),
+        };
+        if !self.standing.values().any(|standing| *standing == ClaimState::BehindForeign) {
+            self.watch = Watch::Unset;
+        }
+        if matches!(op, Op::Drop { .. }) && said.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
+            // A request in flight then either runs before the drop or finds its tombstone.
+            for (_, wire) in
+                self.unanswered.extract_if(.., |(about, _)| about.as_ref().is_none_or(|about| about == key))
+            {
+                // Nobody will be there to handle NOSCRIPT, so the full script follows. The short form goes first: a
+                // server that finds the connection closed may not read that far.
+                wire.post_and_close(&[call.by_name(), call.by_text()].map(|form| form.get_packed_command()).concat());
+            }
+        }
+    }
+
+    /// Waits until enough replicas have acknowledged this connection's writes.
+    fn replicate(&mut self, key: &Key, by: BootInstant) -> StoreResult<()> {
+        if self.replicas == 0 {
+            return Ok(());
+        }
+        // WAIT covers only its own connection's writes: on a new connection it would succeed at once.
+        let Some(wire) = self.wire.take().filter(|wire| !wire.is_stale()) else {
+            let what = "closed the connection before its replicas acknowledged the lock";
+            return Err(StoreError::Indeterminate(format!("{} {what}", self.name())));
+        };
+        let needed = self.replicas;
+        let spare = self.spare();
+        let have: u32 = self.request_on(wire, (Purpose::Replicate, Some(key)), by, &mut |wire| {
+            // A timeout of zero would block forever.
+            cmd("WAIT").arg(needed).arg(ms(by.left().saturating_sub(spare)).max(1)).query(wire)
+        })?;
+        if have >= needed {
+            return Ok(());
+        }
+        let what = format!("{have} of the {needed} replicas of --wait-replicas acknowledged the lock in time");
+        Err(StoreError::NotReplicated(format!("{}: {what}; check the replicas", self.name())))
+    }
+}

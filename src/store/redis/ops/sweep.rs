@@ -1,0 +1,57 @@
+//! Removes the pins that killed runs have left on keys which nobody uses again. They have no TTL, and block nothing.
+
+use std::time::Duration;
+
+use redis::cmd;
+
+use crate::claim::{ClaimId, Op};
+use crate::clock::BootInstant;
+use crate::store::StoreResult;
+use crate::store::redis::Redis;
+use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::script::{self, Call};
+
+/// One release in this many, chosen by its random claim id, also sweeps.
+const SWEEP_EVERY: u128 = 16;
+/// How many of the server's keys one sweep scans, from a random place. If one run in a hundred is killed and its key
+/// never used again, the pins settle at 1/100 × 16/1000 of all keys.
+const SCANNED: usize = 1000;
+/// How many keys' pins one sweep examines.
+const MOST_EXAMINED: usize = 16;
+/// How long a sweep may delay the exit.
+const TIME_LIMIT: Duration = Duration::from_millis(100);
+
+impl Redis {
+    /// Call it after claim `id` was dropped from a key with pins. Best effort: the user may lack the right to SCAN.
+    pub(super) fn sweep_sometimes(&mut self, id: ClaimId, by: BootInstant) {
+        if id.bits().is_multiple_of(SWEEP_EVERY) {
+            let _ = self.sweep(id, by.min(BootInstant::now() + TIME_LIMIT));
+        }
+    }
+
+    fn sweep(&mut self, id: ClaimId, by: BootInstant) -> StoreResult<()> {
+        let (next, mut names) = self.scan_pins(u64::try_from(id.bits() >> 96).unwrap_or_default(), by)?;
+        // The scan has reached the end: go on from the start, so that a small server is swept whole.
+        if next == 0 {
+            names.extend(self.scan_pins(0, by)?.1);
+        }
+        names.sort();
+        names.dedup();
+        // Begin at a random one, or the pins of live claims could hide the others for ever.
+        let first = usize::try_from((id.bits() / SWEEP_EVERY) % names.len().max(1) as u128).unwrap_or_default();
+        names.rotate_left(first);
+        let keys = names.iter().filter_map(|name| script::key_of(str::from_utf8(name).ok()?, "pins"));
+        for key in keys.take(MOST_EXAMINED) {
+            // Any operation removes expired pins, and this one changes nothing else.
+            let call = Call::of(&key, &Op::Drop { id, ttl_ms: 0 }).logging(self.retention, None);
+            let command = call.recovering(&key, self.grace, Duration::ZERO, None).by_name();
+            self.request((Purpose::Watch, Some(&key)), by, |wire| wire.pipeline([&command]))?;
+        }
+        Ok(())
+    }
+
+    fn scan_pins(&mut self, cursor: u64, by: BootInstant) -> StoreResult<(u64, Vec<Vec<u8>>)> {
+        let scan = cmd("SCAN").arg(cursor).arg("MATCH").arg("*:rlock1:pins*").arg("COUNT").arg(SCANNED).clone();
+        self.request((Purpose::List, None), by, |wire| scan.query(wire))
+    }
+}

@@ -1,0 +1,203 @@
+//! Asks sentinels or cluster nodes where the masters are. Requests overlap, so a silent server costs only its head start.
+
+use std::sync::mpsc::channel;
+use std::time::Duration;
+use std::{io, thread};
+
+use redis::{RedisResult, cmd};
+
+use super::topology::Topology;
+use super::url::Deployment;
+use crate::clock::BootInstant;
+use crate::net::cancel::Cancel;
+use crate::store::redis::Redis;
+use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::client::connection::Wire;
+use crate::store::{Options, Store as _, StoreError, StoreResult};
+
+/// How long to wait for an answer before one more server is asked. It doubles each time, so that on a slow link not
+/// every node of a large cluster is asked.
+const HEAD_START: Duration = Duration::from_millis(10);
+/// How long after the first sentinel's answer to wait for a majority.
+const STRAGGLERS: Duration = Duration::from_millis(100);
+/// How often the store's cancel is checked: a channel cannot be polled together with it.
+const CANCEL_CHECK: Duration = Duration::from_millis(5);
+
+/// The servers that know the topology.
+pub(super) struct Discovery {
+    deployment: Deployment,
+    options: Options,
+    /// In the order in which they are asked.
+    peers: Vec<Redis>,
+    /// The epoch of the last result.
+    epoch: u64,
+    /// Ends the requests that are no longer needed.
+    stop: Cancel,
+}
+
+impl Discovery {
+    pub(super) fn new(deployment: &Deployment, options: &Options) -> StoreResult<Self> {
+        let stop = Cancel::new().map_err(|err| exhausted(deployment, &err, "-n"))?;
+        let options = deployment.seed_options(options);
+        let peers = deployment.seeds.iter().map(|seed| Redis::new(seed.clone(), &options, stop.clone())).collect();
+        Ok(Self { deployment: deployment.clone(), options, peers, epoch: 0, stop })
+    }
+
+    /// Returns the newest view among a majority of the sentinels, since one that is cut off still names the old master;
+    /// or among those that answer in time. In a cluster any view will do: nodes redirect. `asks_all` includes the
+    /// sentinel that leads a failover, which is the first to know of it.
+    pub(super) fn topology(&mut self, asks_all: bool, cancel: &Cancel, by: BootInstant) -> StoreResult<Topology> {
+        let is_cluster = self.deployment.service.is_none();
+        let needed = if is_cluster { 1 } else { self.peers.len() / 2 + 1 };
+        let (mut views, errors) =
+            self.survey(if asks_all && !is_cluster { self.peers.len() } else { needed }, cancel, by);
+        // A minority must not lead back to a replaced master.
+        if views.len() < needed {
+            views.retain(|view| view.epoch >= self.epoch);
+        }
+        let newest = views.into_iter().max_by_key(|view| (view.epoch, view.is_being_replaced));
+        // Sentinels that answered are asked again soon. A cluster is asked again only after a failure, so the node
+        // that answered may be the one that is cut off: it goes last, and its connection is not worth keeping.
+        self.peers.sort_by_key(|peer| peer.wire.is_some() == is_cluster);
+        let kept = if is_cluster { 0 } else { needed };
+        self.peers.iter_mut().skip(kept).for_each(|peer| peer.wire = None);
+        if cancel.is_fired() {
+            return Err(StoreError::Cancelled);
+        }
+        let newest = newest.ok_or_else(|| self.failure(errors))?;
+        self.epoch = newest.epoch;
+        for node in &newest.nodes {
+            if self.peers.iter().all(|peer| peer.connector.address.endpoint != *node) {
+                self.peers.insert(0, Redis::new(self.deployment.node(node), &self.options, self.stop.clone()));
+            }
+        }
+        Ok(newest)
+    }
+
+    /// Closes one of the kept connections. Returns false if there is none.
+    pub(super) fn close_one(&mut self) -> bool {
+        self.peers.iter_mut().rev().any(|peer| peer.wire.take().is_some())
+    }
+
+    /// Asks until `needed` servers have answered, each on its own thread.
+    fn survey(&mut self, needed: usize, cancel: &Cancel, by: BootInstant) -> (Vec<Topology>, Vec<StoreError>) {
+        let mut views = Vec::new();
+        let mut errors = Vec::new();
+        let deployment = &self.deployment;
+        let (sender, replies) = channel();
+        let total = self.peers.len();
+        let mut idle = self.peers.iter_mut();
+        let mut wanted = needed;
+        let mut head_start = HEAD_START;
+        let mut next = BootInstant::now() + head_start;
+        let mut end = None;
+        thread::scope(|scope| {
+            while views.len() < needed && views.len() + errors.len() < total && !cancel.is_fired() {
+                if end.is_some_and(|end| BootInstant::now() >= end) || (by.left().is_zero() && !errors.is_empty()) {
+                    break;
+                }
+                if BootInstant::now() >= next {
+                    (wanted, head_start, next) = (wanted + 1, head_start * 2, BootInstant::now() + head_start * 2);
+                }
+                let more = wanted + errors.len() - (total - idle.len());
+                for peer in idle.by_ref().take(more) {
+                    let sender = sender.clone();
+                    let ask = move || drop(sender.send(ask(peer, deployment.service.as_deref(), by)));
+                    let spawned = thread::Builder::new().name("discovery".into()).spawn_scoped(scope, ask);
+                    errors.extend(spawned.err().map(|err| exhausted(deployment, &err, "-u and -v")));
+                }
+                match replies.recv_timeout(CANCEL_CHECK) {
+                    Ok(Ok(view)) => {
+                        end.get_or_insert(BootInstant::now() + STRAGGLERS);
+                        views.push(view);
+                    }
+                    Ok(Err(error)) => errors.push(error),
+                    // Every request ends by the deadline, unless its thread has panicked.
+                    Err(_) if by.left().is_zero() => drop(end.get_or_insert(by + CANCEL_CHECK)),
+                    Err(_) => {}
+                }
+            }
+            self.stop.fire();
+        });
+        self.stop.clear();
+        (views, errors)
+    }
+
+    /// The error that says most: one that no retry will mend, or else the first.
+    fn failure(&self, errors: Vec<StoreError>) -> StoreError {
+        let name = &self.deployment;
+        let peer = if name.service.is_some() { "sentinel" } else { "node" };
+        match errors.into_iter().min_by_key(StoreError::is_transient) {
+            Some(StoreError::Indeterminate(why)) => {
+                StoreError::Indeterminate(format!("no {peer} of {name} answers: {why}"))
+            }
+            Some(error) => error,
+            None => StoreError::Indeterminate(format!("{name} did not answer in time")),
+        }
+    }
+}
+
+fn exhausted(name: &Deployment, err: &io::Error, limits: &str) -> StoreError {
+    StoreError::HostExhausted(format!("{name}: cannot be reached: {err} (see ulimit {limits})"))
+}
+
+/// Asks a sentinel about `service`, or a cluster node about its slots.
+fn ask(peer: &mut Redis, service: Option<&str>, by: BootInstant) -> StoreResult<Topology> {
+    let name = peer.name();
+    let sender = peer.connector.address.endpoint.clone();
+    let mut detail = String::new();
+    let purpose = if service.is_some() { Purpose::FindMaster } else { Purpose::FindSlots };
+    let view = peer.request((purpose, None), by, |wire| {
+        let view = match service {
+            Some(service) => ask_sentinel(wire, service),
+            None => cmd("CLUSTER").arg("SLOTS").query(wire).map(|reply| Some(Topology::of_cluster(&reply, &sender))),
+        };
+        view.inspect_err(|err| detail = err.detail().unwrap_or_default().to_ascii_lowercase())
+    });
+    let config = |what: &str| Err(StoreError::Config(format!("{name} {what}")));
+    match (view, service) {
+        (Err(_), Some(service)) if detail.contains("no such master") => {
+            config(&format!("monitors no service `{service}`; SENTINEL MASTERS shows the names"))
+        }
+        (Err(_), Some(_)) if detail.contains("unknown command") => {
+            config("is not a sentinel; name the sentinels (usually on port 26379), or leave out `+sentinel`")
+        }
+        (Err(error), None) if error == peer.keeps_no_locks() => Err(error),
+        (Err(_), None) if detail.contains("unknown command") || detail.contains("support disabled") => {
+            config("is not a cluster node; leave out `+cluster`")
+        }
+        // The usual advice is about the data servers' login.
+        (Err(StoreError::Refused(text)), Some(_)) if text.contains(" login") => {
+            let what = text.split("; ").next().unwrap_or_default();
+            let advice = "sentinels have their own login: ?sentinel-user=NAME&sentinel-password-file=FILE in the URL";
+            Err(StoreError::Refused(format!("the sentinel {what}; {advice}")))
+        }
+        (Err(StoreError::Refused(text)), Some(_)) => Err(StoreError::Refused(for_sentinels(&text))),
+        (Err(StoreError::Config(text)), Some(_)) => Err(StoreError::Config(for_sentinels(&text))),
+        (Err(StoreError::Config(text)), None) => Err(StoreError::Config(for_clusters(&text))),
+        (view, _) => view?
+            .filter(|view| !view.masters().is_empty())
+            .ok_or_else(|| StoreError::Unavailable(format!("{name} knows no master with a usable address"))),
+    }
+}
+
+/// Rewords advice about TLS files, which would change those of the data servers too.
+fn for_sentinels(text: &str) -> String {
+    let text = text.replace("--tls-", "the URL's sentinel-tls-");
+    text.replace("write rediss:// instead of redis://", "add ?sentinel-tls=yes")
+        .replace("write redis://", "add ?sentinel-tls=no")
+}
+
+/// Rewords advice about the scheme, which would drop `+cluster`.
+fn for_clusters(text: &str) -> String {
+    text.replace("write rediss:// instead of redis://", "write rediss+cluster://")
+        .replace("write redis://", "write redis+cluster://")
+}
+
+fn ask_sentinel(wire: &mut Wire, service: &str) -> RedisResult<Option<Topology>> {
+    // The epoch comes first, so that an old address is never paired with a new epoch.
+    let commands = ["MASTER", "GET-MASTER-ADDR-BY-NAME"].map(|what| cmd("SENTINEL").arg(what).arg(service).clone());
+    let replies = wire.pipeline(&commands)?.into_iter().map(redis::Value::extract_error);
+    let (state, address) = redis::from_redis_value(redis::Value::Array(replies.collect::<Result<_, _>>()?))?;
+    Ok(Topology::of_sentinel(&state, address))
+}

@@ -1,0 +1,73 @@
+//! Gathers what `doctor` needs to know about every server and sentinel. `failover.rs` judges them as a whole.
+
+use std::time::Duration;
+
+use redis::cmd;
+
+use super::Router;
+use crate::clock::BootInstant;
+use crate::store::StoreResult;
+use crate::store::doctor::{DoctorReport, DoctorRequest, in_parallel};
+use crate::store::redis::Redis;
+use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::doctor::failover::{sentinel_findings, shard_findings};
+use crate::store::redis::doctor::findings::Usage;
+use crate::store::redis::doctor::survey::Survey;
+use crate::store::redis::url::RedisUrl;
+
+impl Router {
+    /// Fails only if no master answers.
+    pub(super) fn checkup(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        self.refresh(0, BootInstant::now() + step)?;
+        let deployment = &self.deployment;
+        let options = &self.options;
+        let cancel = &self.cancel;
+        let routing = Some(deployment.commands());
+        let user = deployment.data.user.clone();
+        let usage = Usage { exam, user, replicas: options.replicas, recovery_grace: self.grace, routing };
+        let survey = |node: &_| Redis::new(deployment.node(node), options, cancel.clone()).survey(&usage, step);
+        let masters = self.topology.masters();
+        let mut replies = in_parallel(&masters, survey);
+        if let Some(Err(error)) = replies.first().filter(|_| replies.iter().all(Result::is_err)) {
+            return Err(error.clone());
+        }
+        let mut replicas: Vec<_> = self.topology.nodes.iter().filter(|node| !masters.contains(node)).cloned().collect();
+        replies.extend(in_parallel(&replicas, survey));
+        // Sentinels announce no replicas here, and a cluster omits new ones. A master's addresses are only the second
+        // choice, because they may be internal.
+        let seen = |master: &Survey| replies.iter().flatten().filter(|other| other.follows(master)).count() as u64;
+        let short = replies.iter().flatten().filter(|server| server.replicas() > Some(seen(server)));
+        let more: Vec<_> = short.flat_map(Survey::replica_endpoints).filter(|node| !replicas.contains(node)).collect();
+        replies.extend(in_parallel(&more, survey));
+        replicas.extend(more);
+
+        let mut checkup = DoctorReport::default();
+        for (node, reply) in masters.iter().chain(&replicas).zip(&replies) {
+            checkup.add(deployment.node(node).to_string(), reply.as_ref().map(|survey| survey.checkup(&usage)));
+        }
+        checkup.findings.extend(shard_findings(&replies.into_iter().flatten().collect::<Vec<_>>(), exam));
+        if let Some(service) = &deployment.service {
+            let options = deployment.seed_options(options);
+            let ask = |seed: &RedisUrl| sentinel(Redis::new(seed.clone(), &options, cancel.clone()), service, step);
+            let replies = in_parallel(&deployment.seeds, ask);
+            for (seed, reply) in deployment.seeds.iter().zip(&replies) {
+                let alone = |survey: &Survey| DoctorReport { nodes: vec![survey.node()], ..DoctorReport::default() };
+                checkup.add(seed.to_string(), reply.as_ref().map(alone));
+            }
+            let sentinels: Vec<_> = replies.into_iter().flatten().collect();
+            checkup.findings.extend(sentinel_findings(&sentinels, deployment.seeds.len(), exam));
+        }
+        Ok(checkup)
+    }
+}
+
+/// What a sentinel knows about `service`. It takes no permission beyond those of a run.
+fn sentinel(mut peer: Redis, service: &str, step: Duration) -> StoreResult<Survey> {
+    let by = BootInstant::now() + step;
+    let info =
+        peer.request((Purpose::FindMaster, None), by, |wire| cmd("SENTINEL").arg("MASTER").arg(service).query(wire))?;
+    let mut survey = Survey { info, round_trip: peer.round_trips.shorter().unwrap_or_default(), ..peer.blank_survey() };
+    peer.read_info(&mut survey, step)?;
+    survey.add_info("role:sentinel");
+    Ok(survey)
+}

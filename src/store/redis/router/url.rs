@@ -1,0 +1,198 @@
+//! Parses the URLs of Sentinel and Cluster. As in a server's URL, no error repeats what could be a password.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use crate::net::dial::Endpoint;
+use crate::net::tls::TlsFiles;
+use crate::net::url::{UrlParts, parse_host};
+use crate::store::Options;
+use crate::store::redis::acl::rights::{CLUSTER, ROLE};
+use crate::store::redis::url::RedisUrl;
+use crate::text::{decode, decode_path};
+
+const SENTINEL_PORT: u16 = 26_379;
+const SENTINEL_FORM: &str = "write redis+sentinel://host1,host2,host3/SERVICE";
+
+/// Servers whose masters have to be discovered.
+#[derive(Clone, Debug)]
+pub(crate) struct Deployment {
+    /// The sentinels or cluster nodes that the URL names; at least one.
+    pub(super) seeds: Vec<RedisUrl>,
+    /// The name under which the sentinels monitor the master; `None` for a cluster.
+    pub(super) service: Option<String>,
+    /// The settings of every data server. Its endpoint is a placeholder.
+    pub(super) data: RedisUrl,
+    sentinel_password_file: Option<PathBuf>,
+}
+
+/// Splits a URL that may have several hosts. The path loses its first `/`.
+fn split(rest: &str) -> Result<UrlParts<'_>, String> {
+    let parts = UrlParts::split(rest)?;
+    if parts.hosts.split(',').any(str::is_empty) {
+        return Err("has an empty host; write the hosts as host1:port,host2:port".into());
+    }
+    Ok(UrlParts { path: parts.path.strip_prefix('/').unwrap_or(parts.path), ..parts })
+}
+
+/// The `sentinel-` parameters of a URL.
+#[derive(Default)]
+struct SentinelQuery {
+    user: Option<String>,
+    password: Option<String>,
+    password_file: Option<PathBuf>,
+    is_tls: Option<bool>,
+    files: TlsFiles,
+}
+
+impl SentinelQuery {
+    /// Takes the sentinels' parameters out of `query`, and returns the rest too.
+    fn take(query: &str) -> Result<(Self, String), String> {
+        let mut own = Self::default();
+        let mut rest = Vec::new();
+        for pair in query.split('&') {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            let malformed = || format!("has an empty or malformed `{name}`; `%` is written %25");
+            let text = || decode(value).filter(|text| !text.is_empty()).ok_or_else(malformed);
+            match name {
+                "sentinel-user" => own.user = Some(text()?),
+                "sentinel-password" => own.password = Some(text()?),
+                "sentinel-password-file" => own.password_file = Some(text().and_then(|_| decode_path(value))?),
+                "sentinel-tls" if matches!(value, "yes" | "no") => own.is_tls = Some(value == "yes"),
+                "sentinel-tls" => return Err("has a `sentinel-tls` that is neither yes nor no".into()),
+                _ if own.files.set("sentinel-", name, value)? => {}
+                _ => rest.push(pair),
+            }
+        }
+        if own.password.is_some() && own.password_file.is_some() {
+            return Err("has both `sentinel-password` and `sentinel-password-file`; keep one".into());
+        }
+        Ok((own, rest.join("&")))
+    }
+
+    /// The sentinels' TLS settings, which default to the data servers'.
+    fn tls(&self, data: Option<&TlsFiles>) -> Result<Option<TlsFiles>, String> {
+        if self.is_tls.unwrap_or(data.is_some()) {
+            // Another certificate's key is no default.
+            let own = TlsFiles { key: self.files.key.clone().or(self.files.cert.clone()), ..self.files.clone() };
+            Ok(Some(own.or(data.unwrap_or(&own))))
+        } else if self.files == TlsFiles::default() {
+            Ok(None)
+        } else {
+            Err("has TLS files for sentinels that are not encrypted; write rediss+sentinel:// or sentinel-tls=yes"
+                .into())
+        }
+    }
+}
+
+impl Deployment {
+    /// Parses the part after `redis+cluster://`. The error completes the sentence "the URL …".
+    pub(crate) fn parse_cluster(rest: &str, is_tls: bool) -> Result<Self, String> {
+        let parts = split(rest)?;
+        if !matches!(parts.path, "" | "0") {
+            return Err("names a database, but rlock uses only database 0 of a cluster; leave it out".into());
+        }
+        let seed = |hosts| RedisUrl::of(UrlParts { hosts, ..parts.clone() }, is_tls.then(TlsFiles::default));
+        let seeds: Vec<_> = parts.hosts.split(',').map(seed).collect::<Result<_, _>>()?;
+        Ok(Self { data: seeds[0].clone(), seeds, service: None, sentinel_password_file: None })
+    }
+
+    /// Parses the part after `redis+sentinel://`. The error completes the sentence "the URL …".
+    pub(crate) fn parse_sentinel(rest: &str, is_tls: bool) -> Result<Self, String> {
+        let parts = split(rest)?;
+        let (service, db) = parts.path.split_once('/').unwrap_or((parts.path, ""));
+        // The name is shown in messages, and `&sentinel-password=` must not be.
+        if service.contains('=') {
+            return Err("has a `=` in its service name; parameters begin with `?`".into());
+        }
+        let service = decode(service).filter(|name| !name.is_empty() && name.chars().all(|c| c.is_ascii_graphic()));
+        let service = service.ok_or_else(|| format!("has no valid service name; {SENTINEL_FORM}"))?;
+        let (own, query) = SentinelQuery::take(parts.query)?;
+        let data = UrlParts { hosts: "master", path: db, query: &query, ..parts.clone() };
+        let data = RedisUrl::of(data, is_tls.then(TlsFiles::default))?;
+        let tls = own.tls(data.tls.as_ref())?;
+        let seeds = parts.hosts.split(',').map(|host| {
+            let (host, port) = parse_host(host, "redis+sentinel", SENTINEL_PORT)?;
+            let user = own.user.clone();
+            let password = own.password.clone();
+            Ok(RedisUrl { endpoint: Endpoint::Tcp { host, port }, db: 0, user, password, tls: tls.clone() })
+        });
+        let seeds = seeds.collect::<Result<_, String>>()?;
+        Ok(Self { seeds, service: Some(service), data, sentinel_password_file: own.password_file })
+    }
+
+    /// The address of the data server at `endpoint`.
+    pub(in crate::store::redis) fn node(&self, endpoint: &Endpoint) -> RedisUrl {
+        RedisUrl { endpoint: endpoint.clone(), ..self.data.clone() }
+    }
+
+    /// The commands that data servers must allow beyond those of a single server.
+    pub(in crate::store::redis) fn commands(&self) -> &'static str {
+        if self.service.is_some() { ROLE } else { CLUSTER }
+    }
+
+    /// The options for the seeds. Sentinels have their own login, and never get the data servers' password.
+    pub(super) fn seed_options(&self, options: &Options) -> Options {
+        if self.service.is_none() {
+            return options.clone();
+        }
+        Options { password_file: self.sentinel_password_file.clone(), login_hint: None, ..options.clone() }
+    }
+}
+
+/// The form used in messages: without logins.
+impl fmt::Display for Deployment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seeds: Vec<_> = self.seeds.iter().map(RedisUrl::to_string).collect();
+        let hosts: Vec<_> = seeds.iter().filter_map(|seed| Some(seed.split_once("://")?.1)).collect();
+        let data = self.data.to_string();
+        let hosts = hosts.join(",");
+        let scheme = data.split(':').next().unwrap_or_default();
+        match (&self.service, self.data.db) {
+            (None, _) => write!(f, "{scheme}+cluster://{hosts}"),
+            (Some(service), 0) => write!(f, "{scheme}+sentinel://{hosts}/{service}"),
+            (Some(service), db) => write!(f, "{scheme}+sentinel://{hosts}/{service}/{db}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_have_default_ports_and_no_login() {
+        let read =
+            Deployment::parse_sentinel("app:hunter2@a,[::1],b:7/main/3?sentinel-password=hunter3", true).unwrap();
+        assert_eq!(read.to_string(), "rediss+sentinel://a:26379,[::1]:26379,b:7/main/3");
+        assert!(!format!("{read:?}").contains("hunter"));
+        let seed = &read.seeds[2];
+        assert_eq!((seed.user.as_deref(), seed.password.as_deref(), seed.db), (None, Some("hunter3"), 0));
+        let read = Deployment::parse_cluster(":hun,ter2@a,b:7/0", false).unwrap();
+        assert_eq!(read.to_string(), "redis+cluster://a:6379,b:7");
+        assert_eq!(read.seeds[1].password.as_deref(), Some("hun,ter2"));
+    }
+
+    #[test]
+    fn a_bad_url_is_explained_without_its_secret() {
+        for (text, why) in [
+            ("", "empty host"),
+            ("a,,b/main", "empty host"),
+            ("a,b", "/SERVICE"),
+            ("a/ma%0Ain", "/SERVICE"),
+            ("a/main/x", "database"),
+            ("app:hunter2/main", "port"),
+            (":hun/ter2@a/main", "%2F"),
+            ("a/main?sentinel-pass=hunter2", "`?sentinel-pass=`"),
+            ("a/main?sentinel-password=hunter2%", "%25"),
+            ("a/main?sentinel-password=hunter2&sentinel-password-file=f", "keep one"),
+            ("a/main&sentinel-password=hunter2", "begin with `?`"),
+            ("a/main?sentinel-tls=1", "yes nor no"),
+            ("a/main?sentinel-tls-ca=f", "not encrypted"),
+        ] {
+            let error = Deployment::parse_sentinel(text, false).expect_err(text);
+            assert!(error.contains(why) && !error.contains("ter2"), "{text}: {error}");
+        }
+        assert!(Deployment::parse_cluster("a,b/1", false).unwrap_err().contains("database 0"));
+    }
+}

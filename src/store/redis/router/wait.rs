@@ -1,0 +1,125 @@
+//! Waits for wake-ups in several hash slots. One BLPOP covers one slot, and a connection for each would not scale. But
+//! keys are acquired in order, so only one claim is ever queued: that one gets the BLPOP, and the holders are polled.
+
+use std::time::Duration;
+
+use redis::{Value, cmd};
+
+use super::Router;
+use super::topology::{Redirect, slot};
+use crate::claim::ClaimId;
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::redis::ClaimState;
+use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::script::wake_key;
+use crate::store::redis::wait::sleep;
+use crate::store::{Store as _, StoreError, StoreResult};
+use crate::timing::HOLDER_CHECK;
+
+/// How often the other slots are polled: the most that news of a `force-release` is delayed.
+const POLL: Duration = Duration::from_millis(500);
+/// How long to rest when a migrating slot cannot be listened to.
+const MIGRATING: Duration = Duration::from_millis(200);
+
+impl Router {
+    /// [`Store::wait`](crate::store::Store::wait). A master that the sentinels have replaced goes on answering for
+    /// seconds, so holders ask them every second, and renew at once on its successor.
+    pub(super) fn listen_and_follow(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
+        let holds = |id| self.nodes.iter().any(|node| node.standing.get(id) == Some(&ClaimState::Holds));
+        if self.is_cluster() || !claims.iter().any(|(_, id)| holds(id)) {
+            return self.listen(claims, until);
+        }
+        let master = self.topology.master(0).cloned();
+        loop {
+            let end = self.next_check().map_or(until, |check| until.min(check));
+            let woken = self.listen(claims, end)?;
+            if woken.is_some() || end == until {
+                return Ok(woken);
+            }
+            if Some(self.locate(0, until.min(BootInstant::now() + HOLDER_CHECK))?) != master {
+                return Err(StoreError::Unavailable(format!("{} has a new master", self.deployment)));
+            }
+        }
+    }
+
+    /// When to ask the sentinels again. `None` for holders that poll: each of their renewals does that.
+    fn next_check(&self) -> Option<BootInstant> {
+        let node = self.nodes.first().filter(|node| !node.fallback.is_on(BootInstant::now()))?;
+        // A slow link needs time for its reads.
+        Some(BootInstant::now() + HOLDER_CHECK.max(node.spare() * 2))
+    }
+
+    /// Waits for claims on any masters.
+    fn listen(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
+        let holds = |id| self.nodes.iter().any(|node| node.standing.get(id) == Some(&ClaimState::Holds));
+        let Some((key, _)) = claims.iter().min_by_key(|(_, id)| holds(id)) else {
+            return sleep(&self.cancel, until).map(|()| None);
+        };
+        let shares_slot = |(other, _): &(&Key, ClaimId)| !self.is_cluster() || slot(other) == slot(key);
+        let (blocking, polled): (Vec<_>, Vec<_>) = claims.iter().copied().partition(shares_slot);
+        if polled.is_empty() {
+            return self.block(&blocking, until);
+        }
+        loop {
+            let end = until.min(BootInstant::now() + POLL);
+            // A reply that comes too late would cost the connection.
+            let has_time = self.nodes.first().is_none_or(|node| end.left() > node.spare());
+            if has_time && let Some(id) = self.poll(&polled, end)? {
+                return Ok(Some(id));
+            }
+            match self.block(&blocking, end)? {
+                None if end < until => {}
+                woken => return Ok(woken),
+            }
+        }
+    }
+
+    /// Waits for claims that share a slot. A redirect counts as a wake-up, since one may have been missed.
+    fn block(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
+        let slot = slot(claims[0].0);
+        let id = claims[0].1;
+        let master = self.topology.master(slot).cloned().map_or_else(|| self.locate(slot, until), Ok)?;
+        let node = self.node(&master);
+        match (node.wait(claims, until), node.redirect.take()) {
+            (Err(StoreError::Unavailable(_)), Some(Redirect::Moved(_))) => Ok(Some(id)),
+            (Err(StoreError::Unavailable(_)), Some(_)) => {
+                sleep(&self.cancel, until.min(BootInstant::now() + MIGRATING)).map(|()| Some(id))
+            }
+            (woken, _) => woken,
+        }
+    }
+
+    /// Takes one pending wake-up, or finds a holder that is not stored any more.
+    fn poll(&mut self, claims: &[(&Key, ClaimId)], by: BootInstant) -> StoreResult<Option<ClaimId>> {
+        for master in self.topology.masters() {
+            let here: Vec<_> =
+                claims.iter().copied().filter(|(key, _)| self.topology.master(slot(key)) == Some(&master)).collect();
+            let Some(&(key, _)) = here.first() else { continue };
+            let probes: Vec<_> = here.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
+            let node = self.node(&master);
+            if let Some(missing) = node.missing_holder(&here, by)? {
+                return Ok(Some(missing));
+            }
+            let replies = node.request((Purpose::Watch, Some(key)), by, |wire| wire.pipeline(&probes))?;
+            for ((key, id), reply) in here.into_iter().zip(replies) {
+                match reply {
+                    // A missing key is -2.
+                    Value::Int(-1..) => {
+                        let take = cmd("DEL").arg(wake_key(key, id)).clone();
+                        return node
+                            .request((Purpose::Watch, Some(key)), by, |wire| take.exec(wire))
+                            .map(|()| Some(id));
+                    }
+                    Value::ServerError(err) if err.code() == "MOVED" => return Ok(Some(id)),
+                    _ => {}
+                }
+            }
+        }
+        Ok(None)
+    }
+}

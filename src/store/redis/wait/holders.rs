@@ -1,0 +1,207 @@
+//! Lets holders notice at once that the server has lost their claims, or has gone away.
+//!
+//! With `CLIENT TRACKING` the server reports a deletion, an eviction and a flush, as well as a wake-up. Either way the
+//! keys are read every second, which also reveals a server that has fallen silent.
+
+use std::mem;
+use std::time::Duration;
+
+use redis::{Cmd, RedisError, Value, cmd};
+
+use super::watch::Watch;
+use super::{LEAST_WAIT, sleep};
+use crate::claim::{ClaimId, Entry};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::net::stream::Abort;
+use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::client::connection::Wire;
+use crate::store::redis::client::errors::needs_reconnect;
+use crate::store::redis::script::{MARKER, entry, side_key, text, wake_key};
+use crate::store::redis::{ClaimState, Redis};
+use crate::store::{StoreError, StoreResult};
+use crate::timing::HOLDER_CHECK;
+
+/// The rest after two reported changes within this time that left the claims in place: every shared holder hears of
+/// the others' renewals.
+const AFTER_OTHERS_CHANGES: Duration = Duration::from_millis(500);
+
+/// A read that shows whether a claim is still stored.
+struct PresenceRead {
+    id: ClaimId,
+    /// The end of the claim's lease. An earlier one was put back by a waiter, or by a rollback.
+    until_ms: u64,
+    command: Cmd,
+    /// It should find the marker, not the claim's entry.
+    is_of_marker: bool,
+}
+
+impl PresenceRead {
+    /// An error other than WRONGTYPE says nothing about the claim.
+    fn shows_loss(&self, reply: &Value) -> bool {
+        match reply {
+            Value::ServerError(err) => err.code() == "WRONGTYPE",
+            reply if self.is_of_marker => text(reply).as_deref() != Some(MARKER),
+            reply => entry(reply).is_none_or(|stored| stored.id != self.id || stored.until_ms < self.until_ms),
+        }
+    }
+}
+
+impl Redis {
+    /// Whether [`Redis::track_holders`] can wait for these claims. Opens the tracking connection if need be.
+    pub(super) fn can_track(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<bool> {
+        let all_hold = claims.iter().all(|(_, id)| self.holds(*id));
+        if claims.is_empty() || !all_hold || self.fallback.is_on(BootInstant::now()) {
+            return Ok(false);
+        }
+        if matches!(self.tracker, Watch::Unset) && self.has_time(until) {
+            self.listener = None;
+            self.tracker = self.tracking(until.min(self.check_ends()))?;
+        }
+        Ok(matches!(self.tracker, Watch::Tracking(..)))
+    }
+
+    /// Waits until one of these holders is woken or is not stored any more, and returns it, or until `until`.
+    pub(super) fn track_holders(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
+        let mut was_told = false;
+        let mut rests_until = BootInstant::now();
+        while self.has_time(until) {
+            if let Some(id) = self.read_tracked(claims, until)? {
+                return Ok(Some(id));
+            }
+            if was_told {
+                let is_repeated = BootInstant::now() < rests_until;
+                rests_until = BootInstant::now() + AFTER_OTHERS_CHANGES;
+                if is_repeated {
+                    sleep(&self.cancel, until.min(rests_until))?;
+                }
+            } else {
+                // Read on the first connection too, or it may be closed as idle.
+                let missing = self.missing_holder(claims, until)?;
+                if missing.is_some() {
+                    return Ok(missing);
+                }
+            }
+            let Watch::Tracking(wire, _) = &mut self.tracker else { return Ok(None) };
+            was_told = match wire.await_push(until.min(BootInstant::now() + HOLDER_CHECK)) {
+                Ok(()) => true,
+                Err(Abort::Late) => false,
+                Err(Abort::Cancelled) => return Err(StoreError::Cancelled),
+            };
+        }
+        sleep(&self.cancel, until).map(|()| None)
+    }
+
+    /// The first of the holders among `claims` that is not stored any more.
+    pub(in crate::store::redis) fn missing_holder(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
+        let reads = self.presence_reads(claims);
+        if reads.is_empty() || !self.has_time(until) {
+            return Ok(None);
+        }
+        let by = until.min(self.check_ends());
+        let commands = reads.iter().map(|read| &read.command);
+        let replies = self.request((Purpose::Watch, Some(claims[0].0)), by, |wire| {
+            let replies = wire.pipeline(commands.clone())?;
+            // A connection that the server has refused must not pass for a usable one.
+            let mut errors = replies.iter().filter_map(|reply| reply.clone().extract_error().err());
+            errors.find(needs_reconnect).map_or(Ok(replies), Err)
+        })?;
+        Ok(first_missing(&reads, &replies))
+    }
+
+    /// Gives up a holder's second connection, to replace a first one that is lost while new ones are refused.
+    pub(in crate::store::redis) fn take_second_connection(&mut self, by: BootInstant) -> Option<Wire> {
+        let Watch::Tracking(mut wire, _) = mem::replace(&mut self.tracker, Watch::Unset) else {
+            return self.listener.take().filter(|wire| !wire.is_stale());
+        };
+        let untrack = redis::pipe().cmd("CLIENT").arg("TRACKING").arg("OFF").cmd("HELLO").arg(2).clone();
+        if untrack.exec(wire.until(by)).is_ok() {
+            return Some(wire);
+        }
+        if wire.is_unanswered() {
+            self.unanswered.push((None, wire));
+        }
+        None
+    }
+
+    /// Call it when a wait has failed: tracking may have failed for the same passing reason.
+    pub(super) fn retry_tracking(&mut self) {
+        if matches!(self.tracker, Watch::Polling) {
+            self.tracker = Watch::Unset;
+        }
+    }
+
+    fn holds(&self, id: ClaimId) -> bool {
+        self.standing.get(&id) == Some(&ClaimState::Holds)
+    }
+
+    /// Leaves out a claim whose renewal is failing: news of its loss would only cut short the pause between the tries.
+    fn presence_reads(&self, claims: &[(&Key, ClaimId)]) -> Vec<PresenceRead> {
+        let mut reads = Vec::new();
+        for &(key, id) in claims {
+            let Some(&Entry { limit, until_ms, .. }) = self.renewed.get(&id) else { continue };
+            let is_of_marker = !limit.is_exclusive();
+            reads.push(PresenceRead { id, until_ms, command: cmd("GET").arg(key.as_str()).clone(), is_of_marker });
+            if is_of_marker {
+                let command = cmd("HGET").arg(side_key(key, "holders")).arg(id.to_string()).clone();
+                reads.push(PresenceRead { id, until_ms, command, is_of_marker: false });
+            }
+        }
+        reads
+    }
+
+    /// Reads the entries and the wake lists, which makes the server report their next change. Returns a claim that
+    /// was woken or is missing.
+    fn read_tracked(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
+        let by = until.min(self.check_ends());
+        let reads = self.presence_reads(claims);
+        let Watch::Tracking(wire, _) = &mut self.tracker else { return Ok(None) };
+        let wakes: Vec<_> = claims.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
+        let replies = wire.until(by).pipeline(reads.iter().map(|read| &read.command).chain(&wakes));
+        let aborted = wire.aborted();
+        let replies = replies.map_err(|err| self.tracker_failed(claims[0].0, &err, aborted))?;
+        let (entries, wakes) = replies.split_at(reads.len());
+        for (&(key, id), left) in claims.iter().zip(wakes) {
+            match left {
+                // A missing key is -2.
+                Value::Int(-1..) => {
+                    self.request((Purpose::Watch, Some(key)), by, |wire| cmd("DEL").arg(wake_key(key, id)).exec(wire))?;
+                    return Ok(Some(id));
+                }
+                Value::ServerError(err) => return Err(self.tracker_failed(key, &err.clone().into(), None)),
+                _ => {}
+            }
+        }
+        Ok(first_missing(&reads, entries))
+    }
+
+    fn tracker_failed(&mut self, key: &Key, err: &RedisError, aborted: Option<Abort>) -> StoreError {
+        self.redirect = self.redirect_in(err);
+        if self.redirect.is_none() {
+            self.tracker = Watch::Unset;
+        }
+        self.connector.context(Some(key), Purpose::Watch).explain(err, aborted)
+    }
+
+    /// Whether a read would be answered before the next renewal is due.
+    fn has_time(&self, until: BootInstant) -> bool {
+        until.left() > LEAST_WAIT + self.spare()
+    }
+
+    /// When a read that is sent now times out.
+    pub(super) fn check_ends(&self) -> BootInstant {
+        BootInstant::now() + HOLDER_CHECK + self.spare() * 3
+    }
+}
+
+fn first_missing(reads: &[PresenceRead], replies: &[Value]) -> Option<ClaimId> {
+    reads.iter().zip(replies).find(|(read, reply)| read.shows_loss(reply)).map(|(read, _)| read.id)
+}
