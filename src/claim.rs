@@ -1,11 +1,11 @@
-//! THE RULE: who holds a key, and who is next. No clock, no I/O, no randomness.
+//! The locking rule: who holds a key, and who is next. No clock, no I/O, no randomness.
 //!
 //! A key has holders and a queue of waiters, oldest first. Everything follows from one sentence, *a claim may hold if
 //! the number of holders, counting it, exceeds neither its limit nor any holder's*, and from one function,
-//! [`Transaction::serve`], which runs before and after every operation. Exclusive locks, shared locks and permits are limits
-//! of 1, none and N, and can be mixed. The queue provides ordering and keeps writers from starving.
+//! [`Transaction::serve`], which runs before and after every operation. Exclusive locks, shared locks and permits are
+//! limits of 1, none and N, and can be mixed. The queue provides ordering and keeps writers from starving.
 //!
-//! This file is the engine of the local store, the oracle that `store/redis/claim.lua` is compared with on random
+//! This file is the engine of the local store, the oracle that `store/redis/lua/claim.lua` is compared with on random
 //! histories, and the model of the simulator. Times are milliseconds of the store's clock unless a name says `us`.
 
 mod entry;
@@ -28,32 +28,32 @@ const HEARTBEAT_MS: u64 = timing::HEARTBEAT.as_secs() * 1000;
 const TOMBSTONE_MS: u64 = timing::TOMBSTONE.as_secs() * 1000;
 const WINDOW_MS: u64 = timing::WINDOW.as_secs() * 1000;
 
-/// From this many traces on, a key keeps an owner's own tombstone for just a minute. A key therefore has at most this
-/// many, those of the last minute, and those of claims that were forced out or had a request go unanswered. Otherwise
-/// ten runs a second with a ttl of a day would leave 10 × 86,460 = 864,600.
+/// From this many tombstones on, a key keeps an owner's own tombstone for just a minute. A key therefore has at most
+/// this many, those of the last minute, and those of claims that were forced out or had a request go unanswered.
+/// Otherwise ten runs a second with a ttl of a day would leave 10 × 86,460 = 864,600.
 pub const MANY_TRACES: usize = 64;
 
-/// A tombstone or condemned mark, which keeps a delayed request from reviving a claim.
+/// A tombstone or revocation mark, which keeps a delayed request from reviving a claim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
     /// The claim.
     pub id: ClaimId,
-    /// When the trace expires.
+    /// When it expires.
     pub until_ms: u64,
-    /// A condemned claim can no longer renew; a dropped one (a tombstone) is gone for good.
+    /// A revoked claim can no longer renew; a released one (a tombstone) is gone for good.
     pub condemned: bool,
 }
 
 /// Everything a store keeps for one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// The last number issued. It only grows.
+    /// The last token issued. It only grows.
     pub number: u64,
     /// The holders.
     pub holders: Vec<Entry>,
     /// The waiters, oldest first.
     pub queue: Vec<Entry>,
-    /// Tombstones and condemned marks.
+    /// Tombstones and revocation marks.
     pub traces: Vec<Tombstone>,
 }
 
@@ -69,17 +69,17 @@ pub struct Event {
 /// The kinds of [`Event`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// Granted by its own ask.
+    /// Granted by its own acquire request.
     Acquired,
     /// Granted during another claim's operation; needs a wake-up.
     Served,
-    /// Dropped or finished. After a finish, the entry carries the new expiry.
+    /// Released or finished. After a finish, the entry carries the new expiry.
     Released,
     /// Reacquired by a renewal.
     Restored,
     /// The lease expired.
     Lost,
-    /// Condemned; needs a wake-up.
+    /// Revoked; needs a wake-up.
     Condemned,
 }
 
@@ -103,46 +103,46 @@ impl Transaction<'_> {
         self.now_us / 1000
     }
 
-    /// Carries out `op`.
+    /// Applies `op` to the key.
     pub fn obey(&mut self, op: &Op) -> OpResult {
         match op {
-            Op::Ask(ask) => OpResult::Ask(self.ask(ask)),
-            Op::Renew(renew) => OpResult::Renew(self.renew(renew)),
+            Op::Ask(request) => OpResult::Ask(self.ask(request)),
+            Op::Renew(request) => OpResult::Renew(self.renew(request)),
             Op::Drop { id, ttl_ms } => OpResult::Drop(self.drop_claim(*id, *ttl_ms)),
             Op::Finish { id, left_ms, ttl_ms } => OpResult::Renew(self.finish(*id, *left_ms, *ttl_ms)),
             Op::Condemn { id, ttl_ms } => OpResult::Condemn(self.condemn(*id, *ttl_ms)),
         }
     }
 
-    /// Asks for the key: the first ask, the retry, the refresh and the confirmation of a grant.
-    pub fn ask(&mut self, ask: &AcquireRequest) -> AcquireResult {
+    /// Acquires the key: the first acquire request, the retry, the refresh and the confirmation of a grant.
+    pub fn ask(&mut self, request: &AcquireRequest) -> AcquireResult {
         self.serve();
-        if self.trace(ask.id).is_some() {
+        if self.tombstone(request.id).is_some() {
             return AcquireResult::Gone;
         }
         let now = self.now_ms();
-        if let Some(at) = self.holding(ask.id) {
+        if let Some(at) = self.holder_index(request.id) {
             let held = &mut self.state.holders[at];
-            held.until_ms = held.until_ms.max(now + ask.ttl_ms);
-            held.ttl_ms = held.ttl_ms.max(ask.ttl_ms);
+            held.until_ms = held.until_ms.max(now + request.ttl_ms);
+            held.ttl_ms = held.ttl_ms.max(request.ttl_ms);
             return AcquireResult::Granted { number: held.number, left_ms: held.until_ms - now };
         }
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = ask.clone();
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
         let until_ms = now + HEARTBEAT_MS;
         let entry = Entry { id, limit, process, number: 0, since_ms: now, until_ms, ttl_ms, record };
-        let place = self.waiting(ask.id);
-        if place.is_none() && self.state.queue.is_empty() && self.may_hold(ask.limit) {
-            let number = self.grant(entry, ask.ttl_ms, EventKind::Acquired);
-            return AcquireResult::Granted { number, left_ms: ask.ttl_ms };
+        let position = self.waiter_index(request.id);
+        if position.is_none() && self.state.queue.is_empty() && self.may_hold(request.limit) {
+            let token = self.grant(entry, request.ttl_ms, EventKind::Acquired);
+            return AcquireResult::Granted { number: token, left_ms: request.ttl_ms };
         }
-        if !ask.wait {
-            if let Some(at) = place {
+        if !request.wait {
+            if let Some(at) = position {
                 self.state.queue.remove(at);
                 self.serve();
             }
             return AcquireResult::Busy { count: self.state.holders.len(), holders: self.state.holders.clone() };
         }
-        let at = place.unwrap_or_else(|| {
+        let at = position.unwrap_or_else(|| {
             self.state.queue.push(entry);
             self.state.queue.len() - 1
         });
@@ -155,87 +155,88 @@ impl Transaction<'_> {
         }
     }
 
-    /// Extends the lease and raises the claim's number; neither ever decreases. An unknown claim is restored with its
-    /// number if it may hold at once, nobody waits, and no later number was issued. One that has a later number is gone.
-    pub fn renew(&mut self, renew: &RenewRequest) -> RenewResult {
+    /// Extends the lease and raises the claim's token; neither ever decreases. An unknown claim is restored with its
+    /// token if it may hold at once, nobody waits, and no later token was issued. One that has a later token is gone.
+    pub fn renew(&mut self, request: &RenewRequest) -> RenewResult {
         self.serve();
-        match self.trace(renew.id) {
-            Some(trace) if trace.condemned => return RenewResult::Condemned,
+        match self.tombstone(request.id) {
+            Some(tombstone) if tombstone.condemned => return RenewResult::Condemned,
             Some(_) => return RenewResult::Gone,
             None => {}
         }
         let now = self.now_ms();
-        if let Some(at) = self.holding(renew.id) {
+        if let Some(at) = self.holder_index(request.id) {
             let held = &mut self.state.holders[at];
-            // The lease lapsed, and a delayed ask got a new one. Others may have held the key in between.
-            if renew.number.is_some_and(|number| number < held.number) {
+            // The lease lapsed, and a delayed acquire request got a new one. Others may have held the key in between.
+            if request.number.is_some_and(|token| token < held.number) {
                 return RenewResult::Gone;
             }
-            held.until_ms = held.until_ms.max(now + renew.ttl_ms);
-            held.ttl_ms = held.ttl_ms.max(renew.ttl_ms);
-            held.process |= renew.process;
-            held.number = held.number.max(renew.number.unwrap_or(0));
+            held.until_ms = held.until_ms.max(now + request.ttl_ms);
+            held.ttl_ms = held.ttl_ms.max(request.ttl_ms);
+            held.process |= request.process;
+            held.number = held.number.max(request.number.unwrap_or(0));
             self.state.number = self.state.number.max(held.number);
             return RenewResult::Renewed { left_ms: held.until_ms - now, restored: false };
         }
-        let Some(number) = renew.number.filter(|number| *number >= self.state.number) else {
+        let Some(token) = request.number.filter(|token| *token >= self.state.number) else {
             return RenewResult::Gone;
         };
-        if !self.state.queue.is_empty() || !self.may_hold(renew.limit) {
+        if !self.state.queue.is_empty() || !self.may_hold(request.limit) {
             return RenewResult::Gone;
         }
-        let RenewRequest { id, limit, ttl_ms, process, record, .. } = renew.clone();
-        let entry = Entry { id, limit, process, number, since_ms: now, until_ms: now + ttl_ms, ttl_ms, record };
-        self.state.number = number;
+        let RenewRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
+        let entry = Entry { id, limit, process, number: token, since_ms: now, until_ms: now + ttl_ms, ttl_ms, record };
+        self.state.number = token;
         self.emit(EventKind::Restored, entry.clone());
         self.state.holders.push(entry);
-        RenewResult::Renewed { left_ms: renew.ttl_ms, restored: true }
+        RenewResult::Renewed { left_ms: request.ttl_ms, restored: true }
     }
 
-    /// Removes a holder or waiter. `ttl_ms` is the lease that a delayed request of this claim could still obtain. An
-    /// owner that has none under way and will send no more passes 0, here, to a finish and to a condemnation.
+    /// Releases a claim: removes the holder or waiter. `ttl_ms` is the lease that a delayed request of this claim could
+    /// still obtain. An owner that has none under way and will send no more passes 0, here, to a finish and to a
+    /// revocation.
     pub fn drop_claim(&mut self, id: ClaimId, ttl_ms: u64) -> ReleaseResult {
         self.serve();
-        let dropped = self.remove(id, ttl_ms);
+        let result = self.remove(id, ttl_ms);
         self.serve();
-        dropped
+        result
     }
 
-    /// Makes a holder's lease expire in `left_ms` and forbids renewal. A condemned claim is dropped instead.
+    /// Makes a holder's lease expire in `left_ms` and forbids renewal. A revoked claim is released instead.
     pub fn finish(&mut self, id: ClaimId, left_ms: u64, ttl_ms: u64) -> RenewResult {
         self.serve();
-        let condemned = self.trace(id).map(|trace| trace.condemned);
-        let place = self.holding(id).filter(|_| condemned != Some(true));
-        let Some(at) = place else {
+        let revoked = self.tombstone(id).map(|mark| mark.condemned);
+        let position = self.holder_index(id).filter(|_| revoked != Some(true));
+        let Some(at) = position else {
             self.remove(id, ttl_ms);
             self.serve();
-            return if condemned == Some(true) { RenewResult::Condemned } else { RenewResult::Gone };
+            return if revoked == Some(true) { RenewResult::Condemned } else { RenewResult::Gone };
         };
         let mut end = self.now_ms() + left_ms;
         let held = &mut self.state.holders[at];
         // A holder with a tombstone has already finished: the first reply was lost, or this request was delayed.
-        let repeated = condemned.is_some();
-        if repeated {
+        let is_repeated = revoked.is_some();
+        if is_repeated {
             end = end.min(held.until_ms);
         }
         let reach_ms = held.until_ms;
         held.until_ms = end;
         held.process = false;
         let held = held.clone();
-        if !repeated {
+        if !is_repeated {
             self.emit(EventKind::Released, held);
         }
-        self.bury(id, ttl_ms, end, reach_ms);
+        self.add_tombstone(id, ttl_ms, end, reach_ms);
         self.serve();
         RenewResult::Renewed { left_ms: end - self.now_ms(), restored: false }
     }
 
-    /// Marks a claim so that it can no longer renew. `ttl_ms` is its lease as the caller saw it, plus the time that
-    /// it may pause, which the mark must outlast.
+    /// Revokes a claim: marks it so that it can no longer request. `ttl_ms` is its lease as the caller saw it, plus the
+    /// time that it may pause, which the mark must outlast.
     pub fn condemn(&mut self, id: ClaimId, ttl_ms: u64) -> RevokeResult {
         self.serve();
         let now = self.now_ms();
-        let answer = match self.holding(id) {
+        let result = match self.holder_index(id) {
             Some(at) if self.state.holders[at].process => {
                 let held = self.state.holders[at].clone();
                 let left_ms = held.until_ms - now;
@@ -243,7 +244,7 @@ impl Transaction<'_> {
                 self.emit(EventKind::Condemned, held);
                 RevokeResult::Marked { left_ms }
             }
-            None if self.waiting(id).is_none() => {
+            None if self.waiter_index(id).is_none() => {
                 self.mark(id, now + ttl_ms + TOMBSTONE_MS, true);
                 RevokeResult::Unknown
             }
@@ -253,7 +254,7 @@ impl Transaction<'_> {
             }
         };
         self.serve();
-        answer
+        result
     }
 
     /// After the clock is set back, expiries lie further ahead than their owners expect. A holder with a process relies
@@ -272,10 +273,10 @@ impl Transaction<'_> {
     pub fn serve(&mut self) {
         self.shorten();
         let now = self.now_ms();
-        self.state.traces.retain(|trace| trace.until_ms > now);
+        self.state.traces.retain(|mark| mark.until_ms > now);
         while let Some(at) = self.state.holders.iter().position(|held| held.until_ms <= now) {
             let held = self.state.holders.remove(at);
-            let finished = self.trace(held.id).is_some_and(|trace| !trace.condemned);
+            let finished = self.tombstone(held.id).is_some_and(|tombstone| !tombstone.condemned);
             if !finished {
                 self.emit(EventKind::Lost, held);
             }
@@ -296,19 +297,19 @@ impl Transaction<'_> {
     /// Whether one more holder stays within `limit` and within every current holder's limit.
     fn may_hold(&self, limit: Limit) -> bool {
         let holders = &self.state.holders;
-        let together = holders.len() + 1;
-        limit.allows(together) && holders.iter().all(|held| held.limit.allows(together))
+        let count = holders.len() + 1;
+        limit.allows(count) && holders.iter().all(|held| held.limit.allows(count))
     }
 
-    /// An exclusive grant raises the key's number; others carry the current one. Using the store's clock in
-    /// microseconds as a floor keeps numbers growing even if the counter is lost.
-    fn grant(&mut self, mut entry: Entry, lease_ms: u64, what: EventKind) -> u64 {
+    /// An exclusive grant raises the key's last token; others carry the current one. Using the store's clock in
+    /// microseconds as a floor keeps tokens growing even if the counter is lost.
+    fn grant(&mut self, mut entry: Entry, lease_ms: u64, kind: EventKind) -> u64 {
         if entry.limit.is_exclusive() {
             self.state.number = (self.state.number + 1).max(self.now_us);
         }
         entry.number = self.state.number;
         // Emit the event while `since_ms` is still the start of the wait: the log reports the time waited.
-        self.emit(what, entry.clone());
+        self.emit(kind, entry.clone());
         entry.since_ms = self.now_ms();
         entry.until_ms = self.now_ms() + lease_ms;
         self.state.holders.push(entry);
@@ -317,52 +318,52 @@ impl Transaction<'_> {
 
     fn remove(&mut self, id: ClaimId, ttl_ms: u64) -> ReleaseResult {
         let mut end = self.now_ms() + ttl_ms;
-        let dropped = if let Some(at) = self.holding(id) {
+        let result = if let Some(at) = self.holder_index(id) {
             let held = self.state.holders.remove(at);
             end = end.max(held.until_ms);
             self.emit(EventKind::Released, held.clone());
             ReleaseResult::Held(Box::new(held))
-        } else if let Some(at) = self.waiting(id) {
+        } else if let Some(at) = self.waiter_index(id) {
             end = end.max(self.now_ms() + self.state.queue[at].ttl_ms);
             ReleaseResult::Waited(Box::new(self.state.queue.remove(at)))
         } else {
             ReleaseResult::Unknown
         };
-        self.bury(id, ttl_ms, self.now_ms(), end);
-        dropped
+        self.add_tombstone(id, ttl_ms, self.now_ms(), end);
+        result
     }
 
     /// Leaves the tombstone of a claim that ends at `end_ms` and could have held until `reach_ms`. A holder that was
     /// forced out may renew until then; the tombstone of one that left by itself only tells a repeated `release` so.
-    fn bury(&mut self, id: ClaimId, ttl_ms: u64, end_ms: u64, reach_ms: u64) {
+    fn add_tombstone(&mut self, id: ClaimId, ttl_ms: u64, end_ms: u64, reach_ms: u64) {
         let is_brief = ttl_ms == 0 && self.state.traces.len() >= MANY_TRACES;
         self.mark(id, if is_brief { end_ms } else { end_ms.max(reach_ms) } + TOMBSTONE_MS, false);
     }
 
-    /// A tombstone replaces a condemned mark, never the reverse.
-    fn mark(&mut self, id: ClaimId, until_ms: u64, condemned: bool) {
-        if let Some(trace) = self.state.traces.iter_mut().find(|trace| trace.id == id) {
-            trace.until_ms = trace.until_ms.max(until_ms);
-            trace.condemned &= condemned;
+    /// A tombstone replaces a revocation mark, never the reverse.
+    fn mark(&mut self, id: ClaimId, until_ms: u64, revoked: bool) {
+        if let Some(tombstone) = self.state.traces.iter_mut().find(|mark| mark.id == id) {
+            tombstone.until_ms = tombstone.until_ms.max(until_ms);
+            tombstone.condemned &= revoked;
         } else {
-            self.state.traces.push(Tombstone { id, until_ms, condemned });
+            self.state.traces.push(Tombstone { id, until_ms, condemned: revoked });
         }
     }
 
-    fn trace(&self, id: ClaimId) -> Option<&Tombstone> {
-        self.state.traces.iter().find(|trace| trace.id == id)
+    fn tombstone(&self, id: ClaimId) -> Option<&Tombstone> {
+        self.state.traces.iter().find(|mark| mark.id == id)
     }
 
-    fn holding(&self, id: ClaimId) -> Option<usize> {
+    fn holder_index(&self, id: ClaimId) -> Option<usize> {
         self.state.holders.iter().position(|held| held.id == id)
     }
 
-    fn waiting(&self, id: ClaimId) -> Option<usize> {
+    fn waiter_index(&self, id: ClaimId) -> Option<usize> {
         self.state.queue.iter().position(|waiter| waiter.id == id)
     }
 
-    fn emit(&mut self, what: EventKind, entry: Entry) {
-        self.events.push(Event { what, entry });
+    fn emit(&mut self, kind: EventKind, entry: Entry) {
+        self.events.push(Event { what: kind, entry });
     }
 }
 
@@ -375,8 +376,8 @@ mod tests {
         let mut state = State::default();
         let record = r#""host":"a""#.to_owned();
         let id = ClaimId::from_bits(7);
-        let ask = AcquireRequest { id, limit: Limit::of(2), ttl_ms: 2_000, process: true, wait: true, record };
-        state.at(5_000_000).ask(&ask);
+        let request = AcquireRequest { id, limit: Limit::of(2), ttl_ms: 2_000, process: true, wait: true, record };
+        state.at(5_000_000).ask(&request);
         state.at(5_000_000).condemn(id, 2_000);
         let text = serde_json::to_string(&state).expect("JSON");
         assert_eq!(serde_json::from_str::<State>(&text).expect("the state"), state);

@@ -1,8 +1,8 @@
 //! The log of a key: its latest entries, and totals that outlast them. No clock, no I/O.
 //!
-//! A store writes an entry for each event of the rule. A client adds *notes*, `finished` and `condemned`, which travel
-//! with one of its operations. Several entries may tell of the end of one run, such as `lost` by the next holder and
-//! `finished` by the loser. Only the first keeps its `result`, so counting results counts each run once.
+//! A store writes an entry for each event of the locking rule. A client adds *notes*, `finished` and `condemned`, which
+//! travel with one of its operations. Several entries may tell of the end of one run, such as `lost` by the next holder
+//! and `finished` by the loser. Only the first keeps its `result`, so counting results counts each run once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +36,7 @@ impl Default for Retention {
 }
 
 impl Retention {
-    /// How long the totals outlive the last run: at least a month and a fortnight, so that a monthly job can be checked.
+    /// How long the totals outlive the last run: at least 45 days, so that a monthly job can be checked.
     pub fn of_totals(self) -> Duration {
         self.age.max(45 * DAY)
     }
@@ -98,7 +98,7 @@ pub struct LogEntry {
     /// Its limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<Limit>,
-    /// The number of its grant.
+    /// The token of its grant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
     /// How long it held the key; `None` in a note means that it never did.
@@ -121,7 +121,7 @@ pub struct LogEntry {
     /// How often the lease was renewed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renewals: Option<u64>,
-    /// The record of whoever condemned the claim.
+    /// The record of whoever revoked the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
     /// The reason that they gave.
@@ -220,8 +220,8 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// Takes an entry that has a result, as `store/redis/log.lua` does. `is_open`: the claim was granted, and this is the
-    /// first news of its end. Returns the entry as it is to be logged, or `None` for a repeated note.
+    /// Takes an entry that has a result, as `store/redis/lua/log.lua` does. `is_open`: the claim was granted, and this
+    /// is the first report of its end. Returns the entry as it is to be logged, or `None` for a repeated note.
     pub fn add(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
         let id = entry.id?;
         let result = entry.result?;

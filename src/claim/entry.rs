@@ -83,7 +83,7 @@ impl Limit {
 
     /// Whether this many may hold at once.
     pub fn allows(self, holders: usize) -> bool {
-        self.0.is_none_or(|most| holders <= most.get() as usize)
+        self.0.is_none_or(|max| holders <= max.get() as usize)
     }
 }
 
@@ -106,9 +106,9 @@ pub struct Entry {
     pub id: ClaimId,
     /// Its limit.
     pub limit: Limit,
-    /// Whether a process backs the claim and will stop its command if the claim is condemned.
+    /// Whether a process backs the claim and will stop its command if the claim is revoked.
     pub process: bool,
-    /// The key's number at the grant (the fencing token, if exclusive); 0 while waiting.
+    /// The claim's token: the key's last token at the grant (a fencing token, if exclusive); 0 while waiting.
     pub number: u64,
     /// When the claim was granted or, for a waiter, queued.
     pub since_ms: u64,
@@ -116,8 +116,8 @@ pub struct Entry {
     pub until_ms: u64,
     /// The requested lease.
     pub ttl_ms: u64,
-    /// Describes the owner to people. Opaque to the rule, and preserved verbatim by every store. A field that older
-    /// versions must not ignore needs a new layout number.
+    /// Describes the owner to people. Opaque to the locking rule, and preserved verbatim by every store. A field that
+    /// older versions must not ignore needs a new layout number.
     pub record: String,
 }
 

@@ -1,8 +1,8 @@
-//! The operations of the rule as values, and their answers.
+//! The operations of the locking rule as values, and their results.
 
 use super::entry::{ClaimId, Entry, Limit};
 
-/// The arguments of an ask.
+/// The arguments of an acquire request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AcquireRequest {
     /// The claim.
@@ -19,12 +19,12 @@ pub struct AcquireRequest {
     pub record: String,
 }
 
-/// The answer to an ask.
+/// The result of an acquire request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AcquireResult {
     /// The claim holds the key.
     Granted {
-        /// The key's number at the grant.
+        /// The claim's token: the key's last token at the grant.
         number: u64,
         /// The remaining lease.
         left_ms: u64,
@@ -62,13 +62,13 @@ pub struct RenewRequest {
     pub ttl_ms: u64,
     /// Whether a process backs the claim; once set, it stays set.
     pub process: bool,
-    /// The number to restore the claim with; an adopter passes `None`.
+    /// The token to restore the claim with; an adopter passes `None`.
     pub number: Option<u64>,
     /// Describes the owner, in case the claim must be restored.
     pub record: String,
 }
 
-/// The answer to a renewal.
+/// The result of a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RenewResult {
     /// The claim still holds the key.
@@ -78,13 +78,13 @@ pub enum RenewResult {
         /// The store had lost the claim and restored it.
         restored: bool,
     },
-    /// The claim was condemned; its lease runs until it expires and cannot be extended.
+    /// The claim was revoked; its lease runs until it expires and cannot be extended.
     Condemned,
     /// The claim no longer holds the key.
     Gone,
 }
 
-/// The answer to a drop.
+/// The result of a release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReleaseResult {
     /// The claim was a holder.
@@ -95,7 +95,7 @@ pub enum ReleaseResult {
     Unknown,
 }
 
-/// The answer to a condemnation.
+/// The result of a revocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RevokeResult {
     /// The claim holds the key for at most `left_ms` more.
@@ -103,7 +103,7 @@ pub enum RevokeResult {
         /// The remaining lease.
         left_ms: u64,
     },
-    /// The claim was a waiter or had no process, so it was dropped at once.
+    /// The claim was a waiter or had no process, so it was released at once.
     Dropped,
     /// The store does not currently know the claim; the mark is set anyway.
     Unknown,
@@ -112,18 +112,18 @@ pub enum RevokeResult {
 /// One operation on one claim. All are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Op {
-    /// See [`crate::claim::Transaction::ask`].
+    /// Acquire. See [`crate::claim::Transaction::ask`].
     Ask(AcquireRequest),
-    /// See [`crate::claim::Transaction::renew`].
+    /// Renew. See [`crate::claim::Transaction::renew`].
     Renew(RenewRequest),
-    /// See [`crate::claim::Transaction::drop_claim`].
+    /// Release. See [`crate::claim::Transaction::drop_claim`].
     Drop {
         /// The claim.
         id: ClaimId,
         /// The lease that a delayed request could still obtain; 0 from an owner that has none under way.
         ttl_ms: u64,
     },
-    /// See [`crate::claim::Transaction::finish`].
+    /// Release after a delay. See [`crate::claim::Transaction::finish`].
     Finish {
         /// The claim.
         id: ClaimId,
@@ -132,7 +132,7 @@ pub enum Op {
         /// The lease that a delayed request could still obtain; 0 from an owner that has none under way.
         ttl_ms: u64,
     },
-    /// See [`crate::claim::Transaction::condemn`].
+    /// Revoke. See [`crate::claim::Transaction::condemn`].
     Condemn {
         /// The claim.
         id: ClaimId,
@@ -154,15 +154,15 @@ impl Op {
     }
 }
 
-/// The answer to an [`Op`].
+/// The result of an [`Op`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpResult {
-    /// To an ask.
+    /// Of an acquire request.
     Ask(AcquireResult),
-    /// To a renewal, and to a finish.
+    /// Of a renewal, and of a finish.
     Renew(RenewResult),
-    /// To a drop.
+    /// Of a release.
     Drop(ReleaseResult),
-    /// To a condemnation.
+    /// Of a revocation.
     Condemn(RevokeResult),
 }

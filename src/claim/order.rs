@@ -1,4 +1,5 @@
-//! The rule for stores that keep a key's entries as one list, oldest first, and leave it to the clients who holds.
+//! The locking rule for stores that keep a key's entries as one list, oldest first, and leave it to the clients who
+//! holds.
 //!
 //! Entries are only ever appended or removed. Neither makes a holder a waiter again, so a grant needs no write.
 
@@ -38,7 +39,7 @@ mod tests {
 
     proptest! {
             #[test]
-            fn the_list_and_the_rule_agree_on_who_holds(steps in vec((0..5_u32, 0..16_usize), 1..80)) {
+            fn the_list_and_the_locking_rule_agree_on_who_holds(steps in vec((0..5_u32, 0..16_usize), 1..80)) {
                 let mut state = State::default();
     let mut list = Vec::new();
                 for (bits, (limit, leaving)) in (0..).zip(steps) {

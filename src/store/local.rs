@@ -1,11 +1,11 @@
-//! The local store: the rule of `claim.rs`, applied to files in a directory on this host.
+//! The local store: the locking rule of `claim.rs`, applied to files in a directory on this host.
 //!
-//! Every operation locks the key's directory, reads the record, runs the rule, writes the record, unlocks, and wakes
-//! the claims that were served. A long queue continues in a file of its own (`local/queue.rs`).
+//! Every operation locks the key's directory, reads the record, runs the locking rule, writes the record, unlocks, and
+//! wakes the claims that were served. A long queue continues in a file of its own (`local/layout/queue.rs`).
 //!
-//! Only the store's directory and each claim's FIFO (`local/fifo.rs`) stay open between operations. An open record would
-//! keep the disk from being remounted read-only, and with every waiter in the key's directory, `fuser` could not tell
-//! which of them is stuck.
+//! Only the store's directory and each claim's FIFO (`local/wait/fifo.rs`) stay open between operations. An open record
+//! would keep the disk from being remounted read-only, and with every waiter in the key's directory, `fuser` could not
+//! tell which of them is stuck.
 //!
 //! A woken waiter confirms its grant here too. To start without that, it would need a grant for its whole ttl. But the
 //! kernel reports only deaths, so a stopped waiter would then block the queue for its ttl instead of the grant window.
@@ -30,10 +30,10 @@ use nix::poll::PollFlags;
 
 use self::claim_state::ClaimState;
 use self::client::host::Host;
-use self::client::key_dir::{self, Access, Folder, key_in, name_of};
+use self::client::key_dir::{self, Access, KeyDir, key_in, name_of};
 use self::client::root::Root;
 use self::history::FullLog;
-use self::layout::newer::Newer;
+use self::layout::newer::NewerRecord;
 use self::layout::saved::Saved;
 use self::layout::{Decoded, queue};
 pub(crate) use self::url::LocalUrl;
@@ -51,26 +51,26 @@ use crate::net::cancel::Cancel;
 use crate::net::poll::Woken;
 use crate::{text, timing};
 
-/// How soon a claim notices that its directory was deleted, or a condemnation that its FIFO could not report.
+/// How soon a claim notices that its directory was deleted, or a revocation that its FIFO could not report.
 const RECHECK: Duration = Duration::from_secs(1);
 /// Each position in the queue adds this to the refresh interval, so that a long queue does not hog the directory lock.
-const REFRESH_PER_PLACE: Duration = Duration::from_millis(20);
+const REFRESH_PER_POSITION: Duration = Duration::from_millis(20);
 /// Shorter than the heartbeat, with time to spare for the operation.
 const LONGEST_REFRESH: Duration = Duration::from_secs(6);
-/// One drop in this many, chosen by its random claim id, also cleans up the store.
+/// One release in this many, chosen by its random claim id, also cleans up the store.
 const SWEEP_EVERY: u128 = 256;
-/// How long a compaction waits for the key's lock, and so delays an answer: time for dozens of other operations.
+/// How long a compaction waits for the key's lock, and so delays the result: time for dozens of other operations.
 const COMPACTION_WAIT: Duration = Duration::from_millis(10);
 
 /// One user's or one group's local store.
 pub(crate) struct Local {
-    location: LocalUrl,
+    url: LocalUrl,
     retention: Retention,
     cancel: Cancel,
     /// Read on first use.
     host: Option<Host>,
-    /// Kept so that a short run walks the path once, and a hand-over not at all. Renewals, refreshes and looks are in no
-    /// hurry: they walk it again, which checks the directories above.
+    /// Kept so that a short run walks the path once, and a hand-over not at all. Renewals, refreshes and inspections
+    /// are in no hurry: they walk it again, which checks the directories above.
     root: Option<Arc<Root>>,
     /// The claims that this store has enrolled or run an operation for.
     claims: Vec<(ClaimId, ClaimState)>,
@@ -81,9 +81,9 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    pub(crate) fn new(location: LocalUrl, retention: Retention, cancel: Cancel) -> Self {
+    pub(crate) fn new(url: LocalUrl, retention: Retention, cancel: Cancel) -> Self {
         Self {
-            location,
+            url,
             retention,
             cancel,
             host: None,
@@ -95,37 +95,37 @@ impl Local {
     }
 
     /// Runs one operation on a key.
-    fn change(
+    fn try_operation(
         &mut self,
         key: &Key,
-        by: BootInstant,
+        deadline: BootInstant,
         op: &Op,
         note: Option<&LogEntry>,
         claim: &mut ClaimState,
     ) -> StoreResult<OpResult> {
         let id = op.id();
         let host = self.host()?;
-        let folder = self.lock_or_create(key, by, &host)?;
-        claim.directory = Some(folder.identity);
-        let (mut record, fifos) = self.read(&folder, Access::Change)?;
+        let key_dir = self.lock_or_create(key, deadline, &host)?;
+        claim.directory = Some(key_dir.identity);
+        let (mut record, fifos) = self.read(&key_dir, Access::Write)?;
         fifos.assume_alive(claim.fifo.as_ref().map(|_| id));
         let is_rebuilt = record.is_broken();
         let mut saved = match &claim.backup {
             Some(backup) if is_rebuilt && backup.key == key.as_str() => backup.clone(),
-            _ => match self.decode(&folder, &record, Some(key), &fifos)? {
+            _ => match self.decode(&key_dir, &record, Some(key), &fifos)? {
                 Decoded::Known(saved) => saved,
                 Decoded::Foreign(newer) => {
                     drop(record);
-                    let said = newer.answer(op);
-                    self.log(&folder, key, history::entries(op, &said, note, &[], 0));
-                    fifos.remove((claim.fifo.is_some() && is_last(op, &said)).then_some(id));
-                    claim.forget_place();
-                    return Ok(said);
+                    let result = newer.result_of(op);
+                    self.log(&key_dir, key, history::entries(op, &result, note, &[], 0));
+                    fifos.remove((claim.fifo.is_some() && ends_claim(op, &result)).then_some(id));
+                    claim.forget_position();
+                    return Ok(result);
                 }
             },
         };
         if matches!(op, Op::Ask(_)) && saved.state == State::default() && claim.yields_to_holder() {
-            return Err(self.location.unavailable(format!("the directory of `{key}` was removed while in use")));
+            return Err(self.url.unavailable(format!("the directory of `{key}` was removed while in use")));
         }
         claim.replaced_at = None;
         let was_long = queue::is_long(&saved);
@@ -135,9 +135,9 @@ impl Local {
         }
 
         let now_us = saved.now_us(&host);
-        let applied = queue::apply(&folder, &mut saved, op, &mut claim.ticket, |saved| saved.obey(op, &fifos, now_us));
-        let ((mut said, events, mut ended), place) = applied.map_err(self.location.cannot("update the queue"))?;
-        if is_last(op, &said) {
+        let applied = queue::apply(&key_dir, &mut saved, op, &mut claim.hint, |saved| saved.apply(op, &fifos, now_us));
+        let ((mut result, events, mut ended), position) = applied.map_err(self.url.cannot("update the queue"))?;
+        if ends_claim(op, &result) {
             ended.push(id);
             // The owner's operations are sequential, so none can arrive after this one.
             if claim.fifo.is_some() {
@@ -145,51 +145,52 @@ impl Local {
             }
         }
         // A claim without a process needs its FIFO only to wait; later it would look dead once an adopter had ended.
-        if matches!((op, &said), (Op::Ask(ask), OpResult::Ask(AcquireResult::Granted { .. })) if !ask.process) {
+        if matches!((op, &result), (Op::Ask(request), OpResult::Ask(AcquireResult::Granted { .. })) if !request.process)
+        {
             ended.push(id);
         }
         saved.upgrade_if_alone(claim.fifo.as_ref().map(|_| id));
-        self.write(&folder, record, &saved, place.is_some())?;
+        self.write(&key_dir, record, &saved, position.is_some())?;
         if was_long {
-            queue::discard_if_unused(&folder, &saved);
+            queue::discard_if_unused(&key_dir, &saved);
         }
-        let full = self.log(&folder, key, history::entries(op, &said, note, &events, saved.now_us(&host) / 1000));
+        let full = self.log(&key_dir, key, history::entries(op, &result, note, &events, saved.now_us(&host) / 1000));
 
         // Unlock first: a woken claim needs the directory at once.
-        drop(folder);
+        drop(key_dir);
         wake_affected(&fifos, events, id);
         fifos.remove(ended);
         drop(fifos);
-        self.compact(key, full, by);
-        match &mut said {
-            OpResult::Ask(answer) => claim.note_answer(answer, place, &saved.state.holders),
+        self.compact(key, full, deadline);
+        match &mut result {
+            OpResult::Ask(result) => claim.note_result(result, position, &saved.state.holders),
             OpResult::Renew(RenewResult::Renewed { restored, .. }) => *restored |= is_rebuilt,
             _ => {}
         }
-        to_wall_clock(entries_of(&mut said), saved.now_us(&host) / 1000, clock::wall_ms());
+        to_wall_clock(entries_of(&mut result), saved.now_us(&host) / 1000, clock::wall_ms());
         claim.backup = claim.fifo.as_ref().and_then(|_| saved.into_backup(id));
-        Ok(said)
+        Ok(result)
     }
 
     /// Close the record first: the log needs its descriptors. A failure to write the log undoes nothing.
-    fn log(&self, folder: &Folder, key: &Key, entries: Vec<LogEntry>) -> Option<FullLog> {
-        history::append(folder, key, entries, self.retention).ok()?
+    fn log(&self, key_dir: &KeyDir, key: &Key, entries: Vec<LogEntry>) -> Option<FullLog> {
+        history::append(key_dir, key, entries, self.retention).ok()?
     }
 
     /// Best effort: a later writer makes up for a failure.
-    fn compact(&mut self, key: &Key, full: Option<FullLog>, by: BootInstant) {
+    fn compact(&mut self, key: &Key, full: Option<FullLog>, deadline: BootInstant) {
         let Some(full) = full else { return };
         let _ = full.compact(key, self.retention, || {
-            self.lock(&name_of(key), Access::Change, by.min(BootInstant::now() + COMPACTION_WAIT)).ok()?
+            self.lock(&name_of(key), Access::Write, deadline.min(BootInstant::now() + COMPACTION_WAIT)).ok()?
         });
     }
 
-    fn tracked(&self, id: ClaimId) -> Option<&ClaimState> {
+    fn claim_state(&self, id: ClaimId) -> Option<&ClaimState> {
         self.claims.iter().find(|(known, _)| *known == id).map(|(_, claim)| claim)
     }
 
-    /// Like [`Self::tracked`], but adds a claim that is new.
-    fn track(&mut self, id: ClaimId) -> &mut ClaimState {
+    /// Like [`Self::claim_state`], but adds a claim that is new.
+    fn claim_state_mut(&mut self, id: ClaimId) -> &mut ClaimState {
         let at = self.claims.iter().position(|(known, _)| *known == id).unwrap_or_else(|| {
             self.claims.push((id, ClaimState::default()));
             self.claims.len() - 1
@@ -197,31 +198,31 @@ impl Local {
         &mut self.claims[at].1
     }
 
-    fn lock_or_create(&mut self, key: &Key, by: BootInstant, host: &Host) -> StoreResult<Folder> {
+    fn lock_or_create(&mut self, key: &Key, deadline: BootInstant, host: &Host) -> StoreResult<KeyDir> {
         let name = name_of(key);
         loop {
-            if let Some(folder) = self.lock(&name, Access::Change, by)? {
-                return Ok(folder);
+            if let Some(key_dir) = self.lock(&name, Access::Write, deadline)? {
+                return Ok(key_dir);
             }
             if let Some(root) = self.root(true)? {
-                Folder::create(&self.location, &root, &name, &Saved::new(host, key.as_str(), 0).encode())?;
+                KeyDir::create(&self.url, &root, &name, &Saved::new(host, key.as_str(), 0).encode())?;
             }
-            if by.left().is_zero() {
-                return Err(self.location.unavailable("the directory keeps being removed; find out what removes it"));
+            if deadline.left().is_zero() {
+                return Err(self.url.unavailable("the directory keeps being removed; find out what removes it"));
             }
         }
     }
 
     /// Call this before opening anything else: descriptors may be scarce.
     fn host(&mut self) -> StoreResult<Host> {
-        let host = self.host.map_or_else(|| Host::read(&self.location), Ok)?;
+        let host = self.host.map_or_else(|| Host::read(&self.url), Ok)?;
         Ok(*self.host.insert(host))
     }
 
     /// Whether other processes can still find the claim's FIFO, and the key's directory has not been replaced.
     fn can_be_woken(&self, key: &Key, id: ClaimId) -> bool {
-        let Some(ClaimState { fifo: Some(fifo), directory, .. }) = self.tracked(id) else { return false };
-        let current = || Folder::identity_of(self.root.as_ref().filter(|root| root.is_at(&self.location))?, key);
+        let Some(ClaimState { fifo: Some(fifo), directory, .. }) = self.claim_state(id) else { return false };
+        let current = || KeyDir::identity_of(self.root.as_ref().filter(|root| root.is_at(&self.url))?, key);
         !fifo.is_unlinked() && (directory.is_none() || current() == *directory)
     }
 
@@ -231,7 +232,7 @@ impl Local {
         let fifos = self.root(false)?.as_ref().map(Fifos::new);
         let mut fds = Vec::new();
         let mut watched = Vec::new();
-        for (id, claim) in claims.iter().filter_map(|(_, id)| Some((*id, self.tracked(*id)?))) {
+        for (id, claim) in claims.iter().filter_map(|(_, id)| Some((*id, self.claim_state(*id)?))) {
             fds.extend(claim.fifo.as_ref().map(|fifo| (id, fifo.0.as_fd())));
             for ahead in &claim.watched {
                 match fifos.as_ref().map_or(Liveness::Unknown, |fifos| fifos.liveness(*ahead)) {
@@ -260,46 +261,58 @@ impl Local {
     }
 
     /// The key stored in directory `name` and its state; `None` if there is no such directory.
-    fn look_in(&mut self, name: &str, key: Option<&Key>, by: BootInstant) -> StoreResult<Option<(String, KeyStatus)>> {
+    fn inspect_dir(
+        &mut self,
+        name: &str,
+        key: Option<&Key>,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<(String, KeyStatus)>> {
         let host = self.host()?;
-        let Some(folder) = self.lock(name, Access::Look, by)? else { return Ok(None) };
-        let (record, fifos) = self.read(&folder, Access::Look)?;
-        let mut saved = match self.decode(&folder, &record, key, &fifos)? {
+        let Some(key_dir) = self.lock(name, Access::Read, deadline)? else { return Ok(None) };
+        let (record, fifos) = self.read(&key_dir, Access::Read)?;
+        let mut saved = match self.decode(&key_dir, &record, key, &fifos)? {
             Decoded::Known(saved) => saved,
-            Decoded::Foreign(Newer { key, number, foreign }) => {
-                let look =
-                    KeyStatus { number, foreign: Some(foreign), now_ms: clock::wall_ms(), ..KeyStatus::default() };
-                return Ok(Some((key.or_else(|| text::decode(name)).unwrap_or_else(|| name.to_owned()), look)));
+            Decoded::Foreign(NewerRecord { key, token, foreign }) => {
+                let status = KeyStatus {
+                    number: token,
+                    foreign: Some(foreign),
+                    now_ms: clock::wall_ms(),
+                    ..KeyStatus::default()
+                };
+                return Ok(Some((key.or_else(|| text::decode(name)).unwrap_or_else(|| name.to_owned()), status)));
             }
         };
         drop(record);
-        queue::load_all(&folder, &mut saved).map_err(self.location.cannot("read the queue"))?;
+        queue::load_all(&key_dir, &mut saved).map_err(self.url.cannot("read the queue"))?;
         let store_ms = saved.now_us(&host) / 1000;
         let now_ms = clock::wall_ms();
-        drop(folder);
-        let State { number, mut holders, mut queue, traces } = saved.state;
+        drop(key_dir);
+        let State { number: token, mut holders, mut queue, traces: tombstones } = saved.state;
         for entries in [&mut holders, &mut queue] {
             entries.retain(|entry| entry.until_ms > store_ms && !(entry.process && fifos.is_dead(entry.id)));
             to_wall_clock(entries, store_ms, now_ms);
         }
-        let marked = traces.iter().filter(|trace| trace.condemned && trace.until_ms > store_ms).map(|trace| trace.id);
-        let condemned = marked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
-        Ok(Some((saved.key, KeyStatus { holders, queue, condemned, number, now_ms, ..KeyStatus::default() })))
+        let marked = tombstones.iter().filter(|mark| mark.condemned && mark.until_ms > store_ms).map(|mark| mark.id);
+        let revoked = marked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
+        Ok(Some((
+            saved.key,
+            KeyStatus { holders, queue, condemned: revoked, number: token, now_ms, ..KeyStatus::default() },
+        )))
     }
 
     /// Removes the directories of idle keys and the FIFOs of dead claims. Best effort: a later sweep gets the rest.
     ///
-    /// Leaves out the key that was just `dropped`: its next holder needs the directory now.
-    fn sweep(&mut self, dropped: &str) {
+    /// Leaves out the key that was just `released`: its next holder needs the directory now.
+    fn sweep(&mut self, released: &str) {
         let (Ok(host), Ok(Some(root))) = (self.host(), self.root(false)) else { return };
         for name in
-            Folder::names(Some(&root), &self.location).unwrap_or_default().into_iter().filter(|name| name != dropped)
+            KeyDir::names(Some(&root), &self.url).unwrap_or_default().into_iter().filter(|name| name != released)
         {
             // The deadline is now, which skips directories that are in use.
-            let locked = self.lock(&name, Access::Change, BootInstant::now());
-            let Ok(Some(folder)) = locked else { continue };
-            let Ok((record, fifos)) = self.read(&folder, Access::Look) else { continue };
-            let Ok(Decoded::Known(mut saved)) = self.decode(&folder, &record, None, &fifos) else { continue };
+            let locked = self.lock(&name, Access::Write, BootInstant::now());
+            let Ok(Some(key_dir)) = locked else { continue };
+            let Ok((record, fifos)) = self.read(&key_dir, Access::Read) else { continue };
+            let Ok(Decoded::Known(mut saved)) = self.decode(&key_dir, &record, None, &fifos) else { continue };
             let now_us = saved.now_us(&host);
             let is_idle = |saved: &mut Saved| {
                 saved.expire_dead(&fifos, None, now_us);
@@ -307,14 +320,14 @@ impl Local {
                 saved.is_idle(now_us)
             };
             // The queue file of a busy key is not worth reading.
-            if is_idle(&mut saved) && queue::load_all(&folder, &mut saved).is_ok() && is_idle(&mut saved) {
+            if is_idle(&mut saved) && queue::load_all(&key_dir, &mut saved).is_ok() && is_idle(&mut saved) {
                 // Frees the descriptors that the removal needs.
                 drop(record);
-                folder.remove();
+                key_dir.remove();
             }
         }
         Fifos::new(&root).sweep();
-        Folder::sweep(&root);
+        KeyDir::sweep(&root);
         history::sweep(&root);
     }
 }
@@ -342,50 +355,56 @@ impl Store for Local {
     }
 
     fn enrol(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
-        // The first ask will report any problem with the directory.
+        // The first acquire request will report any problem with the directory.
         let root = self.root(true).ok()??;
-        let claim = self.track(id);
+        let claim = self.claim_state_mut(id);
         claim.fifo = OwnFifo::create(&root, id).ok().or(claim.fifo.take());
-        claim.ticket.is_owner = claim.fifo.is_some();
+        claim.hint.is_owner = claim.fifo.is_some();
         claim.fifo.as_ref().map(|fifo| fifo.0.as_fd())
     }
 
     fn join(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
         let fd = Fifos::new(&self.root(false).ok()??).join(id)?;
-        Some(OwnedFd::as_fd(self.track(id).joined.insert(fd)))
+        Some(OwnedFd::as_fd(self.claim_state_mut(id).joined.insert(fd)))
     }
 
     fn name(&self) -> String {
-        self.location.to_string()
+        self.url.to_string()
     }
 
     fn line(&self) -> ConnectionState {
         ConnectionState { round_trip: None, is_up: true, clock: None, now_ms: clock::wall_ms(), ttl: None }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
-        self.obey_noted(key, op, None, by)
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+        self.obey_noted(key, op, None, deadline)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
+    fn obey_noted(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
         if matches!(op, Op::Renew(_)) {
             self.root = None;
         }
-        let mut claim = std::mem::take(self.track(op.id()));
-        let said = self.retry_if_empty(by, |store| store.change(key, by, op, note, &mut claim));
-        *self.track(op.id()) = claim;
-        if said.is_ok() && matches!(op, Op::Drop { id, .. } if id.bits() % SWEEP_EVERY == 0) {
+        let mut claim = std::mem::take(self.claim_state_mut(op.id()));
+        let result = self.retry_if_empty(deadline, |store| store.try_operation(key, deadline, op, note, &mut claim));
+        *self.claim_state_mut(op.id()) = claim;
+        if result.is_ok() && matches!(op, Op::Drop { id, .. } if id.bits() % SWEEP_EVERY == 0) {
             self.sweep(&name_of(key));
         }
-        said
+        result
     }
 
-    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         self.root = None;
-        let found = self.retry_if_empty(by, |store| store.look_in(&name_of(key), Some(key), by))?;
-        let look =
-            found.map_or_else(|| KeyStatus { now_ms: clock::wall_ms(), ..KeyStatus::default() }, |(_, look)| look);
-        Ok(KeyStatus { whose: Some(self.location.whose()), ..look })
+        let found = self.retry_if_empty(deadline, |store| store.inspect_dir(&name_of(key), Some(key), deadline))?;
+        let status =
+            found.map_or_else(|| KeyStatus { now_ms: clock::wall_ms(), ..KeyStatus::default() }, |(_, status)| status);
+        Ok(KeyStatus { whose: Some(self.url.whose()), ..status })
     }
 
     fn search(
@@ -396,7 +415,7 @@ impl Store for Local {
     ) -> StoreResult<()> {
         let is_wanted = |key: &str| pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
         self.root = None;
-        let mut names = Folder::names(self.root(false)?.as_deref(), &self.location)?;
+        let mut names = KeyDir::names(self.root(false)?.as_deref(), &self.url)?;
         // A damaged or stuck key must not fail a search for others.
         names.retain(|name| key_in(name).is_none_or(|key| is_wanted(&key)));
         let all = names.len() as u64;
@@ -404,11 +423,11 @@ impl Store for Local {
             if !each(SearchEvent::Searched(searched, Some(all))) {
                 break;
             }
-            let by = BootInstant::now() + step;
-            let found = self.retry_if_empty(by, |store| store.look_in(&name, None, by))?;
-            let Some((key, look)) = found else { continue };
-            if let (true, Ok(key)) = (is_wanted(&key) && !look.is_unknown(), Key::parse(&key))
-                && !each(SearchEvent::Key(Box::new(Listed { key, look })))
+            let deadline = BootInstant::now() + step;
+            let found = self.retry_if_empty(deadline, |store| store.inspect_dir(&name, None, deadline))?;
+            let Some((key, status)) = found else { continue };
+            if let (true, Ok(key)) = (is_wanted(&key) && !status.is_unknown(), Key::parse(&key))
+                && !each(SearchEvent::Key(Box::new(Listed { key, look: status })))
             {
                 break;
             }
@@ -417,7 +436,7 @@ impl Store for Local {
     }
 
     fn history(&mut self, keys: &[Key], newest: usize, _: BootInstant) -> StoreResult<Vec<History>> {
-        keys.iter().map(|key| history::history(&self.location, key, newest)).collect()
+        keys.iter().map(|key| history::history(&self.url, key, newest)).collect()
     }
 
     fn search_logs(
@@ -426,21 +445,21 @@ impl Store for Local {
         _: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        history::search(&self.location, pattern, each)
+        history::search(&self.url, pattern, each)
     }
 
-    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        self.checkup(exam, step)
+    fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        self.diagnose(request, step)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         let host = self.host()?;
-        let locked = self.lock(&name_of(key), Access::Change, by)?;
-        let Some(folder) = locked else { return Ok(false) };
-        let (record, fifos) = self.read(&folder, Access::Change)?;
-        match self.decode(&folder, &record, Some(key), &fifos)? {
-            Decoded::Foreign(Newer { number, foreign, .. }) if foreign.seen == shown.seen => {
-                self.write(&folder, record, &Saved::new(&host, key.as_str(), number), false).map(|()| true)
+        let locked = self.lock(&name_of(key), Access::Write, deadline)?;
+        let Some(key_dir) = locked else { return Ok(false) };
+        let (record, fifos) = self.read(&key_dir, Access::Write)?;
+        match self.decode(&key_dir, &record, Some(key), &fifos)? {
+            Decoded::Foreign(NewerRecord { token, foreign, .. }) if foreign.seen == shown.seen => {
+                self.write(&key_dir, record, &Saved::new(&host, key.as_str(), token), false).map(|()| true)
             }
             _ => Ok(false),
         }
@@ -452,7 +471,7 @@ impl Store for Local {
             self.pending = self.listen(claims, until)?;
         }
         let woken = self.pending.pop_front();
-        if let Some(fifo) = woken.and_then(|id| self.tracked(id)?.fifo.as_ref()) {
+        if let Some(fifo) = woken.and_then(|id| self.claim_state(id)?.fifo.as_ref()) {
             fifo.drain();
         } else {
             self.root = None;
@@ -463,28 +482,28 @@ impl Store for Local {
     /// Only the first waiter wakes when a lease expires: the others learn of deaths from the kernel.
     fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
         let behind = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
-        let refresh = (timing::REFRESH + REFRESH_PER_PLACE.saturating_mul(behind)).min(LONGEST_REFRESH);
+        let refresh = (timing::REFRESH + REFRESH_PER_POSITION.saturating_mul(behind)).min(LONGEST_REFRESH);
         lapse.filter(|_| behind == 0).map_or(refresh, |lapse| lapse.min(refresh))
     }
 }
 
-/// Wakes the claims that an operation for claim `id` has condemned, and the others that it has served.
+/// Wakes the claims that an operation for claim `id` has revoked, and the others that it has served.
 fn wake_affected(fifos: &Fifos, events: Vec<Event>, id: ClaimId) {
-    for Event { what, entry } in events {
-        if what == EventKind::Condemned || what == EventKind::Served && entry.id != id {
+    for Event { what: kind, entry } in events {
+        if kind == EventKind::Condemned || kind == EventKind::Served && entry.id != id {
             fifos.wake(entry.id);
         }
     }
 }
 
-/// Whether an operation with this answer ends its claim.
-fn is_last(op: &Op, said: &OpResult) -> bool {
-    matches!(said, OpResult::Ask(AcquireResult::Busy { .. } | AcquireResult::Gone))
+/// Whether an operation with this result ends its claim.
+fn ends_claim(op: &Op, result: &OpResult) -> bool {
+    matches!(result, OpResult::Ask(AcquireResult::Busy { .. } | AcquireResult::Gone))
         || matches!(op, Op::Drop { .. } | Op::Finish { .. })
 }
 
-fn entries_of(said: &mut OpResult) -> &mut [Entry] {
-    match said {
+fn entries_of(result: &mut OpResult) -> &mut [Entry] {
+    match result {
         OpResult::Ask(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => holders,
         OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => std::slice::from_mut(entry),
         _ => &mut [],

@@ -1,10 +1,11 @@
 //! A quorum of independent servers (Redlock): a claim holds while a majority of them has it.
 //!
-//! Every request goes to all servers at once and is done when a majority agrees. An ask is a series of numbered tries:
+//! Every request goes to all servers at once and is done when a majority agrees. An acquire request is a series of
+//! numbered tries:
 //!
-//! 1. *Vote.* Each server where the claim may hold reserves the key for a moment, and proposes a number.
-//! 2. *Write-back.* With a majority, the greatest number goes to all with the full lease. A server takes it if the claim
-//!    may hold there and, if exclusive, its number is the greatest so far. With a majority again, it is granted. Any two
+//! 1. *Vote.* Each server where the claim may hold reserves the key for a moment, and proposes a token.
+//! 2. *Write-back.* With a majority, the greatest token goes to all with the full lease. A server takes it if the claim
+//!    may hold there and, if exclusive, its token is the greatest so far. With a majority again, it is granted. Any two
 //!    majorities share a server, so holders exclude each other and tokens grow.
 //! 3. *Undo*, otherwise, and a random pause. The number of the try keeps a late undo from removing a later grant.
 //!
@@ -55,89 +56,89 @@ type MemberSearch = fn(&mut dyn Store, Option<&str>, Duration, &mut dyn FnMut(Se
 
 /// A store on several servers.
 struct Quorum {
-    site: QuorumUrl,
+    url: QuorumUrl,
     options: Options,
     cancel: Cancel,
     /// Started by the first request: a store is opened before the keeper is forked, when no thread may exist.
-    crew: Option<Arc<WorkerPool>>,
+    pool: Option<Arc<WorkerPool>>,
     contenders: HashMap<(Key, ClaimId), Contender>,
-    /// The claims whose last ask was answered with `Waiting`, and the pause for the latest.
+    /// The claims whose last acquire request was answered with `Waiting`, and the pause for the latest.
     waiting: HashSet<ClaimId>,
     pause: Duration,
     /// When each holder was last sent to renew because it could not listen.
-    nudged: HashMap<ClaimId, BootInstant>,
+    renewal_due_from: HashMap<ClaimId, BootInstant>,
     woken: HashSet<ClaimId>,
-    /// Why the last ask failed, if only because servers sit out.
+    /// Why the last acquire request failed, if only because servers sit out.
     recovery: Option<Recovery>,
 }
 
 impl Quorum {
-    fn new(site: QuorumUrl, options: Options, cancel: Cancel) -> Self {
-        let (contenders, waiting, pause, nudged, woken) = Default::default();
-        Self { site, options, cancel, crew: None, contenders, waiting, pause, nudged, woken, recovery: None }
+    fn new(url: QuorumUrl, options: Options, cancel: Cancel) -> Self {
+        let (contenders, waiting, pause, renewal_due_from, woken) = Default::default();
+        Self { url, options, cancel, pool: None, contenders, waiting, pause, renewal_due_from, woken, recovery: None }
     }
 
-    fn crew(&mut self) -> StoreResult<Arc<WorkerPool>> {
+    fn pool(&mut self) -> StoreResult<Arc<WorkerPool>> {
         if self.cancel.is_fired() {
             return Err(StoreError::Cancelled);
         }
-        let start = || WorkerPool::start(&self.site.servers, &self.options, self.cancel.clone()).map(Arc::new);
-        let crew = self.crew.take().map_or_else(start, Ok).map_err(|error| {
+        let start = || WorkerPool::start(&self.url.servers, &self.options, self.cancel.clone()).map(Arc::new);
+        let pool = self.pool.take().map_or_else(start, Ok).map_err(|error| {
             StoreError::HostExhausted(format!(
                 "cannot start a thread for each server: {error} (see ulimit -n, -u and -v)"
             ))
         })?;
-        Ok(Arc::clone(self.crew.insert(crew)))
+        Ok(Arc::clone(self.pool.insert(pool)))
     }
 
     fn contender(&mut self, key: &Key, id: ClaimId) -> &mut Contender {
-        let sit_out = self.site.max_ttl.unwrap_or_default();
+        let sit_out = self.url.max_ttl.unwrap_or_default();
         self.contenders.entry((key.clone(), id)).or_insert_with(|| Contender::new(sit_out, BootInstant::now()))
     }
 
     /// Why a quorum could not keep its promise for such a claim.
-    fn objection(&self, limit: Limit, ttl: Duration) -> Option<String> {
+    fn unsupported_reason(&self, limit: Limit, ttl: Duration) -> Option<String> {
         if !limit.is_exclusive() && limit != Limit::SHARED {
             let why = "different majorities would together admit too many holders";
             return Some(format!(
                 "permits are not supported on a quorum, since {why}; omit --permits, or use one server"
             ));
         }
-        let most = short(self.site.max_ttl.filter(|most| ttl > *most)?);
+        let most = short(self.url.max_ttl.filter(|most| ttl > *most)?);
         Some(format!(
             "leases over {most} are not supported, since a restarted server sits out only that long; give a shorter \
              --ttl, or raise ?quorum-max-ttl= in the URL on every host"
         ))
     }
 
-    fn ask(
+    fn acquire(
         &mut self,
-        crew: &WorkerPool,
+        pool: &WorkerPool,
         key: &Key,
-        ask: &AcquireRequest,
+        request: &AcquireRequest,
         note: Option<&LogEntry>,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<AcquireResult> {
-        self.waiting.remove(&ask.id);
+        self.waiting.remove(&request.id);
         let mut recovery = None;
-        let answer = crew.ask(key, ask, self.contender(key, ask.id), &mut recovery, by);
+        let result = pool.acquire(key, request, self.contender(key, request.id), &mut recovery, deadline);
         self.recovery = recovery;
-        let contender = self.contender(key, ask.id);
-        Ok(match answer? {
-            AcquireResult::Busy { count, holders } if ask.wait => {
-                self.pause = crew.backoff(contender);
-                self.waiting.insert(ask.id);
+        let contender = self.contender(key, request.id);
+        Ok(match result? {
+            AcquireResult::Busy { count, holders } if request.wait => {
+                self.pause = pool.backoff(contender);
+                self.waiting.insert(request.id);
                 let lapse_ms = holders.iter().map(|held| held.until_ms.saturating_sub(clock::wall_ms())).min();
                 AcquireResult::Waiting { position: 0, lapse_ms, count, holders }
             }
             busy @ AcquireResult::Busy { .. } => {
-                // No single server knows that the answer is busy, so the note follows with an undo. Best effort.
-                if let Some((undo, ballot)) = note.and_then(|_| contender.undo(ask, BootInstant::now())) {
-                    let _ = crew.end(key, &(undo, Ballot { note: note.cloned(), ..ballot }), true, by);
+                // No single server knows that the result is busy, so the note follows with an undo. Best effort.
+                if let Some((undo, ballot)) = note.and_then(|_| contender.undo(request, BootInstant::now())) {
+                    let _ = pool.end(key, &(undo, Ballot { note: note.cloned(), ..ballot }), true, deadline);
                 }
                 busy
             }
-            answer => answer,
+            result => result,
         })
     }
 
@@ -149,12 +150,12 @@ impl Quorum {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        let crew = self.crew()?;
+        let pool = self.pool()?;
         let pattern = pattern.map(str::to_owned);
         let (progress, reports) = channel();
         let search = move |store: &mut dyn Store, _| {
             let mut found = BTreeMap::new();
-            one(store, pattern.as_deref(), step, &mut |find| match find {
+            one(store, pattern.as_deref(), step, &mut |event| match event {
                 SearchEvent::Searched(searched, all) => progress.send((searched, all)).is_ok(),
                 SearchEvent::Key(listed) => {
                     found.insert(listed.key, listed.look);
@@ -163,17 +164,17 @@ impl Quorum {
             })?;
             Ok(found)
         };
-        let mut round = crew.send((JobKind::Other, BootInstant::at(Duration::MAX)), |_| true, search);
+        let mut round = pool.send((JobKind::Other, BootInstant::at(Duration::MAX)), |_| true, search);
         let mut furthest = (0, None);
-        while !round
-            .gather(BootInstant::now() + PROGRESS_EVERY, |all| tally::is_quorate(all) || tally::is_hopeless(all))?
-        {
+        while !round.gather(BootInstant::now() + PROGRESS_EVERY, |all| {
+            tally::has_majority(all) || tally::has_majority_failed(all)
+        })? {
             furthest = reports.try_iter().fold(furthest, Ord::max);
             if !each(SearchEvent::Searched(furthest.0, furthest.1)) {
                 return Ok(());
             }
         }
-        let servers = round.into_survey()?;
+        let servers = round.into_replies()?;
         for key in servers.iter().flat_map(|(_, found)| found).flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
             let views = servers.iter().map(|(name, found)| {
                 (
@@ -181,12 +182,12 @@ impl Quorum {
                     found.as_ref().map(|found| found.get(key).cloned().unwrap_or_default()).map_err(Clone::clone),
                 )
             });
-            let mut look = merge::look(views.collect());
+            let mut status = merge::status(views.collect());
             // The key may have changed between the searches, and a search misses a value that is only foreign.
-            if !look.is_free() && look.servers.iter().flat_map(|(_, view)| view).any(KeyStatus::is_free) {
-                look = crew.look(key, BootInstant::now() + step)?;
+            if !status.is_free() && status.servers.iter().flat_map(|(_, view)| view).any(KeyStatus::is_free) {
+                status = pool.inspect(key, BootInstant::now() + step)?;
             }
-            if !each(SearchEvent::Key(Box::new(Listed { key: key.clone(), look }))) {
+            if !each(SearchEvent::Key(Box::new(Listed { key: key.clone(), look: status }))) {
                 break;
             }
         }
@@ -194,24 +195,24 @@ impl Quorum {
     }
 
     /// The pauses between a waiter's tries are too short to listen in, so the holders beside it renew every second.
-    fn nudge(&mut self, claims: &[(&Key, ClaimId)]) -> Option<ClaimId> {
+    fn holder_due_to_renew(&mut self, claims: &[(&Key, ClaimId)]) -> Option<ClaimId> {
         let now = BootInstant::now();
         let mut holders = claims.iter().map(|(_, id)| *id).filter(|id| !self.waiting.contains(id));
-        let due = holders.find(|id| now.since(*self.nudged.entry(*id).or_insert(now)) >= timing::REFRESH)?;
-        self.nudged.remove(&due);
+        let due = holders.find(|id| now.since(*self.renewal_due_from.entry(*id).or_insert(now)) >= timing::REFRESH)?;
+        self.renewal_due_from.remove(&due);
         Some(due)
     }
 }
 
 impl Store for Quorum {
     fn name(&self) -> String {
-        self.site.to_string()
+        self.url.to_string()
     }
 
     fn can(&self) -> Capabilities {
         Capabilities {
             least_ttl: timing::LEAST_TTL,
-            greatest_ttl: self.site.max_ttl.unwrap_or(timing::GREATEST_TTL),
+            greatest_ttl: self.url.max_ttl.unwrap_or(timing::GREATEST_TTL),
             limits: Limits::ExclusiveAndShared,
             ordered: false,
             grant_window: true,
@@ -224,73 +225,79 @@ impl Store for Quorum {
     }
 
     fn refusal(&self, wanted: Requirement) -> Option<String> {
-        let objection =
-            if let Requirement::Claim { limit, ttl, .. } = wanted { self.objection(limit, ttl) } else { None };
-        objection.or_else(|| self.can().refusal(wanted))
+        let unsupported_reason =
+            if let Requirement::Claim { limit, ttl, .. } = wanted { self.unsupported_reason(limit, ttl) } else { None };
+        unsupported_reason.or_else(|| self.can().refusal(wanted))
     }
 
     fn line(&self) -> ConnectionState {
-        let up = self.crew.iter().flat_map(|crew| &crew.workers).filter(|worker| worker.desk().line.is_up);
+        let up = self.pool.iter().flat_map(|pool| &pool.workers).filter(|worker| worker.state().connection.is_up);
         ConnectionState {
             ttl: None,
-            round_trip: self.crew.as_ref().and_then(|crew| crew.round_trip(STRAGGLER)),
-            is_up: up.count() >= tally::majority(&self.site.servers),
+            round_trip: self.pool.as_ref().and_then(|pool| pool.round_trip(STRAGGLER)),
+            is_up: up.count() >= tally::majority(&self.url.servers),
             clock: None,
             now_ms: clock::wall_ms(),
         }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
-        self.obey_noted(key, op, None, by)
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+        self.obey_noted(key, op, None, deadline)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
+    fn obey_noted(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
         if let Op::Ask(AcquireRequest { limit, ttl_ms, .. }) | Op::Renew(RenewRequest { limit, ttl_ms, .. }) = op
-            && let Some(why) = self.objection(*limit, Duration::from_millis(*ttl_ms))
+            && let Some(why) = self.unsupported_reason(*limit, Duration::from_millis(*ttl_ms))
         {
-            return Err(StoreError::Config(format!("{}: {why}", self.site)));
+            return Err(StoreError::Config(format!("{}: {why}", self.url)));
         }
-        let crew = self.crew()?;
+        let pool = self.pool()?;
         let id = op.id();
-        let said = match op {
-            Op::Ask(ask) => self.ask(&crew, key, ask, note, by).map(OpResult::Ask),
+        let result = match op {
+            Op::Ask(request) => self.acquire(&pool, key, request, note, deadline).map(OpResult::Ask),
             Op::Renew(renew) => {
                 let was_woken = self.woken.remove(&id);
-                crew.renew(key, renew, self.contender(key, id), was_woken, by).map(OpResult::Renew)
+                pool.renew(key, renew, self.contender(key, id), was_woken, deadline).map(OpResult::Renew)
             }
             _ => {
                 let is_own = self.contenders.remove(&(key.clone(), id)).is_some();
-                crew.end(key, &(op.clone(), Ballot { note: note.cloned(), ..Ballot::default() }), is_own, by)
+                pool.end(key, &(op.clone(), Ballot { note: note.cloned(), ..Ballot::default() }), is_own, deadline)
             }
         };
         // The error names the servers, and they may be back by the time that a majority answers.
-        if said.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
-            crew.workers.iter().for_each(|worker| worker.desk().health.forget());
+        if result.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
+            pool.workers.iter().for_each(|worker| worker.state().health.forget());
         }
-        said
+        result
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        let crew = self.crew()?;
+        let pool = self.pool()?;
         if claims.iter().any(|(_, id)| self.waiting.contains(id)) {
-            return crew.sleep(until).map(|()| self.nudge(claims));
+            return pool.sleep(until).map(|()| self.holder_due_to_renew(claims));
         }
         let claims: Vec<_> = claims.iter().map(|(key, id)| ((*key).clone(), *id)).collect();
         let listen = move |store: &mut dyn Store, until| {
             store.wait(&claims.iter().map(|(key, id)| (key, *id)).collect::<Vec<_>>(), until)
         };
-        let mut round = crew.send((JobKind::Listen, until), |_| true, listen);
-        let woken = |replies: &tally::Replies<Option<ClaimId>>| tally::answers(replies).find_map(|woken| *woken);
-        round.gather(until, |replies| woken(replies).is_some() || tally::is_hopeless(replies))?;
+        let mut round = pool.send((JobKind::Listen, until), |_| true, listen);
+        let woken = |replies: &tally::Replies<Option<ClaimId>>| tally::successes(replies).find_map(|woken| *woken);
+        round.gather(until, |replies| woken(replies).is_some() || tally::has_majority_failed(replies))?;
         self.woken.extend(woken(&round.replies));
         match woken(&round.replies) {
-            None if tally::is_hopeless(&round.replies) => Err(tally::failure(&crew.names, &round.replies)),
+            None if tally::has_majority_failed(&round.replies) => Err(tally::failure(&pool.names, &round.replies)),
             woken => Ok(woken),
         }
     }
 
-    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-        self.crew()?.look(key, by)
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.pool()?.inspect(key, deadline)
     }
 
     fn search(
@@ -299,8 +306,8 @@ impl Store for Quorum {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        self.search_all(|store, pattern, step, each| store.search(pattern, step, each), pattern, step, &mut |find| {
-            matches!(&find, SearchEvent::Key(listed) if listed.look.is_free()) || each(find)
+        self.search_all(|store, pattern, step, each| store.search(pattern, step, each), pattern, step, &mut |event| {
+            matches!(&event, SearchEvent::Key(listed) if listed.look.is_free()) || each(event)
         })
     }
 
@@ -313,22 +320,24 @@ impl Store for Quorum {
         self.search_all(|store, pattern, step, each| store.search_logs(pattern, step, each), pattern, step, each)
     }
 
-    fn history(&mut self, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
+    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         let wanted = keys.to_vec();
         let most = newest.saturating_add(history::SPARE_ENTRIES);
-        let servers = self.crew()?.survey(by, move |store, by| store.history(&wanted, most, by))?;
+        let servers =
+            self.pool()?.query_all(deadline, move |store, deadline| store.history(&wanted, most, deadline))?;
         let of_key = |at| servers.iter().filter_map(|(_, all)| all.as_ref().ok()?.get(at)).collect::<Vec<_>>();
         Ok((0..keys.len()).map(|at| history::history(&of_key(at), servers.len(), newest)).collect())
     }
 
-    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        self.checkup(exam, step)
+    fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        self.diagnose(request, step)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         let key = key.clone();
         let shown = shown.clone();
-        let servers = self.crew()?.survey(by, move |store, by| store.remove_foreign(&key, &shown, by))?;
+        let servers =
+            self.pool()?.query_all(deadline, move |store, deadline| store.remove_foreign(&key, &shown, deadline))?;
         Ok(servers.iter().any(|(_, removed)| *removed == Ok(true)))
     }
 
@@ -337,14 +346,14 @@ impl Store for Quorum {
     }
 
     fn warning(&mut self) -> Option<String> {
-        let desks = || self.crew.iter().flat_map(|crew| &crew.workers).map(|worker| worker.desk());
+        let states = || self.pool.iter().flat_map(|pool| &pool.workers).map(|worker| worker.state());
         let now = BootInstant::now();
-        if !desks().any(|desk| desk.health.is_newly_dead(now)) {
-            return desks().find_map(|mut desk| desk.warning.take());
+        if !states().any(|state| state.health.is_newly_dead(now)) {
+            return states().find_map(|mut state| state.warning.take());
         }
-        let complaints: Vec<_> = desks().filter_map(|mut desk| desk.health.take_complaint(now)).collect();
+        let failures: Vec<_> = states().filter_map(|mut state| state.health.take_failure(now)).collect();
         // A server may have answered meanwhile.
-        (!complaints.is_empty()).then(|| health::shortage(&complaints))
+        (!failures.is_empty()).then(|| health::shortage_warning(&failures))
     }
 
     fn recovery(&mut self) -> Option<Recovery> {

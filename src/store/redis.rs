@@ -23,7 +23,7 @@ use std::time::Duration;
 use redis::{ConnectionLike, RedisError, RedisResult};
 
 use self::acl::rights::Purpose;
-use self::client::connection::Wire;
+use self::client::connection::Connection;
 use self::client::connector::Connector;
 use self::client::errors;
 use self::client::reads::ReadMode;
@@ -60,13 +60,13 @@ pub(crate) struct Redis {
     connector: Connector,
     cancel: Cancel,
     /// The connection that answered the last request.
-    wire: Option<Wire>,
+    connection: Option<Connection>,
     /// A holder's second connection, for wake-ups. It keeps the first free, so that renewing and releasing need no new
     /// login, name lookup or client slot, any of which may be unavailable by then.
-    listener: Option<Wire>,
+    listener: Option<Connection>,
     /// The last known state of each claim.
-    standing: HashMap<ClaimId, ClaimState>,
-    /// The entry of each holder whose last ask or renewal succeeded.
+    claims: HashMap<ClaimId, ClaimState>,
+    /// The entry of each holder whose last acquire request or renewal succeeded.
     renewed: HashMap<ClaimId, Entry>,
     /// The claim that is queued. Keys are acquired one by one, so there is at most one.
     waiter: Option<wait::QueuedClaim>,
@@ -77,7 +77,8 @@ pub(crate) struct Redis {
     witnesses: HashMap<Key, Witnesses>,
     /// How long a server that has just started or been promoted grants nothing new.
     grace: Duration,
-    /// When the grace ends that an ask has met on the present connection. Further keys need not wait for it again.
+    /// When the grace ends that an acquire request has met on the present connection. Further keys need not wait for it
+    /// again.
     grace_ends: Option<BootInstant>,
     /// When the server was last found loading its data, which its uptime does not tell.
     loading_at: Option<BootInstant>,
@@ -85,8 +86,8 @@ pub(crate) struct Redis {
     recovery: Option<Recovery>,
     fallback: wait::Fallback,
     /// Connections that owe a reply, newest first, each with its request's key. The server may still execute those
-    /// requests, so a drop is sent behind them.
-    unanswered: Vec<(Option<Key>, Wire)>,
+    /// requests, so a release is sent behind them.
+    unanswered: Vec<(Option<Key>, Connection)>,
     mode: ReadMode,
     membership: Membership,
     /// The last redirect from a cluster node, for the router to take.
@@ -126,13 +127,13 @@ enum ClaimState {
 
 impl Redis {
     /// A store that connects at its first request.
-    pub(crate) fn new(address: RedisUrl, options: &Options, cancel: Cancel) -> Self {
+    pub(crate) fn new(url: RedisUrl, options: &Options, cancel: Cancel) -> Self {
         Self {
-            connector: Connector::new(address, options.clone(), cancel.clone()),
+            connector: Connector::new(url, options.clone(), cancel.clone()),
             cancel,
-            wire: None,
+            connection: None,
             listener: None,
-            standing: HashMap::new(),
+            claims: HashMap::new(),
             renewed: HashMap::new(),
             waiter: None,
             watch: Watch::Unset,
@@ -163,41 +164,44 @@ impl Redis {
     fn request<T>(
         &mut self,
         what: (Purpose, Option<&Key>),
-        by: BootInstant,
-        mut send: impl FnMut(&mut Wire) -> RedisResult<T>,
+        deadline: BootInstant,
+        mut send: impl FnMut(&mut Connection) -> RedisResult<T>,
     ) -> StoreResult<T> {
         // The server may have closed it meanwhile (restart, idle timeout).
-        if let Some(wire) = self.wire.take().filter(|wire| !wire.is_stale()) {
-            return self.request_on(wire, what, by, &mut send);
+        if let Some(connection) = self.connection.take().filter(|connection| !connection.is_stale()) {
+            return self.request_on(connection, what, deadline, &mut send);
         }
         self.grace_ends = None;
         let may_be_sentinel = !self.connector.answered && what.0 != Purpose::FindMaster;
-        let tried = self.connector.connect(by).and_then(|wire| self.request_on(wire, what, by, &mut send));
+        let tried = self
+            .connector
+            .connect(deadline)
+            .and_then(|connection| self.request_on(connection, what, deadline, &mut send));
         match tried {
             Ok(_) | Err(StoreError::Cancelled) => tried,
             // A silent server is silent on every connection.
-            Err(error) if by.left().is_zero() || self.redirect.is_some() => Err(error),
-            Err(StoreError::Indeterminate(_)) if self.connector.wants_tls(by) => {
+            Err(error) if deadline.left().is_zero() || self.redirect.is_some() => Err(error),
+            Err(StoreError::Indeterminate(_)) if self.connector.wants_tls(deadline) => {
                 let what = "wants TLS; write rediss:// instead of redis://";
                 Err(StoreError::Config(format!("{} {what}", self.name())))
             }
-            Err(StoreError::Config(_)) if may_be_sentinel && self.is_sentinel(by) => Err(self.keeps_no_locks()),
+            Err(StoreError::Config(_)) if may_be_sentinel && self.is_sentinel(deadline) => Err(self.sentinel_error()),
             Err(error) => {
                 // A wait must not block the last connection.
-                let may_take_second = self.wire.is_none() && what.0 != Purpose::Wait;
-                let second = if may_take_second { self.take_second_connection(by) } else { None };
-                match second.map_or_else(|| self.recover(by), |wire| Ok(Some(wire)))? {
-                    Some(wire) => self.request_on(wire, what, by, &mut send),
+                let may_take_second = self.connection.is_none() && what.0 != Purpose::Wait;
+                let second = if may_take_second { self.take_second_connection(deadline) } else { None };
+                match second.map_or_else(|| self.recover(deadline), |connection| Ok(Some(connection)))? {
+                    Some(connection) => self.request_on(connection, what, deadline, &mut send),
                     None => Err(error),
                 }
             }
         }
     }
 
-    /// Returns the newest unanswered connection whose overdue reply arrives before `by`.
-    fn recover(&mut self, by: BootInstant) -> StoreResult<Option<Wire>> {
-        while let Some((_, wire)) = self.unanswered.first_mut() {
-            match (wire.until(by).drain(), wire.aborted()) {
+    /// Returns the newest unanswered connection whose overdue reply arrives before `deadline`.
+    fn recover(&mut self, deadline: BootInstant) -> StoreResult<Option<Connection>> {
+        while let Some((_, connection)) = self.unanswered.first_mut() {
+            match (connection.until(deadline).drain(), connection.aborted()) {
                 (true, _) => return Ok(Some(self.unanswered.remove(0).1)),
                 (_, None) => drop(self.unanswered.remove(0)),
                 // Keep the connection: the reply may still come.
@@ -208,43 +212,43 @@ impl Redis {
         Ok(None)
     }
 
-    /// Runs `send` on `wire`, then keeps, parks or closes the connection according to the result.
+    /// Runs `send` on `connection`, then keeps, parks or closes the connection according to the result.
     fn request_on<T>(
         &mut self,
-        mut wire: Wire,
+        mut connection: Connection,
         (purpose, key): (Purpose, Option<&Key>),
-        by: BootInstant,
-        send: &mut dyn FnMut(&mut Wire) -> RedisResult<T>,
+        deadline: BootInstant,
+        send: &mut dyn FnMut(&mut Connection) -> RedisResult<T>,
     ) -> StoreResult<T> {
-        wire.is_asking = self.membership == Membership::Importing;
-        let result = send(wire.until(by));
-        let (purpose, key) = if wire.is_login_refused() { (Purpose::Login, None) } else { (purpose, key) };
+        connection.is_asking = self.membership == Membership::Importing;
+        let result = send(connection.until(deadline));
+        let (purpose, key) = if connection.is_login_refused() { (Purpose::Login, None) } else { (purpose, key) };
         if result.as_ref().is_err_and(|err| err.code() == Some("LOADING")) {
             self.loading_at = Some(BootInstant::now());
         }
         self.redirect = result.as_ref().err().and_then(|err| self.redirect_in(err));
-        if wire.is_open() && !matches!(purpose, Purpose::Wait | Purpose::Replicate) {
-            wire.round_trip.into_iter().for_each(|one| self.round_trips.add(one));
+        if connection.is_open() && !matches!(purpose, Purpose::Wait | Purpose::Replicate) {
+            connection.round_trip.into_iter().for_each(|one| self.round_trips.add(one));
         }
-        self.connector.answered |= wire.is_open();
+        self.connector.answered |= connection.is_open();
         let is_reusable =
-            wire.is_open() && (self.redirect.is_some() || !result.as_ref().is_err_and(errors::needs_reconnect));
-        let result = result.map_err(|err| self.connector.context(key, purpose).explain(&err, wire.aborted()));
+            connection.is_open() && (self.redirect.is_some() || !result.as_ref().is_err_and(errors::needs_reconnect));
+        let result = result.map_err(|err| self.connector.context(key, purpose).explain(&err, connection.aborted()));
         if is_reusable {
-            self.wire = Some(wire);
+            self.connection = Some(connection);
             return result;
         }
-        if wire.aborted() != Some(Abort::Cancelled) {
+        if connection.aborted() != Some(Abort::Cancelled) {
             self.connector.next_address();
         }
-        let is_pending = wire.is_unanswered() && wire.aborted().is_some();
+        let is_pending = connection.is_unanswered() && connection.aborted().is_some();
         if is_pending && matches!(purpose, Purpose::Change | Purpose::Wait | Purpose::Watch) {
-            // A closed connection cannot carry a drop, and an answered one needs none. But a cancel precedes the
+            // A closed connection cannot carry a release, and an answered one needs none. But a cancel precedes the
             // release, for which an answered one may be the last that is usable.
-            if wire.aborted() == Some(Abort::Late) {
-                self.unanswered.retain(|(_, wire)| !wire.is_stale());
+            if connection.aborted() == Some(Abort::Late) {
+                self.unanswered.retain(|(_, connection)| !connection.is_stale());
             }
-            self.unanswered.insert(0, (key.cloned(), wire));
+            self.unanswered.insert(0, (key.cloned(), connection));
             self.unanswered.truncate(MOST_UNANSWERED);
         }
         result
@@ -252,21 +256,21 @@ impl Redis {
 
     /// The redirect in `err`, if there is a router to follow it.
     fn redirect_in(&self, err: &RedisError) -> Option<Redirect> {
-        Redirect::of(err, &self.connector.address.endpoint).filter(|_| self.membership != Membership::Alone)
+        Redirect::of(err, &self.connector.url.endpoint).filter(|_| self.membership != Membership::Alone)
     }
 
-    /// Looks at keys, of which `what` names the first. A closed connection may mean that a proxy rejects the read mode, or
-    /// that the server or connection was killed. Both modes are always correct, so just switch after any close.
-    fn look_at<T>(
+    /// Inspects keys, of which `what` names the first. A closed connection may mean that a proxy rejects the read mode,
+    /// or that the server or connection was killed. Both modes are always correct, so just switch after any close.
+    fn read_keys<T>(
         &mut self,
         what: (Purpose, Option<&Key>),
-        by: BootInstant,
-        look: impl Fn(&mut Wire, &mut ReadMode) -> RedisResult<T>,
+        deadline: BootInstant,
+        read: impl Fn(&mut Connection, &mut ReadMode) -> RedisResult<T>,
     ) -> StoreResult<T> {
         let once = |store: &mut Self| {
             let mut mode = store.mode;
-            let reply = store.request(what, by, |wire| {
-                look(wire, &mut mode)
+            let reply = store.request(what, deadline, |connection| {
+                read(connection, &mut mode)
                     .inspect_err(|err| mode = if err.is_connection_dropped() { mode.other() } else { mode })
             });
             store.mode = mode;
@@ -281,7 +285,7 @@ impl Redis {
 
     /// How long before our deadline a server-side timeout must expire for its reply to arrive in time. A late reply
     /// would cost the connection.
-    fn spare(&self) -> Duration {
+    fn reply_margin(&self) -> Duration {
         TICK + self.round_trips.shorter().unwrap_or_default() * 3
     }
 }
@@ -342,40 +346,46 @@ impl Store for Redis {
     }
 
     fn name(&self) -> String {
-        self.connector.address.to_string()
+        self.connector.url.to_string()
     }
 
     fn line(&self) -> ConnectionState {
         let advanced =
-            |(then_ms, heard): (u64, BootInstant)| then_ms.saturating_add(ms(BootInstant::now().since(heard)));
+            |(then_ms, received): (u64, BootInstant)| then_ms.saturating_add(ms(BootInstant::now().since(received)));
         ConnectionState {
             ttl: None,
             round_trip: self.round_trips.shorter(),
-            is_up: self.wire.as_ref().is_some_and(|wire| !wire.is_stale()),
+            is_up: self.connection.as_ref().is_some_and(|connection| !connection.is_stale()),
             clock: self.clock,
             now_ms: self.clock.map_or_else(clock::wall_ms, advanced),
         }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
-        self.obey_noted(key, op, None, by)
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+        self.obey_noted(key, op, None, deadline)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
-        self.operate(key, op, note, by)
+    fn obey_noted(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        self.operate(key, op, note, deadline)
     }
 
-    fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, by: BootInstant) -> StoreResult<OpResult> {
+    fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, deadline: BootInstant) -> StoreResult<OpResult> {
         let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
-        let said = self.call(key, op, &call, by).map(|(_, reply)| reply.said);
-        self.note(key, op, &call, &said);
+        let result = self.call(key, op, &call, deadline).map(|(_, reply)| reply.said);
+        self.record_result(key, op, &call, &result);
         self.thin_unanswered(key);
-        said
+        result
     }
 
-    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-        self.look_at((Purpose::Look, Some(key)), by, |wire, mode| {
-            inspect::look(wire, mode, std::slice::from_ref(key))?.remove(0)
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.read_keys((Purpose::Inspect, Some(key)), deadline, |connection, mode| {
+            inspect::statuses(connection, mode, std::slice::from_ref(key))?.remove(0)
         })
     }
 
@@ -388,8 +398,8 @@ impl Store for Redis {
         search::search(self, pattern, step, each)
     }
 
-    fn history(&mut self, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
-        history::history(self, keys, newest, by)
+    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
+        history::history(self, keys, newest, deadline)
     }
 
     fn search_logs(
@@ -401,16 +411,16 @@ impl Store for Redis {
         history::search(self, pattern, step, each)
     }
 
-    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        self.checkup(exam, step)
+    fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        self.diagnose(request, step)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         if shown.seen.is_empty() {
             let what = format!("{}: rlock does not remove a {}; remove it with redis-cli", self.name(), shown.kind);
             return Err(StoreError::Config(what));
         }
-        self.request((Purpose::Remove, Some(key)), by, |wire| foreign::remove(wire, key, shown))
+        self.request((Purpose::Remove, Some(key)), deadline, |connection| foreign::remove(connection, key, shown))
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {

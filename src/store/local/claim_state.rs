@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::RECHECK;
 use super::client::path::FileId;
-use super::layout::queue::{QueuePlace, Ticket};
+use super::layout::queue::{QueuePosition, SlotHint};
 use super::layout::saved::Saved;
 use super::wait::fifo::OwnFifo;
 use crate::claim::{AcquireResult, ClaimId, Entry};
@@ -23,9 +23,9 @@ pub(super) struct ClaimState {
     pub(super) fifo: Option<OwnFifo>,
     /// An adopter's end of the FIFO. It keeps the claim alive and is never read: wake-ups are for the owner.
     pub(super) joined: Option<OwnedFd>,
-    /// The last ask left the claim in the queue.
+    /// The last acquire request left the claim in the queue.
     is_waiting: bool,
-    pub(super) ticket: Ticket,
+    pub(super) hint: SlotHint,
     /// The claims ahead whose death makes room for this one.
     pub(super) watched: Vec<ClaimId>,
     /// The key's directory as of the last operation.
@@ -37,30 +37,31 @@ pub(super) struct ClaimState {
 }
 
 impl ClaimState {
-    /// Whether an ask that finds an empty record must hold back. If the claim was queued, the directory was deleted,
-    /// and the holder needs up to [`RECHECK`] to notice and restore its own claim.
+    /// Whether an acquire request that finds an empty record must hold back. If the claim was queued, the directory was
+    /// deleted, and the holder needs up to [`RECHECK`] to notice and restore its own claim.
     pub(super) fn yields_to_holder(&mut self) -> bool {
         self.is_waiting && BootInstant::now() < *self.replaced_at.get_or_insert_with(BootInstant::now) + HEAD_START
     }
 
     /// For a claim that a record of a later layout has displaced.
-    pub(super) fn forget_place(&mut self) {
+    pub(super) fn forget_position(&mut self) {
         self.is_waiting = false;
         self.watched = Vec::new();
         self.backup = None;
     }
 
-    /// Chooses the claims to watch after an ask, and updates the answer: dead claims may have been expired since.
-    pub(super) fn note_answer(&mut self, answer: &mut AcquireResult, place: Option<QueuePlace>, holders: &[Entry]) {
+    /// Chooses the claims to watch after an acquire request, and updates the result: dead claims may have been expired
+    /// since.
+    pub(super) fn note_result(&mut self, result: &mut AcquireResult, queued: Option<QueuePosition>, holders: &[Entry]) {
         self.watched.clear();
-        self.is_waiting = matches!(answer, AcquireResult::Waiting { .. });
-        let AcquireResult::Waiting { position, lapse_ms, .. } = answer else { return };
-        if let Some(place) = place {
-            let ahead = place.ahead.as_ref().map_or(holders, std::slice::from_ref);
+        self.is_waiting = matches!(result, AcquireResult::Waiting { .. });
+        let AcquireResult::Waiting { position, lapse_ms, .. } = result else { return };
+        if let Some(queued) = queued {
+            let ahead = queued.ahead.as_ref().map_or(holders, std::slice::from_ref);
             self.watched.extend(ahead.iter().filter(|entry| entry.process).map(|entry| entry.id).take(MOST_WATCHED));
-            *position = place.position;
+            *position = queued.position;
         } else {
-            // The claim has been served: make it ask again at once.
+            // The claim has been served: make it retry at once.
             *position = 1;
             *lapse_ms = Some(0);
         }

@@ -14,18 +14,18 @@ use crate::text::size;
 const LEAST_FREE: u64 = 4 << 20;
 
 impl Local {
-    pub(super) fn checkup(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        let mut checkup = trial(self, exam, step)?;
-        let disk = statvfs(&self.location.path).map_err(self.location.cannot("stat the file system"))?;
+    pub(super) fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        let mut report = trial(self, request, step)?;
+        let disk = statvfs(&self.url.path).map_err(self.url.cannot("stat the file system"))?;
         let free = u128::from(disk.blocks_available()) * u128::from(disk.fragment_size());
         // A file system without a size limit reports no blocks at all.
         let free = u64::try_from(free).ok().filter(|_| disk.blocks() > 0);
-        for node in &mut checkup.nodes {
-            node.facts.push(("reach", format!("this host, {}", self.location.whose()).into()));
+        for node in &mut report.nodes {
+            node.facts.push(("reach", format!("this host, {}", self.url.whose()).into()));
             node.facts.extend(free.map(|free| ("disk_left_bytes", free.into())));
         }
-        checkup.findings = findings(&self.location.path, free);
-        Ok(checkup)
+        report.findings = findings(&self.url.path, free);
+        Ok(report)
     }
 }
 
@@ -42,11 +42,11 @@ fn findings(path: &Path, free: Option<u64>) -> Vec<Finding> {
         let why = "a service with PrivateTmp sees another directory of that name, and does not meet these locks";
         Finding::note("directory", what, why, MOVE)
     });
-    let fleeting = under(["/run/user", "/dev/shm"]).map(|what| {
+    let volatile = under(["/run/user", "/dev/shm"]).map(|what| {
         let why = "systemd may remove it when the user logs out, and a second command can then start";
         Finding::note("directory", what, why, MOVE)
     });
-    [full, private, fleeting].into_iter().flatten().collect()
+    [full, private, volatile].into_iter().flatten().collect()
 }
 
 #[cfg(test)]

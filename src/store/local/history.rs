@@ -1,8 +1,8 @@
 //! A key's log: one file in `logs`, so that it outlives the key's directory.
 //!
 //! The first line has the size at which the file is next compacted, and the bounds of its last writer. The second is a
-//! [`Snapshot`], and each further line an entry. A writer, which has the key's directory locked, only appends; readers do
-//! the counting, and take no lock.
+//! [`Snapshot`], and each further line an entry. A writer, which has the key's directory locked, only appends; readers
+//! do the counting, and take no lock.
 //!
 //! Counting depends on the order of the entries, so they are appended before the next holder is woken. Compaction takes
 //! far longer than any operation, so it comes afterwards, and needs the lock only to replace the file.
@@ -20,7 +20,7 @@ use nix::sys::statfs::fstatfs;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use serde::{Deserialize, Serialize};
 
-use super::client::key_dir::{Folder, key_in, name_of};
+use super::client::key_dir::{KeyDir, key_in, name_of};
 use super::client::path::{file_id, lstat, names_in};
 use super::client::root::Root;
 use super::url::LocalUrl;
@@ -110,16 +110,16 @@ impl FullLog {
         self,
         key: &Key,
         retention: Retention,
-        lock: impl FnOnce() -> Option<Folder>,
+        lock: impl FnOnce() -> Option<KeyDir>,
     ) -> io::Result<()> {
         let mut text = Snapshot::read(&self.file, self.size)?.encode(key, retention)?;
         let stat = self.file.metadata()?;
-        let Some(folder) = lock() else { return Ok(()) };
-        let logs = folder.root.dir(LOGS)?;
-        if file_id(&logs, &folder.name) == Some((stat.dev(), stat.ino())) {
+        let Some(key_dir) = lock() else { return Ok(()) };
+        let logs = key_dir.root.dir(LOGS)?;
+        if file_id(&logs, &key_dir.name) == Some((stat.dev(), stat.ino())) {
             // What others have appended meanwhile.
             (&self.file).take(LONGEST).read_to_end(&mut text)?;
-            replace(&folder, &logs, &text)?;
+            replace(&key_dir, &logs, &text)?;
         }
         Ok(())
     }
@@ -128,15 +128,16 @@ impl FullLog {
 /// The entries for one operation at `now_ms` of the store's clock, in the order that the Redis script writes them.
 pub(super) fn entries(
     op: &Op,
-    said: &OpResult,
+    result: &OpResult,
     note: Option<&LogEntry>,
     events: &[Event],
     now_ms: u64,
 ) -> Vec<LogEntry> {
-    let note = note.filter(|_| !matches!(op, Op::Ask(_)) || matches!(said, OpResult::Ask(AcquireResult::Busy { .. })));
+    let note =
+        note.filter(|_| !matches!(op, Op::Ask(_)) || matches!(result, OpResult::Ask(AcquireResult::Busy { .. })));
     let own = events.iter().position(|event| matches!(event.what, EventKind::Released | EventKind::Condemned));
     let (before, after) = events.split_at(own.unwrap_or(events.len()));
-    // The note of a condemnation says the same, and by whom.
+    // The note of a revocation says the same, and by whom.
     let after = after.iter().filter(|event| event.what != EventKind::Condemned || note.is_none());
     let is_kept = matches!(op, Op::Finish { .. });
     // A run whose expired claim is restored at once is not over.
@@ -148,10 +149,10 @@ pub(super) fn entries(
     before.iter().map(entry).chain(note.cloned()).chain(after.map(entry)).collect()
 }
 
-fn entry(Event { what, entry }: &Event, is_kept: bool, now_ms: u64) -> LogEntry {
+fn entry(Event { what: kind, entry }: &Event, is_kept: bool, now_ms: u64) -> LogEntry {
     let until = |end_ms: u64| Some(end_ms.saturating_sub(entry.since_ms));
     let held = |event, end_ms| LogEntry { held_ms: until(end_ms), ..LogEntry::about(event, entry) };
-    match what {
+    match kind {
         EventKind::Acquired | EventKind::Served => {
             LogEntry { waited_ms: until(now_ms), ..LogEntry::about(LogEvent::Acquired, entry) }
         }
@@ -170,7 +171,7 @@ fn entry(Event { what, entry }: &Event, is_kept: bool, now_ms: u64) -> LogEntry 
 
 /// Appends to a key's log. The one writer that fills it gets it back, to compact it after unlocking.
 pub(super) fn append(
-    folder: &Folder,
+    key_dir: &KeyDir,
     key: &Key,
     entries: Vec<LogEntry>,
     retention: Retention,
@@ -186,7 +187,7 @@ pub(super) fn append(
         lines.push(b'\n');
         serde_json::to_writer(&mut lines, &LogEntry { at_ms, ..entry })?;
     }
-    let Folder { root, name, .. } = folder;
+    let KeyDir { root, name, .. } = key_dir;
     let logs = root.create_dir(LOGS)?;
     let (mut file, size) = match open(root, &logs, name, APPEND) {
         Err(_) if has_room(root) => open(root, &logs, name, APPEND | OFlag::O_CREAT)?,
@@ -200,7 +201,7 @@ pub(super) fn append(
         let text = Snapshot::read(&file, size)?.encode(key, retention)?;
         // The draft needs its descriptor.
         drop(file);
-        file = replace(folder, &logs, &text)?;
+        file = replace(key_dir, &logs, &text)?;
     }
     file.write_all(&lines)?;
     let grown = size + lines.len() as u64;
@@ -208,19 +209,20 @@ pub(super) fn append(
 }
 
 /// Replaces a key's log atomically, and returns the new file.
-fn replace(folder: &Folder, logs: &OwnedFd, text: &[u8]) -> io::Result<File> {
-    let draft = format!(".{}", folder.name);
+fn replace(key_dir: &KeyDir, logs: &OwnedFd, text: &[u8]) -> io::Result<File> {
+    let draft = format!(".{}", key_dir.name);
     let remove_draft = || _ = unlinkat(logs, draft.as_str(), UnlinkatFlags::NoRemoveDir);
     // A killed writer may have left one.
     remove_draft();
-    let (mut file, _) = open(&folder.root, logs, &draft, APPEND | OFlag::O_CREAT | OFlag::O_EXCL)?;
+    let (mut file, _) = open(&key_dir.root, logs, &draft, APPEND | OFlag::O_CREAT | OFlag::O_EXCL)?;
     // A draft that does not fit has taken all the space that was left.
     file.write_all(text).inspect_err(|_| remove_draft())?;
-    renameat(logs, draft.as_str(), logs, folder.name.as_str())?;
+    renameat(logs, draft.as_str(), logs, key_dir.name.as_str())?;
     Ok(file)
 }
 
-/// Whether another log may be created. Keys that are used once would otherwise fill a small disk such as /run for weeks.
+/// Whether another log may be created. Keys that are used once would otherwise fill a small disk such as /run for
+/// weeks.
 fn has_room(root: &Root) -> bool {
     fstatfs(&root.fd).is_ok_and(|disk| {
         let counts = [(disk.blocks_available(), disk.blocks()), (disk.files_free(), disk.files())];
@@ -232,8 +234,8 @@ fn has_room(root: &Root) -> bool {
 fn head(file: &File) -> Option<(u64, Retention)> {
     let mut bytes = [0; HEAD];
     file.read_exact_at(&mut bytes, 0).ok()?;
-    let mut words = str::from_utf8(bytes.split(|byte| *byte == b'\n').next()?).ok()?.split(' ');
-    let mut number = || words.next()?.parse::<u64>().ok();
+    let mut fields = str::from_utf8(bytes.split(|byte| *byte == b'\n').next()?).ok()?.split(' ');
+    let mut number = || fields.next()?.parse::<u64>().ok();
     Some((number()?, Retention { entries: number()?.try_into().ok()?, age: Duration::from_millis(number()?) }))
 }
 
@@ -242,36 +244,36 @@ fn open(root: &Root, logs: &OwnedFd, name: &str, access: OFlag) -> io::Result<(F
     Ok(root.sharing.open_file(logs, name, access)?)
 }
 
-fn read(at: &LocalUrl, name: &str) -> StoreResult<Snapshot> {
-    let Some(root) = at.open(false)? else { return Ok(Snapshot::default()) };
+fn read(url: &LocalUrl, name: &str) -> StoreResult<Snapshot> {
+    let Some(root) = url.open(false)? else { return Ok(Snapshot::default()) };
     let opened = root.dir(LOGS).map_err(Into::into).and_then(|logs| open(&root, &logs, name, OFlag::O_RDONLY));
     match opened.and_then(|(file, size)| Snapshot::read(&file, size)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Snapshot::default()),
-        log => log.map_err(|error| at.failed(&format!("read {LOGS}/{name}"), sys::errno_of(&error))),
+        log => log.map_err(|error| url.failed(&format!("read {LOGS}/{name}"), sys::errno_of(&error))),
     }
 }
 
-pub(super) fn history(at: &LocalUrl, key: &Key, newest: usize) -> StoreResult<History> {
-    let Snapshot { mut entries, totals, .. } = read(at, &name_of(key))?;
+pub(super) fn history(url: &LocalUrl, key: &Key, newest: usize) -> StoreResult<History> {
+    let Snapshot { mut entries, totals, .. } = read(url, &name_of(key))?;
     entries.drain(..entries.len().saturating_sub(newest));
     Ok(History { entries: entries.into(), totals, now_ms: wall_ms() })
 }
 
 pub(super) fn search(
-    at: &LocalUrl,
+    url: &LocalUrl,
     pattern: Option<&str>,
     each: &mut dyn FnMut(SearchEvent) -> bool,
 ) -> StoreResult<()> {
-    let names = match at.open(false)?.map(|root| names_in(&root.dir(LOGS)?, ".")) {
+    let names = match url.open(false)?.map(|root| names_in(&root.dir(LOGS)?, ".")) {
         None | Some(Err(Errno::ENOENT)) => return Ok(()),
-        Some(names) => names.map_err(at.cannot("list the logs"))?,
+        Some(names) => names.map_err(url.cannot("list the logs"))?,
     };
     for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
-        let key = key_in(name).map_or_else(|| read(at, name).map(|log| log.key), Ok)?;
+        let key = key_in(name).map_or_else(|| read(url, name).map(|log| log.key), Ok)?;
         let is_wanted = pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
         let key = Key::parse(&key).ok().filter(|_| is_wanted);
-        let find = key.map(|key| SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() })));
-        if !find.into_iter().chain([SearchEvent::Searched(searched, Some(names.len() as u64))]).all(&mut *each) {
+        let event = key.map(|key| SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() })));
+        if !event.into_iter().chain([SearchEvent::Searched(searched, Some(names.len() as u64))]).all(&mut *each) {
             break;
         }
     }

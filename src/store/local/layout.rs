@@ -10,10 +10,10 @@ pub(super) mod saved;
 use std::time::Duration;
 
 use self::backlog::Backlog;
-use self::newer::Newer;
+use self::newer::NewerRecord;
 use self::record::{Record, SELF_CONTAINED, WITH_QUEUE};
 use self::saved::Saved;
-use super::client::key_dir::{self, Access, Folder};
+use super::client::key_dir::{self, Access, KeyDir};
 use super::client::path::{CLAIMS, KEYS};
 use super::wait::fifo::Fifos;
 use super::{Local, RECHECK};
@@ -29,36 +29,36 @@ const EMPTY_PAUSE: Duration = Duration::from_millis(20);
 pub(super) enum Decoded {
     Known(Saved),
     /// A later layout that is still in force.
-    Foreign(Newer),
+    Foreign(NewerRecord),
 }
 
 impl Local {
     /// Reads the record of a locked directory, along with the FIFOs that show which of its claims are alive.
-    pub(super) fn read(&self, folder: &Folder, access: Access) -> StoreResult<(Record, Fifos)> {
-        let record = Record::read(&folder.fd, folder.root.sharing, access == Access::Change);
-        Ok((record.map_err(self.location.cannot("open a record"))?, Fifos::new(&folder.root)))
+    pub(super) fn read(&self, key_dir: &KeyDir, access: Access) -> StoreResult<(Record, Fifos)> {
+        let record = Record::read(&key_dir.fd, key_dir.root.sharing, access == Access::Write);
+        Ok((record.map_err(self.url.cannot("open a record"))?, Fifos::new(&key_dir.root)))
     }
 
     /// Replaces `record` by `saved`, unless they are equal. If `may_grow`, also reserves the room to grant all waiters,
     /// so that a release needs no disk space.
-    pub(super) fn write(&self, folder: &Folder, mut record: Record, saved: &Saved, may_grow: bool) -> StoreResult<()> {
+    pub(super) fn write(&self, key_dir: &KeyDir, mut record: Record, saved: &Saved, may_grow: bool) -> StoreResult<()> {
         let text = saved.encode();
         let layout = if saved.backlog.is_some() { WITH_QUEUE } else { SELF_CONTAINED };
         if text == record.frame.text && layout == record.frame.layout {
             return Ok(());
         }
         let spare = saved.backlog.as_ref().filter(|_| may_grow).map_or(0, Backlog::bytes);
-        record.write(&folder.fd, layout, &text, spare).map_err(self.location.cannot("write a record"))
+        record.write(&key_dir.fd, layout, &text, spare).map_err(self.url.cannot("write a record"))
     }
 
     /// Repeats `operation` for a while if it fails on a key's directory without a record: somebody may be removing it,
-    /// or the first release creating it. The error comes before `by`, so that no caller takes it for a timeout.
+    /// or the first release creating it. The error comes before `deadline`, so that no caller takes it for a timeout.
     pub(super) fn retry_if_empty<T>(
         &mut self,
-        by: BootInstant,
+        deadline: BootInstant,
         mut operation: impl FnMut(&mut Self) -> StoreResult<T>,
     ) -> StoreResult<T> {
-        let end = by.min(BootInstant::now() + RECHECK);
+        let end = deadline.min(BootInstant::now() + RECHECK);
         loop {
             self.found_empty = false;
             let reply = operation(self);
@@ -73,53 +73,53 @@ impl Local {
     /// only the last token is kept.
     pub(super) fn decode(
         &mut self,
-        dir: &Folder,
+        key_dir: &KeyDir,
         record: &Record,
         key: Option<&Key>,
         fifos: &Fifos,
     ) -> StoreResult<Decoded> {
         let host = self.host()?;
-        let at = &self.location;
+        let url = &self.url;
         let unreadable = |why: &str| {
-            let path = at.quoted(&format!("{KEYS}/{}", dir.name));
-            let claims = at.quoted(CLAIMS);
+            let path = url.quoted(&format!("{KEYS}/{}", key_dir.name));
+            let claims = url.quoted(CLAIMS);
             let advice = format!("remove that directory when nobody holds it (see: fuser -v {claims}/*)");
             format!("the record in {path} {why}, so its key may be held; {advice}")
         };
         if record.is_broken() {
             self.found_empty = record.is_absent();
-            return Err(at.config(unreadable("is gone or broken")));
+            return Err(url.config(unreadable("is gone or broken")));
         }
-        let mut saved = match record.frame.is_newer().then(|| Newer::read(&record.frame, &host)) {
-            Some(newer) if newer.has_expired() => Saved::new(&host, &newer.key.unwrap_or_default(), newer.number),
+        let mut saved = match record.frame.is_newer().then(|| NewerRecord::read(&record.frame, &host)) {
+            Some(newer) if newer.has_expired() => Saved::new(&host, &newer.key.unwrap_or_default(), newer.token),
             Some(newer) => return Ok(Decoded::Foreign(newer)),
             None => Saved::parse(&record.frame.text)
-                .map_err(|error| at.config(unreadable(&format!("cannot be read: {error}"))))?,
+                .map_err(|error| url.config(unreadable(&format!("cannot be read: {error}"))))?,
         };
-        if !saved.is_sane() {
-            return Err(at.config(unreadable("has numbers that are out of range")));
+        if !saved.is_valid() {
+            return Err(url.config(unreadable("has numbers that are out of range")));
         }
         saved.backlog = (!record.frame.has_first_checksum).then(|| saved.backlog.take().unwrap_or_default());
         let ignored = record.ignored.as_ref().and_then(|frame| Saved::parse(&frame.text).ok());
-        if let Some(ignored) = ignored.filter(Saved::is_sane) {
+        if let Some(ignored) = ignored.filter(Saved::is_valid) {
             // A claim of ours has been overtaken, and must find that out.
-            saved.merge(ignored, |id| self.tracked(id).is_none());
+            saved.merge(ignored, |id| self.claim_state(id).is_none());
         }
         let stored = shown(&saved.key, 40);
         if let Some(key) = key.filter(|key| saved.key != key.as_str()) {
-            return Err(at.config(format!("the key `{stored}` collides with `{}`; rename one of them", key.as_str())));
+            return Err(url.config(format!("the key `{stored}` collides with `{}`; rename one of them", key.as_str())));
         }
         if saved.boot == host.boot {
             return Ok(Decoded::Known(saved));
         }
-        queue::load_all(dir, &mut saved).map_err(at.cannot("read the queue"))?;
+        queue::load_all(key_dir, &mut saved).map_err(url.cannot("read the queue"))?;
         let Some(live) = saved.live_claim(fifos) else {
             return Ok(Decoded::Known(Saved::new(&host, &saved.key, saved.state.number)));
         };
-        Err(at.config(format!(
+        Err(url.config(format!(
             "`{stored}` is in use under another boot id, probably by a container that shares this directory, so lease \
              times cannot be compared; give each its own directory, or use a server (who: fuser -v {})",
-            at.quoted(&format!("{CLAIMS}/{}", live.id)),
+            url.quoted(&format!("{CLAIMS}/{}", live.id)),
         )))
     }
 }

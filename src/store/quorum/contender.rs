@@ -19,48 +19,48 @@ pub struct Contender {
     sit_out: Duration,
     began: BootInstant,
     tries: u32,
-    /// The greatest number written back so far. A server may still have it, and would refuse a smaller one.
-    number: u64,
+    /// The greatest token written back so far. A server may still have it, and would refuse a smaller one.
+    token: u64,
     /// Until when a majority is known to have the claim.
     deadline: BootInstant,
 }
 
 impl Contender {
-    /// A claim that is first asked for at `began`, among servers that have no vote for `sit_out` after their start.
+    /// A claim that is first requested at `began`, among servers that have no vote for `sit_out` after their start.
     pub fn new(sit_out: Duration, began: BootInstant) -> Self {
-        Self { sit_out, began, tries: 0, number: 0, deadline: began }
+        Self { sit_out, began, tries: 0, token: 0, deadline: began }
     }
 
     /// Begins a try. Its lease is short, since a lost undo leaves it standing: with full leases and 1 % loss, four
     /// contenders got 7 grants a second instead of 43.
-    pub fn vote(&mut self, ask: &AcquireRequest, round_trip: Duration) -> Broadcast {
+    pub fn vote(&mut self, request: &AcquireRequest, round_trip: Duration) -> Broadcast {
         self.tries += 1;
-        let ttl_ms = ms(round_trip * 20).max(50).min(ask.ttl_ms);
-        (Op::Ask(AcquireRequest { ttl_ms, wait: false, ..ask.clone() }), self.ballot())
+        let ttl_ms = ms(round_trip * 20).max(50).min(request.ttl_ms);
+        (Op::Ask(AcquireRequest { ttl_ms, wait: false, ..request.clone() }), self.ballot())
     }
 
-    /// The claim's number, given the greatest that a majority proposed, and the request that writes it back.
-    pub fn write_back(&mut self, ask: &AcquireRequest, proposed: u64, now: BootInstant) -> (u64, Broadcast) {
-        self.number = self.number.max(proposed);
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = ask.clone();
-        let renew = RenewRequest { id, limit, ttl_ms, process, number: Some(self.number), record };
-        (self.number, (Op::Renew(renew), Ballot { waited: now.since(self.began), ..self.ballot() }))
+    /// The claim's token, given the greatest that a majority proposed, and the request that writes it back.
+    pub fn write_back(&mut self, request: &AcquireRequest, proposed: u64, now: BootInstant) -> (u64, Broadcast) {
+        self.token = self.token.max(proposed);
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
+        let renew = RenewRequest { id, limit, ttl_ms, process, number: Some(self.token), record };
+        (self.token, (Op::Renew(renew), Ballot { waited: now.since(self.began), ..self.ballot() }))
     }
 
-    /// Ends a failed try. `None` while an earlier grant is in force: no ask may shorten a lease.
-    pub fn undo(&self, ask: &AcquireRequest, now: BootInstant) -> Option<Broadcast> {
+    /// Ends a failed try. `None` while an earlier grant is in force: no acquire request may shorten a lease.
+    pub fn undo(&self, request: &AcquireRequest, now: BootInstant) -> Option<Broadcast> {
         let ballot = Ballot { attempt: self.tries, ..Ballot::default() };
-        (!self.holds(now)).then_some((Op::Drop { id: ask.id, ttl_ms: ask.ttl_ms }, ballot))
+        (!self.holds(now)).then_some((Op::Drop { id: request.id, ttl_ms: request.ttl_ms }, ballot))
     }
 
-    /// A renewal whose replies count until `by`. While the lease is in force, no rival can hold what a restarted server
-    /// has forgotten. So the claim may be restored there at once, and survives the restart of every server.
-    pub fn renewal(&self, renew: &RenewRequest, by: BootInstant) -> Broadcast {
-        let sit_out = if renew.number.is_none() || self.holds(by) { Duration::ZERO } else { self.sit_out };
+    /// A renewal whose replies count until `deadline`. While the lease is in force, no rival can hold what a restarted
+    /// server has forgotten. So the claim may be restored there at once, and survives the restart of every server.
+    pub fn renewal(&self, renew: &RenewRequest, deadline: BootInstant) -> Broadcast {
+        let sit_out = if renew.number.is_none() || self.holds(deadline) { Duration::ZERO } else { self.sit_out };
         (Op::Renew(renew.clone()), Ballot { sit_out, ..Ballot::default() })
     }
 
-    /// A majority has confirmed a lease of `ttl_ms`, which was asked for at `sent`.
+    /// A majority has confirmed a lease of `ttl_ms`, which was requested at `sent`.
     pub fn leased(&mut self, sent: BootInstant, ttl_ms: u64) {
         let ttl = Duration::from_millis(ttl_ms);
         self.deadline = self.deadline.max((sent + ttl).before(timing::margin(ttl)));
@@ -71,14 +71,14 @@ impl Contender {
         then < self.deadline
     }
 
-    /// The pause before the next try; `dice` must be uniformly random. Its bound doubles from 2 round trips to
-    /// max(20 ms, 50 round trips), at most 1 s. In a long wait it grows to a tenth of the time waited, up to 200 ms: ten
-    /// requests a second instead of a hundred.
-    pub fn backoff(&self, round_trip: Duration, now: BootInstant, dice: u32) -> Duration {
+    /// The pause before the next try; `random` must be uniformly random. Its bound doubles from 2 round trips to
+    /// max(20 ms, 50 round trips), at most 1 s. In a long wait it grows to a tenth of the time waited, up to 200 ms:
+    /// ten requests a second instead of a hundred.
+    pub fn backoff(&self, round_trip: Duration, now: BootInstant, random: u32) -> Duration {
         let millis = Duration::from_millis;
         let most = (round_trip * 50).clamp(millis(20), millis(1000));
         let doubled = round_trip.saturating_mul(2_u32.saturating_pow(self.tries)).min(most);
-        doubled.max((now.since(self.began) / 10).min(millis(200))) * dice / u32::MAX
+        doubled.max((now.since(self.began) / 10).min(millis(200))) * random / u32::MAX
     }
 
     fn ballot(&self) -> Ballot {
@@ -104,7 +104,7 @@ mod tests {
             [(1, 1, 0, 2), (3, 1, 0, 8), (99, 1, 0, 50), (99, 80, 0, 1000), (99, 1, 900, 90), (99, 1, 60_000, 200)]
         {
             let contender = Contender { tries, ..Contender::new(Duration::ZERO, began) };
-            let pause = |dice| ms(contender.backoff(millis(round_trip), began + millis(waited), dice));
+            let pause = |random| ms(contender.backoff(millis(round_trip), began + millis(waited), random));
             assert_eq!((pause(0), pause(u32::MAX)), (0, bound));
         }
     }

@@ -9,28 +9,28 @@ use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, i
 
 impl Quorum {
     /// Fails unless a majority answers. Unlike a lock, it waits for the slowest server.
-    pub(super) fn checkup(&self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        let exam = DoctorRequest { sit_out: Some(self.site.max_ttl.unwrap_or_default()), ..exam.clone() };
-        let servers = &self.site.servers;
+    pub(super) fn diagnose(&self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        let request = DoctorRequest { sit_out: Some(self.url.max_ttl.unwrap_or_default()), ..request.clone() };
+        let servers = &self.url.servers;
         let options = &self.options;
         let cancel = &self.cancel;
-        let replies = in_parallel(servers, |site| site.open(options, cancel).examine(&exam, step));
+        let replies = in_parallel(servers, |url| url.open(options, cancel).examine(&request, step));
         let replies: Vec<_> = replies.into_iter().map(Some).collect();
         let names: Vec<_> = servers.iter().map(ToString::to_string).collect();
-        if !tally::is_quorate(&replies) {
+        if !tally::has_majority(&replies) {
             return Err(tally::failure(&names, &replies));
         }
-        let mut checkup = DoctorReport::default();
+        let mut report = DoctorReport::default();
         for (name, reply) in names.into_iter().zip(replies.iter().flatten()) {
-            checkup.add(name, reply.as_ref().cloned());
+            report.add(name, reply.as_ref().cloned());
         }
-        checkup.findings.extend(dependences(&checkup.nodes));
-        Ok(checkup)
+        report.findings.extend(shared_dependencies(&report.nodes));
+        Ok(report)
     }
 }
 
 /// One finding for each group of servers that have something in common, naming the closest tie.
-fn dependences(nodes: &[ServerReport]) -> Vec<Finding> {
+fn shared_dependencies(nodes: &[ServerReport]) -> Vec<Finding> {
     let mut groups = BTreeMap::<_, Vec<String>>::new();
     for node in nodes {
         for tie in &node.ties {
@@ -62,7 +62,7 @@ mod tests {
             };
             let nodes =
                 nodes.map(|name| ServerReport { name: name.into(), ties: ties(name), ..ServerReport::default() });
-            dependences(&nodes).into_iter().map(|finding| finding.what).collect::<String>()
+            shared_dependencies(&nodes).into_iter().map(|finding| finding.what).collect::<String>()
         };
         assert_eq!(found(["abc", "bca", "cab"]), "");
         assert_eq!(found(["aaa1", "aaa2", "ccc"]), "2 servers of the quorum share one process (a)");

@@ -18,7 +18,7 @@ const TIMEOUTS: u32 = 3;
 pub(super) struct ServerHealth {
     streak: Option<FailureStreak>,
     /// A warning has named it.
-    is_named: bool,
+    is_reported: bool,
 }
 
 /// The failures since the last answer.
@@ -31,8 +31,8 @@ struct FailureStreak {
 }
 
 impl ServerHealth {
-    /// Takes the result of a request that was to end `by` then.
-    pub(super) fn heard(&mut self, error: Option<StoreError>, by: BootInstant, now: BootInstant) {
+    /// Records the result of a request that was to end `deadline` then.
+    pub(super) fn record(&mut self, error: Option<StoreError>, deadline: BootInstant, now: BootInstant) {
         let Some(error) = error.filter(|error| !tally::sits_out(error)) else { return self.forget() };
         if matches!(error, StoreError::Cancelled | StoreError::HostExhausted(_)) {
             return;
@@ -40,7 +40,7 @@ impl ServerHealth {
         let first = FailureStreak { since: now, refusals: 0, timeouts: 0, last: error.clone() };
         let streak = self.streak.get_or_insert(first);
         streak.last = error;
-        if now < by {
+        if now < deadline {
             streak.refusals += 1;
         } else {
             streak.timeouts += 1;
@@ -57,23 +57,23 @@ impl ServerHealth {
         let is_dead = |streak: &FailureStreak| {
             streak.refusals >= REFUSALS || streak.timeouts >= TIMEOUTS && now.since(streak.since) >= SILENCE
         };
-        !self.is_named && self.streak.as_ref().is_some_and(is_dead)
+        !self.is_reported && self.streak.as_ref().is_some_and(is_dead)
     }
 
     /// What a warning that is due says of this server. One refusal is enough here, so that servers which died together
     /// share a line.
-    pub(super) fn take_complaint(&mut self, now: BootInstant) -> Option<String> {
+    pub(super) fn take_failure(&mut self, now: BootInstant) -> Option<String> {
         let streak = self.streak.as_ref()?;
-        let is_due = self.is_newly_dead(now) || !self.is_named && streak.refusals > 0;
-        self.is_named |= is_due;
+        let is_due = self.is_newly_dead(now) || !self.is_reported && streak.refusals > 0;
+        self.is_reported |= is_due;
         is_due.then(|| streak.last.to_string())
     }
 }
 
 /// The warning that names these servers.
-pub(super) fn shortage(complaints: &[String]) -> String {
-    let count = if complaints.len() == 1 { "one server".into() } else { format!("{} servers", complaints.len()) };
-    format!("the quorum is {count} short: {}", complaints.join("; "))
+pub(super) fn shortage_warning(failures: &[String]) -> String {
+    let count = if failures.len() == 1 { "one server".into() } else { format!("{} servers", failures.len()) };
+    format!("the quorum is {count} short: {}", failures.join("; "))
 }
 
 #[cfg(test)]
@@ -103,11 +103,11 @@ mod tests {
                     'c' => Some(StoreError::Cancelled),
                     _ => Some(StoreError::Indeterminate("down".into())),
                 };
-                health.heard(error, if letter == 't' { now } else { now + SILENCE }, now);
+                health.record(error, if letter == 't' { now } else { now + SILENCE }, now);
             }
             assert_eq!(health.is_newly_dead(now), is_dead, "{letters}");
-            health.take_complaint(now);
-            assert!(!health.is_newly_dead(now) && health.take_complaint(now).is_none(), "{letters}");
+            health.take_failure(now);
+            assert!(!health.is_newly_dead(now) && health.take_failure(now).is_none(), "{letters}");
         }
     }
 }

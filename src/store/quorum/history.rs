@@ -13,14 +13,14 @@ pub(super) fn history(logs: &[&History], servers: usize, newest: usize) -> Histo
     let needed = majority.saturating_sub(servers - logs.len());
     let now_ms = logs.first().map_or(0, |log| log.now_ms);
     let events = collate(logs, now_ms);
-    // Servers may have heard of a run's end in different ways. Most of them are right, and in a tie the run itself.
-    let mut verdicts = BTreeMap::new();
+    // Servers may have learnt of a run's end in different ways. Most of them are right, and in a tie the run itself.
+    let mut best_ends = BTreeMap::new();
     for (at, copies) in events.iter().enumerate() {
         let weight = (copies.iter().filter_map(|copy| copy.result).count(), copies[0].event != LogEvent::Lost, at);
-        verdicts.entry(copies[0].id).and_modify(|best| *best = weight.max(*best)).or_insert(weight);
+        best_ends.entry(copies[0].id).and_modify(|best| *best = weight.max(*best)).or_insert(weight);
     }
     let entries = events.iter().enumerate().filter_map(|(at, copies)| {
-        let result = copies.iter().find_map(|copy| copy.result).filter(|_| verdicts[&copies[0].id].2 == at);
+        let result = copies.iter().find_map(|copy| copy.result).filter(|_| best_ends[&copies[0].id].2 == at);
         // On a minority these tell of an undone try, a missed release or a restart, but not of the lock.
         let least = match copies[0].event {
             LogEvent::Lost if result.is_some() => needed,
@@ -69,8 +69,8 @@ fn collate(logs: &[&History], now_ms: u64) -> Vec<Vec<LogEntry>> {
     events.into_iter().map(|(_, copies)| copies).collect()
 }
 
-/// Counters cannot be matched run by run. A server can miss runs, so the greatest count is the best; but one that misses
-/// a release counts a loss, so losses need a majority.
+/// Counters cannot be matched run by run. A server can miss runs, so the greatest count is the best; but one that
+/// misses a release counts a loss, so losses need a majority.
 fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     let fullest = logs.iter().map(|log| &log.totals).max_by_key(|totals| (totals.waited.count, totals.count()));
     let mut totals = fullest.cloned().unwrap_or_default();
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn an_undone_try_and_a_missed_release_leave_no_trace() {
+    fn an_undone_try_and_a_missed_release_are_left_out() {
         use LogEvent::{Acquired, Finished, Lost};
         let whole = log(&[(1, Acquired), (1, Finished)]);
         let missed = log(&[(1, Acquired), (1, Lost)]);

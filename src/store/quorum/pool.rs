@@ -17,8 +17,8 @@ use crate::store::{Options, Store, StoreError, StoreResult, StoreUrl};
 /// Bytes: ample for a server's two connections and a few copies of the script.
 const HEAP_PER_SERVER: usize = 256 * 1024;
 
-/// How long a server may be silent before a look does without it: connecting, logging in and reading twice are 4 round
-/// trips, here of 60 ms.
+/// How long a server may be silent before an inspection does without it: connecting, logging in and reading twice are 4
+/// round trips, here of 60 ms.
 pub(super) const STRAGGLER: Duration = Duration::from_millis(250);
 
 /// The workers, in the order of the servers.
@@ -26,37 +26,37 @@ pub(super) struct WorkerPool {
     pub(super) workers: Vec<Arc<Worker>>,
     pub(super) names: Vec<String>,
     /// Fires with each reply.
-    bell: Cancel,
+    reply_ready: Cancel,
     cancel: Cancel,
 }
 
 /// One request, and the replies so far.
 pub(super) struct Round<'a, T> {
-    crew: &'a WorkerPool,
+    pool: &'a WorkerPool,
     inbox: Receiver<(usize, StoreResult<T>)>,
     pub(super) sent: BootInstant,
-    by: BootInstant,
+    deadline: BootInstant,
     pub(super) replies: Vec<Option<StoreResult<T>>>,
 }
 
 impl WorkerPool {
     pub(super) fn start(servers: &[Arc<dyn StoreUrl>], options: &Options, cancel: Cancel) -> io::Result<Self> {
         let names = servers.iter().map(ToString::to_string).collect();
-        let mut crew = Self { workers: Vec::new(), names, bell: Cancel::new()?, cancel };
-        for site in servers {
-            crew.workers.push(Worker::start(site.as_ref(), options)?);
+        let mut pool = Self { workers: Vec::new(), names, reply_ready: Cancel::new()?, cancel };
+        for url in servers {
+            pool.workers.push(Worker::start(url.as_ref(), options)?);
         }
         // The stacks may have used up a memory limit. Fail now, instead of aborting while the command runs.
         let mut headroom = Vec::<u8>::new();
         headroom.try_reserve_exact(servers.len() * HEAP_PER_SERVER).map_err(|_| nix::errno::Errno::ENOMEM)?;
         std::hint::black_box(headroom);
-        Ok(crew)
+        Ok(pool)
     }
 
     /// Sends `request` to the servers whose index is `chosen`. It goes on when the round is dropped.
     pub(super) fn send<T: Send + 'static>(
         &self,
-        (errand, by): (JobKind, BootInstant),
+        (kind, deadline): (JobKind, BootInstant),
         chosen: impl Fn(usize) -> bool,
         request: impl FnOnce(&mut dyn Store, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
     ) -> Round<'_, T> {
@@ -65,34 +65,38 @@ impl WorkerPool {
         for (at, worker) in self.workers.iter().enumerate().filter(|(at, _)| chosen(*at)) {
             let request = request.clone();
             let outbox = outbox.clone();
-            let bell = self.bell.clone();
-            let work = move |store: &mut dyn Store, by| -> (Option<StoreError>, Delivery) {
-                let reply = request(store, by);
-                (reply.as_ref().err().cloned(), Box::new(move || outbox.send((at, reply)).map_or((), |()| bell.fire())))
+            let reply_ready = self.reply_ready.clone();
+            let work = move |store: &mut dyn Store, deadline| -> (Option<StoreError>, Delivery) {
+                let reply = request(store, deadline);
+                (
+                    reply.as_ref().err().cloned(),
+                    Box::new(move || outbox.send((at, reply)).map_or((), |()| reply_ready.fire())),
+                )
             };
-            worker.push(WorkerJob { errand, by, work: Box::new(work) });
+            worker.push(WorkerJob { kind, deadline, work: Box::new(work) });
         }
-        Round { crew: self, inbox, sent, by, replies: self.workers.iter().map(|_| None).collect() }
+        Round { pool: self, inbox, sent, deadline, replies: self.workers.iter().map(|_| None).collect() }
     }
 
     /// The replies of all servers that are not [`STRAGGLER`]s, with their names. Fails without a majority.
-    pub(super) fn survey<T: Send + 'static>(
+    pub(super) fn query_all<T: Send + 'static>(
         &self,
-        by: BootInstant,
+        deadline: BootInstant,
         request: impl FnOnce(&mut dyn Store, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
     ) -> StoreResult<Vec<(String, StoreResult<T>)>> {
-        self.send((JobKind::Other, by), |_| true, request).into_survey()
+        self.send((JobKind::Other, deadline), |_| true, request).into_replies()
     }
 
     /// The time in which a majority answers, if it has been measured. If too few servers work, any may be needed: a
     /// distant one never answers within a timeout that suited the near ones. One that never has counts as `unmeasured`.
     pub(super) fn round_trip(&self, unmeasured: Duration) -> Option<Duration> {
-        let desks = || self.workers.iter().map(|worker| worker.desk());
-        let mut all: Vec<_> = desks().filter_map(|desk| Some((desk.has_failed, desk.line.round_trip?))).collect();
+        let states = || self.workers.iter().map(|worker| worker.state());
+        let mut all: Vec<_> =
+            states().filter_map(|state| Some((state.has_failed, state.connection.round_trip?))).collect();
         all.sort();
         match all.get(tally::majority(&self.workers) - 1)? {
             (false, round_trip) => Some(*round_trip),
-            (true, _) => desks().map(|desk| desk.line.round_trip.unwrap_or(unmeasured)).max(),
+            (true, _) => states().map(|state| state.connection.round_trip.unwrap_or(unmeasured)).max(),
         }
     }
 
@@ -111,12 +115,12 @@ impl<T> Round<'_, T> {
     /// Collects replies until they are `enough` or complete (true), or `until` has passed (false).
     pub(super) fn gather(&mut self, until: BootInstant, enough: impl Fn(&Replies<T>) -> bool) -> StoreResult<bool> {
         loop {
-            self.crew.bell.clear();
+            self.pool.reply_ready.clear();
             self.inbox.try_iter().for_each(|(at, reply)| self.replies[at] = Some(reply));
             if enough(&self.replies) || self.replies.iter().all(Option::is_some) {
                 return Ok(true);
             }
-            match poll::wait(&[(&self.crew.bell, PollFlags::POLLIN)], &self.crew.cancel, until) {
+            match poll::wait(&[(&self.pool.reply_ready, PollFlags::POLLIN)], &self.pool.cancel, until) {
                 Woken::Ready => {}
                 Woken::Late => return Ok(false),
                 Woken::Cancelled => return Err(StoreError::Cancelled),
@@ -131,20 +135,20 @@ impl<T> Round<'_, T> {
         grace: Duration,
         count: impl Fn(&Replies<T>) -> Option<R>,
     ) -> StoreResult<Option<R>> {
-        self.gather(self.by, |replies| tally::is_quorate(replies) || tally::is_hopeless(replies))?;
-        if !tally::is_quorate(&self.replies) {
+        self.gather(self.deadline, |replies| tally::has_majority(replies) || tally::has_majority_failed(replies))?;
+        if !tally::has_majority(&self.replies) {
             return count(&self.replies).map(Some).ok_or_else(|| self.failure());
         }
-        self.gather(self.by.min(BootInstant::now() + grace), |replies| count(replies).is_some())?;
+        self.gather(self.deadline.min(BootInstant::now() + grace), |replies| count(replies).is_some())?;
         Ok(count(&self.replies))
     }
 
-    /// Waits for each remaining server until it has been silent for its `patience`.
-    pub(super) fn settle(&mut self, patience: impl Fn(&WorkerState) -> Duration) -> StoreResult<()> {
-        for (at, worker) in self.crew.workers.iter().enumerate() {
-            let desk = worker.desk();
-            let until = self.by.min(desk.silent_since.unwrap_or(self.sent) + patience(&desk));
-            drop(desk);
+    /// Waits for each remaining server until it has been silent for its `straggler_timeout`.
+    pub(super) fn settle(&mut self, straggler_timeout: impl Fn(&WorkerState) -> Duration) -> StoreResult<()> {
+        for (at, worker) in self.pool.workers.iter().enumerate() {
+            let state = worker.state();
+            let until = self.deadline.min(state.silent_since.unwrap_or(self.sent) + straggler_timeout(&state));
+            drop(state);
             self.gather(until, |replies| replies[at].is_some())?;
         }
         Ok(())
@@ -152,7 +156,7 @@ impl<T> Round<'_, T> {
 
     /// Counts the outstanding replies as timeouts.
     pub(super) fn close(&mut self) {
-        for (name, reply) in self.crew.names.iter().zip(&mut self.replies) {
+        for (name, reply) in self.pool.names.iter().zip(&mut self.replies) {
             reply.get_or_insert_with(|| Err(StoreError::Indeterminate(format!("{name} did not answer in time"))));
         }
     }
@@ -160,17 +164,17 @@ impl<T> Round<'_, T> {
     /// Why there is no result. Waits a little, so as not to blame a server that is only the last to answer.
     pub(super) fn failure(&mut self) -> StoreError {
         let settled = self.settle(|_| STRAGGLER);
-        let settled = settled.and_then(|()| self.gather(self.by.min(self.sent + STRAGGLER / 5), |_| false));
+        let settled = settled.and_then(|()| self.gather(self.deadline.min(self.sent + STRAGGLER / 5), |_| false));
         self.close();
-        settled.err().unwrap_or_else(|| tally::failure(&self.crew.names, &self.replies))
+        settled.err().unwrap_or_else(|| tally::failure(&self.pool.names, &self.replies))
     }
 
-    /// See [`WorkerPool::survey`].
-    pub(super) fn into_survey(mut self) -> StoreResult<Vec<(String, StoreResult<T>)>> {
+    /// See [`WorkerPool::query_all`].
+    pub(super) fn into_replies(mut self) -> StoreResult<Vec<(String, StoreResult<T>)>> {
         self.decide(Duration::ZERO, |_| None::<()>)?;
         let took = BootInstant::now().since(self.sent);
         self.settle(|_| STRAGGLER + took * 2)?;
         self.close();
-        Ok(self.crew.names.iter().cloned().zip(self.replies.into_iter().flatten()).collect())
+        Ok(self.pool.names.iter().cloned().zip(self.replies.into_iter().flatten()).collect())
     }
 }

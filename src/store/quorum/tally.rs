@@ -9,7 +9,7 @@ pub type Replies<T> = [Option<StoreResult<T>>];
 /// The result of asking for votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
-    /// A majority voted for the claim; this is the greatest number that they proposed.
+    /// A majority voted for the claim; this is the greatest token that they proposed.
     Won(u64),
     /// Holders are in the way; the server with this index names them.
     Held(usize),
@@ -24,7 +24,7 @@ pub(super) fn majority<T>(servers: &[T]) -> usize {
     servers.len() / 2 + 1
 }
 
-pub(super) fn answers<T>(replies: &Replies<T>) -> impl Iterator<Item = &T> + Clone {
+pub(super) fn successes<T>(replies: &Replies<T>) -> impl Iterator<Item = &T> + Clone {
     replies.iter().flatten().flatten()
 }
 
@@ -33,16 +33,16 @@ fn errors<T>(replies: &Replies<T>) -> impl Iterator<Item = &StoreError> + Clone 
 }
 
 /// Whether a majority has answered.
-pub(super) fn is_quorate<T>(replies: &Replies<T>) -> bool {
-    answers(replies).count() >= majority(replies)
+pub(super) fn has_majority<T>(replies: &Replies<T>) -> bool {
+    successes(replies).count() >= majority(replies)
 }
 
 /// Whether a majority has failed.
-pub(super) fn is_hopeless<T>(replies: &Replies<T>) -> bool {
+pub(super) fn has_majority_failed<T>(replies: &Replies<T>) -> bool {
     errors(replies).count() >= majority(replies)
 }
 
-/// Whether a server has declined because it has just started. The words are those of `redis/vote.rs`.
+/// Whether a server has declined because it has just started. The wording is that of `redis/ops/vote.rs`.
 pub(super) fn sits_out(error: &StoreError) -> bool {
     matches!(error, StoreError::Unavailable(text) if text.contains("so it has no vote for another"))
 }
@@ -50,7 +50,7 @@ pub(super) fn sits_out(error: &StoreError) -> bool {
 /// Whether a majority is missing only until the servers that sit out have their votes back.
 pub(super) fn is_short_by_sit_out<T>(replies: &Replies<T>) -> bool {
     let sitting_out = errors(replies).filter(|error| sits_out(error)).count();
-    !is_quorate(replies) && answers(replies).count() + sitting_out >= majority(replies)
+    !has_majority(replies) && successes(replies).count() + sitting_out >= majority(replies)
 }
 
 /// Whether the entry is only the vote for a try.
@@ -59,37 +59,37 @@ pub(super) fn is_vote(entry: &Entry) -> bool {
 }
 
 /// Whether a vote was refused for a holder or a foreign value, rather than for another vote.
-pub(super) fn is_blocked(said: &OpResult) -> bool {
-    matches!(said, OpResult::Ask(AcquireResult::Busy { holders, .. }) if holders.is_empty() || !holders.iter().all(is_vote))
+pub(super) fn is_blocked(result: &OpResult) -> bool {
+    matches!(result, OpResult::Ask(AcquireResult::Busy { holders, .. }) if holders.is_empty() || !holders.iter().all(is_vote))
 }
 
 /// Counts the votes. `None` if too few servers have answered to tell.
 pub fn election(replies: &Replies<OpResult>) -> Option<Election> {
-    let proposals = answers(replies).filter_map(|said| match said {
-        OpResult::Ask(AcquireResult::Granted { number, .. }) => Some(*number),
+    let proposals = successes(replies).filter_map(|result| match result {
+        OpResult::Ask(AcquireResult::Granted { number: token, .. }) => Some(*token),
         _ => None,
     });
     let needed = majority(replies);
     let won = proposals.clone().count();
-    let blocked = answers(replies).filter(|said| is_blocked(said)).count();
+    let blocked = successes(replies).filter(|result| is_blocked(result)).count();
     let outstanding = replies.iter().filter(|reply| reply.is_none()).count();
     match () {
-        () if answers(replies).any(|said| *said == OpResult::Ask(AcquireResult::Gone)) => Some(Election::Gone),
+        () if successes(replies).any(|result| *result == OpResult::Ask(AcquireResult::Gone)) => Some(Election::Gone),
         () if won >= needed => proposals.max().map(Election::Won),
-        () if !is_quorate(replies) => None,
+        () if !has_majority(replies) => None,
         () if blocked + errors(replies).count() >= needed => {
-            replies.iter().position(|reply| matches!(reply, Some(Ok(said)) if is_blocked(said))).map(Election::Held)
+            replies.iter().position(|reply| matches!(reply, Some(Ok(result)) if is_blocked(result))).map(Election::Held)
         }
         () if blocked > 0 && outstanding > 0 => None,
         () => (won + outstanding < needed).then_some(Election::Split),
     }
 }
 
-/// Counts the replies to a write-back, a renewal or a finish. `None` unless a majority agrees; but one condemned mark is
-/// enough, since somebody meant it for all servers.
+/// Counts the replies to a write-back, a renewal or a finish. `None` unless a majority agrees; but one revocation mark
+/// is enough, since somebody meant it for all servers.
 pub fn renewal(replies: &Replies<OpResult>) -> Option<RenewResult> {
-    let count = |wanted| answers(replies).filter(|said| **said == OpResult::Renew(wanted)).count();
-    let leases = answers(replies).filter_map(|said| match said {
+    let count = |wanted| successes(replies).filter(|result| **result == OpResult::Renew(wanted)).count();
+    let leases = successes(replies).filter_map(|result| match result {
         OpResult::Renew(RenewResult::Renewed { left_ms, restored }) => Some((*left_ms, *restored)),
         _ => None,
     });
@@ -104,14 +104,14 @@ pub fn renewal(replies: &Replies<OpResult>) -> Option<RenewResult> {
     }
 }
 
-/// Counts the replies to a drop or a condemnation. Any majority includes a server that knew the claim, if it held.
+/// Counts the replies to a release or a revocation. Any majority includes a server that knew the claim, if it held.
 pub(super) fn removal(replies: &Replies<OpResult>) -> Option<OpResult> {
-    let weight = |said: &&OpResult| match said {
+    let weight = |result: &&OpResult| match result {
         OpResult::Drop(ReleaseResult::Unknown) | OpResult::Condemn(RevokeResult::Unknown) => None,
         OpResult::Condemn(RevokeResult::Marked { left_ms }) => Some(left_ms.saturating_add(1)),
         _ => Some(0),
     };
-    answers(replies).max_by_key(weight).filter(|_| is_quorate(replies)).cloned()
+    successes(replies).max_by_key(weight).filter(|_| has_majority(replies)).cloned()
 }
 
 /// Why the servers with these `names` reached no result. It is final only if a majority has failed for good.
@@ -125,10 +125,10 @@ pub(super) fn failure<T>(names: &[String], replies: &Replies<T>) -> StoreError {
     for (name, reply) in names.iter().zip(replies) {
         let Some(Err(error)) = reply else { continue };
         let text = error.to_string().replace(name, "");
-        let gist = text.split(' ').filter(|word| !word.starts_with(char::is_numeric)).collect();
-        match groups.iter_mut().find(|(known, ..)| *known == gist) {
+        let wording = text.split(' ').filter(|word| !word.starts_with(char::is_numeric)).collect();
+        match groups.iter_mut().find(|(known, ..)| *known == wording) {
             Some((.., alike)) => alike.push(name),
-            None => groups.push((gist, error, vec![name])),
+            None => groups.push((wording, error, vec![name])),
         }
     }
     let reasons = groups.iter().map(|(_, error, alike)| {
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sit_out_is_to_blame_only_if_its_end_brings_a_majority() {
+    fn a_sit_out_is_the_cause_only_if_its_end_brings_a_majority() {
         let blamed = ["yyy", "yyx", "1yx", "yxx", "1xx", "11y", "yy!xx"].map(|all| is_short_by_sit_out(&replies(all)));
         assert_eq!(blamed, [true, true, true, false, false, false, false]);
     }

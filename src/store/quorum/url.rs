@@ -33,18 +33,16 @@ impl QuorumUrl {
     ) -> Result<Self, String> {
         let mut servers = Vec::<Arc<dyn StoreUrl>>::new();
         let mut limits = Vec::new();
-        for (url, at) in urls.iter().zip(1..) {
-            let site = take_max_ttl(url, &mut limits).and_then(|url| parse(&url));
-            let site = site.map_err(|why| format!("of server {at} {why}"))?;
-            if site.voter().is_none() {
-                return Err(format!(
-                    "of server {at} is {site}; a quorum takes single Redis servers, as in redis://db1"
-                ));
+        for (text, at) in urls.iter().zip(1..) {
+            let url = take_max_ttl(text, &mut limits).and_then(|text| parse(&text));
+            let url = url.map_err(|why| format!("of server {at} {why}"))?;
+            if url.voter().is_none() {
+                return Err(format!("of server {at} is {url}; a quorum takes single Redis servers, as in redis://db1"));
             }
-            if servers.iter().any(|other| other.voter() == site.voter()) {
-                return Err(format!("list names the server of {site} twice; a quorum needs independent servers"));
+            if servers.iter().any(|other| other.voter() == url.voter()) {
+                return Err(format!("list names the server of {url} twice; a quorum needs independent servers"));
             }
-            servers.push(site);
+            servers.push(url);
         }
         if urls.len().is_multiple_of(2) {
             let count = urls.len();
@@ -64,8 +62,8 @@ impl QuorumUrl {
 }
 
 /// Moves the values of `?quorum-max-ttl=` to `limits`, and returns the rest of the URL.
-fn take_max_ttl(url: &str, limits: &mut Vec<Duration>) -> Result<String, String> {
-    let Some((server, query)) = url.split_once('?') else { return Ok(url.into()) };
+fn take_max_ttl(text: &str, limits: &mut Vec<Duration>) -> Result<String, String> {
+    let Some((server, query)) = text.split_once('?') else { return Ok(text.into()) };
     let mut others = Vec::new();
     for pair in query.split('&') {
         let Some(("quorum-max-ttl" | "quorum_max_ttl", value)) = pair.split_once('=') else {
@@ -91,15 +89,15 @@ impl StoreUrl for QuorumUrl {
     }
 
     fn login(&self) -> Option<String> {
-        self.servers.iter().map(|site| site.login()).collect()
+        self.servers.iter().map(|url| url.login()).collect()
     }
 
     fn has_password(&self) -> bool {
-        self.servers.iter().any(|site| site.has_password())
+        self.servers.iter().any(|url| url.has_password())
     }
 
     fn tls(&self) -> Vec<TlsFiles> {
-        self.servers.iter().flat_map(|site| site.tls()).collect()
+        self.servers.iter().flat_map(|url| url.tls()).collect()
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
@@ -109,12 +107,12 @@ impl StoreUrl for QuorumUrl {
     fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
         // The servers' users and databases may differ.
         let lines: Result<BTreeSet<_>, _> =
-            self.servers.iter().map(|site| site.acl(pattern, subcommands, options)).collect();
+            self.servers.iter().map(|url| url.acl(pattern, subcommands, options)).collect();
         Ok(Vec::from_iter(lines?).join("\n"))
     }
 
     fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
-        let each: Option<Vec<_>> = self.servers.iter().map(|site| site.removal_command(key, options)).collect();
+        let each: Option<Vec<_>> = self.servers.iter().map(|url| url.removal_command(key, options)).collect();
         each.map(|each| each.join("; "))
     }
 }

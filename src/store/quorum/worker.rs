@@ -22,7 +22,7 @@ pub(super) enum JobKind {
     /// Ends a try, and with it the claim's queued votes and leases.
     Undo(ClaimId),
     /// Ends a claim likewise. It runs even when overdue, to follow the requests that went unanswered.
-    LastWord(ClaimId),
+    Release(ClaimId),
     Other,
 }
 
@@ -31,10 +31,10 @@ pub(super) type Delivery = Box<dyn FnOnce()>;
 /// Makes a request with a deadline. Returns its error, if any.
 type Work = Box<dyn FnOnce(&mut dyn Store, BootInstant) -> (Option<StoreError>, Delivery) + Send>;
 
-/// A request that is not worth starting after `by`.
+/// A request that is not worth starting after `deadline`.
 pub(super) struct WorkerJob {
-    pub(super) errand: JobKind,
-    pub(super) by: BootInstant,
+    pub(super) kind: JobKind,
+    pub(super) deadline: BootInstant,
     pub(super) work: Work,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct WorkerState {
     current: Option<JobKind>,
     is_closed: bool,
     /// The connection after the last job.
-    pub(super) line: ConnectionState,
+    pub(super) connection: ConnectionState,
     /// Its last request failed.
     pub(super) has_failed: bool,
     /// When the first request since its last answer began.
@@ -58,106 +58,106 @@ pub(super) struct WorkerState {
 
 /// One server's thread.
 pub(super) struct Worker {
-    desk: Mutex<WorkerState>,
+    state: Mutex<WorkerState>,
     has_work: Condvar,
-    /// Fired and cleared only with the desk locked, so that it never hits a later job.
+    /// Fired and cleared only with the state locked, so that it never hits a later job.
     cancel: Cancel,
 }
 
 impl Worker {
-    pub(super) fn start(site: &dyn StoreUrl, options: &Options) -> io::Result<Arc<Self>> {
-        let worker = Arc::new(Self { desk: Mutex::default(), has_work: Condvar::new(), cancel: Cancel::new()? });
+    pub(super) fn start(url: &dyn StoreUrl, options: &Options) -> io::Result<Arc<Self>> {
+        let worker = Arc::new(Self { state: Mutex::default(), has_work: Condvar::new(), cancel: Cancel::new()? });
         let own = Arc::clone(&worker);
-        let mut store = site.open(options, &worker.cancel);
+        let mut store = url.open(options, &worker.cancel);
         thread::Builder::new().name("quorum".into()).spawn(move || own.serve(store.as_mut()))?;
         Ok(worker)
     }
 
-    pub(super) fn desk(&self) -> MutexGuard<'_, WorkerState> {
-        self.desk.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn state(&self) -> MutexGuard<'_, WorkerState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Queues a job, and discards those that it makes pointless.
     pub(super) fn push(&self, job: WorkerJob) {
-        use JobKind::{LastWord, Lease, Listen, Undo, Vote};
-        let mut desk = self.desk();
+        use JobKind::{Lease, Listen, Release, Undo, Vote};
+        let mut state = self.state();
         // A server that only lags behind still gets the lease before its end, or its log would not count the run.
-        if let LastWord(id) = job.errand
-            && desk.line.is_up
-            && desk.queue.iter().any(|old| old.errand == Lease(id))
+        if let Release(id) = job.kind
+            && state.connection.is_up
+            && state.queue.iter().any(|old| old.kind == Lease(id))
         {
-            desk.may_hold.insert(id);
+            state.may_hold.insert(id);
         }
-        let is_up = desk.line.is_up;
-        desk.queue.retain(|old| match (old.errand, job.errand) {
-            (Lease(_), LastWord(_)) if is_up => true,
-            (Vote(id) | Lease(id) | Undo(id), Undo(ended) | LastWord(ended)) | (Vote(id), Vote(ended)) => id != ended,
-            (errand, _) => errand != Listen,
+        let is_up = state.connection.is_up;
+        state.queue.retain(|old| match (old.kind, job.kind) {
+            (Lease(_), Release(_)) if is_up => true,
+            (Vote(id) | Lease(id) | Undo(id), Undo(ended) | Release(ended)) | (Vote(id), Vote(ended)) => id != ended,
+            (kind, _) => kind != Listen,
         });
-        if desk.current == Some(Listen) {
+        if state.current == Some(Listen) {
             self.cancel.fire();
         }
-        desk.queue.push_back(job);
-        drop(desk);
+        state.queue.push_back(job);
+        drop(state);
         self.has_work.notify_one();
     }
 
     /// Ends the current job, and makes the queued ones overdue.
     pub(super) fn interrupt(&self) {
-        let mut desk = self.desk();
-        desk.queue.iter_mut().for_each(|job| job.by = BootInstant::now());
+        let mut state = self.state();
+        state.queue.iter_mut().for_each(|job| job.deadline = BootInstant::now());
         self.cancel.fire();
     }
 
     /// Makes the thread end once its queue is empty.
     pub(super) fn close(&self) {
-        let mut desk = self.desk();
-        desk.is_closed = true;
-        if desk.current == Some(JobKind::Listen) {
+        let mut state = self.state();
+        state.is_closed = true;
+        if state.current == Some(JobKind::Listen) {
             self.cancel.fire();
         }
         self.has_work.notify_one();
     }
 
     fn serve(&self, store: &mut dyn Store) {
-        while let Some(WorkerJob { errand, by, work }) = self.next() {
-            let (error, deliver) = work(store, by);
+        while let Some(WorkerJob { kind, deadline, work }) = self.next() {
+            let (error, deliver) = work(store, deadline);
             let is_answered = error.is_none();
-            let line = store.line();
-            let mut desk = self.desk();
-            desk.line = line;
-            desk.current = None;
-            desk.warning = store.warning().or(desk.warning.take());
-            if matches!(errand, JobKind::Vote(_) | JobKind::Lease(_)) {
-                desk.health.heard(error, by, BootInstant::now());
+            let connection = store.line();
+            let mut state = self.state();
+            state.connection = connection;
+            state.current = None;
+            state.warning = store.warning().or(state.warning.take());
+            if matches!(kind, JobKind::Vote(_) | JobKind::Lease(_)) {
+                state.health.record(error, deadline, BootInstant::now());
             }
-            if errand != JobKind::Listen {
-                desk.has_failed = !is_answered;
-                desk.silent_since.take_if(|_| is_answered);
+            if kind != JobKind::Listen {
+                state.has_failed = !is_answered;
+                state.silent_since.take_if(|_| is_answered);
             }
-            if let (JobKind::Undo(id) | JobKind::LastWord(id), true) = (errand, is_answered) {
-                desk.may_hold.remove(&id);
+            if let (JobKind::Undo(id) | JobKind::Release(id), true) = (kind, is_answered) {
+                state.may_hold.remove(&id);
             }
-            drop(desk);
+            drop(state);
             deliver();
         }
     }
 
     fn next(&self) -> Option<WorkerJob> {
         loop {
-            let mut desk =
-                self.has_work.wait_while(self.desk(), |desk| desk.queue.is_empty() && !desk.is_closed).ok()?;
-            let job = desk.queue.pop_front()?;
-            if job.by.left().is_zero() && !matches!(job.errand, JobKind::LastWord(_)) {
+            let mut state =
+                self.has_work.wait_while(self.state(), |state| state.queue.is_empty() && !state.is_closed).ok()?;
+            let job = state.queue.pop_front()?;
+            if job.deadline.left().is_zero() && !matches!(job.kind, JobKind::Release(_)) {
                 continue;
             }
-            if let JobKind::Lease(id) = job.errand {
-                desk.may_hold.insert(id);
+            if let JobKind::Lease(id) = job.kind {
+                state.may_hold.insert(id);
             }
-            if job.errand != JobKind::Listen {
-                desk.silent_since.get_or_insert_with(BootInstant::now);
+            if job.kind != JobKind::Listen {
+                state.silent_since.get_or_insert_with(BootInstant::now);
             }
-            desk.current = Some(job.errand);
+            state.current = Some(job.kind);
             self.cancel.clear();
             return Some(job);
         }

@@ -4,7 +4,7 @@ pub(super) mod rights;
 
 use std::collections::BTreeSet;
 
-use self::rights::{LOOK, SCRIPT, glob_rule};
+use self::rights::{INSPECT, SCRIPT, glob_rule};
 use super::url::RedisUrl;
 use crate::exit::{Error, ExitKind};
 use crate::store::Options;
@@ -29,16 +29,16 @@ type Rights = [(&'static str, &'static [&'static str])];
 const NEEDS: &Rights = &[
     ("run", &[EVAL, SCRIPT, "blpop"]),
     ("acquire", &[EVAL, SCRIPT, "blpop"]),
-    ("renew", &[EVAL, SCRIPT, LOOK]),
-    ("release", &[EVAL, SCRIPT, LOOK, HISTORY]),
-    ("force-release", &[EVAL, SCRIPT, LOOK, HISTORY, FOREIGN_HASH]),
-    ("inspect", &[LOOK, HISTORY]),
-    ("ttl", &[LOOK]),
-    ("list", &[LOOK, "scan"]),
+    ("renew", &[EVAL, SCRIPT, INSPECT]),
+    ("release", &[EVAL, SCRIPT, INSPECT, HISTORY]),
+    ("force-release", &[EVAL, SCRIPT, INSPECT, HISTORY, FOREIGN_HASH]),
+    ("inspect", &[INSPECT, HISTORY]),
+    ("ttl", &[INSPECT]),
+    ("list", &[INSPECT, "scan"]),
     ("history", &[HISTORY]),
     ("stats", &[HISTORY, "scan"]),
-    ("check", &[LOOK, HISTORY]),
-    ("metrics", &[LOOK, HISTORY, "scan"]),
+    ("check", &[INSPECT, HISTORY]),
+    ("metrics", &[INSPECT, HISTORY, "scan"]),
     // Not CONFIG GET, which also reveals the server's passwords.
     ("doctor", &[INFO]),
 ];
@@ -64,7 +64,7 @@ fn listed_in(rights: &Rights, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<&'st
 /// The ACL SETUSER command for `subcommands`, or for all if there are none, and for the commands in `routing`. An
 /// unknown subcommand is a usage error.
 pub(super) fn command(
-    address: &RedisUrl,
+    url: &RedisUrl,
     routing: &'static str,
     glob: &str,
     subcommands: &[String],
@@ -82,9 +82,9 @@ pub(super) fn command(
     names.extend(listed_in(PROTECTIONS, is_wanted));
     names.extend((options.replicas > 0 && names.contains("eval")).then_some("wait"));
     names.extend(routing.split_whitespace());
-    names.extend((address.db != 0).then_some("select"));
+    names.extend((url.db != 0).then_some("select"));
     // A user without a password may really be a password: redis-cli reads redis://WORD@HOST so.
-    let user = address.user.as_deref().filter(|_| address.password.is_some() || options.password_file.is_some());
+    let user = url.user.as_deref().filter(|_| url.password.is_some() || options.password_file.is_some());
     Ok(format!("ACL SETUSER {} {} {}", quoted(user.unwrap_or("USER")), glob_rule(glob), grants(names)))
 }
 
@@ -101,6 +101,6 @@ pub(super) fn outside_script() -> Vec<&'static str> {
 }
 
 /// Whether only subcommands other than `run` need the command.
-pub(super) fn only_looks(command: &str) -> bool {
+pub(super) fn is_read_only(command: &str) -> bool {
     needed_by(|_| true).contains(command) && !needed_by(|name| name == "run").contains(command)
 }

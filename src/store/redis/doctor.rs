@@ -13,7 +13,7 @@ use redis::{Cmd, ConnectionLike as _, RedisResult, Value, cmd};
 use self::findings::Usage;
 use self::survey::{Survey, THIS_HOST};
 use super::acl::rights::Purpose;
-use super::client::connection::Wire;
+use super::client::connection::Connection;
 use super::client::errors::{self, Obstacle};
 use super::script::{items, text};
 use super::{Redis, acl, inspect};
@@ -29,29 +29,29 @@ const SETTINGS: [&str; 4] =
     ["appendfsync", "cluster-node-timeout", "min-replicas-to-write", "no-appendfsync-on-rewrite"];
 
 impl Redis {
-    pub(super) fn checkup(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        let user = self.connector.address.user.clone();
-        let usage = Usage { exam, user, replicas: self.replicas, recovery_grace: self.grace, routing: None };
-        Ok(self.survey(&usage, step)?.checkup(&usage))
+    pub(super) fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        let user = self.connector.url.user.clone();
+        let usage = Usage { request, user, replicas: self.replicas, recovery_grace: self.grace, routing: None };
+        Ok(self.survey(&usage, step)?.diagnose(&usage))
     }
 
     /// A survey with what the open connection itself reveals.
     pub(super) fn blank_survey(&self) -> Survey {
-        let address = &self.connector.address;
-        let peer = self.wire.as_ref().and_then(Wire::peer);
+        let url = &self.connector.url;
+        let peer = self.connection.as_ref().and_then(Connection::peer);
         let machine = peer.filter(|peer| !peer.is_loopback()).map_or(THIS_HOST.into(), |peer| peer.to_string());
-        Survey { name: address.to_string(), machine, is_tls: address.tls.is_some(), ..Survey::default() }
+        Survey { name: url.to_string(), machine, is_tls: url.tls.is_some(), ..Survey::default() }
     }
 
     pub(super) fn survey(&mut self, usage: &Usage<'_>, step: Duration) -> StoreResult<Survey> {
-        let key = usage.exam.key.as_ref().unwrap_or(&usage.exam.scratch);
+        let key = usage.request.key.as_ref().unwrap_or(&usage.request.scratch);
         // Every server and proxy answers this, so from here on a closed connection is a refusal.
         let first = self.exchange(cmd("PTTL").arg(key.as_str()), step)?;
         let mut survey = self.blank_survey();
         survey.obstacles.extend(first.err().and_then(|err| errors::obstacle(&err)).map(|obstacle| ("pttl", obstacle)));
         self.read_info(&mut survey, step)?;
         if survey.mode() == Some("sentinel") {
-            return Err(self.keeps_no_locks());
+            return Err(self.sentinel_error());
         }
         self.measure(&mut survey, key, step)?;
         self.try_commands(&mut survey, key, usage, step)?;
@@ -61,25 +61,24 @@ impl Redis {
     }
 
     /// Asks on the open connection. To any other request, a sentinel looks like a server that lacks a command.
-    pub(super) fn is_sentinel(&mut self, by: BootInstant) -> bool {
-        let role = self.wire.as_mut().and_then(|wire| wire.until(by).req_command(&cmd("ROLE")).ok());
-        self.wire.take_if(|wire| !wire.is_open());
+    pub(super) fn is_sentinel(&mut self, deadline: BootInstant) -> bool {
+        let role =
+            self.connection.as_mut().and_then(|connection| connection.until(deadline).req_command(&cmd("ROLE")).ok());
+        self.connection.take_if(|connection| !connection.is_open());
         role.is_some_and(|role| items(&role).first().and_then(text).as_deref() == Some("sentinel"))
     }
 
     /// The error for a sentinel that was taken for a data server.
-    pub(super) fn keeps_no_locks(&self) -> StoreError {
-        let address = &self.connector.address;
-        let scheme = if address.tls.is_some() { "rediss" } else { "redis" };
-        StoreError::Config(format!(
-            "{address} is a sentinel, which keeps no locks; write {scheme}+sentinel://HOST/SERVICE"
-        ))
+    pub(super) fn sentinel_error(&self) -> StoreError {
+        let url = &self.connector.url;
+        let scheme = if url.tls.is_some() { "rediss" } else { "redis" };
+        StoreError::Config(format!("{url} is a sentinel, which keeps no locks; write {scheme}+sentinel://HOST/SERVICE"))
     }
 
     /// Sends one command. An error reply is an answer, unless it means that no command would be answered.
     fn exchange(&mut self, command: &Cmd, step: Duration) -> StoreResult<RedisResult<Value>> {
-        self.request((Purpose::Examine, None), BootInstant::now() + step, |wire| {
-            match wire.req_command(command)?.extract_error() {
+        self.request((Purpose::Diagnose, None), BootInstant::now() + step, |connection| {
+            match connection.req_command(command)?.extract_error() {
                 Err(err) if errors::stops_every_command(&err) => Err(err),
                 reply => Ok(reply),
             }
@@ -88,13 +87,15 @@ impl Redis {
 
     /// Sends a command that the server may lack or deny. Any other error reply counts as an empty one.
     fn attempt(&mut self, command: &Cmd, step: Duration) -> StoreResult<Result<Value, Obstacle>> {
-        let by = BootInstant::now() + step;
+        let deadline = BootInstant::now() + step;
         let reply = match self.exchange(command, step) {
             // Some proxies refuse by hanging up. It was no accident if that recurs on a connection that works.
-            Err(StoreError::Indeterminate(_)) if !by.left().is_zero() => {
+            Err(StoreError::Indeterminate(_)) if !deadline.left().is_zero() => {
                 drop(self.exchange(&cmd("PING"), step)?);
                 match self.exchange(command, step) {
-                    Err(StoreError::Indeterminate(_)) if !by.left().is_zero() => return Ok(Err(Obstacle::Lacking)),
+                    Err(StoreError::Indeterminate(_)) if !deadline.left().is_zero() => {
+                        return Ok(Err(Obstacle::Lacking));
+                    }
                     again => again?,
                 }
             }
@@ -157,7 +158,7 @@ impl Redis {
             }
         }
         // It speaks another protocol now.
-        self.wire = None;
+        self.connection = None;
         Ok(obstacle)
     }
 
@@ -170,17 +171,19 @@ impl Redis {
         for name in names {
             survey.obstacles.extend(self.attempt(&probe::sample(name, key), step)?.err().map(|found| (name, found)));
         }
-        self.wire = None;
+        self.connection = None;
         if survey.obstacles.get("eval") == Some(&Obstacle::Lacking) {
             return Ok(());
         }
-        let by = BootInstant::now() + step;
-        for (name, err) in self.request((Purpose::Examine, None), by, |wire| probe::script_commands(wire, key))? {
+        let deadline = BootInstant::now() + step;
+        for (name, err) in
+            self.request((Purpose::Diagnose, None), deadline, |connection| probe::script_commands(connection, key))?
+        {
             match errors::obstacle(&err) {
                 Some(obstacle) => drop(survey.obstacles.insert(name, obstacle)),
                 None if name == "set" && !matches!(err.code(), Some("MOVED" | "ASK")) => {
-                    let said = self.connector.context(Some(key), Purpose::Change).explain(&err, None);
-                    survey.write_error = Some(said.to_string());
+                    let error = self.connector.context(Some(key), Purpose::Change).explain(&err, None);
+                    survey.write_error = Some(error.to_string());
                 }
                 None => {}
             }

@@ -8,7 +8,7 @@ use redis::{RedisResult, Value, cmd};
 
 use super::Redis;
 use super::acl::rights::Purpose;
-use super::client::connection::Wire;
+use super::client::connection::Connection;
 use super::client::reads::{ReadMode, malformed, read};
 use super::inspect::{self, search};
 use super::script::{items, key_of, side_key, text};
@@ -20,35 +20,40 @@ use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob};
 /// The most entries per key in a shared exchange: 16 keys × 512 × 1.5 KiB are 12 MiB. A longer log is read alone.
 const TOGETHER: usize = 512;
 
-pub(super) fn history(store: &mut Redis, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
+pub(super) fn history(
+    store: &mut Redis,
+    keys: &[Key],
+    newest: usize,
+    deadline: BootInstant,
+) -> StoreResult<Vec<History>> {
     let most = if keys.len() == 1 { newest } else { newest.min(TOGETHER) };
-    let mut all = store.look_at((Purpose::History, keys.first()), by, |wire, mode| {
-        let first = exchange(wire, *mode, keys, most);
+    let mut all = store.read_keys((Purpose::History, keys.first()), deadline, |connection, mode| {
+        let first = exchange(connection, *mode, keys, most);
         if first.as_ref().is_err_and(|err| err.code().is_some()) && mode.is_refused(&first) {
-            return exchange(wire, mode.other(), keys, most).inspect(|_| *mode = mode.other());
+            return exchange(connection, mode.other(), keys, most).inspect(|_| *mode = mode.other());
         }
         first
     })?;
     for (key, one) in keys.iter().zip(&mut all).filter(|(_, one)| most < newest && one.entries.len() == most) {
-        *one = history(store, slice::from_ref(key), newest, by)?.remove(0);
+        *one = history(store, slice::from_ref(key), newest, deadline)?.remove(0);
     }
     Ok(all)
 }
 
-fn exchange(wire: &mut Wire, mode: ReadMode, keys: &[Key], most: usize) -> RedisResult<Vec<History>> {
+fn exchange(connection: &mut Connection, mode: ReadMode, keys: &[Key], most: usize) -> RedisResult<Vec<History>> {
     let reads = |key| {
         let totals = cmd("GET").arg(side_key(key, "log-totals")).clone();
         let entries = cmd("XREVRANGE").arg(side_key(key, "log")).arg(&["+", "-", "COUNT"]).arg(most).clone();
         (key, vec![cmd("TIME"), totals, entries])
     };
-    read(wire, mode, &keys.iter().map(reads).collect::<Vec<_>>())?.chunks(3).map(decode).collect()
+    read(connection, mode, &keys.iter().map(reads).collect::<Vec<_>>())?.chunks(3).map(decode).collect()
 }
 
-fn decode(answers: &[Value]) -> RedisResult<History> {
-    if let Some(Value::ServerError(err)) = answers.iter().find(|answer| matches!(answer, Value::ServerError(_))) {
+fn decode(replies: &[Value]) -> RedisResult<History> {
+    if let Some(Value::ServerError(err)) = replies.iter().find(|reply| matches!(reply, Value::ServerError(_))) {
         return Err(err.clone().into());
     }
-    let [time, totals, entries] = answers else { return Err(malformed()) };
+    let [time, totals, entries] = replies else { return Err(malformed()) };
     Ok(History {
         now_ms: inspect::now(time).ok_or_else(malformed)?,
         totals: text(totals).and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default(),

@@ -27,37 +27,37 @@ impl Redis {
         key: &Key,
         op: &Op,
         note: Option<&LogEntry>,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<OpResult> {
         let sent = BootInstant::now();
         let least_left = self.loading_at.map_or(Duration::ZERO, |at| (at + self.grace).since(sent));
         let call = Call::of(key, op).logging(self.retention, note);
         let call = call.recovering(key, self.grace_for(op, sent), least_left, self.witness(key, op, sent));
-        let reply = self.call(key, op, &call, by);
+        let reply = self.call(key, op, &call, deadline);
         let envelope = reply.as_ref().map(|(envelope, _)| envelope.clone()).unwrap_or_default();
-        let said = reply.and_then(|(_, reply)| self.take_reply(key, op, sent, &envelope, reply));
-        match envelope.own.as_ref().filter(|_| said.is_ok()) {
+        let result = reply.and_then(|(_, reply)| self.take_reply(key, op, sent, &envelope, reply));
+        match envelope.own.as_ref().filter(|_| result.is_ok()) {
             Some(own) => self.renewed.insert(op.id(), own.clone()),
             None => self.renewed.remove(&op.id()),
         };
-        self.note_waiter(op, &said);
-        self.note(key, op, &call, &said);
+        self.record_waiter(op, &result);
+        self.record_result(key, op, &call, &result);
         if envelope.awaited_ms > 0 {
             // A key without holders is not another program's.
-            self.standing.remove(&op.id());
+            self.claims.remove(&op.id());
         }
         // A finish is answered like a renewal, but needs no replica.
         let is_leased = matches!(
-            said,
+            result,
             Ok(OpResult::Ask(AcquireResult::Granted { .. }) | OpResult::Renew(RenewResult::Renewed { .. }))
         );
         if is_leased && !matches!(op, Op::Finish { .. }) {
-            self.replicate(key, by)?;
+            self.replicate(key, deadline)?;
         }
         if envelope.has_pins && matches!(op, Op::Drop { .. }) {
-            self.sweep_sometimes(op.id(), by);
+            self.sweep_sometimes(op.id(), deadline);
         }
-        said
+        result
     }
 
     /// A promoted server times its grace for each key, so the keys of one run would wait one after the other. A new
@@ -95,11 +95,11 @@ impl Redis {
             self.warning = Some(format!("{name} has lost the lock `{key}`; its holders have {left} to reclaim it"));
         }
         let witnesses = self.witnesses.entry(key.clone()).or_default();
-        let said = witnesses.heard(op, sent, reply.now_ms, envelope, reply.said);
+        let result = witnesses.heard(op, sent, reply.now_ms, envelope, reply.said);
         if witnesses.is_empty() {
             self.witnesses.remove(key);
         }
-        Ok(said)
+        Ok(result)
     }
 
     fn witness(&self, key: &Key, op: &Op, sent: BootInstant) -> Option<&Witness> {
@@ -112,36 +112,37 @@ impl Redis {
         key: &Key,
         op: &Op,
         call: &Call,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<(Envelope, ScriptReply)> {
-        self.await_overdue_pop(op, by)?;
+        self.await_overdue_pop(op, deadline)?;
         let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
-        let undo = if let Op::Ask(ask) = op { Some(Op::Drop { id: ask.id, ttl_ms: ask.ttl_ms }) } else { None };
+        let undo =
+            if let Op::Ask(request) = op { Some(Op::Drop { id: request.id, ttl_ms: request.ttl_ms }) } else { None };
         let retention = self.retention;
         self.connector.can_undo = undo.is_some() && self.membership == Membership::Alone;
-        let value = self.request((Purpose::Change, Some(key)), by, |wire| {
-            let reply = match first.query(wire) {
-                Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(wire),
+        let value = self.request((Purpose::Change, Some(key)), deadline, |connection| {
+            let reply = match first.query(connection) {
+                Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(connection),
                 cached => cached,
             };
-            if let Some(undo) = undo.as_ref().filter(|_| wire.is_login_refused()) {
-                wire.undo(&Call::of(key, undo).logging(retention, None).by_text());
+            if let Some(undo) = undo.as_ref().filter(|_| connection.is_login_refused()) {
+                connection.undo(&Call::of(key, undo).logging(retention, None).by_text());
                 return reply;
             }
-            reply.map_err(|err| probe::name_missing(wire, key, err))
+            reply.map_err(|err| probe::name_missing(connection, key, err))
         });
         self.connector.can_undo = false;
         let value = value?;
-        vote::abstention(&self.connector.address, &value).map_or(Ok(()), Err)?;
+        vote::abstention(&self.connector.url, &value).map_or(Ok(()), Err)?;
         let (envelope, inner) = Envelope::open(&value);
         let reply = script::read(op, inner).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
         self.clock = Some((reply.now_ms, BootInstant::now()));
         Ok((envelope, reply))
     }
 
-    /// Records the claim's state after `said`. A failed drop is sent again behind every request still in flight.
-    pub(super) fn note(&mut self, key: &Key, op: &Op, call: &Call, said: &StoreResult<OpResult>) {
-        let standing = match (op, said) {
+    /// Records the claim's state after `result`. A failed release is sent again behind every request still in flight.
+    pub(super) fn record_result(&mut self, key: &Key, op: &Op, call: &Call, result: &StoreResult<OpResult>) {
+        let state = match (op, result) {
             (Op::Ask(_), Ok(OpResult::Ask(AcquireResult::Granted { .. })))
             | (Op::Renew(_), Ok(OpResult::Renew(RenewResult::Renewed { .. }))) => Some(ClaimState::Holds),
             (Op::Ask(_), Ok(OpResult::Ask(AcquireResult::Waiting { position: 1, count: 0, .. }))) => {
@@ -150,40 +151,41 @@ impl Redis {
             (Op::Ask(_), Ok(_)) | (Op::Drop { .. }, _) => None,
             _ => return,
         };
-        match standing {
-            Some(standing) => self.standing.insert(op.id(), standing),
-            None => self.standing.remove(&op.id()),
+        match state {
+            Some(state) => self.claims.insert(op.id(), state),
+            None => self.claims.remove(&op.id()),
         };
-        if !self.standing.values().any(|standing| *standing == ClaimState::BehindForeign) {
+        if !self.claims.values().any(|state| *state == ClaimState::BehindForeign) {
             self.watch = Watch::Unset;
         }
-        if matches!(op, Op::Drop { .. }) && said.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
-            // A request in flight then either runs before the drop or finds its tombstone.
-            for (_, wire) in
+        if matches!(op, Op::Drop { .. }) && result.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
+            // A request in flight then either runs before the release or finds its tombstone.
+            for (_, connection) in
                 self.unanswered.extract_if(.., |(about, _)| about.as_ref().is_none_or(|about| about == key))
             {
                 // Nobody will be there to handle NOSCRIPT, so the full script follows. The short form goes first: a
                 // server that finds the connection closed may not read that far.
-                wire.post_and_close(&[call.by_name(), call.by_text()].map(|form| form.get_packed_command()).concat());
+                connection
+                    .post_and_close(&[call.by_name(), call.by_text()].map(|form| form.get_packed_command()).concat());
             }
         }
     }
 
     /// Waits until enough replicas have acknowledged this connection's writes.
-    fn replicate(&mut self, key: &Key, by: BootInstant) -> StoreResult<()> {
+    fn replicate(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
         if self.replicas == 0 {
             return Ok(());
         }
         // WAIT covers only its own connection's writes: on a new connection it would succeed at once.
-        let Some(wire) = self.wire.take().filter(|wire| !wire.is_stale()) else {
+        let Some(connection) = self.connection.take().filter(|connection| !connection.is_stale()) else {
             let what = "closed the connection before its replicas acknowledged the lock";
             return Err(StoreError::Indeterminate(format!("{} {what}", self.name())));
         };
         let needed = self.replicas;
-        let spare = self.spare();
-        let have: u32 = self.request_on(wire, (Purpose::Replicate, Some(key)), by, &mut |wire| {
+        let reply_margin = self.reply_margin();
+        let have: u32 = self.request_on(connection, (Purpose::Replicate, Some(key)), deadline, &mut |connection| {
             // A timeout of zero would block forever.
-            cmd("WAIT").arg(needed).arg(ms(by.left().saturating_sub(spare)).max(1)).query(wire)
+            cmd("WAIT").arg(needed).arg(ms(deadline.left().saturating_sub(reply_margin)).max(1)).query(connection)
         })?;
         if have >= needed {
             return Ok(());

@@ -22,7 +22,8 @@ use crate::key::Key;
 
 /// The most arguments of an operation, its name included.
 const MOST_ARGS: usize = 7;
-/// A claim that has to be reclaimed without proof this many times in a row is given up: two holders may be taking turns.
+/// A claim that has to be reclaimed without proof this many times in a row is given up: two holders may be taking
+/// turns.
 const MOST_UNPROVEN: u32 = 5;
 /// A holder checks its key every second. So if a claim stays stored for this long, any rival has met it.
 const SETTLED: Duration = Duration::from_millis(2500);
@@ -89,7 +90,7 @@ pub enum Reclaim {
 pub struct Envelope {
     /// If not zero, the refusal in the reply is not final: it is due to a recovery that lasts this long at most.
     pub put_off_ms: u64,
-    /// For an ask that was refused: how much longer holders are awaited, at most.
+    /// For an acquire request that was refused: how much longer holders are awaited, at most.
     pub awaited_ms: u64,
     /// What became of the client's claim.
     pub reclaim: Reclaim,
@@ -102,11 +103,11 @@ pub struct Envelope {
 impl Envelope {
     /// Splits a reply into its envelope and the operation's reply. Any other value is passed on as it is.
     pub fn open(reply: &Value) -> (Self, &Value) {
-        let [inner, word, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own] = items(reply)
+        let [inner, tag, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own] = items(reply)
         else {
             return (Self::default(), reply);
         };
-        if text(word).as_deref() != Some("recovery") {
+        if text(tag).as_deref() != Some("recovery") {
             return (Self::default(), reply);
         }
         let reclaim = match reclaim {
@@ -148,9 +149,16 @@ impl Witnesses {
         self.0.is_empty()
     }
 
-    /// Takes the reply to `op`, which was sent at `sent` and run at the server's `now_ms`. Returns the answer for the
+    /// Records the reply to `op`, which was sent at `sent` and run at the server's `now_ms`. Returns the result for the
     /// caller. A reply that puts the operation off must not be passed here.
-    pub fn heard(&mut self, op: &Op, sent: BootInstant, now_ms: u64, envelope: &Envelope, said: OpResult) -> OpResult {
+    pub fn heard(
+        &mut self,
+        op: &Op,
+        sent: BootInstant,
+        now_ms: u64,
+        envelope: &Envelope,
+        result: OpResult,
+    ) -> OpResult {
         let before = self.0.remove(&op.id());
         let mut unproven = before.and_then(|known| known.unproven);
         if envelope.reclaim == Reclaim::Unproven {
@@ -164,11 +172,11 @@ impl Witnesses {
         if let Some(own) = &envelope.own {
             let left = Duration::from_millis(own.until_ms.saturating_sub(now_ms));
             remember(WitnessKind::Own, 1, vec![own.clone()], Some(sent + left));
-        } else if let OpResult::Ask(AcquireResult::Waiting { count, holders, .. }) = &said {
+        } else if let OpResult::Ask(AcquireResult::Waiting { count, holders, .. }) = &result {
             let kind = if envelope.awaited_ms > 0 { WitnessKind::Recovering } else { WitnessKind::Seen };
             remember(kind, *count, holders.clone(), None);
         }
-        match (op, said) {
+        match (op, result) {
             (Op::Renew(_), OpResult::Renew(RenewResult::Renewed { .. }))
                 if unproven.is_some_and(|(_, count)| count >= MOST_UNPROVEN) =>
             {
@@ -180,7 +188,7 @@ impl Witnesses {
                     restored: restored || envelope.reclaim != Reclaim::None,
                 })
             }
-            (_, said) => said,
+            (_, result) => result,
         }
     }
 }

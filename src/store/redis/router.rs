@@ -1,4 +1,5 @@
-//! The store for Sentinel and Cluster: sends each request to the master that has its key, and follows when that changes.
+//! The store for Sentinel and Cluster: sends each request to the master that has its key, and follows when that
+//! changes.
 
 mod discovery;
 mod doctor;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use self::discovery::Discovery;
 use self::topology::{Redirect, Topology, slot};
 use self::url::Deployment;
-use super::inspect::search::{self, Tally};
+use super::inspect::search::{self, SearchState};
 use super::wait::sleep;
 use super::wait::watch::Watch;
 use super::{Membership, Redis, acl};
@@ -56,10 +57,10 @@ struct Router {
     /// When the topology was last asked for.
     checked: BootInstant,
     trust: Trust,
-    /// The last operation was an ask, and was held back from a master that is being replaced.
+    /// The last operation was an acquire request, and was held back from a master that is being replaced.
     is_failing_over: bool,
-    /// A claim without a process was asked for, which could not reclaim a grant from a master that is being replaced.
-    asks_all: bool,
+    /// A claim without a process was requested, which could not reclaim a grant from a master that is being replaced.
+    queries_all: bool,
     /// When the masters last changed.
     switched: Option<BootInstant>,
     /// The masters that were used, the most recent first.
@@ -86,7 +87,7 @@ impl Router {
     fn node(&mut self, endpoint: &Endpoint) -> &mut Redis {
         // What the claims have seen goes with them to a new master.
         let witnesses = self.nodes.first_mut().map(|node| mem::take(&mut node.witnesses));
-        if let Some(at) = self.nodes.iter().position(|node| node.connector.address.endpoint == *endpoint) {
+        if let Some(at) = self.nodes.iter().position(|node| node.connector.url.endpoint == *endpoint) {
             self.nodes[..=at].rotate_right(1);
         } else {
             let mut node = Redis::new(self.deployment.node(endpoint), &self.options, self.cancel.clone());
@@ -105,9 +106,9 @@ impl Router {
     }
 
     /// Asks for the topology, and adopts it unless its epoch is below `least_epoch`.
-    fn refresh(&mut self, least_epoch: u64, by: BootInstant) -> StoreResult<()> {
+    fn refresh(&mut self, least_epoch: u64, deadline: BootInstant) -> StoreResult<()> {
         let discovery = self.discovery.take().map_or_else(|| Discovery::new(&self.deployment, &self.options), Ok)?;
-        let found = self.discovery.insert(discovery).topology(self.asks_all, &self.cancel, by);
+        let found = self.discovery.insert(discovery).topology(self.queries_all, &self.cancel, deadline);
         if !matches!(found, Err(StoreError::Cancelled)) {
             self.checked = BootInstant::now();
         }
@@ -121,9 +122,9 @@ impl Router {
             // The most recent node stays, without its connections: its successor inherits its round trip.
             let mut is_first = true;
             self.nodes.retain_mut(|node| {
-                let is_master = new.contains(&node.connector.address.endpoint);
+                let is_master = new.contains(&node.connector.url.endpoint);
                 if !is_master {
-                    node.wire = None;
+                    node.connection = None;
                     node.listener = None;
                     node.unanswered = Vec::new();
                     node.tracker = Watch::Unset;
@@ -135,19 +136,19 @@ impl Router {
         Ok(())
     }
 
-    /// The master of `slot`. Checking a known one takes only part of the time until `by`, and may fail: a lock must
-    /// outlive the sentinels.
-    fn locate(&mut self, slot: u16, by: BootInstant) -> StoreResult<Endpoint> {
+    /// The master of `slot`. Checking a known one takes only part of the time until `deadline`, and may fail: a lock
+    /// must outlive the sentinels.
+    fn locate(&mut self, slot: u16, deadline: BootInstant) -> StoreResult<Endpoint> {
         let trust = mem::replace(&mut self.trust, Trust::Usual);
         if let Some(master) = self.topology.master(slot) {
-            let is_lost = |node: &Redis| node.connector.address.endpoint == *master && !node.line().is_up;
-            let checked = if trust == Trust::Blind || by.left().is_zero() {
+            let is_lost = |node: &Redis| node.connector.url.endpoint == *master && !node.line().is_up;
+            let checked = if trust == Trust::Blind || deadline.left().is_zero() {
                 Ok(())
             } else if trust == Trust::Suspect || self.nodes.iter().any(is_lost) {
                 // Any epoch counts here: sentinels that were set up anew start again at 0.
-                self.refresh(0, BootInstant::now() + by.left() / 2)
+                self.refresh(0, BootInstant::now() + deadline.left() / 2)
             } else if !self.is_cluster() && BootInstant::now().since(self.checked) > TRUSTED {
-                self.refresh(self.topology.epoch, BootInstant::now() + LONGEST_CHECK.min(by.left() / 3))
+                self.refresh(self.topology.epoch, BootInstant::now() + LONGEST_CHECK.min(deadline.left() / 3))
             } else {
                 Ok(())
             };
@@ -155,7 +156,7 @@ impl Router {
                 return Err(StoreError::Cancelled);
             }
         } else {
-            self.refresh(0, by)?;
+            self.refresh(0, deadline)?;
         }
         let unserved = || StoreError::Unavailable(format!("{} has no master for hash slot {slot}", self.deployment));
         self.topology.master(slot).cloned().ok_or_else(unserved)
@@ -166,40 +167,41 @@ impl Router {
     fn route<T>(
         &mut self,
         key: &Key,
-        by: BootInstant,
+        deadline: BootInstant,
         send: impl FnMut(&mut Redis) -> StoreResult<T>,
     ) -> StoreResult<T> {
-        self.route_request(key, false, by, send)
+        self.route_request(key, false, deadline, send)
     }
 
-    /// [`Router::route`]. An ask is held back from a master that is being replaced: its successor may miss the grant.
+    /// [`Router::route`]. An acquire request is held back from a master that is being replaced: its successor may miss
+    /// the grant.
     ///
     /// Only the sentinel that leads a failover knows of it before the promotion, and it may not be among those asked.
     /// The successor's grace covers that: the holder follows the sentinels and reclaims there.
     fn route_request<T>(
         &mut self,
         key: &Key,
-        is_ask: bool,
-        by: BootInstant,
+        is_acquire: bool,
+        deadline: BootInstant,
         mut send: impl FnMut(&mut Redis) -> StoreResult<T>,
     ) -> StoreResult<T> {
         let slot = slot(key);
         let began = BootInstant::now();
-        let mut master = self.locate(slot, by)?;
-        self.is_failing_over = is_ask && self.topology.is_being_replaced;
+        let mut master = self.locate(slot, deadline)?;
+        self.is_failing_over = is_acquire && self.topology.is_being_replaced;
         if self.is_failing_over {
             let what = format!("the sentinels of {} are replacing its master", self.deployment);
             return Err(StoreError::Unavailable(what));
         }
-        let was_slow = BootInstant::now().since(began) > by.since(began) / 4;
+        let was_slow = BootInstant::now().since(began) > deadline.since(began) / 4;
         for pause in PAUSES_MS.map(Duration::from_millis) {
             if !pause.is_zero() {
-                if by.left() < pause * 2 {
+                if deadline.left() < pause * 2 {
                     break;
                 }
                 sleep(&self.cancel, BootInstant::now() + pause)?;
             }
-            let (error, redirect) = match self.try_at(&master, key, by, &mut send) {
+            let (error, redirect) = match self.try_at(&master, key, deadline, &mut send) {
                 Ok(reply) => return Ok(reply),
                 Err(error) => (error, self.nodes[0].redirect.take()),
             };
@@ -212,7 +214,7 @@ impl Router {
                 (StoreError::Unavailable(_), Some(_)) => {}
                 (error @ (StoreError::Unavailable(_) | StoreError::NotReplicated(_)), _) => {
                     self.trust = Trust::Suspect;
-                    if mem::replace(&mut master, self.locate(slot, by)?) == master {
+                    if mem::replace(&mut master, self.locate(slot, deadline)?) == master {
                         return Err(error);
                     }
                 }
@@ -265,20 +267,28 @@ impl Store for Router {
             .map_or_else(|| ConnectionState { now_ms: clock::wall_ms(), ..ConnectionState::default() }, Redis::line)
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
-        self.obey_noted(key, op, None, by)
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+        self.obey_noted(key, op, None, deadline)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
-        self.asks_all |= matches!(op, Op::Ask(ask) if !ask.process);
-        match self.route_request(key, matches!(op, Op::Ask(_)), by, |node| node.obey_noted(key, op, note, by)) {
+    fn obey_noted(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        self.queries_all |= matches!(op, Op::Ask(request) if !request.process);
+        match self
+            .route_request(key, matches!(op, Op::Ask(_)), deadline, |node| node.obey_noted(key, op, note, deadline))
+        {
             // Worth a retry, or every failover would turn waiters away.
             Err(StoreError::NotReplicated(text))
                 if self.switched.is_some_and(|at| BootInstant::now() < at + SETTLING) =>
             {
                 Err(StoreError::Indeterminate(text))
             }
-            said => said,
+            result => result,
         }
     }
 
@@ -293,8 +303,8 @@ impl Store for Router {
         }
     }
 
-    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-        self.route(key, by, |node| node.look(key, by))
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.route(key, deadline, |node| node.look(key, deadline))
     }
 
     fn search(
@@ -303,25 +313,25 @@ impl Store for Router {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        let mut tally = Tally::default();
-        if !self.on_all_masters(step, |node| search::search_node(node, pattern, step, &mut tally, each))? {
+        let mut state = SearchState::default();
+        if !self.on_all_masters(step, |node| search::search_node(node, pattern, step, &mut state, each))? {
             return Ok(());
         }
-        for key in mem::take(&mut tally.redirected) {
-            let look = self.look(&key, BootInstant::now() + step)?;
-            if !look.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look }))) {
+        for key in mem::take(&mut state.redirected) {
+            let status = self.look(&key, BootInstant::now() + step)?;
+            if !status.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look: status }))) {
                 return Ok(());
             }
         }
-        tally.result()
+        state.result()
     }
 
-    fn history(&mut self, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
+    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         // A redirect is about one key.
         let together = if self.is_cluster() { 1 } else { usize::MAX };
         let mut all = Vec::new();
         for keys in keys.chunks(together) {
-            all.extend(self.route(&keys[0], by, |node| node.history(keys, newest, by))?);
+            all.extend(self.route(&keys[0], deadline, |node| node.history(keys, newest, deadline))?);
         }
         Ok(all)
     }
@@ -343,12 +353,12 @@ impl Store for Router {
         self.on_all_masters(step, search).map(drop)
     }
 
-    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        self.checkup(exam, step)
+    fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        self.diagnose(request, step)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
-        self.route(key, by, |node| node.remove_foreign(key, shown, by))
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        self.route(key, deadline, |node| node.remove_foreign(key, shown, deadline))
     }
 
     fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
@@ -382,7 +392,7 @@ impl StoreUrl for Deployment {
             checked: BootInstant::now(),
             trust: Trust::Usual,
             is_failing_over: false,
-            asks_all: false,
+            queries_all: false,
             switched: None,
             nodes: Vec::new(),
         })

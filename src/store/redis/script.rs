@@ -2,8 +2,8 @@
 //!
 //! The key itself is a string: the entry ([`entry_text`]) of a single exclusive holder, or else [`MARKER`], with the
 //! entries in the hash `holders`, which is valid only while the marker exists. The sorted set `queue` has the waiters'
-//! ids and the hash `waiters` their entries. The sorted set `gone` has traces scored by expiry: a plain id is a
-//! tombstone, and one prefixed with `c:` is a condemned mark. The sorted set `index` orders the entries of `holders`;
+//! ids and the hash `waiters` their entries. The sorted set `gone` has marks scored by expiry: a plain id is a
+//! tombstone, and one prefixed with `c:` is a revocation mark. The sorted set `index` orders the entries of `holders`;
 //! only the script reads it, and rebuilds it if it is lost. `recovery.lua`, `pins.lua` and `server.lua` describe
 //! the side keys `awaited`, `pins` and `promoted`, which version 0.1 ignores.
 
@@ -34,7 +34,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "febe0dede39c3ab4e75adc9e2fc2f1e537ced229";
+pub const SHA1: &str = "739819ee4754812567fc480da6d51be2125ead96";
 /// The key's value while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
@@ -95,9 +95,9 @@ impl Call {
             Op::Ask(AcquireRequest { limit, ttl_ms, process, wait, record, .. }) => {
                 call("ask", ttl_ms).with_claim(*limit, *process, record).with(&u8::from(*wait))
             }
-            Op::Renew(RenewRequest { limit, ttl_ms, process, number, record, .. }) => {
-                let number = number.map(|number| number.to_string()).unwrap_or_default();
-                call("renew", ttl_ms).with_claim(*limit, *process, record).with(&number)
+            Op::Renew(RenewRequest { limit, ttl_ms, process, number: token, record, .. }) => {
+                let token = token.map(|token| token.to_string()).unwrap_or_default();
+                call("renew", ttl_ms).with_claim(*limit, *process, record).with(&token)
             }
             Op::Drop { ttl_ms, .. } => call("drop", ttl_ms),
             Op::Finish { left_ms, ttl_ms, .. } => call("finish", ttl_ms).with(left_ms),
@@ -137,9 +137,9 @@ impl Call {
         let mut command = redis::cmd("EVAL");
         command.arg([include_str!("lua/importing.lua"), SOURCE].concat()).arg(1).arg(&self.keys[0]);
         // What follows the verb and the script.
-        for word in self.by_name().args_iter().skip(2) {
-            if let Arg::Simple(word) = word {
-                command.arg(word);
+        for arg in self.by_name().args_iter().skip(2) {
+            if let Arg::Simple(arg) = arg {
+                command.arg(arg);
             }
         }
         command
@@ -176,7 +176,7 @@ impl fmt::Display for Call {
 /// A decoded reply of the script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptReply {
-    /// The answer.
+    /// The result.
     pub said: OpResult,
     /// The server's clock at the time, in milliseconds since 1970.
     pub now_ms: u64,
@@ -184,46 +184,47 @@ pub struct ScriptReply {
 
 /// Decodes the reply to `op`. The error quotes a malformed reply.
 pub fn read(op: &Op, value: &Value) -> Result<ScriptReply, String> {
-    let decode =
-        |all: &[Value]| Some(ScriptReply { said: said(op, &text(all.first()?)?, all)?, now_ms: number(all, 1)? });
+    let decode = |fields: &[Value]| {
+        Some(ScriptReply { said: result(op, &text(fields.first()?)?, fields)?, now_ms: integer(fields, 1)? })
+    };
     let quoted = || format!("{value:?}").escape_debug().to_string();
     decode(items(value)).ok_or_else(|| format!("unexpected reply from the server: {}", cut(&quoted(), MOST_SHOWN)))
 }
 
-fn said(op: &Op, word: &str, all: &[Value]) -> Option<OpResult> {
-    let count = |at| usize::try_from(number(all, at)?).ok();
-    let holders = |from| all.get(from..)?.iter().map(entry).collect::<Option<_>>();
-    let removed = |at| all.get(at).and_then(entry).map(Box::new);
-    Some(match (op, word) {
+fn result(op: &Op, status: &str, fields: &[Value]) -> Option<OpResult> {
+    let count = |at| usize::try_from(integer(fields, at)?).ok();
+    let holders = |from| fields.get(from..)?.iter().map(entry).collect::<Option<_>>();
+    let removed = |at| fields.get(at).and_then(entry).map(Box::new);
+    Some(match (op, status) {
         (Op::Ask(_), "granted") => {
-            OpResult::Ask(AcquireResult::Granted { number: number(all, 2)?, left_ms: number(all, 3)? })
+            OpResult::Ask(AcquireResult::Granted { number: integer(fields, 2)?, left_ms: integer(fields, 3)? })
         }
         (Op::Ask(_), "waiting") => OpResult::Ask(AcquireResult::Waiting {
             position: count(2)?,
-            lapse_ms: if all.get(3)? == &Value::Int(-1) { None } else { Some(number(all, 3)?) },
+            lapse_ms: if fields.get(3)? == &Value::Int(-1) { None } else { Some(integer(fields, 3)?) },
             count: count(4)?,
             holders: holders(5)?,
         }),
         (Op::Ask(_), "busy") => OpResult::Ask(AcquireResult::Busy { count: count(2)?, holders: holders(3)? }),
         (Op::Ask(_), "gone") => OpResult::Ask(AcquireResult::Gone),
         (Op::Renew(_) | Op::Finish { .. }, "renewed") => {
-            OpResult::Renew(RenewResult::Renewed { left_ms: number(all, 2)?, restored: number(all, 3)? == 1 })
+            OpResult::Renew(RenewResult::Renewed { left_ms: integer(fields, 2)?, restored: integer(fields, 3)? == 1 })
         }
         (Op::Renew(_) | Op::Finish { .. }, "condemned") => OpResult::Renew(RenewResult::Condemned),
         (Op::Renew(_) | Op::Finish { .. }, "gone") => OpResult::Renew(RenewResult::Gone),
         (Op::Drop { .. }, "held") => OpResult::Drop(ReleaseResult::Held(removed(2)?)),
         (Op::Drop { .. }, "waited") => OpResult::Drop(ReleaseResult::Waited(removed(2)?)),
         (Op::Drop { .. }, "unknown") => OpResult::Drop(ReleaseResult::Unknown),
-        (Op::Condemn { .. }, "marked") => OpResult::Condemn(RevokeResult::Marked { left_ms: number(all, 2)? }),
+        (Op::Condemn { .. }, "marked") => OpResult::Condemn(RevokeResult::Marked { left_ms: integer(fields, 2)? }),
         (Op::Condemn { .. }, "dropped") => OpResult::Condemn(RevokeResult::Dropped),
         (Op::Condemn { .. }, "unknown") => OpResult::Condemn(RevokeResult::Unknown),
         _ => return None,
     })
 }
 
-fn number(all: &[Value], at: usize) -> Option<u64> {
-    match all.get(at)? {
-        Value::Int(number) => u64::try_from(*number).ok(),
+fn integer(fields: &[Value], at: usize) -> Option<u64> {
+    match fields.get(at)? {
+        Value::Int(n) => u64::try_from(*n).ok(),
         value => digits(&text(value)?),
     }
 }
@@ -250,16 +251,16 @@ pub(super) fn items(value: &Value) -> &[Value] {
 
 /// An entry as stored: compact JSON with its fixed members first and in this order, so that one Lua pattern parses
 /// them. `rlock`: the format version; `id`: the claim; `limit`: how many may hold at once, 0 for any number; `process`:
-/// 1 if a process backs the claim; `token`: the key's number at the grant, 0 while waiting; `since_ms`, `until_ms`:
+/// 1 if a process backs the claim; `token`: the key's last token at the grant, 0 while waiting; `since_ms`, `until_ms`:
 /// start and expiry of the hold or wait, in milliseconds since 1970 on the store's clock; `ttl_ms`: the lease per
 /// renewal. The record follows as further members, if any, such as `"host":"db1","pid":4121`.
 pub fn entry_text(entry: &Entry) -> String {
-    let Entry { id, limit, process, number, since_ms, until_ms, ttl_ms, record } = entry;
+    let Entry { id, limit, process, number: token, since_ms, until_ms, ttl_ms, record } = entry;
     let limit = u32::from(*limit);
     let process = u8::from(*process);
     let comma = if record.is_empty() { "" } else { "," };
     format!(
-        r#"{{"rlock":1,"id":"{id}","limit":{limit},"process":{process},"token":{number},"since_ms":{since_ms},"until_ms":{until_ms},"ttl_ms":{ttl_ms}{comma}{record}}}"#
+        r#"{{"rlock":1,"id":"{id}","limit":{limit},"process":{process},"token":{token},"since_ms":{since_ms},"until_ms":{until_ms},"ttl_ms":{ttl_ms}{comma}{record}}}"#
     )
 }
 
@@ -275,16 +276,25 @@ pub fn parse_entry(text: &str) -> Option<Entry> {
     let id = ClaimId::parse(value(r#"","limit":"#)?)?;
     let limit = Limit::of(digits(value(r#","process":"#)?)?.try_into().ok()?);
     let process = value(r#","token":"#).filter(|flag| matches!(*flag, "0" | "1"))? == "1";
-    let number = digits(value(r#","since_ms":"#)?)?;
+    let token = digits(value(r#","since_ms":"#)?)?;
     let since_ms = digits(value(r#","until_ms":"#)?)?;
     let until_ms = digits(value(r#","ttl_ms":"#)?)?;
     let (ttl_ms, record) = rest.split_once(',').unwrap_or((rest, ""));
-    Some(Entry { id, limit, process, number, since_ms, until_ms, ttl_ms: digits(ttl_ms)?, record: record.to_owned() })
+    Some(Entry {
+        id,
+        limit,
+        process,
+        number: token,
+        since_ms,
+        until_ms,
+        ttl_ms: digits(ttl_ms)?,
+        record: record.to_owned(),
+    })
 }
 
 fn digits(text: &str) -> Option<u64> {
     let plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|number| plain && *number <= GREATEST)
+    text.parse().ok().filter(|n| plain && *n <= GREATEST)
 }
 
 /// The meaning of a string stored at a key.
@@ -409,8 +419,8 @@ mod tests {
     fn a_malformed_reply_is_truncated_at_a_character_boundary() {
         for shift in 0..4 {
             let text = format!("{}{}", "x".repeat(shift), "鍵".repeat(200));
-            let drop = Op::Drop { id: ClaimId::from_bits(1), ttl_ms: 1 };
-            let error = read(&drop, &Value::Array(vec![Value::BulkString(text.into())])).unwrap_err();
+            let release = Op::Drop { id: ClaimId::from_bits(1), ttl_ms: 1 };
+            let error = read(&release, &Value::Array(vec![Value::BulkString(text.into())])).unwrap_err();
             assert!(error.contains('鍵') && error.len() < 300, "{error}");
         }
     }
@@ -421,39 +431,41 @@ mod tests {
         let limit = Limit::EXCLUSIVE;
         let ttl_ms = 30_000;
         let record = String::new();
-        let ask = Op::Ask(AcquireRequest { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
+        let acquire = Op::Ask(AcquireRequest { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
         let renew = Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, number: None, record });
         let ops = [renew, Op::Drop { id, ttl_ms }, Op::Finish { id, left_ms: 1, ttl_ms }, Op::Condemn { id, ttl_ms }];
-        let word = |text: &str| Value::BulkString(text.into());
+        let bulk = |text: &str| Value::BulkString(text.into());
         for bad in [
             Value::Nil,
             Value::Okay,
             Value::Int(3),
             Value::Array(vec![]),
             Value::Array(vec![Value::Int(3)]),
-            Value::Array(vec![word("granted")]),
-            Value::Array(vec![word("granted"), Value::Int(1), word("x"), Value::Int(1)]),
-            Value::Array(vec![word("granted"), Value::Int(1), word("5"), Value::Int(-1)]),
-            Value::Array(vec![word("busy"), Value::Int(1), Value::Int(1), word("{}")]),
-            Value::Array(vec![word("held"), Value::Int(1)]),
+            Value::Array(vec![bulk("granted")]),
+            Value::Array(vec![bulk("granted"), Value::Int(1), bulk("x"), Value::Int(1)]),
+            Value::Array(vec![bulk("granted"), Value::Int(1), bulk("5"), Value::Int(-1)]),
+            Value::Array(vec![bulk("busy"), Value::Int(1), Value::Int(1), bulk("{}")]),
+            Value::Array(vec![bulk("held"), Value::Int(1)]),
             Value::Array(vec![Value::BulkString(vec![0xff; 900])]),
         ] {
-            for op in ops.iter().chain([&ask]) {
+            for op in ops.iter().chain([&acquire]) {
                 assert!(read(op, &bad).is_err(), "{op:?}: {bad:?}");
             }
         }
-        let good = Value::Array(vec![word("waiting"), Value::Int(7), Value::Int(2), Value::Int(-1), Value::Int(9)]);
-        let said = OpResult::Ask(AcquireResult::Waiting { position: 2, lapse_ms: None, count: 9, holders: vec![] });
-        assert_eq!(read(&ask, &good), Ok(ScriptReply { said, now_ms: 7 }));
+        let good = Value::Array(vec![bulk("waiting"), Value::Int(7), Value::Int(2), Value::Int(-1), Value::Int(9)]);
+        let result = OpResult::Ask(AcquireResult::Waiting { position: 2, lapse_ms: None, count: 9, holders: vec![] });
+        assert_eq!(read(&acquire, &good), Ok(ScriptReply { said: result, now_ms: 7 }));
         assert!(ops.iter().all(|op| read(op, &good).is_err()), "an answer to another operation");
     }
 
     #[test]
-    fn the_script_has_the_constants_of_the_rule() {
-        let [beat, window, tomb] = [timing::HEARTBEAT, timing::WINDOW, timing::TOMBSTONE].map(crate::clock::ms);
-        let constants = format!("HEARTBEAT, WINDOW, TOMBSTONE, WEEK = {beat}, {window}, {tomb}, {}", 7 * 86_400_000);
+    fn the_script_has_the_constants_of_the_locking_rule() {
+        let [heartbeat, window, tombstone] =
+            [timing::HEARTBEAT, timing::WINDOW, timing::TOMBSTONE].map(crate::clock::ms);
+        let constants =
+            format!("HEARTBEAT, WINDOW, TOMBSTONE, WEEK = {heartbeat}, {window}, {tombstone}, {}", 7 * 86_400_000);
         assert!(SOURCE.contains(&constants));
-        assert!(SOURCE.contains(&format!("MANY_TRACES = 1000, {}", crate::claim::MANY_TRACES)));
+        assert!(SOURCE.contains(&format!("MANY_TOMBSTONES = 1000, {}", crate::claim::MANY_TRACES)));
         assert!(SOURCE.contains(&crate::history::BUCKETS_MS.map(|bound| bound.to_string()).join(", ")));
         assert!(SOURCE.contains(&format!("MARKER = '{MARKER}'")));
         assert!(SOURCE.contains(&format!("LONGEST_VALUE, MOST_SHOWN = {LONGEST_VALUE}, 8")));

@@ -73,16 +73,16 @@ impl RedisUrl {
         if bytes > LONGEST_SOCKET {
             return Err(format!("has a path of {bytes} bytes; a socket's path has at most {LONGEST_SOCKET}"));
         }
-        let mut address = Self { endpoint: Endpoint::Unix(path), db: 0, user: None, password: None, tls: None };
+        let mut url = Self { endpoint: Endpoint::Unix(path), db: 0, user: None, password: None, tls: None };
         for (name, value) in pairs(query) {
             match name {
-                "db" => address.db = parse_db(value)?,
-                "user" => address.user = credential(value)?,
-                "pass" => address.password = credential(value)?,
+                "db" => url.db = parse_db(value)?,
+                "user" => url.user = credential(value)?,
+                "pass" => url.password = credential(value)?,
                 _ => return Err(unknown(name)),
             }
         }
-        Ok(address)
+        Ok(url)
     }
 
     /// The shell command that reaches this server with redis-cli. It prompts for a password if one is in use.
@@ -93,12 +93,12 @@ impl RedisUrl {
             Endpoint::Unix(path) => format!("-s {} -n {}", quoted(&path.display().to_string()), self.db),
         };
         let user = self.user.as_ref().map(|user| format!(" --user {}", quoted(user))).unwrap_or_default();
-        let asks = if is_password || self.password.is_some() || self.user.is_some() { " --askpass" } else { "" };
+        let askpass = if is_password || self.password.is_some() || self.user.is_some() { " --askpass" } else { "" };
         let TlsFiles { ca, cert, key } = self.tls.as_ref().map(|own| own.or(&options.tls)).unwrap_or_default();
         let files = [("cacert", ca), ("cert", cert.clone()), ("key", key.or(cert))].into_iter();
         let files: String =
             files.filter_map(|(name, path)| Some(format!(" --{name} {}", quoted(&path?.to_string_lossy())))).collect();
-        format!("redis-cli {endpoint}{files}{user}{asks}")
+        format!("redis-cli {endpoint}{files}{user}{askpass}")
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use redis::{RedisError, RedisResult, Value, cmd};
 
 use super::acl::rights::Purpose;
-use super::client::connection::Wire;
+use super::client::connection::Connection;
 use super::client::errors;
 use super::script::{self, wake_key};
 use super::{ClaimState, Redis};
@@ -20,9 +20,9 @@ use crate::net::stream;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
-/// A waiter's longest BLPOP. It blocks the waiter's only connection, which the final drop needs within
+/// A waiter's longest BLPOP. It blocks the waiter's only connection, which the final release needs within
 /// [`timing::LAST_WORD`] if a new one is refused. With the tick that is 0.91 s, leaving 0.09 s for the refusal and the
-/// drop. A rest of 1.7 s takes two BLPOPs.
+/// release. A rest of 1.7 s takes two BLPOPs.
 ///
 /// Behind [`timing::NEAR`] one BLPOP lasts the whole rest, or a crowd would send little else. If such a waiter gets a
 /// signal while the server refuses new connections, its place lapses like that of a waiter that was killed.
@@ -30,11 +30,11 @@ const LONGEST_BLOCK: Duration = Duration::from_millis(800);
 /// Shorter waits just sleep instead of listening for a wake-up.
 pub(super) const LEAST_WAIT: Duration = Duration::from_millis(50);
 /// How many BLPOPs in a row may end in a closed connection. A restart explains one or two; more mean a proxy.
-const MOST_CUT: u32 = 3;
+const MOST_CLOSED: u32 = 3;
 /// How long polling lasts before BLPOP gets another try: a wrong guess must not slow down a wait of hours.
 const POLL_FOR: Duration = Duration::from_secs(60);
 
-/// A claim whose last ask was answered with its place in the queue.
+/// A claim whose last acquire request was answered with its place in the queue.
 pub(super) struct QueuedClaim {
     id: ClaimId,
     /// It is behind [`timing::NEAR`].
@@ -57,10 +57,10 @@ impl Fallback {
         self.polls_until.is_some_and(|until| now < until)
     }
 
-    /// Takes the outcome of a BLPOP.
-    fn note(&mut self, failure: Option<&RedisError>, now: BootInstant) {
+    /// Records the outcome of a BLPOP.
+    fn record(&mut self, failure: Option<&RedisError>, now: BootInstant) {
         self.cut = if failure.is_some_and(RedisError::is_connection_dropped) { self.cut + 1 } else { 0 };
-        if self.cut >= MOST_CUT || failure.is_some_and(is_unsupported) {
+        if self.cut >= MOST_CLOSED || failure.is_some_and(is_unsupported) {
             self.polls_until = Some(now + POLL_FOR);
         }
     }
@@ -80,21 +80,21 @@ impl Redis {
         claims: &[(&Key, ClaimId)],
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
-        let standing = |store: &Self, wanted| claims.iter().any(|(_, id)| store.standing.get(id) == Some(&wanted));
-        if standing(self, ClaimState::BehindForeign) {
+        let any_is = |store: &Self, wanted| claims.iter().any(|(_, id)| store.claims.get(id) == Some(&wanted));
+        if any_is(self, ClaimState::BehindForeign) {
             return self.watch(claims, until);
         }
         if self.can_track(claims, until)? {
             return self.track_holders(claims, until);
         }
-        // A waiter's only connection must come free in time for its drop; a holder has a second one.
-        let holds = standing(self, ClaimState::Holds);
+        // A waiter's only connection must come free in time for its release; a holder has a second one.
+        let holds = any_is(self, ClaimState::Holds);
         let waiter = self.waiter_among(claims);
         let is_far = waiter.is_some_and(|waiter| waiter.is_far);
         let refresh = waiter.map(|waiter| (waiter.id, waiter.answered + timing::EARLY_REFRESH));
         let mut due = None;
         while !self.fallback.is_on(BootInstant::now()) {
-            let rest = until.left().saturating_sub(self.spare());
+            let rest = until.left().saturating_sub(self.reply_margin());
             if rest <= LEAST_WAIT {
                 return if due.is_some() { Ok(due) } else { sleep(&self.cancel, until).map(|()| None) };
             }
@@ -104,8 +104,8 @@ impl Redis {
                 (false, false) => rest / parts(rest),
             };
             // A silent server must be noticed while there is time to reclaim on its successor.
-            let by = if holds { until.min(self.check_ends()) } else { until };
-            if let Some(woken) = self.pop(claims, holds, block, by)? {
+            let deadline = if holds { until.min(self.check_ends()) } else { until };
+            if let Some(woken) = self.pop(claims, holds, block, deadline)? {
                 return Ok(Some(woken));
             }
             if let Some(missing) = self.missing_holder(claims, until)? {
@@ -129,19 +129,19 @@ impl Redis {
         let mut blpop = cmd("BLPOP");
         blpop.arg(&lists).arg(format!("{:.3}", block.as_secs_f64()));
         // During an outage, a closed connection says nothing about BLPOP.
-        let was_up = self.wire.is_some();
+        let was_up = self.connection.is_some();
         let mut failure = None;
-        let pop = |wire: &mut Wire| blpop.query(wire).inspect_err(|err| failure = Some(err.clone()));
+        let pop = |connection: &mut Connection| blpop.query(connection).inspect_err(|err| failure = Some(err.clone()));
         let woken = if holds { self.listen(key, until, pop) } else { self.request((Purpose::Wait, key), until, pop) };
         if failure.as_ref().is_some_and(errors::is_from_old_server) {
-            self.note_old(until);
+            self.warn_of_old_server(until);
         }
         if woken.is_err() {
             self.retry_tracking();
         }
         self.is_pop_overdue = !holds && failure.is_some() && until.left().is_zero();
         if was_up || woken.is_ok() || failure.as_ref().is_some_and(is_unsupported) {
-            self.fallback.note(failure.as_ref(), BootInstant::now());
+            self.fallback.record(failure.as_ref(), BootInstant::now());
         }
         if failure.as_ref().is_some_and(is_unsupported) {
             return Ok(None);
@@ -156,27 +156,27 @@ impl Redis {
         self.waiter.as_ref().filter(|waiter| claims.iter().any(|(_, id)| *id == waiter.id))
     }
 
-    /// Remembers the claim of `op` if `said` leaves it queued, and forgets it otherwise.
-    pub(super) fn note_waiter(&mut self, op: &Op, said: &StoreResult<OpResult>) {
+    /// Remembers the claim of `op` if `result` leaves it queued, and forgets it otherwise.
+    pub(super) fn record_waiter(&mut self, op: &Op, result: &StoreResult<OpResult>) {
         self.waiter.take_if(|waiter| waiter.id == op.id());
-        if let (Op::Ask(ask), Ok(OpResult::Ask(AcquireResult::Waiting { position, .. }))) = (op, said) {
+        if let (Op::Ask(request), Ok(OpResult::Ask(AcquireResult::Waiting { position, .. }))) = (op, result) {
             self.waiter =
-                Some(QueuedClaim { id: ask.id, is_far: *position > timing::NEAR, answered: BootInstant::now() });
+                Some(QueuedClaim { id: request.id, is_far: *position > timing::NEAR, answered: BootInstant::now() });
         }
     }
 
-    /// Lets a waiter's ask spend half of its time on the late reply to its BLPOP, to keep its connection. Otherwise a
-    /// server that is a little behind gets a new one from each waiter every second, and never catches up.
-    pub(super) fn await_overdue_pop(&mut self, op: &Op, by: BootInstant) -> StoreResult<()> {
+    /// Lets a waiter's acquire request spend half of its time on the late reply to its BLPOP, to keep its connection.
+    /// Otherwise a server that is a little behind gets a new one from each waiter every second, and never catches up.
+    pub(super) fn await_overdue_pop(&mut self, op: &Op, deadline: BootInstant) -> StoreResult<()> {
         let is_overdue = std::mem::take(&mut self.is_pop_overdue);
-        if is_overdue && matches!(op, Op::Ask(_)) && self.wire.is_none() {
-            self.wire = self.recover(BootInstant::now() + by.left() / 2)?;
+        if is_overdue && matches!(op, Op::Ask(_)) && self.connection.is_none() {
+            self.connection = self.recover(BootInstant::now() + deadline.left() / 2)?;
         }
         Ok(())
     }
 
-    /// Stands in for BLPOP. A waiter asks again at `until` anyway. Each holder is woken once per refresh, so that it
-    /// renews and learns whether it was condemned.
+    /// Stands in for BLPOP. A waiter retries at `until` anyway. Each holder is woken once per refresh, so that it
+    /// renews and learns whether it was revoked.
     fn poll(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.listener = None;
         // A longer rest was meant for a waiter that gets wake-ups.
@@ -185,7 +185,7 @@ impl Redis {
         {
             return Ok(Some(waiter.id));
         }
-        let holds = |id: &ClaimId| self.standing.get(id) == Some(&ClaimState::Holds);
+        let holds = |id: &ClaimId| self.claims.get(id) == Some(&ClaimState::Holds);
         let mut holders: Vec<_> = claims.iter().map(|(_, id)| *id).filter(holds).collect();
         // The caller lists them in a different order each time.
         holders.sort_unstable();
@@ -203,23 +203,25 @@ impl Redis {
         &mut self,
         key: Option<&Key>,
         until: BootInstant,
-        send: impl FnMut(&mut Wire) -> RedisResult<Value>,
+        send: impl FnMut(&mut Connection) -> RedisResult<Value>,
     ) -> StoreResult<Value> {
-        std::mem::swap(&mut self.wire, &mut self.listener);
-        let heard = self.request((Purpose::Wait, key), until, send);
-        if heard.is_err() {
-            std::mem::swap(&mut self.wire, &mut self.listener);
+        std::mem::swap(&mut self.connection, &mut self.listener);
+        let received = self.request((Purpose::Wait, key), until, send);
+        if received.is_err() {
+            std::mem::swap(&mut self.connection, &mut self.listener);
         }
-        heard
+        received
     }
 
     /// Prepares the warning about an old server, once, with its version if INFO reveals it.
-    fn note_old(&mut self, by: BootInstant) {
+    fn warn_of_old_server(&mut self, deadline: BootInstant) {
         if std::mem::replace(&mut self.is_old, true) {
             return;
         }
-        let info = self.request((Purpose::Look, None), by, |wire| cmd("INFO").arg("server").query::<String>(wire));
-        self.warning = Some(errors::old_server(&self.connector.address, &info.unwrap_or_default()));
+        let info = self.request((Purpose::Inspect, None), deadline, |connection| {
+            cmd("INFO").arg("server").query::<String>(connection)
+        });
+        self.warning = Some(errors::old_server(&self.connector.url, &info.unwrap_or_default()));
     }
 }
 
@@ -238,19 +240,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_series_of_cuts_starts_polling_and_not_forever() {
+    fn only_a_series_of_closed_connections_starts_polling_and_not_forever() {
         let cut = RedisError::from(std::io::Error::from(std::io::ErrorKind::ConnectionReset));
         let mut fallback = Fallback::default();
         let now = BootInstant::now();
         for is_cut in [true, true, false, true, true, true] {
             assert!(!fallback.is_on(now));
-            fallback.note(is_cut.then_some(&cut), now);
+            fallback.record(is_cut.then_some(&cut), now);
         }
         assert!(fallback.is_on(now) && !fallback.is_on(now + POLL_FOR));
     }
 
     #[test]
-    fn a_waiters_connection_is_free_in_time_for_its_drop() {
+    fn a_waiters_connection_is_free_in_time_for_its_release() {
         assert!(LONGEST_BLOCK + TICK < timing::LAST_WORD);
         let ms = Duration::from_millis;
         for (rest, count) in [(1, 1), (800, 1), (801, 2), (891, 2), (1600, 2), (1601, 3), (60_000, 75)] {

@@ -29,9 +29,9 @@ pub(in crate::store::local) struct Host {
 }
 
 impl Host {
-    pub(in crate::store::local) fn read(location: &LocalUrl) -> StoreResult<Self> {
+    pub(in crate::store::local) fn read(url: &LocalUrl) -> StoreResult<Self> {
         let failed = |what: &str, path: &str, error: io::Error| {
-            let exhausted = StoreError::of_os(location, what, sys::errno_of(&error));
+            let exhausted = StoreError::of_os(url, what, sys::errno_of(&error));
             exhausted.unwrap_or_else(|| StoreError::Config(format!("{what}: {path}: {error}")))
         };
         let boot = boot_id().map_err(|error| failed("cannot read the boot id", BOOT_ID, error))?;

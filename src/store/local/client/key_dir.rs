@@ -43,14 +43,14 @@ const STACK: usize = 64 * 1024;
 /// Whether a directory is locked shared, to read, or exclusively, to write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::store::local) enum Access {
-    Look,
-    Change,
+    Read,
+    Write,
 }
 
 type Locked = Flock<OwnedFd>;
 
 /// A locked directory.
-pub(in crate::store::local) struct Folder {
+pub(in crate::store::local) struct KeyDir {
     pub(in crate::store::local) root: Arc<Root>,
     pub(in crate::store::local) name: String,
     pub(in crate::store::local) fd: Locked,
@@ -63,31 +63,31 @@ impl Local {
         &mut self,
         name: &str,
         access: Access,
-        by: BootInstant,
-    ) -> StoreResult<Option<Folder>> {
+        deadline: BootInstant,
+    ) -> StoreResult<Option<KeyDir>> {
         if self.cancel.is_fired() {
             return Err(StoreError::Cancelled);
         }
         loop {
-            let (Some(root), at) = (self.root(false)?, &self.location) else { return Ok(None) };
+            let (Some(root), url) = (self.root(false)?, &self.url) else { return Ok(None) };
             let opened = root.dir(KEYS).and_then(|keys| Ok((root.sharing.open_dir(&keys, name, READ_DIR)?, keys)));
             let ((fd, stat), parent) = match opened {
                 Err(Errno::ENOENT) => return Ok(None),
-                opened => opened.map_err(at.cannot("open a key's directory"))?,
+                opened => opened.map_err(url.cannot("open a key's directory"))?,
             };
             let identity = (stat.st_dev, stat.st_ino);
-            let fd = lock(at, fd, identity, access, by, &self.cancel)?;
+            let fd = lock(url, fd, identity, access, deadline, &self.cancel)?;
             // The directory may have been removed or replaced while we waited.
             if file_id(&parent, name) == Some(identity) {
-                return Ok(Some(Folder { root, name: name.to_owned(), fd, identity }));
+                return Ok(Some(KeyDir { root, name: name.to_owned(), fd, identity }));
             }
         }
     }
 }
 
-impl Folder {
+impl KeyDir {
     /// Creates the directory `name` with its first record. Losing a race with a creation or a removal is not an error.
-    pub(in crate::store::local) fn create(at: &LocalUrl, root: &Root, name: &str, first: &[u8]) -> StoreResult<()> {
+    pub(in crate::store::local) fn create(url: &LocalUrl, root: &Root, name: &str, first: &[u8]) -> StoreResult<()> {
         let sharing = root.sharing;
         let created = root.create_dir(KEYS).and_then(|keys| {
             let draft = temporary_name();
@@ -99,7 +99,7 @@ impl Folder {
         });
         match created {
             Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOENT) => Ok(()),
-            created => created.map_err(at.cannot("create a key's directory")),
+            created => created.map_err(url.cannot("create a key's directory")),
         }
     }
 
@@ -130,10 +130,10 @@ impl Folder {
     }
 
     /// The directory names of all keys.
-    pub(in crate::store::local) fn names(root: Option<&Root>, at: &LocalUrl) -> StoreResult<Vec<String>> {
+    pub(in crate::store::local) fn names(root: Option<&Root>, url: &LocalUrl) -> StoreResult<Vec<String>> {
         match root.map(|root| names_in(&root.dir(KEYS)?, ".")) {
             None | Some(Err(Errno::ENOENT)) => Ok(Vec::new()),
-            Some(Err(errno)) => Err(at.failed("list the keys", errno)),
+            Some(Err(errno)) => Err(url.failed("list the keys", errno)),
             Some(Ok(names)) => Ok(names.into_iter().filter(|name| !name.starts_with('.')).collect()),
         }
     }
@@ -157,36 +157,36 @@ fn remove(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
 /// The lock is usually free within moments. For a longer wait a thread joins the kernel's queue, which is fair and
 /// wakes one waiter at a time: a thousand polling waiters would starve the lock's holder of CPU.
 fn lock(
-    at: &LocalUrl,
+    url: &LocalUrl,
     mut fd: OwnedFd,
     identity: FileId,
     access: Access,
-    by: BootInstant,
+    deadline: BootInstant,
     cancel: &Cancel,
 ) -> StoreResult<Locked> {
-    let failed = at.cannot("lock a key's directory");
+    let failed = url.cannot("lock a key's directory");
     let (nonblocking, blocking) = match access {
-        Access::Look => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
-        Access::Change => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
+        Access::Read => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
+        Access::Write => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
     };
     for pause in PAUSES_US.map(Duration::from_micros) {
         match Flock::lock(fd, nonblocking) {
             Err((back, Errno::EWOULDBLOCK | Errno::EINTR)) => fd = back,
             locked => return locked.map_err(|(_, errno)| failed(errno)),
         }
-        wait(&[], cancel, by.min(BootInstant::now() + pause))?;
+        wait(&[], cancel, deadline.min(BootInstant::now() + pause))?;
     }
     let mut last_write = Record::written_at(&fd);
     let mut interval = FIRST_CHECK;
     let (done, result) = lock_in_thread(&fd, blocking).map_err(|error| failed(sys::errno_of(&error)))?;
     loop {
-        wait(&[(&done, PollFlags::POLLIN)], cancel, by.min(BootInstant::now() + interval))?;
+        wait(&[(&done, PollFlags::POLLIN)], cancel, deadline.min(BootInstant::now() + interval))?;
         if let Ok(locked) = result.try_recv() {
             return locked.map_err(failed);
         }
-        if by.left().is_zero() {
+        if deadline.left().is_zero() {
             let why = "another rlock is stuck in the middle of an operation; was it stopped or frozen?";
-            return Err(at.unavailable(format!("{why} (fuser -v {}/*)", at.quoted(KEYS))));
+            return Err(url.unavailable(format!("{why} (fuser -v {}/*)", url.quoted(KEYS))));
         }
         let written = Record::written_at(&fd);
         if written == last_write && resume::take_turn(&fd, written.into_iter().flatten().max()) {

@@ -40,22 +40,22 @@ pub(in crate::store::local) type FileId = (u64, u64);
 
 /// Opens the store's directory. If it is missing, creates it or returns `None`, depending on `create`. Components of
 /// the home, which the administrator chose, may be symbolic links and are never created.
-pub(super) fn walk(location: &LocalUrl, create: bool) -> StoreResult<Option<(OwnedFd, FileStat)>> {
-    let home_depth = location.home.iter().count();
-    let names = location.path.iter().enumerate().skip(1).map(|(depth, name)| (name.to_owned(), depth < home_depth));
+pub(super) fn walk(url: &LocalUrl, create: bool) -> StoreResult<Option<(OwnedFd, FileStat)>> {
+    let home_depth = url.home.iter().count();
+    let names = url.path.iter().enumerate().skip(1).map(|(depth, name)| (name.to_owned(), depth < home_depth));
     let mut todo: Vec<(OsString, bool)> = names.collect();
     todo.reverse();
-    let root = open("/", TRAVERSE, Mode::empty()).map_err(location.cannot("open /"))?;
-    let mut walk = Walk { location, at: root, path: "/".into(), links: 0 };
+    let root = open("/", TRAVERSE, Mode::empty()).map_err(url.cannot("open /"))?;
+    let mut walk = Walk { url, at: root, path: "/".into(), links: 0 };
     let mut stat = walk.stat(&walk.at)?;
     walk.check_ancestor(&stat)?;
     while let Some((name, in_home)) = todo.pop() {
         let Some(next) = walk.open(&name, create && !in_home)? else {
-            let why = format!("the home {} does not exist; {}", location.home.display(), advice_for(geteuid()));
-            return if in_home { Err(location.config(why)) } else { Ok(None) };
+            let why = format!("the home {} does not exist; {}", url.home.display(), advice_for(geteuid()));
+            return if in_home { Err(url.config(why)) } else { Ok(None) };
         };
         stat = walk.stat(&next)?;
-        let refuse = |why: &str| Err(location.config(format!("`{}` {why}", name.display())));
+        let refuse = |why: &str| Err(url.config(format!("`{}` {why}", name.display())));
         match kind(&stat) {
             SFlag::S_IFDIR if todo.is_empty() => walk.at = next,
             SFlag::S_IFDIR => {
@@ -72,7 +72,7 @@ pub(super) fn walk(location: &LocalUrl, create: bool) -> StoreResult<Option<(Own
 }
 
 struct Walk<'a> {
-    location: &'a LocalUrl,
+    url: &'a LocalUrl,
     /// The current directory, and its path for messages.
     at: OwnedFd,
     path: PathBuf,
@@ -82,7 +82,7 @@ struct Walk<'a> {
 impl Walk<'_> {
     fn open(&self, name: &OsStr, create: bool) -> StoreResult<Option<OwnedFd>> {
         let open = |at: &OwnedFd| openat(at, name, TRAVERSE - OFlag::O_DIRECTORY, Mode::empty());
-        let location = self.location;
+        let url = self.url;
         let path = self.path.display();
         let next = match self.with_repair(open) {
             Err(Errno::ENOENT) if !create => return Ok(None),
@@ -91,23 +91,23 @@ impl Walk<'_> {
                 // The parent was not just removed, so it accepts no new entries, like /proc.
                 Err(Errno::ENOENT) if self.stat(&self.at)?.st_nlink > 0 => {
                     let why = format!("no directory can be made in {path}; {USE_DEDICATED} on a disk");
-                    return Err(location.config(why));
+                    return Err(url.config(why));
                 }
-                Err(errno) => return Err(location.failed(&format!("create `{}` in {path}", name.display()), errno)),
+                Err(errno) => return Err(url.failed(&format!("create `{}` in {path}", name.display()), errno)),
             },
             opened => opened,
         };
-        next.map(Some).map_err(location.cannot("open the directory"))
+        next.map(Some).map_err(url.cannot("open the directory"))
     }
 
     /// The components of a link's target. The link's `owner` matters: they can replace it even in a sticky directory.
     fn follow(&mut self, link: &OwnedFd, owner: u32) -> StoreResult<Vec<(OsString, bool)>> {
-        let failed = self.location.cannot("read a link in the home's path");
+        let failed = self.url.cannot("read a link in the home's path");
         if !is_ours_or_roots(owner) {
             let at = self.path.display();
             let owner = user_name(Uid::from_raw(owner));
             let why = format!("a link in {at} belongs to {owner}, who could redirect the home; {USE_SAFE}");
-            return Err(self.location.config(why));
+            return Err(self.url.config(why));
         }
         self.links += 1;
         if self.links > MOST_LINKS {
@@ -139,7 +139,7 @@ impl Walk<'_> {
         let at = self.path.display();
         let mode = mode.bits();
         let why = format!("{who} may write {at} (mode {mode:o}) and could move the directory while a lock is held");
-        Err(self.location.config(format!("{why}; {USE_SAFE}")))
+        Err(self.url.config(format!("{why}; {USE_SAFE}")))
     }
 
     /// Runs `act` on the current directory, and retries after [`repair_umask`] if access is denied.
@@ -151,7 +151,7 @@ impl Walk<'_> {
     }
 
     fn stat(&self, fd: &OwnedFd) -> StoreResult<FileStat> {
-        fstat(fd).map_err(self.location.cannot("stat the directory"))
+        fstat(fd).map_err(self.url.cannot("stat the directory"))
     }
 }
 
@@ -176,8 +176,8 @@ fn own_group(user: Uid) -> Option<Gid> {
     let user = User::from_uid(user).ok()??;
     let group = Group::from_gid(user.gid).ok()??;
     let is_another = |line: &str| {
-        let mut words = line.split(':');
-        words.next() != Some(&user.name) && words.nth(2) == Some(&group.gid.to_string())
+        let mut fields = line.split(':');
+        fields.next() != Some(&user.name) && fields.nth(2) == Some(&group.gid.to_string())
     };
     let others = fs::read_to_string("/etc/passwd").is_ok_and(|users| users.lines().any(is_another));
     let is_own = group.name == user.name && group.mem.iter().all(|member| *member == user.name);

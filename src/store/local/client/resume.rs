@@ -20,15 +20,15 @@ use crate::{clock, sys};
 const TURN: Duration = Duration::from_millis(500);
 
 /// Whether this waiter should call [`holders_of`], given the record's mtime. The directory's mtime marks the last turn.
-pub(super) fn take_turn(folder: &OwnedFd, written: Option<(i64, i64)>) -> bool {
-    let is_taken = fstat(folder).is_ok_and(|stat| {
+pub(super) fn take_turn(dir: &OwnedFd, written: Option<(i64, i64)>) -> bool {
+    let is_taken = fstat(dir).is_ok_and(|stat| {
         let at =
             Duration::from_secs(stat.st_mtime.unsigned_abs()) + Duration::from_nanos(stat.st_mtime_nsec.unsigned_abs());
         Some((stat.st_mtime, stat.st_mtime_nsec)) > written && clock::wall().abs_diff(at) < TURN
     });
     if !is_taken {
         // On error, the next waiter gets a turn too.
-        let _ = futimens(folder, &TimeSpec::UTIME_NOW, &TimeSpec::UTIME_NOW);
+        let _ = futimens(dir, &TimeSpec::UTIME_NOW, &TimeSpec::UTIME_NOW);
     }
     !is_taken
 }
@@ -48,8 +48,8 @@ pub(super) fn holders_of(file: FileId, is_stalled: impl Fn() -> bool) {
 
 /// The holder in a `lock:` line of fdinfo, if that is a flock on `inode`. The device is ignored: `stat`'s may differ.
 fn flock_on(line: &str, inode: u64) -> Option<Pid> {
-    let words: Vec<_> = line.split_ascii_whitespace().collect();
-    let [_, "FLOCK", _, _, pid, file, ..] = words[..] else { return None };
+    let fields: Vec<_> = line.split_ascii_whitespace().collect();
+    let [_, "FLOCK", _, _, pid, file, ..] = fields[..] else { return None };
     let is_this = file.rsplit(':').next()?.parse() == Ok(inode);
     pid.parse().ok().filter(|_| is_this).map(Pid::from_raw)
 }
@@ -68,12 +68,12 @@ mod tests {
 
     #[test]
     fn one_waiter_investigates_each_stall() {
-        let dir = tempfile::tempdir().unwrap();
-        let folder = OwnedFd::from(fs::File::open(dir.path()).unwrap());
-        futimens(&folder, &TimeSpec::UTIME_OMIT, &TimeSpec::new(2, 0)).unwrap();
-        assert!(take_turn(&folder, Some((1, 0))), "the last turn was long ago");
-        assert!(!take_turn(&folder, Some((1, 0))));
-        assert!(take_turn(&folder, Some((i64::MAX, 0))), "a stall after a later write is a new one");
+        let temp = tempfile::tempdir().unwrap();
+        let dir = OwnedFd::from(fs::File::open(temp.path()).unwrap());
+        futimens(&dir, &TimeSpec::UTIME_OMIT, &TimeSpec::new(2, 0)).unwrap();
+        assert!(take_turn(&dir, Some((1, 0))), "the last turn was long ago");
+        assert!(!take_turn(&dir, Some((1, 0))));
+        assert!(take_turn(&dir, Some((i64::MAX, 0))), "a stall after a later write is a new one");
     }
 
     #[test]

@@ -26,9 +26,9 @@ pub(in crate::store::local) struct Root {
 impl Root {
     /// Whether the path still leads to this directory, with the same owner and mode. While the directory is open, no
     /// other can get its inode number.
-    pub(in crate::store::local) fn is_at(&self, location: &LocalUrl) -> bool {
+    pub(in crate::store::local) fn is_at(&self, url: &LocalUrl) -> bool {
         let checked = |stat: &FileStat| (stat.st_dev, stat.st_ino, stat.st_mode, stat.st_uid, stat.st_gid);
-        lstat(&location.path).is_ok_and(|now| checked(&now) == checked(&self.stat))
+        lstat(&url.path).is_ok_and(|now| checked(&now) == checked(&self.stat))
     }
 
     /// Opens a subdirectory to reach its entries.
@@ -45,9 +45,9 @@ impl Root {
 impl Local {
     /// [`LocalUrl::open`], unless the directory is still open and unchanged.
     pub(in crate::store::local) fn root(&mut self, create: bool) -> StoreResult<Option<Arc<Root>>> {
-        self.root.take_if(|root| !root.is_at(&self.location));
+        self.root.take_if(|root| !root.is_at(&self.url));
         if self.root.is_none() {
-            self.root = self.location.open(create)?.map(Arc::new);
+            self.root = self.url.open(create)?.map(Arc::new);
         }
         Ok(self.root.clone())
     }

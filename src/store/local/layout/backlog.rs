@@ -1,7 +1,8 @@
 //! The order of the waiters in a key's queue file, as a list of slot numbers. No I/O.
 //!
 //! Slots are handed out like those of a ring buffer and a waiter never moves, so the list is stored as a few runs of
-//! consecutive numbers, however long it is. A waiter that leaves from the middle adds one run until its turn has passed.
+//! consecutive numbers, however long it is. A waiter that leaves from the middle adds one run until its turn has
+//! passed.
 
 use std::collections::BTreeSet;
 
@@ -31,11 +32,11 @@ impl Backlog {
     }
 
     /// Whether rlock could have written this. Call it before anything else.
-    pub(super) fn is_sane(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         self.runs.iter().all(|&(start, end)| start < end && end <= ring(MOST_WAITERS)) && self.len() <= MOST_WAITERS
     }
 
-    /// How many bytes the record grows by if all these waiters are granted at once: each gains a 16-digit number.
+    /// How many bytes the record grows by if all these waiters are granted at once: each gains a 16-digit token.
     pub(in crate::store::local) fn bytes(&self) -> usize {
         self.longest.saturating_add(16).saturating_mul(self.len())
     }
@@ -117,7 +118,7 @@ mod tests {
                         backlog.push(slot, 1);
                         list.push(slot);
                     }
-                    prop_assert!(backlog.is_sane() && backlog.len() == list.len());
+                    prop_assert!(backlog.is_valid() && backlog.len() == list.len());
                     for (index, &slot) in list.iter().enumerate() {
                         prop_assert_eq!((backlog.slot_at(index), backlog.index_of(slot)), (Some(slot), Some(index)));
                     }

@@ -19,7 +19,7 @@ impl Extras {
         text: &[u8],
     ) -> serde_json::Result<T> {
         let known = serde_json::from_slice(text)?;
-        // What this version wrote needs no closer look.
+        // What this version wrote has no unknown members.
         if serde_json::to_vec(&known)? != text {
             self.collect("", serde_json::from_slice(text)?, &serde_json::to_value(&known)?)?;
         }

@@ -1,8 +1,9 @@
 //! A record of a later layout is a foreign holder.
 //!
 //! A record outlives its claims, so it has to say when it stops being in force. Every later layout must therefore keep
-//! the directory lock, the two copies and their header, begin its text with an [`LaterRecord`], and read earlier layouts:
-//! once the envelope has expired, this version replaces the record. Without an envelope, a record never expires.
+//! the directory lock, the two copies and their header, begin its text with a [`LaterRecord`], and read earlier
+//! layouts: once the envelope has expired, this version replaces the record. Without an envelope, a record never
+//! expires.
 
 use std::time::Duration;
 
@@ -22,22 +23,22 @@ struct LaterRecord {
     /// The boot id, and the store's clock at that boot.
     boot: String,
     origin_us: u64,
-    /// The last grant number.
+    /// The last token.
     number: u64,
     /// When the last lease expires on the store's clock: in the past if the key is free, absent if never.
     until_ms: Option<u64>,
 }
 
 /// What this version can tell from a record of a later layout.
-pub(in crate::store::local) struct Newer {
+pub(in crate::store::local) struct NewerRecord {
     /// The key, if the record names it.
     pub(in crate::store::local) key: Option<String>,
-    /// The last grant number, or 0 if unknown.
-    pub(in crate::store::local) number: u64,
+    /// The last token, or 0 if unknown.
+    pub(in crate::store::local) token: u64,
     pub(in crate::store::local) foreign: Foreign,
 }
 
-impl Newer {
+impl NewerRecord {
     pub(in crate::store::local) fn read(frame: &Frame, host: &Host) -> Self {
         let envelope = LaterRecord::deserialize(&mut serde_json::Deserializer::from_slice(&frame.text));
         let envelope =
@@ -54,20 +55,20 @@ impl Newer {
             left,
             seen: vec![Frame::encode(frame.layout, frame.generation, &frame.text)],
         };
-        let (key, number) = envelope.map_or((None, 0), |envelope| (Some(envelope.key), envelope.number));
-        Self { key, number, foreign }
+        let (key, token) = envelope.map_or((None, 0), |envelope| (Some(envelope.key), envelope.number));
+        Self { key, token, foreign }
     }
 
     pub(super) fn has_expired(&self) -> bool {
         self.foreign.left == Some(Duration::ZERO)
     }
 
-    /// The answer to `op`. Nothing can be written, so there is no queue: every waiter polls as if it were the first.
-    pub(in crate::store::local) fn answer(&self, op: &Op) -> OpResult {
+    /// The result of `op`. Nothing can be written, so there is no queue: every waiter polls as if it were the first.
+    pub(in crate::store::local) fn result_of(&self, op: &Op) -> OpResult {
         let lapse_ms = self.foreign.left.map(ms);
         let holders = Vec::new();
         match op {
-            Op::Ask(ask) if ask.wait => {
+            Op::Ask(request) if request.wait => {
                 OpResult::Ask(AcquireResult::Waiting { position: 1, lapse_ms, count: 0, holders })
             }
             Op::Ask(_) => OpResult::Ask(AcquireResult::Busy { count: 0, holders }),

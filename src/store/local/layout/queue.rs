@@ -1,9 +1,10 @@
 //! The queue file, which makes an operation cost the same however many claims wait.
 //!
-//! The first few waiters are kept in the record. Each later one has a fixed slot in this file, and the record says which
-//! slots are in use and in what order. The rule runs on an excerpt of the queue: both ends, and the neighbours of the
-//! operation's claim. It walks a queue only from those points and stops at the first waiter that stays. So if all
-//! waiters at the edges of the excerpt stay, the result is that for the whole queue; otherwise a wider one is tried.
+//! The first few waiters are kept in the record. Each later one has a fixed slot in this file, and the record says
+//! which slots are in use and in what order. The locking rule runs on an excerpt of the queue: both ends, and the
+//! neighbours of the operation's claim. It walks a queue only from those points and stops at the first waiter that
+//! stays. So if all waiters at the edges of the excerpt stay, the result is that for the whole queue; otherwise a wider
+//! one is tried.
 //!
 //! Writing the record commits an operation. Before that, only a heartbeat or a slot that the record has as free is
 //! written, so a kill at any step harms no other claim. A waiter whose slot is damaged joins the queue again.
@@ -19,7 +20,7 @@ use super::backlog::Backlog;
 use super::record::{BLOCK, Frame, QUEUE, WITH_QUEUE};
 use super::saved::{Saved, is_in_range};
 use crate::claim::{ClaimId, Entry, Op};
-use crate::store::local::client::key_dir::Folder;
+use crate::store::local::client::key_dir::KeyDir;
 use crate::store::local::url::QUEUE_FULL;
 use crate::sys;
 
@@ -28,17 +29,17 @@ const MOST_IN_RECORD: usize = 4;
 /// The first excerpt has this many waiters at each end: in a hand-over one is granted and one stays.
 const FIRST_REACH: usize = 2;
 
-/// What a store knows about a claim's place. It saves searching the whole file for the claim.
+/// What a store knows about a claim's position. It saves searching the whole file for the claim.
 #[derive(Default)]
-pub(in crate::store::local) struct Ticket {
+pub(in crate::store::local) struct SlotHint {
     /// This store enrolled the claim, so it is normally the only one to queue it.
     pub(in crate::store::local) is_owner: bool,
     /// Where the claim was last seen. The slot may have been reused since.
     slot: Option<usize>,
 }
 
-/// A claim's place in the queue after an operation.
-pub(in crate::store::local) struct QueuePlace {
+/// A claim's position in the queue after an operation.
+pub(in crate::store::local) struct QueuePosition {
     /// 1 for the head of the queue.
     pub(in crate::store::local) position: usize,
     /// The waiter directly ahead.
@@ -47,7 +48,7 @@ pub(in crate::store::local) struct QueuePlace {
 
 /// A slot as it was read.
 struct QueueSlot {
-    number: usize,
+    slot_number: usize,
     /// `None` if the slot is damaged.
     waiter: Option<Entry>,
     /// A neighbour in the queue was not read.
@@ -61,18 +62,18 @@ pub(in crate::store::local) fn is_long(saved: &Saved) -> bool {
 
 /// Runs `rule`, which may be repeated, for `op` and updates the queue file. The caller must then write `saved`.
 pub(in crate::store::local) fn apply<T>(
-    folder: &Folder,
+    key_dir: &KeyDir,
     saved: &mut Saved,
     op: &Op,
-    ticket: &mut Ticket,
+    hint: &mut SlotHint,
     rule: impl Fn(&mut Saved) -> T,
-) -> nix::Result<(T, Option<QueuePlace>)> {
+) -> nix::Result<(T, Option<QueuePosition>)> {
     let id = op.id();
     let backlog = saved.backlog.clone().unwrap_or_default();
     let front: Vec<_> = saved.state.queue.iter().map(|waiter| waiter.id).collect();
     let is_in_record = front.contains(&id) || saved.has_holder(id);
-    let is_located = is_in_record || ticket.is_owner && !backlog.has_strays;
-    let own = ticket.slot.and_then(|slot| backlog.index_of(slot));
+    let is_located = is_in_record || hint.is_owner && !backlog.has_strays;
+    let own = hint.slot.and_then(|slot| backlog.index_of(slot));
     // A confirmation or a renewal normally moves no waiter, and the first one is enough to show that.
     let is_extension = matches!(op, Op::Ask(_) | Op::Renew(_)) && saved.has_holder(id);
     let centres = [Some(0), own, (matches!(op, Op::Ask(_)) && !is_extension).then(|| backlog.len())];
@@ -80,7 +81,7 @@ pub(in crate::store::local) fn apply<T>(
     let (result, slots) = loop {
         let indices = backlog.around(centres.into_iter().flatten(), reach);
         let for_retry = (indices.len() < backlog.len()).then(|| saved.clone());
-        let slots = load(folder, saved, &backlog, &indices)?;
+        let slots = load(key_dir, saved, &backlog, &indices)?;
         let is_covered = is_located || saved.state.queue.iter().any(|waiter| waiter.id == id);
         let result = rule(saved);
         // A holder whose lease had expired may have joined the end of the queue, which was not read.
@@ -94,29 +95,29 @@ pub(in crate::store::local) fn apply<T>(
 
     let at = saved.state.queue.iter().position(|waiter| waiter.id == id);
     let ahead = at.and_then(|at| saved.state.queue[..at].last().cloned());
-    store(folder, saved, (&front, &slots), id, ticket)?;
+    store(key_dir, saved, (&front, &slots), id, hint)?;
     let in_record = saved.state.queue.len();
-    let in_file = || Some(in_record + saved.backlog.as_ref()?.index_of(ticket.slot?)?);
+    let in_file = || Some(in_record + saved.backlog.as_ref()?.index_of(hint.slot?)?);
     let index = at.and_then(|at| if at < in_record { Some(at) } else { in_file() });
-    Ok((result, index.map(|index| QueuePlace { position: index + 1, ahead })))
+    Ok((result, index.map(|index| QueuePosition { position: index + 1, ahead })))
 }
 
 /// Moves every waiter into `saved`'s own queue, for reading.
-pub(in crate::store::local) fn load_all(folder: &Folder, saved: &mut Saved) -> nix::Result<()> {
+pub(in crate::store::local) fn load_all(key_dir: &KeyDir, saved: &mut Saved) -> nix::Result<()> {
     let backlog = saved.backlog.take().unwrap_or_default();
-    load(folder, saved, &backlog, &(0..backlog.len()).collect()).map(drop)
+    load(key_dir, saved, &backlog, &(0..backlog.len()).collect()).map(drop)
 }
 
 /// Deletes the file once the record no longer refers to it. On error it is reused later.
-pub(in crate::store::local) fn discard_if_unused(folder: &Folder, saved: &Saved) {
+pub(in crate::store::local) fn discard_if_unused(key_dir: &KeyDir, saved: &Saved) {
     if saved.backlog.as_ref().is_none_or(Backlog::is_empty) {
-        let _ = unlinkat(&*folder.fd, QUEUE, UnlinkatFlags::NoRemoveDir);
+        let _ = unlinkat(&*key_dir.fd, QUEUE, UnlinkatFlags::NoRemoveDir);
     }
 }
 
 /// Appends the waiters at `indices` to `saved`'s queue. The file does not stay open: descriptors may be scarce.
 fn load(
-    folder: &Folder,
+    key_dir: &KeyDir,
     saved: &mut Saved,
     backlog: &Backlog,
     indices: &BTreeSet<usize>,
@@ -124,53 +125,53 @@ fn load(
     if indices.is_empty() {
         return Ok(Vec::new());
     }
-    let file = match folder.open(QUEUE, OFlag::O_RDONLY) {
+    let file = match key_dir.open(QUEUE, OFlag::O_RDONLY) {
         Err(Errno::ENOENT) => None,
         file => Some(file?),
     };
     let mut slots = Vec::new();
     let last = backlog.len() - 1;
-    for (index, number) in indices.iter().filter_map(|&index| Some((index, backlog.slot_at(index)?))) {
-        let frame = file.as_ref().map(|file| Frame::read(file, offset(number), BLOCK)).transpose()?;
+    for (index, slot_number) in indices.iter().filter_map(|&index| Some((index, backlog.slot_at(index)?))) {
+        let frame = file.as_ref().map(|file| Frame::read(file, offset(slot_number), BLOCK)).transpose()?;
         let waiter = frame.filter(Frame::is_intact).and_then(|frame| saved.extras.parse(&frame.text).ok());
         let waiter = waiter.filter(is_in_range);
         let is_edge = [index.saturating_sub(1), last.min(index + 1)].iter().any(|next| !indices.contains(next));
         saved.state.queue.extend(waiter.clone());
-        slots.push(QueueSlot { number, waiter, is_edge });
+        slots.push(QueueSlot { slot_number, waiter, is_edge });
     }
     Ok(slots)
 }
 
 /// Returns each waiter of `saved`'s queue to where it came from: the record, which had `front`, or one of `slots`.
-/// The rule keeps their order, and can add only the claim `id`, at the end.
+/// The locking rule keeps their order, and can add only the claim `id`, at the end.
 fn store(
-    folder: &Folder,
+    key_dir: &KeyDir,
     saved: &mut Saved,
     (front, slots): (&[ClaimId], &[QueueSlot]),
     id: ClaimId,
-    ticket: &mut Ticket,
+    hint: &mut SlotHint,
 ) -> nix::Result<()> {
     let Saved { state, backlog: Some(backlog), extras, .. } = saved else { return Ok(()) };
     let write = |slot: usize, waiter: &Entry| {
         let text = extras.encode(waiter);
         let bytes = Some(Frame::encode(WITH_QUEUE, 1, &text)).filter(|bytes| bytes.len() <= BLOCK).ok_or(QUEUE_FULL)?;
-        let file = folder.open(QUEUE, OFlag::O_WRONLY | OFlag::O_CREAT)?;
+        let file = key_dir.open(QUEUE, OFlag::O_WRONLY | OFlag::O_CREAT)?;
         file.write_all_at(&bytes, offset(slot)).map(|()| text.len()).map_err(|error| sys::errno_of(&error))
     };
     // Choose before freeing any slot: those stay in use until the record is written.
     let free = backlog.free_slot();
     let mut waiters = std::mem::take(&mut state.queue).into_iter().peekable();
     state.queue = front.iter().filter_map(|id| waiters.next_if(|waiter| waiter.id == *id)).collect();
-    for QueueSlot { number, waiter: before, .. } in slots {
+    for QueueSlot { slot_number, waiter: before, .. } in slots {
         let Some(waiter) = before.as_ref().and_then(|before| waiters.next_if(|waiter| waiter.id == before.id)) else {
-            backlog.remove(*number);
+            backlog.remove(*slot_number);
             continue;
         };
         if waiter.id == id {
-            ticket.slot = Some(*number);
+            hint.slot = Some(*slot_number);
         }
         if Some(&waiter) != before.as_ref() {
-            write(*number, &waiter)?;
+            write(*slot_number, &waiter)?;
         }
     }
     let Some(newcomer) = waiters.next() else { return Ok(()) };
@@ -179,8 +180,8 @@ fn store(
     } else {
         let slot = free.ok_or(QUEUE_FULL)?;
         backlog.push(slot, write(slot, &newcomer)?);
-        backlog.has_strays |= !ticket.is_owner;
-        ticket.slot = Some(slot);
+        backlog.has_strays |= !hint.is_owner;
+        hint.slot = Some(slot);
     }
     Ok(())
 }

@@ -122,21 +122,21 @@ pub(in crate::store::local) struct Record {
 
 impl Record {
     /// Writes the first record into a directory that nobody uses yet, one copy at a time: descriptors may be scarce.
-    pub(in crate::store::local) fn create(folder: &OwnedFd, sharing: Sharing, text: &[u8]) -> nix::Result<()> {
+    pub(in crate::store::local) fn create(dir: &OwnedFd, sharing: Sharing, text: &[u8]) -> nix::Result<()> {
         let bytes = Frame::encode(WITH_QUEUE, 1, text);
         NAMES.iter().try_for_each(|name| {
-            let (file, size) = sharing.open_file(folder, name, OFlag::O_RDWR | OFlag::O_CREAT)?;
+            let (file, size) = sharing.open_file(dir, name, OFlag::O_RDWR | OFlag::O_CREAT)?;
             preallocate(&file, size, bytes.len())?;
             file.write_all_at(&bytes, 0).map_err(|error| sys::errno_of(&error))
         })
     }
 
-    /// Reads the newest intact copy in `folder`. If there is none, the result [is broken](Self::is_broken).
-    pub(in crate::store::local) fn read(folder: &OwnedFd, sharing: Sharing, writable: bool) -> nix::Result<Self> {
+    /// Reads the newest intact copy in `dir`. If there is none, the result [is broken](Self::is_broken).
+    pub(in crate::store::local) fn read(dir: &OwnedFd, sharing: Sharing, writable: bool) -> nix::Result<Self> {
         let mut record = Self { sharing, ..Self::default() };
         for (at, name) in NAMES.iter().enumerate() {
             let (file, size) =
-                match sharing.open_file(folder, name, if writable { OFlag::O_RDWR } else { OFlag::O_RDONLY }) {
+                match sharing.open_file(dir, name, if writable { OFlag::O_RDWR } else { OFlag::O_RDONLY }) {
                     Err(Errno::ENOENT) => continue,
                     file => file?,
                 };
@@ -174,7 +174,7 @@ impl Record {
     /// Writes `text` as the next generation, with room for `spare` more bytes. On error, this one remains in force.
     pub(in crate::store::local) fn write(
         &mut self,
-        folder: &OwnedFd,
+        dir: &OwnedFd,
         layout: u8,
         text: &[u8],
         spare: usize,
@@ -186,7 +186,7 @@ impl Record {
         }
         let first = if self.is_broken() { 0 } else { 1 - self.at };
         for (name, slot) in NAMES.iter().zip(&mut self.files) {
-            let create = || self.sharing.open_file(folder, name, OFlag::O_RDWR | OFlag::O_CREAT);
+            let create = || self.sharing.open_file(dir, name, OFlag::O_RDWR | OFlag::O_CREAT);
             let (file, size) = slot.take().map_or_else(create, Ok)?;
             preallocate(&file, size, bytes.len().saturating_add(spare).min(LONGEST))?;
             files.push(file);
@@ -198,8 +198,8 @@ impl Record {
     }
 
     /// The modification times of both copies and the queue file, to detect whether any process is writing.
-    pub(in crate::store::local) fn written_at(folder: &OwnedFd) -> [Option<(i64, i64)>; 3] {
-        [NAMES[0], NAMES[1], QUEUE].map(|name| lstat(folder, name).map(|stat| (stat.st_mtime, stat.st_mtime_nsec)))
+    pub(in crate::store::local) fn written_at(dir: &OwnedFd) -> [Option<(i64, i64)>; 3] {
+        [NAMES[0], NAMES[1], QUEUE].map(|name| lstat(dir, name).map(|stat| (stat.st_mtime, stat.st_mtime_nsec)))
     }
 }
 
@@ -241,10 +241,10 @@ mod tests {
 
     use super::*;
 
-    fn folder() -> (tempfile::TempDir, OwnedFd) {
-        let dir = tempfile::tempdir().unwrap();
-        let fd = File::open(dir.path()).unwrap().into();
-        (dir, fd)
+    fn temp_dir() -> (tempfile::TempDir, OwnedFd) {
+        let temp = tempfile::tempdir().unwrap();
+        let fd = File::open(temp.path()).unwrap().into();
+        (temp, fd)
     }
 
     fn read(fd: &OwnedFd) -> Record {
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn the_newest_intact_copy_wins() {
-        let (dir, fd) = folder();
+        let (temp, fd) = temp_dir();
         assert!(read(&fd).is_broken());
         for text in ["one", "two", "three", &"long".repeat(5000), "", "before"] {
             read(&fd).write(&fd, WITH_QUEUE, text.as_bytes(), 0).unwrap();
@@ -261,7 +261,7 @@ mod tests {
         }
         // A write that is cut off at any byte leaves an intact copy.
         let mut before = read(&fd);
-        let [path, other] = [1 - before.at, before.at].map(|at| dir.path().join(NAMES[at]));
+        let [path, other] = [1 - before.at, before.at].map(|at| temp.path().join(NAMES[at]));
         let [old, others] = [&path, &other].map(|path| std::fs::read(path).unwrap());
         before.write(&fd, WITH_QUEUE, b"last", 0).unwrap();
         let whole = std::fs::read(&path).unwrap();
@@ -281,24 +281,24 @@ mod tests {
 
     #[test]
     fn a_newer_layout_is_not_mistaken_for_a_broken_record() {
-        let (dir, fd) = folder();
-        std::fs::write(dir.path().join("a"), format!("rlock3 {:4096}", "")).unwrap();
+        let (temp, fd) = temp_dir();
+        std::fs::write(temp.path().join("a"), format!("rlock3 {:4096}", "")).unwrap();
         assert!(read(&fd).frame.is_newer() && !read(&fd).is_broken());
     }
 
     #[test]
     fn a_huge_length_in_the_header_allocates_nothing() {
-        let (dir, fd) = folder();
+        let (temp, fd) = temp_dir();
         let text = b"whole";
         let head = |nth: u64, length: usize| format!("rlock1 {nth:016x} {length:08x} {:016x}\n", checksum(nth, text));
-        std::fs::write(dir.path().join("a"), [head(1, 5).as_bytes(), text].concat()).unwrap();
+        std::fs::write(temp.path().join("a"), [head(1, 5).as_bytes(), text].concat()).unwrap();
         // A sparse file as large as its header claims.
-        std::fs::write(dir.path().join("b"), head(2, 0xffff_ffff)).unwrap();
-        File::options().write(true).open(dir.path().join("b")).unwrap().set_len(5 << 30).unwrap();
+        std::fs::write(temp.path().join("b"), head(2, 0xffff_ffff)).unwrap();
+        File::options().write(true).open(temp.path().join("b")).unwrap().set_len(5 << 30).unwrap();
         let began = resident();
         assert_eq!(read(&fd).frame.text, text);
         assert!(resident() < began + (1 << 30));
-        std::fs::write(dir.path().join("b"), [head(u64::MAX, 5).as_bytes(), text].concat()).unwrap();
+        std::fs::write(temp.path().join("b"), [head(u64::MAX, 5).as_bytes(), text].concat()).unwrap();
         read(&fd).write(&fd, WITH_QUEUE, b"next", 0).unwrap();
         assert_eq!(read(&fd).frame.text, b"next");
     }
@@ -318,12 +318,12 @@ mod tests {
             byte: u8,
             both: bool,
         ) {
-            let (dir, fd) = folder();
+            let (temp, fd) = temp_dir();
             for text in ["the first one", "the second one"] {
                 read(&fd).write(&fd, layout, text.as_bytes(), 0).unwrap();
             }
             for name in NAMES.iter().take(1 + usize::from(both)) {
-                let path = dir.path().join(name);
+                let path = temp.path().join(name);
                 let mut bytes = std::fs::read(&path).unwrap();
                 bytes[at] = byte;
                 std::fs::write(&path, bytes).unwrap();
@@ -336,10 +336,10 @@ mod tests {
     #[test]
     fn a_corrupt_length_is_detected() {
         for layout in [SELF_CONTAINED, WITH_QUEUE] {
-            let (dir, fd) = folder();
+            let (temp, fd) = temp_dir();
             read(&fd).write(&fd, layout, b"fourteen bytes", 0).unwrap();
             for name in NAMES {
-                let path = dir.path().join(name);
+                let path = temp.path().join(name);
                 let text = String::from_utf8(std::fs::read(&path).unwrap()).unwrap();
                 std::fs::write(&path, text.replace(" 0000000e ", " 0000000f ")).unwrap();
             }
@@ -349,10 +349,10 @@ mod tests {
 
     #[test]
     fn both_copies_are_preallocated() {
-        let (dir, fd) = folder();
+        let (temp, fd) = temp_dir();
         read(&fd).write(&fd, WITH_QUEUE, &[b'x'; 5000], 0).unwrap();
         for name in NAMES {
-            assert_eq!(std::fs::metadata(dir.path().join(name)).unwrap().len(), 2 * BLOCK as u64);
+            assert_eq!(std::fs::metadata(temp.path().join(name)).unwrap().len(), 2 * BLOCK as u64);
         }
     }
 }

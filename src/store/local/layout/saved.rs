@@ -29,15 +29,15 @@ pub(in crate::store::local) struct Saved {
     pub(super) backlog: Option<Backlog>,
     #[serde(skip)]
     pub(super) extras: Extras,
-    /// Until then a paused claim may come back, and only the number tells it whether it was overtaken.
+    /// Until then a paused claim may come back, and only the last token tells it whether it was overtaken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     keep_until_us: Option<u64>,
 }
 
 impl Saved {
-    pub(in crate::store::local) fn new(host: &Host, key: &str, number: u64) -> Self {
+    pub(in crate::store::local) fn new(host: &Host, key: &str, token: u64) -> Self {
         let origin_us = us(wall()).saturating_sub(host.uptime_us());
-        let state = State { number, ..State::default() };
+        let state = State { number: token, ..State::default() };
         let backlog = Some(Backlog::default());
         Self {
             boot: host.boot.to_owned(),
@@ -72,7 +72,7 @@ impl Saved {
     /// revoked. Waiters of that release are refused from then on; those that came before `own` have had their turn.
     pub(in crate::store::local) fn upgrade_if_alone(&mut self, own: Option<ClaimId>) {
         let holders = self.state.holders.iter().map(|held| held.id);
-        let revoked = self.state.traces.iter().map(|trace| trace.id);
+        let revoked = self.state.traces.iter().map(|mark| mark.id);
         if holders.chain(revoked).all(|id| Some(id) == own) {
             self.backlog.get_or_insert_default();
         }
@@ -98,12 +98,12 @@ impl Saved {
     }
 
     /// Whether every number is in the range that rlock writes, so that adding two cannot overflow.
-    pub(super) fn is_sane(&self) -> bool {
-        let State { number, holders, queue, traces } = &self.state;
-        let mut others = traces.iter().map(|trace| trace.until_ms).chain([*number, self.origin_us]);
+    pub(super) fn is_valid(&self) -> bool {
+        let State { number: token, holders, queue, traces: tombstones } = &self.state;
+        let mut others = tombstones.iter().map(|mark| mark.until_ms).chain([*token, self.origin_us]);
         holders.iter().chain(queue).all(is_in_range)
-            && others.all(|number| number <= GREATEST)
-            && self.backlog.as_ref().is_none_or(Backlog::is_sane)
+            && others.all(|n| n <= GREATEST)
+            && self.backlog.as_ref().is_none_or(Backlog::is_valid)
     }
 
     pub(in crate::store::local) fn now_us(&self, host: &Host) -> u64 {
@@ -113,17 +113,17 @@ impl Saved {
     /// For a record with another boot id: a claim that is still alive, which shows that there was no reboot. A claim
     /// without a FIFO is judged by the wall clock.
     pub(super) fn live_claim(&self, fifos: &Fifos) -> Option<&Entry> {
-        let lives = |entry: &Entry| match fifos.liveness(entry.id) {
+        let is_alive = |entry: &Entry| match fifos.liveness(entry.id) {
             Liveness::Alive(_) => true,
             Liveness::Dead => false,
             Liveness::Unknown => entry.until_ms > wall_ms(),
         };
         let State { holders, queue, .. } = &self.state;
-        holders.iter().chain(queue).find(|entry| entry.process && lives(entry))
+        holders.iter().chain(queue).find(|entry| entry.process && is_alive(entry))
     }
 
-    /// Runs the rule on the live claims. Returns its answer, its events, and the claims that were found dead.
-    pub(in crate::store::local) fn obey(
+    /// Runs the locking rule on the live claims. Returns its result, its events, and the claims that were found dead.
+    pub(in crate::store::local) fn apply(
         &mut self,
         op: &Op,
         fifos: &Fifos,
@@ -134,31 +134,31 @@ impl Saved {
         {
             self.keep_until_us = Some(now_us + us(timing::GREATEST_TTL + timing::LONGEST_PAUSE));
         }
-        let asker = Some(op.id()).filter(|id| matches!(op, Op::Ask(_)) && !self.has_holder(*id));
-        let mut expired = self.expire_dead(fifos, asker, now_us);
-        let mut step = self.state.at(now_us);
-        let said = step.obey(op);
-        let mut events = step.events;
-        // The rule may have granted the key to a dead process: repeat until the new holder is alive.
+        let requester = Some(op.id()).filter(|id| matches!(op, Op::Ask(_)) && !self.has_holder(*id));
+        let mut expired = self.expire_dead(fifos, requester, now_us);
+        let mut transaction = self.state.at(now_us);
+        let result = transaction.obey(op);
+        let mut events = transaction.events;
+        // The locking rule may have granted the key to a dead process: repeat until the new holder is alive.
         while events.last().is_some_and(|event| event.what == EventKind::Served) {
             let dead = self.expire_dead(fifos, None, now_us);
             if dead.is_empty() {
                 break;
             }
             expired.extend(dead);
-            let mut step = self.state.at(now_us);
-            step.serve();
-            events.extend(step.events);
+            let mut transaction = self.state.at(now_us);
+            transaction.serve();
+            events.extend(transaction.events);
         }
-        (said, events, expired)
+        (result, events, expired)
     }
 
     /// Expires the leases of dead holders. Removes the dead waiters at the head of the queue and those directly ahead
-    /// of `asker`, which then watches the nearest live one. Returns the claims expired.
+    /// of `requester`, which then watches the nearest live one. Returns the claims expired.
     pub(in crate::store::local) fn expire_dead(
         &mut self,
         fifos: &Fifos,
-        asker: Option<ClaimId>,
+        requester: Option<ClaimId>,
         now_us: u64,
     ) -> Vec<ClaimId> {
         let is_dead = |entry: &Entry| entry.process && fifos.is_dead(entry.id);
@@ -171,7 +171,8 @@ impl Saved {
         while queue.first().is_some_and(is_dead) {
             expired.push(queue.remove(0).id);
         }
-        let end = asker.map_or(0, |asker| queue.iter().position(|waiter| waiter.id == asker).unwrap_or(queue.len()));
+        let end = requester
+            .map_or(0, |requester| queue.iter().position(|waiter| waiter.id == requester).unwrap_or(queue.len()));
         let start = queue[..end].iter().rposition(|waiter| !is_dead(waiter)).map_or(0, |live| live + 1);
         expired.extend(queue.drain(start..end).map(|waiter| waiter.id));
         expired
@@ -181,19 +182,19 @@ impl Saved {
     /// busy key to hundreds of KiB, which every operation reads and writes.
     pub(in crate::store::local) fn remove_tombstone(&mut self, id: ClaimId) {
         let holds = self.has_holder(id);
-        self.state.traces.retain(|trace| trace.id != id || holds);
+        self.state.traces.retain(|mark| mark.id != id || holds);
     }
 
     /// Whether the record can be deleted: it contains only the last token, and the clock will yield a greater one. A
     /// recent token is kept, because the wall clock may have been set back a little since the record was created.
     pub(in crate::store::local) fn is_idle(&self, now_us: u64) -> bool {
-        let State { number, holders, queue, traces } = &self.state;
-        let is_old = number.saturating_add(us(timing::TOMBSTONE)) < now_us;
-        holders.is_empty() && queue.is_empty() && traces.is_empty() && is_old && self.keep_until_us < Some(now_us)
+        let State { number: token, holders, queue, traces: tombstones } = &self.state;
+        let is_old = token.saturating_add(us(timing::TOMBSTONE)) < now_us;
+        holders.is_empty() && queue.is_empty() && tombstones.is_empty() && is_old && self.keep_until_us < Some(now_us)
     }
 }
 
 /// Whether every number of a claim is in the range that rlock writes.
 pub(super) fn is_in_range(entry: &Entry) -> bool {
-    [entry.number, entry.since_ms, entry.until_ms, entry.ttl_ms].iter().all(|number| *number <= GREATEST)
+    [entry.number, entry.since_ms, entry.until_ms, entry.ttl_ms].iter().all(|n| *n <= GREATEST)
 }

@@ -54,20 +54,20 @@ pub(in crate::store::local) fn is_ready(fd: BorrowedFd<'_>) -> bool {
 /// The FIFOs of all claims, for the length of one operation.
 pub(in crate::store::local) struct Fifos {
     root: Arc<Root>,
-    /// Their directory, opened on first use. An ask for a free key never needs it.
-    folder: OnceCell<OwnedFd>,
+    /// Their directory, opened on first use. An acquire request for a free key never needs it.
+    dir: OnceCell<OwnedFd>,
     /// The last claim that was found alive. If it dies during the operation, whoever watches it is told.
     alive: Cell<Option<ClaimId>>,
 }
 
 impl Fifos {
     pub(in crate::store::local) fn new(root: &Arc<Root>) -> Self {
-        Self { root: Arc::clone(root), folder: OnceCell::new(), alive: Cell::new(None) }
+        Self { root: Arc::clone(root), dir: OnceCell::new(), alive: Cell::new(None) }
     }
 
-    fn folder(&self) -> Option<&OwnedFd> {
+    fn dir(&self) -> Option<&OwnedFd> {
         // A failure is not remembered: there may be a descriptor to spare by the time of the wake-up.
-        self.folder.get().or_else(|| self.root.dir(CLAIMS).ok().map(|fd| self.folder.get_or_init(|| fd)))
+        self.dir.get().or_else(|| self.root.dir(CLAIMS).ok().map(|fd| self.dir.get_or_init(|| fd)))
     }
 
     /// Saves asking the kernel about a claim whose FIFO this process has open.
@@ -76,7 +76,7 @@ impl Fifos {
     }
 
     pub(in crate::store::local) fn liveness(&self, id: ClaimId) -> Liveness {
-        match self.folder().map(|folder| self.root.sharing.open_fifo(folder, &id.to_string(), OFlag::O_WRONLY)) {
+        match self.dir().map(|dir| self.root.sharing.open_fifo(dir, &id.to_string(), OFlag::O_WRONLY)) {
             Some(Ok(fd)) => Liveness::Alive(fd),
             Some(Err(Errno::ENXIO)) => Liveness::Dead,
             _ => Liveness::Unknown,
@@ -93,8 +93,8 @@ impl Fifos {
 
     /// Becomes one of the processes that keep a claim alive, unless it is dead already.
     pub(in crate::store::local) fn join(&self, id: ClaimId) -> Option<OwnedFd> {
-        let folder = self.folder().filter(|_| !self.is_dead(id))?;
-        self.root.sharing.open_fifo(folder, &id.to_string(), OFlag::O_RDWR).ok()
+        let dir = self.dir().filter(|_| !self.is_dead(id))?;
+        self.root.sharing.open_fifo(dir, &id.to_string(), OFlag::O_RDWR).ok()
     }
 
     /// Wakes the owner of a claim.
@@ -108,16 +108,17 @@ impl Fifos {
     /// Removes the FIFOs of claims that have ended.
     pub(in crate::store::local) fn remove(&self, ids: impl IntoIterator<Item = ClaimId>) {
         for id in ids {
-            let Some(folder) = self.folder() else { return };
+            let Some(dir) = self.dir() else { return };
             // A claim without a process has no FIFO.
-            let _ = unlinkat(folder, id.to_string().as_str(), UnlinkatFlags::NoRemoveDir);
+            let _ = unlinkat(dir, id.to_string().as_str(), UnlinkatFlags::NoRemoveDir);
         }
     }
 
-    /// Removes the FIFOs of processes that were killed before their first ask or after their lease had expired.
+    /// Removes the FIFOs of processes that were killed before their first acquire request or after their lease had
+    /// expired.
     pub(in crate::store::local) fn sweep(&self) {
-        let Some(folder) = self.folder() else { return };
-        let stale = names_in(folder, ".").unwrap_or_default().into_iter().filter(|name| is_stale(folder, name));
+        let Some(dir) = self.dir() else { return };
+        let stale = names_in(dir, ".").unwrap_or_default().into_iter().filter(|name| is_stale(dir, name));
         self.remove(stale.filter_map(|name| ClaimId::parse(&name)).filter(|id| self.is_dead(*id)));
     }
 }

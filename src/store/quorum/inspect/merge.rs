@@ -7,37 +7,40 @@ use crate::claim::Entry;
 use crate::store::quorum::tally::{is_vote, majority};
 use crate::store::{KeyStatus, StoreResult};
 
-/// Merges the looks of these servers, on the clock of the first that answered. A claim holds if a majority may have it:
-/// a silent server counts as having it, so that a held key is never shown as free.
-pub(in crate::store::quorum) fn look(mut servers: Vec<(String, StoreResult<KeyStatus>)>) -> KeyStatus {
-    servers.iter_mut().flat_map(|(_, look)| look).for_each(|look| look.holders.retain(|held| !is_vote(held)));
-    let looks: Vec<&KeyStatus> = servers.iter().flat_map(|(_, look)| look).collect();
-    let needed = majority(&servers).saturating_sub(servers.len() - looks.len()).max(1);
-    let mut merged = agreed(&looks, needed);
+/// Merges the statuses of these servers, on the clock of the first that answered. A claim holds if a majority may have
+/// it: a silent server counts as having it, so that a held key is never shown as free.
+pub(in crate::store::quorum) fn status(mut servers: Vec<(String, StoreResult<KeyStatus>)>) -> KeyStatus {
+    servers.iter_mut().flat_map(|(_, status)| status).for_each(|status| status.holders.retain(|held| !is_vote(held)));
+    let statuses: Vec<&KeyStatus> = servers.iter().flat_map(|(_, status)| status).collect();
+    let needed = majority(&servers).saturating_sub(servers.len() - statuses.len()).max(1);
+    let mut merged = agreed(&statuses, needed);
     // Different minorities can block a key together.
-    if merged.is_free() && looks.iter().filter(|look| !look.is_free()).count() >= needed {
-        merged = agreed(&looks, 1);
+    if merged.is_free() && statuses.iter().filter(|status| !status.is_free()).count() >= needed {
+        merged = agreed(&statuses, 1);
     }
     KeyStatus { servers, ..merged }
 }
 
-/// What at least `needed` of the looks have. A lease lasts as long as that many have it.
-fn agreed(looks: &[&KeyStatus], needed: usize) -> KeyStatus {
-    let now_ms = looks.iter().map(|look| look.now_ms).find(|now_ms| *now_ms > 0).unwrap_or_default();
+/// What at least `needed` of the statuses have. A lease lasts as long as that many have it.
+fn agreed(statuses: &[&KeyStatus], needed: usize) -> KeyStatus {
+    let now_ms = statuses.iter().map(|status| status.now_ms).find(|now_ms| *now_ms > 0).unwrap_or_default();
     let mut claims = BTreeMap::<_, Vec<_>>::new();
-    for look in looks {
-        let shift = |then_ms: u64| then_ms.saturating_add(now_ms).saturating_sub(look.now_ms);
-        for held in &look.holders {
+    for status in statuses {
+        let shift = |then_ms: u64| then_ms.saturating_add(now_ms).saturating_sub(status.now_ms);
+        for held in &status.holders {
             let copy = Entry { since_ms: shift(held.since_ms), until_ms: shift(held.until_ms), ..held.clone() };
-            claims.entry(held.id).or_default().push((copy, look.condemned.contains(&held.id)));
+            claims.entry(held.id).or_default().push((copy, status.condemned.contains(&held.id)));
         }
     }
-    let mut merged =
-        KeyStatus { now_ms, number: looks.iter().map(|look| look.number).max().unwrap_or(0), ..KeyStatus::default() };
+    let mut merged = KeyStatus {
+        now_ms,
+        number: statuses.iter().map(|status| status.number).max().unwrap_or(0),
+        ..KeyStatus::default()
+    };
     for (id, mut copies) in claims.into_iter().filter(|(_, copies)| copies.len() >= needed) {
         copies.sort_by_key(|(copy, _)| Reverse(copy.until_ms));
         // `force-release` marks again until every copy has the mark.
-        merged.condemned.extend(copies.iter().all(|(_, is_condemned)| *is_condemned).then_some(id));
+        merged.condemned.extend(copies.iter().all(|(_, is_revoked)| *is_revoked).then_some(id));
         merged.holders.push(copies.iter().fold(copies[needed - 1].0.clone(), |held, (copy, _)| Entry {
             process: held.process || copy.process,
             number: held.number.max(copy.number),
@@ -46,7 +49,7 @@ fn agreed(looks: &[&KeyStatus], needed: usize) -> KeyStatus {
         }));
     }
     merged.holders.sort_by_key(|held| held.since_ms);
-    let mut foreign: Vec<_> = looks.iter().filter_map(|look| look.foreign.as_ref()).collect();
+    let mut foreign: Vec<_> = statuses.iter().filter_map(|status| status.foreign.as_ref()).collect();
     foreign.sort_by_key(|found| found.left.map(Reverse));
     KeyStatus { foreign: foreign.get(needed - 1).copied().cloned(), ..merged }
 }
@@ -67,8 +70,8 @@ mod tests {
         KeyStatus { holders: vec![held], now_ms, ..KeyStatus::default() }
     }
 
-    fn leases(looks: [StoreResult<KeyStatus>; 3]) -> Vec<(u128, u64)> {
-        let merged = look(looks.map(|look| (String::new(), look)).into());
+    fn leases(statuses: [StoreResult<KeyStatus>; 3]) -> Vec<(u128, u64)> {
+        let merged = status(statuses.map(|status| (String::new(), status)).into());
         merged.holders.iter().map(|held| (held.id.bits(), held.until_ms - merged.now_ms)).collect()
     }
 

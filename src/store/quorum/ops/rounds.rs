@@ -1,4 +1,4 @@
-//! The operations of the rule on a quorum, as rounds of requests.
+//! The operations of the locking rule on a quorum, as rounds of requests.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ const LEAST_ROUND_TRIP: Duration = Duration::from_micros(500);
 const SCHEDULING: Duration = Duration::from_millis(10);
 
 /// How long to wait for a server after a majority has answered, if the process may exit next.
-fn patience(desk: &WorkerState) -> Duration {
-    desk.line.round_trip.map_or(STRAGGLER, |one| (SCHEDULING + one * 3).min(STRAGGLER))
+fn straggler_timeout(state: &WorkerState) -> Duration {
+    state.connection.round_trip.map_or(STRAGGLER, |one| (SCHEDULING + one * 3).min(STRAGGLER))
 }
 
 impl WorkerPool {
@@ -28,74 +28,74 @@ impl WorkerPool {
         &self,
         key: &Key,
         (op, ballot): Broadcast,
-        by: BootInstant,
+        deadline: BootInstant,
         chosen: impl Fn(usize) -> bool,
     ) -> Round<'_, OpResult> {
-        let errand = match op {
+        let kind = match op {
             Op::Ask(_) => JobKind::Vote(op.id()),
             Op::Renew(_) => JobKind::Lease(op.id()),
             Op::Condemn { .. } => JobKind::Other,
             _ if ballot.attempt > 0 => JobKind::Undo(op.id()),
-            _ => JobKind::LastWord(op.id()),
+            _ => JobKind::Release(op.id()),
         };
         let key = key.clone();
-        self.send((errand, by), chosen, move |store, by| store.vote(&key, &op, &ballot, by))
+        self.send((kind, deadline), chosen, move |store, deadline| store.vote(&key, &op, &ballot, deadline))
     }
 
-    fn pace(&self) -> Duration {
+    fn round_trip_estimate(&self) -> Duration {
         self.round_trip(LEAST_ROUND_TRIP).unwrap_or_default().max(LEAST_ROUND_TRIP)
     }
 
     pub(in crate::store::quorum) fn backoff(&self, contender: &Contender) -> Duration {
-        contender.backoff(self.pace(), BootInstant::now(), getrandom::u32().unwrap_or(u32::MAX))
+        contender.backoff(self.round_trip_estimate(), BootInstant::now(), getrandom::u32().unwrap_or(u32::MAX))
     }
 
-    /// Tries until the claim is granted or a holder is in the way. Never answers `Waiting`. Sets `recovery` if it fails
+    /// Tries until the claim is granted or a holder is in the way. Never returns `Waiting`. Sets `recovery` if it fails
     /// only because servers sit out.
-    pub(in crate::store::quorum) fn ask(
+    pub(in crate::store::quorum) fn acquire(
         &self,
         key: &Key,
-        ask: &AcquireRequest,
+        request: &AcquireRequest,
         contender: &mut Contender,
         recovery: &mut Option<Recovery>,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<AcquireResult> {
-        while !by.left().is_zero() {
-            let ends = by.min(try_ends(BootInstant::now()));
-            let vote = contender.vote(ask, self.pace());
+        while !deadline.left().is_zero() {
+            let ends = deadline.min(try_ends(BootInstant::now()));
+            let vote = contender.vote(request, self.round_trip_estimate());
             let mut votes = self.propose(key, vote.clone(), ends, |_| true);
             let election = self.elect(key, &vote, &mut votes, ends);
             *recovery = (election.is_err() && tally::is_short_by_sit_out(&votes.replies)).then_some(Recovery::SitOut);
-            let answer = election.and_then(|election| match election {
-                Some(Election::Won(number)) => self.write_back(key, ask, contender, number, (votes.sent, ends)),
+            let result = election.and_then(|election| match election {
+                Some(Election::Won(token)) => self.write_back(key, request, contender, token, (votes.sent, ends)),
                 Some(Election::Held(at)) => Ok(self.busy(at, &votes)),
                 Some(Election::Gone) => Ok(Some(AcquireResult::Gone)),
                 Some(Election::Split) | None => Ok(None),
             });
-            if let Some(undo) = contender.undo(ask, BootInstant::now()) {
+            if let Some(undo) = contender.undo(request, BootInstant::now()) {
                 // Without a write-back, a server that is yet to answer has at most a vote, which lapses by itself.
                 let is_won = matches!(tally::election(&votes.replies), Some(Election::Won(_)));
-                let is_held = matches!(answer, Ok(Some(AcquireResult::Busy { .. })));
+                let is_held = matches!(result, Ok(Some(AcquireResult::Busy { .. })));
                 let chosen = |at: usize| match &votes.replies[at] {
                     Some(reply) => is_won || matches!(reply, Ok(OpResult::Ask(AcquireResult::Granted { .. }))),
                     None => !is_held,
                 };
                 let mut undone = self.propose(key, undo, BootInstant::now() + timing::LAST_WORD, chosen);
                 if is_won {
-                    undone.settle(|desk| patience(desk).min(by.left()))?;
+                    undone.settle(|state| straggler_timeout(state).min(deadline.left()))?;
                 }
             }
-            if let Some(answer) = answer? {
-                return Ok(answer);
+            if let Some(result) = result? {
+                return Ok(result);
             }
-            self.sleep(by.min(BootInstant::now() + self.backoff(contender).min(by.left() / 4)))?;
+            self.sleep(deadline.min(BootInstant::now() + self.backoff(contender).min(deadline.left() / 4)))?;
         }
         Err(StoreError::Indeterminate(format!("no majority of {} servers: their votes are split", self.names.len())))
     }
 
     /// Waits for the result of `votes`; `None` to try again. If holders block only a minority, the outstanding votes
-    /// decide. Their servers may be far away and the holder a leftover, or frozen and the holder on its way out: so wait
-    /// for them, and meanwhile ask the blocked servers again.
+    /// decide. Their servers may be far away and the holder a leftover, or frozen and the holder on its way out: so
+    /// wait for them, and meanwhile ask the blocked servers again.
     fn elect(
         &self,
         key: &Key,
@@ -103,22 +103,22 @@ impl WorkerPool {
         votes: &mut Round<'_, OpResult>,
         ends: BootInstant,
     ) -> StoreResult<Option<Election>> {
-        let mut grace = self.pace();
+        let mut grace = self.round_trip_estimate();
         loop {
             let election = votes.decide(grace, tally::election)?;
-            if election.is_some() || !tally::answers(&votes.replies).any(tally::is_blocked) {
+            if election.is_some() || !tally::successes(&votes.replies).any(tally::is_blocked) {
                 return Ok(election);
             }
             if ends.left().is_zero() {
                 votes.close();
                 return Ok(tally::election(&votes.replies));
             }
-            let is_blocked = |at: &usize| matches!(&votes.replies[*at], Some(Ok(said)) if tally::is_blocked(said));
-            let blocked: Vec<_> = (0..self.workers.len()).filter(is_blocked).collect();
+            let is_blocked = |at: &usize| matches!(&votes.replies[*at], Some(Ok(result)) if tally::is_blocked(result));
+            let blocked_servers: Vec<_> = (0..self.workers.len()).filter(is_blocked).collect();
             grace *= 2;
-            let mut again = self.propose(key, vote.clone(), ends, |at| blocked.contains(&at));
+            let mut again = self.propose(key, vote.clone(), ends, |at| blocked_servers.contains(&at));
             again.gather(ends.min(BootInstant::now() + grace), |replies| {
-                blocked.iter().all(|at| replies[*at].is_some())
+                blocked_servers.iter().all(|at| replies[*at].is_some())
             })?;
             for (old, new) in votes.replies.iter_mut().zip(again.replies).filter(|(_, new)| matches!(new, Some(Ok(_))))
             {
@@ -131,22 +131,22 @@ impl WorkerPool {
     fn write_back(
         &self,
         key: &Key,
-        ask: &AcquireRequest,
+        request: &AcquireRequest,
         contender: &mut Contender,
         proposed: u64,
         (began, ends): (BootInstant, BootInstant),
     ) -> StoreResult<Option<AcquireResult>> {
-        let (number, motion) = contender.write_back(ask, proposed, BootInstant::now());
-        let mut round = self.propose(key, motion, ends, |_| true);
+        let (token, broadcast) = contender.write_back(request, proposed, BootInstant::now());
+        let mut round = self.propose(key, broadcast, ends, |_| true);
         let grace = SCHEDULING + round.sent.since(began) * 2;
         let Some(RenewResult::Renewed { left_ms, .. }) = round.decide(grace, tally::renewal)? else { return Ok(None) };
-        contender.leased(round.sent, ask.ttl_ms);
-        if !ask.process {
+        contender.leased(round.sent, request.ttl_ms);
+        if !request.process {
             // `acquire` exits next. A server that has not answered at all may be frozen, and adds at most an eighth.
             round.gather(BootInstant::now() + BootInstant::now().since(began) / 8, |_| false)?;
-            round.settle(|desk| if desk.line.is_up { patience(desk) } else { Duration::ZERO })?;
+            round.settle(|state| if state.connection.is_up { straggler_timeout(state) } else { Duration::ZERO })?;
         }
-        Ok(Some(AcquireResult::Granted { number, left_ms }))
+        Ok(Some(AcquireResult::Granted { number: token, left_ms }))
     }
 
     /// The refusal of the server `at`, without votes and on this host's clock.
@@ -154,7 +154,7 @@ impl WorkerPool {
         let Some(Ok(OpResult::Ask(AcquireResult::Busy { count, holders: all }))) = &votes.replies[at] else {
             return None;
         };
-        let there_ms = self.workers[at].desk().line.now_ms;
+        let there_ms = self.workers[at].state().connection.now_ms;
         let here_ms = clock::wall_ms();
         let shift = |then_ms: u64| then_ms.saturating_add(here_ms).saturating_sub(there_ms);
         let shifted =
@@ -163,23 +163,25 @@ impl WorkerPool {
         Some(AcquireResult::Busy { count: count.saturating_sub(all.len() - holders.len()), holders })
     }
 
-    /// Renews on a majority. After a wake-up the others are heard too: so far, only one may have the condemned mark.
+    /// Renews on a majority. After a wake-up it waits for the others too: so far, only one may have the revocation
+    /// mark.
     pub(in crate::store::quorum) fn renew(
         &self,
         key: &Key,
         renew: &RenewRequest,
         contender: &mut Contender,
         was_woken: bool,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<RenewResult> {
-        // Without its number, a renewal restores nothing.
+        // Without its token, a renewal restores nothing.
         let is_missing = |replies: &tally::Replies<OpResult>| {
-            renew.number.is_none() && tally::answers(replies).any(|said| *said == OpResult::Renew(RenewResult::Gone))
+            renew.number.is_none()
+                && tally::successes(replies).any(|result| *result == OpResult::Renew(RenewResult::Gone))
         };
-        let mut round = self.propose(key, contender.renewal(renew, by), by, |_| true);
-        round.gather(by, |replies| tally::is_quorate(replies) || tally::is_hopeless(replies))?;
+        let mut round = self.propose(key, contender.renewal(renew, deadline), deadline, |_| true);
+        round.gather(deadline, |replies| tally::has_majority(replies) || tally::has_majority_failed(replies))?;
         let is_split = |replies: &tally::Replies<OpResult>| {
-            tally::is_quorate(replies) && is_missing(replies) && tally::renewal(replies).is_none()
+            tally::has_majority(replies) && is_missing(replies) && tally::renewal(replies).is_none()
         };
         if is_split(&round.replies) {
             round.settle(|_| STRAGGLER)?;
@@ -187,9 +189,9 @@ impl WorkerPool {
         let was_split = is_split(&round.replies);
         if was_split {
             // The claim may have had a bare majority, of which a server has failed.
-            round = self.spread(key, renew, contender, by)?.unwrap_or(round);
+            round = self.restore_copies(key, renew, contender, deadline)?.unwrap_or(round);
         }
-        round.decide(by.left(), tally::renewal)?;
+        round.decide(deadline.left(), tally::renewal)?;
         if was_woken || !renew.process {
             round.settle(|_| STRAGGLER)?;
         }
@@ -198,66 +200,69 @@ impl WorkerPool {
             contender.leased(round.sent, renew.ttl_ms);
             // Now even a server that sits out takes the claim. The lease is renewed whether or not this works.
             if (was_split || is_missing(&round.replies))
-                && let Ok(Some(mut copies)) = self.spread(key, renew, contender, by)
+                && let Ok(Some(mut copies)) = self.restore_copies(key, renew, contender, deadline)
             {
-                let _ = copies.settle(patience);
+                let _ = copies.settle(straggler_timeout);
             }
         }
         Ok(renewal)
     }
 
-    /// Renews a claim as its owner would, with its number, so that the servers that lack it take it. An acquired claim
+    /// Renews a claim as its owner would, with its token, so that the servers that lack it take it. An acquired claim
     /// has no owner to do that. `None` if no majority can have the claim.
-    fn spread(
+    fn restore_copies(
         &self,
         key: &Key,
         renew: &RenewRequest,
         contender: &Contender,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<Option<Round<'_, OpResult>>> {
-        let held = self.look(key, by)?.holders.into_iter().find(|held| held.id == renew.id);
-        Ok(held.map(|Entry { limit, number, record, .. }| {
-            let restoring = RenewRequest { limit, number: Some(number), record, ..renew.clone() };
-            self.propose(key, contender.renewal(&restoring, by), by, |_| true)
+        let held = self.inspect(key, deadline)?.holders.into_iter().find(|held| held.id == renew.id);
+        Ok(held.map(|Entry { limit, number: token, record, .. }| {
+            let restoring = RenewRequest { limit, number: Some(token), record, ..renew.clone() };
+            self.propose(key, contender.renewal(&restoring, deadline), deadline, |_| true)
         }))
     }
 
-    /// Drops, finishes or condemns a claim. The process may exit next, and a copy left on a minority would stand for a
-    /// ttl. So the request is at least written to each server that may have one; for an `is_own` claim those are known.
+    /// Releases, finishes or revokes a claim. The process may exit next, and a copy left on a minority would stand for
+    /// a ttl. So the request is at least written to each server that may have one; for an `is_own` claim those are
+    /// known.
     pub(in crate::store::quorum) fn end(
         &self,
         key: &Key,
-        motion: &Broadcast,
+        broadcast: &Broadcast,
         is_own: bool,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<OpResult> {
-        let (op, _) = motion;
+        let (op, _) = broadcast;
         let count = |replies: &tally::Replies<OpResult>| match op {
             Op::Finish { .. } => tally::renewal(replies).map(OpResult::Renew),
             _ => tally::removal(replies),
         };
-        let may_hold = |desk: &WorkerState| desk.may_hold.contains(&op.id());
-        let mut round = self.propose(key, motion.clone(), by, |_| true);
-        let said = round.decide(by.left(), count).and_then(|said| said.ok_or_else(|| round.failure()));
-        round.settle(|desk| match () {
+        let may_hold = |state: &WorkerState| state.may_hold.contains(&op.id());
+        let mut round = self.propose(key, broadcast.clone(), deadline, |_| true);
+        let result = round.decide(deadline.left(), count).and_then(|result| result.ok_or_else(|| round.failure()));
+        round.settle(|state| match () {
             () if !is_own => STRAGGLER,
-            () if may_hold(desk) || desk.line.is_up => patience(desk),
+            () if may_hold(state) || state.connection.is_up => straggler_timeout(state),
             () => Duration::ZERO,
         })?;
-        let owing: Vec<_> = (0..self.workers.len()).filter(|at| may_hold(&self.workers[*at].desk())).collect();
-        if !owing.is_empty() && !matches!(op, Op::Condemn { .. }) {
+        let unconfirmed: Vec<_> = (0..self.workers.len()).filter(|at| may_hold(&self.workers[*at].state())).collect();
+        if !unconfirmed.is_empty() && !matches!(op, Op::Condemn { .. }) {
             // Overdue from the start, it is written behind the unanswered requests and awaits no reply.
-            for at in &owing {
+            for at in &unconfirmed {
                 self.workers[*at].interrupt();
             }
-            let mut posted = self.propose(key, motion.clone(), BootInstant::now(), |at| owing.contains(&at));
-            posted.gather(BootInstant::now() + STRAGGLER, |replies| owing.iter().all(|at| replies[*at].is_some()))?;
+            let mut posted = self.propose(key, broadcast.clone(), BootInstant::now(), |at| unconfirmed.contains(&at));
+            posted.gather(BootInstant::now() + STRAGGLER, |replies| {
+                unconfirmed.iter().all(|at| replies[*at].is_some())
+            })?;
         }
-        said
+        result
     }
 
-    pub(in crate::store::quorum) fn look(&self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
+    pub(in crate::store::quorum) fn inspect(&self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         let key = key.clone();
-        self.survey(by, move |store, by| store.look(&key, by)).map(merge::look)
+        self.query_all(deadline, move |store, deadline| store.look(&key, deadline)).map(merge::status)
     }
 }

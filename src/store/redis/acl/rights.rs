@@ -11,7 +11,7 @@ const SENTINEL: &str = "sentinel|master sentinel|get-master-addr-by-name";
 pub(in crate::store::redis) const ROLE: &str = "role";
 pub(in crate::store::redis) const CLUSTER: &str = "cluster|slots asking";
 const REMOVAL: &str = "eval pexpire type strlen get hlen hget del";
-pub(super) const LOOK: &str = "multi exec time type pttl strlen getrange get zrange hvals zscore";
+pub(super) const INSPECT: &str = "multi exec time type pttl strlen getrange get zrange hvals zscore";
 
 /// What a request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,15 +32,15 @@ pub(in crate::store::redis) enum Purpose {
     Watch,
     /// To wait until replicas acknowledge a change.
     Replicate,
-    /// To look at a key.
-    Look,
+    /// To inspect a key.
+    Inspect,
     /// To read a key's log.
     History,
-    /// To examine the server.
-    Examine,
+    /// To diagnose the server.
+    Diagnose,
     /// To remove a foreign value.
     Remove,
-    /// To find keys and look at them.
+    /// To find keys and inspect them.
     List,
 }
 
@@ -54,13 +54,13 @@ pub(in crate::store::redis) fn rule(user: &str, key: Option<&Key>, purpose: Purp
         Purpose::FindMaster => return keyless(SENTINEL),
         Purpose::CheckRole => return keyless(ROLE),
         Purpose::FindSlots => return keyless(CLUSTER),
-        Purpose::Examine => return format!("ACL SETUSER {user} +info"),
+        Purpose::Diagnose => return format!("ACL SETUSER {user} +info"),
         Purpose::Change | Purpose::Wait | Purpose::Watch => format!("{CALLS} {SCRIPT}"),
         Purpose::Replicate => format!("{CALLS} wait {SCRIPT}"),
         Purpose::Remove => REMOVAL.to_owned(),
-        Purpose::Look => LOOK.to_owned(),
-        Purpose::History => format!("xrevrange {LOOK}"),
-        Purpose::List => format!("scan {LOOK}"),
+        Purpose::Inspect => INSPECT.to_owned(),
+        Purpose::History => format!("xrevrange {INSPECT}"),
+        Purpose::List => format!("scan {INSPECT}"),
     };
     let keys = key.map_or(glob_rule("*"), key_rules);
     format!("ACL SETUSER {user} {keys} +{}", commands.replace(' ', " +"))

@@ -24,7 +24,7 @@ enum DeferredLogin {
 }
 
 /// A connection to a server.
-pub(in crate::store::redis) struct Wire {
+pub(in crate::store::redis) struct Connection {
     stream: Stream,
     parser: Parser,
     is_open: bool,
@@ -37,7 +37,7 @@ pub(in crate::store::redis) struct Wire {
     pub(in crate::store::redis) round_trip: Option<Duration>,
 }
 
-impl Wire {
+impl Connection {
     pub(in crate::store::redis) fn new(stream: Stream) -> Self {
         Self {
             stream,
@@ -70,8 +70,8 @@ impl Wire {
     }
 
     /// Sets the deadline for later requests.
-    pub(in crate::store::redis) fn until(&mut self, by: BootInstant) -> &mut Self {
-        self.stream.set_deadline(by);
+    pub(in crate::store::redis) fn until(&mut self, deadline: BootInstant) -> &mut Self {
+        self.stream.set_deadline(deadline);
         self
     }
 
@@ -173,7 +173,7 @@ impl Read for BoundedReader<'_> {
     }
 }
 
-impl ConnectionLike for Wire {
+impl ConnectionLike for Connection {
     fn req_packed_command(&mut self, request: &[u8]) -> RedisResult<Value> {
         Ok(self.req_packed_commands(request, 0, 1)?.remove(0))
     }
@@ -227,12 +227,12 @@ mod tests {
     use super::*;
     use crate::net::cancel::Cancel;
 
-    fn pair() -> (Wire, UnixStream, Cancel) {
+    fn pair() -> (Connection, UnixStream, Cancel) {
         let (ours, peer) = UnixStream::pair().unwrap();
         let cancel = Cancel::new().unwrap();
         ours.set_nonblocking(true).unwrap();
         (
-            Wire::new(Stream::new(ours.into(), cancel.clone(), BootInstant::now() + Duration::from_secs(60))),
+            Connection::new(Stream::new(ours.into(), cancel.clone(), BootInstant::now() + Duration::from_secs(60))),
             peer,
             cancel,
         )
@@ -242,8 +242,8 @@ mod tests {
         BootInstant::now() + Duration::from_millis(200)
     }
 
-    fn failed_ping(wire: &mut Wire) -> RedisError {
-        redis::cmd("PING").exec(wire).unwrap_err()
+    fn failed_ping(connection: &mut Connection) -> RedisError {
+        redis::cmd("PING").exec(connection).unwrap_err()
     }
 
     /// Writes `bytes` over and over until the connection is closed.
@@ -254,77 +254,81 @@ mod tests {
     #[test]
     fn a_push_is_noticed_and_never_taken_for_a_reply() {
         const PUSH: &[u8] = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
-        let (mut wire, mut peer, cancel) = pair();
-        assert_eq!(wire.await_push(BootInstant::now()), Err(Abort::Late));
+        let (mut connection, mut peer, cancel) = pair();
+        assert_eq!(connection.await_push(BootInstant::now()), Err(Abort::Late));
         // Half a push; then its other half, a reply and a second push.
         peer.write_all(&PUSH[..9]).unwrap();
-        assert_eq!(wire.await_push(BootInstant::now()), Err(Abort::Late));
+        assert_eq!(connection.await_push(BootInstant::now()), Err(Abort::Late));
         peer.write_all(&[&PUSH[9..], b":5\r\n", PUSH].concat()).unwrap();
-        assert_eq!(wire.until(soon()).req_packed_command(b"x").unwrap(), Value::Int(5));
-        assert_eq!(wire.await_push(soon()), Ok(()), "buffered with the reply");
-        assert_eq!(wire.await_push(BootInstant::now()), Err(Abort::Late));
+        assert_eq!(connection.until(soon()).req_packed_command(b"x").unwrap(), Value::Int(5));
+        assert_eq!(connection.await_push(soon()), Ok(()), "buffered with the reply");
+        assert_eq!(connection.await_push(BootInstant::now()), Err(Abort::Late));
         cancel.fire();
-        assert_eq!(wire.await_push(soon()), Err(Abort::Cancelled));
+        assert_eq!(connection.await_push(soon()), Err(Abort::Cancelled));
         cancel.clear();
         drop(peer);
-        assert_eq!(wire.await_push(soon()), Ok(()));
+        assert_eq!(connection.await_push(soon()), Ok(()));
     }
 
     #[test]
     fn a_silent_or_dripping_peer_cannot_outlast_the_deadline() {
         for drips in [false, true] {
-            let (mut wire, peer, _) = pair();
-            let by = soon();
+            let (mut connection, peer, _) = pair();
+            let deadline = soon();
             if drips {
                 flood(peer, b"+".into());
             }
-            failed_ping(wire.until(by));
-            assert!(by.left().is_zero() && BootInstant::now().since(by) < Duration::from_secs(1));
-            assert!(wire.aborted() == Some(Abort::Late) && !wire.is_open() && (drips || wire.is_unanswered()));
+            failed_ping(connection.until(deadline));
+            assert!(deadline.left().is_zero() && BootInstant::now().since(deadline) < Duration::from_secs(1));
+            assert!(
+                connection.aborted() == Some(Abort::Late)
+                    && !connection.is_open()
+                    && (drips || connection.is_unanswered())
+            );
         }
     }
 
     #[test]
     fn a_cancel_ends_a_request_at_once() {
-        let (mut wire, _peer, cancel) = pair();
+        let (mut connection, _peer, cancel) = pair();
         cancel.fire();
-        failed_ping(&mut wire);
-        assert_eq!(wire.aborted(), Some(Abort::Cancelled));
+        failed_ping(&mut connection);
+        assert_eq!(connection.aborted(), Some(Abort::Cancelled));
     }
 
     #[test]
     fn a_half_written_request_is_not_in_flight() {
-        let (mut wire, _peer, _) = pair();
-        assert!(wire.until(soon()).req_packed_command(&vec![b'x'; 64 << 20]).is_err());
-        assert!(wire.aborted() == Some(Abort::Late) && !wire.is_open() && !wire.is_unanswered());
+        let (mut connection, _peer, _) = pair();
+        assert!(connection.until(soon()).req_packed_command(&vec![b'x'; 64 << 20]).is_err());
+        assert!(connection.aborted() == Some(Abort::Late) && !connection.is_open() && !connection.is_unanswered());
     }
 
     #[test]
     fn an_error_reply_keeps_the_connection() {
-        let (mut wire, mut peer, _) = pair();
+        let (mut connection, mut peer, _) = pair();
         peer.write_all(b"-LOADING x\r\n").unwrap();
-        assert_eq!(failed_ping(&mut wire).code(), Some("LOADING"));
-        assert!(wire.is_open() && !wire.is_stale());
+        assert_eq!(failed_ping(&mut connection).code(), Some("LOADING"));
+        assert!(connection.is_open() && !connection.is_stale());
         peer.write_all(b"+stray\r\n").unwrap();
-        assert!(wire.is_stale());
+        assert!(connection.is_stale());
     }
 
     #[test]
     fn garbage_or_deep_nesting_closes_the_connection() {
         for reply in ["HTTP/1.1 400 Bad Request\r\n\r\n", &"*1\r\n".repeat(5000)] {
-            let (mut wire, mut peer, _) = pair();
+            let (mut connection, mut peer, _) = pair();
             peer.write_all(reply.as_bytes()).unwrap();
-            assert_eq!((failed_ping(&mut wire).kind(), wire.is_open()), (ErrorKind::Parse, false));
+            assert_eq!((failed_ping(&mut connection).kind(), connection.is_open()), (ErrorKind::Parse, false));
         }
     }
 
     #[test]
     fn an_endless_reply_is_cut_off() {
         for (head, body) in [("*1000000000\r\n", ":1\r\n"), ("$1000000000000\r\n", ":1\r\n"), ("+", "xxxx")] {
-            let (mut wire, mut peer, _) = pair();
+            let (mut connection, mut peer, _) = pair();
             peer.write_all(head.as_bytes()).unwrap();
             flood(peer, body.repeat(16 << 10).into());
-            assert_eq!(failed_ping(&mut wire).to_string(), "its reply is too large", "{head}");
+            assert_eq!(failed_ping(&mut connection).to_string(), "its reply is too large", "{head}");
         }
     }
 }

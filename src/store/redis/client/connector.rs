@@ -6,7 +6,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use redis::{RedisResult, Value, cmd};
 
-use super::connection::Wire;
+use super::connection::Connection;
 use super::errors::Context;
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -31,7 +31,7 @@ const TLS_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Opens logged-in connections to one server.
 pub(in crate::store::redis) struct Connector {
-    pub(in crate::store::redis) address: RedisUrl,
+    pub(in crate::store::redis) url: RedisUrl,
     /// The server has answered a request, so errors that look like misconfiguration are probably transient.
     pub(in crate::store::redis) answered: bool,
     /// Each login checks the role, since a sentinel may name a server that has been demoted.
@@ -49,12 +49,12 @@ pub(in crate::store::redis) struct Connector {
 }
 
 impl Connector {
-    pub(in crate::store::redis) fn new(address: RedisUrl, options: Options, cancel: Cancel) -> Self {
-        let tls = address.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls), &cancel));
+    pub(in crate::store::redis) fn new(url: RedisUrl, options: Options, cancel: Cancel) -> Self {
+        let tls = url.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls), &cancel));
         let password_file = Rereader::new(&cancel);
-        let dialer = Dialer::new(address.endpoint.clone(), cancel);
+        let dialer = Dialer::new(url.endpoint.clone(), cancel);
         Self {
-            address,
+            url,
             answered: false,
             must_be_master: false,
             can_undo: false,
@@ -71,7 +71,7 @@ impl Connector {
     pub(in crate::store::redis) fn context<'a>(&'a self, key: Option<&'a Key>, purpose: Purpose) -> Context<'a> {
         let password = self.password.as_deref();
         let hint = self.options.login_hint.as_deref();
-        Context { address: &self.address, key, purpose, password, hint, answered: self.answered }
+        Context { url: &self.url, key, purpose, password, hint, answered: self.answered }
     }
 
     /// Prefers the host's next address from now on: the current one is silent, or is a replica.
@@ -79,33 +79,35 @@ impl Connector {
         self.dialer.next_address();
     }
 
-    pub(in crate::store::redis) fn connect(&mut self, by: BootInstant) -> StoreResult<Wire> {
-        self.password = match (&self.address.password, &self.options.password_file) {
+    pub(in crate::store::redis) fn connect(&mut self, deadline: BootInstant) -> StoreResult<Connection> {
+        self.password = match (&self.url.password, &self.options.password_file) {
             (None, Some(path)) => {
-                Some(self.password_file.password(path, by).map_err(|err| unread(&err, self.answered))?)
+                Some(self.password_file.password(path, deadline).map_err(|err| unread(&err, self.answered))?)
             }
             (password, _) => password.clone(),
         };
-        let mut wire = Wire::new(self.dial(by)?);
+        let mut connection = Connection::new(self.dial(deadline)?);
         self.probed.get_or_insert(false);
-        let role = self.log_in(&mut wire).map_err(|err| {
+        let role = self.log_in(&mut connection).map_err(|err| {
             self.next_address();
-            self.context(None, Purpose::Login).explain(&err, wire.aborted())
+            self.context(None, Purpose::Login).explain(&err, connection.aborted())
         })?;
         role.map_or(Ok(()), |role| self.check_role(role))?;
-        Ok(wire)
+        Ok(connection)
     }
 
     /// Connects, with TLS if the address asks for it.
-    fn dial(&mut self, by: BootInstant) -> StoreResult<Stream> {
-        let session = match (&mut self.tls, &self.address.endpoint) {
-            (Some(tls), Endpoint::Tcp { host, .. }) => Some(tls.session(host, by).map_err(|err| unread(&err, false))?),
+    fn dial(&mut self, deadline: BootInstant) -> StoreResult<Stream> {
+        let session = match (&mut self.tls, &self.url.endpoint) {
+            (Some(tls), Endpoint::Tcp { host, .. }) => {
+                Some(tls.session(host, deadline).map_err(|err| unread(&err, false))?)
+            }
             _ => None,
         };
-        let mut stream = self.dialer.dial(by).map_err(|err| self.unreachable(&err))?;
+        let mut stream = self.dialer.dial(deadline).map_err(|err| self.unreachable(&err))?;
         let Some(session) = session else { return Ok(stream) };
         stream.start_tls(session);
-        if let Err(err) = self.handshake(&mut stream, by) {
+        if let Err(err) = self.handshake(&mut stream, deadline) {
             if Abort::of(&err) != Some(Abort::Cancelled) {
                 self.next_address();
             }
@@ -115,12 +117,13 @@ impl Connector {
     }
 
     /// A plain port never answers a TLS hello, so a server that is silent from the start also gets a plain PING.
-    fn handshake(&mut self, stream: &mut Stream, by: BootInstant) -> io::Result<()> {
+    fn handshake(&mut self, stream: &mut Stream, deadline: BootInstant) -> io::Result<()> {
         let soon = BootInstant::now() + TLS_SILENCE;
-        if !self.answered && soon < by {
+        if !self.answered && soon < deadline {
             match stream.handshake(soon) {
                 Err(err) if Abort::of(&err) == Some(Abort::Late) => {
-                    if let Some([b'+' | b'-', _]) = self.probe(&cmd("PING").get_packed_command(), soon + by.left() / 2)
+                    if let Some([b'+' | b'-', _]) =
+                        self.probe(&cmd("PING").get_packed_command(), soon + deadline.left() / 2)
                     {
                         return Err(io::Error::other(TlsFailure::NotTls));
                     }
@@ -128,45 +131,46 @@ impl Connector {
                 result => result?,
             }
         }
-        stream.handshake(by)
+        stream.handshake(deadline)
     }
 
     /// The first bytes of the reply to `request` on a connection of its own.
-    fn probe(&mut self, request: &[u8], by: BootInstant) -> Option<[u8; 2]> {
-        let mut stream = self.dialer.dial(by.min(BootInstant::now() + TLS_PROBE_TIMEOUT)).ok()?;
+    fn probe(&mut self, request: &[u8], deadline: BootInstant) -> Option<[u8; 2]> {
+        let mut stream = self.dialer.dial(deadline.min(BootInstant::now() + TLS_PROBE_TIMEOUT)).ok()?;
         let mut reply = [0; 2];
         stream.write_all(request).and_then(|()| stream.read_exact(&mut reply)).ok().map(|()| reply)
     }
 
-    /// Probes, once, a server that accepts connections but has never answered: most TLS servers just hang up on plain text.
-    pub(in crate::store::redis) fn wants_tls(&mut self, by: BootInstant) -> bool {
+    /// Probes, once, a server that accepts connections but has never answered: most TLS servers just hang up on plain
+    /// text.
+    pub(in crate::store::redis) fn wants_tls(&mut self, deadline: BootInstant) -> bool {
         if self.answered || self.tls.is_some() || self.probed != Some(false) {
             return false;
         }
         self.probed = Some(true);
-        self.probe(TLS_HELLO, by).is_some_and(|reply| TLS_REPLIES.contains(&reply))
+        self.probe(TLS_HELLO, deadline).is_some_and(|reply| TLS_REPLIES.contains(&reply))
     }
 
-    /// Sends AUTH, SELECT and ROLE, if needed, in one round trip, and returns the role. A request that is pipelined with
-    /// them runs even if they are refused: as the default user, or in database 0. So only a store's first request goes out
-    /// with AUTH, and only if it can be undone.
-    fn log_in(&self, wire: &mut Wire) -> RedisResult<Option<Value>> {
+    /// Sends AUTH, SELECT and ROLE, if needed, in one round trip, and returns the role. A request that is pipelined
+    /// with them runs even if they are refused: as the default user, or in database 0. So only a store's first request
+    /// goes out with AUTH, and only if it can be undone.
+    fn log_in(&self, connection: &mut Connection) -> RedisResult<Option<Value>> {
         let mut commands = Vec::new();
-        if self.address.user.is_some() || self.password.is_some() {
+        if self.url.user.is_some() || self.password.is_some() {
             // A `nopass` user accepts any password.
-            commands.push(cmd("AUTH").arg(&self.address.user).arg(self.password.as_deref().unwrap_or("")).clone());
+            commands.push(cmd("AUTH").arg(&self.url.user).arg(self.password.as_deref().unwrap_or("")).clone());
         }
-        if self.can_undo && !self.answered && self.address.db == 0 && !self.must_be_master {
+        if self.can_undo && !self.answered && self.url.db == 0 && !self.must_be_master {
             if let Some(auth) = commands.first() {
-                wire.defer_login(auth);
+                connection.defer_login(auth);
             }
             return Ok(None);
         }
-        if self.address.db != 0 {
-            commands.push(cmd("SELECT").arg(self.address.db).clone());
+        if self.url.db != 0 {
+            commands.push(cmd("SELECT").arg(self.url.db).clone());
         }
         commands.extend(self.must_be_master.then(|| cmd("ROLE")));
-        let mut replies = wire.pipeline(&commands)?;
+        let mut replies = connection.pipeline(&commands)?;
         let role = replies.pop_if(|_| self.must_be_master);
         replies.into_iter().try_for_each(|reply| reply.extract_error().map(drop)).map(|()| role)
     }
@@ -178,13 +182,13 @@ impl Connector {
         }
         Err(StoreError::Unavailable(format!(
             "{} is a READONLY replica, but the sentinels name it as the master",
-            self.address
+            self.url
         )))
     }
 
     /// The error for a failed TLS handshake.
     fn no_session(&self, err: &io::Error) -> StoreError {
-        let name = &self.address;
+        let name = &self.url;
         match (Abort::of(err), TlsFailure::of(err)) {
             (Some(Abort::Cancelled), _) => StoreError::Cancelled,
             (Some(Abort::Late), _) => {
@@ -202,7 +206,7 @@ impl Connector {
     }
 
     fn unreachable(&self, err: &io::Error) -> StoreError {
-        let name = &self.address;
+        let name = &self.url;
         let errno = Errno::from_raw(err.raw_os_error().unwrap_or_default());
         match Abort::of(err) {
             Some(Abort::Cancelled) => StoreError::Cancelled,

@@ -57,12 +57,13 @@ const NO_COMMAND: [&str; 7] = [
 
 fn meaning(code: &str, detail: &str, is_scan: bool) -> Meaning {
     let text = format!("{code} {detail}").to_ascii_lowercase();
-    let says = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
-    match MEANINGS.iter().find(|(_, codes, phrases)| codes.contains(&code) || (code == "ERR" && says(phrases))) {
+    let contains_any = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+    match MEANINGS.iter().find(|(_, codes, phrases)| codes.contains(&code) || (code == "ERR" && contains_any(phrases)))
+    {
         Some((meaning, ..)) if code != "ERR" => *meaning,
         // No proxy supports SCAN, and each phrases its refusal differently.
-        _ if is_scan && says(&["unknown", "unsupported", "not supported", "is not allowed"]) => Meaning::NoScan,
-        None if is_unspecific(code) && says(&NO_COMMAND) => Meaning::NoCommand,
+        _ if is_scan && contains_any(&["unknown", "unsupported", "not supported", "is not allowed"]) => Meaning::NoScan,
+        None if is_unspecific(code) && contains_any(&NO_COMMAND) => Meaning::NoCommand,
         // An unknown error most likely comes from a proxy and may be transient.
         row => row.map_or(Meaning::Retry, |(meaning, ..)| *meaning),
     }
@@ -111,7 +112,7 @@ pub(in crate::store::redis) fn stops_every_command(err: &RedisError) -> bool {
 
 /// The circumstances of a failed request.
 pub(in crate::store::redis) struct Context<'a> {
-    pub(in crate::store::redis) address: &'a RedisUrl,
+    pub(in crate::store::redis) url: &'a RedisUrl,
     pub(in crate::store::redis) key: Option<&'a Key>,
     pub(in crate::store::redis) purpose: Purpose,
     /// The password sent at the last login.
@@ -125,76 +126,76 @@ pub(in crate::store::redis) struct Context<'a> {
 impl Context<'_> {
     /// Classifies and words `err`. `aborted` is set if the request timed out or was cancelled.
     pub(in crate::store::redis) fn explain(&self, err: &RedisError, aborted: Option<Abort>) -> StoreError {
-        let address = self.address;
+        let url = self.url;
         let why = one_line(&err.to_string());
-        let broke = |why: &str| Indeterminate(format!("{address} broke the connection: {why}"));
+        let broke = |why: &str| Indeterminate(format!("{url} broke the connection: {why}"));
         match (aborted, err.kind(), innermost(err)) {
             (Some(Abort::Cancelled), ..) => Cancelled,
-            (Some(Abort::Late), ..) => Indeterminate(format!("{address} did not answer in time")),
+            (Some(Abort::Late), ..) => Indeterminate(format!("{url} did not answer in time")),
             (_, ErrorKind::Parse, _) if self.answered => broke("its reply violates the Redis protocol"),
             (_, ErrorKind::Parse, _) => Config(format!(
-                "{address} does not speak the Redis protocol; check host and port, and whether it wants TLS"
+                "{url} does not speak the Redis protocol; check host and port, and whether it wants TLS"
             )),
             // A refused client certificate. One that worked before is probably being replaced.
             (_, ErrorKind::AuthenticationFailed, None) => {
                 let error = if self.answered { Unavailable } else { Refused };
-                error(format!("{address} {}", err.detail().unwrap_or_default()))
+                error(format!("{url} {}", err.detail().unwrap_or_default()))
             }
             (_, ErrorKind::Io, _) => broke(&why),
             (.., Some((code, detail))) => self.error_reply(code, detail),
-            (.., None) => Config(format!("{address} sent an unexpected reply: {why}")),
+            (.., None) => Config(format!("{url} sent an unexpected reply: {why}")),
         }
     }
 
     fn error_reply(&self, code: &str, detail: &str) -> StoreError {
-        let address = self.address;
-        let user = self.address.user.as_deref().unwrap_or("default");
+        let url = self.url;
+        let user = self.url.user.as_deref().unwrap_or("default");
         let meaning = meaning(code, detail, self.purpose == Purpose::List);
-        let said = self.quote(code, detail, meaning);
+        let message = self.quote(code, detail, meaning);
         let hint = self.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-        let config = |what: &str| Config(format!("{address} {what}: {said}"));
-        let refused = |what: &str, advice: &str| Refused(format!("{address} {what}: {said}; {advice}"));
+        let config = |what: &str| Config(format!("{url} {what}: {message}"));
+        let refused = |what: &str, advice: &str| Refused(format!("{url} {what}: {message}; {advice}"));
         let grant = |user| format!("grant it with: {}", rights::rule(user, self.key, self.purpose));
         let bad_login = |advice: &str| refused(&format!("refuses the login of user {user}"), advice);
         let log_in = format!("give a --password-file, and a user as redis://user@host{hint}");
         match meaning {
             Meaning::Reconnect if code == "MOVED" => {
-                Unavailable(format!("{address} redirects: {said} (a cluster is named redis+cluster://HOSTS)"))
+                Unavailable(format!("{url} redirects: {message} (a cluster is named redis+cluster://HOSTS)"))
             }
             // A proxy may report its own timeout, while the server goes on to run the request.
             Meaning::Retry if self.purpose == Purpose::Change && is_unspecific(code) => {
-                Indeterminate(format!("{address} is temporarily unavailable: {said}"))
+                Indeterminate(format!("{url} is temporarily unavailable: {message}"))
             }
-            Meaning::Retry | Meaning::Reconnect => Unavailable(format!("{address} is temporarily unavailable: {said}")),
+            Meaning::Retry | Meaning::Reconnect => Unavailable(format!("{url} is temporarily unavailable: {message}")),
             Meaning::NoRight if self.doubtful_user().is_some() => {
                 refused("denies permission to the URL's user", &grant("USER"))
             }
             Meaning::NoRight => refused(&format!("denies permission to user {user}"), &grant(user)),
             // The protocol error's text would only mislead.
-            Meaning::NoLogin if code == "ERR" => Refused(format!("{address} wants a login; {log_in}")),
+            Meaning::NoLogin if code == "ERR" => Refused(format!("{url} wants a login; {log_in}")),
             Meaning::NoLogin => refused("wants a login", &log_in),
             Meaning::BadLogin if self.password.is_some() => bad_login("check the user and the password file"),
-            Meaning::BadLogin if address.user.is_none() => {
+            Meaning::BadLogin if url.user.is_none() => {
                 bad_login(&format!("no password was given: give it in a --password-file or in RLOCK_URL{hint}"))
             }
             // The user name is left out: it may really be a password.
             Meaning::BadLogin => Refused(format!(
-                "{address} refuses the login: {said}; the URL names a user and no password: give it in a --password-file, \
+                "{url} refuses the login: {message}; the URL names a user and no password: give it in a --password-file, \
                  or in RLOCK_URL as redis://USER:PASSWORD@HOST, or redis://:PASSWORD@HOST without a user{hint}"
             )),
-            Meaning::Denied => Refused(format!("{address} refuses connections: {said}")),
+            Meaning::Denied => Refused(format!("{url} refuses connections: {message}")),
             Meaning::InTheWay => {
                 let keys = self.key.map_or(String::new(), |key| format!(" ({key}:rlock1:*)"));
                 config(&format!("has foreign data in the key's side keys{keys}; remove it"))
             }
             Meaning::TooOld => config("is too old; Redis 6.0 or Valkey 7.2 is needed"),
             Meaning::NoCommand => {
-                let is_eval = ["eval", "scripting", "scripts"].iter().any(|word| said.to_lowercase().contains(word));
+                let is_eval = ["eval", "scripting", "scripts"].iter().any(|word| message.to_lowercase().contains(word));
                 let what = if is_eval { "Lua scripts (EVAL and EVALSHA), which" } else { "a command that" };
                 let advice = format!("have it enabled under its own name or, {BYPASS_PROXY}");
-                Config(format!("{address} lacks {what} rlock needs: {said}; {advice}"))
+                Config(format!("{url} lacks {what} rlock needs: {message}; {advice}"))
             }
-            Meaning::NoScan => Config(format!("{address} rejects SCAN, which list needs: {said}; {BYPASS_PROXY}")),
+            Meaning::NoScan => Config(format!("{url} rejects SCAN, which list needs: {message}; {BYPASS_PROXY}")),
             Meaning::NoDatabase => config("has no such database"),
         }
     }
@@ -202,13 +203,13 @@ impl Context<'_> {
     /// The URL's user name if it may really be a password, which is how redis-cli reads `redis://WORD@host`. A separate
     /// password or a successful login removes the doubt.
     fn doubtful_user(&self) -> Option<&str> {
-        self.address.user.as_deref().filter(|_| self.password.is_none() && self.purpose == Purpose::Login)
+        self.url.user.as_deref().filter(|_| self.password.is_none() && self.purpose == Purpose::Login)
     }
 
     /// The server's message, made safe to show. Servers and proxies echo input they do not understand, so unknown login
     /// errors are withheld, as is any message that contains the password.
     fn quote(&self, code: &str, detail: &str, meaning: Meaning) -> String {
-        let refused = self.address.user.as_deref().filter(|_| meaning == Meaning::BadLogin);
+        let refused = self.url.user.as_deref().filter(|_| meaning == Meaning::BadLogin);
         // Search before truncating, which could leave part of the password.
         let text = format!("{code} {}", without_arguments(detail));
         let is_unknown_at_login = self.purpose == Purpose::Login
@@ -227,12 +228,12 @@ pub(in crate::store::redis) fn is_from_old_server(err: &RedisError) -> bool {
 }
 
 /// The warning about a server older than 6.0; `info` is its reply to INFO.
-pub(in crate::store::redis) fn old_server(address: &RedisUrl, info: &str) -> String {
+pub(in crate::store::redis) fn old_server(url: &RedisUrl, info: &str) -> String {
     let version = info.lines().find_map(|line| line.strip_prefix("redis_version:")).unwrap_or_default().trim();
     let is_number = (1..20).contains(&version.len()) && version.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     let version = if is_number { format!("Redis {version}, ") } else { String::new() };
     format!(
-        "{address} is {version}older than Redis 6.0: it cannot wake waiters, so a key passes up to 1s late; use Redis \
+        "{url} is {version}older than Redis 6.0: it cannot wake waiters, so a key passes up to 1s late; use Redis \
          6.0 or Valkey 7.2, or newer"
     )
 }
@@ -276,14 +277,14 @@ mod tests {
         redis::parse_redis_value(format!("{line}\r\n").as_bytes()).and_then(redis::Value::extract_error).unwrap_err()
     }
 
-    fn explain(purpose: Purpose, answer: &str) -> StoreError {
-        explain_line(purpose, PASSWORD, false, &format!("-{answer}"))
+    fn explain(purpose: Purpose, reply: &str) -> StoreError {
+        explain_line(purpose, PASSWORD, false, &format!("-{reply}"))
     }
 
     fn explain_line(purpose: Purpose, password: Option<&str>, answered: bool, line: &str) -> StoreError {
-        let address = &RedisUrl::parse_tcp("app:hunter2@db1").unwrap();
+        let url = &RedisUrl::parse_tcp("app:hunter2@db1").unwrap();
         let key = Key::parse("job:b").unwrap();
-        let context = Context { address, key: Some(&key), purpose, password, hint: None, answered };
+        let context = Context { url, key: Some(&key), purpose, password, hint: None, answered };
         let error = context.explain(&parse(line), None);
         assert!(!["hunter2", "\n", "@user_script"].iter().any(|part| error.to_string().contains(part)), "{error}");
         error
@@ -291,7 +292,7 @@ mod tests {
 
     #[test]
     fn transient_errors_are_retried() {
-        for (answer, closes) in [
+        for (reply, closes) in [
             ("READONLY You can't write against a read only replica. script: 78, on @user_script:1.", true),
             ("MOVED 12182 127.0.0.1:21406", true),
             ("UNBLOCKED force unblock from blocking operation", true),
@@ -309,8 +310,8 @@ mod tests {
             ("ERR Error running script (call to f_78): @user_script:1: -READONLY You can't", true),
             ("NEWCODE what may this be", false),
         ] {
-            assert!(matches!(explain(Purpose::Change, answer), Unavailable(_)), "{answer}");
-            assert_eq!(needs_reconnect(&parse(&format!("-{answer}"))), closes, "{answer}");
+            assert!(matches!(explain(Purpose::Change, reply), Unavailable(_)), "{reply}");
+            assert_eq!(needs_reconnect(&parse(&format!("-{reply}"))), closes, "{reply}");
         }
         let error = explain(Purpose::Change, "OOM command not allowed. script: 7, on @user_script:3.");
         assert_eq!(error, Unavailable("redis://db1:6379 is temporarily unavailable: OOM command not allowed".into()));
@@ -319,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_missing_permission_comes_with_the_acl_rule() {
-        for answer in [
+        for reply in [
             "NOPERM this user has no permissions to run the 'eval' command",
             "NOPERM No permissions to access a key",
             "ERR The user executing the script can't run this command or subcommand script: 7, on @user_script:1.",
@@ -329,14 +330,14 @@ mod tests {
             "EXECABORT Transaction discarded because of: NOPERM this user has no permissions to run the 'exec' command",
             "ERR Error running script (call to f_78): @user_script:1: -NOPERM this user has no permissions",
         ] {
-            let Refused(text) = explain(Purpose::Change, answer) else { panic!("{answer}") };
+            let Refused(text) = explain(Purpose::Change, reply) else { panic!("{reply}") };
             assert!(text.contains("ACL SETUSER app '~job:b' '~job:b:rlock1:*' +eval +evalsha +blpop +del "), "{text}");
         }
     }
 
     #[test]
     fn a_refused_login_and_a_wrong_server() {
-        for answer in [
+        for reply in [
             "NOAUTH Authentication required.",
             "ERR Protocol error: unauthenticated multibulk length",
             "WRONGPASS invalid username-password pair or user is disabled.",
@@ -344,9 +345,9 @@ mod tests {
             "ERR AUTH <password> called without any password configured for the default user.",
             "ERR invalid password",
         ] {
-            assert!(matches!(explain(Purpose::Change, answer), Refused(_)), "{answer}");
+            assert!(matches!(explain(Purpose::Change, reply), Refused(_)), "{reply}");
         }
-        for answer in [
+        for reply in [
             "ERR unknown command 'EVALSHA', with args beginning with:",
             "ERR DB index is out of range",
             "ERR SELECT is not allowed in cluster mode",
@@ -356,14 +357,14 @@ mod tests {
              wrong kind of value",
             "ERR wrong number of arguments for 'auth' command",
         ] {
-            assert!(matches!(explain(Purpose::Change, answer), Config(_)), "{answer}");
+            assert!(matches!(explain(Purpose::Change, reply), Config(_)), "{reply}");
         }
     }
 
     #[test]
     fn the_old_server_warning_shows_only_a_plausible_version() {
-        let address = RedisUrl::parse_tcp("db1").unwrap();
-        let is = |info| old_server(&address, info).split(':').nth(2).unwrap_or_default().to_owned();
+        let url = RedisUrl::parse_tcp("db1").unwrap();
+        let is = |info| old_server(&url, info).split(':').nth(2).unwrap_or_default().to_owned();
         let info = "# Server\r\nredis_version:5.0.14\r\nredis_mode:standalone\r\n";
         assert_eq!(is(info), "6379 is Redis 5.0.14, older than Redis 6.0");
         for info in ["", "redis_version:\r\n", "redis_version:5\u{1b}[31m\r\n", "redis_version:12345678901234567890"] {
@@ -373,14 +374,14 @@ mod tests {
 
     #[test]
     fn a_rejected_scan_is_recognised_in_any_proxys_wording() {
-        for answer in [
+        for reply in [
             "ERR unknown command 'SCAN', with args beginning with: '0'",
             "ERR unknown command `SCAN`, with args beginning with: `0`, ",
             "ERR unsupported command 'scan'",
             "unsupported command 'scan'",
             "ERR command 'SCAN' is not allowed",
         ] {
-            let Config(text) = explain(Purpose::List, answer) else { panic!("{answer}") };
+            let Config(text) = explain(Purpose::List, reply) else { panic!("{reply}") };
             assert!(text.contains("SCAN, which list needs: ") && text.ends_with(BYPASS_PROXY), "{text}");
         }
         assert!(matches!(explain(Purpose::List, "ERR upstream failure"), Unavailable(_)));
@@ -388,7 +389,7 @@ mod tests {
 
     #[test]
     fn no_error_reveals_the_password() {
-        for answer in [
+        for reply in [
             "ERR unknown command 'AUTH', with args beginning with: 'hunter2' ",
             "ERR unknown command `AUTH`, with args beginning with: `app`, `hunter2`, ",
             "ERR unknown command 'AUTH hunter2'",
@@ -398,27 +399,27 @@ mod tests {
             "WRONGPASS hunter2 is wrong",
             "hunter2 what",
         ] {
-            let text = explain(Purpose::Login, answer).to_string();
+            let text = explain(Purpose::Login, reply).to_string();
             assert!(!text.contains("er2") && !text.contains("args"), "{text}");
         }
         let known = "WRONGPASS invalid username-password pair or user is disabled.";
         let text = explain(Purpose::Login, known).to_string();
         assert!(text.contains("WRONGPASS invalid") && text.ends_with("check the user and the password file"), "{text}");
-        let without_password = |answer| explain_line(Purpose::Login, None, false, &format!("-{answer}")).to_string();
+        let without_password = |reply| explain_line(Purpose::Login, None, false, &format!("-{reply}")).to_string();
         let text = without_password(known);
         assert!(text.contains("a user and no password") && !text.contains("check"), "{text}");
         // The user name may really be a password.
         assert!(!text.contains("app") && text.contains("redis://:PASSWORD@HOST"), "{text}");
-        for answer in
+        for reply in
             ["WRONGPASS app is wrong", "NOPERM no permissions", "NOPERM User app has none", "ERR app", "NEW app"]
         {
-            assert!(!without_password(answer).contains("app"), "{answer}");
+            assert!(!without_password(reply).contains("app"), "{reply}");
         }
         // After login too, and even if truncation would split the password.
         for before in ["a proxy's message with ".to_owned(), "x".repeat(LONGEST_MESSAGE - 3)] {
-            assert!(explain(Purpose::Look, &format!("ERR {before}hunter2 in it")).to_string().ends_with(WITHHELD));
+            assert!(explain(Purpose::Inspect, &format!("ERR {before}hunter2 in it")).to_string().ends_with(WITHHELD));
         }
-        let noise = explain(Purpose::Look, "ERR Protocol error: unauthenticated multibulk length");
+        let noise = explain(Purpose::Inspect, "ERR Protocol error: unauthenticated multibulk length");
         assert!(noise.to_string().starts_with("redis://db1:6379 wants a login; give a --password-file"), "{noise}");
     }
 

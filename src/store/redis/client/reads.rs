@@ -2,7 +2,7 @@
 
 use redis::{Arg, Cmd, RedisError, RedisResult, Value, cmd};
 
-use super::connection::Wire;
+use super::connection::Connection;
 use crate::key::Key;
 
 /// Runs a list of reads. KEYS: the key. ARGV: for each read, its argument count and then its arguments.
@@ -37,11 +37,11 @@ impl ReadMode {
 
     /// Whether to try the other mode after this result. Proxies reject commands with their own error codes; the
     /// server's standard errors would recur in the other mode.
-    pub(in crate::store::redis) fn is_refused<T>(self, look: &RedisResult<T>) -> bool {
-        let Err(err) = look else { return false };
+    pub(in crate::store::redis) fn is_refused<T>(self, result: &RedisResult<T>) -> bool {
+        let Err(err) = result else { return false };
         match self {
             Self::Multi => !err.code().is_some_and(|code| STANDARD_ERRORS.contains(&code)),
-            // A user who may not run scripts may still look.
+            // A user who may not run scripts may still inspect.
             Self::Script => err.code() == Some("NOPERM"),
         }
     }
@@ -49,20 +49,20 @@ impl ReadMode {
 
 /// Returns the replies in order, error replies as values. Only script mode makes each key's reads atomic here.
 pub(in crate::store::redis) fn read(
-    wire: &mut Wire,
+    connection: &mut Connection,
     mode: ReadMode,
-    asks: &[(&Key, Vec<Cmd>)],
+    requests: &[(&Key, Vec<Cmd>)],
 ) -> RedisResult<Vec<Value>> {
     if mode == ReadMode::Multi {
-        return wire.pipeline(asks.iter().flat_map(|(_, reads)| reads));
+        return connection.pipeline(requests.iter().flat_map(|(_, reads)| reads));
     }
-    let asks = || asks.iter().filter(|(_, reads)| !reads.is_empty());
-    let answers = wire.pipeline(&asks().map(|(key, reads)| script(key, reads)).collect::<Vec<_>>())?;
+    let requests = || requests.iter().filter(|(_, reads)| !reads.is_empty());
+    let replies = connection.pipeline(&requests().map(|(key, reads)| script(key, reads)).collect::<Vec<_>>())?;
     let mut values = Vec::new();
-    for (answer, (_, reads)) in answers.into_iter().zip(asks()) {
-        match answer {
+    for (reply, (_, reads)) in replies.into_iter().zip(requests()) {
+        match reply {
             Value::Array(all) if all.len() == reads.len() => values.extend(all),
-            Value::ServerError(_) => values.extend(vec![answer; reads.len()]),
+            Value::ServerError(_) => values.extend(vec![reply; reads.len()]),
             _ => return Err(malformed()),
         }
     }
@@ -74,9 +74,9 @@ fn script(key: &Key, reads: &[Cmd]) -> Cmd {
     let mut call = cmd("EVAL");
     call.arg(READ).arg(1).arg(key.as_str());
     for read in reads {
-        let words = read.args_iter().filter_map(|word| if let Arg::Simple(word) = word { Some(word) } else { None });
-        let words: Vec<&[u8]> = words.collect();
-        call.arg(words.len()).arg(words);
+        let args = read.args_iter().filter_map(|arg| if let Arg::Simple(arg) = arg { Some(arg) } else { None });
+        let args: Vec<&[u8]> = args.collect();
+        call.arg(args.len()).arg(args);
     }
     call
 }

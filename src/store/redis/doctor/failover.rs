@@ -18,11 +18,11 @@ const HEADROOM: u64 = 2;
 const TTL_STEP: u64 = 10;
 
 /// The findings about each master together with its replicas.
-pub(in crate::store::redis) fn shard_findings(servers: &[Survey], exam: &DoctorRequest) -> Vec<Finding> {
+pub(in crate::store::redis) fn shard_findings(servers: &[Survey], request: &DoctorRequest) -> Vec<Finding> {
     let mut findings = Vec::new();
     for master in servers.iter().filter(|server| server.get("role") == Some("master")) {
         let replicas: Vec<_> = servers.iter().filter(|other| other.follows(master)).collect();
-        findings.extend(replicas.iter().filter_map(|replica| clock_gap(master, replica, exam)));
+        findings.extend(replicas.iter().filter_map(|replica| clock_gap(master, replica, request)));
         let too_strict = |replica: &&Survey| Some(replica.demands_every_replica(master.replicas()?)?.on(&replica.name));
         findings.extend(replicas.iter().filter_map(too_strict));
         if master.replicas() == Some(0)
@@ -32,15 +32,16 @@ pub(in crate::store::redis) fn shard_findings(servers: &[Survey], exam: &DoctorR
             let why = "its keys cannot be locked while it is down";
             findings.push(Finding::note("redundancy", what, why, "add a replica elsewhere").on(&master.name));
         }
-        findings
-            .extend(slow_failover(master, "cluster-node-timeout", exam).filter(|_| master.mode() == Some("cluster")));
+        findings.extend(
+            slow_failover(master, "cluster-node-timeout", request).filter(|_| master.mode() == Some("cluster")),
+        );
     }
     findings
 }
 
-fn clock_gap(master: &Survey, replica: &Survey, exam: &DoctorRequest) -> Option<Finding> {
+fn clock_gap(master: &Survey, replica: &Survey, request: &DoctorRequest) -> Option<Finding> {
     let apart_ms = master.clock?.apart_ms(replica.clock?);
-    let margin = timing::margin(exam.ttl);
+    let margin = timing::margin(request.ttl);
     let what =
         format!("a replica's clock is {} off its master's; the ttl allows {}", short_ms(apart_ms), short(margin));
     let why = "a failover to a clock that is ahead ends leases early, and a second command can start";
@@ -48,13 +49,13 @@ fn clock_gap(master: &Survey, replica: &Survey, exam: &DoctorRequest) -> Option<
     (apart_ms > ms(margin)).then(|| finding.on(&replica.name))
 }
 
-fn slow_failover(server: &Survey, setting: &str, exam: &DoctorRequest) -> Option<Finding> {
+fn slow_failover(server: &Survey, setting: &str, request: &DoctorRequest) -> Option<Finding> {
     let takes_ms = server.number(setting)?.saturating_add(ELECTION_MS);
-    let survived_ms = ms(timing::survived_outage(exam.ttl, exam.grace, None));
-    let [takes, ttl, survived] = [takes_ms, ms(exam.ttl), survived_ms].map(short_ms);
+    let survived_ms = ms(timing::survived_outage(request.ttl, request.grace, None));
+    let [takes, ttl, survived] = [takes_ms, ms(request.ttl), survived_ms].map(short_ms);
     let what = format!("a failover takes about {takes}, and a ttl of {ttl} survives an outage of {survived}");
     let why = "when a master fails, commands may be stopped (79); no two run at once";
-    let fix = match ttl_surviving(takes_ms.saturating_mul(HEADROOM), exam) {
+    let fix = match ttl_surviving(takes_ms.saturating_mul(HEADROOM), request) {
         Some(ttl) => format!("give --ttl {ttl}s and --store-timeout {ttl}s or more; or lower {setting}"),
         None => format!("lower {setting}"),
     };
@@ -62,9 +63,9 @@ fn slow_failover(server: &Survey, setting: &str, exam: &DoctorRequest) -> Option
 }
 
 /// The shortest round ttl, in seconds, that survives this outage. A longer ttl may bring a longer `--kill-after`.
-fn ttl_surviving(outage_ms: u64, exam: &DoctorRequest) -> Option<u64> {
+fn ttl_surviving(outage_ms: u64, request: &DoctorRequest) -> Option<u64> {
     let survives =
-        |ttl: &Duration| ms(timing::survived_outage(*ttl, exam.grace.max(timing::grace(*ttl)), None)) >= outage_ms;
+        |ttl: &Duration| ms(timing::survived_outage(*ttl, request.grace.max(timing::grace(*ttl)), None)) >= outage_ms;
     let mut round = (1..=timing::GREATEST_TTL.as_secs() / TTL_STEP).map(|steps| Duration::from_secs(steps * TTL_STEP));
     round.find(survives).map(|ttl| ttl.as_secs())
 }
@@ -73,12 +74,12 @@ fn ttl_surviving(outage_ms: u64, exam: &DoctorRequest) -> Option<u64> {
 pub(in crate::store::redis) fn sentinel_findings(
     sentinels: &[Survey],
     named: usize,
-    exam: &DoctorRequest,
+    request: &DoctorRequest,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     for sentinel in sentinels {
-        findings.extend(head_count(sentinel, named).map(|finding| finding.on(&sentinel.name)));
-        findings.extend(slow_failover(sentinel, "down-after-milliseconds", exam));
+        findings.extend(sentinel_count(sentinel, named).map(|finding| finding.on(&sentinel.name)));
+        findings.extend(slow_failover(sentinel, "down-after-milliseconds", request));
     }
     let masters: BTreeSet<_> = sentinels.iter().filter_map(Survey::monitored).collect();
     if masters.len() > 1 {
@@ -90,7 +91,7 @@ pub(in crate::store::redis) fn sentinel_findings(
     findings
 }
 
-fn head_count(sentinel: &Survey, named: usize) -> Option<Finding> {
+fn sentinel_count(sentinel: &Survey, named: usize) -> Option<Finding> {
     let all = sentinel.number("num-other-sentinels")?.saturating_add(1);
     let quorum = sentinel.number("quorum")?;
     let needed = quorum.max(all / 2 + 1);
@@ -133,8 +134,9 @@ mod tests {
     fn the_advised_ttl_ends_the_finding() {
         let fix = |detection_ms: u64, ttl| {
             let ttl = Duration::from_secs(ttl);
-            let exam = DoctorRequest { ttl, grace: timing::grace(ttl), ..DoctorRequest::example() };
-            slow_failover(&server(&format!("limit:{detection_ms}"), "", 0), "limit", &exam).map(|finding| finding.fix)
+            let request = DoctorRequest { ttl, grace: timing::grace(ttl), ..DoctorRequest::example() };
+            slow_failover(&server(&format!("limit:{detection_ms}"), "", 0), "limit", &request)
+                .map(|finding| finding.fix)
         };
         for (detection_ms, ttl) in [(1000, 20), (15_000, 70), (30_000, 110)] {
             let advice = format!("give --ttl {ttl}s and --store-timeout {ttl}s or more; or lower limit");

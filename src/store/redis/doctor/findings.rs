@@ -1,4 +1,4 @@
-//! Judges what `examine.rs` has gathered about a server. No I/O.
+//! Judges what `doctor.rs` has gathered about a server. No I/O.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const RESERVE: u64 = 10;
 
 /// How jobs use the store.
 pub(in crate::store::redis) struct Usage<'a> {
-    pub(in crate::store::redis) exam: &'a DoctorRequest,
+    pub(in crate::store::redis) request: &'a DoctorRequest,
     pub(in crate::store::redis) user: Option<String>,
     /// `--wait-replicas`.
     pub(in crate::store::redis) replicas: u32,
@@ -39,8 +39,8 @@ impl Survey {
         }
     }
 
-    pub(in crate::store::redis) fn checkup(&self, usage: &Usage<'_>) -> DoctorReport {
-        let sit_out = usage.exam.sit_out.filter(|time| !time.is_zero());
+    pub(in crate::store::redis) fn diagnose(&self, usage: &Usage<'_>) -> DoctorReport {
+        let sit_out = usage.request.sit_out.filter(|time| !time.is_zero());
         let findings = [
             self.version(),
             self.role(usage).or_else(|| self.writes()),
@@ -52,17 +52,17 @@ impl Survey {
             self.fsync(usage).filter(|_| sit_out.is_none()),
             self.eviction(usage),
             self.replication(usage),
-            self.split_brain(usage).filter(|_| usage.exam.sit_out.is_none()),
+            self.split_brain(usage).filter(|_| usage.request.sit_out.is_none()),
             self.memory(usage),
             self.clients(),
             self.encryption(),
         ];
         let findings = findings.into_iter().flatten().chain(self.missing_protections(usage));
         let findings = findings.map(|finding| finding.on(&self.name)).collect();
-        DoctorReport { nodes: vec![self.node()], findings, blind: self.blindness(usage) }
+        DoctorReport { nodes: vec![self.node()], findings, blind: self.unchecked_settings(usage) }
     }
 
-    fn blindness(&self, usage: &Usage<'_>) -> Option<StoreError> {
+    fn unchecked_settings(&self, usage: &Usage<'_>) -> Option<StoreError> {
         let fields = [("role", "role"), ("aof_enabled", "persistence"), ("maxmemory_policy", "eviction policy")];
         let unknown: Vec<_> = fields.iter().filter(|(field, _)| self.get(field).is_none()).map(|one| one.1).collect();
         let what = format!("{}: cannot check the {}", self.name, unknown.join(", "));
@@ -126,7 +126,7 @@ impl Survey {
     fn lacking(&self) -> Option<Finding> {
         let names = self.commands(Obstacle::Lacking);
         let fix = format!("remove the `rename-command` or, {BYPASS_PROXY}");
-        if names.contains(&"blpop") && names.iter().all(|name| *name == "blpop" || acl::only_looks(name)) {
+        if names.contains(&"blpop") && names.iter().all(|name| *name == "blpop" || acl::is_read_only(name)) {
             let why = "`run` works, but waiters must poll, so keys pass later; `list` needs SCAN";
             return Some(Finding::note(
                 "commands",
@@ -145,7 +145,7 @@ impl Survey {
 
     fn key_denied(&self, usage: &Usage<'_>) -> Option<Finding> {
         self.commands(Obstacle::KeyDenied).first()?;
-        Some(if let Some(key) = &usage.exam.key {
+        Some(if let Some(key) = &usage.request.key {
             let what = format!("the user may not read and write `{key}` and its side keys");
             Finding::problem("keys", what, "every run on this key exits 77", usage.grant(&rights::key_rules(key)))
         } else {
@@ -190,11 +190,11 @@ impl Survey {
     }
 }
 
-/// A user who only locks may well lack the commands that only look.
+/// A user who only locks may well lack the commands that only read.
 fn unusable(check: &'static str, start: &str, names: &[&str], fix: String) -> Option<Finding> {
     names.first()?;
     let what = format!("{start} {}", names.join(", ").to_uppercase());
-    Some(if names.iter().all(|name| acl::only_looks(name)) {
+    Some(if names.iter().all(|name| acl::is_read_only(name)) {
         Finding::note(check, what, "`run` works, but other subcommands may not; `man rlock-redis` says which", fix)
     } else {
         Finding::problem(check, what, "locks cannot be taken, awaited, logged or released as they should", fix)
@@ -218,9 +218,9 @@ mod tests {
     /// The names of the findings; notes are in parentheses.
     fn found(survey: &Survey, replicas: u32, grace_seconds: u64) -> String {
         let recovery_grace = Duration::from_secs(grace_seconds);
-        let usage = Usage { exam: &DoctorRequest::example(), user: None, replicas, recovery_grace, routing: None };
+        let usage = Usage { request: &DoctorRequest::example(), user: None, replicas, recovery_grace, routing: None };
         let name = |one: &Finding| if one.is_problem { one.check.into() } else { format!("({})", one.check) };
-        survey.checkup(&usage).findings.iter().map(name).collect::<Vec<_>>().join(" ")
+        survey.diagnose(&usage).findings.iter().map(name).collect::<Vec<_>>().join(" ")
     }
 
     #[test]

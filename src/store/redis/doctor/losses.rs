@@ -13,7 +13,7 @@ const SPARE_SECONDS: u64 = 10;
 
 /// How far the recovery grace makes up for a restart or a failover that loses locks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Cover {
+enum Coverage {
     None,
     /// For the holders that reclaim in time.
     Reclaims,
@@ -21,17 +21,17 @@ enum Cover {
     Leases,
 }
 
-/// Why such an `event` matters under a [`Cover`]. A macro, because a finding's reason is a constant.
+/// Why such an `event` matters under a [`Coverage`]. A macro, because a finding's reason is a constant.
 macro_rules! why {
-    ($cover:expr, $event:literal) => {
-        match $cover {
-            Cover::None => concat!($event, ", so a second command can start beside the first"),
-            Cover::Reclaims => concat!(
+    ($coverage:expr, $event:literal) => {
+        match $coverage {
+            Coverage::None => concat!($event, ", so a second command can start beside the first"),
+            Coverage::Reclaims => concat!(
                 $event,
                 "; `run` reclaims its lock, but a second command can start if it is cut off for longer than the \
                  recovery grace, or after `acquire` or --hold-at-least"
             ),
-            Cover::Leases => concat!(
+            Coverage::Leases => concat!(
                 $event,
                 "; the recovery grace outlasts the ttl, so only a longer lease or --hold-at-least can be cut short"
             ),
@@ -42,14 +42,14 @@ macro_rules! why {
 impl Survey {
     /// Whether holders get a grace and pins here. A quorum relies on its other servers instead.
     fn recovers(&self, usage: &Usage<'_>) -> bool {
-        usage.exam.sit_out.is_none() && self.script_info.is_none()
+        usage.request.sit_out.is_none() && self.script_info.is_none()
     }
 
-    fn cover(&self, usage: &Usage<'_>) -> Cover {
+    fn coverage(&self, usage: &Usage<'_>) -> Coverage {
         match usage.recovery_grace {
-            grace if grace.is_zero() || !self.recovers(usage) => Cover::None,
-            grace if grace < usage.exam.ttl => Cover::Reclaims,
-            _ => Cover::Leases,
+            grace if grace.is_zero() || !self.recovers(usage) => Coverage::None,
+            grace if grace < usage.request.ttl => Coverage::Reclaims,
+            _ => Coverage::Leases,
         }
     }
 
@@ -60,22 +60,22 @@ impl Survey {
 
     /// A finding about a loss that a grace as long as the ttl would make harmless.
     fn loss(&self, usage: &Usage<'_>, mut finding: Finding) -> Finding {
-        if self.cover(usage) == Cover::Leases {
+        if self.coverage(usage) == Coverage::Leases {
             finding.is_problem = false;
         } else if self.recovers(usage) {
-            finding.fix = format!("{}; or {}", finding.fix, longer_grace(usage.exam.ttl));
+            finding.fix = format!("{}; or {}", finding.fix, longer_grace(usage.request.ttl));
         }
         finding
     }
 
     pub(super) fn persistence(&self, usage: &Usage<'_>) -> Option<Finding> {
-        let why = why!(self.cover(usage), "a restart forgets who holds a key");
+        let why = why!(self.coverage(usage), "a restart forgets who holds a key");
         let finding = Finding::problem("persistence", "appendonly is off", why, self.set("appendonly yes"));
         (self.number("aof_enabled")? == 0).then(|| self.loss(usage, finding))
     }
 
     pub(super) fn fsync(&self, usage: &Usage<'_>) -> Option<Finding> {
-        let why = why!(self.cover(usage), "unless each write is synced, a power cut forgets the latest grants");
+        let why = why!(self.coverage(usage), "unless each write is synced, a power cut forgets the latest grants");
         let always = self.set("appendfsync always");
         let finding = match (self.get("appendfsync"), self.get("no-appendfsync-on-rewrite")) {
             (None, _) => Finding::note("fsync", "appendfsync cannot be checked without CONFIG GET", why, always),
@@ -120,12 +120,12 @@ impl Survey {
         let have = self.replicas()?;
         let awaited = u64::from(usage.replicas);
         let what = format!("--wait-replicas is {awaited}, but the number of replicas is {have}");
-        let why = why!(self.cover(usage), "a failover to a replica that lags forgets the latest grants");
+        let why = why!(self.coverage(usage), "a failover to a replica that lags forgets the latest grants");
         let fewer = format!("give --wait-replicas {}", have.saturating_sub(1));
         Some(match () {
-            () if have == 0 && (awaited == 0 || usage.exam.sit_out.is_some()) => return None,
-            () if usage.exam.sit_out.is_some() => {
-                let why = why!(Cover::None, "a failover to a replica that lags forgets the latest grants");
+            () if have == 0 && (awaited == 0 || usage.request.sit_out.is_some()) => return None,
+            () if usage.request.sit_out.is_some() => {
+                let why = why!(Coverage::None, "a failover to a replica that lags forgets the latest grants");
                 let fix = "remove them: a promoted replica votes at once, without sitting out";
                 Finding::problem("replication", "a server of the quorum has replicas", why, fix)
             }
@@ -146,7 +146,7 @@ impl Survey {
                 };
                 self.loss(usage, Finding::problem("replication", what, why, fix))
             }
-            () if self.cover(usage) == Cover::Leases => return None,
+            () if self.coverage(usage) == Coverage::Leases => return None,
             () => {
                 let fix = "use fencing tokens, in case another replica is promoted than the ones that had a grant";
                 self.loss(usage, Finding::note("replication", what, why, fix))
@@ -169,7 +169,8 @@ impl Survey {
         is_open.then(|| Finding::problem("min_replicas", "min-replicas-to-write is off", why, fix))
     }
 
-    /// The finding about a master that has `have` replicas, or about one of those: its setting counts once it is promoted.
+    /// The finding about a master that has `have` replicas, or about one of those: its setting counts once it is
+    /// promoted.
     pub(super) fn demands_every_replica(&self, have: u64) -> Option<Finding> {
         let why = "after a failover, or while a replica is down, the master refuses every write, and all jobs stop";
         let fix =
@@ -217,7 +218,7 @@ impl Survey {
             };
             Some(Finding::note(check, what, why, fix))
         };
-        protections.into_iter().filter(|_| usage.exam.sit_out.is_none()).filter_map(finding).collect()
+        protections.into_iter().filter(|_| usage.request.sit_out.is_none()).filter_map(finding).collect()
     }
 }
 

@@ -4,7 +4,7 @@ use redis::{Cmd, RedisError, RedisResult, Value, cmd};
 
 use crate::key::Key;
 use crate::store::redis::acl::rights::SCRIPT;
-use crate::store::redis::client::connection::Wire;
+use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::errors::{self, Obstacle};
 use crate::store::redis::client::reads::{ReadMode, read};
 use crate::store::redis::script::side_key;
@@ -29,34 +29,34 @@ pub(super) fn sample(name: &str, key: &Key) -> Cmd {
     let row = ARGUMENTS.iter().find(|(names, _)| names.split(' ').any(|listed| listed == name));
     let scratch = side_key(key, "probe");
     let mut command = Cmd::new();
-    for word in name.to_uppercase().split('|').chain(row.into_iter().flat_map(|(_, words)| words.split(' '))) {
-        command.arg(if word == "K" { &scratch } else { word });
+    for arg in name.to_uppercase().split('|').chain(row.into_iter().flat_map(|(_, args)| args.split(' '))) {
+        command.arg(if arg == "K" { &scratch } else { arg });
     }
     command
 }
 
 /// Tries every command that `claim.lua` calls, and returns the errors.
-pub(super) fn script_commands(wire: &mut Wire, key: &Key) -> RedisResult<Vec<(&'static str, RedisError)>> {
+pub(super) fn script_commands(connection: &mut Connection, key: &Key) -> RedisResult<Vec<(&'static str, RedisError)>> {
     let mut names: Vec<_> = SCRIPT.split_whitespace().collect();
     // After SET, the other writes fail on the key's type. Without it, any one of the last three cleans up.
     names.sort_by_key(|name| (*name != "set", matches!(*name, "del" | "pexpire" | "pexpireat")));
     let samples = [(key, names.iter().map(|name| sample(name, key)).collect())];
     // Some servers have other rules inside a script. If none can run here, a plain call still shows the permission.
-    let can_run = wire.pipeline([&*cmd("EVAL").arg("return").arg(1).arg(key.as_str())])? == [Value::Nil];
-    let replies = read(wire, if can_run { ReadMode::Script } else { ReadMode::Multi }, &samples)?;
+    let can_run = connection.pipeline([&*cmd("EVAL").arg("return").arg(1).arg(key.as_str())])? == [Value::Nil];
+    let replies = read(connection, if can_run { ReadMode::Script } else { ReadMode::Multi }, &samples)?;
     Ok(names.into_iter().zip(replies).filter_map(|(name, reply)| Some((name, reply.extract_error().err()?))).collect())
 }
 
 /// Replaces an error from inside the script by one that names every missing command. The server names only the first,
 /// and mostly none. Any other error is returned as it is, without a request.
-pub(in crate::store::redis) fn name_missing(wire: &mut Wire, key: &Key, err: RedisError) -> RedisError {
+pub(in crate::store::redis) fn name_missing(connection: &mut Connection, key: &Key, err: RedisError) -> RedisError {
     let obstacle = errors::obstacle(&err).filter(|_| err.detail().is_some_and(|text| text.contains("user_script")));
     let start = match obstacle {
         Some(Obstacle::Denied) => "NOPERM the lock's script may not run",
         Some(Obstacle::Lacking) => "ERR unknown command in the lock's script,",
         Some(Obstacle::KeyDenied) | None => return err,
     };
-    let failed = script_commands(wire, key).unwrap_or_default();
+    let failed = script_commands(connection, key).unwrap_or_default();
     let names: Vec<_> = failed.iter().filter(|(_, err)| errors::obstacle(err) == obstacle).map(|one| one.0).collect();
     let reply = format!("-{start} {}\r\n", names.join(", ").to_uppercase());
     match redis::parse_redis_value(reply.as_bytes()).and_then(Value::extract_error) {

@@ -4,7 +4,7 @@ use redis::{RedisResult, Value, cmd};
 
 use crate::key::Key;
 use crate::store::Foreign;
-use crate::store::redis::client::connection::Wire;
+use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::reads::{ReadMode, read};
 use crate::store::redis::script::{LONGEST_VALUE, items, side_key, text};
 
@@ -33,18 +33,18 @@ return redis.call('DEL', KEYS[1])
 ";
 
 /// Removes the key if it still holds `shown`, and returns whether it did.
-pub(in crate::store::redis) fn remove(wire: &mut Wire, key: &Key, shown: &Foreign) -> RedisResult<bool> {
+pub(in crate::store::redis) fn remove(connection: &mut Connection, key: &Key, shown: &Foreign) -> RedisResult<bool> {
     cmd("EVAL")
         .arg(REMOVE)
         .arg(2)
         .arg(&[key.as_str(), &side_key(key, "queue"), &shown.kind])
         .arg(&shown.seen)
-        .query(wire)
+        .query(connection)
 }
 
 /// Describes a value that is not a string. Only values in a compact encoding are fetched, because those are small. A
 /// refused read just makes the description vaguer.
-pub(super) fn describe(wire: &mut Wire, mode: ReadMode, key: &Key, found: &mut Foreign) -> RedisResult<()> {
+pub(super) fn describe(connection: &mut Connection, mode: ReadMode, key: &Key, found: &mut Foreign) -> RedisResult<()> {
     let (length, noun, one, many) = match found.kind.as_str() {
         "hash" => ("HLEN", "another program's hash", "field", "fields"),
         "list" => ("LLEN", "another program's list", "element", "elements"),
@@ -56,22 +56,22 @@ pub(super) fn describe(wire: &mut Wire, mode: ReadMode, key: &Key, found: &mut F
             return Ok(());
         }
     };
-    let asks = vec![cmd(length).arg(key.as_str()).clone(), cmd("OBJECT").arg("ENCODING").arg(key.as_str()).clone()];
-    let answers = read(wire, mode, &[(key, asks)])?;
-    let is_small = answers.get(1).and_then(text).is_some_and(|how| matches!(&*how, "listpack" | "ziplist"));
+    let requests = vec![cmd(length).arg(key.as_str()).clone(), cmd("OBJECT").arg("ENCODING").arg(key.as_str()).clone()];
+    let replies = read(connection, mode, &[(key, requests)])?;
+    let is_small = replies.get(1).and_then(text).is_some_and(|how| matches!(&*how, "listpack" | "ziplist"));
     let fetch = match found.kind.as_str() {
         "hash" if is_small => vec![cmd("HGETALL").arg(key.as_str()).clone()],
         "zset" if is_small => vec![cmd("ZRANGE").arg(key.as_str()).arg(0).arg(9).clone()],
         _ => Vec::new(),
     };
-    let content = read(wire, mode, &[(key, fetch)])?;
+    let content = read(connection, mode, &[(key, fetch)])?;
     let parts: Vec<&[u8]> = content.iter().flat_map(items).filter_map(bytes).collect();
     let guess = match found.kind.as_str() {
         "hash" => hash(key, &parts, found),
         "zset" => sorted_set(key, &parts),
         _ => None,
     };
-    found.what = guess.unwrap_or_else(|| match answers.first() {
+    found.what = guess.unwrap_or_else(|| match replies.first() {
         Some(Value::Int(1)) => format!("{noun} with 1 {one}"),
         Some(Value::Int(count)) => format!("{noun} with {count} {many}"),
         _ => format!("{noun} with some {many}"),

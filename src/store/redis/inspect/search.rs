@@ -16,14 +16,14 @@ use crate::store::{Listed, SearchEvent, StoreError, StoreResult, glob};
 pub(in crate::store::redis) const STEP: usize = 250;
 /// After this many keys the search may be long, so fetch the total to show progress.
 const FEW: u64 = 100 * STEP as u64;
-/// How many keys are looked at in one exchange, under one timeout.
-const LOOKS: usize = 16;
+/// How many keys are inspected in one exchange, under one timeout.
+const KEYS_PER_READ: usize = 16;
 /// A peer that closes the connection on this many SCANs in a row does not support SCAN.
 const MOST_CLOSED: u32 = 3;
 
 /// What a search carries from one server to the next.
 #[derive(Default)]
-pub(in crate::store::redis) struct Tally {
+pub(in crate::store::redis) struct SearchState {
     /// Keys that have left the cluster node on which they were found, or are leaving it.
     pub(in crate::store::redis) redirected: Vec<Key>,
     /// Roughly how many keys the earlier servers have.
@@ -32,7 +32,7 @@ pub(in crate::store::redis) struct Tally {
     any_readable: bool,
 }
 
-impl Tally {
+impl SearchState {
     /// Fails if this user could read none of the keys that were found.
     pub(in crate::store::redis) fn result(self) -> StoreResult<()> {
         self.refused.filter(|_| !self.any_readable).map_or(Ok(()), Err)
@@ -45,8 +45,8 @@ pub(in crate::store::redis) fn search(
     step: Duration,
     each: &mut dyn FnMut(SearchEvent) -> bool,
 ) -> StoreResult<()> {
-    let mut tally = Tally::default();
-    if search_node(store, pattern, step, &mut tally, each)? { tally.result() } else { Ok(()) }
+    let mut state = SearchState::default();
+    if search_node(store, pattern, step, &mut state, each)? { state.result() } else { Ok(()) }
 }
 
 /// Searches one server. Returns false if `each` has ended the search.
@@ -54,15 +54,15 @@ pub(in crate::store::redis) fn search_node(
     store: &mut Redis,
     pattern: Option<&str>,
     step: Duration,
-    tally: &mut Tally,
+    state: &mut SearchState,
     each: &mut dyn FnMut(SearchEvent) -> bool,
 ) -> StoreResult<bool> {
     let mut seen = HashSet::new();
     let mut cursor = "0".to_owned();
     let mut total = None;
     let is_wanted = |key: &Key| pattern.is_none_or(|glob| glob::matches(glob.as_bytes(), key.as_str().as_bytes()));
-    for searched in (tally.searched..).step_by(STEP) {
-        tally.searched = searched;
+    for searched in (state.searched..).step_by(STEP) {
+        state.searched = searched;
         if searched == FEW && store.membership == Membership::Alone {
             total = size(store, step)?;
         }
@@ -73,22 +73,23 @@ pub(in crate::store::redis) fn search_node(
         let keys = names.iter().filter_map(|name| script::key_of(std::str::from_utf8(name).ok()?, "token"));
         // SCAN may return a key twice.
         let fresh: Vec<Key> = keys.filter(|key| is_wanted(key) && seen.insert(key.clone())).collect();
-        for keys in fresh.chunks(LOOKS) {
-            let looks = store.look_at((Purpose::Look, keys.first()), BootInstant::now() + step, |wire, mode| {
-                inspect::look(wire, mode, keys)
-            })?;
-            for (key, look) in keys.iter().zip(looks) {
-                if look.as_ref().is_err_and(|err| store.redirect_in(err).is_some()) {
-                    tally.redirected.push(key.clone());
+        for keys in fresh.chunks(KEYS_PER_READ) {
+            let statuses =
+                store.read_keys((Purpose::Inspect, keys.first()), BootInstant::now() + step, |connection, mode| {
+                    inspect::statuses(connection, mode, keys)
+                })?;
+            for (key, status) in keys.iter().zip(statuses) {
+                if status.as_ref().is_err_and(|err| store.redirect_in(err).is_some()) {
+                    state.redirected.push(key.clone());
                     continue;
                 }
-                tally.any_readable |= look.is_ok();
-                match look.map_err(|err| store.connector.context(Some(key), Purpose::Look).explain(&err, None)) {
+                state.any_readable |= status.is_ok();
+                match status.map_err(|err| store.connector.context(Some(key), Purpose::Inspect).explain(&err, None)) {
                     // This user may have no access to other users' keys.
-                    Err(error @ StoreError::Refused(_)) => tally.refused = Some(error),
-                    Ok(look) if look.is_unknown() => {}
-                    look => {
-                        if !each(SearchEvent::Key(Box::new(Listed { key: key.clone(), look: look? }))) {
+                    Err(error @ StoreError::Refused(_)) => state.refused = Some(error),
+                    Ok(status) if status.is_unknown() => {}
+                    status => {
+                        if !each(SearchEvent::Key(Box::new(Listed { key: key.clone(), look: status? }))) {
                             return Ok(false);
                         }
                     }
@@ -113,25 +114,26 @@ pub(in crate::store::redis) fn scan(
 ) -> StoreResult<(String, Vec<Vec<u8>>)> {
     let before = store.scans_closed;
     let mut is_closed = false;
-    let found = store.request((Purpose::List, None), BootInstant::now() + step, |wire| {
+    let found = store.request((Purpose::List, None), BootInstant::now() + step, |connection| {
         if before > 0 {
             // Even an error reply proves that the connection works.
-            wire.req_packed_command(&cmd("PING").get_packed_command())?;
+            connection.req_packed_command(&cmd("PING").get_packed_command())?;
         }
-        let found = cmd("SCAN").arg(cursor).arg("MATCH").arg(glob).arg("COUNT").arg(STEP).query(wire);
+        let found = cmd("SCAN").arg(cursor).arg("MATCH").arg(glob).arg("COUNT").arg(STEP).query(connection);
         found.inspect_err(|err| is_closed = err.is_connection_dropped())
     });
     store.scans_closed = if found.is_ok() { 0 } else { before + u32::from(is_closed) };
     if store.scans_closed < MOST_CLOSED {
         return found;
     }
-    let address = &store.connector.address;
-    Err(StoreError::Config(format!("{address} closes the connection on SCAN, which list needs; {BYPASS_PROXY}")))
+    let url = &store.connector.url;
+    Err(StoreError::Config(format!("{url} closes the connection on SCAN, which list needs; {BYPASS_PROXY}")))
 }
 
 /// The number of keys in the database, if this user may ask for it.
 fn size(store: &mut Redis, step: Duration) -> StoreResult<Option<u64>> {
-    match store.request((Purpose::List, None), BootInstant::now() + step, |wire| cmd("DBSIZE").query(wire)) {
+    match store.request((Purpose::List, None), BootInstant::now() + step, |connection| cmd("DBSIZE").query(connection))
+    {
         Err(StoreError::Refused(_) | StoreError::Config(_)) => Ok(None),
         size => size.map(Some),
     }

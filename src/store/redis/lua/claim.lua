@@ -1,7 +1,7 @@
 
--- The rule of claim.rs, applied to the keys of one lock.
+-- The locking rule of claim.rs, applied to the keys of one lock.
 
-local function beat(e)
+local function refresh_waiter(e)
   e.ends = now + HEARTBEAT
   redis.call('HSET', WAITERS, e.id, encode(e))
   pins.add(pins.WAITS, e)
@@ -15,11 +15,11 @@ local function may_hold(limit)
 end
 
 local function grant(e, lease)
-  keep_number(e.limit == 1 and math.max(number + 1, now_us) or nil)
-  e.token = number
+  keep_token(e.limit == 1 and math.max(last_token + 1, now_us) or nil)
+  e.token = last_token
   log.event(now, 'acquired', e, 'waited_ms', now - e.since)
   e.since, e.ends = now, now + lease
-  put(e)
+  put_holder(e)
 end
 
 -- After the clock is set back, expiries lie further ahead than their owners expect.
@@ -27,7 +27,7 @@ local function shorten()
   local held = nth(BY_RENEWAL, count)
   while held and held.process and held.ends > now + held.ttl do
     held.ends = now + held.ttl
-    put(held)
+    put_holder(held)
     held = nth(BY_RENEWAL, count)
   end
   if not waiters_outlast_heartbeat() then
@@ -46,7 +46,7 @@ end
 local function serve()
   local held = nth(BY_END, 1)
   while held and held.ends <= now do
-    leave(held)
+    remove_holder(held)
     -- A finished claim was logged when it finished.
     if not redis.call('ZSCORE', GONE, held.id) then
       log.event(now, 'lost', held, 'held_ms', held.ends - held.since)
@@ -54,17 +54,17 @@ local function serve()
     held = nth(BY_END, 1)
   end
   while has_queue do
-    local who = redis.call('ZRANGE', QUEUE, '0', '0')[1]
-    local head = who and waiter(who)
-    if not who then
+    local claim_id = redis.call('ZRANGE', QUEUE, '0', '0')[1]
+    local head = claim_id and waiter(claim_id)
+    if not claim_id then
       has_queue = false
       redis.call('DEL', WAITERS)
     elseif not head or head.ends <= now then
-      unqueue(who)
+      unqueue(claim_id)
     elseif may_hold(head.limit) then
-      unqueue(who)
+      unqueue(claim_id)
       grant(head, math.min(head.ttl, WINDOW))
-      wake(who, 'granted')
+      wake(claim_id, 'granted')
     else
       return
     end
@@ -75,7 +75,7 @@ local function remove()
   local ends, reply = now + ttl, { 'unknown', now }
   local held = find(id)
   if held then
-    leave(held)
+    remove_holder(held)
     ends = math.max(ends, held.ends)
     log.event(now, 'released', held, 'held_ms', now - held.since)
     reply = { 'held', now, held.text }
@@ -86,7 +86,7 @@ local function remove()
     unqueue(id)
   end
   pins.remove(id)
-  bury(now, ends)
+  add_tombstone(now, ends)
   return reply
 end
 
@@ -107,66 +107,66 @@ end
 local operations = {}
 
 function operations.ask()
-  if trace then
+  if own_mark then
     return { 'gone', now }
   end
   local held = find(id)
   if held then
     held.ends, held.ttl = math.max(held.ends, now + ttl), math.max(held.ttl, ttl)
-    put(held)
-    keep_number()
+    put_holder(held)
+    keep_token()
     return { 'granted', now, int(held.token), held.ends - now }
   end
-  local place, entry = has_queue and redis.call('ZRANK', QUEUE, id), new_entry()
+  local position, entry = has_queue and redis.call('ZRANK', QUEUE, id), new_entry()
   if not has_queue and may_hold(entry.limit) then
     grant(entry, ttl)
     return { 'granted', now, int(entry.token), ttl }
   end
   if ARGV[7] ~= '1' then
-    if place then
+    if position then
       unqueue(id)
       serve()
     end
     return with_holders({ 'busy', now })
   end
-  keep_number()
-  if place then
-    beat(waiter(id) or entry)
+  keep_token()
+  if position then
+    refresh_waiter(waiter(id) or entry)
   else
     -- Discard any wake-up left from an earlier place in the queue.
     redis.call('DEL', WAKE)
     local last = redis.call('ZREVRANGE', QUEUE, '0', '0', 'WITHSCORES')[2]
     redis.call('ZADD', QUEUE, int(tonumber(last or 0) + 1), id)
-    beat(entry)
-    place = redis.call('ZRANK', QUEUE, id)
+    refresh_waiter(entry)
+    position = redis.call('ZRANK', QUEUE, id)
   end
-  return with_holders({ 'waiting', now, place + 1, lapse() })
+  return with_holders({ 'waiting', now, position + 1, lapse() })
 end
 
 function operations.renew()
-  if trace then
-    return { trace == 'condemned' and 'condemned' or 'gone', now }
+  if own_mark then
+    return { own_mark == 'condemned' and 'condemned' or 'gone', now }
   end
   local held, given = find(id), tonumber(ARGV[7])
   if held and given and given < held.token then
-    -- The lease lapsed, and a delayed ask got a new one.
+    -- The lease lapsed, and a delayed acquire request got a new one.
     return { 'gone', now }
   elseif held then
     held.ends, held.ttl = math.max(held.ends, now + ttl), math.max(held.ttl, ttl)
     held.process = held.process or ARGV[5] == '1'
     held.token = math.max(held.token, given or 0)
-    put(held)
-    keep_number(held.token > number and held.token or nil)
+    put_holder(held)
+    keep_token(held.token > last_token and held.token or nil)
     return { 'renewed', now, held.ends - now, 0 }
   end
   local entry = new_entry()
-  if not given or given < number or has_queue or not may_hold(entry.limit) then
+  if not given or given < last_token or has_queue or not may_hold(entry.limit) then
     return { 'gone', now }
   end
   local is_proven = recovery.shows_no_grant_after(given, entry.limit)
-  keep_number(given)
+  keep_token(given)
   entry.token, entry.ends = given, now + ttl
-  put(entry)
+  put_holder(entry)
   if is_proven then
     log.event(now, 'restored', entry, 'held_ms', 0)
   else
@@ -176,8 +176,8 @@ function operations.renew()
 end
 
 function operations.drop()
-  -- Discard a grant's unread wake-up, but keep a condemnation's: the holder still needs it.
-  if trace ~= 'condemned' then
+  -- Discard a grant's unread wake-up, but keep a revocation's: the holder still needs it.
+  if own_mark ~= 'condemned' then
     redis.call('DEL', WAKE)
   end
   local reply = remove()
@@ -187,21 +187,21 @@ end
 
 function operations.finish()
   local held = find(id)
-  if not held or trace == 'condemned' then
+  if not held or own_mark == 'condemned' then
     remove()
     serve()
-    return { trace == 'condemned' and 'condemned' or 'gone', now }
+    return { own_mark == 'condemned' and 'condemned' or 'gone', now }
   end
   local ends = now + tonumber(ARGV[4])
-  if trace then
+  if own_mark then
     -- A repeated finish: the first reply was lost, or this request was delayed.
     ends = math.min(ends, held.ends)
   else
     log.event(now, 'released', held, 'held_ms', ends - held.since)
   end
-  bury(ends, held.ends)
+  add_tombstone(ends, held.ends)
   held.ends, held.process, held.is_kept = ends, false, true
-  put(held)
+  put_holder(held)
   serve()
   return { 'renewed', now, ends - now, 0 }
 end

@@ -4,7 +4,7 @@
 -- `count`: how many hold; all but a `sole` holder are in the side hash.
 -- `foreign`: the key holds another program's value or an unreadable one, and is never modified.
 local count, foreign, changed = 0, false, false
-local number = stored_number()
+local last_token = stored_token()
 
 -- The index lists the side hash in four orders, one after the other, so that no operation reads every holder. All
 -- scores are 0, which sorts the members as text: one digit for the order, 16 for the value, then the claim.
@@ -40,12 +40,12 @@ local function reindex()
   end
 end
 
-local function find(who)
+local function find(claim_id)
   if sole or count == 0 then
-    return sole and sole.id == who and sole or nil
+    return sole and sole.id == claim_id and sole or nil
   end
-  local e = parse(redis.call('HGET', HOLDERS, who) or '')
-  if e and e.id == who then
+  local e = parse(redis.call('HGET', HOLDERS, claim_id) or '')
+  if e and e.id == claim_id then
     e.indexed = index_members(e)
     return e
   end
@@ -67,7 +67,7 @@ local function nth(order, at)
 end
 
 -- Stores a new or changed holder.
-local function put(e)
+local function put_holder(e)
   changed = true
   encode(e)
   pins.add(e.is_kept and pins.KEPT or pins.HOLDS, e)
@@ -84,7 +84,7 @@ local function put(e)
   count = count + redis.call('HSET', HOLDERS, e.id, e.text)
 end
 
-local function leave(e)
+local function remove_holder(e)
   pins.remove(e.id)
   if not sole then
     redis.call('ZREM', INDEX, unpack(e.indexed))
@@ -114,18 +114,18 @@ local function save()
   end
 end
 
--- The number outlives the lock by a week. `list` scans for this key, so it must exist while any claim does.
-local function keep_number(given)
+-- The last token outlives the lock by a week. `list` scans for this key, so it must exist while any claim does.
+local function keep_token(given)
   if given or redis.call('PEXPIRE', TOKEN, WEEK) == 0 then
-    number = given or number
-    redis.call('SET', TOKEN, int(number), 'PX', WEEK)
+    last_token = given or last_token
+    redis.call('SET', TOKEN, int(last_token), 'PX', WEEK)
   end
 end
 
-local function unqueue(who)
-  redis.call('ZREM', QUEUE, who)
-  redis.call('HDEL', WAITERS, who)
-  pins.remove(who)
+local function unqueue(claim_id)
+  redis.call('ZREM', QUEUE, claim_id)
+  redis.call('HDEL', WAITERS, claim_id)
+  pins.remove(claim_id)
 end
 
 -- Whether one more holder stays within `limit` and within every holder's limit.

@@ -1,12 +1,12 @@
 -- What every operation reads first, and access to the keys of one lock. script.rs describes the keys and their formats.
 --
--- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2], and two
--- more for log.lua. A call that takes part in recovery adds awaited, pins and promoted.
+-- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2], and
+-- two more for log.lua. A call that takes part in recovery adds awaited, pins and promoted.
 -- ARGV: the operation, the claim, its ttl_ms; then
---   ask:    limit, process (0 or 1), record, wait (0 or 1)
---   renew:  limit, process, record, number (empty: none)
+--   ask (acquire): limit, process (0 or 1), record, wait (0 or 1)
+--   renew: limit, process, record, token (empty: none)
 --   finish: left_ms
---   drop, condemn: nothing
+--   drop (release), condemn (revoke): nothing
 -- For recovery, from ARGV[8]: grace_ms, the least of it that is left, and the witness: its kind, seen_ms, the number
 -- of holders, the number of entries, and those.
 -- The reply is a status word, the server's time in milliseconds, and that status's fields.
@@ -22,7 +22,7 @@ if #KEYS == 14 then
   GRACE, LEAST_GRACE_LEFT = tonumber(ARGV[8]), tonumber(ARGV[9])
 end
 local HEARTBEAT, WINDOW, TOMBSTONE, WEEK = 10000, 3000, 60000, 604800000
-local SECOND, MANY_TRACES = 1000, 64
+local SECOND, MANY_TOMBSTONES = 1000, 64
 local MARKER = '{"rlock":1,"holders":"aside"}'
 local LONGEST_VALUE, MOST_SHOWN = 4096, 8
 local GREATEST = 9007199254740991
@@ -44,12 +44,12 @@ end
 -- `tail` is the record with its leading comma, or empty. It is passed through unread. `text` is the entry as it is
 -- stored; whatever stores a changed entry encodes it anew.
 local function parse(text)
-  local who, limit, process, token, since, ends, lease, tail = string.match(text, ENTRY)
-  if not who or #who ~= 32 or who ~= string.lower(who) or (tail ~= '' and string.sub(tail, 1, 1) ~= ',') then
+  local claim_id, limit, process, token, since, ends, lease, tail = string.match(text, ENTRY)
+  if not claim_id or #claim_id ~= 32 or claim_id ~= string.lower(claim_id) or (tail ~= '' and string.sub(tail, 1, 1) ~= ',') then
     return nil
   end
   local e = {
-    id = who, limit = tonumber(limit), process = process == '1', token = tonumber(token),
+    id = claim_id, limit = tonumber(limit), process = process == '1', token = tonumber(token),
     since = tonumber(since), ends = tonumber(ends), ttl = tonumber(lease), tail = tail, text = text,
   }
   local greatest = math.max(e.token, e.since, e.ends, e.ttl)
@@ -77,10 +77,10 @@ local value = kind == 'string' and redis.call('STRLEN', KEY) <= LONGEST_VALUE an
 -- An exclusive holder is stored in the key itself.
 local sole = value and parse(value) or nil
 
-local function stored_number()
-  local number = tonumber(redis.call('GET', TOKEN) or 0) or 0
-  -- rlock writes no number outside this range. The next grant falls back on the clock.
-  return number >= 0 and number < GREATEST and number or 0
+local function stored_token()
+  local last_token = tonumber(redis.call('GET', TOKEN) or 0) or 0
+  -- rlock writes no token outside this range. The next grant falls back on the clock.
+  return last_token >= 0 and last_token < GREATEST and last_token or 0
 end
 
 -- Entries that outlived their queue are stale.
@@ -90,16 +90,16 @@ end
 
 -- Wake-ups are best effort: a failure neither undoes nor blocks the operation.
 -- Builds the same name as wake_key in script.rs. A valid key with a brace has a hash tag already.
-local function wake(who, why)
+local function wake(claim_id, why)
   local tag = string.find(KEY, '{', 1, true) and '' or ':{' .. KEY .. '}'
-  local list = KEY .. ':rlock1:wake:' .. who .. tag
+  local list = KEY .. ':rlock1:wake:' .. claim_id .. tag
   redis.pcall('RPUSH', list, why)
   redis.pcall('PEXPIRE', list, WINDOW)
 end
 
-local function waiter(who)
-  local e = parse(redis.call('HGET', WAITERS, who) or '')
-  return e and e.id == who and e or nil
+local function waiter(claim_id)
+  local e = parse(redis.call('HGET', WAITERS, claim_id) or '')
+  return e and e.id == claim_id and e or nil
 end
 
 -- True after the clock was set back. The hash expires with its last waiter, so its TTL speaks for all.
@@ -108,23 +108,23 @@ local function waiters_outlast_heartbeat()
 end
 
 redis.call('ZREMRANGEBYSCORE', GONE, '-inf', int(now))
--- When the claim's tombstone and its condemned mark expire, as they were before this operation.
-local tombstone, doomed = redis.call('ZSCORE', GONE, id), redis.call('ZSCORE', GONE, 'c:' .. id)
-local trace = tombstone and 'dropped' or doomed and 'condemned'
+-- When the claim's tombstone and its revocation mark expire, as they were before this operation.
+local released_until, revoked_until = redis.call('ZSCORE', GONE, id), redis.call('ZSCORE', GONE, 'c:' .. id)
+local own_mark = released_until and 'dropped' or revoked_until and 'condemned'
 
--- A tombstone replaces a condemned mark, never the reverse; neither is ever shortened.
-local function mark(ends, condemned)
-  ends = math.max(ends, tonumber(tombstone or 0), tonumber(doomed or 0))
-  if doomed then
+-- A tombstone replaces a revocation mark, never the reverse; neither is ever shortened.
+local function mark(ends, is_revoked)
+  ends = math.max(ends, tonumber(released_until or 0), tonumber(revoked_until or 0))
+  if revoked_until then
     redis.call('ZREM', GONE, 'c:' .. id)
   end
-  redis.call('ZADD', GONE, int(ends), condemned and not tombstone and 'c:' .. id or id)
+  redis.call('ZADD', GONE, int(ends), is_revoked and not released_until and 'c:' .. id or id)
   local last = redis.call('ZREVRANGE', GONE, '0', '0', 'WITHSCORES')[2]
   redis.call('PEXPIREAT', GONE, int(math.min(tonumber(last), GREATEST)))
 end
 
--- Step::bury in claim.rs: the tombstone of a claim that `ends`, and could have held until `reach`.
-local function bury(ends, reach)
-  local is_brief = ttl == 0 and redis.call('ZCARD', GONE) >= MANY_TRACES
+-- Transaction::add_tombstone in claim.rs: the tombstone of a claim that `ends`, and could have held until `reach`.
+local function add_tombstone(ends, reach)
+  local is_brief = ttl == 0 and redis.call('ZCARD', GONE) >= MANY_TOMBSTONES
   mark((is_brief and ends or math.max(ends, reach)) + TOMBSTONE, false)
 end

@@ -1,10 +1,10 @@
--- The log of a lock, as log.rs describes it. The script starts here.
+-- The log of a lock, as history.rs describes it. The script starts here.
 --
 -- It takes the first four arguments and leaves the others to keys.lua: the most entries, their greatest age in
 -- milliseconds, that of the totals, and the note (JSON that starts with its result), which may be empty.
 --
 -- LOG is a stream whose entries have one field of JSON. TOTALS is JSON. OPEN has a copy of each holder whose run is not
--- counted yet: the key itself expires with its last lease, and would take the news of that loss with it.
+-- counted yet: the key itself expires with its last lease, and would take the record of that loss with it.
 
 local log = {}
 do
@@ -37,8 +37,8 @@ do
     return is_json and type(totals) == 'table' and totals.runs and totals or { runs = {}, finished = '', lost = '' }
   end
 
-  -- Totals::add in log.rs. The entry is logged as the text that it came as: cjson would round its token.
-  local function conclude(json, now)
+  -- Totals::add in history.rs. The entry is logged as the text that it came as: cjson would round its token.
+  local function count_run(json, now)
     local entry, totals = cjson.decode(json), read_totals()
     local is_open = redis.call('HDEL', OPEN, entry.id) == 1
     local tag, is_finished = string.sub(entry.id, -12) .. ' ', entry.event == 'finished'
@@ -72,15 +72,15 @@ do
       event, e.id, e.limit, e.token, field, math.max(ms, 0)) .. cjson.encode(string.sub(e.tail, 2)) .. '}'
   end
 
-  -- An event of the rule about the holder `e`.
+  -- An event of the locking rule about the holder `e`.
   function log.event(now, event, e, field, ms)
     local members = members_of(event, e, field, ms)
     if event == 'lost' and e.id ~= RENEWING then
-      return conclude('{"result":"lost",' .. members, now)
+      return count_run('{"result":"lost",' .. members, now)
     elseif event == 'released' and NOTE == '' then
       redis.call('HDEL', OPEN, e.id)
     end
-    -- The note of a condemnation says the same, and by whom.
+    -- The note of a revocation says the same, and by whom.
     if event ~= 'condemned' or NOTE == '' then
       append('{' .. members)
     end
@@ -96,7 +96,7 @@ do
 
   function log.note(now)
     if NOTE ~= '' then
-      conclude(NOTE, now)
+      count_run(NOTE, now)
     end
   end
 

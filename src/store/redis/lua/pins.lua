@@ -24,9 +24,9 @@ do
     end
   end
 
-  function pins.remove(who)
+  function pins.remove(claim_id)
     if since then
-      redis.call('HDEL', PINS, who)
+      redis.call('HDEL', PINS, claim_id)
     end
   end
 

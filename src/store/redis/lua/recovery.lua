@@ -1,5 +1,6 @@
 
--- Puts back the holders that the server has lost, from the pins and from the client's witness. recovery.rs has the rule.
+-- Puts back the holders that the server has lost, from the pins and from the client's witness. recovery.rs describes
+-- how.
 --
 -- AWAITED is a sorted set of holders that others have seen and that have not been heard from since the loss, scored by
 -- the end of their leases. Two kinds of member stand for holders that no witness could name: `count:N`, until N hold
@@ -13,23 +14,23 @@ do
   local TOTAL, SHOWN = tonumber(ARGV[12] or 0), tonumber(ARGV[13] or 0)
   local reclaim, may_await = NONE, AWAITED
 
-  local function is_buried(who)
-    return redis.call('ZSCORE', GONE, who)
+  local function has_tombstone(claim_id)
+    return redis.call('ZSCORE', GONE, claim_id)
   end
 
-  -- Whether an exclusive grant came after that of `e`. The number is at least the time of that grant, which tells for a
-  -- shared claim that got its token while the number was lost.
+  -- Whether an exclusive grant came after that of `e`. The last token is at least the time of that grant, which tells
+  -- for a shared claim that got its token while the last token was lost.
   local function is_overtaken(e)
-    return e.token < number and (e.limit == 1 or e.since * 1000 <= number)
+    return e.token < last_token and (e.limit == 1 or e.since * 1000 <= last_token)
   end
 
   local function has_lost_hash()
     return foreign and value == MARKER and redis.call('HLEN', HOLDERS) == 0
   end
 
-  local function await(who, ends)
+  local function await(claim_id, ends)
     may_await = true
-    redis.call('ZADD', AWAITED, int(math.max(ends, tonumber(redis.call('ZSCORE', AWAITED, who) or 0))), who)
+    redis.call('ZADD', AWAITED, int(math.max(ends, tonumber(redis.call('ZSCORE', AWAITED, claim_id) or 0))), claim_id)
     redis.call('PEXPIREAT', AWAITED, int(tonumber(redis.call('ZREVRANGE', AWAITED, '0', '0', 'WITHSCORES')[2])))
   end
 
@@ -37,10 +38,10 @@ do
   local function awaited_left()
     local all, left = may_await and redis.call('ZRANGE', AWAITED, '0', '-1', 'WITHSCORES') or {}, 0
     for at = 1, #all, 2 do
-      local who, ends = all[at], tonumber(all[at + 1])
-      local total = tonumber(string.match(who, '^count:(%d+)$') or '')
-      if ends <= now or is_buried(who) or total and count >= total then
-        redis.call('ZREM', AWAITED, who)
+      local claim_id, ends = all[at], tonumber(all[at + 1])
+      local total = tonumber(string.match(claim_id, '^count:(%d+)$') or '')
+      if ends <= now or has_tombstone(claim_id) or total and count >= total then
+        redis.call('ZREM', AWAITED, claim_id)
       else
         left = math.max(left, ends - now)
       end
@@ -54,7 +55,8 @@ do
     return AWAITED and (server.grace_left() > 0 or awaited_left() > 0)
   end
 
-  -- Only the key's number can show it, and not if it dates from before this server, which may have missed a later one.
+  -- Only the key's last token can show it, and not if it dates from before this server, which may have missed a later
+  -- one.
   function recovery.shows_no_grant_after(token, limit)
     if not AWAITED then
       return true
@@ -72,14 +74,14 @@ do
     log.event(now, 'restored', e, 'held_ms', 0)
   end
 
-  -- A holder that may have left before the loss, and so made room for a permit that is now reclaimed. One with a process
-  -- goes first: if it still holds, it reclaims in its turn.
+  -- A holder that may have left before the loss, and so made room for a permit that is now reclaimed. One with a
+  -- process goes first: if it still holds, it reclaims in its turn.
   local function unconfirmed()
     local last_choice
     for at = 1, count do
       local e = nth(BY_END, at)
-      local heard = e and (e.process and e.ends - e.ttl or e.since)
-      if e and (e.ends <= now or heard < server.began() or redis.call('ZSCORE', AWAITED, e.id)) then
+      local confirmed_at = e and (e.process and e.ends - e.ttl or e.since)
+      if e and (e.ends <= now or confirmed_at < server.began() or redis.call('ZSCORE', AWAITED, e.id)) then
         if e.process or e.ends <= now then
           return e
         end
@@ -97,7 +99,7 @@ do
       if not other or is_exclusive and other.since > e.since then
         return false
       end
-      leave(other)
+      remove_holder(other)
       if is_exclusive then
         redis.call('ZREM', AWAITED, other.id)
       else
@@ -110,14 +112,14 @@ do
   local function put_back(e)
     -- The server may have gone back to a time when the claim still waited.
     unqueue(e.id)
-    keep_number(math.max(number, e.token))
-    put(e)
+    keep_token(math.max(last_token, e.token))
+    put_holder(e)
   end
 
   local function restore_pinned()
     for _, e in ipairs(pins.prune()) do
       -- Version 0.1 ends a claim without removing its pin.
-      if is_overtaken(e) or is_buried(e.id) and not e.is_kept then
+      if is_overtaken(e) or has_tombstone(e.id) and not e.is_kept then
         pins.remove(e.id)
       else
         foreign = false
@@ -135,11 +137,11 @@ do
       return
     elseif held and held.ends > now then
       held.ends = e.ends
-      return put(held)
+      return put_holder(held)
     elseif is_overtaken(e) then
       return
     elseif held then
-      leave(held)
+      remove_holder(held)
     end
     if has_lost_hash() then
       foreign = false
@@ -163,16 +165,17 @@ do
     return queued and queued.since >= e.since
   end
 
-  -- Takes back a grant that was served to the client while `e` was missing. Returns false if another claim overtook `e`.
+  -- Takes back a grant that was served to the client while `e` was missing. Returns false if another claim overtook
+  -- `e`.
   local function withdraw_grant(e)
     local served = find(id)
-    if served and served.limit == 1 and served.token == number and is_overtaken(e) then
-      keep_number(e.token)
+    if served and served.limit == 1 and served.token == last_token and is_overtaken(e) then
+      keep_token(e.token)
     elseif is_overtaken(e) then
       return false
     end
     if served then
-      leave(served)
+      remove_holder(served)
       -- If this request was delayed, the client is using the grant.
       await(id, served.ends)
     end
@@ -182,10 +185,11 @@ do
   -- Awaits a holder that the client saw, if it is missing for no ordinary reason. Returns whether it is.
   local function restore_seen(e, has_forgotten)
     local is_running = e.ends > now and now - SEEN < TOMBSTONE
-    if not (is_running or has_forgotten) or is_accounted_for(e) or is_buried(e.id) then
+    if not (is_running or has_forgotten) or is_accounted_for(e) or has_tombstone(e.id) then
       return false
     end
-    -- The holder may have renewed just before the loss. That is allowed for only once, or a dead one could stay for ever.
+    -- The holder may have renewed just before the loss. That is allowed for only once, or a dead one could stay for
+    -- ever.
     if e.process and KIND ~= 'recovering' then
       e.ends = math.max(e.ends, now + e.ttl)
     end
@@ -198,7 +202,7 @@ do
     local held, ends = find(e.id), e.ends
     if is_running and held then
       held.ends, held.ttl, held.process = e.ends, e.ttl, e.process
-      put(held)
+      put_holder(held)
     elseif is_running and make_room(e, false) then
       put_back(e)
       -- The holder's own check would find nothing amiss.
@@ -212,20 +216,20 @@ do
     return true
   end
 
-  local function hear_waiter(holders)
+  local function restore_from_waiter(holders)
     local oldest = holders[1]
-    local has_gone_back = number < oldest.token and number > 0
-    local has_forgotten = number < oldest.token or not redis.call('GET', TOKEN)
+    local has_gone_back = last_token < oldest.token and last_token > 0
+    local has_forgotten = last_token < oldest.token or not redis.call('GET', TOKEN)
     -- Or else the expiry of that holder would look like a loss.
-    if number < oldest.token and find(oldest.id) then
-      keep_number(oldest.token)
+    if last_token < oldest.token and find(oldest.id) then
+      keep_token(oldest.token)
     end
     -- With pins, a missing key was evicted and tells nothing.
     if pins.date_from(SEEN) and not has_gone_back and server.began() <= SEEN then
       return
     end
     -- Any later, the client may have lost its place by missing a grant.
-    local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (trace or find(id) or redis.call('ZSCORE', QUEUE, id))
+    local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (own_mark or find(id) or redis.call('ZSCORE', QUEUE, id))
     local longest = 0
     for _, e in ipairs(holders) do
       is_loss = restore_seen(e, has_forgotten) or is_loss
@@ -252,11 +256,12 @@ do
       holders[#holders + 1] = parse(ARGV[13 + at])
     end
     if holders[1] and KIND ~= 'own' then
-      hear_waiter(holders)
-    elseif holders[1] and trace ~= 'dropped' then
+      restore_from_waiter(holders)
+    elseif holders[1] and own_mark ~= 'dropped' then
       restore_own(holders[1])
     end
-    -- An ask without a lease of its own confirms a grant, and reclaims nothing. Other requests may be an operator's.
+    -- An acquire request without a lease of its own confirms a grant, and reclaims nothing. Other requests may be an
+    -- operator's.
     local is_holder = KIND == 'own' or name == 'renew'
     if awaited_left() > 0 and (is_holder or name == 'ask') and redis.call('ZSCORE', AWAITED, id) and find(id) then
       redis.call('ZREM', AWAITED, id)
@@ -275,8 +280,8 @@ do
     if name == 'ask' and is_refused and fits(tonumber(ARGV[4])) then
       return server.grace_left()
     end
-    local may_be_restored = name == 'renew' and status == 'gone' and not trace and not find(id)
-    if may_be_restored and (tonumber(ARGV[7]) or number) >= number and fits(tonumber(ARGV[4])) then
+    local may_be_restored = name == 'renew' and status == 'gone' and not own_mark and not find(id)
+    if may_be_restored and (tonumber(ARGV[7]) or last_token) >= last_token and fits(tonumber(ARGV[4])) then
       return math.max(server.grace_left(), awaited_left())
     end
     return 0

@@ -39,7 +39,7 @@ local function evict_votes(limit)
   for at = may_hold(limit) and 0 or count, 1, -1 do
     local e = nth(BY_END, at)
     if e and is_vote(e) then
-      leave(e)
+      remove_holder(e)
     end
   end
 end
@@ -50,10 +50,11 @@ end
 
 local of_try = {}
 
--- Votes, and proposes a number. The key's number stays, or a failed try would keep the holder from being restored here.
+-- Votes, and proposes a token. The key's last token stays, or a failed try would keep the holder from being restored
+-- here.
 function of_try.ask(held)
   local e = new_entry()
-  if trace then
+  if own_mark then
     return { 'gone', now }
   elseif held then
     return { 'granted', now, int(held.token), ttl }
@@ -61,15 +62,15 @@ function of_try.ask(held)
     return with_holders({ 'busy', now })
   end
   e.process, e.ttl, e.ends = false, 0, now + ttl
-  put(e)
-  return { 'granted', now, int(e.limit == 1 and math.max(number + 1, now_us) or number), ttl }
+  put_holder(e)
+  return { 'granted', now, int(e.limit == 1 and math.max(last_token + 1, now_us) or last_token), ttl }
 end
 
 -- The write-back. Exclusion and the order of tokens rest on this alone, whatever has become of the vote.
 function of_try.renew(held)
   local e, given = held or new_entry(), tonumber(ARGV[7])
-  local is_overtaken = e.limit == 1 and given < (held and number or number + 1)
-  if trace or step > 2 * try or is_overtaken then
+  local is_overtaken = e.limit == 1 and given < (held and last_token or last_token + 1)
+  if own_mark or step > 2 * try or is_overtaken then
     return { 'gone', now }
   end
   evict_votes(e.limit)
@@ -77,8 +78,8 @@ function of_try.renew(held)
     return { 'gone', now }
   end
   e.token, e.ends, e.ttl = math.max(e.token, given), math.max(e.ends, now + ttl), math.max(e.ttl, ttl)
-  keep_number(math.max(number, given))
-  put(e)
+  keep_token(math.max(last_token, given))
+  put_holder(e)
   if not held then
     log.event(now, 'acquired', e, 'waited_ms', tonumber(waited))
   end
@@ -90,10 +91,10 @@ end
 
 -- The undo. It leaves no tombstone, since the claim tries again. A holder without a step is beyond its reach.
 function of_try.drop(held)
-  if step <= 2 * try and (step > 0 or not held) and not trace then
+  if step <= 2 * try and (step > 0 or not held) and not own_mark then
     redis.call('SET', STEP, int(2 * try + 1), 'PX', TOMBSTONE)
     if held then
-      leave(held)
+      remove_holder(held)
       log.forget(id)
     end
   end
@@ -103,7 +104,7 @@ end
 return apply(name, function()
   local held = find(id)
   if held and is_vote(held) then
-    leave(held)
+    remove_holder(held)
     held = nil
   end
   if try > 0 then

@@ -22,18 +22,18 @@ const MOST_EXAMINED: usize = 16;
 const TIME_LIMIT: Duration = Duration::from_millis(100);
 
 impl Redis {
-    /// Call it after claim `id` was dropped from a key with pins. Best effort: the user may lack the right to SCAN.
-    pub(super) fn sweep_sometimes(&mut self, id: ClaimId, by: BootInstant) {
+    /// Call it after claim `id` was released from a key with pins. Best effort: the user may lack the right to SCAN.
+    pub(super) fn sweep_sometimes(&mut self, id: ClaimId, deadline: BootInstant) {
         if id.bits().is_multiple_of(SWEEP_EVERY) {
-            let _ = self.sweep(id, by.min(BootInstant::now() + TIME_LIMIT));
+            let _ = self.sweep(id, deadline.min(BootInstant::now() + TIME_LIMIT));
         }
     }
 
-    fn sweep(&mut self, id: ClaimId, by: BootInstant) -> StoreResult<()> {
-        let (next, mut names) = self.scan_pins(u64::try_from(id.bits() >> 96).unwrap_or_default(), by)?;
+    fn sweep(&mut self, id: ClaimId, deadline: BootInstant) -> StoreResult<()> {
+        let (next, mut names) = self.scan_pins(u64::try_from(id.bits() >> 96).unwrap_or_default(), deadline)?;
         // The scan has reached the end: go on from the start, so that a small server is swept whole.
         if next == 0 {
-            names.extend(self.scan_pins(0, by)?.1);
+            names.extend(self.scan_pins(0, deadline)?.1);
         }
         names.sort();
         names.dedup();
@@ -45,13 +45,13 @@ impl Redis {
             // Any operation removes expired pins, and this one changes nothing else.
             let call = Call::of(&key, &Op::Drop { id, ttl_ms: 0 }).logging(self.retention, None);
             let command = call.recovering(&key, self.grace, Duration::ZERO, None).by_name();
-            self.request((Purpose::Watch, Some(&key)), by, |wire| wire.pipeline([&command]))?;
+            self.request((Purpose::Watch, Some(&key)), deadline, |connection| connection.pipeline([&command]))?;
         }
         Ok(())
     }
 
-    fn scan_pins(&mut self, cursor: u64, by: BootInstant) -> StoreResult<(u64, Vec<Vec<u8>>)> {
+    fn scan_pins(&mut self, cursor: u64, deadline: BootInstant) -> StoreResult<(u64, Vec<Vec<u8>>)> {
         let scan = cmd("SCAN").arg(cursor).arg("MATCH").arg("*:rlock1:pins*").arg("COUNT").arg(SCANNED).clone();
-        self.request((Purpose::List, None), by, |wire| scan.query(wire))
+        self.request((Purpose::List, None), deadline, |connection| scan.query(connection))
     }
 }

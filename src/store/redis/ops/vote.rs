@@ -14,28 +14,28 @@ use crate::text::{quoted, short};
 const IF_DURABLE: &str = "for a trial, or with appendfsync always, add ?quorum-max-ttl=0 to a URL";
 
 /// The error for a reply in which the server declines to vote.
-pub(super) fn abstention(address: &RedisUrl, reply: &Value) -> Option<StoreError> {
+pub(super) fn abstention(url: &RedisUrl, reply: &Value) -> Option<StoreError> {
     let all = items(reply);
     match (&*text(all.first()?)?, all.get(2)) {
-        // The quorum knows this error by its words.
+        // The quorum knows this error by its wording.
         ("young", Some(Value::Int(left_ms))) => Some(StoreError::Unavailable(format!(
-            "{address} has just started and may have forgotten locks, so it has no vote for another {} (wait; or, {IF_DURABLE})",
+            "{url} has just started and may have forgotten locks, so it has no vote for another {} (wait; or, {IF_DURABLE})",
             short(Duration::from_millis(left_ms.unsigned_abs()))
         ))),
         ("ageless", _) => Some(StoreError::Refused(format!(
-            "{address} denies INFO, which tells a quorum of restarts ({IF_DURABLE}); grant it with: ACL SETUSER {} +info",
+            "{url} denies INFO, which tells a quorum of restarts ({IF_DURABLE}); grant it with: ACL SETUSER {} +info",
             // Without a password, the name may really be one.
-            address.user.as_deref().map_or("default".into(), |user| {
-                if address.password.is_some() { quoted(user) } else { "USER".into() }
-            })
+            url.user
+                .as_deref()
+                .map_or("default".into(), |user| { if url.password.is_some() { quoted(user) } else { "USER".into() } })
         ))),
         _ => None,
     }
 }
 
 impl Redis {
-    /// Keeps only the newest and the oldest unanswered connection about `key`. A run outlasts a frozen member, and would
-    /// fill its descriptors with them; a drop on any one leaves a tombstone for the requests on all.
+    /// Keeps only the newest and the oldest unanswered connection about `key`. A run outlasts a frozen member, and
+    /// would fill its descriptors with them; a release on any one leaves a tombstone for the requests on all.
     pub(in crate::store::redis) fn thin_unanswered(&mut self, key: &Key) {
         let is_about = |(about, _): &(Option<Key>, _)| about.as_ref() == Some(key);
         let count = self.unanswered.iter().filter(|one| is_about(one)).count();

@@ -1,4 +1,5 @@
-//! Asks sentinels or cluster nodes where the masters are. Requests overlap, so a silent server costs only its head start.
+//! Asks sentinels or cluster nodes where the masters are. Requests overlap, so a silent server costs only its head
+//! start.
 
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
-use crate::store::redis::client::connection::Wire;
+use crate::store::redis::client::connection::Connection;
 use crate::store::{Options, Store as _, StoreError, StoreResult};
 
 /// How long to wait for an answer before one more server is asked. It doubles each time, so that on a slow link not
@@ -44,13 +45,18 @@ impl Discovery {
     }
 
     /// Returns the newest view among a majority of the sentinels, since one that is cut off still names the old master;
-    /// or among those that answer in time. In a cluster any view will do: nodes redirect. `asks_all` includes the
+    /// or among those that answer in time. In a cluster any view will do: nodes redirect. `queries_all` includes the
     /// sentinel that leads a failover, which is the first to know of it.
-    pub(super) fn topology(&mut self, asks_all: bool, cancel: &Cancel, by: BootInstant) -> StoreResult<Topology> {
+    pub(super) fn topology(
+        &mut self,
+        queries_all: bool,
+        cancel: &Cancel,
+        deadline: BootInstant,
+    ) -> StoreResult<Topology> {
         let is_cluster = self.deployment.service.is_none();
         let needed = if is_cluster { 1 } else { self.peers.len() / 2 + 1 };
         let (mut views, errors) =
-            self.survey(if asks_all && !is_cluster { self.peers.len() } else { needed }, cancel, by);
+            self.query_peers(if queries_all && !is_cluster { self.peers.len() } else { needed }, cancel, deadline);
         // A minority must not lead back to a replaced master.
         if views.len() < needed {
             views.retain(|view| view.epoch >= self.epoch);
@@ -58,16 +64,16 @@ impl Discovery {
         let newest = views.into_iter().max_by_key(|view| (view.epoch, view.is_being_replaced));
         // Sentinels that answered are asked again soon. A cluster is asked again only after a failure, so the node
         // that answered may be the one that is cut off: it goes last, and its connection is not worth keeping.
-        self.peers.sort_by_key(|peer| peer.wire.is_some() == is_cluster);
+        self.peers.sort_by_key(|peer| peer.connection.is_some() == is_cluster);
         let kept = if is_cluster { 0 } else { needed };
-        self.peers.iter_mut().skip(kept).for_each(|peer| peer.wire = None);
+        self.peers.iter_mut().skip(kept).for_each(|peer| peer.connection = None);
         if cancel.is_fired() {
             return Err(StoreError::Cancelled);
         }
         let newest = newest.ok_or_else(|| self.failure(errors))?;
         self.epoch = newest.epoch;
         for node in &newest.nodes {
-            if self.peers.iter().all(|peer| peer.connector.address.endpoint != *node) {
+            if self.peers.iter().all(|peer| peer.connector.url.endpoint != *node) {
                 self.peers.insert(0, Redis::new(self.deployment.node(node), &self.options, self.stop.clone()));
             }
         }
@@ -76,11 +82,16 @@ impl Discovery {
 
     /// Closes one of the kept connections. Returns false if there is none.
     pub(super) fn close_one(&mut self) -> bool {
-        self.peers.iter_mut().rev().any(|peer| peer.wire.take().is_some())
+        self.peers.iter_mut().rev().any(|peer| peer.connection.take().is_some())
     }
 
     /// Asks until `needed` servers have answered, each on its own thread.
-    fn survey(&mut self, needed: usize, cancel: &Cancel, by: BootInstant) -> (Vec<Topology>, Vec<StoreError>) {
+    fn query_peers(
+        &mut self,
+        needed: usize,
+        cancel: &Cancel,
+        deadline: BootInstant,
+    ) -> (Vec<Topology>, Vec<StoreError>) {
         let mut views = Vec::new();
         let mut errors = Vec::new();
         let deployment = &self.deployment;
@@ -93,7 +104,8 @@ impl Discovery {
         let mut end = None;
         thread::scope(|scope| {
             while views.len() < needed && views.len() + errors.len() < total && !cancel.is_fired() {
-                if end.is_some_and(|end| BootInstant::now() >= end) || (by.left().is_zero() && !errors.is_empty()) {
+                if end.is_some_and(|end| BootInstant::now() >= end) || (deadline.left().is_zero() && !errors.is_empty())
+                {
                     break;
                 }
                 if BootInstant::now() >= next {
@@ -102,8 +114,9 @@ impl Discovery {
                 let more = wanted + errors.len() - (total - idle.len());
                 for peer in idle.by_ref().take(more) {
                     let sender = sender.clone();
-                    let ask = move || drop(sender.send(ask(peer, deployment.service.as_deref(), by)));
-                    let spawned = thread::Builder::new().name("discovery".into()).spawn_scoped(scope, ask);
+                    let query =
+                        move || drop(sender.send(query_topology(peer, deployment.service.as_deref(), deadline)));
+                    let spawned = thread::Builder::new().name("discovery".into()).spawn_scoped(scope, query);
                     errors.extend(spawned.err().map(|err| exhausted(deployment, &err, "-u and -v")));
                 }
                 match replies.recv_timeout(CANCEL_CHECK) {
@@ -113,7 +126,7 @@ impl Discovery {
                     }
                     Ok(Err(error)) => errors.push(error),
                     // Every request ends by the deadline, unless its thread has panicked.
-                    Err(_) if by.left().is_zero() => drop(end.get_or_insert(by + CANCEL_CHECK)),
+                    Err(_) if deadline.left().is_zero() => drop(end.get_or_insert(deadline + CANCEL_CHECK)),
                     Err(_) => {}
                 }
             }
@@ -123,7 +136,7 @@ impl Discovery {
         (views, errors)
     }
 
-    /// The error that says most: one that no retry will mend, or else the first.
+    /// The error that says most: one that no retry will fix, or else the first.
     fn failure(&self, errors: Vec<StoreError>) -> StoreError {
         let name = &self.deployment;
         let peer = if name.service.is_some() { "sentinel" } else { "node" };
@@ -142,15 +155,17 @@ fn exhausted(name: &Deployment, err: &io::Error, limits: &str) -> StoreError {
 }
 
 /// Asks a sentinel about `service`, or a cluster node about its slots.
-fn ask(peer: &mut Redis, service: Option<&str>, by: BootInstant) -> StoreResult<Topology> {
+fn query_topology(peer: &mut Redis, service: Option<&str>, deadline: BootInstant) -> StoreResult<Topology> {
     let name = peer.name();
-    let sender = peer.connector.address.endpoint.clone();
+    let sender = peer.connector.url.endpoint.clone();
     let mut detail = String::new();
     let purpose = if service.is_some() { Purpose::FindMaster } else { Purpose::FindSlots };
-    let view = peer.request((purpose, None), by, |wire| {
+    let view = peer.request((purpose, None), deadline, |connection| {
         let view = match service {
-            Some(service) => ask_sentinel(wire, service),
-            None => cmd("CLUSTER").arg("SLOTS").query(wire).map(|reply| Some(Topology::of_cluster(&reply, &sender))),
+            Some(service) => query_sentinel(connection, service),
+            None => {
+                cmd("CLUSTER").arg("SLOTS").query(connection).map(|reply| Some(Topology::of_cluster(&reply, &sender)))
+            }
         };
         view.inspect_err(|err| detail = err.detail().unwrap_or_default().to_ascii_lowercase())
     });
@@ -162,7 +177,7 @@ fn ask(peer: &mut Redis, service: Option<&str>, by: BootInstant) -> StoreResult<
         (Err(_), Some(_)) if detail.contains("unknown command") => {
             config("is not a sentinel; name the sentinels (usually on port 26379), or leave out `+sentinel`")
         }
-        (Err(error), None) if error == peer.keeps_no_locks() => Err(error),
+        (Err(error), None) if error == peer.sentinel_error() => Err(error),
         (Err(_), None) if detail.contains("unknown command") || detail.contains("support disabled") => {
             config("is not a cluster node; leave out `+cluster`")
         }
@@ -194,10 +209,10 @@ fn for_clusters(text: &str) -> String {
         .replace("write redis://", "write redis+cluster://")
 }
 
-fn ask_sentinel(wire: &mut Wire, service: &str) -> RedisResult<Option<Topology>> {
+fn query_sentinel(connection: &mut Connection, service: &str) -> RedisResult<Option<Topology>> {
     // The epoch comes first, so that an old address is never paired with a new epoch.
     let commands = ["MASTER", "GET-MASTER-ADDR-BY-NAME"].map(|what| cmd("SENTINEL").arg(what).arg(service).clone());
-    let replies = wire.pipeline(&commands)?.into_iter().map(redis::Value::extract_error);
+    let replies = connection.pipeline(&commands)?.into_iter().map(redis::Value::extract_error);
     let (state, address) = redis::from_redis_value(redis::Value::Array(replies.collect::<Result<_, _>>()?))?;
     Ok(Topology::of_sentinel(&state, address))
 }

@@ -17,14 +17,14 @@ use crate::store::redis::url::RedisUrl;
 
 impl Router {
     /// Fails only if no master answers.
-    pub(super) fn checkup(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+    pub(super) fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         self.refresh(0, BootInstant::now() + step)?;
         let deployment = &self.deployment;
         let options = &self.options;
         let cancel = &self.cancel;
         let routing = Some(deployment.commands());
         let user = deployment.data.user.clone();
-        let usage = Usage { exam, user, replicas: options.replicas, recovery_grace: self.grace, routing };
+        let usage = Usage { request, user, replicas: options.replicas, recovery_grace: self.grace, routing };
         let survey = |node: &_| Redis::new(deployment.node(node), options, cancel.clone()).survey(&usage, step);
         let masters = self.topology.masters();
         let mut replies = in_parallel(&masters, survey);
@@ -41,31 +41,32 @@ impl Router {
         replies.extend(in_parallel(&more, survey));
         replicas.extend(more);
 
-        let mut checkup = DoctorReport::default();
+        let mut report = DoctorReport::default();
         for (node, reply) in masters.iter().chain(&replicas).zip(&replies) {
-            checkup.add(deployment.node(node).to_string(), reply.as_ref().map(|survey| survey.checkup(&usage)));
+            report.add(deployment.node(node).to_string(), reply.as_ref().map(|survey| survey.diagnose(&usage)));
         }
-        checkup.findings.extend(shard_findings(&replies.into_iter().flatten().collect::<Vec<_>>(), exam));
+        report.findings.extend(shard_findings(&replies.into_iter().flatten().collect::<Vec<_>>(), request));
         if let Some(service) = &deployment.service {
             let options = deployment.seed_options(options);
-            let ask = |seed: &RedisUrl| sentinel(Redis::new(seed.clone(), &options, cancel.clone()), service, step);
-            let replies = in_parallel(&deployment.seeds, ask);
+            let query = |seed: &RedisUrl| sentinel(Redis::new(seed.clone(), &options, cancel.clone()), service, step);
+            let replies = in_parallel(&deployment.seeds, query);
             for (seed, reply) in deployment.seeds.iter().zip(&replies) {
                 let alone = |survey: &Survey| DoctorReport { nodes: vec![survey.node()], ..DoctorReport::default() };
-                checkup.add(seed.to_string(), reply.as_ref().map(alone));
+                report.add(seed.to_string(), reply.as_ref().map(alone));
             }
             let sentinels: Vec<_> = replies.into_iter().flatten().collect();
-            checkup.findings.extend(sentinel_findings(&sentinels, deployment.seeds.len(), exam));
+            report.findings.extend(sentinel_findings(&sentinels, deployment.seeds.len(), request));
         }
-        Ok(checkup)
+        Ok(report)
     }
 }
 
 /// What a sentinel knows about `service`. It takes no permission beyond those of a run.
 fn sentinel(mut peer: Redis, service: &str, step: Duration) -> StoreResult<Survey> {
-    let by = BootInstant::now() + step;
-    let info =
-        peer.request((Purpose::FindMaster, None), by, |wire| cmd("SENTINEL").arg("MASTER").arg(service).query(wire))?;
+    let deadline = BootInstant::now() + step;
+    let info = peer.request((Purpose::FindMaster, None), deadline, |connection| {
+        cmd("SENTINEL").arg("MASTER").arg(service).query(connection)
+    })?;
     let mut survey = Survey { info, round_trip: peer.round_trips.shorter().unwrap_or_default(), ..peer.blank_survey() };
     peer.read_info(&mut survey, step)?;
     survey.add_info("role:sentinel");

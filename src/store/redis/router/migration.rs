@@ -22,13 +22,13 @@ impl Router {
         &mut self,
         master: &Endpoint,
         key: &Key,
-        by: BootInstant,
+        deadline: BootInstant,
         send: &mut dyn FnMut(&mut Redis) -> StoreResult<T>,
     ) -> StoreResult<T> {
         let source = self.node(master);
         let reply = send(source);
         let (Err(_), Some(Redirect::Ask(target))) = (&reply, source.redirect.clone()) else { return reply };
-        if !has_left(source, key, by)? {
+        if !has_left(source, key, deadline)? {
             source.redirect = Some(Redirect::TryAgain);
             return reply;
         }
@@ -45,8 +45,8 @@ impl Router {
 
 /// Whether none of the lock's keys is on `source`. `ASK` does not prove that: a read or a wait names only one key, and
 /// before 7.0 one missing key of several is enough.
-fn has_left(source: &mut Redis, key: &Key, by: BootInstant) -> StoreResult<bool> {
+fn has_left(source: &mut Redis, key: &Key, deadline: BootInstant) -> StoreResult<bool> {
     let probes: Vec<_> = script::lock_keys(key).map(|name| cmd("PTTL").arg(name).clone()).collect();
-    let replies = source.request((Purpose::Watch, Some(key)), by, |wire| wire.pipeline(&probes))?;
+    let replies = source.request((Purpose::Watch, Some(key)), deadline, |connection| connection.pipeline(&probes))?;
     Ok(replies.iter().all(|reply| matches!(reply, Value::ServerError(err) if err.code() == "ASK")))
 }

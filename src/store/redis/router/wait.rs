@@ -17,7 +17,7 @@ use crate::store::redis::wait::sleep;
 use crate::store::{Store as _, StoreError, StoreResult};
 use crate::timing::HOLDER_CHECK;
 
-/// How often the other slots are polled: the most that news of a `force-release` is delayed.
+/// How often the other slots are polled: the most that the notice of a `force-release` is delayed.
 const POLL: Duration = Duration::from_millis(500);
 /// How long to rest when a migrating slot cannot be listened to.
 const MIGRATING: Duration = Duration::from_millis(200);
@@ -30,7 +30,7 @@ impl Router {
         claims: &[(&Key, ClaimId)],
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
-        let holds = |id| self.nodes.iter().any(|node| node.standing.get(id) == Some(&ClaimState::Holds));
+        let holds = |id| self.nodes.iter().any(|node| node.claims.get(id) == Some(&ClaimState::Holds));
         if self.is_cluster() || !claims.iter().any(|(_, id)| holds(id)) {
             return self.listen(claims, until);
         }
@@ -51,12 +51,12 @@ impl Router {
     fn next_check(&self) -> Option<BootInstant> {
         let node = self.nodes.first().filter(|node| !node.fallback.is_on(BootInstant::now()))?;
         // A slow link needs time for its reads.
-        Some(BootInstant::now() + HOLDER_CHECK.max(node.spare() * 2))
+        Some(BootInstant::now() + HOLDER_CHECK.max(node.reply_margin() * 2))
     }
 
     /// Waits for claims on any masters.
     fn listen(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        let holds = |id| self.nodes.iter().any(|node| node.standing.get(id) == Some(&ClaimState::Holds));
+        let holds = |id| self.nodes.iter().any(|node| node.claims.get(id) == Some(&ClaimState::Holds));
         let Some((key, _)) = claims.iter().min_by_key(|(_, id)| holds(id)) else {
             return sleep(&self.cancel, until).map(|()| None);
         };
@@ -68,7 +68,7 @@ impl Router {
         loop {
             let end = until.min(BootInstant::now() + POLL);
             // A reply that comes too late would cost the connection.
-            let has_time = self.nodes.first().is_none_or(|node| end.left() > node.spare());
+            let has_time = self.nodes.first().is_none_or(|node| end.left() > node.reply_margin());
             if has_time && let Some(id) = self.poll(&polled, end)? {
                 return Ok(Some(id));
             }
@@ -95,24 +95,25 @@ impl Router {
     }
 
     /// Takes one pending wake-up, or finds a holder that is not stored any more.
-    fn poll(&mut self, claims: &[(&Key, ClaimId)], by: BootInstant) -> StoreResult<Option<ClaimId>> {
+    fn poll(&mut self, claims: &[(&Key, ClaimId)], deadline: BootInstant) -> StoreResult<Option<ClaimId>> {
         for master in self.topology.masters() {
             let here: Vec<_> =
                 claims.iter().copied().filter(|(key, _)| self.topology.master(slot(key)) == Some(&master)).collect();
             let Some(&(key, _)) = here.first() else { continue };
             let probes: Vec<_> = here.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
             let node = self.node(&master);
-            if let Some(missing) = node.missing_holder(&here, by)? {
+            if let Some(missing) = node.missing_holder(&here, deadline)? {
                 return Ok(Some(missing));
             }
-            let replies = node.request((Purpose::Watch, Some(key)), by, |wire| wire.pipeline(&probes))?;
+            let replies =
+                node.request((Purpose::Watch, Some(key)), deadline, |connection| connection.pipeline(&probes))?;
             for ((key, id), reply) in here.into_iter().zip(replies) {
                 match reply {
                     // A missing key is -2.
                     Value::Int(-1..) => {
                         let take = cmd("DEL").arg(wake_key(key, id)).clone();
                         return node
-                            .request((Purpose::Watch, Some(key)), by, |wire| take.exec(wire))
+                            .request((Purpose::Watch, Some(key)), deadline, |connection| take.exec(connection))
                             .map(|()| Some(id));
                     }
                     Value::ServerError(err) if err.code() == "MOVED" => return Ok(Some(id)),

@@ -15,15 +15,15 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::stream::Abort;
 use crate::store::redis::acl::rights::Purpose;
-use crate::store::redis::client::connection::Wire;
+use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::errors::needs_reconnect;
 use crate::store::redis::script::{MARKER, entry, side_key, text, wake_key};
 use crate::store::redis::{ClaimState, Redis};
 use crate::store::{StoreError, StoreResult};
 use crate::timing::HOLDER_CHECK;
 
-/// The rest after two reported changes within this time that left the claims in place: every shared holder hears of
-/// the others' renewals.
+/// The rest after two reported changes within this time that left the claims in place: every shared holder is notified
+/// of the others' renewals.
 const AFTER_OTHERS_CHANGES: Duration = Duration::from_millis(500);
 
 /// A read that shows whether a claim is still stored.
@@ -67,13 +67,13 @@ impl Redis {
         claims: &[(&Key, ClaimId)],
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
-        let mut was_told = false;
+        let mut was_notified = false;
         let mut rests_until = BootInstant::now();
         while self.has_time(until) {
             if let Some(id) = self.read_tracked(claims, until)? {
                 return Ok(Some(id));
             }
-            if was_told {
+            if was_notified {
                 let is_repeated = BootInstant::now() < rests_until;
                 rests_until = BootInstant::now() + AFTER_OTHERS_CHANGES;
                 if is_repeated {
@@ -86,8 +86,8 @@ impl Redis {
                     return Ok(missing);
                 }
             }
-            let Watch::Tracking(wire, _) = &mut self.tracker else { return Ok(None) };
-            was_told = match wire.await_push(until.min(BootInstant::now() + HOLDER_CHECK)) {
+            let Watch::Tracking(connection, _) = &mut self.tracker else { return Ok(None) };
+            was_notified = match connection.await_push(until.min(BootInstant::now() + HOLDER_CHECK)) {
                 Ok(()) => true,
                 Err(Abort::Late) => false,
                 Err(Abort::Cancelled) => return Err(StoreError::Cancelled),
@@ -106,10 +106,10 @@ impl Redis {
         if reads.is_empty() || !self.has_time(until) {
             return Ok(None);
         }
-        let by = until.min(self.check_ends());
+        let deadline = until.min(self.check_ends());
         let commands = reads.iter().map(|read| &read.command);
-        let replies = self.request((Purpose::Watch, Some(claims[0].0)), by, |wire| {
-            let replies = wire.pipeline(commands.clone())?;
+        let replies = self.request((Purpose::Watch, Some(claims[0].0)), deadline, |connection| {
+            let replies = connection.pipeline(commands.clone())?;
             // A connection that the server has refused must not pass for a usable one.
             let mut errors = replies.iter().filter_map(|reply| reply.clone().extract_error().err());
             errors.find(needs_reconnect).map_or(Ok(replies), Err)
@@ -118,16 +118,16 @@ impl Redis {
     }
 
     /// Gives up a holder's second connection, to replace a first one that is lost while new ones are refused.
-    pub(in crate::store::redis) fn take_second_connection(&mut self, by: BootInstant) -> Option<Wire> {
-        let Watch::Tracking(mut wire, _) = mem::replace(&mut self.tracker, Watch::Unset) else {
-            return self.listener.take().filter(|wire| !wire.is_stale());
+    pub(in crate::store::redis) fn take_second_connection(&mut self, deadline: BootInstant) -> Option<Connection> {
+        let Watch::Tracking(mut connection, _) = mem::replace(&mut self.tracker, Watch::Unset) else {
+            return self.listener.take().filter(|connection| !connection.is_stale());
         };
         let untrack = redis::pipe().cmd("CLIENT").arg("TRACKING").arg("OFF").cmd("HELLO").arg(2).clone();
-        if untrack.exec(wire.until(by)).is_ok() {
-            return Some(wire);
+        if untrack.exec(connection.until(deadline)).is_ok() {
+            return Some(connection);
         }
-        if wire.is_unanswered() {
-            self.unanswered.push((None, wire));
+        if connection.is_unanswered() {
+            self.unanswered.push((None, connection));
         }
         None
     }
@@ -140,10 +140,11 @@ impl Redis {
     }
 
     fn holds(&self, id: ClaimId) -> bool {
-        self.standing.get(&id) == Some(&ClaimState::Holds)
+        self.claims.get(&id) == Some(&ClaimState::Holds)
     }
 
-    /// Leaves out a claim whose renewal is failing: news of its loss would only cut short the pause between the tries.
+    /// Leaves out a claim whose renewal is failing: reporting its loss would only cut short the pause between the
+    /// tries.
     fn presence_reads(&self, claims: &[(&Key, ClaimId)]) -> Vec<PresenceRead> {
         let mut reads = Vec::new();
         for &(key, id) in claims {
@@ -161,19 +162,21 @@ impl Redis {
     /// Reads the entries and the wake lists, which makes the server report their next change. Returns a claim that
     /// was woken or is missing.
     fn read_tracked(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        let by = until.min(self.check_ends());
+        let deadline = until.min(self.check_ends());
         let reads = self.presence_reads(claims);
-        let Watch::Tracking(wire, _) = &mut self.tracker else { return Ok(None) };
+        let Watch::Tracking(connection, _) = &mut self.tracker else { return Ok(None) };
         let wakes: Vec<_> = claims.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
-        let replies = wire.until(by).pipeline(reads.iter().map(|read| &read.command).chain(&wakes));
-        let aborted = wire.aborted();
+        let replies = connection.until(deadline).pipeline(reads.iter().map(|read| &read.command).chain(&wakes));
+        let aborted = connection.aborted();
         let replies = replies.map_err(|err| self.tracker_failed(claims[0].0, &err, aborted))?;
         let (entries, wakes) = replies.split_at(reads.len());
         for (&(key, id), left) in claims.iter().zip(wakes) {
             match left {
                 // A missing key is -2.
                 Value::Int(-1..) => {
-                    self.request((Purpose::Watch, Some(key)), by, |wire| cmd("DEL").arg(wake_key(key, id)).exec(wire))?;
+                    self.request((Purpose::Watch, Some(key)), deadline, |connection| {
+                        cmd("DEL").arg(wake_key(key, id)).exec(connection)
+                    })?;
                     return Ok(Some(id));
                 }
                 Value::ServerError(err) => return Err(self.tracker_failed(key, &err.clone().into(), None)),
@@ -193,12 +196,12 @@ impl Redis {
 
     /// Whether a read would be answered before the next renewal is due.
     fn has_time(&self, until: BootInstant) -> bool {
-        until.left() > LEAST_WAIT + self.spare()
+        until.left() > LEAST_WAIT + self.reply_margin()
     }
 
     /// When a read that is sent now times out.
     pub(super) fn check_ends(&self) -> BootInstant {
-        BootInstant::now() + HOLDER_CHECK + self.spare() * 3
+        BootInstant::now() + HOLDER_CHECK + self.reply_margin() * 3
     }
 }
 

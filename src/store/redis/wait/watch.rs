@@ -9,7 +9,7 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::stream::Abort;
 use crate::store::redis::acl::rights::Purpose;
-use crate::store::redis::client::connection::Wire;
+use crate::store::redis::client::connection::Connection;
 use crate::store::redis::script::wake_key;
 use crate::store::redis::{ClaimState, Redis};
 use crate::store::{StoreError, StoreResult};
@@ -18,14 +18,14 @@ use crate::timing;
 /// PTTL's reply for a missing key.
 const NO_KEY: i64 = -2;
 
-/// The minimum interval between asks triggered by changes: a key may change a thousand times a second.
+/// The minimum interval between acquire requests triggered by changes: a key may change a thousand times a second.
 const BETWEEN_CHANGES: Duration = Duration::from_millis(5);
 
 /// How a key is watched.
 pub(in crate::store::redis) enum Watch {
     Unset,
     /// The server pushes changes on this connection. The next read waits until the given instant.
-    Tracking(Wire, BootInstant),
+    Tracking(Connection, BootInstant),
     /// Tracking is unavailable: an old server, a proxy, or a user without the permission.
     Polling,
 }
@@ -43,54 +43,57 @@ impl Redis {
         }
         // The script uses PTTL too, so this needs no extra permission. The server tracks every key we read, so skip a
         // holder's key, which changes with each renewal.
-        let mut looks = redis::pipe();
-        let mut looked = Vec::new();
+        let mut reads = redis::pipe();
+        let mut read_for = Vec::new();
         for (key, id) in claims {
-            if self.standing.get(id) == Some(&ClaimState::BehindForeign) {
-                looks.cmd("PTTL").arg(key.as_str());
-                looked.push((*id, true));
+            if self.claims.get(id) == Some(&ClaimState::BehindForeign) {
+                reads.cmd("PTTL").arg(key.as_str());
+                read_for.push((*id, true));
             }
-            looks.cmd("PTTL").arg(wake_key(key, *id));
-            looked.push((*id, false));
+            reads.cmd("PTTL").arg(wake_key(key, *id));
+            read_for.push((*id, false));
         }
-        let watched = looked.iter().find(|(_, is_key)| *is_key).or(looked.first()).map(|(id, _)| *id);
+        let watched = read_for.iter().find(|(_, is_key)| *is_key).or(read_for.first()).map(|(id, _)| *id);
         let key = claims.first().map(|(key, _)| *key);
         loop {
-            // On a slow link, a read would still be in flight when the next ask is due.
+            // On a slow link, a read would still be in flight when the next acquire request is due.
             if until.left() <= LEAST_WAIT + self.round_trips.shorter().unwrap_or_default() * 3 {
                 return sleep(&self.cancel, until).map(|()| None);
             }
             let left: Vec<i64> = match &mut self.watch {
-                Watch::Tracking(wire, from) => {
+                Watch::Tracking(connection, from) => {
                     sleep(&self.cancel, *from)?;
                     let context = self.connector.context(key, Purpose::Watch);
-                    let left = looks.query(wire.until(until)).map_err(|err| context.explain(&err, wire.aborted()));
+                    let left =
+                        reads.query(connection.until(until)).map_err(|err| context.explain(&err, connection.aborted()));
                     left.inspect_err(|_| self.watch = Watch::Unset)?
                 }
-                _ => self.request((Purpose::Watch, key), until, |wire| looks.query(wire))?,
+                _ => self.request((Purpose::Watch, key), until, |connection| reads.query(connection))?,
             };
-            let mut seen = looked.iter().zip(&left);
+            let mut seen = read_for.iter().zip(&left);
             if let Some(((id, _), _)) = seen.find(|((_, is_key), left)| *is_key == (**left == NO_KEY)) {
                 return Ok(Some(*id));
             }
-            let ends = looked.iter().zip(&left).filter(|((_, is_key), _)| *is_key);
+            let ends = read_for.iter().zip(&left).filter(|((_, is_key), _)| *is_key);
             // Redis counts whole milliseconds: add one, or the next read comes just too early.
-            let lapses = ends.filter_map(|(_, left)| u64::try_from(*left).ok().map(|left| left + 1));
-            let lapse = lapses.min().map_or(until, |left| until.min(BootInstant::now() + Duration::from_millis(left)));
+            let expiries = ends.filter_map(|(_, left)| u64::try_from(*left).ok().map(|left| left + 1));
+            let lapse =
+                expiries.min().map_or(until, |left| until.min(BootInstant::now() + Duration::from_millis(left)));
             if self.await_change(lapse)? {
                 return Ok(watched);
             }
         }
     }
 
-    /// Waits until the server reports a change (true) or the next read is due, at `by` at the latest.
-    fn await_change(&mut self, by: BootInstant) -> StoreResult<bool> {
-        let Watch::Tracking(wire, from) = &mut self.watch else {
+    /// Waits until the server reports a change (true) or the next read is due, at `deadline` at the latest.
+    fn await_change(&mut self, deadline: BootInstant) -> StoreResult<bool> {
+        let Watch::Tracking(connection, from) = &mut self.watch else {
             // Jitter, if randomness is available, keeps waiters that started together from polling together.
             let [jitter, ..] = getrandom::u32().unwrap_or(0).to_le_bytes();
-            return sleep(&self.cancel, by.min(BootInstant::now() + timing::between_looks(jitter))).map(|()| false);
+            return sleep(&self.cancel, deadline.min(BootInstant::now() + timing::between_looks(jitter)))
+                .map(|()| false);
         };
-        match wire.await_push(by) {
+        match connection.await_push(deadline) {
             Ok(()) => *from = BootInstant::now() + BETWEEN_CHANGES,
             Err(Abort::Late) => return Ok(false),
             Err(Abort::Cancelled) => return Err(StoreError::Cancelled),
@@ -100,14 +103,14 @@ impl Redis {
 
     /// Opens a tracking connection. Falls back to polling on any error, including too many connections.
     pub(in crate::store::redis) fn tracking(&mut self, until: BootInstant) -> StoreResult<Watch> {
-        let mut wire = match self.connector.connect(until) {
-            Ok(wire) => wire,
+        let mut connection = match self.connector.connect(until) {
+            Ok(connection) => connection,
             Err(StoreError::Cancelled) => return Err(StoreError::Cancelled),
             Err(_) => return Ok(Watch::Polling),
         };
-        match redis::pipe().cmd("HELLO").arg(3).cmd("CLIENT").arg("TRACKING").arg("ON").exec(&mut wire) {
-            Ok(()) => Ok(Watch::Tracking(wire, BootInstant::now())),
-            Err(_) if wire.aborted() == Some(Abort::Cancelled) => Err(StoreError::Cancelled),
+        match redis::pipe().cmd("HELLO").arg(3).cmd("CLIENT").arg("TRACKING").arg("ON").exec(&mut connection) {
+            Ok(()) => Ok(Watch::Tracking(connection, BootInstant::now())),
+            Err(_) if connection.aborted() == Some(Abort::Cancelled) => Err(StoreError::Cancelled),
             Err(_) => Ok(Watch::Polling),
         }
     }
