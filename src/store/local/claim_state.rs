@@ -3,11 +3,11 @@
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use super::RECHECK;
 use super::client::path::FileId;
 use super::layout::queue::{QueuePosition, SlotHint};
 use super::layout::saved::Saved;
 use super::wait::fifo::OwnFifo;
+use super::{Local, RECHECK};
 use crate::claim::{AcquireResult, ClaimId, Entry};
 use crate::clock::BootInstant;
 
@@ -65,5 +65,20 @@ impl ClaimState {
             *position = 1;
             *lapse_ms = Some(0);
         }
+    }
+}
+
+impl Local {
+    pub(super) fn claim_state(&self, id: ClaimId) -> Option<&ClaimState> {
+        self.claims.iter().find(|(known, _)| *known == id).map(|(_, claim)| claim)
+    }
+
+    /// Like [`Self::claim_state`], but adds a claim that is new.
+    pub(super) fn claim_state_mut(&mut self, id: ClaimId) -> &mut ClaimState {
+        let at = self.claims.iter().position(|(known, _)| *known == id).unwrap_or_else(|| {
+            self.claims.push((id, ClaimState::default()));
+            self.claims.len() - 1
+        });
+        &mut self.claims[at].1
     }
 }

@@ -9,7 +9,9 @@ use std::path::{Component, Path, PathBuf};
 use nix::errno::Errno;
 use nix::unistd::{Gid, Group, Uid, User, geteuid};
 
-use crate::store::StoreError;
+use super::Local;
+use crate::net::cancel::Cancel;
+use crate::store::{Options, Store, StoreError, StoreUrl};
 use crate::text::{decode_path, quoted};
 
 /// The default for root.
@@ -148,6 +150,12 @@ fn home(user: Uid) -> Result<PathBuf, String> {
     }
     fs::metadata(&home).map_err(|error| format!("the home {} cannot be used: {error}", home.display()))?;
     Ok(home)
+}
+
+impl StoreUrl for LocalUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Local::new(self.clone(), options.log, cancel.clone()))
+    }
 }
 
 #[cfg(test)]

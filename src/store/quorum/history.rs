@@ -1,14 +1,35 @@
-//! One log from the logs of several servers. No clock, no I/O.
+//! One log from the logs of several servers.
 
 use std::collections::BTreeMap;
 
+use super::Quorum;
+use crate::clock::BootInstant;
 use crate::history::{History, LogEntry, LogEvent, RunResult, Totals};
+use crate::key::Key;
+use crate::store::StoreResult;
 
 /// How many more entries to read from each server, since each may have some that the merge leaves out.
-pub(super) const SPARE_ENTRIES: usize = 32;
+const SPARE_ENTRIES: usize = 32;
+
+impl Quorum {
+    /// Reads the logs of `keys` from every server that answers, and merges them.
+    pub(super) fn read_logs(
+        &mut self,
+        keys: &[Key],
+        newest: usize,
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<History>> {
+        let wanted = keys.to_vec();
+        let most = newest.saturating_add(SPARE_ENTRIES);
+        let servers =
+            self.pool()?.query_all(deadline, move |store, deadline| store.history(&wanted, most, deadline))?;
+        let of_key = |at| servers.iter().filter_map(|(_, all)| all.as_ref().ok()?.get(at)).collect::<Vec<_>>();
+        Ok((0..keys.len()).map(|at| merge(&of_key(at), servers.len(), newest)).collect())
+    }
+}
 
 /// The `newest` entries of the `logs` that were read from a quorum of `servers`, on the clock of the first.
-pub(super) fn history(logs: &[&History], servers: usize, newest: usize) -> History {
+fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
     let majority = servers / 2 + 1;
     let needed = majority.saturating_sub(servers - logs.len());
     let now_ms = logs.first().map_or(0, |log| log.now_ms);
@@ -109,9 +130,9 @@ mod tests {
         let missed = log(&[(1, Acquired), (1, Lost)]);
         let undone = log(&[(2, Acquired), (1, Acquired), (1, Finished)]);
         for logs in [&[&missed, &undone, &whole][..], &[&whole, &missed]] {
-            let merged = history(logs, 3, 9);
+            let merged = merge(logs, 3, 9);
             assert_eq!((&merged.entries, &merged.totals.runs), (&whole.entries, &whole.totals.runs));
         }
-        assert_eq!(history(&[&missed, &whole, &missed], 3, 9).entries.iter().filter_map(|one| one.result).count(), 1);
+        assert_eq!(merge(&[&missed, &whole, &missed], 3, 9).entries.iter().filter_map(|one| one.result).count(), 1);
     }
 }

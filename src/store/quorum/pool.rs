@@ -9,6 +9,7 @@ use nix::poll::PollFlags;
 
 use super::tally::{self, Replies};
 use super::worker::{Delivery, JobKind, Worker, WorkerJob, WorkerState};
+use super::{Quorum, health};
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
@@ -100,6 +101,18 @@ impl WorkerPool {
         }
     }
 
+    /// The warning that servers are dead, or else a server's own warning.
+    pub(super) fn take_warning(&self) -> Option<String> {
+        let states = || self.workers.iter().map(|worker| worker.state());
+        let now = BootInstant::now();
+        if !states().any(|state| state.health.is_newly_dead(now)) {
+            return states().find_map(|mut state| state.warning.take());
+        }
+        let failures: Vec<_> = states().filter_map(|mut state| state.health.take_failure(now)).collect();
+        // A server may have answered meanwhile.
+        (!failures.is_empty()).then(|| health::shortage_warning(&failures))
+    }
+
     pub(super) fn sleep(&self, until: BootInstant) -> StoreResult<()> {
         if poll::wait(&[], &self.cancel, until) == Woken::Cancelled { Err(StoreError::Cancelled) } else { Ok(()) }
     }
@@ -176,5 +189,21 @@ impl<T> Round<'_, T> {
         self.settle(|_| STRAGGLER + took * 2)?;
         self.close();
         Ok(self.pool.names.iter().cloned().zip(self.replies.into_iter().flatten()).collect())
+    }
+}
+
+impl Quorum {
+    /// The workers, which the first call starts.
+    pub(super) fn pool(&mut self) -> StoreResult<Arc<WorkerPool>> {
+        if self.cancel.is_fired() {
+            return Err(StoreError::Cancelled);
+        }
+        let start = || WorkerPool::start(&self.url.servers, &self.options, self.cancel.clone()).map(Arc::new);
+        let pool = self.pool.take().map_or_else(start, Ok).map_err(|error| {
+            StoreError::HostExhausted(format!(
+                "cannot start a thread for each server: {error} (see ulimit -n, -u and -v)"
+            ))
+        })?;
+        Ok(Arc::clone(self.pool.insert(pool)))
     }
 }

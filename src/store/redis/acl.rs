@@ -5,7 +5,6 @@ pub(super) mod rights;
 use std::collections::BTreeSet;
 
 use self::rights::{INSPECT, SCRIPT, glob_rule};
-use super::url::RedisUrl;
 use crate::exit::{Error, ExitKind};
 use crate::store::Options;
 use crate::text::{quoted, shown};
@@ -64,7 +63,8 @@ fn listed_in(rights: &Rights, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<&'st
 /// The ACL SETUSER command for `subcommands`, or for all if there are none, and for the commands in `routing`. An
 /// unknown subcommand is a usage error.
 pub(super) fn command(
-    url: &RedisUrl,
+    user: Option<&str>,
+    db: u32,
     routing: &'static str,
     glob: &str,
     subcommands: &[String],
@@ -82,9 +82,7 @@ pub(super) fn command(
     names.extend(listed_in(PROTECTIONS, is_wanted));
     names.extend((options.replicas > 0 && names.contains("eval")).then_some("wait"));
     names.extend(routing.split_whitespace());
-    names.extend((url.db != 0).then_some("select"));
-    // A user without a password may really be a password: redis-cli reads redis://WORD@HOST so.
-    let user = url.user.as_deref().filter(|_| url.password.is_some() || options.password_file.is_some());
+    names.extend((db != 0).then_some("select"));
     Ok(format!("ACL SETUSER {} {} {}", quoted(user.unwrap_or("USER")), glob_rule(glob), grants(names)))
 }
 

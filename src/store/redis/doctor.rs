@@ -15,7 +15,7 @@ use self::survey::{Survey, THIS_HOST};
 use super::acl::rights::Purpose;
 use super::client::connection::Connection;
 use super::client::errors::{self, Obstacle};
-use super::script::{items, text};
+use super::client::reply::{items, text};
 use super::{Redis, acl, inspect};
 use crate::clock::{self, BootInstant, ms};
 use crate::key::Key;

@@ -8,15 +8,27 @@ use std::time::Duration;
 
 use redis::{Cmd, RedisResult, Value, cmd};
 
+use super::acl::rights::Purpose;
 use super::client::connection::Connection;
 use super::client::reads::{ReadMode, malformed, read};
-use super::script::{self, LONGEST_VALUE, Stored, items, side_key, text};
+use super::client::reply::{items, text};
+use super::layout::{self, LONGEST_VALUE, Stored, side_key};
+use super::{Redis, script};
 use crate::claim::{ClaimId, Entry};
+use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Foreign, KeyStatus};
+use crate::store::{Foreign, KeyStatus, StoreResult};
 
 /// How many times a key is reread if it keeps changing between reads.
 const MOST_READS: usize = 8;
+
+impl Redis {
+    pub(super) fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.read_keys((Purpose::Inspect, Some(key)), deadline, |connection, mode| {
+            statuses(connection, mode, std::slice::from_ref(key))?.remove(0)
+        })
+    }
+}
 
 /// Returns one result per key; an error reply (such as NOPERM) affects only its key. Switches `mode` if only the other
 /// one is accepted.
@@ -179,7 +191,7 @@ fn add_details(
 
 /// The holders that `pins.lua` has kept of a key that was evicted.
 fn pinned(pins: &Value, last_token: u64) -> Vec<Entry> {
-    let holder = |pin: &Value| script::parse_entry(text(pin)?.strip_prefix(['h', 'k'])?);
+    let holder = |pin: &Value| layout::parse_entry(text(pin)?.strip_prefix(['h', 'k'])?);
     items(pins).iter().filter_map(holder).filter(|entry| entry.number >= last_token).collect()
 }
 

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use redis::cmd;
 
+use super::Redis;
 use super::acl::rights::Purpose;
+use super::claim_state::ClaimState;
+use super::client::Membership;
 use super::doctor::probe;
 use super::recovery::{Envelope, Reclaim, Witness, WitnessKind};
 use super::script::{self, Call, ScriptReply};
 use super::wait::watch::Watch;
-use super::{ClaimState, Membership, Redis};
 use crate::claim::{AcquireResult, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::history::LogEntry;
@@ -107,13 +109,7 @@ impl Redis {
     }
 
     /// Runs the script.
-    pub(super) fn call(
-        &mut self,
-        key: &Key,
-        op: &Op,
-        call: &Call,
-        deadline: BootInstant,
-    ) -> StoreResult<(Envelope, ScriptReply)> {
+    fn call(&mut self, key: &Key, op: &Op, call: &Call, deadline: BootInstant) -> StoreResult<(Envelope, ScriptReply)> {
         self.await_overdue_pop(op, deadline)?;
         let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
         let undo =
@@ -141,7 +137,7 @@ impl Redis {
     }
 
     /// Records the claim's state after `result`. A failed release is sent again behind every request still in flight.
-    pub(super) fn record_result(&mut self, key: &Key, op: &Op, call: &Call, result: &StoreResult<OpResult>) {
+    fn record_result(&mut self, key: &Key, op: &Op, call: &Call, result: &StoreResult<OpResult>) {
         let state = match (op, result) {
             (Op::Ask(_), Ok(OpResult::Ask(AcquireResult::Granted { .. })))
             | (Op::Renew(_), Ok(OpResult::Renew(RenewResult::Renewed { .. }))) => Some(ClaimState::Holds),

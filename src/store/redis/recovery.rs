@@ -15,7 +15,9 @@ use std::time::Duration;
 
 use redis::Value;
 
-use super::script::{Call, RECOVERY_KEYS, entry, entry_text, items, side_key, text};
+use super::client::reply::{items, text};
+use super::layout::{RECOVERY_KEYS, entry_text, side_key};
+use super::script::{Call, entry};
 use crate::claim::{AcquireResult, ClaimId, Entry, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;

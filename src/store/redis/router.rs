@@ -14,24 +14,22 @@ use std::time::Duration;
 use self::discovery::Discovery;
 use self::topology::{Redirect, Topology, slot};
 use self::url::Deployment;
+use super::Redis;
+use super::client::Membership;
 use super::inspect::search::{self, SearchState};
 use super::wait::sleep;
 use super::wait::watch::Watch;
-use super::{Membership, Redis, acl};
 use crate::claim::{ClaimId, Op, OpResult};
 use crate::clock::{self, BootInstant};
-use crate::exit::Error;
 use crate::history::{History, LogEntry};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
-use crate::net::tls::TlsFiles;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::{
     Capabilities, ConnectionState, Foreign, KeyStatus, Listed, Options, Recovery, SearchEvent, Store, StoreError,
-    StoreResult, StoreUrl,
+    StoreResult, StoreUrl as _,
 };
-use crate::text::quoted;
 
 /// How long the sentinels' answer is trusted: a replaced master takes writes until they get round to demoting it. Less
 /// than the shortest renewal interval (2 s / 3), so that every renewal goes to the current master.
@@ -79,6 +77,23 @@ enum Trust {
 }
 
 impl Router {
+    fn new(deployment: Deployment, options: Options, cancel: Cancel) -> Self {
+        Self {
+            deployment,
+            options,
+            grace: Duration::ZERO,
+            cancel,
+            discovery: None,
+            topology: Topology::default(),
+            checked: BootInstant::now(),
+            trust: Trust::Usual,
+            is_failing_over: false,
+            queries_all: false,
+            switched: None,
+            nodes: Vec::new(),
+        }
+    }
+
     fn is_cluster(&self) -> bool {
         self.deployment.service.is_none()
     }
@@ -377,59 +392,5 @@ impl Store for Router {
         let of_nodes = self.nodes.iter_mut().find_map(Redis::recovery);
         let is_failing_over = mem::take(&mut self.is_failing_over);
         of_nodes.or(is_failing_over.then_some(Recovery::Grace))
-    }
-}
-
-impl StoreUrl for Deployment {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
-        Box::new(Router {
-            deployment: self.clone(),
-            options: options.clone(),
-            grace: Duration::ZERO,
-            cancel: cancel.clone(),
-            discovery: None,
-            topology: Topology::default(),
-            checked: BootInstant::now(),
-            trust: Trust::Usual,
-            is_failing_over: false,
-            queries_all: false,
-            switched: None,
-            nodes: Vec::new(),
-        })
-    }
-
-    fn login(&self) -> Option<String> {
-        Some(format!("{:?} {:?} {}", self.seeds, self.service, self.data.login()?))
-    }
-
-    fn has_password(&self) -> bool {
-        self.data.has_password() || self.seeds[0].has_password()
-    }
-
-    fn tls(&self) -> Vec<TlsFiles> {
-        [self.data.tls(), self.seeds[0].tls()].concat()
-    }
-
-    fn advice(&self, error: &StoreError) -> Option<&'static str> {
-        self.data.advice(error)
-    }
-
-    fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
-        acl::command(&self.data, self.commands(), pattern, subcommands, options)
-    }
-
-    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
-        let key = quoted(key.as_str());
-        let Some(service) = &self.service else {
-            return Some(format!("{} -c DEL {key}", self.seeds[0].redis_cli(options)));
-        };
-        // The master may change before the command is typed, so the command asks for it. The last -h and -p win.
-        let sentinel = self.seeds[0].redis_cli(&self.seed_options(options));
-        // A password prompt would be swallowed with the output.
-        if sentinel.ends_with("--askpass") {
-            return None;
-        }
-        let find = format!("{sentinel} SENTINEL GET-MASTER-ADDR-BY-NAME {}", quoted(service));
-        Some(format!("{} $(printf ' -h %s -p %s' $({find})) DEL {key}", self.data.redis_cli(options)))
     }
 }

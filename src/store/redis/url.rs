@@ -2,10 +2,14 @@
 
 use std::fmt;
 
+use super::{Redis, acl};
+use crate::exit::Error;
+use crate::key::Key;
+use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
 use crate::net::url::{UrlParts, credential, digits, pairs, parse_host, unknown};
-use crate::store::Options;
+use crate::store::{Options, Store, StoreError, StoreUrl};
 use crate::text::{decode_path, quoted};
 
 /// A server, a database and a login.
@@ -85,6 +89,20 @@ impl RedisUrl {
         Ok(url)
     }
 
+    /// [`acl::command`] for this user and database.
+    pub(super) fn acl_command(
+        &self,
+        routing: &'static str,
+        glob: &str,
+        subcommands: &[String],
+        options: &Options,
+    ) -> Result<String, Error> {
+        // A user without a password may really be a password: redis-cli reads redis://WORD@HOST so.
+        let has_password = self.password.is_some() || options.password_file.is_some();
+        let user = if has_password { self.user.as_deref() } else { None };
+        acl::command(user, self.db, routing, glob, subcommands, options)
+    }
+
     /// The shell command that reaches this server with redis-cli. It prompts for a password if one is in use.
     pub(crate) fn redis_cli(&self, options: &Options) -> String {
         let is_password = options.password_file.is_some();
@@ -127,6 +145,45 @@ impl fmt::Debug for RedisUrl {
 
 fn parse_db(text: &str) -> Result<u32, String> {
     if text.is_empty() { Ok(0) } else { digits(text).ok_or_else(|| "has a database that is not a number".into()) }
+}
+
+impl StoreUrl for RedisUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Redis::new(self.clone(), options, cancel.clone()))
+    }
+
+    fn login(&self) -> Option<String> {
+        // A password meant for TLS must not go out in plain text.
+        Some(format!("redis {:?} {:?} {}", self.endpoint, self.user, self.tls.is_some()))
+    }
+
+    fn voter(&self) -> Option<String> {
+        Some(format!("{:?}", self.endpoint).to_lowercase())
+    }
+
+    fn has_password(&self) -> bool {
+        self.password.is_some()
+    }
+
+    fn tls(&self) -> Vec<TlsFiles> {
+        self.tls.iter().cloned().collect()
+    }
+
+    fn advice(&self, error: &StoreError) -> Option<&'static str> {
+        match error {
+            StoreError::HostExhausted(_) => None,
+            StoreError::Unavailable(_) => Some("check the server"),
+            _ => Some("check that the server is up and reachable"),
+        }
+    }
+
+    fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
+        self.acl_command("", pattern, subcommands, options)
+    }
+
+    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
+        Some(format!("{} DEL {}", self.redis_cli(options), quoted(key.as_str())))
+    }
 }
 
 #[cfg(test)]

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use redis::{RedisError, RedisResult, Value, cmd};
 
+use super::Redis;
 use super::acl::rights::Purpose;
+use super::claim_state::ClaimState;
 use super::client::connection::Connection;
 use super::client::errors;
-use super::script::{self, wake_key};
-use super::{ClaimState, Redis};
+use super::client::reply::text;
+use super::layout::wake_key;
 use crate::claim::{AcquireResult, ClaimId, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -147,7 +149,7 @@ impl Redis {
             return Ok(None);
         }
         let Value::Array(popped) = woken? else { return Ok(None) };
-        let list = popped.first().and_then(script::text);
+        let list = popped.first().and_then(text);
         let at = lists.iter().position(|one| list.as_deref() == Some(one));
         Ok(Some(claims[at.unwrap_or_default()].1))
     }
@@ -236,8 +238,8 @@ fn parts(rest: Duration) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::TICK;
     use super::*;
+    use crate::store::redis::client::TICK;
 
     #[test]
     fn only_a_series_of_closed_connections_starts_polling_and_not_forever() {

@@ -24,7 +24,6 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::store::local::Local;
 use crate::store::local::layout::record::{Record, fnv1a};
 use crate::store::local::url::LocalUrl;
 use crate::store::{StoreError, StoreResult};
@@ -55,34 +54,6 @@ pub(in crate::store::local) struct KeyDir {
     pub(in crate::store::local) name: String,
     pub(in crate::store::local) fd: Locked,
     pub(in crate::store::local) identity: FileId,
-}
-
-impl Local {
-    /// Opens and locks the directory `name`, if it exists.
-    pub(in crate::store::local) fn lock(
-        &mut self,
-        name: &str,
-        access: Access,
-        deadline: BootInstant,
-    ) -> StoreResult<Option<KeyDir>> {
-        if self.cancel.is_fired() {
-            return Err(StoreError::Cancelled);
-        }
-        loop {
-            let (Some(root), url) = (self.root(false)?, &self.url) else { return Ok(None) };
-            let opened = root.dir(KEYS).and_then(|keys| Ok((root.sharing.open_dir(&keys, name, READ_DIR)?, keys)));
-            let ((fd, stat), parent) = match opened {
-                Err(Errno::ENOENT) => return Ok(None),
-                opened => opened.map_err(url.cannot("open a key's directory"))?,
-            };
-            let identity = (stat.st_dev, stat.st_ino);
-            let fd = lock(url, fd, identity, access, deadline, &self.cancel)?;
-            // The directory may have been removed or replaced while we waited.
-            if file_id(&parent, name) == Some(identity) {
-                return Ok(Some(KeyDir { root, name: name.to_owned(), fd, identity }));
-            }
-        }
-    }
 }
 
 impl KeyDir {
@@ -156,7 +127,7 @@ fn remove(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
 ///
 /// The lock is usually free within moments. For a longer wait a thread joins the kernel's queue, which is fair and
 /// wakes one waiter at a time: a thousand polling waiters would starve the lock's holder of CPU.
-fn lock(
+pub(super) fn flock(
     url: &LocalUrl,
     mut fd: OwnedFd,
     identity: FileId,

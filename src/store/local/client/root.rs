@@ -1,8 +1,7 @@
 //! Opening the store's directory, which must be ours or our group's, and on a local disk.
 
 use std::fs;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::sync::Arc;
+use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
 
 use nix::sys::stat::{FileStat, lstat};
 use nix::sys::statfs::fstatfs;
@@ -10,7 +9,6 @@ use nix::unistd::{Gid, Uid, getegid, geteuid, getgroups};
 
 use super::path::{DIR_MODE, TRAVERSE, is_ours_or_roots, repair_umask, walk};
 use super::sharing::{GROUP_DIR_MODE, Sharing};
-use crate::store::local::Local;
 use crate::store::local::url::{LocalUrl, USE_DEDICATED, group_name, user_name};
 use crate::store::{StoreError, StoreResult};
 use crate::text::quoted;
@@ -39,17 +37,6 @@ impl Root {
     /// Like [`Self::dir`], but creates the subdirectory if it is missing.
     pub(in crate::store::local) fn create_dir(&self, name: &str) -> nix::Result<OwnedFd> {
         self.dir(name).or_else(|_| self.sharing.create_dir(&self.fd, name).and_then(|()| self.dir(name)))
-    }
-}
-
-impl Local {
-    /// [`LocalUrl::open`], unless the directory is still open and unchanged.
-    pub(in crate::store::local) fn root(&mut self, create: bool) -> StoreResult<Option<Arc<Root>>> {
-        self.root.take_if(|root| !root.is_at(&self.url));
-        if self.root.is_none() {
-            self.root = self.url.open(create)?.map(Arc::new);
-        }
-        Ok(self.root.clone())
     }
 }
 

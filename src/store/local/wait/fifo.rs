@@ -36,7 +36,7 @@ impl OwnFifo {
         root.sharing.create_fifo(&root.create_dir(CLAIMS)?, &id.to_string()).map(Self)
     }
 
-    pub(in crate::store::local) fn is_unlinked(&self) -> bool {
+    pub(super) fn is_unlinked(&self) -> bool {
         fstat(&self.0).is_ok_and(|stat| stat.st_nlink == 0)
     }
 
@@ -47,7 +47,7 @@ impl OwnFifo {
 }
 
 /// Whether a descriptor is readable or has an error. Never blocks.
-pub(in crate::store::local) fn is_ready(fd: BorrowedFd<'_>) -> bool {
+pub(super) fn is_ready(fd: BorrowedFd<'_>) -> bool {
     matches!(poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], PollTimeout::ZERO), Ok(1..))
 }
 

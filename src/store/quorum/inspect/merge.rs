@@ -9,7 +9,7 @@ use crate::store::{KeyStatus, StoreResult};
 
 /// Merges the statuses of these servers, on the clock of the first that answered. A claim holds if a majority may have
 /// it: a silent server counts as having it, so that a held key is never shown as free.
-pub(in crate::store::quorum) fn status(mut servers: Vec<(String, StoreResult<KeyStatus>)>) -> KeyStatus {
+pub(super) fn status(mut servers: Vec<(String, StoreResult<KeyStatus>)>) -> KeyStatus {
     servers.iter_mut().flat_map(|(_, status)| status).for_each(|status| status.holders.retain(|held| !is_vote(held)));
     let statuses: Vec<&KeyStatus> = servers.iter().flat_map(|(_, status)| status).collect();
     let needed = majority(&servers).saturating_sub(servers.len() - statuses.len()).max(1);

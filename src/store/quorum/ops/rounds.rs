@@ -6,11 +6,10 @@ use crate::claim::{AcquireRequest, AcquireResult, Entry, Op, OpResult, RenewRequ
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
 use crate::store::quorum::contender::{Broadcast, Contender, try_ends};
-use crate::store::quorum::inspect::merge;
 use crate::store::quorum::pool::{Round, STRAGGLER, WorkerPool};
 use crate::store::quorum::tally::{self, Election};
 use crate::store::quorum::worker::{JobKind, WorkerState};
-use crate::store::{KeyStatus, Recovery, StoreError, StoreResult};
+use crate::store::{Recovery, StoreError, StoreResult};
 use crate::timing;
 
 /// The round trip to assume before one is measured, and the least that threads on a busy host keep to.
@@ -52,7 +51,7 @@ impl WorkerPool {
 
     /// Tries until the claim is granted or a holder is in the way. Never returns `Waiting`. Sets `recovery` if it fails
     /// only because servers sit out.
-    pub(in crate::store::quorum) fn acquire(
+    pub(super) fn acquire(
         &self,
         key: &Key,
         request: &AcquireRequest,
@@ -227,7 +226,7 @@ impl WorkerPool {
     /// Releases, finishes or revokes a claim. The process may exit next, and a copy left on a minority would stand for
     /// a ttl. So the request is at least written to each server that may have one; for an `is_own` claim those are
     /// known.
-    pub(in crate::store::quorum) fn end(
+    pub(super) fn end(
         &self,
         key: &Key,
         broadcast: &Broadcast,
@@ -259,10 +258,5 @@ impl WorkerPool {
             })?;
         }
         result
-    }
-
-    pub(in crate::store::quorum) fn inspect(&self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
-        let key = key.clone();
-        self.query_all(deadline, move |store, deadline| store.look(&key, deadline)).map(merge::status)
     }
 }

@@ -30,7 +30,7 @@ pub(in crate::store::redis) struct Connection {
     is_open: bool,
     login: Option<DeferredLogin>,
     /// Sends ASKING before each request, which lets its first command use a slot that the server is importing.
-    pub(in crate::store::redis) is_asking: bool,
+    pub(super) is_asking: bool,
     /// The number of replies due for a request that was written in full, until their first byte arrives.
     owed: Option<usize>,
     /// How long the last answered request took.
@@ -118,7 +118,7 @@ impl Connection {
     }
 
     /// Reads and discards the replies to an abandoned request. Returns whether the connection is usable again.
-    pub(in crate::store::redis) fn drain(&mut self) -> bool {
+    pub(super) fn drain(&mut self) -> bool {
         self.owed.is_some_and(|count| self.read(count).is_ok())
     }
 

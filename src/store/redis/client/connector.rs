@@ -8,6 +8,7 @@ use redis::{RedisResult, Value, cmd};
 
 use super::connection::Connection;
 use super::errors::Context;
+use super::reply::{items, text};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
@@ -17,7 +18,6 @@ use crate::net::stream::{Abort, Stream};
 use crate::net::tls::{TlsClient, TlsFailure};
 use crate::store::endpoints::unread;
 use crate::store::redis::acl::rights::Purpose;
-use crate::store::redis::script::{items, text};
 use crate::store::redis::url::RedisUrl;
 use crate::store::{Options, StoreError, StoreResult};
 
@@ -75,7 +75,7 @@ impl Connector {
     }
 
     /// Prefers the host's next address from now on: the current one is silent, or is a replica.
-    pub(in crate::store::redis) fn next_address(&mut self) {
+    pub(super) fn next_address(&mut self) {
         self.dialer.next_address();
     }
 
@@ -143,7 +143,7 @@ impl Connector {
 
     /// Probes, once, a server that accepts connections but has never answered: most TLS servers just hang up on plain
     /// text.
-    pub(in crate::store::redis) fn wants_tls(&mut self, deadline: BootInstant) -> bool {
+    pub(super) fn wants_tls(&mut self, deadline: BootInstant) -> bool {
         if self.answered || self.tls.is_some() || self.probed != Some(false) {
             return false;
         }

@@ -7,7 +7,7 @@ use crate::store::redis::acl::rights::SCRIPT;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::errors::{self, Obstacle};
 use crate::store::redis::client::reads::{ReadMode, read};
-use crate::store::redis::script::side_key;
+use crate::store::redis::layout::side_key;
 
 /// Harmless arguments for each command; `K` is the scratch key. Their number must be right, because a server checks it
 /// before the permission. A command that is not listed takes none.

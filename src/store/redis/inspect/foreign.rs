@@ -2,11 +2,15 @@
 
 use redis::{RedisResult, Value, cmd};
 
+use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::Foreign;
+use crate::store::redis::Redis;
+use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::reads::{ReadMode, read};
-use crate::store::redis::script::{LONGEST_VALUE, items, side_key, text};
+use crate::store::redis::client::reply::{items, text};
+use crate::store::redis::layout::{LONGEST_VALUE, side_key};
+use crate::store::{Foreign, Store as _, StoreError, StoreResult};
 
 /// Deletes the key if it is unchanged. KEYS: the key, its queue. ARGV: the type, then the string, or the hash's fields
 /// and values. As in `claim.lua`, the first command is a write so that a replica replies READONLY.
@@ -32,8 +36,24 @@ end
 return redis.call('DEL', KEYS[1])
 ";
 
+impl Redis {
+    /// Removes another program's lock if it still equals `shown`. Returns false if it has changed.
+    pub(in crate::store::redis) fn remove_if_unchanged(
+        &mut self,
+        key: &Key,
+        shown: &Foreign,
+        deadline: BootInstant,
+    ) -> StoreResult<bool> {
+        if shown.seen.is_empty() {
+            let what = format!("{}: rlock does not remove a {}; remove it with redis-cli", self.name(), shown.kind);
+            return Err(StoreError::Config(what));
+        }
+        self.request((Purpose::Remove, Some(key)), deadline, |connection| remove(connection, key, shown))
+    }
+}
+
 /// Removes the key if it still holds `shown`, and returns whether it did.
-pub(in crate::store::redis) fn remove(connection: &mut Connection, key: &Key, shown: &Foreign) -> RedisResult<bool> {
+fn remove(connection: &mut Connection, key: &Key, shown: &Foreign) -> RedisResult<bool> {
     cmd("EVAL")
         .arg(REMOVE)
         .arg(2)

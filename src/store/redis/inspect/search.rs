@@ -8,8 +8,9 @@ use redis::{ConnectionLike as _, cmd};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::client::Membership;
 use crate::store::redis::client::errors::BYPASS_PROXY;
-use crate::store::redis::{Membership, Redis, inspect, script};
+use crate::store::redis::{Redis, inspect, layout};
 use crate::store::{Listed, SearchEvent, StoreError, StoreResult, glob};
 
 /// Keys per SCAN: about a millisecond of server time (measured: 2.9 ms per 1,000 of a million, on two busy cores).
@@ -70,7 +71,7 @@ pub(in crate::store::redis) fn search_node(
             return Ok(false);
         }
         let (next, names) = scan(store, &cursor, "*:rlock1:token*", step)?;
-        let keys = names.iter().filter_map(|name| script::key_of(std::str::from_utf8(name).ok()?, "token"));
+        let keys = names.iter().filter_map(|name| layout::key_of(std::str::from_utf8(name).ok()?, "token"));
         // SCAN may return a key twice.
         let fresh: Vec<Key> = keys.filter(|key| is_wanted(key) && seen.insert(key.clone())).collect();
         for keys in fresh.chunks(KEYS_PER_READ) {

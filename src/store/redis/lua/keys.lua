@@ -45,7 +45,8 @@ end
 -- stored; whatever stores a changed entry encodes it anew.
 local function parse(text)
   local claim_id, limit, process, token, since, ends, lease, tail = string.match(text, ENTRY)
-  if not claim_id or #claim_id ~= 32 or claim_id ~= string.lower(claim_id) or (tail ~= '' and string.sub(tail, 1, 1) ~= ',') then
+  local is_id = claim_id and #claim_id == 32 and claim_id == string.lower(claim_id)
+  if not is_id or (tail ~= '' and string.sub(tail, 1, 1) ~= ',') then
     return nil
   end
   local e = {

@@ -7,9 +7,9 @@ use redis::cmd;
 use crate::claim::{ClaimId, Op};
 use crate::clock::BootInstant;
 use crate::store::StoreResult;
-use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
-use crate::store::redis::script::{self, Call};
+use crate::store::redis::script::Call;
+use crate::store::redis::{Redis, layout};
 
 /// One release in this many, chosen by its random claim id, also sweeps.
 const SWEEP_EVERY: u128 = 16;
@@ -40,7 +40,7 @@ impl Redis {
         // Begin at a random one, or the pins of live claims could hide the others for ever.
         let first = usize::try_from((id.bits() / SWEEP_EVERY) % names.len().max(1) as u128).unwrap_or_default();
         names.rotate_left(first);
-        let keys = names.iter().filter_map(|name| script::key_of(str::from_utf8(name).ok()?, "pins"));
+        let keys = names.iter().filter_map(|name| layout::key_of(str::from_utf8(name).ok()?, "pins"));
         for key in keys.take(MOST_EXAMINED) {
             // Any operation removes expired pins, and this one changes nothing else.
             let call = Call::of(&key, &Op::Drop { id, ttl_ms: 0 }).logging(self.retention, None);

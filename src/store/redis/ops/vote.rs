@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use redis::Value;
 
+use crate::claim::{Op, OpResult};
+use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::StoreError;
 use crate::store::redis::Redis;
-use crate::store::redis::script::{items, text};
+use crate::store::redis::client::reply::{items, text};
+use crate::store::redis::script::Call;
 use crate::store::redis::url::RedisUrl;
+use crate::store::{Ballot, StoreError, StoreResult};
 use crate::text::{quoted, short};
 
 const IF_DURABLE: &str = "for a trial, or with appendfsync always, add ?quorum-max-ttl=0 to a URL";
@@ -34,9 +37,24 @@ pub(super) fn abstention(url: &RedisUrl, reply: &Value) -> Option<StoreError> {
 }
 
 impl Redis {
+    /// Runs `op` as one server of a quorum.
+    pub(in crate::store::redis) fn operate_in_quorum(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        ballot: &Ballot,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
+        let result = self.call(key, op, &call, deadline).map(|(_, reply)| reply.said);
+        self.record_result(key, op, &call, &result);
+        self.thin_unanswered(key);
+        result
+    }
+
     /// Keeps only the newest and the oldest unanswered connection about `key`. A run outlasts a frozen member, and
     /// would fill its descriptors with them; a release on any one leaves a tombstone for the requests on all.
-    pub(in crate::store::redis) fn thin_unanswered(&mut self, key: &Key) {
+    fn thin_unanswered(&mut self, key: &Key) {
         let is_about = |(about, _): &(Option<Key>, _)| about.as_ref() == Some(key);
         let count = self.unanswered.iter().filter(|one| is_about(one)).count();
         let mut seen = 0;

@@ -12,8 +12,9 @@ use crate::key::Key;
 use crate::net::dial::Endpoint;
 use crate::store::StoreResult;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::client::Membership;
 use crate::store::redis::client::reads::ReadMode;
-use crate::store::redis::{Membership, Redis, script};
+use crate::store::redis::{Redis, script};
 
 impl Router {
     /// Runs `send` on `master`, or on the node to which the whole lock has migrated. Any other redirect is left in the

@@ -7,7 +7,7 @@ use redis::{RedisError, Value};
 
 use crate::key::Key;
 use crate::net::dial::Endpoint;
-use crate::store::redis::script::{items, text};
+use crate::store::redis::client::reply::{items, text};
 
 /// The number of hash slots in every cluster.
 const SLOTS: u16 = 16_384;

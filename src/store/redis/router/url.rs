@@ -3,13 +3,17 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use super::Router;
+use crate::exit::Error;
+use crate::key::Key;
+use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
 use crate::net::url::{UrlParts, parse_host};
-use crate::store::Options;
 use crate::store::redis::acl::rights::{CLUSTER, ROLE};
 use crate::store::redis::url::RedisUrl;
-use crate::text::{decode, decode_path};
+use crate::store::{Options, Store, StoreError, StoreUrl};
+use crate::text::{decode, decode_path, quoted};
 
 const SENTINEL_PORT: u16 = 26_379;
 const SENTINEL_FORM: &str = "write redis+sentinel://host1,host2,host3/SERVICE";
@@ -153,6 +157,47 @@ impl fmt::Display for Deployment {
             (Some(service), 0) => write!(f, "{scheme}+sentinel://{hosts}/{service}"),
             (Some(service), db) => write!(f, "{scheme}+sentinel://{hosts}/{service}/{db}"),
         }
+    }
+}
+
+impl StoreUrl for Deployment {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Router::new(self.clone(), options.clone(), cancel.clone()))
+    }
+
+    fn login(&self) -> Option<String> {
+        Some(format!("{:?} {:?} {}", self.seeds, self.service, self.data.login()?))
+    }
+
+    fn has_password(&self) -> bool {
+        self.data.has_password() || self.seeds[0].has_password()
+    }
+
+    fn tls(&self) -> Vec<TlsFiles> {
+        [self.data.tls(), self.seeds[0].tls()].concat()
+    }
+
+    fn advice(&self, error: &StoreError) -> Option<&'static str> {
+        self.data.advice(error)
+    }
+
+    fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
+        self.data.acl_command(self.commands(), pattern, subcommands, options)
+    }
+
+    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
+        let key = quoted(key.as_str());
+        let Some(service) = &self.service else {
+            return Some(format!("{} -c DEL {key}", self.seeds[0].redis_cli(options)));
+        };
+        // The master may change before the command is typed, so the command asks for it. The last -h and -p win.
+        let sentinel = self.seeds[0].redis_cli(&self.seed_options(options));
+        // A password prompt would be swallowed with the output.
+        if sentinel.ends_with("--askpass") {
+            return None;
+        }
+        let find = format!("{sentinel} SENTINEL GET-MASTER-ADDR-BY-NAME {}", quoted(service));
+        Some(format!("{} $(printf ' -h %s -p %s' $({find})) DEL {key}", self.data.redis_cli(options)))
     }
 }
 

@@ -14,11 +14,14 @@ use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::stream::Abort;
+use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::claim_state::ClaimState;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::errors::needs_reconnect;
-use crate::store::redis::script::{MARKER, entry, side_key, text, wake_key};
-use crate::store::redis::{ClaimState, Redis};
+use crate::store::redis::client::reply::text;
+use crate::store::redis::layout::{MARKER, side_key, wake_key};
+use crate::store::redis::script::entry;
 use crate::store::{StoreError, StoreResult};
 use crate::timing::HOLDER_CHECK;
 

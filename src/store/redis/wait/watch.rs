@@ -8,10 +8,11 @@ use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::stream::Abort;
+use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::claim_state::ClaimState;
 use crate::store::redis::client::connection::Connection;
-use crate::store::redis::script::wake_key;
-use crate::store::redis::{ClaimState, Redis};
+use crate::store::redis::layout::wake_key;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 

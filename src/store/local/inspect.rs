@@ -1,0 +1,98 @@
+//! Reads the status of one key, or of all that match a pattern.
+
+use std::time::Duration;
+
+use super::Local;
+use super::client::key_dir::{Access, KeyDir, key_in, name_of};
+use super::layout::newer::NewerRecord;
+use super::layout::{Decoded, queue};
+use crate::claim::{Entry, State};
+use crate::clock::{self, BootInstant};
+use crate::key::Key;
+use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob};
+use crate::text;
+
+impl Local {
+    pub(super) fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.root = None;
+        let found = self.retry_if_empty(deadline, |store| store.inspect_dir(&name_of(key), Some(key), deadline))?;
+        let status =
+            found.map_or_else(|| KeyStatus { now_ms: clock::wall_ms(), ..KeyStatus::default() }, |(_, status)| status);
+        Ok(KeyStatus { whose: Some(self.url.whose()), ..status })
+    }
+
+    pub(super) fn search_keys(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
+        let is_wanted = |key: &str| pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
+        self.root = None;
+        let mut names = KeyDir::names(self.root(false)?.as_deref(), &self.url)?;
+        // A damaged or stuck key must not fail a search for others.
+        names.retain(|name| key_in(name).is_none_or(|key| is_wanted(&key)));
+        let all = names.len() as u64;
+        for (name, searched) in names.into_iter().zip(0..) {
+            if !each(SearchEvent::Searched(searched, Some(all))) {
+                break;
+            }
+            let deadline = BootInstant::now() + step;
+            let found = self.retry_if_empty(deadline, |store| store.inspect_dir(&name, None, deadline))?;
+            let Some((key, status)) = found else { continue };
+            if let (true, Ok(key)) = (is_wanted(&key) && !status.is_unknown(), Key::parse(&key))
+                && !each(SearchEvent::Key(Box::new(Listed { key, look: status })))
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The key stored in directory `name` and its state; `None` if there is no such directory.
+    fn inspect_dir(
+        &mut self,
+        name: &str,
+        key: Option<&Key>,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<(String, KeyStatus)>> {
+        let host = self.host()?;
+        let Some(key_dir) = self.lock(name, Access::Read, deadline)? else { return Ok(None) };
+        let (record, fifos) = self.read(&key_dir, Access::Read)?;
+        let mut saved = match self.decode(&key_dir, &record, key, &fifos)? {
+            Decoded::Known(saved) => saved,
+            Decoded::Foreign(NewerRecord { key, token, foreign }) => {
+                let status = KeyStatus {
+                    number: token,
+                    foreign: Some(foreign),
+                    now_ms: clock::wall_ms(),
+                    ..KeyStatus::default()
+                };
+                return Ok(Some((key.or_else(|| text::decode(name)).unwrap_or_else(|| name.to_owned()), status)));
+            }
+        };
+        drop(record);
+        queue::load_all(&key_dir, &mut saved).map_err(self.url.cannot("read the queue"))?;
+        let store_ms = saved.now_us(&host) / 1000;
+        let now_ms = clock::wall_ms();
+        drop(key_dir);
+        let State { number: token, mut holders, mut queue, traces: tombstones } = saved.state;
+        for entries in [&mut holders, &mut queue] {
+            entries.retain(|entry| entry.until_ms > store_ms && !(entry.process && fifos.is_dead(entry.id)));
+            to_wall_clock(entries, store_ms, now_ms);
+        }
+        let marked = tombstones.iter().filter(|mark| mark.condemned && mark.until_ms > store_ms).map(|mark| mark.id);
+        let revoked = marked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
+        Ok(Some((
+            saved.key,
+            KeyStatus { holders, queue, condemned: revoked, number: token, now_ms, ..KeyStatus::default() },
+        )))
+    }
+}
+
+/// Converts store times for display, given both clocks at one instant: they differ once the wall clock has been set.
+pub(super) fn to_wall_clock(entries: &mut [Entry], store_ms: u64, wall_ms: u64) {
+    for ms in entries.iter_mut().flat_map(|entry| [&mut entry.since_ms, &mut entry.until_ms]) {
+        *ms = wall_ms.saturating_add(*ms).saturating_sub(store_ms);
+    }
+}

@@ -1,0 +1,204 @@
+//! Acquire, renew, release and revoke: the locking rule, applied to the record of a locked key.
+
+use std::time::Duration;
+
+use super::Local;
+use super::claim_state::ClaimState;
+use super::client::key_dir::{Access, KeyDir, name_of};
+use super::history::{self, FullLog};
+use super::inspect::to_wall_clock;
+use super::layout::newer::NewerRecord;
+use super::layout::saved::Saved;
+use super::layout::{Decoded, queue};
+use super::wait::fifo::Fifos;
+use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State};
+use crate::clock::{self, BootInstant};
+use crate::history::LogEntry;
+use crate::key::Key;
+use crate::store::{Foreign, StoreResult};
+
+/// One release in this many, chosen by its random claim id, also cleans up the store.
+const SWEEP_EVERY: u128 = 256;
+/// How long a compaction waits for the key's lock, and so delays the result: time for dozens of other operations.
+const COMPACTION_WAIT: Duration = Duration::from_millis(10);
+
+impl Local {
+    /// Runs `op`, and now and then cleans up the store after a release.
+    pub(super) fn operate(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        if matches!(op, Op::Renew(_)) {
+            self.root = None;
+        }
+        let mut claim = std::mem::take(self.claim_state_mut(op.id()));
+        let result = self.retry_if_empty(deadline, |store| store.try_operation(key, deadline, op, note, &mut claim));
+        *self.claim_state_mut(op.id()) = claim;
+        if result.is_ok() && matches!(op, Op::Drop { id, .. } if id.bits() % SWEEP_EVERY == 0) {
+            self.sweep(&name_of(key));
+        }
+        result
+    }
+
+    /// Runs one operation on a key.
+    fn try_operation(
+        &mut self,
+        key: &Key,
+        deadline: BootInstant,
+        op: &Op,
+        note: Option<&LogEntry>,
+        claim: &mut ClaimState,
+    ) -> StoreResult<OpResult> {
+        let id = op.id();
+        let host = self.host()?;
+        let key_dir = self.lock_or_create(key, deadline, &host)?;
+        claim.directory = Some(key_dir.identity);
+        let (mut record, fifos) = self.read(&key_dir, Access::Write)?;
+        fifos.assume_alive(claim.fifo.as_ref().map(|_| id));
+        let is_rebuilt = record.is_broken();
+        let mut saved = match &claim.backup {
+            Some(backup) if is_rebuilt && backup.key == key.as_str() => backup.clone(),
+            _ => match self.decode(&key_dir, &record, Some(key), &fifos)? {
+                Decoded::Known(saved) => saved,
+                Decoded::Foreign(newer) => {
+                    drop(record);
+                    let result = newer.result_of(op);
+                    self.log(&key_dir, key, history::entries(op, &result, note, &[], 0));
+                    fifos.remove((claim.fifo.is_some() && ends_claim(op, &result)).then_some(id));
+                    claim.forget_position();
+                    return Ok(result);
+                }
+            },
+        };
+        if matches!(op, Op::Ask(_)) && saved.state == State::default() && claim.yields_to_holder() {
+            return Err(self.url.unavailable(format!("the directory of `{key}` was removed while in use")));
+        }
+        claim.replaced_at = None;
+        let was_long = queue::is_long(&saved);
+        if was_long {
+            // A run must fit in 16 descriptors.
+            record.close_one();
+        }
+
+        let now_us = saved.now_us(&host);
+        let applied = queue::apply(&key_dir, &mut saved, op, &mut claim.hint, |saved| saved.apply(op, &fifos, now_us));
+        let ((mut result, events, mut ended), position) = applied.map_err(self.url.cannot("update the queue"))?;
+        if ends_claim(op, &result) {
+            ended.push(id);
+            // The owner's operations are sequential, so none can arrive after this one.
+            if claim.fifo.is_some() {
+                saved.remove_tombstone(id);
+            }
+        }
+        // A claim without a process needs its FIFO only to wait; later it would look dead once an adopter had ended.
+        if matches!((op, &result), (Op::Ask(request), OpResult::Ask(AcquireResult::Granted { .. })) if !request.process)
+        {
+            ended.push(id);
+        }
+        saved.upgrade_if_alone(claim.fifo.as_ref().map(|_| id));
+        self.write(&key_dir, record, &saved, position.is_some())?;
+        if was_long {
+            queue::discard_if_unused(&key_dir, &saved);
+        }
+        let full = self.log(&key_dir, key, history::entries(op, &result, note, &events, saved.now_us(&host) / 1000));
+
+        // Unlock first: a woken claim needs the directory at once.
+        drop(key_dir);
+        wake_affected(&fifos, events, id);
+        fifos.remove(ended);
+        drop(fifos);
+        self.compact(key, full, deadline);
+        match &mut result {
+            OpResult::Ask(result) => claim.note_result(result, position, &saved.state.holders),
+            OpResult::Renew(RenewResult::Renewed { restored, .. }) => *restored |= is_rebuilt,
+            _ => {}
+        }
+        to_wall_clock(entries_of(&mut result), saved.now_us(&host) / 1000, clock::wall_ms());
+        claim.backup = claim.fifo.as_ref().and_then(|_| saved.into_backup(id));
+        Ok(result)
+    }
+
+    /// Close the record first: the log needs its descriptors. A failure to write the log undoes nothing.
+    fn log(&self, key_dir: &KeyDir, key: &Key, entries: Vec<LogEntry>) -> Option<FullLog> {
+        history::append(key_dir, key, entries, self.retention).ok()?
+    }
+
+    /// Best effort: a later writer makes up for a failure.
+    fn compact(&mut self, key: &Key, full: Option<FullLog>, deadline: BootInstant) {
+        let Some(full) = full else { return };
+        let _ = full.compact(key, self.retention, || {
+            self.lock(&name_of(key), Access::Write, deadline.min(BootInstant::now() + COMPACTION_WAIT)).ok()?
+        });
+    }
+
+    /// Replaces the record of a newer rlock by a free one, if it still equals `shown`.
+    pub(super) fn remove_newer(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        let host = self.host()?;
+        let locked = self.lock(&name_of(key), Access::Write, deadline)?;
+        let Some(key_dir) = locked else { return Ok(false) };
+        let (record, fifos) = self.read(&key_dir, Access::Write)?;
+        match self.decode(&key_dir, &record, Some(key), &fifos)? {
+            Decoded::Foreign(NewerRecord { token, foreign, .. }) if foreign.seen == shown.seen => {
+                self.write(&key_dir, record, &Saved::new(&host, key.as_str(), token), false).map(|()| true)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Removes the directories of idle keys and the FIFOs of dead claims. Best effort: a later sweep gets the rest.
+    ///
+    /// Leaves out the key that was just `released`: its next holder needs the directory now.
+    fn sweep(&mut self, released: &str) {
+        let (Ok(host), Ok(Some(root))) = (self.host(), self.root(false)) else { return };
+        for name in
+            KeyDir::names(Some(&root), &self.url).unwrap_or_default().into_iter().filter(|name| name != released)
+        {
+            // The deadline is now, which skips directories that are in use.
+            let locked = self.lock(&name, Access::Write, BootInstant::now());
+            let Ok(Some(key_dir)) = locked else { continue };
+            let Ok((record, fifos)) = self.read(&key_dir, Access::Read) else { continue };
+            let Ok(Decoded::Known(mut saved)) = self.decode(&key_dir, &record, None, &fifos) else { continue };
+            let now_us = saved.now_us(&host);
+            let is_idle = |saved: &mut Saved| {
+                saved.expire_dead(&fifos, None, now_us);
+                saved.state.at(now_us).serve();
+                saved.is_idle(now_us)
+            };
+            // The queue file of a busy key is not worth reading.
+            if is_idle(&mut saved) && queue::load_all(&key_dir, &mut saved).is_ok() && is_idle(&mut saved) {
+                // Frees the descriptors that the removal needs.
+                drop(record);
+                key_dir.remove();
+            }
+        }
+        Fifos::new(&root).sweep();
+        KeyDir::sweep(&root);
+        history::sweep(&root);
+    }
+}
+
+/// Wakes the claims that an operation for claim `id` has revoked, and the others that it has served.
+fn wake_affected(fifos: &Fifos, events: Vec<Event>, id: ClaimId) {
+    for Event { what: kind, entry } in events {
+        if kind == EventKind::Condemned || kind == EventKind::Served && entry.id != id {
+            fifos.wake(entry.id);
+        }
+    }
+}
+
+/// Whether an operation with this result ends its claim.
+fn ends_claim(op: &Op, result: &OpResult) -> bool {
+    matches!(result, OpResult::Ask(AcquireResult::Busy { .. } | AcquireResult::Gone))
+        || matches!(op, Op::Drop { .. } | Op::Finish { .. })
+}
+
+fn entries_of(result: &mut OpResult) -> &mut [Entry] {
+    match result {
+        OpResult::Ask(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => holders,
+        OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => std::slice::from_mut(entry),
+        _ => &mut [],
+    }
+}

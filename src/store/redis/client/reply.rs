@@ -1,0 +1,20 @@
+//! Reads the strings and arrays in a reply.
+
+use std::borrow::Cow;
+
+use redis::Value;
+
+/// The text of a string reply. Invalid UTF-8 becomes U+FFFD: the script accepts it in a record, and every reader must
+/// agree on who holds the lock.
+pub(in crate::store::redis) fn text(value: &Value) -> Option<Cow<'_, str>> {
+    match value {
+        Value::BulkString(bytes) => Some(String::from_utf8_lossy(bytes)),
+        Value::SimpleString(text) => Some(text.into()),
+        _ => None,
+    }
+}
+
+/// The elements of an array reply; empty for any other reply.
+pub(in crate::store::redis) fn items(value: &Value) -> &[Value] {
+    if let Value::Array(items) = value { items } else { &[] }
+}
