@@ -206,11 +206,12 @@ impl Transaction<'_> {
     pub fn finish(&mut self, id: ClaimId, left_ms: u64, ttl_ms: u64) -> RenewResult {
         self.serve();
         let revoked = self.tombstone(id).map(|mark| mark.condemned);
-        let position = self.holder_index(id).filter(|_| revoked != Some(true));
+        let is_revoked = revoked == Some(true);
+        let position = if is_revoked { None } else { self.holder_index(id) };
         let Some(at) = position else {
             self.remove(id, ttl_ms);
             self.serve();
-            return if revoked == Some(true) { RenewResult::Condemned } else { RenewResult::Gone };
+            return if is_revoked { RenewResult::Condemned } else { RenewResult::Gone };
         };
         let mut end = self.now_ms() + left_ms;
         let held = &mut self.state.holders[at];

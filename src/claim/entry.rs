@@ -24,7 +24,7 @@ impl ClaimId {
     /// Parses exactly 32 lower-case hexadecimal digits.
     pub fn parse(text: &str) -> Option<Self> {
         let plain = text.len() == 32 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        plain.then(|| u128::from_str_radix(text, 16).ok().map(Self)).flatten()
+        if plain { u128::from_str_radix(text, 16).ok().map(Self) } else { None }
     }
 }
 

@@ -8,11 +8,15 @@ use super::Limit;
 /// How many of the entries with these limits hold: the longest prefix whose length is within each of its limits.
 pub fn holding(limits: impl IntoIterator<Item = Limit>) -> usize {
     let mut strictest = Limit::SHARED;
-    let fits = |(at, limit): &(usize, Limit)| {
-        strictest = strictest.stricter(*limit);
-        strictest.allows(at + 1)
-    };
-    limits.into_iter().enumerate().take_while(fits).count()
+    let mut count = 0;
+    for limit in limits {
+        strictest = strictest.stricter(limit);
+        if !strictest.allows(count + 1) {
+            break;
+        }
+        count += 1;
+    }
+    count
 }
 
 /// The entries that the last one has to watch, by index: the fewest of which one must leave before it can hold. None if

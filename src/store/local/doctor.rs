@@ -19,7 +19,7 @@ impl Local {
         let disk = statvfs(&self.url.path).map_err(self.url.cannot("stat the file system"))?;
         let free = u128::from(disk.blocks_available()) * u128::from(disk.fragment_size());
         // A file system without a size limit reports no blocks at all.
-        let free = u64::try_from(free).ok().filter(|_| disk.blocks() > 0);
+        let free = if disk.blocks() > 0 { u64::try_from(free).ok() } else { None };
         for node in &mut report.nodes {
             node.facts.push(("reach", format!("this host, {}", self.url.whose()).into()));
             node.facts.extend(free.map(|free| ("disk_left_bytes", free.into())));

@@ -133,8 +133,8 @@ pub(super) fn entries(
     events: &[Event],
     now_ms: u64,
 ) -> Vec<LogEntry> {
-    let note =
-        note.filter(|_| !matches!(op, Op::Ask(_)) || matches!(result, OpResult::Ask(AcquireResult::Busy { .. })));
+    let is_noted = !matches!(op, Op::Ask(_)) || matches!(result, OpResult::Ask(AcquireResult::Busy { .. }));
+    let note = if is_noted { note } else { None };
     let own = events.iter().position(|event| matches!(event.what, EventKind::Released | EventKind::Condemned));
     let (before, after) = events.split_at(own.unwrap_or(events.len()));
     // The note of a revocation says the same, and by whom.
@@ -144,7 +144,7 @@ pub(super) fn entries(
     let restored = events.iter().find(|event| event.what == EventKind::Restored).map(|event| event.entry.id);
     let entry = |event| {
         let entry = entry(event, is_kept, now_ms);
-        LogEntry { result: entry.result.filter(|_| entry.id != restored), ..entry }
+        if entry.id == restored { LogEntry { result: None, ..entry } } else { entry }
     };
     before.iter().map(entry).chain(note.cloned()).chain(after.map(entry)).collect()
 }
@@ -271,9 +271,13 @@ pub(super) fn search(
     for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
         let key = key_in(name).map_or_else(|| read(url, name).map(|log| log.key), Ok)?;
         let is_wanted = pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
-        let key = Key::parse(&key).ok().filter(|_| is_wanted);
-        let event = key.map(|key| SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() })));
-        if !event.into_iter().chain([SearchEvent::Searched(searched, Some(names.len() as u64))]).all(&mut *each) {
+        if is_wanted && let Ok(key) = Key::parse(&key) {
+            let listed = Listed { key, look: KeyStatus::default() };
+            if !each(SearchEvent::Key(Box::new(listed))) {
+                break;
+            }
+        }
+        if !each(SearchEvent::Searched(searched, Some(names.len() as u64))) {
             break;
         }
     }

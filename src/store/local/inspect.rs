@@ -40,9 +40,11 @@ impl Local {
             let deadline = BootInstant::now() + step;
             let found = self.retry_if_empty(deadline, |store| store.inspect_dir(&name, None, deadline))?;
             let Some((key, status)) = found else { continue };
-            if let (true, Ok(key)) = (is_wanted(&key) && !status.is_unknown(), Key::parse(&key))
-                && !each(SearchEvent::Key(Box::new(Listed { key, look: status })))
-            {
+            if !is_wanted(&key) || status.is_unknown() {
+                continue;
+            }
+            let Ok(key) = Key::parse(&key) else { continue };
+            if !each(SearchEvent::Key(Box::new(Listed { key, look: status }))) {
                 break;
             }
         }

@@ -47,7 +47,7 @@ impl Local {
         if text == record.frame.text && layout == record.frame.layout {
             return Ok(());
         }
-        let spare = saved.backlog.as_ref().filter(|_| may_grow).map_or(0, Backlog::bytes);
+        let spare = if may_grow { saved.backlog.as_ref().map_or(0, Backlog::bytes) } else { 0 };
         record.write(&key_dir.fd, layout, &text, spare).map_err(self.url.cannot("write a record"))
     }
 

@@ -53,25 +53,27 @@ impl Local {
         claim: &mut ClaimState,
     ) -> StoreResult<OpResult> {
         let id = op.id();
+        let is_enrolled = claim.fifo.is_some();
         let host = self.host()?;
         let key_dir = self.lock_or_create(key, deadline, &host)?;
         claim.directory = Some(key_dir.identity);
         let (mut record, fifos) = self.read(&key_dir, Access::Write)?;
-        fifos.assume_alive(claim.fifo.as_ref().map(|_| id));
+        fifos.assume_alive(is_enrolled.then_some(id));
         let is_rebuilt = record.is_broken();
-        let mut saved = match &claim.backup {
-            Some(backup) if is_rebuilt && backup.key == key.as_str() => backup.clone(),
-            _ => match self.decode(&key_dir, &record, Some(key), &fifos)? {
-                Decoded::Known(saved) => saved,
-                Decoded::Foreign(newer) => {
-                    drop(record);
-                    let result = newer.result_of(op);
-                    self.log(&key_dir, key, history::entries(op, &result, note, &[], 0));
-                    fifos.remove((claim.fifo.is_some() && ends_claim(op, &result)).then_some(id));
-                    claim.forget_position();
-                    return Ok(result);
-                }
-            },
+        let decoded = match &claim.backup {
+            Some(backup) if is_rebuilt && backup.key == key.as_str() => Decoded::Known(backup.clone()),
+            _ => self.decode(&key_dir, &record, Some(key), &fifos)?,
+        };
+        let mut saved = match decoded {
+            Decoded::Known(saved) => saved,
+            Decoded::Foreign(newer) => {
+                drop(record);
+                let result = newer.result_of(op);
+                self.log(&key_dir, key, history::entries(op, &result, note, &[], 0));
+                fifos.remove((is_enrolled && ends_claim(op, &result)).then_some(id));
+                claim.forget_position();
+                return Ok(result);
+            }
         };
         if matches!(op, Op::Ask(_)) && saved.state == State::default() && claim.yields_to_holder() {
             return Err(self.url.unavailable(format!("the directory of `{key}` was removed while in use")));
@@ -89,16 +91,18 @@ impl Local {
         if ends_claim(op, &result) {
             ended.push(id);
             // The owner's operations are sequential, so none can arrive after this one.
-            if claim.fifo.is_some() {
+            if is_enrolled {
                 saved.remove_tombstone(id);
             }
         }
         // A claim without a process needs its FIFO only to wait; later it would look dead once an adopter had ended.
-        if matches!((op, &result), (Op::Ask(request), OpResult::Ask(AcquireResult::Granted { .. })) if !request.process)
+        if let Op::Ask(request) = op
+            && !request.process
+            && matches!(result, OpResult::Ask(AcquireResult::Granted { .. }))
         {
             ended.push(id);
         }
-        saved.upgrade_if_alone(claim.fifo.as_ref().map(|_| id));
+        saved.upgrade_if_alone(is_enrolled.then_some(id));
         self.write(&key_dir, record, &saved, position.is_some())?;
         if was_long {
             queue::discard_if_unused(&key_dir, &saved);
@@ -117,7 +121,7 @@ impl Local {
             _ => {}
         }
         to_wall_clock(entries_of(&mut result), saved.now_us(&host) / 1000, clock::wall_ms());
-        claim.backup = claim.fifo.as_ref().and_then(|_| saved.into_backup(id));
+        claim.backup = if is_enrolled { saved.into_backup(id) } else { None };
         Ok(result)
     }
 
@@ -152,23 +156,27 @@ impl Local {
     ///
     /// Leaves out the key that was just `released`: its next holder needs the directory now.
     fn sweep(&mut self, released: &str) {
-        let (Ok(host), Ok(Some(root))) = (self.host(), self.root(false)) else { return };
-        for name in
-            KeyDir::names(Some(&root), &self.url).unwrap_or_default().into_iter().filter(|name| name != released)
-        {
+        let Ok(host) = self.host() else { return };
+        let Ok(Some(root)) = self.root(false) else { return };
+        let names = KeyDir::names(Some(&root), &self.url).unwrap_or_default();
+        for name in names.into_iter().filter(|name| name != released) {
             // The deadline is now, which skips directories that are in use.
             let locked = self.lock(&name, Access::Write, BootInstant::now());
             let Ok(Some(key_dir)) = locked else { continue };
             let Ok((record, fifos)) = self.read(&key_dir, Access::Read) else { continue };
             let Ok(Decoded::Known(mut saved)) = self.decode(&key_dir, &record, None, &fifos) else { continue };
             let now_us = saved.now_us(&host);
-            let is_idle = |saved: &mut Saved| {
+            let expire_and_check = |saved: &mut Saved| {
                 saved.expire_dead(&fifos, None, now_us);
                 saved.state.at(now_us).serve();
                 saved.is_idle(now_us)
             };
             // The queue file of a busy key is not worth reading.
-            if is_idle(&mut saved) && queue::load_all(&key_dir, &mut saved).is_ok() && is_idle(&mut saved) {
+            if !expire_and_check(&mut saved) {
+                continue;
+            }
+            let Ok(()) = queue::load_all(&key_dir, &mut saved) else { continue };
+            if expire_and_check(&mut saved) {
                 // Frees the descriptors that the removal needs.
                 drop(record);
                 key_dir.remove();

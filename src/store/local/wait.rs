@@ -83,7 +83,7 @@ impl Local {
         let is_woken = |id| fds.iter().any(|(owner, fd)| *owner == id && is_ready(*fd));
         loop {
             let is_any = key_dir::wait(&polled, &self.cancel, until.min(BootInstant::now() + RECHECK))? == Woken::Ready;
-            if let (true, [(_, id)]) = (is_any, claims) {
+            if is_any && let [(_, id)] = claims {
                 return Ok([*id].into());
             }
             let due = claims.iter().filter(|(key, id)| is_woken(*id) || !self.can_be_woken(key, *id));
@@ -106,5 +106,8 @@ impl Local {
 pub(super) fn refresh_interval(position: usize, lapse: Option<Duration>) -> Duration {
     let behind = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
     let refresh = (timing::REFRESH + REFRESH_PER_POSITION.saturating_mul(behind)).min(LONGEST_REFRESH);
-    lapse.filter(|_| behind == 0).map_or(refresh, |lapse| lapse.min(refresh))
+    match lapse {
+        Some(lapse) if behind == 0 => lapse.min(refresh),
+        _ => refresh,
+    }
 }

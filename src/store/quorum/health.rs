@@ -33,7 +33,10 @@ struct FailureStreak {
 impl ServerHealth {
     /// Records the result of a request that was to end `deadline` then.
     pub(super) fn record(&mut self, error: Option<StoreError>, deadline: BootInstant, now: BootInstant) {
-        let Some(error) = error.filter(|error| !tally::sits_out(error)) else { return self.forget() };
+        let Some(error) = error.filter(|error| !tally::sits_out(error)) else {
+            self.forget();
+            return;
+        };
         if matches!(error, StoreError::Cancelled | StoreError::HostExhausted(_)) {
             return;
         }

@@ -41,7 +41,8 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
         best_ends.entry(copies[0].id).and_modify(|best| *best = weight.max(*best)).or_insert(weight);
     }
     let entries = events.iter().enumerate().filter_map(|(at, copies)| {
-        let result = copies.iter().find_map(|copy| copy.result).filter(|_| best_ends[&copies[0].id].2 == at);
+        let (.., best_at) = best_ends[&copies[0].id];
+        let result = if best_at == at { copies.iter().find_map(|copy| copy.result) } else { None };
         // On a minority these tell of an undone try, a missed release or a restart, but not of the lock.
         let least = match copies[0].event {
             LogEvent::Lost if result.is_some() => needed,
@@ -55,12 +56,11 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
     // Logs that were cut off have been cut at different places.
     let is_cut =
         |log: &&History| log.totals.count() > log.entries.iter().filter_map(|entry| entry.result).count() as u64;
-    let kept = logs
-        .iter()
-        .map(|log| log.entries.len())
-        .max()
-        .filter(|_| logs.iter().all(is_cut))
-        .map_or(newest, |kept| kept.min(newest));
+    let longest = logs.iter().map(|log| log.entries.len()).max();
+    let kept = match longest {
+        Some(longest) if logs.iter().all(is_cut) => longest.min(newest),
+        _ => newest,
+    };
     entries.drain(..entries.len().saturating_sub(kept));
     History { entries, totals: totals(logs, majority, now_ms), now_ms }
 }

@@ -61,11 +61,15 @@ impl Quorum {
             })?;
             Ok(found)
         };
-        let mut round = pool.send((JobKind::Other, BootInstant::at(Duration::MAX)), |_| true, search);
+        let mut round = pool.send(JobKind::Other, BootInstant::at(Duration::MAX), |_| true, search);
         let mut furthest = (0, None);
-        while !round.gather(BootInstant::now() + PROGRESS_EVERY, |all| {
-            tally::has_majority(all) || tally::has_majority_failed(all)
-        })? {
+        loop {
+            let is_decided = round.gather(BootInstant::now() + PROGRESS_EVERY, |all| {
+                tally::has_majority(all) || tally::has_majority_failed(all)
+            })?;
+            if is_decided {
+                break;
+            }
             furthest = reports.try_iter().fold(furthest, Ord::max);
             if !each(SearchEvent::Searched(furthest.0, furthest.1)) {
                 return Ok(());

@@ -70,7 +70,9 @@ impl Quorum {
             }
             busy @ AcquireResult::Busy { .. } => {
                 // No single server knows that the result is busy, so the note follows with an undo. Best effort.
-                if let Some((undo, ballot)) = note.and_then(|_| contender.undo(request, BootInstant::now())) {
+                if note.is_some()
+                    && let Some((undo, ballot)) = contender.undo(request, BootInstant::now())
+                {
                     let _ = pool.end(key, &(undo, Ballot { note: note.cloned(), ..ballot }), true, deadline);
                 }
                 busy

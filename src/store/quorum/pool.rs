@@ -57,7 +57,8 @@ impl WorkerPool {
     /// Sends `request` to the servers whose index is `chosen`. It goes on when the round is dropped.
     pub(super) fn send<T: Send + 'static>(
         &self,
-        (kind, deadline): (JobKind, BootInstant),
+        kind: JobKind,
+        deadline: BootInstant,
         chosen: impl Fn(usize) -> bool,
         request: impl FnOnce(&mut dyn Store, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
     ) -> Round<'_, T> {
@@ -69,10 +70,12 @@ impl WorkerPool {
             let reply_ready = self.reply_ready.clone();
             let work = move |store: &mut dyn Store, deadline| -> (Option<StoreError>, Delivery) {
                 let reply = request(store, deadline);
-                (
-                    reply.as_ref().err().cloned(),
-                    Box::new(move || outbox.send((at, reply)).map_or((), |()| reply_ready.fire())),
-                )
+                let error = reply.as_ref().err().cloned();
+                let deliver = move || {
+                    let Ok(()) = outbox.send((at, reply)) else { return };
+                    reply_ready.fire();
+                };
+                (error, Box::new(deliver))
             };
             worker.push(WorkerJob { kind, deadline, work: Box::new(work) });
         }
@@ -85,7 +88,7 @@ impl WorkerPool {
         deadline: BootInstant,
         request: impl FnOnce(&mut dyn Store, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
     ) -> StoreResult<Vec<(String, StoreResult<T>)>> {
-        self.send((JobKind::Other, deadline), |_| true, request).into_replies()
+        self.send(JobKind::Other, deadline, |_| true, request).into_replies()
     }
 
     /// The time in which a majority answers, if it has been measured. If too few servers work, any may be needed: a
@@ -129,7 +132,9 @@ impl<T> Round<'_, T> {
     pub(super) fn gather(&mut self, until: BootInstant, enough: impl Fn(&Replies<T>) -> bool) -> StoreResult<bool> {
         loop {
             self.pool.reply_ready.clear();
-            self.inbox.try_iter().for_each(|(at, reply)| self.replies[at] = Some(reply));
+            for (at, reply) in self.inbox.try_iter() {
+                self.replies[at] = Some(reply);
+            }
             if enough(&self.replies) || self.replies.iter().all(Option::is_some) {
                 return Ok(true);
             }

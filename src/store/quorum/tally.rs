@@ -73,15 +73,18 @@ pub fn election(replies: &Replies<OpResult>) -> Option<Election> {
     let won = proposals.clone().count();
     let blocked = successes(replies).filter(|result| is_blocked(result)).count();
     let outstanding = replies.iter().filter(|reply| reply.is_none()).count();
-    match () {
-        () if successes(replies).any(|result| *result == OpResult::Ask(AcquireResult::Gone)) => Some(Election::Gone),
-        () if won >= needed => proposals.max().map(Election::Won),
-        () if !has_majority(replies) => None,
-        () if blocked + errors(replies).count() >= needed => {
-            replies.iter().position(|reply| matches!(reply, Some(Ok(result)) if is_blocked(result))).map(Election::Held)
-        }
-        () if blocked > 0 && outstanding > 0 => None,
-        () => (won + outstanding < needed).then_some(Election::Split),
+    if successes(replies).any(|result| *result == OpResult::Ask(AcquireResult::Gone)) {
+        Some(Election::Gone)
+    } else if won >= needed {
+        proposals.max().map(Election::Won)
+    } else if !has_majority(replies) {
+        None
+    } else if blocked + errors(replies).count() >= needed {
+        replies.iter().position(|reply| matches!(reply, Some(Ok(result)) if is_blocked(result))).map(Election::Held)
+    } else if blocked > 0 && outstanding > 0 {
+        None
+    } else {
+        (won + outstanding < needed).then_some(Election::Split)
     }
 }
 
@@ -95,12 +98,12 @@ pub fn renewal(replies: &Replies<OpResult>) -> Option<RenewResult> {
     });
     let needed = majority(replies);
     let restored = leases.clone().filter(|(_, restored)| *restored).count() >= needed;
-    match () {
-        () if count(RenewResult::Condemned) > 0 => Some(RenewResult::Condemned),
-        () if leases.clone().count() >= needed => {
-            leases.min().map(|(left_ms, _)| RenewResult::Renewed { left_ms, restored })
-        }
-        () => (count(RenewResult::Gone) >= needed).then_some(RenewResult::Gone),
+    if count(RenewResult::Condemned) > 0 {
+        Some(RenewResult::Condemned)
+    } else if leases.clone().count() >= needed {
+        leases.min().map(|(left_ms, _)| RenewResult::Renewed { left_ms, restored })
+    } else {
+        (count(RenewResult::Gone) >= needed).then_some(RenewResult::Gone)
     }
 }
 
@@ -111,13 +114,15 @@ pub(super) fn removal(replies: &Replies<OpResult>) -> Option<OpResult> {
         OpResult::Condemn(RevokeResult::Marked { left_ms }) => Some(left_ms.saturating_add(1)),
         _ => Some(0),
     };
-    successes(replies).max_by_key(weight).filter(|_| has_majority(replies)).cloned()
+    if has_majority(replies) { successes(replies).max_by_key(weight).cloned() } else { None }
 }
 
 /// Why the servers with these `names` reached no result. It is final only if a majority has failed for good.
 pub(super) fn failure<T>(names: &[String], replies: &Replies<T>) -> StoreError {
-    let lasting = errors(replies).filter(|error| !error.is_transient());
-    if let Some(error) = lasting.clone().next().filter(|_| lasting.count() >= majority(replies)) {
+    let mut lasting = errors(replies).filter(|error| !error.is_transient());
+    if lasting.clone().count() >= majority(replies)
+        && let Some(error) = lasting.next()
+    {
         return error.clone();
     }
     // Servers that fail in the same way share one explanation. Its figures may differ.
@@ -141,14 +146,12 @@ pub(super) fn failure<T>(names: &[String], replies: &Replies<T>) -> StoreError {
     });
     let text = format!("no majority of {} servers: {}", names.len(), reasons.collect::<Vec<_>>().join("; "));
     let count = |is: fn(&&StoreError) -> bool| errors(replies).filter(is).count();
-    match () {
-        () if count(|error| matches!(error, StoreError::Unavailable(_))) == names.len() => {
-            StoreError::Unavailable(text)
-        }
-        () if count(|error| matches!(error, StoreError::HostExhausted(_))) >= majority(replies) => {
-            StoreError::HostExhausted(text)
-        }
-        () => StoreError::Indeterminate(text),
+    if count(|error| matches!(error, StoreError::Unavailable(_))) == names.len() {
+        StoreError::Unavailable(text)
+    } else if count(|error| matches!(error, StoreError::HostExhausted(_))) >= majority(replies) {
+        StoreError::HostExhausted(text)
+    } else {
+        StoreError::Indeterminate(text)
     }
 }
 

@@ -57,7 +57,8 @@ impl QuorumUrl {
             return Err("list has different values of `?quorum-max-ttl=`; give it once".into());
         }
         servers.sort_by_key(ToString::to_string);
-        Ok(Self { servers, max_ttl: Some(limits.pop().unwrap_or(DEFAULT_MAX_TTL)).filter(|most| !most.is_zero()) })
+        let max_ttl = limits.pop().unwrap_or(DEFAULT_MAX_TTL);
+        Ok(Self { servers, max_ttl: (!max_ttl.is_zero()).then_some(max_ttl) })
     }
 }
 

@@ -23,7 +23,7 @@ impl Quorum {
         let listen = move |store: &mut dyn Store, until| {
             store.wait(&claims.iter().map(|(key, id)| (key, *id)).collect::<Vec<_>>(), until)
         };
-        let mut round = pool.send((JobKind::Listen, until), |_| true, listen);
+        let mut round = pool.send(JobKind::Listen, until, |_| true, listen);
         let woken = |replies: &tally::Replies<Option<ClaimId>>| tally::successes(replies).find_map(|woken| *woken);
         round.gather(until, |replies| woken(replies).is_some() || tally::has_majority_failed(replies))?;
         self.woken.extend(woken(&round.replies));
@@ -36,9 +36,13 @@ impl Quorum {
     /// The pauses between a waiter's tries are too short to listen in, so the holders beside it renew every second.
     fn holder_due_to_renew(&mut self, claims: &[(&Key, ClaimId)]) -> Option<ClaimId> {
         let now = BootInstant::now();
-        let mut holders = claims.iter().map(|(_, id)| *id).filter(|id| !self.waiting.contains(id));
-        let due = holders.find(|id| now.since(*self.renewal_due_from.entry(*id).or_insert(now)) >= timing::REFRESH)?;
-        self.renewal_due_from.remove(&due);
-        Some(due)
+        for (_, id) in claims.iter().filter(|(_, id)| !self.waiting.contains(id)) {
+            let since = *self.renewal_due_from.entry(*id).or_insert(now);
+            if now.since(since) >= timing::REFRESH {
+                self.renewal_due_from.remove(id);
+                return Some(*id);
+            }
+        }
+        None
     }
 }

@@ -133,9 +133,11 @@ impl Worker {
             }
             if kind != JobKind::Listen {
                 state.has_failed = !is_answered;
-                state.silent_since.take_if(|_| is_answered);
+                if is_answered {
+                    state.silent_since = None;
+                }
             }
-            if let (JobKind::Undo(id) | JobKind::Release(id), true) = (kind, is_answered) {
+            if is_answered && let JobKind::Undo(id) | JobKind::Release(id) = kind {
                 state.may_hold.remove(&id);
             }
             drop(state);

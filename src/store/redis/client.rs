@@ -54,36 +54,58 @@ impl Redis {
             .connector
             .connect(deadline)
             .and_then(|connection| self.request_on(connection, what, deadline, &mut send));
-        match tried {
-            Ok(_) | Err(StoreError::Cancelled) => tried,
-            // A silent server is silent on every connection.
-            Err(error) if deadline.left().is_zero() || self.redirect.is_some() => Err(error),
-            Err(StoreError::Indeterminate(_)) if self.connector.wants_tls(deadline) => {
+        let error = match tried {
+            Ok(_) | Err(StoreError::Cancelled) => return tried,
+            Err(error) => error,
+        };
+        // A silent server is silent on every connection.
+        if deadline.left().is_zero() || self.redirect.is_some() {
+            return Err(error);
+        }
+        if let Some(wrong_url) = self.probe_for_wrong_url(&error, may_be_sentinel, deadline) {
+            return Err(wrong_url);
+        }
+        // A wait must not block the last connection.
+        let may_take_second = self.connection.is_none() && what.0 != Purpose::Wait;
+        let second = if may_take_second { self.take_second_connection(deadline) } else { None };
+        match second.map_or_else(|| self.recover(deadline), |connection| Ok(Some(connection)))? {
+            Some(connection) => self.request_on(connection, what, deadline, &mut send),
+            None => Err(error),
+        }
+    }
+
+    /// Sends a probe to find out whether `error` means that the server wants TLS, or is a sentinel.
+    fn probe_for_wrong_url(
+        &mut self,
+        error: &StoreError,
+        may_be_sentinel: bool,
+        deadline: BootInstant,
+    ) -> Option<StoreError> {
+        match error {
+            StoreError::Indeterminate(_) => {
+                let wants_tls = self.connector.wants_tls(deadline);
                 let what = "wants TLS; write rediss:// instead of redis://";
-                Err(StoreError::Config(format!("{} {what}", self.name())))
+                wants_tls.then(|| StoreError::Config(format!("{} {what}", self.name())))
             }
-            Err(StoreError::Config(_)) if may_be_sentinel && self.is_sentinel(deadline) => Err(self.sentinel_error()),
-            Err(error) => {
-                // A wait must not block the last connection.
-                let may_take_second = self.connection.is_none() && what.0 != Purpose::Wait;
-                let second = if may_take_second { self.take_second_connection(deadline) } else { None };
-                match second.map_or_else(|| self.recover(deadline), |connection| Ok(Some(connection)))? {
-                    Some(connection) => self.request_on(connection, what, deadline, &mut send),
-                    None => Err(error),
-                }
-            }
+            StoreError::Config(_) if may_be_sentinel => self.is_sentinel(deadline).then(|| self.sentinel_error()),
+            _ => None,
         }
     }
 
     /// Returns the newest unanswered connection whose overdue reply arrives before `deadline`.
     pub(super) fn recover(&mut self, deadline: BootInstant) -> StoreResult<Option<Connection>> {
         while let Some((_, connection)) = self.unanswered.first_mut() {
-            match (connection.until(deadline).drain(), connection.aborted()) {
-                (true, _) => return Ok(Some(self.unanswered.remove(0).1)),
-                (_, None) => drop(self.unanswered.remove(0)),
+            let is_usable = connection.until(deadline).drain();
+            if is_usable {
+                return Ok(Some(self.unanswered.remove(0).1));
+            }
+            match connection.aborted() {
+                None => {
+                    self.unanswered.remove(0);
+                }
                 // Keep the connection: the reply may still come.
-                (_, Some(Abort::Late)) => break,
-                (_, Some(Abort::Cancelled)) => return Err(StoreError::Cancelled),
+                Some(Abort::Late) => break,
+                Some(Abort::Cancelled) => return Err(StoreError::Cancelled),
             }
         }
         Ok(None)
@@ -104,8 +126,11 @@ impl Redis {
             self.loading_at = Some(BootInstant::now());
         }
         self.redirect = result.as_ref().err().and_then(|err| self.redirect_in(err));
-        if connection.is_open() && !matches!(purpose, Purpose::Wait | Purpose::Replicate) {
-            connection.round_trip.into_iter().for_each(|one| self.round_trips.add(one));
+        if connection.is_open()
+            && !matches!(purpose, Purpose::Wait | Purpose::Replicate)
+            && let Some(round_trip) = connection.round_trip
+        {
+            self.round_trips.add(round_trip);
         }
         self.connector.answered |= connection.is_open();
         let is_reusable =
@@ -133,7 +158,7 @@ impl Redis {
 
     /// The redirect in `err`, if there is a router to follow it.
     pub(super) fn redirect_in(&self, err: &RedisError) -> Option<Redirect> {
-        Redirect::of(err, &self.connector.url.endpoint).filter(|_| self.membership != Membership::Alone)
+        if self.membership == Membership::Alone { None } else { Redirect::of(err, &self.connector.url.endpoint) }
     }
 
     /// Inspects keys, of which `what` names the first. A closed connection may mean that a proxy rejects the read mode,
@@ -147,8 +172,11 @@ impl Redis {
         let once = |store: &mut Self| {
             let mut mode = store.mode;
             let reply = store.request(what, deadline, |connection| {
-                read(connection, &mut mode)
-                    .inspect_err(|err| mode = if err.is_connection_dropped() { mode.other() } else { mode })
+                let reply = read(connection, &mut mode);
+                if reply.as_ref().is_err_and(RedisError::is_connection_dropped) {
+                    mode = mode.other();
+                }
+                reply
             });
             store.mode = mode;
             reply

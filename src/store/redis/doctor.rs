@@ -91,7 +91,7 @@ impl Redis {
         let reply = match self.exchange(command, step) {
             // Some proxies refuse by hanging up. It was no accident if that recurs on a connection that works.
             Err(StoreError::Indeterminate(_)) if !deadline.left().is_zero() => {
-                drop(self.exchange(&cmd("PING"), step)?);
+                let _ = self.exchange(&cmd("PING"), step)?;
                 match self.exchange(command, step) {
                     Err(StoreError::Indeterminate(_)) if !deadline.left().is_zero() => {
                         return Ok(Err(Obstacle::Lacking));
@@ -180,7 +180,9 @@ impl Redis {
             self.request((Purpose::Diagnose, None), deadline, |connection| probe::script_commands(connection, key))?
         {
             match errors::obstacle(&err) {
-                Some(obstacle) => drop(survey.obstacles.insert(name, obstacle)),
+                Some(obstacle) => {
+                    survey.obstacles.insert(name, obstacle);
+                }
                 None if name == "set" && !matches!(err.code(), Some("MOVED" | "ASK")) => {
                     let error = self.connector.context(Some(key), Purpose::Change).explain(&err, None);
                     survey.write_error = Some(error.to_string());

@@ -92,7 +92,7 @@ fn members(fields: &[Value]) -> impl Iterator<Item = (String, serde_json::Value)
     fields.chunks_exact(2).filter_map(|pair| {
         let name = text(&pair[0])?;
         let value = text(&pair[1])?;
-        let number = value.parse::<u64>().ok().filter(|_| name != "id");
+        let number = if name == "id" { None } else { value.parse::<u64>().ok() };
         Some((name.into_owned(), number.map_or_else(|| value.into(), Into::into)))
     })
 }
@@ -110,9 +110,13 @@ pub(super) fn search(
         let (next, names) = search::scan(store, &cursor, "*:rlock1:log*", step)?;
         let names = names.iter().filter_map(|name| str::from_utf8(name).ok());
         let keys = names.filter_map(|name| key_of(name, "log").or_else(|| key_of(name, "log-totals")));
-        let fresh = keys.filter(|key| is_wanted(key) && seen.insert(key.clone()));
-        let finds = fresh.map(|key| SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() })));
-        if !finds.chain([SearchEvent::Searched(searched, None)]).all(&mut *each) || next == "0" {
+        for key in keys.filter(is_wanted) {
+            let is_new = seen.insert(key.clone());
+            if is_new && !each(SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() }))) {
+                return Ok(());
+            }
+        }
+        if !each(SearchEvent::Searched(searched, None)) || next == "0" {
             break;
         }
         cursor = next;

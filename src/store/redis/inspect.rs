@@ -119,7 +119,9 @@ fn decode(values: &[Value]) -> RedisResult<KeyStatus> {
     let [time, kind, pttl, length, value, token, holders, queue, waiters, pins] = values else {
         return Err(malformed());
     };
-    let (Some((now_ms, kind)), &Value::Int(pttl)) = (now(time).zip(text(kind)), pttl) else { return Err(malformed()) };
+    let now_ms = now(time).ok_or_else(malformed)?;
+    let kind = text(kind).ok_or_else(malformed)?;
+    let &Value::Int(pttl) = pttl else { return Err(malformed()) };
     let left = u64::try_from(pttl).ok().map(Duration::from_millis);
     let mut status = KeyStatus {
         now_ms,

@@ -38,9 +38,9 @@ impl Redis {
         let reply = self.call(key, op, &call, deadline);
         let envelope = reply.as_ref().map(|(envelope, _)| envelope.clone()).unwrap_or_default();
         let result = reply.and_then(|(_, reply)| self.take_reply(key, op, sent, &envelope, reply));
-        match envelope.own.as_ref().filter(|_| result.is_ok()) {
-            Some(own) => self.renewed.insert(op.id(), own.clone()),
-            None => self.renewed.remove(&op.id()),
+        match &envelope.own {
+            Some(own) if result.is_ok() => self.renewed.insert(op.id(), own.clone()),
+            _ => self.renewed.remove(&op.id()),
         };
         self.record_waiter(op, &result);
         self.record_result(key, op, &call, &result);
@@ -121,7 +121,9 @@ impl Redis {
                 Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(connection),
                 cached => cached,
             };
-            if let Some(undo) = undo.as_ref().filter(|_| connection.is_login_refused()) {
+            if connection.is_login_refused()
+                && let Some(undo) = &undo
+            {
                 connection.undo(&Call::of(key, undo).logging(retention, None).by_text());
                 return reply;
             }
@@ -129,7 +131,9 @@ impl Redis {
         });
         self.connector.can_undo = false;
         let value = value?;
-        vote::abstention(&self.connector.url, &value).map_or(Ok(()), Err)?;
+        if let Some(error) = vote::abstention(&self.connector.url, &value) {
+            return Err(error);
+        }
         let (envelope, inner) = Envelope::open(&value);
         let reply = script::read(op, inner).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
         self.clock = Some((reply.now_ms, BootInstant::now()));

@@ -135,17 +135,15 @@ impl Router {
                 self.switched = Some(BootInstant::now());
             }
             // The most recent node stays, without its connections: its successor inherits its round trip.
-            let mut is_first = true;
-            self.nodes.retain_mut(|node| {
-                let is_master = new.contains(&node.connector.url.endpoint);
-                if !is_master {
-                    node.connection = None;
-                    node.listener = None;
-                    node.unanswered = Vec::new();
-                    node.tracker = Watch::Unset;
-                }
-                mem::take(&mut is_first) || is_master
-            });
+            let is_master = |node: &Redis| new.contains(&node.connector.url.endpoint);
+            let others = self.nodes.split_off(self.nodes.len().min(1));
+            if let Some(node) = self.nodes.first_mut().filter(|node| !is_master(node)) {
+                node.connection = None;
+                node.listener = None;
+                node.unanswered = Vec::new();
+                node.tracker = Watch::Unset;
+            }
+            self.nodes.extend(others.into_iter().filter(is_master));
             self.topology = found;
         }
         Ok(())
@@ -229,15 +227,22 @@ impl Router {
                 (StoreError::Unavailable(_), Some(_)) => {}
                 (error @ (StoreError::Unavailable(_) | StoreError::NotReplicated(_)), _) => {
                     self.trust = Trust::Suspect;
-                    if mem::replace(&mut master, self.locate(slot, deadline)?) == master {
+                    let current = self.locate(slot, deadline)?;
+                    if current == master {
                         return Err(error);
                     }
+                    master = current;
                 }
                 (error @ StoreError::Indeterminate(_), _) => {
                     self.trust = if was_slow { Trust::Blind } else { Trust::Suspect };
                     return Err(error);
                 }
-                (StoreError::HostExhausted(_), _) if self.free_descriptor() => {}
+                (error @ StoreError::HostExhausted(_), _) => {
+                    let is_freed = self.free_descriptor();
+                    if !is_freed {
+                        return Err(error);
+                    }
+                }
                 (error, _) => return Err(error),
             }
         }
@@ -309,8 +314,13 @@ impl Store for Router {
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         match self.listen_and_follow(claims, until) {
-            Err(StoreError::HostExhausted(_)) if self.free_descriptor() => self.wait(claims, until),
             Err(error) if error.is_transient() => {
+                let is_exhausted = matches!(error, StoreError::HostExhausted(_));
+                let is_freed = if is_exhausted { self.free_descriptor() } else { false };
+                if is_freed {
+                    return self.wait(claims, until);
+                }
+
                 self.trust = Trust::Suspect;
                 Err(error)
             }

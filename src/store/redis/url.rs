@@ -52,7 +52,8 @@ impl RedisUrl {
             if name == "db" {
                 return Err("has `?db=`; after a host the database is written `/3`".into());
             }
-            if !tls.as_mut().unwrap_or(&mut TlsFiles::default()).set("", name, value)? {
+            let is_tls_file = tls.as_mut().unwrap_or(&mut TlsFiles::default()).set("", name, value)?;
+            if !is_tls_file {
                 return Err(unknown(name));
             }
             if tls.is_none() {

@@ -161,7 +161,9 @@ impl Redis {
     /// Remembers the claim of `op` if `result` leaves it queued, and forgets it otherwise.
     pub(super) fn record_waiter(&mut self, op: &Op, result: &StoreResult<OpResult>) {
         self.waiter.take_if(|waiter| waiter.id == op.id());
-        if let (Op::Ask(request), Ok(OpResult::Ask(AcquireResult::Waiting { position, .. }))) = (op, result) {
+        if let Op::Ask(request) = op
+            && let Ok(OpResult::Ask(AcquireResult::Waiting { position, .. })) = result
+        {
             self.waiter =
                 Some(QueuedClaim { id: request.id, is_far: *position > timing::NEAR, answered: BootInstant::now() });
         }
@@ -217,9 +219,10 @@ impl Redis {
 
     /// Prepares the warning about an old server, once, with its version if INFO reveals it.
     fn warn_of_old_server(&mut self, deadline: BootInstant) {
-        if std::mem::replace(&mut self.is_old, true) {
+        if self.is_old {
             return;
         }
+        self.is_old = true;
         let info = self.request((Purpose::Inspect, None), deadline, |connection| {
             cmd("INFO").arg("server").query::<String>(connection)
         });

@@ -188,7 +188,10 @@ pub(in crate::store::local) fn wait(
     cancel: &Cancel,
     until: BootInstant,
 ) -> StoreResult<Woken> {
-    Some(poll::wait(fds, cancel, until)).filter(|woken| *woken != Woken::Cancelled).ok_or(StoreError::Cancelled)
+    match poll::wait(fds, cancel, until) {
+        Woken::Cancelled => Err(StoreError::Cancelled),
+        woken => Ok(woken),
+    }
 }
 
 /// The name of a key's directory: the key, percent-encoded. The lower-case hex digits are part of the stored format.
@@ -211,7 +214,7 @@ pub(in crate::store::local) fn name_of(key: &Key) -> String {
 
 /// The key that [`name_of`] gave this name, unless the name was cut.
 pub(in crate::store::local) fn key_in(name: &str) -> Option<String> {
-    text::decode(name).filter(|_| !name.contains('~'))
+    if name.contains('~') { None } else { text::decode(name) }
 }
 
 #[cfg(test)]

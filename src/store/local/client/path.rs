@@ -145,7 +145,10 @@ impl Walk<'_> {
     /// Runs `act` on the current directory, and retries after [`repair_umask`] if access is denied.
     fn with_repair<T>(&self, act: impl Fn(&OwnedFd) -> nix::Result<T>) -> nix::Result<T> {
         match act(&self.at) {
-            Err(Errno::EACCES) if repair_umask(&self.at) => act(&self.at),
+            Err(Errno::EACCES) => {
+                let is_repaired = repair_umask(&self.at);
+                if is_repaired { act(&self.at) } else { Err(Errno::EACCES) }
+            }
             done => done,
         }
     }
@@ -205,13 +208,17 @@ pub(super) fn repair_umask(fd: &OwnedFd) -> bool {
     let Ok(stat) = fstat(fd) else { return false };
     let mode = Mode::from_bits_truncate(stat.st_mode);
     let is_strict = !mode.contains(DIR_MODE) && !mode.intersects(Mode::S_IRWXG | Mode::S_IRWXO);
-    let set = |mode| chmod(fd, mode).is_ok();
-    if stat.st_uid != geteuid().as_raw() || !is_strict || !set(DIR_MODE) {
+
+    if stat.st_uid != geteuid().as_raw() || !is_strict {
         return false;
     }
+    let Ok(()) = chmod(fd, DIR_MODE) else { return false };
     // The directory can only be listed now, so undo the change if it turns out not to be rlock's.
     let is_rlocks = |names: Vec<String>| names.is_empty() || names.iter().any(|name| name == KEYS || name == CLAIMS);
-    names_in(fd, ".").is_ok_and(is_rlocks) || !set(mode)
+    if names_in(fd, ".").is_ok_and(is_rlocks) {
+        return true;
+    }
+    chmod(fd, mode).is_err()
 }
 
 /// The entries of a directory, without `.` and `..`.

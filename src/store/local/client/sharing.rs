@@ -40,12 +40,16 @@ impl Sharing {
             return open_shared(group, parent, name, SFlag::S_IFDIR, flags);
         }
         let open = || openat(parent, name, flags, Mode::empty()).and_then(|fd| fstat(&fd).map(|stat| (fd, stat)));
-        let repaired = || repair(parent, name, SFlag::S_IFDIR, DIR_MODE);
-        match open() {
-            Err(Errno::EACCES) if repaired() => open(),
-            Ok((_, stat)) if !stat.st_mode & DIR_MODE.bits() != 0 && repaired() => open(),
-            opened => opened,
+        let opened = open();
+        let needs_repair = match &opened {
+            Ok((_, stat)) => !stat.st_mode & DIR_MODE.bits() != 0,
+            Err(errno) => *errno == Errno::EACCES,
+        };
+        if !needs_repair {
+            return opened;
         }
+        let is_repaired = repair(parent, name, SFlag::S_IFDIR, DIR_MODE);
+        if is_repaired { open() } else { opened }
     }
 
     pub(in crate::store::local) fn open_fifo(
@@ -124,7 +128,10 @@ pub(super) fn temporary_name() -> String {
 fn open_private(parent: &OwnedFd, name: &str, expected: SFlag, access: OFlag) -> nix::Result<OwnedFd> {
     let open = || openat(parent, name, access | CAREFULLY, FILE_MODE);
     match open() {
-        Err(Errno::EACCES) if repair(parent, name, expected, FILE_MODE) => open(),
+        Err(Errno::EACCES) => {
+            let is_repaired = repair(parent, name, expected, FILE_MODE);
+            if is_repaired { open() } else { Err(Errno::EACCES) }
+        }
         opened => opened,
     }
 }
@@ -156,10 +163,12 @@ fn open_shared(
         let mode = if is_dir { GROUP_DIR_MODE } else { GROUP_FILE_MODE };
         // The link count alone proves nothing: a member can remove a hard link as soon as we have opened it.
         let is_shared = stat.st_gid == group.as_raw() && stat.st_mode & 0o7772 == mode.bits();
-        match () {
-            () if kind(&stat) != expected => Err(NOT_A_FILE),
-            () if is_shared && (is_dir || stat.st_nlink <= 1) => Ok(()),
-            () => Err(NOT_SHARED),
+        if kind(&stat) != expected {
+            Err(NOT_A_FILE)
+        } else if is_shared && (is_dir || stat.st_nlink <= 1) {
+            Ok(())
+        } else {
+            Err(NOT_SHARED)
         }
     };
     lstat(parent, name).map_or(Ok(()), check)?;

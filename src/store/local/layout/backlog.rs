@@ -60,7 +60,10 @@ impl Backlog {
     /// The slot for a new waiter: the one after the last waiter's, or else the start of the largest free stretch.
     /// `None` if the queue is full.
     pub(super) fn free_slot(&self) -> Option<usize> {
-        let size = Some(self.len()).filter(|len| *len < MOST_WAITERS).map(ring)?;
+        if self.len() >= MOST_WAITERS {
+            return None;
+        }
+        let size = ring(self.len());
         let next = self.runs.last().map_or(0, |(_, end)| *end);
         if next < size && self.run_of(next).is_none() {
             return Some(next);
@@ -131,9 +134,10 @@ mod tests {
         let mut backlog = Backlog::default();
         for step in 0..100_000 {
             // Two of three steps are joins, then one of three: between 0 and 1,000 waiters.
-            match backlog.slot_at(0).filter(|_| (step % 3 == 0) == (step / 3_000 % 2 == 0)) {
-                Some(first) => backlog.remove(first),
-                None => backlog.push(backlog.free_slot().unwrap(), 1),
+            let is_leaving = (step % 3 == 0) == (step / 3_000 % 2 == 0);
+            match backlog.slot_at(0) {
+                Some(first) if is_leaving => backlog.remove(first),
+                _ => backlog.push(backlog.free_slot().unwrap(), 1),
             }
             assert!(backlog.runs.len() <= 6, "{backlog:?}");
         }

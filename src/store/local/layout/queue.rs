@@ -88,14 +88,16 @@ pub(in crate::store::local) fn apply<T>(
         let is_covered = is_covered && (!is_extension || saved.has_holder(id));
         let stays = |edge: &Entry| edge.id != id && saved.state.queue.iter().any(|waiter| waiter.id == edge.id);
         let edges_stay = slots.iter().filter(|slot| slot.is_edge).all(|slot| slot.waiter.as_ref().is_some_and(stays));
-        let Some(before) = for_retry.filter(|_| !(is_covered && edges_stay)) else { break (result, slots) };
-        *saved = before;
+        match for_retry {
+            Some(before) if !(is_covered && edges_stay) => *saved = before,
+            _ => break (result, slots),
+        }
         reach = if is_covered { reach * 4 } else { backlog.len() };
     };
 
     let at = saved.state.queue.iter().position(|waiter| waiter.id == id);
     let ahead = at.and_then(|at| saved.state.queue[..at].last().cloned());
-    store(key_dir, saved, (&front, &slots), id, hint)?;
+    store(key_dir, saved, &front, &slots, id, hint)?;
     let in_record = saved.state.queue.len();
     let in_file = || Some(in_record + saved.backlog.as_ref()?.index_of(hint.slot?)?);
     let index = at.and_then(|at| if at < in_record { Some(at) } else { in_file() });
@@ -147,14 +149,18 @@ fn load(
 fn store(
     key_dir: &KeyDir,
     saved: &mut Saved,
-    (front, slots): (&[ClaimId], &[QueueSlot]),
+    front: &[ClaimId],
+    slots: &[QueueSlot],
     id: ClaimId,
     hint: &mut SlotHint,
 ) -> nix::Result<()> {
     let Saved { state, backlog: Some(backlog), extras, .. } = saved else { return Ok(()) };
     let write = |slot: usize, waiter: &Entry| {
         let text = extras.encode(waiter);
-        let bytes = Some(Frame::encode(WITH_QUEUE, 1, &text)).filter(|bytes| bytes.len() <= BLOCK).ok_or(QUEUE_FULL)?;
+        let bytes = Frame::encode(WITH_QUEUE, 1, &text);
+        if bytes.len() > BLOCK {
+            return Err(QUEUE_FULL);
+        }
         let file = key_dir.open(QUEUE, OFlag::O_WRONLY | OFlag::O_CREAT)?;
         file.write_all_at(&bytes, offset(slot)).map(|()| text.len()).map_err(|error| sys::errno_of(&error))
     };

@@ -84,7 +84,8 @@ impl Frame {
                 }
             }
         }
-        Ok(Some(Self { layout, text: bytes, ..Self::default() }).filter(Self::is_newer).unwrap_or_default())
+        let damaged = Self { layout, text: bytes, ..Self::default() };
+        Ok(if damaged.is_newer() { damaged } else { Self::default() })
     }
 
     pub(super) fn is_intact(&self) -> bool {

@@ -134,7 +134,8 @@ impl Saved {
         {
             self.keep_until_us = Some(now_us + us(timing::GREATEST_TTL + timing::LONGEST_PAUSE));
         }
-        let requester = Some(op.id()).filter(|id| matches!(op, Op::Ask(_)) && !self.has_holder(*id));
+        let may_queue = matches!(op, Op::Ask(_)) && !self.has_holder(op.id());
+        let requester = may_queue.then_some(op.id());
         let mut expired = self.expire_dead(fifos, requester, now_us);
         let mut transaction = self.state.at(now_us);
         let result = transaction.obey(op);

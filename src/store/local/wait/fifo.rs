@@ -93,7 +93,10 @@ impl Fifos {
 
     /// Becomes one of the processes that keep a claim alive, unless it is dead already.
     pub(in crate::store::local) fn join(&self, id: ClaimId) -> Option<OwnedFd> {
-        let dir = self.dir().filter(|_| !self.is_dead(id))?;
+        let dir = self.dir()?;
+        if self.is_dead(id) {
+            return None;
+        }
         self.root.sharing.open_fifo(dir, &id.to_string(), OFlag::O_RDWR).ok()
     }
 

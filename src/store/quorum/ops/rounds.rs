@@ -38,7 +38,7 @@ impl WorkerPool {
             _ => JobKind::Release(op.id()),
         };
         let key = key.clone();
-        self.send((kind, deadline), chosen, move |store, deadline| store.vote(&key, &op, &ballot, deadline))
+        self.send(kind, deadline, chosen, move |store, deadline| store.vote(&key, &op, &ballot, deadline))
     }
 
     fn round_trip_estimate(&self) -> Duration {
@@ -66,7 +66,7 @@ impl WorkerPool {
             let election = self.elect(key, &vote, &mut votes, ends);
             *recovery = (election.is_err() && tally::is_short_by_sit_out(&votes.replies)).then_some(Recovery::SitOut);
             let result = election.and_then(|election| match election {
-                Some(Election::Won(token)) => self.write_back(key, request, contender, token, (votes.sent, ends)),
+                Some(Election::Won(token)) => self.write_back(key, request, contender, token, votes.sent, ends),
                 Some(Election::Held(at)) => Ok(self.busy(at, &votes)),
                 Some(Election::Gone) => Ok(Some(AcquireResult::Gone)),
                 Some(Election::Split) | None => Ok(None),
@@ -133,7 +133,8 @@ impl WorkerPool {
         request: &AcquireRequest,
         contender: &mut Contender,
         proposed: u64,
-        (began, ends): (BootInstant, BootInstant),
+        began: BootInstant,
+        ends: BootInstant,
     ) -> StoreResult<Option<AcquireResult>> {
         let (token, broadcast) = contender.write_back(request, proposed, BootInstant::now());
         let mut round = self.propose(key, broadcast, ends, |_| true);
@@ -241,10 +242,14 @@ impl WorkerPool {
         let may_hold = |state: &WorkerState| state.may_hold.contains(&op.id());
         let mut round = self.propose(key, broadcast.clone(), deadline, |_| true);
         let result = round.decide(deadline.left(), count).and_then(|result| result.ok_or_else(|| round.failure()));
-        round.settle(|state| match () {
-            () if !is_own => STRAGGLER,
-            () if may_hold(state) || state.connection.is_up => straggler_timeout(state),
-            () => Duration::ZERO,
+        round.settle(|state| {
+            if !is_own {
+                STRAGGLER
+            } else if may_hold(state) || state.connection.is_up {
+                straggler_timeout(state)
+            } else {
+                Duration::ZERO
+            }
         })?;
         let unconfirmed: Vec<_> = (0..self.workers.len()).filter(|at| may_hold(&self.workers[*at].state())).collect();
         if !unconfirmed.is_empty() && !matches!(op, Op::Condemn { .. }) {

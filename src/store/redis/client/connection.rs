@@ -180,9 +180,10 @@ impl ConnectionLike for Connection {
 
     fn req_packed_commands(&mut self, request: &[u8], offset: usize, count: usize) -> RedisResult<Vec<Value>> {
         // Closed until the last reply is read: half a request or half a reply leaves the connection unusable.
-        if !std::mem::take(&mut self.is_open) {
+        if !self.is_open {
             return Err(io::Error::from(io::ErrorKind::NotConnected).into());
         }
+        self.is_open = false;
         let request =
             if self.is_asking { &[&redis::cmd("ASKING").get_packed_command(), request].concat() } else { request };
         let request = match self.login.take() {

@@ -171,8 +171,11 @@ impl Connector {
         }
         commands.extend(self.must_be_master.then(|| cmd("ROLE")));
         let mut replies = connection.pipeline(&commands)?;
-        let role = replies.pop_if(|_| self.must_be_master);
-        replies.into_iter().try_for_each(|reply| reply.extract_error().map(drop)).map(|()| role)
+        let role = if self.must_be_master { replies.pop() } else { None };
+        for reply in replies {
+            reply.extract_error()?;
+        }
+        Ok(role)
     }
 
     fn check_role(&self, role: Value) -> StoreResult<()> {

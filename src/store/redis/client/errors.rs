@@ -203,13 +203,14 @@ impl Context<'_> {
     /// The URL's user name if it may really be a password, which is how redis-cli reads `redis://WORD@host`. A separate
     /// password or a successful login removes the doubt.
     fn doubtful_user(&self) -> Option<&str> {
-        self.url.user.as_deref().filter(|_| self.password.is_none() && self.purpose == Purpose::Login)
+        let is_doubtful = self.password.is_none() && self.purpose == Purpose::Login;
+        if is_doubtful { self.url.user.as_deref() } else { None }
     }
 
     /// The server's message, made safe to show. Servers and proxies echo input they do not understand, so unknown login
     /// errors are withheld, as is any message that contains the password.
     fn quote(&self, code: &str, detail: &str, meaning: Meaning) -> String {
-        let refused = self.url.user.as_deref().filter(|_| meaning == Meaning::BadLogin);
+        let refused = if meaning == Meaning::BadLogin { self.url.user.as_deref() } else { None };
         // Search before truncating, which could leave part of the password.
         let text = format!("{code} {}", without_arguments(detail));
         let is_unknown_at_login = self.purpose == Purpose::Login

@@ -32,9 +32,9 @@ pub(in crate::store::redis) fn shard_findings(servers: &[Survey], request: &Doct
             let why = "its keys cannot be locked while it is down";
             findings.push(Finding::note("redundancy", what, why, "add a replica elsewhere").on(&master.name));
         }
-        findings.extend(
-            slow_failover(master, "cluster-node-timeout", request).filter(|_| master.mode() == Some("cluster")),
-        );
+        if master.mode() == Some("cluster") {
+            findings.extend(slow_failover(master, "cluster-node-timeout", request));
+        }
     }
     findings
 }

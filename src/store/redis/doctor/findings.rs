@@ -49,10 +49,10 @@ impl Survey {
             self.key_denied(usage),
             // A server that sits out the longest lease may forget it.
             sit_out.map_or_else(|| self.persistence(usage), |time| self.restart(time)),
-            self.fsync(usage).filter(|_| sit_out.is_none()),
+            if sit_out.is_none() { self.fsync(usage) } else { None },
             self.eviction(usage),
             self.replication(usage),
-            self.split_brain(usage).filter(|_| usage.request.sit_out.is_none()),
+            if usage.request.sit_out.is_none() { self.split_brain(usage) } else { None },
             self.memory(usage),
             self.clients(),
             self.encryption(),
@@ -91,35 +91,43 @@ impl Survey {
     }
 
     fn role(&self, usage: &Usage<'_>) -> Option<Finding> {
-        let (what, why, fix) = match () {
-            () if usage.routing.is_some() && self.get("master_link_status") == Some("down") => (
+        let (what, why, fix) = if usage.routing.is_some() && self.get("master_link_status") == Some("down") {
+            (
                 "the replica is not in sync with its master",
                 "a failover to it forgets the latest grants",
                 "unless it has just started, see its log",
-            ),
-            () if usage.routing.is_some() => return None,
-            () if self.mode() == Some("cluster") => (
+            )
+        } else if usage.routing.is_some() {
+            return None;
+        } else if self.mode() == Some("cluster") {
+            (
                 "the server is a node of a cluster",
                 "keys in the other nodes' slots cannot be locked",
                 "write redis+cluster://HOST,HOST",
-            ),
-            () if self.is_replica() => (
+            )
+        } else if self.is_replica() {
+            (
                 "the server is a replica",
                 "it refuses every lock or, if it is writable, grants locks that its master knows nothing of",
                 "name the master, or its sentinels with redis+sentinel://HOST,HOST/SERVICE",
-            ),
-            () if self.get("role") == Some("active-replica") => (
+            )
+        } else if self.get("role") == Some("active-replica") {
+            (
                 "the server is one of several masters of the same data",
                 "each of them can grant the same key",
                 "use a server with a single master",
-            ),
-            () => return None,
+            )
+        } else {
+            return None;
         };
         Some(Finding::problem("role", what, why, fix))
     }
 
     fn writes(&self) -> Option<Finding> {
-        let what = format!("a trial write failed: {}", self.write_error.as_ref().filter(|_| !self.is_replica())?);
+        if self.is_replica() {
+            return None;
+        }
+        let what = format!("a trial write failed: {}", self.write_error.as_ref()?);
         Some(Finding::problem("writes", what, "taking a lock is a write", "remove the cause; see the server's log"))
     }
 
@@ -144,7 +152,9 @@ impl Survey {
     }
 
     fn key_denied(&self, usage: &Usage<'_>) -> Option<Finding> {
-        self.commands(Obstacle::KeyDenied).first()?;
+        if self.commands(Obstacle::KeyDenied).is_empty() {
+            return None;
+        }
         Some(if let Some(key) = &usage.request.key {
             let what = format!("the user may not read and write `{key}` and its side keys");
             Finding::problem("keys", what, "every run on this key exits 77", usage.grant(&rights::key_rules(key)))
@@ -192,7 +202,9 @@ impl Survey {
 
 /// A user who only locks may well lack the commands that only read.
 fn unusable(check: &'static str, start: &str, names: &[&str], fix: String) -> Option<Finding> {
-    names.first()?;
+    if names.is_empty() {
+        return None;
+    }
     let what = format!("{start} {}", names.join(", ").to_uppercase());
     Some(if names.iter().all(|name| acl::is_read_only(name)) {
         Finding::note(check, what, "`run` works, but other subcommands may not; `man rlock-redis` says which", fix)

@@ -96,7 +96,9 @@ impl Survey {
             let why = "locks are pinned against it, but a full server evicts their logs, and the locks of other \
                        programs and of rlock 0.1";
             Finding::note("eviction", what, why, "if those matter, use a server that is no cache, with noeviction")
-        } else if let Some(order) = policy.strip_prefix("allkeys-").filter(|_| self.recovers(usage)) {
+        } else if self.recovers(usage)
+            && let Some(order) = policy.strip_prefix("allkeys-")
+        {
             let why = "a full server evicts held locks; `run` reclaims its lock and waiters let it, but a second command \
                        can start if it arrives just then, or after `acquire` or --hold-at-least";
             // Under noeviction, a cache would fill up and then refuse new entries.
@@ -122,35 +124,30 @@ impl Survey {
         let what = format!("--wait-replicas is {awaited}, but the number of replicas is {have}");
         let why = why!(self.coverage(usage), "a failover to a replica that lags forgets the latest grants");
         let fewer = format!("give --wait-replicas {}", have.saturating_sub(1));
-        Some(match () {
-            () if have == 0 && (awaited == 0 || usage.request.sit_out.is_some()) => return None,
-            () if usage.request.sit_out.is_some() => {
-                let why = why!(Coverage::None, "a failover to a replica that lags forgets the latest grants");
-                let fix = "remove them: a promoted replica votes at once, without sitting out";
-                Finding::problem("replication", "a server of the quorum has replicas", why, fix)
-            }
-            () if awaited > have => {
-                let fix = format!("bring the replicas back; or {fewer}");
-                Finding::problem("replication", what, "no grant can be confirmed, so every run exits 69", fix)
-            }
-            () if awaited == have => {
-                let what = format!("--wait-replicas is {awaited}, which needs every replica");
-                let why =
-                    "after a failover, or while a replica is down, commands are stopped (79) and none starts (69)";
-                Finding::note("replication", what, why, format!("add a replica; or {fewer}"))
-            }
-            () if awaited == 0 => {
-                let fix = match have {
-                    1 => "add a second replica, and only then give --wait-replicas 1",
-                    _ => "give --wait-replicas 1, provided that every master has two replicas",
-                };
-                self.loss(usage, Finding::problem("replication", what, why, fix))
-            }
-            () if self.coverage(usage) == Coverage::Leases => return None,
-            () => {
-                let fix = "use fencing tokens, in case another replica is promoted than the ones that had a grant";
-                self.loss(usage, Finding::note("replication", what, why, fix))
-            }
+        Some(if have == 0 && (awaited == 0 || usage.request.sit_out.is_some()) {
+            return None;
+        } else if usage.request.sit_out.is_some() {
+            let why = why!(Coverage::None, "a failover to a replica that lags forgets the latest grants");
+            let fix = "remove them: a promoted replica votes at once, without sitting out";
+            Finding::problem("replication", "a server of the quorum has replicas", why, fix)
+        } else if awaited > have {
+            let fix = format!("bring the replicas back; or {fewer}");
+            Finding::problem("replication", what, "no grant can be confirmed, so every run exits 69", fix)
+        } else if awaited == have {
+            let what = format!("--wait-replicas is {awaited}, which needs every replica");
+            let why = "after a failover, or while a replica is down, commands are stopped (79) and none starts (69)";
+            Finding::note("replication", what, why, format!("add a replica; or {fewer}"))
+        } else if awaited == 0 {
+            let fix = match have {
+                1 => "add a second replica, and only then give --wait-replicas 1",
+                _ => "give --wait-replicas 1, provided that every master has two replicas",
+            };
+            self.loss(usage, Finding::problem("replication", what, why, fix))
+        } else if self.coverage(usage) == Coverage::Leases {
+            return None;
+        } else {
+            let fix = "use fencing tokens, in case another replica is promoted than the ones that had a grant";
+            self.loss(usage, Finding::note("replication", what, why, fix))
         })
     }
 
@@ -186,7 +183,10 @@ impl Survey {
 
     /// The parts of the recovery that do not work with this server and user. Locks work without them.
     pub(super) fn missing_protections(&self, usage: &Usage<'_>) -> Vec<Finding> {
-        let sweep = self.obstacles.get("scan").copied().filter(|_| self.has_pins(usage));
+        if usage.request.sit_out.is_some() {
+            return Vec::new();
+        }
+        let sweep = if self.has_pins(usage) { self.obstacles.get("scan").copied() } else { None };
         let protections = [
             (
                 "recovery",
@@ -218,7 +218,7 @@ impl Survey {
             };
             Some(Finding::note(check, what, why, fix))
         };
-        protections.into_iter().filter(|_| usage.request.sit_out.is_none()).filter_map(finding).collect()
+        protections.into_iter().filter_map(finding).collect()
     }
 }
 

@@ -50,7 +50,8 @@ pub(super) fn script_commands(connection: &mut Connection, key: &Key) -> RedisRe
 /// Replaces an error from inside the script by one that names every missing command. The server names only the first,
 /// and mostly none. Any other error is returned as it is, without a request.
 pub(in crate::store::redis) fn name_missing(connection: &mut Connection, key: &Key, err: RedisError) -> RedisError {
-    let obstacle = errors::obstacle(&err).filter(|_| err.detail().is_some_and(|text| text.contains("user_script")));
+    let is_from_script = err.detail().is_some_and(|text| text.contains("user_script"));
+    let obstacle = if is_from_script { errors::obstacle(&err) } else { None };
     let start = match obstacle {
         Some(Obstacle::Denied) => "NOPERM the lock's script may not run",
         Some(Obstacle::Lacking) => "ERR unknown command in the lock's script,",

@@ -93,7 +93,7 @@ impl Survey {
 
     /// How many replicas a master has.
     pub(in crate::store::redis) fn replicas(&self) -> Option<u64> {
-        self.number("connected_slaves").filter(|_| !self.is_replica())
+        if self.is_replica() { None } else { self.number("connected_slaves") }
     }
 
     pub(in crate::store::redis) fn node(&self) -> ServerReport {
@@ -108,7 +108,7 @@ impl Survey {
             ("replicas", self.replicas().map(Value::from)),
             ("min_replicas_to_write", number("min-replicas-to-write")),
             ("appendonly", self.number("aof_enabled").map(|flag| (flag == 1).into())),
-            ("appendfsync", text("appendfsync").filter(|_| self.number("aof_enabled") != Some(0))),
+            ("appendfsync", if self.number("aof_enabled") == Some(0) { None } else { text("appendfsync") }),
             ("maxmemory_policy", text("maxmemory_policy")),
             ("memory_used_bytes", number("used_memory")),
             ("memory_left_bytes", self.memory_left().map(Value::from)),

@@ -36,7 +36,10 @@ pub(in crate::store::redis) struct SearchState {
 impl SearchState {
     /// Fails if this user could read none of the keys that were found.
     pub(in crate::store::redis) fn result(self) -> StoreResult<()> {
-        self.refused.filter(|_| !self.any_readable).map_or(Ok(()), Err)
+        match self.refused {
+            Some(error) if !self.any_readable => Err(error),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -73,7 +76,13 @@ pub(in crate::store::redis) fn search_node(
         let (next, names) = scan(store, &cursor, "*:rlock1:token*", step)?;
         let keys = names.iter().filter_map(|name| layout::key_of(std::str::from_utf8(name).ok()?, "token"));
         // SCAN may return a key twice.
-        let fresh: Vec<Key> = keys.filter(|key| is_wanted(key) && seen.insert(key.clone())).collect();
+        let mut fresh = Vec::new();
+        for key in keys.filter(is_wanted) {
+            let is_new = seen.insert(key.clone());
+            if is_new {
+                fresh.push(key);
+            }
+        }
         for keys in fresh.chunks(KEYS_PER_READ) {
             let statuses =
                 store.read_keys((Purpose::Inspect, keys.first()), BootInstant::now() + step, |connection, mode| {

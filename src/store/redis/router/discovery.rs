@@ -66,7 +66,9 @@ impl Discovery {
         // that answered may be the one that is cut off: it goes last, and its connection is not worth keeping.
         self.peers.sort_by_key(|peer| peer.connection.is_some() == is_cluster);
         let kept = if is_cluster { 0 } else { needed };
-        self.peers.iter_mut().skip(kept).for_each(|peer| peer.connection = None);
+        for peer in self.peers.iter_mut().skip(kept) {
+            peer.connection = None;
+        }
         if cancel.is_fired() {
             return Err(StoreError::Cancelled);
         }
@@ -82,7 +84,9 @@ impl Discovery {
 
     /// Closes one of the kept connections. Returns false if there is none.
     pub(super) fn close_one(&mut self) -> bool {
-        self.peers.iter_mut().rev().any(|peer| peer.connection.take().is_some())
+        let Some(peer) = self.peers.iter_mut().rfind(|peer| peer.connection.is_some()) else { return false };
+        peer.connection = None;
+        true
     }
 
     /// Asks until `needed` servers have answered, each on its own thread.
@@ -109,13 +113,16 @@ impl Discovery {
                     break;
                 }
                 if BootInstant::now() >= next {
-                    (wanted, head_start, next) = (wanted + 1, head_start * 2, BootInstant::now() + head_start * 2);
+                    wanted += 1;
+                    head_start *= 2;
+                    next = BootInstant::now() + head_start;
                 }
                 let more = wanted + errors.len() - (total - idle.len());
                 for peer in idle.by_ref().take(more) {
                     let sender = sender.clone();
-                    let query =
-                        move || drop(sender.send(query_topology(peer, deployment.service.as_deref(), deadline)));
+                    let query = move || {
+                        let _ = sender.send(query_topology(peer, deployment.service.as_deref(), deadline));
+                    };
                     let spawned = thread::Builder::new().name("discovery".into()).spawn_scoped(scope, query);
                     errors.extend(spawned.err().map(|err| exhausted(deployment, &err, "-u and -v")));
                 }
@@ -126,7 +133,9 @@ impl Discovery {
                     }
                     Ok(Err(error)) => errors.push(error),
                     // Every request ends by the deadline, unless its thread has panicked.
-                    Err(_) if deadline.left().is_zero() => drop(end.get_or_insert(deadline + CANCEL_CHECK)),
+                    Err(_) if deadline.left().is_zero() => {
+                        end.get_or_insert(deadline + CANCEL_CHECK);
+                    }
                     Err(_) => {}
                 }
             }

@@ -28,7 +28,9 @@ impl Router {
         let survey = |node: &_| Redis::new(deployment.node(node), options, cancel.clone()).survey(&usage, step);
         let masters = self.topology.masters();
         let mut replies = in_parallel(&masters, survey);
-        if let Some(Err(error)) = replies.first().filter(|_| replies.iter().all(Result::is_err)) {
+        if replies.iter().all(Result::is_err)
+            && let Some(Err(error)) = replies.first()
+        {
             return Err(error.clone());
         }
         let mut replicas: Vec<_> = self.topology.nodes.iter().filter(|node| !masters.contains(node)).cloned().collect();

@@ -28,7 +28,10 @@ impl Router {
     ) -> StoreResult<T> {
         let source = self.node(master);
         let reply = send(source);
-        let (Err(_), Some(Redirect::Ask(target))) = (&reply, source.redirect.clone()) else { return reply };
+        if reply.is_ok() {
+            return reply;
+        }
+        let Some(Redirect::Ask(target)) = source.redirect.clone() else { return reply };
         if !has_left(source, key, deadline)? {
             source.redirect = Some(Redirect::TryAgain);
             return reply;

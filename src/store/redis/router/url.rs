@@ -64,8 +64,12 @@ impl SentinelQuery {
                 "sentinel-password-file" => own.password_file = Some(text().and_then(|_| decode_path(value))?),
                 "sentinel-tls" if matches!(value, "yes" | "no") => own.is_tls = Some(value == "yes"),
                 "sentinel-tls" => return Err("has a `sentinel-tls` that is neither yes nor no".into()),
-                _ if own.files.set("sentinel-", name, value)? => {}
-                _ => rest.push(pair),
+                _ => {
+                    let is_tls_file = own.files.set("sentinel-", name, value)?;
+                    if !is_tls_file {
+                        rest.push(pair);
+                    }
+                }
             }
         }
         if own.password.is_some() && own.password_file.is_some() {
