@@ -270,8 +270,9 @@ pub(super) fn search(
     };
     for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
         let key = key_in(name).map_or_else(|| read(url, name).map(|log| log.key), Ok)?;
-        let is_wanted = pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
-        if is_wanted && let Ok(key) = Key::parse(&key) {
+        if glob::selects(pattern, &key)
+            && let Ok(key) = Key::parse(&key)
+        {
             let listed = Listed { key, look: KeyStatus::default() };
             if !each(SearchEvent::Key(Box::new(listed))) {
                 break;

@@ -27,11 +27,10 @@ impl Local {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        let is_wanted = |key: &str| pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key.as_bytes()));
         self.root = None;
         let mut names = KeyDir::names(self.root(false)?.as_deref(), &self.url)?;
         // A damaged or stuck key must not fail a search for others.
-        names.retain(|name| key_in(name).is_none_or(|key| is_wanted(&key)));
+        names.retain(|name| key_in(name).is_none_or(|key| glob::selects(pattern, &key)));
         let all = names.len() as u64;
         for (name, searched) in names.into_iter().zip(0..) {
             if !each(SearchEvent::Searched(searched, Some(all))) {
@@ -40,7 +39,7 @@ impl Local {
             let deadline = BootInstant::now() + step;
             let found = self.retry_if_empty(deadline, |store| store.inspect_dir(&name, None, deadline))?;
             let Some((key, status)) = found else { continue };
-            if !is_wanted(&key) || status.is_unknown() {
+            if !glob::selects(pattern, &key) || status.is_unknown() {
                 continue;
             }
             let Ok(key) = Key::parse(&key) else { continue };

@@ -49,7 +49,7 @@ impl Redis {
             return self.request_on(connection, what, deadline, &mut send);
         }
         self.grace_ends = None;
-        let may_be_sentinel = !self.connector.answered && what.0 != Purpose::FindMaster;
+        let may_be_sentinel = !self.connector.has_answered && what.0 != Purpose::FindMaster;
         let tried = self
             .connector
             .connect(deadline)
@@ -132,7 +132,7 @@ impl Redis {
         {
             self.round_trips.add(round_trip);
         }
-        self.connector.answered |= connection.is_open();
+        self.connector.has_answered |= connection.is_open();
         let is_reusable =
             connection.is_open() && (self.redirect.is_some() || !result.as_ref().is_err_and(errors::needs_reconnect));
         let result = result.map_err(|err| self.connector.context(key, purpose).explain(&err, connection.aborted()));
@@ -181,11 +181,11 @@ impl Redis {
             store.mode = mode;
             reply
         };
-        let answered = self.connector.answered;
+        let has_answered = self.connector.has_answered;
         let mode = self.mode;
         let reply = once(self);
         // A peer that answered before is a proxy or was killed: retry at once. Otherwise the caller backs off.
-        if reply.is_err() && answered && self.mode != mode { once(self) } else { reply }
+        if reply.is_err() && has_answered && self.mode != mode { once(self) } else { reply }
     }
 
     /// How long before our deadline a server-side timeout must expire for its reply to arrive in time. A late reply

@@ -105,12 +105,12 @@ pub(super) fn search(
 ) -> StoreResult<()> {
     let mut seen = HashSet::new();
     let mut cursor = "0".to_owned();
-    let is_wanted = |key: &Key| pattern.is_none_or(|glob| glob::matches(glob.as_bytes(), key.as_str().as_bytes()));
+
     for searched in (0..).step_by(search::STEP) {
         let (next, names) = search::scan(store, &cursor, "*:rlock1:log*", step)?;
         let names = names.iter().filter_map(|name| str::from_utf8(name).ok());
         let keys = names.filter_map(|name| key_of(name, "log").or_else(|| key_of(name, "log-totals")));
-        for key in keys.filter(is_wanted) {
+        for key in keys.filter(|key| glob::selects(pattern, key.as_str())) {
             let is_new = seen.insert(key.clone());
             if is_new && !each(SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() }))) {
                 return Ok(());

@@ -110,7 +110,7 @@ impl Router {
             node.connector.must_be_master = !self.is_cluster();
             if let Some(last) = self.nodes.first() {
                 node.round_trips = last.round_trips;
-                node.connector.answered = last.connector.answered;
+                node.connector.has_answered = last.connector.has_answered;
             }
             self.nodes.insert(0, node);
         }

@@ -6,9 +6,9 @@ use super::backlog::Backlog;
 use super::extras::Extras;
 use crate::claim::{AcquireRequest, ClaimId, Entry, Event, EventKind, Op, OpResult, RenewRequest, State};
 use crate::clock::{us, wall, wall_ms};
-use crate::store::PAUSE_MEMBER;
 use crate::store::local::client::host::Host;
 use crate::store::local::wait::fifo::{Fifos, Liveness};
+use crate::store::policy;
 use crate::timing;
 
 /// The greatest number in a record. Up to here, every JSON parser represents integers exactly.
@@ -130,7 +130,7 @@ impl Saved {
         now_us: u64,
     ) -> (OpResult, Vec<Event>, Vec<ClaimId>) {
         if let Op::Ask(AcquireRequest { record, .. }) | Op::Renew(RenewRequest { record, .. }) = op
-            && record.contains(PAUSE_MEMBER)
+            && policy::may_pause(record)
         {
             self.keep_until_us = Some(now_us + us(timing::GREATEST_TTL + timing::LONGEST_PAUSE));
         }

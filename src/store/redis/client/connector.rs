@@ -16,10 +16,9 @@ use crate::net::dial::{Dialer, Endpoint};
 use crate::net::reread::Rereader;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::{TlsClient, TlsFailure};
-use crate::store::endpoints::unread;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::url::RedisUrl;
-use crate::store::{Options, StoreError, StoreResult};
+use crate::store::{Options, StoreError, StoreResult, policy};
 
 /// An empty TLS client hello. A TLS server replies with an alert; plain Redis waits for the end of the line.
 const TLS_HELLO: &[u8] = b"\x16\x03\x01\x00\x04\x01\x00\x00\x00";
@@ -33,7 +32,7 @@ const TLS_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(in crate::store::redis) struct Connector {
     pub(in crate::store::redis) url: RedisUrl,
     /// The server has answered a request, so errors that look like misconfiguration are probably transient.
-    pub(in crate::store::redis) answered: bool,
+    pub(in crate::store::redis) has_answered: bool,
     /// Each login checks the role, since a sentinel may name a server that has been demoted.
     pub(in crate::store::redis) must_be_master: bool,
     /// The current request will be undone if the login is refused, so it need not wait for the login.
@@ -55,7 +54,7 @@ impl Connector {
         let dialer = Dialer::new(url.endpoint.clone(), cancel);
         Self {
             url,
-            answered: false,
+            has_answered: false,
             must_be_master: false,
             can_undo: false,
             options,
@@ -71,7 +70,7 @@ impl Connector {
     pub(in crate::store::redis) fn context<'a>(&'a self, key: Option<&'a Key>, purpose: Purpose) -> Context<'a> {
         let password = self.password.as_deref();
         let hint = self.options.login_hint.as_deref();
-        Context { url: &self.url, key, purpose, password, hint, answered: self.answered }
+        Context { url: &self.url, key, purpose, password, hint, has_answered: self.has_answered }
     }
 
     /// Prefers the host's next address from now on: the current one is silent, or is a replica.
@@ -80,12 +79,8 @@ impl Connector {
     }
 
     pub(in crate::store::redis) fn connect(&mut self, deadline: BootInstant) -> StoreResult<Connection> {
-        self.password = match (&self.url.password, &self.options.password_file) {
-            (None, Some(path)) => {
-                Some(self.password_file.password(path, deadline).map_err(|err| unread(&err, self.answered))?)
-            }
-            (password, _) => password.clone(),
-        };
+        let in_url = self.url.password.as_deref();
+        self.password = policy::password(in_url, &self.options, &mut self.password_file, self.has_answered, deadline)?;
         let mut connection = Connection::new(self.dial(deadline)?);
         self.probed.get_or_insert(false);
         let role = self.log_in(&mut connection).map_err(|err| {
@@ -100,7 +95,7 @@ impl Connector {
     fn dial(&mut self, deadline: BootInstant) -> StoreResult<Stream> {
         let session = match (&mut self.tls, &self.url.endpoint) {
             (Some(tls), Endpoint::Tcp { host, .. }) => {
-                Some(tls.session(host, deadline).map_err(|err| unread(&err, false))?)
+                Some(tls.session(host, deadline).map_err(|err| policy::file_error(&err, false))?)
             }
             _ => None,
         };
@@ -119,7 +114,7 @@ impl Connector {
     /// A plain port never answers a TLS hello, so a server that is silent from the start also gets a plain PING.
     fn handshake(&mut self, stream: &mut Stream, deadline: BootInstant) -> io::Result<()> {
         let soon = BootInstant::now() + TLS_SILENCE;
-        if !self.answered && soon < deadline {
+        if !self.has_answered && soon < deadline {
             match stream.handshake(soon) {
                 Err(err) if Abort::of(&err) == Some(Abort::Late) => {
                     if let Some([b'+' | b'-', _]) =
@@ -144,7 +139,7 @@ impl Connector {
     /// Probes, once, a server that accepts connections but has never answered: most TLS servers just hang up on plain
     /// text.
     pub(super) fn wants_tls(&mut self, deadline: BootInstant) -> bool {
-        if self.answered || self.tls.is_some() || self.probed != Some(false) {
+        if self.has_answered || self.tls.is_some() || self.probed != Some(false) {
             return false;
         }
         self.probed = Some(true);
@@ -160,7 +155,7 @@ impl Connector {
             // A `nopass` user accepts any password.
             commands.push(cmd("AUTH").arg(&self.url.user).arg(self.password.as_deref().unwrap_or("")).clone());
         }
-        if self.can_undo && !self.answered && self.url.db == 0 && !self.must_be_master {
+        if self.can_undo && !self.has_answered && self.url.db == 0 && !self.must_be_master {
             if let Some(auth) = commands.first() {
                 connection.defer_login(auth);
             }
@@ -198,12 +193,9 @@ impl Connector {
                 StoreError::Indeterminate(format!("{name} (TLS handshake) did not answer in time"))
             }
             (_, None) => StoreError::Indeterminate(format!("{name} broke the connection in the TLS handshake: {err}")),
-            // Certificates that worked before are probably being replaced.
-            _ if self.answered => StoreError::Unavailable(format!("{name} {err}")),
-            (_, Some(TlsFailure::Refused(_))) => StoreError::Refused(format!("{name} {err}")),
-            (_, Some(TlsFailure::Untrusted(_))) => StoreError::Config(format!("{name} {err}")),
-            (_, Some(TlsFailure::NotTls)) => {
-                StoreError::Config(format!("{name} {err}; name its TLS port, or write redis:// for plain text"))
+            (_, Some(failure)) => {
+                let error = policy::tls_error(name, failure, "redis");
+                policy::transient_once_answered(error, self.has_answered, StoreError::Unavailable)
             }
         }
     }

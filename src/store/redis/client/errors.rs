@@ -5,6 +5,7 @@ use redis::{ErrorKind, RedisError};
 use crate::key::Key;
 use crate::net::stream::Abort;
 use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
+use crate::store::policy;
 use crate::store::redis::acl::rights::{self, Purpose};
 use crate::store::redis::url::RedisUrl;
 
@@ -120,7 +121,7 @@ pub(in crate::store::redis) struct Context<'a> {
     /// Extra advice for a login refused without a password.
     pub(in crate::store::redis) hint: Option<&'a str>,
     /// The server has answered before, so it is a Redis, whatever it sends now.
-    pub(in crate::store::redis) answered: bool,
+    pub(in crate::store::redis) has_answered: bool,
 }
 
 impl Context<'_> {
@@ -132,14 +133,14 @@ impl Context<'_> {
         match (aborted, err.kind(), innermost(err)) {
             (Some(Abort::Cancelled), ..) => Cancelled,
             (Some(Abort::Late), ..) => Indeterminate(format!("{url} did not answer in time")),
-            (_, ErrorKind::Parse, _) if self.answered => broke("its reply violates the Redis protocol"),
+            (_, ErrorKind::Parse, _) if self.has_answered => broke("its reply violates the Redis protocol"),
             (_, ErrorKind::Parse, _) => Config(format!(
                 "{url} does not speak the Redis protocol; check host and port, and whether it wants TLS"
             )),
-            // A refused client certificate. One that worked before is probably being replaced.
+            // A refused client certificate.
             (_, ErrorKind::AuthenticationFailed, None) => {
-                let error = if self.answered { Unavailable } else { Refused };
-                error(format!("{url} {}", err.detail().unwrap_or_default()))
+                let error = Refused(format!("{url} {}", err.detail().unwrap_or_default()));
+                policy::transient_once_answered(error, self.has_answered, Unavailable)
             }
             (_, ErrorKind::Io, _) => broke(&why),
             (.., Some((code, detail))) => self.error_reply(code, detail),
@@ -282,10 +283,10 @@ mod tests {
         explain_line(purpose, PASSWORD, false, &format!("-{reply}"))
     }
 
-    fn explain_line(purpose: Purpose, password: Option<&str>, answered: bool, line: &str) -> StoreError {
+    fn explain_line(purpose: Purpose, password: Option<&str>, has_answered: bool, line: &str) -> StoreError {
         let url = &RedisUrl::parse_tcp("app:hunter2@db1").unwrap();
         let key = Key::parse("job:b").unwrap();
-        let context = Context { url, key: Some(&key), purpose, password, hint: None, answered };
+        let context = Context { url, key: Some(&key), purpose, password, hint: None, has_answered };
         let error = context.explain(&parse(line), None);
         assert!(!["hunter2", "\n", "@user_script"].iter().any(|part| error.to_string().contains(part)), "{error}");
         error

@@ -64,7 +64,7 @@ pub(in crate::store::redis) fn search_node(
     let mut seen = HashSet::new();
     let mut cursor = "0".to_owned();
     let mut total = None;
-    let is_wanted = |key: &Key| pattern.is_none_or(|glob| glob::matches(glob.as_bytes(), key.as_str().as_bytes()));
+
     for searched in (state.searched..).step_by(STEP) {
         state.searched = searched;
         if searched == FEW && store.membership == Membership::Alone {
@@ -77,7 +77,7 @@ pub(in crate::store::redis) fn search_node(
         let keys = names.iter().filter_map(|name| layout::key_of(std::str::from_utf8(name).ok()?, "token"));
         // SCAN may return a key twice.
         let mut fresh = Vec::new();
-        for key in keys.filter(is_wanted) {
+        for key in keys.filter(|key| glob::selects(pattern, key.as_str())) {
             let is_new = seen.insert(key.clone());
             if is_new {
                 fresh.push(key);
