@@ -8,6 +8,7 @@ use nix::sys::statvfs::statvfs;
 use super::Local;
 use crate::store::StoreResult;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, trial};
+use crate::sys;
 use crate::text::size;
 
 /// Room for a thousand keys of one 4 KiB block each.
@@ -42,7 +43,7 @@ fn findings(path: &Path, free: Option<u64>) -> Vec<Finding> {
         let why = "a service with PrivateTmp sees another directory of that name, and does not meet these locks";
         Finding::note("directory", what, why, MOVE)
     });
-    let volatile = under(["/run/user", "/dev/shm"]).map(|what| {
+    let volatile = under(["/run/user", sys::fs::MEMORY_DIR]).map(|what| {
         let why = "systemd may remove it when the user logs out, and a second command can then start";
         Finding::note("directory", what, why, MOVE)
     });

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, renameat};
-use nix::sys::statfs::fstatfs;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use serde::{Deserialize, Serialize};
 
@@ -224,10 +223,8 @@ fn replace(key_dir: &KeyDir, logs: &OwnedFd, text: &[u8]) -> io::Result<File> {
 /// Whether another log may be created. Keys that are used once would otherwise fill a small disk such as /run for
 /// weeks.
 fn has_room(root: &Root) -> bool {
-    fstatfs(&root.fd).is_ok_and(|disk| {
-        let counts = [(disk.blocks_available(), disk.blocks()), (disk.files_free(), disk.files())];
-        counts.into_iter().all(|(free, all)| u128::from(free) >= RESERVE.min(u128::from(all) / 10))
-    })
+    let has_reserve = |usage: &sys::fs::Usage| usage.free >= RESERVE.min(usage.total / 10);
+    sys::fs::disk_usage(&root.fd).is_ok_and(|usages| usages.iter().all(has_reserve))
 }
 
 /// The first line.

@@ -12,6 +12,7 @@ use nix::unistd::{Gid, Group, Uid, User, geteuid};
 use super::Local;
 use crate::net::cancel::Cancel;
 use crate::store::{Options, Store, StoreError, StoreUrl};
+use crate::sys;
 use crate::text::{decode_path, quoted};
 
 /// The default for root.
@@ -25,9 +26,9 @@ pub(super) const USE_DEDICATED: &str = "use a dedicated directory";
 /// An entry has the wrong file type.
 pub(super) const NOT_A_FILE: Errno = Errno::ENOTBLK;
 /// An entry of a group's store has another group, another mode or another name.
-pub(super) const NOT_SHARED: Errno = Errno::ENOTUNIQ;
+pub(super) const NOT_SHARED: Errno = sys::errno::ENOTUNIQ;
 /// The queue file cannot take a waiter.
-pub(super) const QUEUE_FULL: Errno = Errno::EXFULL;
+pub(super) const QUEUE_FULL: Errno = sys::errno::EXFULL;
 
 /// The directory of a local store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

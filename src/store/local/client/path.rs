@@ -6,19 +6,20 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Component, PathBuf};
 use std::sync::OnceLock;
 
 use nix::dir::Dir;
 use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, open, openat, readlinkat};
+use nix::fcntl::{AtFlags, OFlag, open, openat, readlinkat};
 use nix::sys::stat::{FchmodatFlags, FileStat, Mode, SFlag, fchmodat, fstat, fstatat, mkdirat};
 use nix::unistd::{Gid, Group, Uid, User, geteuid};
 
-use crate::clock;
 use crate::store::StoreResult;
 use crate::store::local::url::{LocalUrl, USE_DEDICATED, advice_for, group_name, user_name};
+use crate::sys::fs::chmod;
+use crate::{clock, sys};
 
 /// The subdirectory with one directory per key.
 pub(in crate::store::local) const KEYS: &str = "keys";
@@ -27,7 +28,7 @@ pub(in crate::store::local) const CLAIMS: &str = "claims";
 /// Opens a directory to list or lock it.
 pub(super) const READ_DIR: OFlag = OFlag::O_DIRECTORY.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 /// Opens a directory only to reach its entries.
-pub(super) const TRAVERSE: OFlag = READ_DIR.union(OFlag::O_PATH);
+pub(super) const TRAVERSE: OFlag = READ_DIR.union(sys::fs::PATH_ONLY);
 /// The mode of a private directory, whatever the umask.
 pub(super) const DIR_MODE: Mode = Mode::S_IRWXU;
 /// How many symbolic links are followed in a home's path: the kernel's limit.
@@ -195,11 +196,6 @@ pub(in crate::store::local) fn create_dir(parent: &OwnedFd, name: &(impl nix::Ni
         Err(Errno::EEXIST) => Ok(()),
         Err(errno) => Err(errno),
     }
-}
-
-/// Like `fchmod`, which does not accept an `O_PATH` descriptor.
-pub(super) fn chmod(fd: &OwnedFd, mode: Mode) -> nix::Result<()> {
-    fchmodat(AT_FDCWD, format!("/proc/self/fd/{}", fd.as_raw_fd()).as_str(), mode, FchmodatFlags::FollowSymlink)
 }
 
 /// Adds the owner's missing permissions to a directory that rlock created under a strict umask: one that is ours,

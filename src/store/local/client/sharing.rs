@@ -10,12 +10,13 @@ use std::os::fd::OwnedFd;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::{FchmodatFlags, FileStat, Mode, SFlag, fchmod, fchmodat, fstat, mkdirat};
-use nix::unistd::{Gid, UnlinkatFlags, geteuid, gettid, mkfifoat, unlinkat};
+use nix::unistd::{Gid, UnlinkatFlags, geteuid, mkfifoat, unlinkat};
 
-use super::path::{self, DIR_MODE, TRAVERSE, chmod, kind, lstat, names_in};
+use super::path::{self, DIR_MODE, TRAVERSE, kind, lstat, names_in};
 use crate::clock::BootInstant;
 use crate::store::local::url::{NOT_A_FILE, NOT_SHARED};
 use crate::sys;
+use crate::sys::fs::chmod;
 
 const FILE_MODE: Mode = Mode::from_bits_truncate(0o600);
 const GROUP_FILE_MODE: Mode = Mode::from_bits_truncate(0o660);
@@ -81,7 +82,7 @@ impl Sharing {
             };
         }
         // Every read follows a write, so even `relatime` would update the inode each time. Only the owner may opt out.
-        let fd = match open_private(parent, name, SFlag::S_IFREG, access | OFlag::O_NOATIME) {
+        let fd = match open_private(parent, name, SFlag::S_IFREG, access | sys::fs::NO_ATIME) {
             Err(Errno::EPERM) => open_private(parent, name, SFlag::S_IFREG, access),
             // A socket, or a device node without a device.
             Err(Errno::ENXIO) => Err(NOT_A_FILE),
@@ -122,7 +123,7 @@ impl Sharing {
 
 /// A unique name that no key has.
 pub(super) fn temporary_name() -> String {
-    format!(".{}.{}", gettid(), BootInstant::now().since_boot().as_nanos())
+    format!(".{}.{}", sys::process::thread_id(), BootInstant::now().since_boot().as_nanos())
 }
 
 fn open_private(parent: &OwnedFd, name: &str, expected: SFlag, access: OFlag) -> nix::Result<OwnedFd> {

@@ -13,7 +13,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, posix_fallocate};
+use nix::fcntl::OFlag;
 
 use crate::store::local::client::path::lstat;
 use crate::store::local::client::sharing::Sharing;
@@ -209,7 +209,7 @@ fn preallocate(file: impl AsFd, size: u64, length: usize) -> nix::Result<()> {
     if size >= room {
         return Ok(());
     }
-    match posix_fallocate(file, 0, i64::try_from(room).unwrap_or(i64::MAX)) {
+    match sys::fs::allocate(file, i64::try_from(room).unwrap_or(i64::MAX)) {
         // The file system does not support preallocation.
         Err(Errno::EOPNOTSUPP | Errno::EINVAL) => Ok(()),
         done => done,
