@@ -232,7 +232,7 @@ impl Transaction<'_> {
         RenewResult::Renewed { left_ms: end - self.now_ms(), restored: false }
     }
 
-    /// Revokes a claim: marks it so that it can no longer request. `ttl_ms` is its lease as the caller saw it, plus the
+    /// Revokes a claim: marks it so that it can no longer renew. `ttl_ms` is its lease as the caller saw it, plus the
     /// time that it may pause, which the mark must outlast.
     pub fn condemn(&mut self, id: ClaimId, ttl_ms: u64) -> RevokeResult {
         self.serve();

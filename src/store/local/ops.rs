@@ -43,7 +43,7 @@ impl Local {
         result
     }
 
-    /// Runs one operation on a key.
+    /// Locks the key, applies `op` to its record, and wakes the claims that are affected.
     fn try_operation(
         &mut self,
         key: &Key,
@@ -88,18 +88,11 @@ impl Local {
         let now_us = saved.now_us(&host);
         let applied = queue::apply(&key_dir, &mut saved, op, &mut claim.hint, |saved| saved.apply(op, &fifos, now_us));
         let ((mut result, events, mut ended), position) = applied.map_err(self.url.cannot("update the queue"))?;
-        if ends_claim(op, &result) {
-            ended.push(id);
-            // The owner's operations are sequential, so none can arrive after this one.
-            if is_enrolled {
-                saved.remove_tombstone(id);
-            }
+        // The owner's operations are sequential, so none can arrive after this one.
+        if is_enrolled && ends_claim(op, &result) {
+            saved.remove_tombstone(id);
         }
-        // A claim without a process needs its FIFO only to wait; later it would look dead once an adopter had ended.
-        if let Op::Ask(request) = op
-            && !request.process
-            && matches!(result, OpResult::Ask(AcquireResult::Granted { .. }))
-        {
+        if is_done_with_fifo(op, &result) {
             ended.push(id);
         }
         saved.upgrade_if_alone(is_enrolled.then_some(id));
@@ -201,6 +194,13 @@ fn wake_affected(fifos: &Fifos, events: Vec<Event>, id: ClaimId) {
 fn ends_claim(op: &Op, result: &OpResult) -> bool {
     matches!(result, OpResult::Ask(AcquireResult::Busy { .. } | AcquireResult::Gone))
         || matches!(op, Op::Drop { .. } | Op::Finish { .. })
+}
+
+/// A claim without a process needs its FIFO only to wait; later it would look dead once an adopter had ended.
+fn is_done_with_fifo(op: &Op, result: &OpResult) -> bool {
+    let is_granted = matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
+    let has_no_process = matches!(op, Op::Ask(request) if !request.process);
+    ends_claim(op, result) || is_granted && has_no_process
 }
 
 fn entries_of(result: &mut OpResult) -> &mut [Entry] {

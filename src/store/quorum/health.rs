@@ -31,7 +31,7 @@ struct FailureStreak {
 }
 
 impl ServerHealth {
-    /// Records the result of a request that was to end `deadline` then.
+    /// Records the result of a request that had this `deadline`.
     pub(super) fn record(&mut self, error: Option<StoreError>, deadline: BootInstant, now: BootInstant) {
         let Some(error) = error.filter(|error| !tally::sits_out(error)) else {
             self.forget();

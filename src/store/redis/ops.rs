@@ -23,7 +23,7 @@ use crate::store::{Recovery, Store as _, StoreError, StoreResult};
 use crate::text::short_ms;
 
 impl Redis {
-    /// [`Store::obey_noted`](crate::store::Store::obey_noted).
+    /// Acquires, renews, releases or revokes a claim, and adds `note` to the log.
     pub(super) fn operate(
         &mut self,
         key: &Key,

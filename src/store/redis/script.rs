@@ -143,7 +143,7 @@ impl fmt::Display for Call {
 /// A decoded reply of the script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptReply {
-    /// The result.
+    /// The result of the operation.
     pub said: OpResult,
     /// The server's clock at the time, in milliseconds since 1970.
     pub now_ms: u64,

@@ -3,7 +3,7 @@
 use crate::key::Key;
 use crate::text::{escape, quoted};
 
-/// The commands that `claim.lua` calls. A test compares this list with the script.
+/// The commands that the script calls. A test compares this list with the script.
 pub(in crate::store::redis) const SCRIPT: &str = "del get hdel hget hlen hset hvals pexpire pexpireat pttl rpush set strlen time type \
                                  xadd xtrim zadd zcard zrange zrank zrem zremrangebyscore zrevrange zscore";
 const CALLS: &str = "eval evalsha blpop";

@@ -26,7 +26,7 @@ pub(in crate::store::redis) enum ReadMode {
     #[default]
     Multi,
     /// In a script. A proxy may reject MULTI and keyless commands (TIME), or route a side key away from the key's
-    /// server, where `claim.lua` keeps it. But it must forward scripts, or locking would not work at all.
+    /// server, where the script keeps it. But it must forward scripts, or locking would not work at all.
     Script,
 }
 

@@ -35,7 +35,7 @@ pub(super) fn sample(name: &str, key: &Key) -> Cmd {
     command
 }
 
-/// Tries every command that `claim.lua` calls, and returns the errors.
+/// Tries every command that the script calls, and returns the errors.
 pub(super) fn script_commands(connection: &mut Connection, key: &Key) -> RedisResult<Vec<(&'static str, RedisError)>> {
     let mut names: Vec<_> = SCRIPT.split_whitespace().collect();
     // After SET, the other writes fail on the key's type. Without it, any one of the last three cleans up.

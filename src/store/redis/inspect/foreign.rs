@@ -13,7 +13,7 @@ use crate::store::redis::layout::{LONGEST_VALUE, side_key};
 use crate::store::{Foreign, Store as _, StoreError, StoreResult};
 
 /// Deletes the key if it is unchanged. KEYS: the key, its queue. ARGV: the type, then the string, or the hash's fields
-/// and values. As in `claim.lua`, the first command is a write so that a replica replies READONLY.
+/// and values. As in `keys.lua`, the first command is a write so that a replica replies READONLY.
 pub(in crate::store::redis) const REMOVE: &str = "
 redis.call('PEXPIRE', KEYS[2], 10000)
 if redis.call('TYPE', KEYS[1]).ok ~= ARGV[1] then
