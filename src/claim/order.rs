@@ -1,4 +1,5 @@
-//! The rule for stores that keep a key's entries as one list, oldest first, and leave it to the clients who holds.
+//! The locking rule for stores that keep a key's entries as one list, oldest first, and leave it to the clients who
+//! holds.
 //!
 //! Entries are only ever appended or removed. Neither makes a holder a waiter again, so a grant needs no write.
 
@@ -7,11 +8,15 @@ use super::Limit;
 /// How many of the entries with these limits hold: the longest prefix whose length is within each of its limits.
 pub fn holding(limits: impl IntoIterator<Item = Limit>) -> usize {
     let mut strictest = Limit::SHARED;
-    let fits = |(at, limit): &(usize, Limit)| {
-        strictest = strictest.stricter(*limit);
-        strictest.allows(at + 1)
-    };
-    limits.into_iter().enumerate().take_while(fits).count()
+    let mut count = 0;
+    for limit in limits {
+        strictest = strictest.stricter(limit);
+        if !strictest.allows(count + 1) {
+            break;
+        }
+        count += 1;
+    }
+    count
 }
 
 /// The entries that the last one has to watch, by index: the fewest of which one must leave before it can hold. None if
@@ -38,7 +43,7 @@ mod tests {
 
     proptest! {
             #[test]
-            fn the_list_and_the_rule_agree_on_who_holds(steps in vec((0..5_u32, 0..16_usize), 1..80)) {
+            fn the_list_and_the_locking_rule_agree_on_who_holds(steps in vec((0..5_u32, 0..16_usize), 1..80)) {
                 let mut state = State::default();
     let mut list = Vec::new();
                 for (bits, (limit, leaving)) in (0..).zip(steps) {

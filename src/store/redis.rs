@@ -4,85 +4,60 @@
 //! uses a new connection.
 
 mod acl;
-mod call;
-mod deployment;
-mod discovery;
-mod errors;
-mod examine;
-mod failover;
-mod findings;
-mod foreign;
+mod claim_state;
+mod client;
+mod doctor;
 mod history;
-mod holders;
-mod list;
-mod login;
-mod look;
-mod probe;
-mod reads;
+mod inspect;
+mod layout;
+mod ops;
 // Public for the simulator.
 #[doc(hidden)]
 pub mod recovery;
-mod rights;
-mod round_trips;
 mod router;
 pub mod script;
-mod survey;
-mod sweep;
-mod topology;
 mod url;
-mod vote;
 mod wait;
-mod watch;
-mod wire;
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redis::{ConnectionLike, RedisError, RedisResult};
-
-pub(crate) use self::deployment::Deployment;
-use self::login::Connector;
-use self::reads::ReadMode;
+use self::claim_state::ClaimState;
+use self::client::Membership;
+use self::client::connection::Connection;
+use self::client::connector::Connector;
+use self::client::reads::ReadMode;
+use self::client::round_trips::RoundTrips;
+use self::inspect::search;
 use self::recovery::Witnesses;
-use self::rights::Purpose;
-use self::round_trips::RoundTrips;
-use self::script::Call;
-use self::topology::Redirect;
+use self::router::topology::Redirect;
+pub(crate) use self::router::url::Deployment;
 pub(crate) use self::url::RedisUrl;
-use self::watch::Watch;
-use self::wire::Wire;
+use self::wait::watch::Watch;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Ballot, Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Options, Recovery, SearchEvent, Store,
-    StoreError, StoreResult, StoreUrl,
+    StoreResult,
 };
 use crate::claim::{ClaimId, Entry, Op, OpResult};
 use crate::clock::{self, BootInstant, ms};
-use crate::exit::Error;
 use crate::history::{History, LogEntry, Retention};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::net::stream::Abort;
-use crate::net::tls::TlsFiles;
 use crate::timing;
-
-/// How late a server may notice a BLPOP timeout: its timer ticks ten times a second.
-const TICK: Duration = Duration::from_millis(110);
-/// How many unanswered connections are kept: enough for an outage as long as the default store timeout.
-const MOST_UNANSWERED: usize = 64;
 
 /// A store on one server.
 pub(crate) struct Redis {
     connector: Connector,
     cancel: Cancel,
     /// The connection that answered the last request.
-    wire: Option<Wire>,
+    connection: Option<Connection>,
     /// A holder's second connection, for wake-ups. It keeps the first free, so that renewing and releasing need no new
     /// login, name lookup or client slot, any of which may be unavailable by then.
-    listener: Option<Wire>,
+    listener: Option<Connection>,
     /// The last known state of each claim.
-    standing: HashMap<ClaimId, ClaimState>,
-    /// The entry of each holder whose last ask or renewal succeeded.
+    claims: HashMap<ClaimId, ClaimState>,
+    /// The entry of each holder whose last acquire request or renewal succeeded.
     renewed: HashMap<ClaimId, Entry>,
     /// The claim that is queued. Keys are acquired one by one, so there is at most one.
     waiter: Option<wait::QueuedClaim>,
@@ -93,7 +68,8 @@ pub(crate) struct Redis {
     witnesses: HashMap<Key, Witnesses>,
     /// How long a server that has just started or been promoted grants nothing new.
     grace: Duration,
-    /// When the grace ends that an ask has met on the present connection. Further keys need not wait for it again.
+    /// When the grace ends that an acquire request has met on the present connection. Further keys need not wait for it
+    /// again.
     grace_ends: Option<BootInstant>,
     /// When the server was last found loading its data, which its uptime does not tell.
     loading_at: Option<BootInstant>,
@@ -101,8 +77,8 @@ pub(crate) struct Redis {
     recovery: Option<Recovery>,
     fallback: wait::Fallback,
     /// Connections that owe a reply, newest first, each with its request's key. The server may still execute those
-    /// requests, so a drop is sent behind them.
-    unanswered: Vec<(Option<Key>, Wire)>,
+    /// requests, so a release is sent behind them.
+    unanswered: Vec<(Option<Key>, Connection)>,
     mode: ReadMode,
     membership: Membership,
     /// The last redirect from a cluster node, for the router to take.
@@ -123,32 +99,15 @@ pub(crate) struct Redis {
     clock: Option<(u64, BootInstant)>,
 }
 
-/// Whether the server is used as a node of a cluster.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Membership {
-    Alone,
-    Node,
-    /// A node that is importing the slot of the current request.
-    Importing,
-}
-
-/// The states of a claim that affect how it waits.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ClaimState {
-    Holds,
-    /// First in the queue, behind another program's lock.
-    BehindForeign,
-}
-
 impl Redis {
     /// A store that connects at its first request.
-    pub(crate) fn new(address: RedisUrl, options: &Options, cancel: Cancel) -> Self {
+    pub(crate) fn new(url: RedisUrl, options: &Options, cancel: Cancel) -> Self {
         Self {
-            connector: Connector::new(address, options.clone(), cancel.clone()),
+            connector: Connector::new(url, options.clone(), cancel.clone()),
             cancel,
-            wire: None,
+            connection: None,
             listener: None,
-            standing: HashMap::new(),
+            claims: HashMap::new(),
             renewed: HashMap::new(),
             waiter: None,
             watch: Watch::Unset,
@@ -173,172 +132,6 @@ impl Redis {
             clock: None,
         }
     }
-
-    /// Runs `send` on the current connection or a new one. If a new one is refused, falls back to a holder's second
-    /// connection, or to an unanswered one once its overdue reply has arrived.
-    fn request<T>(
-        &mut self,
-        what: (Purpose, Option<&Key>),
-        by: BootInstant,
-        mut send: impl FnMut(&mut Wire) -> RedisResult<T>,
-    ) -> StoreResult<T> {
-        // The server may have closed it meanwhile (restart, idle timeout).
-        if let Some(wire) = self.wire.take().filter(|wire| !wire.is_stale()) {
-            return self.request_on(wire, what, by, &mut send);
-        }
-        self.grace_ends = None;
-        let may_be_sentinel = !self.connector.answered && what.0 != Purpose::FindMaster;
-        let tried = self.connector.connect(by).and_then(|wire| self.request_on(wire, what, by, &mut send));
-        match tried {
-            Ok(_) | Err(StoreError::Cancelled) => tried,
-            // A silent server is silent on every connection.
-            Err(error) if by.left().is_zero() || self.redirect.is_some() => Err(error),
-            Err(StoreError::Indeterminate(_)) if self.connector.wants_tls(by) => {
-                let what = "wants TLS; write rediss:// instead of redis://";
-                Err(StoreError::Config(format!("{} {what}", self.name())))
-            }
-            Err(StoreError::Config(_)) if may_be_sentinel && self.is_sentinel(by) => Err(self.keeps_no_locks()),
-            Err(error) => {
-                // A wait must not block the last connection.
-                let may_take_second = self.wire.is_none() && what.0 != Purpose::Wait;
-                let second = if may_take_second { self.take_second_connection(by) } else { None };
-                match second.map_or_else(|| self.recover(by), |wire| Ok(Some(wire)))? {
-                    Some(wire) => self.request_on(wire, what, by, &mut send),
-                    None => Err(error),
-                }
-            }
-        }
-    }
-
-    /// Returns the newest unanswered connection whose overdue reply arrives before `by`.
-    fn recover(&mut self, by: BootInstant) -> StoreResult<Option<Wire>> {
-        while let Some((_, wire)) = self.unanswered.first_mut() {
-            match (wire.until(by).drain(), wire.aborted()) {
-                (true, _) => return Ok(Some(self.unanswered.remove(0).1)),
-                (_, None) => drop(self.unanswered.remove(0)),
-                // Keep the connection: the reply may still come.
-                (_, Some(Abort::Late)) => break,
-                (_, Some(Abort::Cancelled)) => return Err(StoreError::Cancelled),
-            }
-        }
-        Ok(None)
-    }
-
-    /// Runs `send` on `wire`, then keeps, parks or closes the connection according to the result.
-    fn request_on<T>(
-        &mut self,
-        mut wire: Wire,
-        (purpose, key): (Purpose, Option<&Key>),
-        by: BootInstant,
-        send: &mut dyn FnMut(&mut Wire) -> RedisResult<T>,
-    ) -> StoreResult<T> {
-        wire.is_asking = self.membership == Membership::Importing;
-        let result = send(wire.until(by));
-        let (purpose, key) = if wire.is_login_refused() { (Purpose::Login, None) } else { (purpose, key) };
-        if result.as_ref().is_err_and(|err| err.code() == Some("LOADING")) {
-            self.loading_at = Some(BootInstant::now());
-        }
-        self.redirect = result.as_ref().err().and_then(|err| self.redirect_in(err));
-        if wire.is_open() && !matches!(purpose, Purpose::Wait | Purpose::Replicate) {
-            wire.round_trip.into_iter().for_each(|one| self.round_trips.add(one));
-        }
-        self.connector.answered |= wire.is_open();
-        let is_reusable =
-            wire.is_open() && (self.redirect.is_some() || !result.as_ref().is_err_and(errors::needs_reconnect));
-        let result = result.map_err(|err| self.connector.context(key, purpose).explain(&err, wire.aborted()));
-        if is_reusable {
-            self.wire = Some(wire);
-            return result;
-        }
-        if wire.aborted() != Some(Abort::Cancelled) {
-            self.connector.next_address();
-        }
-        let is_pending = wire.is_unanswered() && wire.aborted().is_some();
-        if is_pending && matches!(purpose, Purpose::Change | Purpose::Wait | Purpose::Watch) {
-            // A closed connection cannot carry a drop, and an answered one needs none. But a cancel precedes the
-            // release, for which an answered one may be the last that is usable.
-            if wire.aborted() == Some(Abort::Late) {
-                self.unanswered.retain(|(_, wire)| !wire.is_stale());
-            }
-            self.unanswered.insert(0, (key.cloned(), wire));
-            self.unanswered.truncate(MOST_UNANSWERED);
-        }
-        result
-    }
-
-    /// The redirect in `err`, if there is a router to follow it.
-    fn redirect_in(&self, err: &RedisError) -> Option<Redirect> {
-        Redirect::of(err, &self.connector.address.endpoint).filter(|_| self.membership != Membership::Alone)
-    }
-
-    /// Looks at keys, of which `what` names the first. A closed connection may mean that a proxy rejects the read mode, or
-    /// that the server or connection was killed. Both modes are always correct, so just switch after any close.
-    fn look_at<T>(
-        &mut self,
-        what: (Purpose, Option<&Key>),
-        by: BootInstant,
-        look: impl Fn(&mut Wire, &mut ReadMode) -> RedisResult<T>,
-    ) -> StoreResult<T> {
-        let once = |store: &mut Self| {
-            let mut mode = store.mode;
-            let reply = store.request(what, by, |wire| {
-                look(wire, &mut mode)
-                    .inspect_err(|err| mode = if err.is_connection_dropped() { mode.other() } else { mode })
-            });
-            store.mode = mode;
-            reply
-        };
-        let answered = self.connector.answered;
-        let mode = self.mode;
-        let reply = once(self);
-        // A peer that answered before is a proxy or was killed: retry at once. Otherwise the caller backs off.
-        if reply.is_err() && answered && self.mode != mode { once(self) } else { reply }
-    }
-
-    /// How long before our deadline a server-side timeout must expire for its reply to arrive in time. A late reply
-    /// would cost the connection.
-    fn spare(&self) -> Duration {
-        TICK + self.round_trips.shorter().unwrap_or_default() * 3
-    }
-}
-
-impl StoreUrl for RedisUrl {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
-        Box::new(Redis::new(self.clone(), options, cancel.clone()))
-    }
-
-    fn login(&self) -> Option<String> {
-        // A password meant for TLS must not go out in plain text.
-        Some(format!("redis {:?} {:?} {}", self.endpoint, self.user, self.tls.is_some()))
-    }
-
-    fn voter(&self) -> Option<String> {
-        Some(format!("{:?}", self.endpoint).to_lowercase())
-    }
-
-    fn has_password(&self) -> bool {
-        self.password.is_some()
-    }
-
-    fn tls(&self) -> Vec<TlsFiles> {
-        self.tls.iter().cloned().collect()
-    }
-
-    fn advice(&self, error: &StoreError) -> Option<&'static str> {
-        match error {
-            StoreError::HostExhausted(_) => None,
-            StoreError::Unavailable(_) => Some("check the server"),
-            _ => Some("check that the server is up and reachable"),
-        }
-    }
-
-    fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
-        acl::command(self, "", pattern, subcommands, options)
-    }
-
-    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
-        Some(format!("{} DEL {}", self.redis_cli(options), crate::text::quoted(key.as_str())))
-    }
 }
 
 impl Store for Redis {
@@ -358,41 +151,41 @@ impl Store for Redis {
     }
 
     fn name(&self) -> String {
-        self.connector.address.to_string()
+        self.connector.url.to_string()
     }
 
     fn line(&self) -> ConnectionState {
         let advanced =
-            |(then_ms, heard): (u64, BootInstant)| then_ms.saturating_add(ms(BootInstant::now().since(heard)));
+            |(then_ms, received): (u64, BootInstant)| then_ms.saturating_add(ms(BootInstant::now().since(received)));
         ConnectionState {
             ttl: None,
             round_trip: self.round_trips.shorter(),
-            is_up: self.wire.as_ref().is_some_and(|wire| !wire.is_stale()),
+            is_up: self.connection.as_ref().is_some_and(|connection| !connection.is_stale()),
             clock: self.clock,
             now_ms: self.clock.map_or_else(clock::wall_ms, advanced),
         }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
-        self.obey_noted(key, op, None, by)
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+        self.obey_noted(key, op, None, deadline)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
-        self.operate(key, op, note, by)
+    fn obey_noted(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        self.operate(key, op, note, deadline)
     }
 
-    fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, by: BootInstant) -> StoreResult<OpResult> {
-        let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
-        let said = self.call(key, op, &call, by).map(|(_, reply)| reply.said);
-        self.note(key, op, &call, &said);
-        self.thin_unanswered(key);
-        said
+    fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, deadline: BootInstant) -> StoreResult<OpResult> {
+        self.operate_in_quorum(key, op, ballot, deadline)
     }
 
-    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-        self.look_at((Purpose::Look, Some(key)), by, |wire, mode| {
-            look::look(wire, mode, std::slice::from_ref(key))?.remove(0)
-        })
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.inspect(key, deadline)
     }
 
     fn search(
@@ -401,11 +194,11 @@ impl Store for Redis {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        list::search(self, pattern, step, each)
+        search::search(self, pattern, step, each)
     }
 
-    fn history(&mut self, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
-        history::history(self, keys, newest, by)
+    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
+        history::history(self, keys, newest, deadline)
     }
 
     fn search_logs(
@@ -417,16 +210,12 @@ impl Store for Redis {
         history::search(self, pattern, step, each)
     }
 
-    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        self.checkup(exam, step)
+    fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        self.diagnose(request, step)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
-        if shown.seen.is_empty() {
-            let what = format!("{}: rlock does not remove a {}; remove it with redis-cli", self.name(), shown.kind);
-            return Err(StoreError::Config(what));
-        }
-        self.request((Purpose::Remove, Some(key)), by, |wire| foreign::remove(wire, key, shown))
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        self.remove_if_unchanged(key, shown, deadline)
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {

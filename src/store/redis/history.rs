@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use redis::{RedisResult, Value, cmd};
 
-use super::reads::{ReadMode, malformed, read};
-use super::rights::Purpose;
-use super::script::{items, key_of, side_key, text};
-use super::wire::Wire;
-use super::{Redis, list, look};
+use super::Redis;
+use super::acl::rights::Purpose;
+use super::client::connection::Connection;
+use super::client::reads::{ReadMode, malformed, read};
+use super::client::reply::{items, text};
+use super::inspect::{self, search};
+use super::layout::{key_of, side_key};
 use crate::clock::BootInstant;
 use crate::history::{History, LogEntry, LogEvent, RunResult};
 use crate::key::Key;
@@ -19,37 +21,42 @@ use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob};
 /// The most entries per key in a shared exchange: 16 keys × 512 × 1.5 KiB are 12 MiB. A longer log is read alone.
 const TOGETHER: usize = 512;
 
-pub(super) fn history(store: &mut Redis, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
+pub(super) fn history(
+    store: &mut Redis,
+    keys: &[Key],
+    newest: usize,
+    deadline: BootInstant,
+) -> StoreResult<Vec<History>> {
     let most = if keys.len() == 1 { newest } else { newest.min(TOGETHER) };
-    let mut all = store.look_at((Purpose::History, keys.first()), by, |wire, mode| {
-        let first = exchange(wire, *mode, keys, most);
+    let mut all = store.read_keys((Purpose::History, keys.first()), deadline, |connection, mode| {
+        let first = exchange(connection, *mode, keys, most);
         if first.as_ref().is_err_and(|err| err.code().is_some()) && mode.is_refused(&first) {
-            return exchange(wire, mode.other(), keys, most).inspect(|_| *mode = mode.other());
+            return exchange(connection, mode.other(), keys, most).inspect(|_| *mode = mode.other());
         }
         first
     })?;
     for (key, one) in keys.iter().zip(&mut all).filter(|(_, one)| most < newest && one.entries.len() == most) {
-        *one = history(store, slice::from_ref(key), newest, by)?.remove(0);
+        *one = history(store, slice::from_ref(key), newest, deadline)?.remove(0);
     }
     Ok(all)
 }
 
-fn exchange(wire: &mut Wire, mode: ReadMode, keys: &[Key], most: usize) -> RedisResult<Vec<History>> {
+fn exchange(connection: &mut Connection, mode: ReadMode, keys: &[Key], most: usize) -> RedisResult<Vec<History>> {
     let reads = |key| {
         let totals = cmd("GET").arg(side_key(key, "log-totals")).clone();
         let entries = cmd("XREVRANGE").arg(side_key(key, "log")).arg(&["+", "-", "COUNT"]).arg(most).clone();
         (key, vec![cmd("TIME"), totals, entries])
     };
-    read(wire, mode, &keys.iter().map(reads).collect::<Vec<_>>())?.chunks(3).map(decode).collect()
+    read(connection, mode, &keys.iter().map(reads).collect::<Vec<_>>())?.chunks(3).map(decode).collect()
 }
 
-fn decode(answers: &[Value]) -> RedisResult<History> {
-    if let Some(Value::ServerError(err)) = answers.iter().find(|answer| matches!(answer, Value::ServerError(_))) {
+fn decode(replies: &[Value]) -> RedisResult<History> {
+    if let Some(Value::ServerError(err)) = replies.iter().find(|reply| matches!(reply, Value::ServerError(_))) {
         return Err(err.clone().into());
     }
-    let [time, totals, entries] = answers else { return Err(malformed()) };
+    let [time, totals, entries] = replies else { return Err(malformed()) };
     Ok(History {
-        now_ms: look::now(time).ok_or_else(malformed)?,
+        now_ms: inspect::now(time).ok_or_else(malformed)?,
         totals: text(totals).and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default(),
         entries: items(entries).iter().rev().filter_map(entry).collect(),
     })
@@ -85,7 +92,7 @@ fn members(fields: &[Value]) -> impl Iterator<Item = (String, serde_json::Value)
     fields.chunks_exact(2).filter_map(|pair| {
         let name = text(&pair[0])?;
         let value = text(&pair[1])?;
-        let number = value.parse::<u64>().ok().filter(|_| name != "id");
+        let number = if name == "id" { None } else { value.parse::<u64>().ok() };
         Some((name.into_owned(), number.map_or_else(|| value.into(), Into::into)))
     })
 }
@@ -98,14 +105,18 @@ pub(super) fn search(
 ) -> StoreResult<()> {
     let mut seen = HashSet::new();
     let mut cursor = "0".to_owned();
-    let is_wanted = |key: &Key| pattern.is_none_or(|glob| glob::matches(glob.as_bytes(), key.as_str().as_bytes()));
-    for searched in (0..).step_by(list::STEP) {
-        let (next, names) = list::scan(store, &cursor, "*:rlock1:log*", step)?;
+
+    for searched in (0..).step_by(search::STEP) {
+        let (next, names) = search::scan(store, &cursor, "*:rlock1:log*", step)?;
         let names = names.iter().filter_map(|name| str::from_utf8(name).ok());
         let keys = names.filter_map(|name| key_of(name, "log").or_else(|| key_of(name, "log-totals")));
-        let fresh = keys.filter(|key| is_wanted(key) && seen.insert(key.clone()));
-        let finds = fresh.map(|key| SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() })));
-        if !finds.chain([SearchEvent::Searched(searched, None)]).all(&mut *each) || next == "0" {
+        for key in keys.filter(|key| glob::selects(pattern, key.as_str())) {
+            let is_new = seen.insert(key.clone());
+            if is_new && !each(SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() }))) {
+                return Ok(());
+            }
+        }
+        if !each(SearchEvent::Searched(searched, None)) || next == "0" {
             break;
         }
         cursor = next;

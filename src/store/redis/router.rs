@@ -1,33 +1,35 @@
-//! The store for Sentinel and Cluster: sends each request to the master that has its key, and follows when that changes.
+//! The store for Sentinel and Cluster: sends each request to the master that has its key, and follows when that
+//! changes.
 
-mod examine;
-mod listening;
+mod discovery;
+mod doctor;
 mod migration;
+pub(super) mod topology;
+pub(super) mod url;
+mod wait;
 
 use std::mem;
 use std::time::Duration;
 
-use super::deployment::Deployment;
-use super::discovery::Discovery;
-use super::list::Tally;
-use super::topology::{Redirect, Topology, slot};
+use self::discovery::Discovery;
+use self::topology::{Redirect, Topology, slot};
+use self::url::Deployment;
+use super::Redis;
+use super::client::Membership;
+use super::inspect::search::{self, SearchState};
 use super::wait::sleep;
-use super::watch::Watch;
-use super::{Membership, Redis, acl, list};
+use super::wait::watch::Watch;
 use crate::claim::{ClaimId, Op, OpResult};
 use crate::clock::{self, BootInstant};
-use crate::exit::Error;
 use crate::history::{History, LogEntry};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
-use crate::net::tls::TlsFiles;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::{
     Capabilities, ConnectionState, Foreign, KeyStatus, Listed, Options, Recovery, SearchEvent, Store, StoreError,
-    StoreResult, StoreUrl,
+    StoreResult, StoreUrl as _,
 };
-use crate::text::quoted;
 
 /// How long the sentinels' answer is trusted: a replaced master takes writes until they get round to demoting it. Less
 /// than the shortest renewal interval (2 s / 3), so that every renewal goes to the current master.
@@ -53,10 +55,10 @@ struct Router {
     /// When the topology was last asked for.
     checked: BootInstant,
     trust: Trust,
-    /// The last operation was an ask, and was held back from a master that is being replaced.
+    /// The last operation was an acquire request, and was held back from a master that is being replaced.
     is_failing_over: bool,
-    /// A claim without a process was asked for, which could not reclaim a grant from a master that is being replaced.
-    asks_all: bool,
+    /// A claim without a process was requested, which could not reclaim a grant from a master that is being replaced.
+    queries_all: bool,
     /// When the masters last changed.
     switched: Option<BootInstant>,
     /// The masters that were used, the most recent first.
@@ -75,6 +77,23 @@ enum Trust {
 }
 
 impl Router {
+    fn new(deployment: Deployment, options: Options, cancel: Cancel) -> Self {
+        Self {
+            deployment,
+            options,
+            grace: Duration::ZERO,
+            cancel,
+            discovery: None,
+            topology: Topology::default(),
+            checked: BootInstant::now(),
+            trust: Trust::Usual,
+            is_failing_over: false,
+            queries_all: false,
+            switched: None,
+            nodes: Vec::new(),
+        }
+    }
+
     fn is_cluster(&self) -> bool {
         self.deployment.service.is_none()
     }
@@ -83,7 +102,7 @@ impl Router {
     fn node(&mut self, endpoint: &Endpoint) -> &mut Redis {
         // What the claims have seen goes with them to a new master.
         let witnesses = self.nodes.first_mut().map(|node| mem::take(&mut node.witnesses));
-        if let Some(at) = self.nodes.iter().position(|node| node.connector.address.endpoint == *endpoint) {
+        if let Some(at) = self.nodes.iter().position(|node| node.connector.url.endpoint == *endpoint) {
             self.nodes[..=at].rotate_right(1);
         } else {
             let mut node = Redis::new(self.deployment.node(endpoint), &self.options, self.cancel.clone());
@@ -91,7 +110,7 @@ impl Router {
             node.connector.must_be_master = !self.is_cluster();
             if let Some(last) = self.nodes.first() {
                 node.round_trips = last.round_trips;
-                node.connector.answered = last.connector.answered;
+                node.connector.has_answered = last.connector.has_answered;
             }
             self.nodes.insert(0, node);
         }
@@ -102,9 +121,9 @@ impl Router {
     }
 
     /// Asks for the topology, and adopts it unless its epoch is below `least_epoch`.
-    fn refresh(&mut self, least_epoch: u64, by: BootInstant) -> StoreResult<()> {
+    fn refresh(&mut self, least_epoch: u64, deadline: BootInstant) -> StoreResult<()> {
         let discovery = self.discovery.take().map_or_else(|| Discovery::new(&self.deployment, &self.options), Ok)?;
-        let found = self.discovery.insert(discovery).topology(self.asks_all, &self.cancel, by);
+        let found = self.discovery.insert(discovery).topology(self.queries_all, &self.cancel, deadline);
         if !matches!(found, Err(StoreError::Cancelled)) {
             self.checked = BootInstant::now();
         }
@@ -116,35 +135,33 @@ impl Router {
                 self.switched = Some(BootInstant::now());
             }
             // The most recent node stays, without its connections: its successor inherits its round trip.
-            let mut is_first = true;
-            self.nodes.retain_mut(|node| {
-                let is_master = new.contains(&node.connector.address.endpoint);
-                if !is_master {
-                    node.wire = None;
-                    node.listener = None;
-                    node.unanswered = Vec::new();
-                    node.tracker = Watch::Unset;
-                }
-                mem::take(&mut is_first) || is_master
-            });
+            let is_master = |node: &Redis| new.contains(&node.connector.url.endpoint);
+            let others = self.nodes.split_off(self.nodes.len().min(1));
+            if let Some(node) = self.nodes.first_mut().filter(|node| !is_master(node)) {
+                node.connection = None;
+                node.listener = None;
+                node.unanswered = Vec::new();
+                node.tracker = Watch::Unset;
+            }
+            self.nodes.extend(others.into_iter().filter(is_master));
             self.topology = found;
         }
         Ok(())
     }
 
-    /// The master of `slot`. Checking a known one takes only part of the time until `by`, and may fail: a lock must
-    /// outlive the sentinels.
-    fn locate(&mut self, slot: u16, by: BootInstant) -> StoreResult<Endpoint> {
+    /// The master of `slot`. Checking a known one takes only part of the time until `deadline`, and may fail: a lock
+    /// must outlive the sentinels.
+    fn locate(&mut self, slot: u16, deadline: BootInstant) -> StoreResult<Endpoint> {
         let trust = mem::replace(&mut self.trust, Trust::Usual);
         if let Some(master) = self.topology.master(slot) {
-            let is_lost = |node: &Redis| node.connector.address.endpoint == *master && !node.line().is_up;
-            let checked = if trust == Trust::Blind || by.left().is_zero() {
+            let is_lost = |node: &Redis| node.connector.url.endpoint == *master && !node.line().is_up;
+            let checked = if trust == Trust::Blind || deadline.left().is_zero() {
                 Ok(())
             } else if trust == Trust::Suspect || self.nodes.iter().any(is_lost) {
                 // Any epoch counts here: sentinels that were set up anew start again at 0.
-                self.refresh(0, BootInstant::now() + by.left() / 2)
+                self.refresh(0, BootInstant::now() + deadline.left() / 2)
             } else if !self.is_cluster() && BootInstant::now().since(self.checked) > TRUSTED {
-                self.refresh(self.topology.epoch, BootInstant::now() + LONGEST_CHECK.min(by.left() / 3))
+                self.refresh(self.topology.epoch, BootInstant::now() + LONGEST_CHECK.min(deadline.left() / 3))
             } else {
                 Ok(())
             };
@@ -152,7 +169,7 @@ impl Router {
                 return Err(StoreError::Cancelled);
             }
         } else {
-            self.refresh(0, by)?;
+            self.refresh(0, deadline)?;
         }
         let unserved = || StoreError::Unavailable(format!("{} has no master for hash slot {slot}", self.deployment));
         self.topology.master(slot).cloned().ok_or_else(unserved)
@@ -163,40 +180,41 @@ impl Router {
     fn route<T>(
         &mut self,
         key: &Key,
-        by: BootInstant,
+        deadline: BootInstant,
         send: impl FnMut(&mut Redis) -> StoreResult<T>,
     ) -> StoreResult<T> {
-        self.route_request(key, false, by, send)
+        self.route_request(key, false, deadline, send)
     }
 
-    /// [`Router::route`]. An ask is held back from a master that is being replaced: its successor may miss the grant.
+    /// [`Router::route`]. An acquire request is held back from a master that is being replaced: its successor may miss
+    /// the grant.
     ///
     /// Only the sentinel that leads a failover knows of it before the promotion, and it may not be among those asked.
     /// The successor's grace covers that: the holder follows the sentinels and reclaims there.
     fn route_request<T>(
         &mut self,
         key: &Key,
-        is_ask: bool,
-        by: BootInstant,
+        is_acquire: bool,
+        deadline: BootInstant,
         mut send: impl FnMut(&mut Redis) -> StoreResult<T>,
     ) -> StoreResult<T> {
         let slot = slot(key);
         let began = BootInstant::now();
-        let mut master = self.locate(slot, by)?;
-        self.is_failing_over = is_ask && self.topology.is_being_replaced;
+        let mut master = self.locate(slot, deadline)?;
+        self.is_failing_over = is_acquire && self.topology.is_being_replaced;
         if self.is_failing_over {
             let what = format!("the sentinels of {} are replacing its master", self.deployment);
             return Err(StoreError::Unavailable(what));
         }
-        let was_slow = BootInstant::now().since(began) > by.since(began) / 4;
+        let was_slow = BootInstant::now().since(began) > deadline.since(began) / 4;
         for pause in PAUSES_MS.map(Duration::from_millis) {
             if !pause.is_zero() {
-                if by.left() < pause * 2 {
+                if deadline.left() < pause * 2 {
                     break;
                 }
                 sleep(&self.cancel, BootInstant::now() + pause)?;
             }
-            let (error, redirect) = match self.try_at(&master, key, by, &mut send) {
+            let (error, redirect) = match self.try_at(&master, key, deadline, &mut send) {
                 Ok(reply) => return Ok(reply),
                 Err(error) => (error, self.nodes[0].redirect.take()),
             };
@@ -209,15 +227,22 @@ impl Router {
                 (StoreError::Unavailable(_), Some(_)) => {}
                 (error @ (StoreError::Unavailable(_) | StoreError::NotReplicated(_)), _) => {
                     self.trust = Trust::Suspect;
-                    if mem::replace(&mut master, self.locate(slot, by)?) == master {
+                    let current = self.locate(slot, deadline)?;
+                    if current == master {
                         return Err(error);
                     }
+                    master = current;
                 }
                 (error @ StoreError::Indeterminate(_), _) => {
                     self.trust = if was_slow { Trust::Blind } else { Trust::Suspect };
                     return Err(error);
                 }
-                (StoreError::HostExhausted(_), _) if self.free_descriptor() => {}
+                (error @ StoreError::HostExhausted(_), _) => {
+                    let is_freed = self.free_descriptor();
+                    if !is_freed {
+                        return Err(error);
+                    }
+                }
                 (error, _) => return Err(error),
             }
         }
@@ -262,27 +287,40 @@ impl Store for Router {
             .map_or_else(|| ConnectionState { now_ms: clock::wall_ms(), ..ConnectionState::default() }, Redis::line)
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
-        self.obey_noted(key, op, None, by)
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+        self.obey_noted(key, op, None, deadline)
     }
 
-    fn obey_noted(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, by: BootInstant) -> StoreResult<OpResult> {
-        self.asks_all |= matches!(op, Op::Ask(ask) if !ask.process);
-        match self.route_request(key, matches!(op, Op::Ask(_)), by, |node| node.obey_noted(key, op, note, by)) {
+    fn obey_noted(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        self.queries_all |= matches!(op, Op::Ask(request) if !request.process);
+        match self
+            .route_request(key, matches!(op, Op::Ask(_)), deadline, |node| node.obey_noted(key, op, note, deadline))
+        {
             // Worth a retry, or every failover would turn waiters away.
             Err(StoreError::NotReplicated(text))
                 if self.switched.is_some_and(|at| BootInstant::now() < at + SETTLING) =>
             {
                 Err(StoreError::Indeterminate(text))
             }
-            said => said,
+            result => result,
         }
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         match self.listen_and_follow(claims, until) {
-            Err(StoreError::HostExhausted(_)) if self.free_descriptor() => self.wait(claims, until),
             Err(error) if error.is_transient() => {
+                let is_exhausted = matches!(error, StoreError::HostExhausted(_));
+                let is_freed = if is_exhausted { self.free_descriptor() } else { false };
+                if is_freed {
+                    return self.wait(claims, until);
+                }
+
                 self.trust = Trust::Suspect;
                 Err(error)
             }
@@ -290,8 +328,8 @@ impl Store for Router {
         }
     }
 
-    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-        self.route(key, by, |node| node.look(key, by))
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.route(key, deadline, |node| node.look(key, deadline))
     }
 
     fn search(
@@ -300,25 +338,25 @@ impl Store for Router {
         step: Duration,
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        let mut tally = Tally::default();
-        if !self.on_all_masters(step, |node| list::search_node(node, pattern, step, &mut tally, each))? {
+        let mut state = SearchState::default();
+        if !self.on_all_masters(step, |node| search::search_node(node, pattern, step, &mut state, each))? {
             return Ok(());
         }
-        for key in mem::take(&mut tally.redirected) {
-            let look = self.look(&key, BootInstant::now() + step)?;
-            if !look.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look }))) {
+        for key in mem::take(&mut state.redirected) {
+            let status = self.look(&key, BootInstant::now() + step)?;
+            if !status.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look: status }))) {
                 return Ok(());
             }
         }
-        tally.result()
+        state.result()
     }
 
-    fn history(&mut self, keys: &[Key], newest: usize, by: BootInstant) -> StoreResult<Vec<History>> {
+    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         // A redirect is about one key.
         let together = if self.is_cluster() { 1 } else { usize::MAX };
         let mut all = Vec::new();
         for keys in keys.chunks(together) {
-            all.extend(self.route(&keys[0], by, |node| node.history(keys, newest, by))?);
+            all.extend(self.route(&keys[0], deadline, |node| node.history(keys, newest, deadline))?);
         }
         Ok(all)
     }
@@ -340,12 +378,12 @@ impl Store for Router {
         self.on_all_masters(step, search).map(drop)
     }
 
-    fn examine(&mut self, exam: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        self.checkup(exam, step)
+    fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        self.diagnose(request, step)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
-        self.route(key, by, |node| node.remove_foreign(key, shown, by))
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        self.route(key, deadline, |node| node.remove_foreign(key, shown, deadline))
     }
 
     fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
@@ -364,59 +402,5 @@ impl Store for Router {
         let of_nodes = self.nodes.iter_mut().find_map(Redis::recovery);
         let is_failing_over = mem::take(&mut self.is_failing_over);
         of_nodes.or(is_failing_over.then_some(Recovery::Grace))
-    }
-}
-
-impl StoreUrl for Deployment {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
-        Box::new(Router {
-            deployment: self.clone(),
-            options: options.clone(),
-            grace: Duration::ZERO,
-            cancel: cancel.clone(),
-            discovery: None,
-            topology: Topology::default(),
-            checked: BootInstant::now(),
-            trust: Trust::Usual,
-            is_failing_over: false,
-            asks_all: false,
-            switched: None,
-            nodes: Vec::new(),
-        })
-    }
-
-    fn login(&self) -> Option<String> {
-        Some(format!("{:?} {:?} {}", self.seeds, self.service, self.data.login()?))
-    }
-
-    fn has_password(&self) -> bool {
-        self.data.has_password() || self.seeds[0].has_password()
-    }
-
-    fn tls(&self) -> Vec<TlsFiles> {
-        [self.data.tls(), self.seeds[0].tls()].concat()
-    }
-
-    fn advice(&self, error: &StoreError) -> Option<&'static str> {
-        self.data.advice(error)
-    }
-
-    fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
-        acl::command(&self.data, self.commands(), pattern, subcommands, options)
-    }
-
-    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
-        let key = quoted(key.as_str());
-        let Some(service) = &self.service else {
-            return Some(format!("{} -c DEL {key}", self.seeds[0].redis_cli(options)));
-        };
-        // The master may change before the command is typed, so the command asks for it. The last -h and -p win.
-        let sentinel = self.seeds[0].redis_cli(&self.seed_options(options));
-        // A password prompt would be swallowed with the output.
-        if sentinel.ends_with("--askpass") {
-            return None;
-        }
-        let find = format!("{sentinel} SENTINEL GET-MASTER-ADDR-BY-NAME {}", quoted(service));
-        Some(format!("{} $(printf ' -h %s -p %s' $({find})) DEL {key}", self.data.redis_cli(options)))
     }
 }

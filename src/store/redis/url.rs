@@ -2,10 +2,14 @@
 
 use std::fmt;
 
+use super::{Redis, acl};
+use crate::exit::Error;
+use crate::key::Key;
+use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
 use crate::net::url::{UrlParts, credential, digits, pairs, parse_host, unknown};
-use crate::store::Options;
+use crate::store::{Options, Store, StoreError, StoreUrl};
 use crate::text::{decode_path, quoted};
 
 /// A server, a database and a login.
@@ -48,7 +52,8 @@ impl RedisUrl {
             if name == "db" {
                 return Err("has `?db=`; after a host the database is written `/3`".into());
             }
-            if !tls.as_mut().unwrap_or(&mut TlsFiles::default()).set("", name, value)? {
+            let is_tls_file = tls.as_mut().unwrap_or(&mut TlsFiles::default()).set("", name, value)?;
+            if !is_tls_file {
                 return Err(unknown(name));
             }
             if tls.is_none() {
@@ -73,16 +78,30 @@ impl RedisUrl {
         if bytes > LONGEST_SOCKET {
             return Err(format!("has a path of {bytes} bytes; a socket's path has at most {LONGEST_SOCKET}"));
         }
-        let mut address = Self { endpoint: Endpoint::Unix(path), db: 0, user: None, password: None, tls: None };
+        let mut url = Self { endpoint: Endpoint::Unix(path), db: 0, user: None, password: None, tls: None };
         for (name, value) in pairs(query) {
             match name {
-                "db" => address.db = parse_db(value)?,
-                "user" => address.user = credential(value)?,
-                "pass" => address.password = credential(value)?,
+                "db" => url.db = parse_db(value)?,
+                "user" => url.user = credential(value)?,
+                "pass" => url.password = credential(value)?,
                 _ => return Err(unknown(name)),
             }
         }
-        Ok(address)
+        Ok(url)
+    }
+
+    /// [`acl::command`] for this user and database.
+    pub(super) fn acl_command(
+        &self,
+        routing: &'static str,
+        glob: &str,
+        subcommands: &[String],
+        options: &Options,
+    ) -> Result<String, Error> {
+        // A user without a password may really be a password: redis-cli reads redis://WORD@HOST so.
+        let has_password = self.password.is_some() || options.password_file.is_some();
+        let user = if has_password { self.user.as_deref() } else { None };
+        acl::command(user, self.db, routing, glob, subcommands, options)
     }
 
     /// The shell command that reaches this server with redis-cli. It prompts for a password if one is in use.
@@ -93,12 +112,12 @@ impl RedisUrl {
             Endpoint::Unix(path) => format!("-s {} -n {}", quoted(&path.display().to_string()), self.db),
         };
         let user = self.user.as_ref().map(|user| format!(" --user {}", quoted(user))).unwrap_or_default();
-        let asks = if is_password || self.password.is_some() || self.user.is_some() { " --askpass" } else { "" };
+        let askpass = if is_password || self.password.is_some() || self.user.is_some() { " --askpass" } else { "" };
         let TlsFiles { ca, cert, key } = self.tls.as_ref().map(|own| own.or(&options.tls)).unwrap_or_default();
         let files = [("cacert", ca), ("cert", cert.clone()), ("key", key.or(cert))].into_iter();
         let files: String =
             files.filter_map(|(name, path)| Some(format!(" --{name} {}", quoted(&path?.to_string_lossy())))).collect();
-        format!("redis-cli {endpoint}{files}{user}{asks}")
+        format!("redis-cli {endpoint}{files}{user}{askpass}")
     }
 }
 
@@ -127,6 +146,45 @@ impl fmt::Debug for RedisUrl {
 
 fn parse_db(text: &str) -> Result<u32, String> {
     if text.is_empty() { Ok(0) } else { digits(text).ok_or_else(|| "has a database that is not a number".into()) }
+}
+
+impl StoreUrl for RedisUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Redis::new(self.clone(), options, cancel.clone()))
+    }
+
+    fn login(&self) -> Option<String> {
+        // A password meant for TLS must not go out in plain text.
+        Some(format!("redis {:?} {:?} {}", self.endpoint, self.user, self.tls.is_some()))
+    }
+
+    fn voter(&self) -> Option<String> {
+        Some(format!("{:?}", self.endpoint).to_lowercase())
+    }
+
+    fn has_password(&self) -> bool {
+        self.password.is_some()
+    }
+
+    fn tls(&self) -> Vec<TlsFiles> {
+        self.tls.iter().cloned().collect()
+    }
+
+    fn advice(&self, error: &StoreError) -> Option<&'static str> {
+        match error {
+            StoreError::HostExhausted(_) => None,
+            StoreError::Unavailable(_) => Some("check the server"),
+            _ => Some("check that the server is up and reachable"),
+        }
+    }
+
+    fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
+        self.acl_command("", pattern, subcommands, options)
+    }
+
+    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
+        Some(format!("{} DEL {}", self.redis_cli(options), quoted(key.as_str())))
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,84 @@
+//! What a store remembers about each of its claims.
+
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use super::client::path::FileId;
+use super::layout::queue::{QueuePosition, SlotHint};
+use super::layout::saved::Saved;
+use super::wait::fifo::OwnFifo;
+use super::{Local, RECHECK};
+use crate::claim::{AcquireResult, ClaimId, Entry};
+use crate::clock::BootInstant;
+
+/// After the directory was deleted, how long a waiter leaves the holder to restore its claim.
+const HEAD_START: Duration = RECHECK.saturating_mul(2);
+/// How many holders the first waiter watches. It notices the death of any other at its next refresh.
+const MOST_WATCHED: usize = 32;
+
+/// The state of a claim between two of its operations.
+#[derive(Default)]
+pub(super) struct ClaimState {
+    /// Set once the claim is enrolled.
+    pub(super) fifo: Option<OwnFifo>,
+    /// An adopter's end of the FIFO. It keeps the claim alive and is never read: wake-ups are for the owner.
+    pub(super) joined: Option<OwnedFd>,
+    /// The last acquire request left the claim in the queue.
+    is_waiting: bool,
+    pub(super) hint: SlotHint,
+    /// The claims ahead whose death makes room for this one.
+    pub(super) watched: Vec<ClaimId>,
+    /// The key's directory as of the last operation.
+    pub(super) directory: Option<FileId>,
+    /// When this waiter first found that its directory had been replaced.
+    pub(super) replaced_at: Option<BootInstant>,
+    /// While the claim holds exclusively: enough to rebuild a broken record.
+    pub(super) backup: Option<Saved>,
+}
+
+impl ClaimState {
+    /// Whether an acquire request that finds an empty record must hold back. If the claim was queued, the directory was
+    /// deleted, and the holder needs up to [`RECHECK`] to notice and restore its own claim.
+    pub(super) fn yields_to_holder(&mut self) -> bool {
+        self.is_waiting && BootInstant::now() < *self.replaced_at.get_or_insert_with(BootInstant::now) + HEAD_START
+    }
+
+    /// For a claim that a record of a later layout has displaced.
+    pub(super) fn forget_position(&mut self) {
+        self.is_waiting = false;
+        self.watched = Vec::new();
+        self.backup = None;
+    }
+
+    /// Chooses the claims to watch after an acquire request, and updates the result: dead claims may have been expired
+    /// since.
+    pub(super) fn note_result(&mut self, result: &mut AcquireResult, queued: Option<QueuePosition>, holders: &[Entry]) {
+        self.watched.clear();
+        self.is_waiting = matches!(result, AcquireResult::Waiting { .. });
+        let AcquireResult::Waiting { position, lapse_ms, .. } = result else { return };
+        if let Some(queued) = queued {
+            let ahead = queued.ahead.as_ref().map_or(holders, std::slice::from_ref);
+            self.watched.extend(ahead.iter().filter(|entry| entry.process).map(|entry| entry.id).take(MOST_WATCHED));
+            *position = queued.position;
+        } else {
+            // The claim has been served: make it retry at once.
+            *position = 1;
+            *lapse_ms = Some(0);
+        }
+    }
+}
+
+impl Local {
+    pub(super) fn claim_state(&self, id: ClaimId) -> Option<&ClaimState> {
+        self.claims.iter().find(|(known, _)| *known == id).map(|(_, claim)| claim)
+    }
+
+    /// Like [`Self::claim_state`], but adds a claim that is new.
+    pub(super) fn claim_state_mut(&mut self, id: ClaimId) -> &mut ClaimState {
+        let at = self.claims.iter().position(|(known, _)| *known == id).unwrap_or_else(|| {
+            self.claims.push((id, ClaimState::default()));
+            self.claims.len() - 1
+        });
+        &mut self.claims[at].1
+    }
+}

@@ -1,0 +1,63 @@
+//! What `doctor` says about a directory. Every operation checks its owner, mode and file system anyway.
+
+use std::path::Path;
+use std::time::Duration;
+
+use nix::sys::statvfs::statvfs;
+
+use super::Local;
+use crate::store::StoreResult;
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, trial};
+use crate::sys;
+use crate::text::size;
+
+/// Room for a thousand keys of one 4 KiB block each.
+const LEAST_FREE: u64 = 4 << 20;
+
+impl Local {
+    pub(super) fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        let mut report = trial(self, request, step)?;
+        let disk = statvfs(&self.url.path).map_err(self.url.cannot("stat the file system"))?;
+        let free = u128::from(disk.blocks_available()) * u128::from(disk.fragment_size());
+        // A file system without a size limit reports no blocks at all.
+        let free = if disk.blocks() > 0 { u64::try_from(free).ok() } else { None };
+        for node in &mut report.nodes {
+            node.facts.push(("reach", format!("this host, {}", self.url.whose()).into()));
+            node.facts.extend(free.map(|free| ("disk_left_bytes", free.into())));
+        }
+        report.findings = findings(&self.url.path, free);
+        Ok(report)
+    }
+}
+
+fn findings(path: &Path, free: Option<u64>) -> Vec<Finding> {
+    const MOVE: &str = "use a directory under /run or /var/lib";
+    let under = |tops: [&str; 2]| {
+        tops.iter().find(|top| path.starts_with(top)).map(|top| format!("the directory is under {top}"))
+    };
+    let full = free.filter(|free| *free < LEAST_FREE).map(|free| {
+        let why = "no lock can be taken on a full disk";
+        Finding::problem("disk", format!("the disk has {} left", size(free)), why, "free space")
+    });
+    let private = under(["/tmp", "/var/tmp"]).map(|what| {
+        let why = "a service with PrivateTmp sees another directory of that name, and does not meet these locks";
+        Finding::note("directory", what, why, MOVE)
+    });
+    let volatile = under(["/run/user", sys::fs::MEMORY_DIR]).map(|what| {
+        let why = "systemd may remove it when the user logs out, and a second command can then start";
+        Finding::note("directory", what, why, MOVE)
+    });
+    [full, private, volatile].into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_and_a_temporary_directory_are_found() {
+        let found = |path, free| findings(Path::new(path), free).iter().map(|one| one.check).collect::<Vec<_>>();
+        assert!(found("/run/rlock", None).is_empty() && found("/tmpfs/x", Some(LEAST_FREE)).is_empty());
+        assert_eq!(found("/run/user/7/x", Some(LEAST_FREE - 1)), ["disk", "directory"]);
+    }
+}

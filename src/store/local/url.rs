@@ -1,0 +1,176 @@
+//! The location of the local store, by default one private directory per user, and the errors that name it.
+//!
+//! The default depends only on the uid, never on the environment, so a manual run uses the same directory as cron.
+
+use std::fmt::{self, Display};
+use std::fs;
+use std::path::{Component, Path, PathBuf};
+
+use nix::errno::Errno;
+use nix::unistd::{Gid, Group, Uid, User, geteuid};
+
+use super::Local;
+use crate::net::cancel::Cancel;
+use crate::store::{Options, Store, StoreError, StoreUrl};
+use crate::sys;
+use crate::text::{decode_path, quoted};
+
+/// The default for root.
+const FOR_ROOT: &str = "/run/rlock";
+/// The default for other users, relative to their home.
+const FOR_USER: &str = ".local/state/rlock";
+/// The advice for an unusable directory.
+pub(super) const USE_DEDICATED: &str = "use a dedicated directory";
+
+// The store's own errors, as numbers that none of its system calls returns.
+/// An entry has the wrong file type.
+pub(super) const NOT_A_FILE: Errno = Errno::ENOTBLK;
+/// An entry of a group's store has another group, another mode or another name.
+pub(super) const NOT_SHARED: Errno = sys::errno::ENOTUNIQ;
+/// The queue file cannot take a waiter.
+pub(super) const QUEUE_FULL: Errno = sys::errno::EXFULL;
+
+/// The directory of a local store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LocalUrl {
+    pub(super) path: PathBuf,
+    /// The user's home if `path` was derived from it, else empty.
+    pub(super) home: PathBuf,
+    /// The URL named no path.
+    pub(super) is_default: bool,
+    /// The error for a user who has no home, and so no `path`. It is reported on first use, like any other store error.
+    pub(crate) no_home: Option<String>,
+}
+
+impl LocalUrl {
+    /// This user's default directory.
+    pub(crate) fn own() -> Self {
+        let user = geteuid();
+        let default = Self { is_default: true, ..Self::default() };
+        if user.is_root() {
+            return Self { path: FOR_ROOT.into(), ..default };
+        }
+        match home(user) {
+            Ok(home) => Self { path: home.join(FOR_USER), home, ..default },
+            Err(why) => Self { no_home: Some(format!("local: {why}; {}", advice_for(user))), ..default },
+        }
+    }
+
+    /// Parses the part of a URL after `local:`. An error completes the sentence "the URL …".
+    pub(crate) fn parse(rest: &str) -> Result<Self, String> {
+        if rest.is_empty() {
+            return Ok(Self::own());
+        }
+        if rest.contains(['?', '#']) {
+            return Err("has a `?` or a `#`, which local:/path does not take; in a path, write %3F or %23".into());
+        }
+        let path = decode_path(rest)?;
+        let is_plain = path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
+        if !is_plain || !path.is_absolute() || path == Path::new("/") {
+            return Err("names no dedicated directory; write the whole path, as in local:/var/lib/rlock".into());
+        }
+        Ok(Self { path, ..Self::default() })
+    }
+
+    /// The full path of an entry in the store, quoted for a shell.
+    pub(super) fn quoted(&self, entry: &str) -> String {
+        quoted(&self.path.join(entry).to_string_lossy())
+    }
+
+    /// An error that retrying will not fix.
+    pub(super) fn config(&self, text: impl Display) -> StoreError {
+        StoreError::Config(format!("{self}: {text}"))
+    }
+
+    /// An error that is worth a retry.
+    pub(super) fn unavailable(&self, text: impl Display) -> StoreError {
+        StoreError::Unavailable(format!("{self}: {text}"))
+    }
+
+    /// [`Self::failed`], for `map_err`.
+    pub(super) fn cannot(&self, action: &str) -> impl Fn(Errno) -> StoreError {
+        move |errno| self.failed(action, errno)
+    }
+
+    /// Classifies a failed system call and adds advice. `action` follows the word "cannot".
+    pub(super) fn failed(&self, action: &str, errno: Errno) -> StoreError {
+        let what = format!("cannot {action}");
+        let desc = errno.desc();
+        let config = |advice: &str| self.config(format!("{what}: {desc}; {advice}"));
+        match errno {
+            NOT_A_FILE => self.config(format!("{what}: it is not rlock's, {USE_DEDICATED}")),
+            NOT_SHARED => self.config(format!(
+                "{what}: an entry is a hard link, or not the group's with mode 2770 or 660; remove it when nobody \
+                 holds a lock (see: ls -lR {})",
+                self.quoted("")
+            )),
+            QUEUE_FULL => self.unavailable(format!("{what}: it has no room for this claim; start fewer waiters")),
+            Errno::ENOSPC | Errno::EDQUOT => self.unavailable(format!("{what}: the disk is full ({desc}); free space")),
+            Errno::EROFS => config("use a directory on a writable disk, or check why its mount is read-only"),
+            Errno::EACCES | Errno::EPERM if self.is_default => config(&advice_for(geteuid())),
+            Errno::EACCES | Errno::EPERM => config(&format!("{USE_DEDICATED} that this user can write to")),
+            Errno::EFBIG => StoreError::ProcessLimit(format!("{self}: {what}: {desc}; raise `ulimit -f`")),
+            Errno::ENAMETOOLONG => config("use a shorter path"),
+            Errno::ELOOP | Errno::ENOTDIR | Errno::EISDIR => config(&format!("it is not rlock's, {USE_DEDICATED}")),
+            Errno::EINVAL | Errno::EMLINK | Errno::ENODEV | Errno::ENOSYS | Errno::EOPNOTSUPP => {
+                config(&format!("{USE_DEDICATED} on a local disk"))
+            }
+            _ => StoreError::of_os(self, &what, errno).unwrap_or_else(|| self.unavailable(format!("{what}: {desc}"))),
+        }
+    }
+}
+
+impl Display for LocalUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "local:{}", self.path.display())
+    }
+}
+
+/// The advice for a user whose default directory is unusable. /var/tmp is safe because it is sticky.
+pub(super) fn advice_for(user: Uid) -> String {
+    if user.is_root() {
+        return "fix that, or use a server".into();
+    }
+    format!("use a directory that this user owns, as in RLOCK_URL=local:/var/tmp/rlock-{user}, or a server")
+}
+
+pub(super) fn user_name(user: Uid) -> String {
+    User::from_uid(user).ok().flatten().map_or_else(|| format!("user {user}"), |user| user.name)
+}
+
+pub(super) fn group_name(group: Gid) -> String {
+    Group::from_gid(group).ok().flatten().map_or_else(|| group.to_string(), |group| group.name)
+}
+
+/// The user's home according to the password database.
+fn home(user: Uid) -> Result<PathBuf, String> {
+    let known = User::from_uid(user).map_err(|errno| format!("cannot look up user {user}: {}", errno.desc()))?;
+    let home = known.ok_or_else(|| format!("user {user} is in no password database and has no home"))?.dir;
+    if home.as_os_str().is_empty() {
+        return Err(format!("user {user} has no home in the password database"));
+    }
+    fs::metadata(&home).map_err(|error| format!("the home {} cannot be used: {error}", home.display()))?;
+    Ok(home)
+}
+
+impl StoreUrl for LocalUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+        Box::new(Local::new(self.clone(), options.log, cancel.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_are_parsed() {
+        for (rest, path) in [("/x", "/x"), ("/a%20b/c", "/a b/c"), ("/x/", "/x/"), ("//x", "/x")] {
+            assert_eq!(LocalUrl::parse(rest).expect(rest).path, Path::new(path));
+        }
+        for rest in ["x", "/", "/x?db=1", "/x#y", "/%zz", "/a/../b", "./x", "/%00"] {
+            assert!(LocalUrl::parse(rest).is_err(), "{rest}");
+        }
+        assert_eq!(LocalUrl::parse(""), Ok(LocalUrl::own()));
+    }
+}

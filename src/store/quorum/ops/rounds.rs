@@ -1,0 +1,267 @@
+//! The operations of the locking rule on a quorum, as rounds of requests.
+
+use std::time::Duration;
+
+use crate::claim::{AcquireRequest, AcquireResult, Entry, Op, OpResult, RenewRequest, RenewResult};
+use crate::clock::{self, BootInstant};
+use crate::key::Key;
+use crate::store::quorum::contender::{Broadcast, Contender, try_ends};
+use crate::store::quorum::pool::{Round, STRAGGLER, WorkerPool};
+use crate::store::quorum::tally::{self, Election};
+use crate::store::quorum::worker::{JobKind, WorkerState};
+use crate::store::{Recovery, StoreError, StoreResult};
+use crate::timing;
+
+/// The round trip to assume before one is measured, and the least that threads on a busy host keep to.
+const LEAST_ROUND_TRIP: Duration = Duration::from_micros(500);
+/// How long a busy host may keep a thread or a server from running: a few time slices.
+const SCHEDULING: Duration = Duration::from_millis(10);
+
+/// How long to wait for a server after a majority has answered, if the process may exit next.
+fn straggler_timeout(state: &WorkerState) -> Duration {
+    state.connection.round_trip.map_or(STRAGGLER, |one| (SCHEDULING + one * 3).min(STRAGGLER))
+}
+
+impl WorkerPool {
+    fn propose(
+        &self,
+        key: &Key,
+        (op, ballot): Broadcast,
+        deadline: BootInstant,
+        chosen: impl Fn(usize) -> bool,
+    ) -> Round<'_, OpResult> {
+        let kind = match op {
+            Op::Ask(_) => JobKind::Vote(op.id()),
+            Op::Renew(_) => JobKind::Lease(op.id()),
+            Op::Condemn { .. } => JobKind::Other,
+            _ if ballot.attempt > 0 => JobKind::Undo(op.id()),
+            _ => JobKind::Release(op.id()),
+        };
+        let key = key.clone();
+        self.send(kind, deadline, chosen, move |store, deadline| store.vote(&key, &op, &ballot, deadline))
+    }
+
+    fn round_trip_estimate(&self) -> Duration {
+        self.round_trip(LEAST_ROUND_TRIP).unwrap_or_default().max(LEAST_ROUND_TRIP)
+    }
+
+    pub(in crate::store::quorum) fn backoff(&self, contender: &Contender) -> Duration {
+        contender.backoff(self.round_trip_estimate(), BootInstant::now(), getrandom::u32().unwrap_or(u32::MAX))
+    }
+
+    /// Tries until the claim is granted or a holder is in the way. Never returns `Waiting`. Sets `recovery` if it fails
+    /// only because servers sit out.
+    pub(super) fn acquire(
+        &self,
+        key: &Key,
+        request: &AcquireRequest,
+        contender: &mut Contender,
+        recovery: &mut Option<Recovery>,
+        deadline: BootInstant,
+    ) -> StoreResult<AcquireResult> {
+        while !deadline.left().is_zero() {
+            let ends = deadline.min(try_ends(BootInstant::now()));
+            let vote = contender.vote(request, self.round_trip_estimate());
+            let mut votes = self.propose(key, vote.clone(), ends, |_| true);
+            let election = self.elect(key, &vote, &mut votes, ends);
+            *recovery = (election.is_err() && tally::is_short_by_sit_out(&votes.replies)).then_some(Recovery::SitOut);
+            let result = election.and_then(|election| match election {
+                Some(Election::Won(token)) => self.write_back(key, request, contender, token, votes.sent, ends),
+                Some(Election::Held(at)) => Ok(self.busy(at, &votes)),
+                Some(Election::Gone) => Ok(Some(AcquireResult::Gone)),
+                Some(Election::Split) | None => Ok(None),
+            });
+            if let Some(undo) = contender.undo(request, BootInstant::now()) {
+                // Without a write-back, a server that is yet to answer has at most a vote, which lapses by itself.
+                let is_won = matches!(tally::election(&votes.replies), Some(Election::Won(_)));
+                let is_held = matches!(result, Ok(Some(AcquireResult::Busy { .. })));
+                let chosen = |at: usize| match &votes.replies[at] {
+                    Some(reply) => is_won || matches!(reply, Ok(OpResult::Ask(AcquireResult::Granted { .. }))),
+                    None => !is_held,
+                };
+                let mut undone = self.propose(key, undo, BootInstant::now() + timing::LAST_WORD, chosen);
+                if is_won {
+                    undone.settle(|state| straggler_timeout(state).min(deadline.left()))?;
+                }
+            }
+            if let Some(result) = result? {
+                return Ok(result);
+            }
+            self.sleep(deadline.min(BootInstant::now() + self.backoff(contender).min(deadline.left() / 4)))?;
+        }
+        Err(StoreError::Indeterminate(format!("no majority of {} servers: their votes are split", self.names.len())))
+    }
+
+    /// Waits for the result of `votes`; `None` to try again. If holders block only a minority, the outstanding votes
+    /// decide. Their servers may be far away and the holder a leftover, or frozen and the holder on its way out: so
+    /// wait for them, and meanwhile ask the blocked servers again.
+    fn elect(
+        &self,
+        key: &Key,
+        vote: &Broadcast,
+        votes: &mut Round<'_, OpResult>,
+        ends: BootInstant,
+    ) -> StoreResult<Option<Election>> {
+        let mut grace = self.round_trip_estimate();
+        loop {
+            let election = votes.decide(grace, tally::election)?;
+            if election.is_some() || !tally::successes(&votes.replies).any(tally::is_blocked) {
+                return Ok(election);
+            }
+            if ends.left().is_zero() {
+                votes.close();
+                return Ok(tally::election(&votes.replies));
+            }
+            let is_blocked = |at: &usize| matches!(&votes.replies[*at], Some(Ok(result)) if tally::is_blocked(result));
+            let blocked_servers: Vec<_> = (0..self.workers.len()).filter(is_blocked).collect();
+            grace *= 2;
+            let mut again = self.propose(key, vote.clone(), ends, |at| blocked_servers.contains(&at));
+            again.gather(ends.min(BootInstant::now() + grace), |replies| {
+                blocked_servers.iter().all(|at| replies[*at].is_some())
+            })?;
+            for (old, new) in votes.replies.iter_mut().zip(again.replies).filter(|(_, new)| matches!(new, Some(Ok(_))))
+            {
+                *old = new;
+            }
+        }
+    }
+
+    /// The second half of a try that `began` and `ends` then. `None` if a rival was faster.
+    fn write_back(
+        &self,
+        key: &Key,
+        request: &AcquireRequest,
+        contender: &mut Contender,
+        proposed: u64,
+        began: BootInstant,
+        ends: BootInstant,
+    ) -> StoreResult<Option<AcquireResult>> {
+        let (token, broadcast) = contender.write_back(request, proposed, BootInstant::now());
+        let mut round = self.propose(key, broadcast, ends, |_| true);
+        let grace = SCHEDULING + round.sent.since(began) * 2;
+        let Some(RenewResult::Renewed { left_ms, .. }) = round.decide(grace, tally::renewal)? else { return Ok(None) };
+        contender.leased(round.sent, request.ttl_ms);
+        if !request.process {
+            // `acquire` exits next. A server that has not answered at all may be frozen, and adds at most an eighth.
+            round.gather(BootInstant::now() + BootInstant::now().since(began) / 8, |_| false)?;
+            round.settle(|state| if state.connection.is_up { straggler_timeout(state) } else { Duration::ZERO })?;
+        }
+        Ok(Some(AcquireResult::Granted { number: token, left_ms }))
+    }
+
+    /// The refusal of the server `at`, without votes and on this host's clock.
+    fn busy(&self, at: usize, votes: &Round<'_, OpResult>) -> Option<AcquireResult> {
+        let Some(Ok(OpResult::Ask(AcquireResult::Busy { count, holders: all }))) = &votes.replies[at] else {
+            return None;
+        };
+        let there_ms = self.workers[at].state().connection.now_ms;
+        let here_ms = clock::wall_ms();
+        let shift = |then_ms: u64| then_ms.saturating_add(here_ms).saturating_sub(there_ms);
+        let shifted =
+            |held: &Entry| Entry { since_ms: shift(held.since_ms), until_ms: shift(held.until_ms), ..held.clone() };
+        let holders: Vec<_> = all.iter().filter(|held| !tally::is_vote(held)).map(shifted).collect();
+        Some(AcquireResult::Busy { count: count.saturating_sub(all.len() - holders.len()), holders })
+    }
+
+    /// Renews on a majority. After a wake-up it waits for the others too: so far, only one may have the revocation
+    /// mark.
+    pub(in crate::store::quorum) fn renew(
+        &self,
+        key: &Key,
+        renew: &RenewRequest,
+        contender: &mut Contender,
+        was_woken: bool,
+        deadline: BootInstant,
+    ) -> StoreResult<RenewResult> {
+        // Without its token, a renewal restores nothing.
+        let is_missing = |replies: &tally::Replies<OpResult>| {
+            renew.number.is_none()
+                && tally::successes(replies).any(|result| *result == OpResult::Renew(RenewResult::Gone))
+        };
+        let mut round = self.propose(key, contender.renewal(renew, deadline), deadline, |_| true);
+        round.gather(deadline, |replies| tally::has_majority(replies) || tally::has_majority_failed(replies))?;
+        let is_split = |replies: &tally::Replies<OpResult>| {
+            tally::has_majority(replies) && is_missing(replies) && tally::renewal(replies).is_none()
+        };
+        if is_split(&round.replies) {
+            round.settle(|_| STRAGGLER)?;
+        }
+        let was_split = is_split(&round.replies);
+        if was_split {
+            // The claim may have had a bare majority, of which a server has failed.
+            round = self.restore_copies(key, renew, contender, deadline)?.unwrap_or(round);
+        }
+        round.decide(deadline.left(), tally::renewal)?;
+        if was_woken || !renew.process {
+            round.settle(|_| STRAGGLER)?;
+        }
+        let renewal = tally::renewal(&round.replies).ok_or_else(|| round.failure())?;
+        if let RenewResult::Renewed { .. } = renewal {
+            contender.leased(round.sent, renew.ttl_ms);
+            // Now even a server that sits out takes the claim. The lease is renewed whether or not this works.
+            if (was_split || is_missing(&round.replies))
+                && let Ok(Some(mut copies)) = self.restore_copies(key, renew, contender, deadline)
+            {
+                let _ = copies.settle(straggler_timeout);
+            }
+        }
+        Ok(renewal)
+    }
+
+    /// Renews a claim as its owner would, with its token, so that the servers that lack it take it. An acquired claim
+    /// has no owner to do that. `None` if no majority can have the claim.
+    fn restore_copies(
+        &self,
+        key: &Key,
+        renew: &RenewRequest,
+        contender: &Contender,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<Round<'_, OpResult>>> {
+        let held = self.inspect(key, deadline)?.holders.into_iter().find(|held| held.id == renew.id);
+        Ok(held.map(|Entry { limit, number: token, record, .. }| {
+            let restoring = RenewRequest { limit, number: Some(token), record, ..renew.clone() };
+            self.propose(key, contender.renewal(&restoring, deadline), deadline, |_| true)
+        }))
+    }
+
+    /// Releases, finishes or revokes a claim. The process may exit next, and a copy left on a minority would stand for
+    /// a ttl. So the request is at least written to each server that may have one; for an `is_own` claim those are
+    /// known.
+    pub(super) fn end(
+        &self,
+        key: &Key,
+        broadcast: &Broadcast,
+        is_own: bool,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        let (op, _) = broadcast;
+        let count = |replies: &tally::Replies<OpResult>| match op {
+            Op::Finish { .. } => tally::renewal(replies).map(OpResult::Renew),
+            _ => tally::removal(replies),
+        };
+        let may_hold = |state: &WorkerState| state.may_hold.contains(&op.id());
+        let mut round = self.propose(key, broadcast.clone(), deadline, |_| true);
+        let result = round.decide(deadline.left(), count).and_then(|result| result.ok_or_else(|| round.failure()));
+        round.settle(|state| {
+            if !is_own {
+                STRAGGLER
+            } else if may_hold(state) || state.connection.is_up {
+                straggler_timeout(state)
+            } else {
+                Duration::ZERO
+            }
+        })?;
+        let unconfirmed: Vec<_> = (0..self.workers.len()).filter(|at| may_hold(&self.workers[*at].state())).collect();
+        if !unconfirmed.is_empty() && !matches!(op, Op::Condemn { .. }) {
+            // Overdue from the start, it is written behind the unanswered requests and awaits no reply.
+            for at in &unconfirmed {
+                self.workers[*at].interrupt();
+            }
+            let mut posted = self.propose(key, broadcast.clone(), BootInstant::now(), |at| unconfirmed.contains(&at));
+            posted.gather(BootInstant::now() + STRAGGLER, |replies| {
+                unconfirmed.iter().all(|at| replies[*at].is_some())
+            })?;
+        }
+        result
+    }
+}

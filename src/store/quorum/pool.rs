@@ -1,0 +1,214 @@
+//! Sends one request to all servers of a quorum at once, and collects the replies.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+use nix::poll::PollFlags;
+
+use super::tally::{self, Replies};
+use super::worker::{Delivery, JobKind, Worker, WorkerJob, WorkerState};
+use super::{Quorum, health};
+use crate::clock::BootInstant;
+use crate::net::cancel::Cancel;
+use crate::net::poll::{self, Woken};
+use crate::store::{Options, Store, StoreError, StoreResult, StoreUrl};
+
+/// Bytes: ample for a server's two connections and a few copies of the script.
+const HEAP_PER_SERVER: usize = 256 * 1024;
+
+/// How long a server may be silent before an inspection does without it: connecting, logging in and reading twice are 4
+/// round trips, here of 60 ms.
+pub(super) const STRAGGLER: Duration = Duration::from_millis(250);
+
+/// The workers, in the order of the servers.
+pub(super) struct WorkerPool {
+    pub(super) workers: Vec<Arc<Worker>>,
+    pub(super) names: Vec<String>,
+    /// Fires with each reply.
+    reply_ready: Cancel,
+    cancel: Cancel,
+}
+
+/// One request, and the replies so far.
+pub(super) struct Round<'a, T> {
+    pool: &'a WorkerPool,
+    inbox: Receiver<(usize, StoreResult<T>)>,
+    pub(super) sent: BootInstant,
+    deadline: BootInstant,
+    pub(super) replies: Vec<Option<StoreResult<T>>>,
+}
+
+impl WorkerPool {
+    pub(super) fn start(servers: &[Arc<dyn StoreUrl>], options: &Options, cancel: Cancel) -> io::Result<Self> {
+        let names = servers.iter().map(ToString::to_string).collect();
+        let mut pool = Self { workers: Vec::new(), names, reply_ready: Cancel::new()?, cancel };
+        for url in servers {
+            pool.workers.push(Worker::start(url.as_ref(), options)?);
+        }
+        // The stacks may have used up a memory limit. Fail now, instead of aborting while the command runs.
+        let mut headroom = Vec::<u8>::new();
+        headroom.try_reserve_exact(servers.len() * HEAP_PER_SERVER).map_err(|_| nix::errno::Errno::ENOMEM)?;
+        std::hint::black_box(headroom);
+        Ok(pool)
+    }
+
+    /// Sends `request` to the servers whose index is `chosen`. It goes on when the round is dropped.
+    pub(super) fn send<T: Send + 'static>(
+        &self,
+        kind: JobKind,
+        deadline: BootInstant,
+        chosen: impl Fn(usize) -> bool,
+        request: impl FnOnce(&mut dyn Store, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
+    ) -> Round<'_, T> {
+        let (outbox, inbox) = channel();
+        let sent = BootInstant::now();
+        for (at, worker) in self.workers.iter().enumerate().filter(|(at, _)| chosen(*at)) {
+            let request = request.clone();
+            let outbox = outbox.clone();
+            let reply_ready = self.reply_ready.clone();
+            let work = move |store: &mut dyn Store, deadline| -> (Option<StoreError>, Delivery) {
+                let reply = request(store, deadline);
+                let error = reply.as_ref().err().cloned();
+                let deliver = move || {
+                    let Ok(()) = outbox.send((at, reply)) else { return };
+                    reply_ready.fire();
+                };
+                (error, Box::new(deliver))
+            };
+            worker.push(WorkerJob { kind, deadline, work: Box::new(work) });
+        }
+        Round { pool: self, inbox, sent, deadline, replies: self.workers.iter().map(|_| None).collect() }
+    }
+
+    /// The replies of all servers that are not [`STRAGGLER`]s, with their names. Fails without a majority.
+    pub(super) fn query_all<T: Send + 'static>(
+        &self,
+        deadline: BootInstant,
+        request: impl FnOnce(&mut dyn Store, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
+    ) -> StoreResult<Vec<(String, StoreResult<T>)>> {
+        self.send(JobKind::Other, deadline, |_| true, request).into_replies()
+    }
+
+    /// The time in which a majority answers, if it has been measured. If too few servers work, any may be needed: a
+    /// distant one never answers within a timeout that suited the near ones. One that never has counts as `unmeasured`.
+    pub(super) fn round_trip(&self, unmeasured: Duration) -> Option<Duration> {
+        let states = || self.workers.iter().map(|worker| worker.state());
+        let mut all: Vec<_> =
+            states().filter_map(|state| Some((state.has_failed, state.connection.round_trip?))).collect();
+        all.sort();
+        match all.get(tally::majority(&self.workers) - 1)? {
+            (false, round_trip) => Some(*round_trip),
+            (true, _) => states().map(|state| state.connection.round_trip.unwrap_or(unmeasured)).max(),
+        }
+    }
+
+    /// The warning that servers are dead, or else a server's own warning.
+    pub(super) fn take_warning(&self) -> Option<String> {
+        let states = || self.workers.iter().map(|worker| worker.state());
+        let now = BootInstant::now();
+        if !states().any(|state| state.health.is_newly_dead(now)) {
+            return states().find_map(|mut state| state.warning.take());
+        }
+        let failures: Vec<_> = states().filter_map(|mut state| state.health.take_failure(now)).collect();
+        // A server may have answered meanwhile.
+        (!failures.is_empty()).then(|| health::shortage_warning(&failures))
+    }
+
+    pub(super) fn sleep(&self, until: BootInstant) -> StoreResult<()> {
+        if poll::wait(&[], &self.cancel, until) == Woken::Cancelled { Err(StoreError::Cancelled) } else { Ok(()) }
+    }
+}
+
+impl Drop for WorkerPool {
+    fn drop(&mut self) {
+        self.workers.iter().for_each(|worker| worker.close());
+    }
+}
+
+impl<T> Round<'_, T> {
+    /// Collects replies until they are `enough` or complete (true), or `until` has passed (false).
+    pub(super) fn gather(&mut self, until: BootInstant, enough: impl Fn(&Replies<T>) -> bool) -> StoreResult<bool> {
+        loop {
+            self.pool.reply_ready.clear();
+            for (at, reply) in self.inbox.try_iter() {
+                self.replies[at] = Some(reply);
+            }
+            if enough(&self.replies) || self.replies.iter().all(Option::is_some) {
+                return Ok(true);
+            }
+            match poll::wait(&[(&self.pool.reply_ready, PollFlags::POLLIN)], &self.pool.cancel, until) {
+                Woken::Ready => {}
+                Woken::Late => return Ok(false),
+                Woken::Cancelled => return Err(StoreError::Cancelled),
+            }
+        }
+    }
+
+    /// Waits for `count` to reach a result: until a majority has answered, and then for at most `grace`. Fails if no
+    /// majority answers.
+    pub(super) fn decide<R>(
+        &mut self,
+        grace: Duration,
+        count: impl Fn(&Replies<T>) -> Option<R>,
+    ) -> StoreResult<Option<R>> {
+        self.gather(self.deadline, |replies| tally::has_majority(replies) || tally::has_majority_failed(replies))?;
+        if !tally::has_majority(&self.replies) {
+            return count(&self.replies).map(Some).ok_or_else(|| self.failure());
+        }
+        self.gather(self.deadline.min(BootInstant::now() + grace), |replies| count(replies).is_some())?;
+        Ok(count(&self.replies))
+    }
+
+    /// Waits for each remaining server until it has been silent for its `straggler_timeout`.
+    pub(super) fn settle(&mut self, straggler_timeout: impl Fn(&WorkerState) -> Duration) -> StoreResult<()> {
+        for (at, worker) in self.pool.workers.iter().enumerate() {
+            let state = worker.state();
+            let until = self.deadline.min(state.silent_since.unwrap_or(self.sent) + straggler_timeout(&state));
+            drop(state);
+            self.gather(until, |replies| replies[at].is_some())?;
+        }
+        Ok(())
+    }
+
+    /// Counts the outstanding replies as timeouts.
+    pub(super) fn close(&mut self) {
+        for (name, reply) in self.pool.names.iter().zip(&mut self.replies) {
+            reply.get_or_insert_with(|| Err(StoreError::Indeterminate(format!("{name} did not answer in time"))));
+        }
+    }
+
+    /// Why there is no result. Waits a little, so as not to blame a server that is only the last to answer.
+    pub(super) fn failure(&mut self) -> StoreError {
+        let settled = self.settle(|_| STRAGGLER);
+        let settled = settled.and_then(|()| self.gather(self.deadline.min(self.sent + STRAGGLER / 5), |_| false));
+        self.close();
+        settled.err().unwrap_or_else(|| tally::failure(&self.pool.names, &self.replies))
+    }
+
+    /// See [`WorkerPool::query_all`].
+    pub(super) fn into_replies(mut self) -> StoreResult<Vec<(String, StoreResult<T>)>> {
+        self.decide(Duration::ZERO, |_| None::<()>)?;
+        let took = BootInstant::now().since(self.sent);
+        self.settle(|_| STRAGGLER + took * 2)?;
+        self.close();
+        Ok(self.pool.names.iter().cloned().zip(self.replies.into_iter().flatten()).collect())
+    }
+}
+
+impl Quorum {
+    /// The workers, which the first call starts.
+    pub(super) fn pool(&mut self) -> StoreResult<Arc<WorkerPool>> {
+        if self.cancel.is_fired() {
+            return Err(StoreError::Cancelled);
+        }
+        let start = || WorkerPool::start(&self.url.servers, &self.options, self.cancel.clone()).map(Arc::new);
+        let pool = self.pool.take().map_or_else(start, Ok).map_err(|error| {
+            StoreError::HostExhausted(format!(
+                "cannot start a thread for each server: {error} (see ulimit -n, -u and -v)"
+            ))
+        })?;
+        Ok(Arc::clone(self.pool.insert(pool)))
+    }
+}

@@ -1,0 +1,209 @@
+//! Inspects keys with plain reads, several keys per exchange. A foreign value is read only if it is small.
+
+pub(super) mod foreign;
+pub(super) mod search;
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use redis::{Cmd, RedisResult, Value, cmd};
+
+use super::acl::rights::Purpose;
+use super::client::connection::Connection;
+use super::client::reads::{ReadMode, malformed, read};
+use super::client::reply::{items, text};
+use super::layout::{self, LONGEST_VALUE, Stored, side_key};
+use super::{Redis, script};
+use crate::claim::{ClaimId, Entry};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::{Foreign, KeyStatus, StoreResult};
+
+/// How many times a key is reread if it keeps changing between reads.
+const MOST_READS: usize = 8;
+
+impl Redis {
+    pub(super) fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.read_keys((Purpose::Inspect, Some(key)), deadline, |connection, mode| {
+            statuses(connection, mode, std::slice::from_ref(key))?.remove(0)
+        })
+    }
+}
+
+/// Returns one result per key; an error reply (such as NOPERM) affects only its key. Switches `mode` if only the other
+/// one is accepted.
+pub(super) fn statuses(
+    connection: &mut Connection,
+    mode: &mut ReadMode,
+    keys: &[Key],
+) -> RedisResult<Vec<RedisResult<KeyStatus>>> {
+    let mut statuses = snapshot(connection, *mode, keys)?;
+    if statuses.iter().any(|status| mode.is_refused(status)) {
+        let others = snapshot(connection, mode.other(), keys)?;
+        if !others.iter().all(|status| mode.other().is_refused(status)) {
+            *mode = mode.other();
+            statuses = others;
+        }
+    }
+    for (key, status) in keys.iter().zip(&mut statuses) {
+        if matches!(status, Err(err) if err.code() == Some("OOM")) {
+            *status = snapshot_without_multi(connection, key)?;
+        }
+    }
+    add_details(connection, *mode, keys, &mut statuses)?;
+    Ok(statuses)
+}
+
+/// The reads of one key.
+fn reads(key: &Key) -> [Cmd; 10] {
+    let side = |name| side_key(key, name);
+    [
+        cmd("TIME"),
+        cmd("TYPE").arg(key.as_str()).clone(),
+        cmd("PTTL").arg(key.as_str()).clone(),
+        cmd("STRLEN").arg(key.as_str()).clone(),
+        // A long value is never fetched.
+        cmd("GETRANGE").arg(key.as_str()).arg(0).arg(LONGEST_VALUE - 1).clone(),
+        cmd("GET").arg(side("token")).clone(),
+        cmd("HVALS").arg(side("holders")).clone(),
+        cmd("ZRANGE").arg(side("queue")).arg(0).arg(-1).clone(),
+        cmd("HVALS").arg(side("waiters")).clone(),
+        cmd("HVALS").arg(side("pins")).clone(),
+    ]
+}
+
+fn snapshot(connection: &mut Connection, mode: ReadMode, keys: &[Key]) -> RedisResult<Vec<RedisResult<KeyStatus>>> {
+    if mode == ReadMode::Script {
+        let requests: Vec<_> = keys.iter().map(|key| (key, reads(key).to_vec())).collect();
+        let replies = read(connection, mode, &requests)?;
+        return Ok(replies.chunks(replies.len() / keys.len().max(1)).map(decode_plain).collect());
+    }
+    let together = |key| [cmd("MULTI")].into_iter().chain(reads(key)).chain([cmd("EXEC")]);
+    let commands: Vec<Cmd> = keys.iter().flat_map(together).collect();
+    Ok(connection.pipeline(&commands)?.chunks(commands.len() / keys.len().max(1)).map(decode_multi).collect())
+}
+
+/// For Redis 6.0 to 7.2, which refuse to queue anything in a MULTI when out of memory. Two identical reads in a row
+/// count as a snapshot; a key that keeps changing is shown as last read.
+fn snapshot_without_multi(connection: &mut Connection, key: &Key) -> RedisResult<RedisResult<KeyStatus>> {
+    let reads = reads(key);
+    let mut read = connection.pipeline(&reads)?;
+    for _ in 0..MOST_READS {
+        let before = std::mem::replace(&mut read, connection.pipeline(&reads)?);
+        // Ignore TIME and PTTL.
+        if before[1] == read[1] && before[3..] == read[3..] {
+            break;
+        }
+    }
+    Ok(decode_plain(&read))
+}
+
+/// Decodes the replies to reads outside a MULTI.
+fn decode_plain(replies: &[Value]) -> RedisResult<KeyStatus> {
+    let refused = replies.iter().find_map(|reply| match reply {
+        Value::ServerError(err) if err.code() != "WRONGTYPE" => Some(err.clone()),
+        _ => None,
+    });
+    refused.map_or_else(|| decode(replies), |err| Err(err.into()))
+}
+
+fn decode_multi(replies: &[Value]) -> RedisResult<KeyStatus> {
+    // A queued command's error says more than the EXECABORT that follows it.
+    match replies.iter().find(|reply| matches!(reply, Value::ServerError(_))).or(replies.last()) {
+        Some(Value::ServerError(err)) => Err(err.clone().into()),
+        exec => decode(exec.map_or(&[], items)),
+    }
+}
+
+fn decode(values: &[Value]) -> RedisResult<KeyStatus> {
+    let [time, kind, pttl, length, value, token, holders, queue, waiters, pins] = values else {
+        return Err(malformed());
+    };
+    let now_ms = now(time).ok_or_else(malformed)?;
+    let kind = text(kind).ok_or_else(malformed)?;
+    let &Value::Int(pttl) = pttl else { return Err(malformed()) };
+    let left = u64::try_from(pttl).ok().map(Duration::from_millis);
+    let mut status = KeyStatus {
+        now_ms,
+        number: text(token).and_then(|text| text.parse().ok()).unwrap_or(0),
+        ..KeyStatus::default()
+    };
+    let foreign =
+        |what: &str| Foreign { kind: kind.to_string(), what: what.into(), value: Vec::new(), left, seen: Vec::new() };
+    let mut waiting: HashMap<_, _> = entries(waiters).flatten().map(|entry| (entry.id, entry)).collect();
+    let places = items(queue).iter().filter_map(|id| text(id).and_then(|id| ClaimId::parse(&id)));
+    status.queue = places.filter_map(|id| waiting.remove(&id)).filter(|entry| entry.until_ms > now_ms).collect();
+    match (&*kind, value, length) {
+        ("none", ..) => status.holders = pinned(pins, status.number),
+        ("string", Value::BulkString(_), &Value::Int(length))
+            if !usize::try_from(length).is_ok_and(|n| n <= LONGEST_VALUE) =>
+        {
+            status.foreign = Some(foreign(&format!("another program's string, {length} bytes long")));
+        }
+        ("string", Value::BulkString(value), Value::Int(_)) => {
+            let removable = |what| Foreign { value: value.clone(), seen: vec![value.clone()], ..foreign(what) };
+            match Stored::of(value) {
+                Stored::Holder(entry) => status.holders.push(*entry),
+                Stored::Aside => match entries(holders).collect::<Option<Vec<_>>>() {
+                    Some(all) if !all.is_empty() => status.holders = all,
+                    Some(_) if !items(pins).is_empty() => status.holders = pinned(pins, status.number),
+                    Some(_) => status.foreign = Some(foreign("the marker of an rlock lock whose holders were lost")),
+                    None => status.foreign = Some(foreign("an rlock lock with a holder that cannot be read")),
+                },
+                Stored::Newer => status.foreign = Some(removable("the lock of a newer rlock")),
+                Stored::Foreign => status.foreign = Some(removable(foreign::guess(value))),
+            }
+        }
+        _ => status.foreign = Some(foreign("")),
+    }
+    status.holders.retain(|entry| entry.until_ms > now_ms);
+    status.holders.sort_by_key(|entry| (entry.since_ms, entry.id));
+    Ok(status)
+}
+
+/// The reads that depend on the snapshot: which holders are revoked, and what a foreign non-string value is.
+fn add_details(
+    connection: &mut Connection,
+    mode: ReadMode,
+    keys: &[Key],
+    statuses: &mut [RedisResult<KeyStatus>],
+) -> RedisResult<()> {
+    let mut requests = Vec::new();
+    for (key, status) in keys.iter().zip(statuses.iter()) {
+        let Ok(status) = status else { continue };
+        let tombstones = side_key(key, "gone");
+        let marks =
+            status.holders.iter().map(|held| cmd("ZSCORE").arg(&tombstones).arg(format!("c:{}", held.id)).clone());
+        requests.push((key, marks.collect()));
+    }
+    let mut replies = read(connection, mode, &requests)?.into_iter();
+    for (key, status) in keys.iter().zip(statuses.iter_mut()) {
+        let Ok(status) = status else { continue };
+        let marked: Vec<_> = status.holders.iter().map(|held| held.id).zip(replies.by_ref()).collect();
+        // An expired mark stays in the set until the next operation sweeps it.
+        let now_ms = status.now_ms;
+        let is_live = |score: &Value| text(score).and_then(|end| end.parse().ok()).is_some_and(|end: u64| end > now_ms);
+        status.condemned = marked.into_iter().filter(|(_, score)| is_live(score)).map(|(id, _)| id).collect();
+        if let Some(held) = status.foreign.as_mut().filter(|held| held.what.is_empty()) {
+            foreign::describe(connection, mode, key, held)?;
+        }
+    }
+    Ok(())
+}
+
+/// The holders that `pins.lua` has kept of a key that was evicted.
+fn pinned(pins: &Value, last_token: u64) -> Vec<Entry> {
+    let holder = |pin: &Value| layout::parse_entry(text(pin)?.strip_prefix(['h', 'k'])?);
+    items(pins).iter().filter_map(holder).filter(|entry| entry.number >= last_token).collect()
+}
+
+fn entries(value: &Value) -> impl Iterator<Item = Option<Entry>> {
+    items(value).iter().map(script::entry)
+}
+
+/// Converts a TIME reply to milliseconds.
+pub(super) fn now(value: &Value) -> Option<u64> {
+    let [seconds, micros] = items(value) else { return None };
+    let [seconds, micros] = [seconds, micros].map(|part| text(part).and_then(|text| text.parse::<u64>().ok()));
+    Some(seconds?.checked_mul(1000)? + micros? / 1000)
+}

@@ -1,0 +1,253 @@
+
+-- The locking rule of claim.rs, applied to the keys of one lock.
+
+local function refresh_waiter(e)
+  e.ends = now + HEARTBEAT
+  redis.call('HSET', WAITERS, e.id, encode(e))
+  pins.add(pins.WAITS, e)
+  local ends = int(e.ends)
+  redis.call('PEXPIREAT', WAITERS, ends)
+  redis.call('PEXPIREAT', QUEUE, ends)
+end
+
+local function may_hold(limit)
+  return fits(limit) and not recovery.is_on()
+end
+
+local function grant(e, lease)
+  keep_token(e.limit == 1 and math.max(last_token + 1, now_us) or nil)
+  e.token = last_token
+  log.event(now, 'acquired', e, 'waited_ms', now - e.since)
+  e.since, e.ends = now, now + lease
+  put_holder(e)
+end
+
+-- After the clock is set back, expiries lie further ahead than their owners expect.
+local function shorten()
+  local held = nth(BY_RENEWAL, count)
+  while held and held.process and held.ends > now + held.ttl do
+    held.ends = now + held.ttl
+    put_holder(held)
+    held = nth(BY_RENEWAL, count)
+  end
+  if not waiters_outlast_heartbeat() then
+    return
+  end
+  for _, one in ipairs(redis.call('HVALS', WAITERS)) do
+    local e = parse(one)
+    if e and e.ends > now + HEARTBEAT then
+      e.ends = now + HEARTBEAT
+      redis.call('HSET', WAITERS, e.id, encode(e))
+    end
+  end
+  redis.call('PEXPIREAT', WAITERS, int(now + HEARTBEAT))
+end
+
+local function serve()
+  local held = nth(BY_END, 1)
+  while held and held.ends <= now do
+    remove_holder(held)
+    -- A finished claim was logged when it finished.
+    if not redis.call('ZSCORE', GONE, held.id) then
+      log.event(now, 'lost', held, 'held_ms', held.ends - held.since)
+    end
+    held = nth(BY_END, 1)
+  end
+  while has_queue do
+    local claim_id = redis.call('ZRANGE', QUEUE, '0', '0')[1]
+    local head = claim_id and waiter(claim_id)
+    if not claim_id then
+      has_queue = false
+      redis.call('DEL', WAITERS)
+    elseif not head or head.ends <= now then
+      unqueue(claim_id)
+    elseif may_hold(head.limit) then
+      unqueue(claim_id)
+      grant(head, math.min(head.ttl, WINDOW))
+      wake(claim_id, 'granted')
+    else
+      return
+    end
+  end
+end
+
+local function remove()
+  local ends, reply = now + ttl, { 'unknown', now }
+  local held = find(id)
+  if held then
+    remove_holder(held)
+    ends = math.max(ends, held.ends)
+    log.event(now, 'released', held, 'held_ms', now - held.since)
+    reply = { 'held', now, held.text }
+  elseif redis.call('ZSCORE', QUEUE, id) then
+    local waited = waiter(id)
+    ends = math.max(ends, now + (waited and waited.ttl or 0))
+    reply = waited and { 'waited', now, waited.text } or reply
+    unqueue(id)
+  end
+  pins.remove(id)
+  add_tombstone(now, ends)
+  return reply
+end
+
+local function with_holders(reply)
+  reply[#reply + 1] = count
+  for at = 1, math.min(count, MOST_SHOWN) do
+    local held = nth(BY_AGE, at)
+    reply[#reply + 1] = held and held.text
+  end
+  return reply
+end
+
+local function lapse()
+  local first = nth(BY_END, 1)
+  return first and math.max(first.ends - now, 0) or foreign and math.max(redis.call('PTTL', KEY), -1) or -1
+end
+
+local operations = {}
+
+function operations.ask()
+  if own_mark then
+    return { 'gone', now }
+  end
+  local held = find(id)
+  if held then
+    held.ends, held.ttl = math.max(held.ends, now + ttl), math.max(held.ttl, ttl)
+    put_holder(held)
+    keep_token()
+    return { 'granted', now, int(held.token), held.ends - now }
+  end
+  local position, entry = has_queue and redis.call('ZRANK', QUEUE, id), new_entry()
+  if not has_queue and may_hold(entry.limit) then
+    grant(entry, ttl)
+    return { 'granted', now, int(entry.token), ttl }
+  end
+  if ARGV[7] ~= '1' then
+    if position then
+      unqueue(id)
+      serve()
+    end
+    return with_holders({ 'busy', now })
+  end
+  keep_token()
+  if position then
+    refresh_waiter(waiter(id) or entry)
+  else
+    -- Discard any wake-up left from an earlier place in the queue.
+    redis.call('DEL', WAKE)
+    local last = redis.call('ZREVRANGE', QUEUE, '0', '0', 'WITHSCORES')[2]
+    redis.call('ZADD', QUEUE, int(tonumber(last or 0) + 1), id)
+    refresh_waiter(entry)
+    position = redis.call('ZRANK', QUEUE, id)
+  end
+  return with_holders({ 'waiting', now, position + 1, lapse() })
+end
+
+function operations.renew()
+  if own_mark then
+    return { own_mark == 'condemned' and 'condemned' or 'gone', now }
+  end
+  local held, given = find(id), tonumber(ARGV[7])
+  if held and given and given < held.token then
+    -- The lease lapsed, and a delayed acquire request got a new one.
+    return { 'gone', now }
+  elseif held then
+    held.ends, held.ttl = math.max(held.ends, now + ttl), math.max(held.ttl, ttl)
+    held.process = held.process or ARGV[5] == '1'
+    held.token = math.max(held.token, given or 0)
+    put_holder(held)
+    keep_token(held.token > last_token and held.token or nil)
+    return { 'renewed', now, held.ends - now, 0 }
+  end
+  local entry = new_entry()
+  if not given or given < last_token or has_queue or not may_hold(entry.limit) then
+    return { 'gone', now }
+  end
+  local is_proven = recovery.shows_no_grant_after(given, entry.limit)
+  keep_token(given)
+  entry.token, entry.ends = given, now + ttl
+  put_holder(entry)
+  if is_proven then
+    log.event(now, 'restored', entry, 'held_ms', 0)
+  else
+    recovery.reclaimed(entry)
+  end
+  return { 'renewed', now, ttl, 1 }
+end
+
+function operations.drop()
+  -- Discard a grant's unread wake-up, but keep a revocation's: the holder still needs it.
+  if own_mark ~= 'condemned' then
+    redis.call('DEL', WAKE)
+  end
+  local reply = remove()
+  serve()
+  return reply
+end
+
+function operations.finish()
+  local held = find(id)
+  if not held or own_mark == 'condemned' then
+    remove()
+    serve()
+    return { own_mark == 'condemned' and 'condemned' or 'gone', now }
+  end
+  local ends = now + tonumber(ARGV[4])
+  if own_mark then
+    -- A repeated finish: the first reply was lost, or this request was delayed.
+    ends = math.min(ends, held.ends)
+  else
+    log.event(now, 'released', held, 'held_ms', ends - held.since)
+  end
+  add_tombstone(ends, held.ends)
+  held.ends, held.process, held.is_kept = ends, false, true
+  put_holder(held)
+  serve()
+  return { 'renewed', now, ends - now, 0 }
+end
+
+function operations.condemn()
+  local held, reply = find(id), nil
+  if held and held.process then
+    reply = { 'marked', now, held.ends - now }
+    mark(held.ends + math.max(ttl - held.ttl, 0) + TOMBSTONE, true)
+    log.event(now, 'condemned', held, 'held_ms', now - held.since)
+    wake(id, 'condemned')
+  elseif held or redis.call('ZSCORE', QUEUE, id) then
+    remove()
+    reply = { 'dropped', now }
+  else
+    mark(now + ttl + TOMBSTONE, true)
+    reply = { 'unknown', now }
+  end
+  serve()
+  return reply
+end
+
+local function apply(name, operation)
+  load()
+  recovery.restore(name)
+  if count == 0 then
+    log.expired(now, parse)
+  end
+  shorten()
+  serve()
+  if name ~= 'ask' then
+    log.note(now)
+  end
+  local reply = operation()
+  save()
+  local leased = (reply[1] == 'granted' or (reply[1] == 'renewed' and name == 'renew')) and find(id)
+  local put_off = recovery.delay(name, reply[1])
+  if leased and leased.ttl > 0 then
+    log.holder(id, leased.text)
+  elseif reply[1] == 'busy' and put_off == 0 then
+    log.note(now)
+  end
+  return recovery.wrap(reply, put_off, leased)
+end
+
+-- A quorum's request goes on to vote.lua.
+if operations[ARGV[1]] then
+  return apply(ARGV[1], operations[ARGV[1]])
+end

@@ -1,0 +1,131 @@
+-- What every operation reads first, and access to the keys of one lock. script.rs describes the keys and their formats.
+--
+-- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2], and
+-- two more for log.lua. A call that takes part in recovery adds awaited, pins and promoted.
+-- ARGV: the operation, the claim, its ttl_ms; then
+--   ask (acquire): limit, process (0 or 1), record, wait (0 or 1)
+--   renew: limit, process, record, token (empty: none)
+--   finish: left_ms
+--   drop (release), condemn (revoke): nothing
+-- For recovery, from ARGV[8]: grace_ms, the least of it that is left, and the witness: its kind, seen_ms, the number
+-- of holders, the number of entries, and those.
+-- The reply is a status word, the server's time in milliseconds, and that status's fields.
+--
+-- Decisions use the times stored in the entries. Key expiries are set to match: other programs see those, and they
+-- clean up after an abandoned lock.
+
+local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, _, INDEX, WAKE = unpack(KEYS)
+local AWAITED, PINS, PROMOTED
+local GRACE, LEAST_GRACE_LEFT = 0, 0
+if #KEYS == 14 then
+  AWAITED, PINS, PROMOTED = unpack(KEYS, 12)
+  GRACE, LEAST_GRACE_LEFT = tonumber(ARGV[8]), tonumber(ARGV[9])
+end
+local HEARTBEAT, WINDOW, TOMBSTONE, WEEK = 10000, 3000, 60000, 604800000
+local SECOND, MANY_TOMBSTONES = 1000, 64
+local MARKER = '{"rlock":1,"holders":"aside"}'
+local LONGEST_VALUE, MOST_SHOWN = 4096, 8
+local GREATEST = 9007199254740991
+local ENTRY = '^{"rlock":1,"id":"(%x+)","limit":(%d+),"process":([01]),"token":(%d+),'
+  .. '"since_ms":(%d+),"until_ms":(%d+),"ttl_ms":(%d+)(.*)}$'
+
+-- Start with a write that needs no memory: Redis then runs the rest even when out of memory; a replica says READONLY.
+local has_queue = redis.call('PEXPIRE', QUEUE, HEARTBEAT) == 1
+local clock = redis.call('TIME')
+local now_us = tonumber(clock[1]) * 1000000 + tonumber(clock[2])
+local now = math.floor(now_us / 1000)
+
+local id, ttl = ARGV[2], tonumber(ARGV[3])
+
+local function int(n)
+  return string.format('%.0f', n)
+end
+
+-- `tail` is the record with its leading comma, or empty. It is passed through unread. `text` is the entry as it is
+-- stored; whatever stores a changed entry encodes it anew.
+local function parse(text)
+  local claim_id, limit, process, token, since, ends, lease, tail = string.match(text, ENTRY)
+  local is_id = claim_id and #claim_id == 32 and claim_id == string.lower(claim_id)
+  if not is_id or (tail ~= '' and string.sub(tail, 1, 1) ~= ',') then
+    return nil
+  end
+  local e = {
+    id = claim_id, limit = tonumber(limit), process = process == '1', token = tonumber(token),
+    since = tonumber(since), ends = tonumber(ends), ttl = tonumber(lease), tail = tail, text = text,
+  }
+  local greatest = math.max(e.token, e.since, e.ends, e.ttl)
+  return e.limit < 4294967296 and greatest <= GREATEST and e or nil
+end
+
+local function encode(e)
+  e.text = string.format(
+    '{"rlock":1,"id":"%s","limit":%.0f,"process":%d,"token":%.0f,"since_ms":%.0f,"until_ms":%.0f,"ttl_ms":%.0f',
+    e.id, e.limit, e.process and 1 or 0, e.token, e.since, e.ends, e.ttl
+  ) .. e.tail .. '}'
+  return e.text
+end
+
+local function new_entry()
+  local record = ARGV[6]
+  return {
+    id = id, limit = tonumber(ARGV[4]), process = ARGV[5] == '1', token = 0,
+    since = now, ends = now, ttl = ttl, tail = record == '' and '' or ',' .. record,
+  }
+end
+
+local kind = redis.call('TYPE', KEY).ok
+local value = kind == 'string' and redis.call('STRLEN', KEY) <= LONGEST_VALUE and redis.call('GET', KEY)
+-- An exclusive holder is stored in the key itself.
+local sole = value and parse(value) or nil
+
+local function stored_token()
+  local last_token = tonumber(redis.call('GET', TOKEN) or 0) or 0
+  -- rlock writes no token outside this range. The next grant falls back on the clock.
+  return last_token >= 0 and last_token < GREATEST and last_token or 0
+end
+
+-- Entries that outlived their queue are stale.
+if not has_queue then
+  redis.call('DEL', WAITERS)
+end
+
+-- Wake-ups are best effort: a failure neither undoes nor blocks the operation.
+-- Builds the same name as wake_key in script.rs. A valid key with a brace has a hash tag already.
+local function wake(claim_id, why)
+  local tag = string.find(KEY, '{', 1, true) and '' or ':{' .. KEY .. '}'
+  local list = KEY .. ':rlock1:wake:' .. claim_id .. tag
+  redis.pcall('RPUSH', list, why)
+  redis.pcall('PEXPIRE', list, WINDOW)
+end
+
+local function waiter(claim_id)
+  local e = parse(redis.call('HGET', WAITERS, claim_id) or '')
+  return e and e.id == claim_id and e or nil
+end
+
+-- True after the clock was set back. The hash expires with its last waiter, so its TTL speaks for all.
+local function waiters_outlast_heartbeat()
+  return has_queue and redis.call('PTTL', WAITERS) > HEARTBEAT + SECOND
+end
+
+redis.call('ZREMRANGEBYSCORE', GONE, '-inf', int(now))
+-- When the claim's tombstone and its revocation mark expire, as they were before this operation.
+local released_until, revoked_until = redis.call('ZSCORE', GONE, id), redis.call('ZSCORE', GONE, 'c:' .. id)
+local own_mark = released_until and 'dropped' or revoked_until and 'condemned'
+
+-- A tombstone replaces a revocation mark, never the reverse; neither is ever shortened.
+local function mark(ends, is_revoked)
+  ends = math.max(ends, tonumber(released_until or 0), tonumber(revoked_until or 0))
+  if revoked_until then
+    redis.call('ZREM', GONE, 'c:' .. id)
+  end
+  redis.call('ZADD', GONE, int(ends), is_revoked and not released_until and 'c:' .. id or id)
+  local last = redis.call('ZREVRANGE', GONE, '0', '0', 'WITHSCORES')[2]
+  redis.call('PEXPIREAT', GONE, int(math.min(tonumber(last), GREATEST)))
+end
+
+-- Transaction::add_tombstone in claim.rs: the tombstone of a claim that `ends`, and could have held until `reach`.
+local function add_tombstone(ends, reach)
+  local is_brief = ttl == 0 and redis.call('ZCARD', GONE) >= MANY_TOMBSTONES
+  mark((is_brief and ends or math.max(ends, reach)) + TOMBSTONE, false)
+end

@@ -1,0 +1,305 @@
+
+-- Puts back the holders that the server has lost, from the pins and from the client's witness. recovery.rs describes
+-- how.
+--
+-- AWAITED is a sorted set of holders that others have seen and that have not been heard from since the loss, scored by
+-- the end of their leases. Two kinds of member stand for holders that no witness could name: `count:N`, until N hold
+-- again, and `hash`, for those of a side hash that was lost.
+
+local recovery = {}
+do
+  local NONE, PROVEN, UNPROVEN = 0, 1, 2
+  -- The witness.
+  local KIND, SEEN = ARGV[10], tonumber(ARGV[11] or 0)
+  local TOTAL, SHOWN = tonumber(ARGV[12] or 0), tonumber(ARGV[13] or 0)
+  local reclaim, may_await = NONE, AWAITED
+
+  local function has_tombstone(claim_id)
+    return redis.call('ZSCORE', GONE, claim_id)
+  end
+
+  -- Whether an exclusive grant came after that of `e`. The last token is at least the time of that grant, which tells
+  -- for a shared claim that got its token while the last token was lost.
+  local function is_overtaken(e)
+    return e.token < last_token and (e.limit == 1 or e.since * 1000 <= last_token)
+  end
+
+  local function has_lost_hash()
+    return foreign and value == MARKER and redis.call('HLEN', HOLDERS) == 0
+  end
+
+  local function await(claim_id, ends)
+    may_await = true
+    redis.call('ZADD', AWAITED, int(math.max(ends, tonumber(redis.call('ZSCORE', AWAITED, claim_id) or 0))), claim_id)
+    redis.call('PEXPIREAT', AWAITED, int(tonumber(redis.call('ZREVRANGE', AWAITED, '0', '0', 'WITHSCORES')[2])))
+  end
+
+  -- Removes those that are no longer awaited. Returns how much longer the others are, at most.
+  local function awaited_left()
+    local all, left = may_await and redis.call('ZRANGE', AWAITED, '0', '-1', 'WITHSCORES') or {}, 0
+    for at = 1, #all, 2 do
+      local claim_id, ends = all[at], tonumber(all[at + 1])
+      local total = tonumber(string.match(claim_id, '^count:(%d+)$') or '')
+      if ends <= now or has_tombstone(claim_id) or total and count >= total then
+        redis.call('ZREM', AWAITED, claim_id)
+      else
+        left = math.max(left, ends - now)
+      end
+    end
+    may_await = left > 0
+    return left
+  end
+
+  -- Whether nothing new is granted.
+  function recovery.is_on()
+    return AWAITED and (server.grace_left() > 0 or awaited_left() > 0)
+  end
+
+  -- Only the key's last token can show it, and not if it dates from before this server, which may have missed a later
+  -- one.
+  function recovery.shows_no_grant_after(token, limit)
+    if not AWAITED then
+      return true
+    end
+    return tonumber(redis.call('GET', TOKEN) or '') == token and (limit ~= 1 or server.began() * 1000 <= token)
+  end
+
+  -- Logs that a holder has its lock again. In a grace, nobody else can have had it.
+  function recovery.reclaimed(e)
+    reclaim = server.grace_left() > 0 and PROVEN or UNPROVEN
+    log.holder(e.id, e.text)
+    if reclaim == UNPROVEN then
+      return log.unproven(e)
+    end
+    log.event(now, 'restored', e, 'held_ms', 0)
+  end
+
+  -- A holder that may have left before the loss, and so made room for a permit that is now reclaimed. One with a
+  -- process goes first: if it still holds, it reclaims in its turn.
+  local function unconfirmed()
+    local last_choice
+    for at = 1, count do
+      local e = nth(BY_END, at)
+      local confirmed_at = e and (e.process and e.ends - e.ttl or e.since)
+      if e and (e.ends <= now or confirmed_at < server.began() or redis.call('ZSCORE', AWAITED, e.id)) then
+        if e.process or e.ends <= now then
+          return e
+        end
+        last_choice = last_choice or e
+      end
+    end
+    return last_choice
+  end
+
+  -- Two claims that exclude each other never held together, so the one granted earlier has ended.
+  local function make_room(e, is_own)
+    while count > 0 and not fits(e.limit) do
+      local is_exclusive = e.limit == 1 or sole
+      local other = is_exclusive and nth(BY_AGE, count) or is_own and unconfirmed()
+      if not other or is_exclusive and other.since > e.since then
+        return false
+      end
+      remove_holder(other)
+      if is_exclusive then
+        redis.call('ZREM', AWAITED, other.id)
+      else
+        await(other.id, other.process and math.max(other.ends, now + other.ttl) or other.ends)
+      end
+    end
+    return fits(e.limit)
+  end
+
+  local function put_back(e)
+    -- The server may have gone back to a time when the claim still waited.
+    unqueue(e.id)
+    keep_token(math.max(last_token, e.token))
+    put_holder(e)
+  end
+
+  local function restore_pinned()
+    for _, e in ipairs(pins.prune()) do
+      -- Version 0.1 ends a claim without removing its pin.
+      if is_overtaken(e) or has_tombstone(e.id) and not e.is_kept then
+        pins.remove(e.id)
+      else
+        foreign = false
+        if fits(e.limit) then
+          put_back(e)
+        end
+      end
+    end
+  end
+
+  local function restore_own(e)
+    local held = find(id)
+    -- A request that was delayed beyond the lease finds an ordinary expiry.
+    if e.ends <= now or held and held.ends >= e.ends then
+      return
+    elseif held and held.ends > now then
+      held.ends = e.ends
+      return put_holder(held)
+    elseif is_overtaken(e) then
+      return
+    elseif held then
+      remove_holder(held)
+    end
+    if has_lost_hash() then
+      foreign = false
+      await('hash', now + redis.call('PTTL', KEY))
+    end
+    if make_room(e, true) then
+      put_back(e)
+      redis.call('ZREM', AWAITED, id)
+      recovery.reclaimed(e)
+    end
+  end
+
+  -- Whether the server still has what the client saw of the holder `e`, or something newer.
+  local function is_accounted_for(e)
+    local held = find(e.id)
+    if held then
+      -- A lease is also shortened when the clock is set back.
+      return held.ends >= e.ends or now < SEEN
+    end
+    local queued = waiter(e.id)
+    return queued and queued.since >= e.since
+  end
+
+  -- Takes back a grant that was served to the client while `e` was missing. Returns false if another claim overtook
+  -- `e`.
+  local function withdraw_grant(e)
+    local served = find(id)
+    if served and served.limit == 1 and served.token == last_token and is_overtaken(e) then
+      keep_token(e.token)
+    elseif is_overtaken(e) then
+      return false
+    end
+    if served then
+      remove_holder(served)
+      -- If this request was delayed, the client is using the grant.
+      await(id, served.ends)
+    end
+    return true
+  end
+
+  -- Awaits a holder that the client saw, if it is missing for no ordinary reason. Returns whether it is.
+  local function restore_seen(e, has_forgotten)
+    local is_running = e.ends > now and now - SEEN < TOMBSTONE
+    if not (is_running or has_forgotten) or is_accounted_for(e) or has_tombstone(e.id) then
+      return false
+    end
+    -- The holder may have renewed just before the loss. That is allowed for only once, or a dead one could stay for
+    -- ever.
+    if e.process and KIND ~= 'recovering' then
+      e.ends = math.max(e.ends, now + e.ttl)
+    end
+    if e.ends <= now then
+      return false
+    elseif not withdraw_grant(e) then
+      return true
+    end
+    -- A lease that may have run out is not put back: its holder may be paused, and must not resume beside a later one.
+    local held, ends = find(e.id), e.ends
+    if is_running and held then
+      held.ends, held.ttl, held.process = e.ends, e.ttl, e.process
+      put_holder(held)
+    elseif is_running and make_room(e, false) then
+      put_back(e)
+      -- The holder's own check would find nothing amiss.
+      wake(e.id, 'restored')
+    end
+    -- Without a process nobody will answer. The entry is enough, once the other holders have had time to displace it.
+    if is_running and not e.process and find(e.id) then
+      ends = math.min(ends, now + math.max(GRACE, WINDOW))
+    end
+    await(e.id, ends)
+    return true
+  end
+
+  local function restore_from_waiter(holders)
+    local oldest = holders[1]
+    local has_gone_back = last_token < oldest.token and last_token > 0
+    local has_forgotten = last_token < oldest.token or not redis.call('GET', TOKEN)
+    -- Or else the expiry of that holder would look like a loss.
+    if last_token < oldest.token and find(oldest.id) then
+      keep_token(oldest.token)
+    end
+    -- With pins, a missing key was evicted and tells nothing.
+    if pins.date_from(SEEN) and not has_gone_back and server.began() <= SEEN then
+      return
+    end
+    -- Any later, the client may have lost its place by missing a grant.
+    local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (own_mark or find(id) or redis.call('ZSCORE', QUEUE, id))
+    local longest = 0
+    for _, e in ipairs(holders) do
+      is_loss = restore_seen(e, has_forgotten) or is_loss
+      longest = math.max(longest, e.ttl)
+    end
+    if is_loss and TOTAL > #holders and KIND ~= 'recovering' then
+      await('count:' .. TOTAL, now + longest)
+    end
+  end
+
+  -- Runs before every operation.
+  function recovery.restore(name)
+    if not AWAITED then
+      return
+    end
+    -- The grace of a promoted server runs from the first request, even one that needs no grant.
+    server.began()
+    awaited_left()
+    if kind == 'none' or has_lost_hash() then
+      restore_pinned()
+    end
+    local holders = {}
+    for at = 1, SHOWN do
+      holders[#holders + 1] = parse(ARGV[13 + at])
+    end
+    if holders[1] and KIND ~= 'own' then
+      restore_from_waiter(holders)
+    elseif holders[1] and own_mark ~= 'dropped' then
+      restore_own(holders[1])
+    end
+    -- An acquire request without a lease of its own confirms a grant, and reclaims nothing. Other requests may be an
+    -- operator's.
+    local is_holder = KIND == 'own' or name == 'renew'
+    if awaited_left() > 0 and (is_holder or name == 'ask') and redis.call('ZSCORE', AWAITED, id) and find(id) then
+      redis.call('ZREM', AWAITED, id)
+      if is_holder then
+        recovery.reclaimed(find(id))
+      end
+    end
+  end
+
+  -- How long the operation must be put off: it was refused, and may succeed once the holders have had their time.
+  function recovery.delay(name, status)
+    if not AWAITED then
+      return 0
+    end
+    local is_refused = status == 'waiting' or status == 'busy'
+    if name == 'ask' and is_refused and fits(tonumber(ARGV[4])) then
+      return server.grace_left()
+    end
+    local may_be_restored = name == 'renew' and status == 'gone' and not own_mark and not find(id)
+    if may_be_restored and (tonumber(ARGV[7]) or last_token) >= last_token and fits(tonumber(ARGV[4])) then
+      return math.max(server.grace_left(), awaited_left())
+    end
+    return 0
+  end
+
+  -- Runs after every operation, and wraps its reply. `leased` is the client's entry, if it holds.
+  function recovery.wrap(reply, put_off, leased)
+    if not AWAITED then
+      return reply
+    end
+    local has_pins = pins.exist()
+    if has_pins and count == 0 and redis.call('ZCARD', QUEUE) == 0 then
+      pins.delete_if_empty()
+    end
+    local left = awaited_left()
+    local awaited = (reply[1] == 'waiting' or reply[1] == 'busy') and left or 0
+    -- With the nested reply first, Redis 6.2 sends all of it in one write. A second write fails if the client has left,
+    -- and the server then discards the release that the client sent last.
+    return { reply, 'recovery', put_off, awaited, reclaim, has_pins and 1 or 0, leased and leased.text or '' }
+  end
+end

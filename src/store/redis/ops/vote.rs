@@ -1,0 +1,66 @@
+//! One server as a member of a quorum: the replies that only `vote.lua` gives, and outages that never end a run.
+
+use std::time::Duration;
+
+use redis::Value;
+
+use crate::claim::{Op, OpResult};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::redis::Redis;
+use crate::store::redis::client::reply::{items, text};
+use crate::store::redis::script::Call;
+use crate::store::redis::url::RedisUrl;
+use crate::store::{Ballot, StoreError, StoreResult};
+use crate::text::{quoted, short};
+
+const IF_DURABLE: &str = "for a trial, or with appendfsync always, add ?quorum-max-ttl=0 to a URL";
+
+/// The error for a reply in which the server declines to vote.
+pub(super) fn abstention(url: &RedisUrl, reply: &Value) -> Option<StoreError> {
+    let all = items(reply);
+    match (&*text(all.first()?)?, all.get(2)) {
+        // The quorum knows this error by its wording.
+        ("young", Some(Value::Int(left_ms))) => Some(StoreError::Unavailable(format!(
+            "{url} has just started and may have forgotten locks, so it has no vote for another {} (wait; or, {IF_DURABLE})",
+            short(Duration::from_millis(left_ms.unsigned_abs()))
+        ))),
+        ("ageless", _) => Some(StoreError::Refused(format!(
+            "{url} denies INFO, which tells a quorum of restarts ({IF_DURABLE}); grant it with: ACL SETUSER {} +info",
+            // Without a password, the name may really be one.
+            url.user
+                .as_deref()
+                .map_or("default".into(), |user| { if url.password.is_some() { quoted(user) } else { "USER".into() } })
+        ))),
+        _ => None,
+    }
+}
+
+impl Redis {
+    /// Runs `op` as one server of a quorum.
+    pub(in crate::store::redis) fn operate_in_quorum(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        ballot: &Ballot,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
+        let result = self.call(key, op, &call, deadline).map(|(_, reply)| reply.said);
+        self.record_result(key, op, &call, &result);
+        self.thin_unanswered(key);
+        result
+    }
+
+    /// Keeps only the newest and the oldest unanswered connection about `key`. A run outlasts a frozen member, and
+    /// would fill its descriptors with them; a release on any one leaves a tombstone for the requests on all.
+    fn thin_unanswered(&mut self, key: &Key) {
+        let is_about = |(about, _): &(Option<Key>, _)| about.as_ref() == Some(key);
+        let count = self.unanswered.iter().filter(|one| is_about(one)).count();
+        let mut seen = 0;
+        self.unanswered.retain(|one| {
+            seen += usize::from(is_about(one));
+            !is_about(one) || seen == 1 || seen == count
+        });
+    }
+}
