@@ -1,27 +1,32 @@
-//! Parses the command line into the types of `options.rs`, or explains in one line what is wrong with it.
+//! Parses the command line, or explains in one line what is wrong with it. Values stay text; `settings` interprets them.
 
+mod acquire_release;
 mod doctor;
 mod fence;
+mod force_release;
+mod global;
 mod lock;
 mod monitoring;
-mod options;
-mod steps;
+mod run;
+mod subcommands;
+mod usage_error;
 
 use std::ffi::OsString;
 
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
-use strsim::damerau_levenshtein;
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
 
+pub use self::acquire_release::{AcquireArgs, Format};
 pub use self::doctor::DoctorArgs;
 pub use self::fence::FenceArgs;
+pub use self::force_release::ForceRelease;
+pub use self::global::Global;
 pub use self::lock::LockArgs;
 pub use self::monitoring::MonitorArgs;
-pub use self::options::{Cli, ForceRelease, Global, OnLostArg, RunArgs, Shell, TaskArgs};
-pub use self::steps::{AcquireArgs, Format};
+pub use self::run::{OnLostArg, RunArgs};
+pub use self::subcommands::{Cli, Shell, TaskArgs};
+use self::usage_error::{dashed, nearest, stop, wants_value};
 use crate::registry;
-use crate::text::quoted;
 
 #[doc(hidden)]
 pub use crate::compat::in_cli::*;
@@ -159,95 +164,11 @@ fn are_global(command: &clap::Command, words: &[OsString]) -> bool {
     true
 }
 
-/// The short subcommand one typo away from the first word. clap's own similarity measure is too strict for these.
-fn nearest(command: &clap::Command, words: &[OsString]) -> Option<String> {
-    let typed = words.get(1)?.to_str()?;
-    let names = command.get_subcommands().map(clap::Command::get_name);
-    names.filter(|name| name.len() <= 4).find(|name| damerau_levenshtein(typed, name) == 1).map(str::to_owned)
-}
-
-/// Explains an option whose value is missing because the next word begins with a dash. Either the user forgot the
-/// value, or meant that word.
-fn dashed(command: &clap::Command, words: &[OsString], error: &clap::Error, help: &str) -> Option<ParseExit> {
-    let Some(ContextValue::String(named)) = error.get(ContextKind::InvalidArg) else { return None };
-    let is_meant = |arg: &Arg, word: &str| match error.kind() {
-        ErrorKind::InvalidValue => *named == arg.to_string(),
-        ErrorKind::UnknownArgument => word.starts_with(named.as_str()),
-        _ => false,
-    };
-    let (option, word) = words.windows(2).find_map(|pair| {
-        let option = pair[0].to_str()?;
-        let word = pair[1].to_string_lossy();
-        let arg = wants_value(command, option)?;
-        let has_dash = word.starts_with('-') && !matches!(&*word, "-" | "--");
-        (has_dash && is_meant(arg, &word)).then(|| (spelling(arg), word))
-    })?;
-    let bare = word.trim_start_matches('-');
-    let word = format!("{}{}", &word[..word.len() - bare.len()], quoted(bare));
-    Some(ParseExit::Usage(format!(
-        "{option} has no value, because {word} begins with a dash and is taken for an option; if it is the value, write \
-         {option}={word}; try: {help}"
-    )))
-}
-
-/// The option that `word` ends with, if it takes the next word as its value.
-fn wants_value<'a>(command: &'a clap::Command, word: &str) -> Option<&'a Arg> {
-    let valued = || command.get_arguments().filter(|arg| arg.get_action().takes_values() && !arg.is_positional());
-    if let Some(long) = word.strip_prefix("--") {
-        let is_alias = |arg: &Arg| arg.get_all_aliases().is_some_and(|names| names.contains(&long));
-        return valued().find(|arg| arg.get_long() == Some(long) || is_alias(arg));
-    }
-    // In a cluster only the last letter can take the next word: any text after such a letter is its value.
-    let letters = word.strip_prefix('-')?;
-    let of = |letter| valued().find(|arg| arg.get_short() == Some(letter));
-    let (at, arg) = letters.char_indices().find_map(|(at, letter)| Some((at + letter.len_utf8(), of(letter)?)))?;
-    (at == letters.len()).then_some(arg)
-}
-
-/// The long form (`--key`) if there is one, otherwise the short form (`-c`).
-fn spelling(arg: &Arg) -> String {
-    arg.get_long().map_or_else(|| format!("-{}", arg.get_short().unwrap_or('-')), |long| format!("--{long}"))
-}
-
-/// Condenses clap's message into one line that ends with what to try.
-fn stop(error: &clap::Error, help: &str) -> ParseExit {
-    let text = error.render().to_string();
-    match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return ParseExit::Shown(text),
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
-            return ParseExit::Nothing(Cli::command().render_help().to_string());
-        }
-        ErrorKind::UnknownArgument => {
-            if let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg)
-                && let Some(hint) =
-                    options::flock_hint(option).filter(|_| matches!(help, "rlock --help" | "rlock run --help"))
-            {
-                return ParseExit::Usage(format!("{option} is a flock option: {hint}; try: rlock run --help"));
-            }
-        }
-        _ => {}
-    }
-    // clap's tip to put the word after `--` is right for a key, but in `run` it would pass an option to the command.
-    let takes_key = ["history", "stats", "check", "metrics", "inspect", "list", "ttl", "force-release"]
-        .iter()
-        .any(|sub| help == format!("rlock {sub} --help"));
-    let marks = ["\nUsage:", "\nFor more information", "\n  tip: to pass"];
-    let end = marks[..if takes_key { 2 } else { 3 }].iter().filter_map(|mark| text.find(mark)).min();
-    let said = text[..end.unwrap_or(text.len())].trim_start_matches("error: ").replace("\n  tip: ", "; ");
-    let line = said.split_whitespace().collect::<Vec<_>>().join(" ").replace(" ; ", "; ");
-    // clap blames the option when its environment variable is empty.
-    if line.contains("'--config <FILE>'") && std::env::var_os("RLOCK_CONFIG").is_some_and(|path| path.is_empty()) {
-        return ParseExit::Config(
-            "RLOCK_CONFIG is empty; give a file, or unset it to use /etc/rlock/config.toml".into(),
-        );
-    }
-    ParseExit::Usage(format!("{line}; try: {help}"))
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
+    use super::usage_error::spelling;
     use super::*;
 
     fn parsed(line: &str) -> Result<Cli, ParseExit> {

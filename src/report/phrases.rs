@@ -10,6 +10,8 @@ use crate::text::{instant, quoted, short, short_ms, shown};
 pub(super) const MOST_SHOWN: usize = 120;
 /// How many processes a line names.
 pub(super) const MOST_NAMED: usize = 5;
+/// Why a lease was not renewed if no renewal failed.
+pub(super) const STARVED: &str = "this process was stopped or starved of CPU";
 
 /// A key in backticks, escaped and cut.
 pub fn ticked(key: &str) -> String {
@@ -46,19 +48,6 @@ pub fn inspect_hint(key: &str) -> String {
 /// `word` quoted for a shell, behind `--` if it looks like an option.
 pub(super) fn operand(word: &str) -> String {
     format!("{}{}", if word.starts_with('-') { "-- " } else { "" }, quoted(word))
-}
-
-/// `` `key` is held by …``, and for a foreign holder what would free the key.
-pub(super) fn is_held(key: &str, held: &KeyStatus) -> String {
-    let end = match held.foreign.as_ref().map(|foreign| foreign.left) {
-        _ if held.foreign.as_ref().is_some_and(|foreign| foreign.kind == Foreign::DELAY) => " at most".into(),
-        Some(Some(_)) => " unless its program renews it".into(),
-        Some(None) => {
-            format!(": it never expires; only its program or `rlock force-release --now {}` frees it", operand(key))
-        }
-        None => String::new(),
-    };
-    format!("{} is {}{end}", ticked(key), held_by(held))
 }
 
 /// `held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.

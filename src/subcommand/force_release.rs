@@ -3,7 +3,6 @@
 //! The user sees and confirms specific claims, by id; any claim that acquires the key later is left alone. The holder
 //! is told to stop its command, and the key is released only once the command is dead or the lease has expired.
 
-mod pause;
 mod stop;
 
 use std::fs::OpenOptions;
@@ -12,6 +11,7 @@ use std::io::{BufRead as _, BufReader, IsTerminal as _, Write as _};
 use serde::Serialize;
 
 use super::client::{Client, catch_sigint};
+use super::paused;
 use crate::claim::{ClaimId, Entry, Op};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
@@ -156,8 +156,8 @@ impl<'a> Case<'a> {
     /// Looks at the key and asks for confirmation.
     fn open(client: &mut Client<'_>, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
         let mut look = client.look(key)?;
-        let paused = super::paused::paused(client.store.as_mut(), key, &look);
-        pause::add_paused(&mut look, &paused);
+        let paused = paused::paused(client.store.as_mut(), key, &look);
+        paused::add_paused(&mut look, &paused);
         let view = client.view(key, &look);
         let name = shown(key.as_str(), 120);
         client.note_servers(&view);
@@ -234,7 +234,7 @@ impl<'a> Case<'a> {
             }
             Target::Holders(targets) if self.force.now => {
                 for held in targets {
-                    let (id, ttl_ms) = pause::reach(held);
+                    let (id, ttl_ms) = paused::reach(held);
                     // Condemning wakes the holder immediately; it would notice a drop only at its next renewal.
                     if registry::check(client.store.as_ref(), Requirement::Condemn).is_ok() {
                         client.obey_noted(self.key, &Op::Condemn { id, ttl_ms }, &self.note(held))?;

@@ -1,12 +1,14 @@
-//! Finds the runs that are paused on a key, which the store no longer lists once their leases have expired.
+//! The runs that are paused on a key, which the store no longer lists once their leases have expired. `inspect` shows
+//! them, and `force-release` keeps them from resuming.
 
 use std::slice;
 
 use super::client::Client;
-use crate::clock::BootInstant;
+use crate::claim::{ClaimId, Entry, Limit};
+use crate::clock::{BootInstant, ms};
 use crate::history::Retention;
 use crate::key::Key;
-use crate::report::{KeyView, Notice, PauseNotice, PausedView, RunNotice};
+use crate::report::{KeyView, Notice, Owner, PauseNotice, PausedView, RunNotice};
 use crate::store::{KeyStatus, Store};
 use crate::timing;
 
@@ -21,6 +23,28 @@ pub(super) fn paused(store: &mut dyn Store, key: &Key, look: &KeyStatus) -> Vec<
         runs.extend(others);
     }
     runs
+}
+
+/// The claim, and for how many milliseconds it could still renew: its lease and its longest pause, with clock drift.
+pub(super) fn reach(held: &Entry) -> (ClaimId, u64) {
+    let pause_ms = Owner::from_members(&held.record).pause_at_most_ms.unwrap_or(0).min(ms(timing::LONGEST_PAUSE));
+    (held.id, held.ttl_ms + pause_ms + pause_ms / 100)
+}
+
+/// Counts paused runs whose leases have expired as the holders of a free key: they would take it again.
+pub(super) fn add_paused(look: &mut KeyStatus, paused: &[PausedView]) {
+    if look.is_free() {
+        look.holders.extend(paused.iter().map(|run| Entry {
+            id: run.claim,
+            limit: Limit::of(run.limit),
+            process: true,
+            number: run.token.unwrap_or(0),
+            since_ms: look.now_ms.saturating_sub(run.held_ms),
+            until_ms: look.now_ms,
+            ttl_ms: 0,
+            record: run.who.to_members(),
+        }));
+    }
 }
 
 impl Client<'_> {

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
+use super::pause::PauseNotice;
 use crate::lock::lease::{Loss, OnLost};
-use crate::report::PauseNotice;
-use crate::report::phrases::{MOST_NAMED, held_by, revoked_by};
+use crate::report::phrases::{MOST_NAMED, STARVED, held_by, revoked_by};
 use crate::settings::RunSettings;
 use crate::signal;
 use crate::store::KeyStatus;
 use crate::text::{instant, short};
 
-/// Why a lease was not renewed if no renewal failed.
-pub(crate) const STARVED: &str = "this process was stopped or starved of CPU";
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 
 /// Something that happened to a run. `error` is the store's last error, `keep` whether `--hold-at-least` was given, and

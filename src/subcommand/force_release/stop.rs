@@ -10,6 +10,7 @@ use crate::lock::claim_file::ClaimFile;
 use crate::report::{ForceReleaseNotice, HolderView, Owner};
 use crate::store::KeyStatus;
 use crate::subcommand::client::Client;
+use crate::subcommand::paused;
 use crate::timing;
 
 /// How long past the lease's expiry to wait by default.
@@ -53,7 +54,7 @@ fn wait(
     let mut is_reported = false;
     loop {
         for held in &unmarked {
-            let (id, ttl_ms) = super::pause::reach(held);
+            let (id, ttl_ms) = paused::reach(held);
             let sent = BootInstant::now();
             let said = client.obey_noted(case.key, &Op::Condemn { id, ttl_ms }, &case.note(held))?;
             *told = true;

@@ -1,75 +1,16 @@
-//! The notices of `--on-lost pause`, and how a paused run is shown.
+//! How a run whose command is paused is found and shown.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
 use serde::Serialize;
 
 use super::Owner;
-use super::notice::run::STARVED;
-use crate::child::{BlockReason, PauseBlocker};
 use crate::claim::ClaimId;
 use crate::clock::ms;
 use crate::history::{LogEntry, LogEvent};
 use crate::lock::claim_file::ClaimFile;
-use crate::signal;
 use crate::store::KeyStatus;
-use crate::text::{escape, short, short_ms};
-
-/// Something that concerns a pause. `error` is the store's last error.
-#[derive(Clone, Copy)]
-#[expect(missing_docs, reason = "each case is described by its text below")]
-pub enum PauseNotice<'a> {
-    Paused { at_most: Duration, error: Option<&'a str> },
-    Resumed(Duration),
-    Expired { at_most: Duration, error: Option<&'a str> },
-    Failed(&'a PauseBlocker),
-    Signal(i32),
-    Suspended(Duration),
-    Overran,
-    Overtaken,
-    Found(&'a PausedView),
-}
-
-impl PauseNotice<'_> {
-    /// The text; `hint` says how to inspect the key.
-    pub(super) fn text(self, hint: &str) -> String {
-        match self {
-            Self::Paused { at_most, error } => format!(
-                "paused: not renewed in time ({}); the command waits up to {} for the lease",
-                error.unwrap_or(STARVED),
-                short(at_most)
-            ),
-            Self::Resumed(length) => format!("resumed after a pause of {}: the lease is renewed", short(length)),
-            Self::Expired { at_most, error } => format!(
-                "the lease is lost: not renewed within --pause-at-most {} ({}); the command is killed ({hint})",
-                short(at_most),
-                error.unwrap_or(STARVED)
-            ),
-            Self::Failed(PauseBlocker { pid, comm, why }) => {
-                let why = match why {
-                    BlockReason::NotPermitted => "belongs to another user",
-                    BlockReason::Guards => "guards the command of a nested rlock",
-                    BlockReason::StoppedByOther => "was stopped by somebody else, who could continue it",
-                    BlockReason::Runs => "does not stop, or was continued",
-                };
-                format!("the command cannot be paused: pid {pid} ({}) {why} (see: man rlock-hosts)", escape(comm))
-            }
-            Self::Signal(libc::SIGTSTP) => "Ctrl-Z is ignored while the command is paused; Ctrl-C ends the run".into(),
-            Self::Signal(number) => {
-                format!("{} ends the run; a paused command cannot clean up", signal::name(number))
-            }
-            Self::Suspended(left) => {
-                format!("stopped; the lease ends in {}, and then another may take the key", short(left))
-            }
-            Self::Overran => "--max-runtime has expired during a pause; the command is killed".into(),
-            Self::Overtaken => {
-                format!("the lease is lost: another held the key during the pause; the command is killed ({hint})")
-            }
-            Self::Found(run) => format!("paused on this host: {}", run.line()),
-        }
-    }
-}
+use crate::text::short_ms;
 
 /// A run whose command is paused.
 #[derive(Clone, Debug, Serialize)]

@@ -1,0 +1,45 @@
+//! The options of `force-release`. Their doc comments are the help and the man page.
+
+#![allow(clippy::doc_markdown, rustdoc::broken_intra_doc_links, reason = "these comments are printed as help")]
+
+use std::ffi::OsString;
+
+use clap::{Args, ValueHint};
+
+/// The arguments of `force-release`.
+#[derive(Debug, Args)]
+#[command(after_long_help = AFTER_FORCE_RELEASE)]
+pub struct ForceRelease {
+    /// The keys
+    #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+    pub keys: Vec<OsString>,
+    /// Act only on this holding or waiting claim, as shown by `inspect`
+    #[arg(long, value_name = "CLAIM", value_hint = ValueHint::Other)]
+    pub claim: Option<String>,
+    /// Why; shown to the holder and kept in the log
+    #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
+    pub reason: Option<OsString>,
+    /// A note shown next to your user and host
+    #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
+    pub label: Option<OsString>,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Release the key without waiting for the holder's command to stop: two commands may overlap
+    #[arg(long)]
+    pub now: bool,
+    /// How long to wait for the release [default: until 2s after the lease expires]
+    #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, conflicts_with = "now")]
+    pub wait: Option<String>,
+}
+
+const AFTER_FORCE_RELEASE: &str = "\
+Exit codes:
+  0    the key was released, or was not held
+  1    left alone: held by another claim, not confirmed, or another program's lock without --now
+  64   no terminal to confirm on: use --yes
+  75   the key was not released within -w
+
+Examples:
+  rlock force-release job:backup
+  rlock force-release --yes --claim 0123456789abcdef0123456789abcdef job:backup";

@@ -1,0 +1,103 @@
+//! The options that every subcommand accepts. Their doc comments are the help and the man pages.
+
+#![allow(
+    clippy::doc_markdown,
+    rustdoc::bare_urls,
+    rustdoc::broken_intra_doc_links,
+    reason = "these comments are printed as help, where backticks are noise"
+)]
+#![allow(clippy::struct_excessive_bools, reason = "a command-line flag is a bool")]
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{ArgAction, Args, ValueHint};
+
+/// Options shared by all subcommands.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Global options")]
+pub struct Global {
+    /// The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]
+    ///
+    /// local: is a per-user directory on this host: /run/rlock for root, ~/.local/state/rlock for everyone else. If no
+    /// store is configured, rlock uses it and prints a notice; RLOCK_URL=local: silences the notice. A local:/PATH
+    /// that belongs to root and has mode 2770 is shared by its group: see rlock-hosts(7). Put a password in
+    /// RLOCK_URL or the config file (redis://USER:PASSWORD@HOST), or use --password-file. This option rejects passwords,
+    /// because every user of the host can read a command line.
+    ///
+    /// Redis Sentinel is redis[s]+sentinel://[USER@]HOST,HOST,HOST/SERVICE[/DB], and Redis Cluster is
+    /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis(7).
+    ///
+    /// For etcd[s]://HOST,HOST,HOST, zk[s]://HOST,HOST,HOST[/CHROOT] and consul[s]://HOST, see rlock-stores(7).
+    ///
+    /// Repeat --url, or put blanks between the URLs, for a quorum of 3, 5 or more independent Redis servers. A server has
+    /// no vote for 5 minutes after it starts, unless a URL has ?quorum-max-ttl=DUR; see rlock-redis(7).
+    #[arg(long, global = true, value_name = "URL", value_hint = ValueHint::Other, env = "RLOCK_URL", hide_env_values = true, action = ArgAction::Append)]
+    pub url: Option<OsString>,
+    /// Whether the URL came from the environment.
+    #[arg(skip)]
+    pub url_from_environment: bool,
+    /// The config file [default: /etc/rlock/config.toml]
+    ///
+    /// A TOML file (for example `url = "redis://db1"`) with defaults for these long options: conflict-exit-code,
+    /// die-with-parent, hold-at-least, hold-tree, jitter, json, kill-after, label, local-first,
+    /// log-entries, log-max-age, max-queue, max-runtime, metrics, no-forward, no-reenter,
+    /// nonblock, on-lost, password-file, pause-at-most, quiet,
+    /// recovery-grace, report, signal, store-timeout, tls-ca, tls-cert, tls-key,
+    /// ttl, url, verbose, wait, wait-log, wait-replicas, warn-held. Options of `run` apply only to `run`, but
+    /// `acquire` takes label, no-reenter, nonblock, ttl, wait, wait-log and wait-replicas too. The
+    /// command line overrides the environment, which overrides the file. There is no per-user file, so a manual run uses
+    /// the same store as cron.
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath, env = "RLOCK_CONFIG", hide_env_values = true)]
+    pub config: Option<PathBuf>,
+    /// Whether the config path came from the environment.
+    #[arg(skip)]
+    pub config_from_environment: bool,
+    /// Exit 69 if the store does not respond for this long [default: 30s]
+    ///
+    /// It also bounds the reading of TLS and password files. At startup, a config or password file that cannot be read
+    /// within this time (at least 2s) is exit 78.
+    #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub store_timeout: Option<String>,
+    /// How long a Redis server that has just started or been promoted grants nothing new [default: 3s]
+    ///
+    /// The server may have lost locks, and their holders get this long to reclaim them. The time counts against
+    /// --store-timeout, not --wait. From 0 to 24h; with the longest ttl in use, even a holder that cannot reach the
+    /// server is safe. See rlock-redis(7).
+    #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, env = "RLOCK_RECOVERY_GRACE", hide_env_values = true)]
+    pub recovery_grace: Option<String>,
+    /// Whether the grace came from the environment.
+    #[arg(skip)]
+    pub recovery_grace_from_environment: bool,
+    /// Read the store's password from this file on every connect
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub password_file: Option<PathBuf>,
+    /// For rediss://, trust the CAs in this PEM file instead of the system's
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub tls_ca: Option<PathBuf>,
+    /// For rediss://, present the client certificate in this PEM file
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub tls_cert: Option<PathBuf>,
+    /// The client certificate's private key [default: in the file of --tls-cert]
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub tls_key: Option<PathBuf>,
+    /// Keep this many entries in a key's log, at most 10000; 0 turns the log off [default: 64]
+    ///
+    /// A run writes three. Every writer applies its own bounds, so set them in the config file of every host.
+    #[arg(long, global = true, hide_short_help = true, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub log_entries: Option<String>,
+    /// Remove log entries older than this [default: 7d]
+    ///
+    /// A key's totals and its last success are kept this long after its last run, but at least 45 days.
+    #[arg(long, global = true, hide_short_help = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub log_max_age: Option<String>,
+    /// Print one JSON object per line instead of a table
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// Suppress messages about waiting; -qq also suppresses the busy message
+    #[arg(short, long, global = true, action = ArgAction::Count)]
+    pub quiet: u8,
+    /// Also report transient events, such as failed renewals and restored locks
+    #[arg(short, long, global = true)]
+    pub verbose: bool,
+}

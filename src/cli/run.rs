@@ -1,0 +1,145 @@
+//! The options of `run`. Their doc comments are the help and the man page.
+
+#![allow(clippy::doc_markdown, rustdoc::broken_intra_doc_links, reason = "these comments are printed as help")]
+#![allow(clippy::struct_excessive_bools, reason = "a command-line flag is a bool")]
+
+use std::ffi::OsString;
+
+use clap::{Args, ValueEnum, ValueHint};
+
+use super::lock::LockArgs;
+
+/// The arguments of `run`.
+#[derive(Debug, Args)]
+#[command(after_long_help = AFTER_RUN, override_usage = "rlock run [OPTIONS] -k <KEY> [--] <COMMAND>...\n       rlock run [OPTIONS] -k <KEY> -c <STRING>")]
+pub struct RunArgs {
+    /// Which lock to take.
+    #[command(flatten)]
+    pub lock: LockArgs,
+    /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
+    ///
+    /// rlock renews the lease every third of the ttl. The ttl bounds how long others wait if this host dies, and how long
+    /// the store can be down before the command is stopped. Use 5s or more. A command with thousands of processes takes
+    /// longer to die, so it is killed earlier: 8,000 processes and threads need a ttl of 3s, 30,000 need 10s and 90,000
+    /// need 30s. Beyond that, some may still be alive when the lease expires.
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub ttl: Option<String>,
+    /// Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0
+    #[arg(long, conflicts_with_all = ["wait", "conflict_exit_code"])]
+    pub skip: bool,
+    /// What to do when the lease is about to be lost [default: terminate]
+    #[arg(long, value_name = "WHAT")]
+    pub on_lost: Option<OnLostArg>,
+    /// Kill a command that has been paused for this long, 1s to 24h [default: 1h]
+    ///
+    /// With --on-lost pause, the command resumes when the store answers again, unless another has taken the lock. Its
+    /// connections and transactions stay open meanwhile; see rlock-hosts(7).
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub pause_at_most: Option<String>,
+    /// The signal that --on-lost terminate sends first [default: TERM]
+    #[arg(long, value_name = "SIGNAL", value_hint = ValueHint::Other)]
+    pub signal: Option<String>,
+    /// The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub kill_after: Option<String>,
+    /// Stop the command after this long and exit 124 [default: never]
+    ///
+    /// The whole process tree gets --signal, then KILL after --kill-after, and the lock is released. rlock cannot stop a
+    /// process that runs as another user (sudo), and holds the lock until it exits. Use `sudo rlock run` instead.
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub max_runtime: Option<String>,
+    /// Keep the lock this long after the command starts, even if it exits sooner [default: 0]
+    ///
+    /// rlock exits with the command and leaves the lease to expire. Use this for a job that several hosts start at about
+    /// the same time but that should run only once.
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub hold_at_least: Option<String>,
+    /// Hold the lock until every process that the command started has ended
+    ///
+    /// By default the lock is released when the command's first process exits, and its background processes run on
+    /// unlocked. With this option rlock waits for them, daemons included, then exits with the first process's code.
+    /// A lost lease, --max-runtime, TERM, INT, HUP and QUIT stop them all.
+    #[arg(long)]
+    pub hold_tree: bool,
+    /// Act as on TERM when the process that started rlock dies
+    ///
+    /// For a CI runner that cancels a step by signalling only its shell. A waiting rlock leaves the queue. A running
+    /// command gets TERM, even with --no-forward, or KILL if rlock was started with TERM ignored.
+    #[arg(long)]
+    pub die_with_parent: bool,
+    /// Sleep for a random time up to this long before requesting the lock [default: 0]
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub jitter: Option<String>,
+    /// Require this many replicas to acknowledge the lock, or exit 69 [default: 0]
+    ///
+    /// Redis only. A renewal counts only if enough replicas acknowledge it in time; otherwise the command is stopped
+    /// before the lease expires. This makes losing a lock in a failover less likely, but not impossible.
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub wait_replicas: Option<String>,
+    /// Queue on this host first, so that only one of its waiters queues in the store
+    ///
+    /// Takes each key in the user's `local:` store before the configured one. Waiters on a host keep their order, and
+    /// hosts take turns. If the host's first waiter is suspended, the others wait for its ttl.
+    /// Has no effect if the configured store is local.
+    #[arg(long)]
+    pub local_first: bool,
+    /// Append the outcome as one line of JSON to a file, or write it to an open descriptor
+    #[arg(long, value_name = "FILE|fd:N", value_hint = ValueHint::FilePath)]
+    pub report: Option<OsString>,
+    /// Replace this file with the run's Prometheus metrics at the end, whatever the outcome
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub metrics: Option<OsString>,
+    /// If the lock is busy and has been held for longer than this, say so even with --skip or -qq
+    ///
+    /// The exit code stays the same. cron mails the line, so a stuck job does not go unnoticed.
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub warn_held: Option<String>,
+    /// Exit 75 at once if more than N are already waiting
+    #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub max_queue: Option<String>,
+    /// Do not forward signals to the command
+    ///
+    /// Use this if the sender signals the whole process group, so that the command gets each signal only once.
+    #[arg(long)]
+    pub no_forward: bool,
+    /// Run this string with /bin/sh
+    #[arg(short = 'c', value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
+    pub shell: Option<OsString>,
+    /// The command and its arguments, passed verbatim
+    #[arg(value_name = "COMMAND", trailing_var_arg = true, required_unless_present = "shell", value_hint = ValueHint::CommandWithArguments)]
+    pub command: Vec<OsString>,
+}
+
+/// What to do when the lease is about to be lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum OnLostArg {
+    /// Send --signal, then KILL: the command is dead before anyone else gets the lock
+    Terminate,
+    /// Stop the command with SIGSTOP, and continue it if the lease can be renewed after all
+    Pause,
+    /// Send KILL immediately
+    Kill,
+    /// Print a warning and let the command continue without the lock
+    Warn,
+}
+
+const AFTER_RUN: &str = "\
+Exit codes:
+  the command's own; if a signal killed the command, rlock dies of the same signal
+  64   a usage error, a wait that could never end, or no terminal to confirm on
+  69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
+  73   the report cannot be opened
+  75   busy: not obtained at once or within --wait (-E changes it)
+  77   refused by the store: login or permission
+  78   bad configuration, or a store that cannot do what was asked
+  79   the lease was lost; the command was stopped
+  124  --max-runtime expired, and the command was stopped
+  126  the command cannot be run
+  127  the command was not found
+
+Examples:
+  rlock run -k job:backup -- pg_dump -Fc app -f app.dump
+  rlock run -k deploy -w 10m -- ./deploy.sh
+  rlock run -k job:report --skip -c 'make report > report.txt'";

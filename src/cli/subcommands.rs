@@ -1,0 +1,161 @@
+//! The subcommands, and the options of those that have few. Their doc comments are the help and the man pages.
+
+#![allow(clippy::doc_markdown, rustdoc::broken_intra_doc_links, reason = "these comments are printed as help")]
+
+use std::ffi::OsString;
+
+use clap::{Parser, Subcommand, ValueEnum, ValueHint};
+
+use super::acquire_release::{AcquireArgs, ReleaseArgs, RenewArgs};
+use super::force_release::ForceRelease;
+use super::global::Global;
+use super::run::RunArgs;
+
+/// Run a command while holding a lock that other hosts respect.
+///
+/// rlock acquires a lock in a store (a Redis server, or a directory on this host), runs a command, and releases the
+/// lock. The lock is a lease that rlock keeps renewing; if renewal fails, the command is dead before anyone else can
+/// get the lock. rlock's own messages go to stderr, one line per event, and its errors have their own exit codes.
+#[derive(Debug, Parser)]
+#[command(name = "rlock", version, disable_help_subcommand = true, args_override_self = true, after_long_help = AFTER_HELP, next_line_help = false)]
+pub struct Cli {
+    /// Options accepted before or after the subcommand.
+    #[command(flatten)]
+    pub global: Global,
+    /// The subcommand.
+    #[command(subcommand)]
+    pub task: TaskArgs,
+}
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub enum TaskArgs {
+    /// Run a command while holding the lock.
+    ///
+    /// Waits for the lock unless -n is given, runs the command, and releases the lock. The command keeps its stdin, stdout,
+    /// stderr, terminal and exit code. Its environment gains RLOCK_KEY, RLOCK_CLAIM and RLOCK_TOKEN (a fencing token: it
+    /// only increases for a key, so a resource can reject an older one). With several keys, RLOCK_KEY and RLOCK_TOKEN
+    /// have one line per key, in sorted order.
+    ///
+    /// A run inside another run's command, on the same key, adopts the outer claim with its ttl and starts at once. The
+    /// key stays held until the last adopter has ended. An adopter never releases, so --hold-at-least has no effect on it.
+    ///
+    /// If the store is out of reach when the command ends, the release is retried while the lease lasts, within
+    /// --store-timeout. A stop signal cuts that short. The exit code remains the command's.
+    ///
+    /// If rlock is killed, a helper process named lease-keeper kills the command. If both are killed, the kernel kills the
+    /// command's first process (unless it has changed user) but none of its descendants. They all die with rlock if it is
+    /// the main process of a systemd service, or PID 1: in a container, or under `unshare --pid --fork --mount-proc rlock run`.
+    Run(Box<RunArgs>),
+    /// Take a lock and leave it held, for the later steps of a script.
+    ///
+    /// Prints the claim, which `renew` and `release` take. Nothing stops your steps if the lease expires; for that, put the
+    /// claim in RLOCK_CLAIM and wrap each step in `rlock run` on the same key, which adopts and renews it.
+    Acquire(AcquireArgs),
+    /// Extend the lease of an acquired lock.
+    ///
+    /// With several keys, it tries all, names those that failed, and the highest exit code wins.
+    Renew(RenewArgs),
+    /// Release an acquired lock.
+    ///
+    /// Waits until every run that has adopted the claim has ended. Releasing twice is harmless, and a release that failed
+    /// can be repeated. With several keys, it tries all, names those that are left, and the highest exit code wins.
+    Release(ReleaseArgs),
+    /// Show who holds a key and who is waiting for it.
+    ///
+    /// Exits 1 if any of the keys is free. Also describes locks held by other programs.
+    #[command(after_long_help = AFTER_INSPECT)]
+    Inspect {
+        /// The keys
+        #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+        keys: Vec<OsString>,
+        /// Redraw every second; if not on a terminal or with --json, print a line per change
+        #[arg(long)]
+        watch: bool,
+    },
+    /// List the keys that rlock holds or is waiting for.
+    ///
+    /// A key held by another program is listed only while an rlock is waiting for it; `inspect` always shows it.
+    #[command(after_long_help = "Examples:\n  rlock list\n  rlock list 'job:*'")]
+    List {
+        /// List only keys that match this glob: * ? [a-z]
+        #[arg(value_hint = ValueHint::Other)]
+        pattern: Option<OsString>,
+        /// Redraw every second; if not on a terminal or with --json, print a line per change
+        #[arg(long)]
+        watch: bool,
+    },
+    /// Print the time left on a key's lease.
+    ///
+    /// A live holder renews its lease, so this does not predict when the key will be free. Exits 1 if any key is free.
+    #[command(after_long_help = "Examples:\n  rlock ttl job:backup\n  rlock ttl --ms job:backup")]
+    Ttl {
+        /// The keys
+        #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+        keys: Vec<OsString>,
+        /// Print milliseconds: -1 for a lock that never expires, -2 for a free key
+        #[arg(long)]
+        ms: bool,
+    },
+    /// Take keys away from their holders.
+    ///
+    /// Shows the holder, asks for confirmation, tells the holder's rlock to stop its command, and waits. The key is
+    /// released once the command is dead or, if the holder does not respond, when its lease expires. With several keys,
+    /// all prompts come first, the keys are then released in order even if one fails, and the highest exit code wins.
+    ForceRelease(ForceRelease),
+    /// The subcommands that read the log.
+    #[command(flatten)]
+    Monitor(super::monitoring::MonitorArgs),
+    #[expect(missing_docs, reason = "a comment here would replace the help on `FenceArgs`")]
+    Fence(super::fence::FenceArgs),
+    #[expect(missing_docs, reason = "a comment here would replace the help on `DoctorArgs`")]
+    Doctor(super::doctor::DoctorArgs),
+    /// Print a shell completion script.
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+}
+
+/// The shells that have a completion script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Shell {
+    /// bash
+    Bash,
+    /// zsh
+    Zsh,
+    /// fish
+    Fish,
+}
+
+const AFTER_HELP: &str = "\
+Durations are a number of seconds (30, 0.5) or have units (30s, 1m30s, 2h).
+
+Examples:
+  rlock run --key job:backup --ttl 30s -- pg_dump -Fc app -f app.dump
+  rlock inspect job:backup
+  rlock list 'job:*'
+  rlock force-release job:backup
+
+`rlock run --help` lists the exit codes.";
+
+const AFTER_INSPECT: &str =
+    "Examples:\n  rlock inspect job:backup\n  rlock inspect --json job:backup | jq -r .holders[].host";
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn the_definition_is_consistent() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn help_hides_the_values_of_environment_variables() {
+        let help = Cli::command().render_long_help().to_string();
+        assert!(help.contains("[env: RLOCK_URL]"), "{help}");
+    }
+}

@@ -1,0 +1,96 @@
+//! The lines about a key that somebody else holds: the busy message, and those printed while waiting.
+
+use std::time::Duration;
+
+use crate::report::phrases::{held_by, inspect_hint, operand, ticked};
+use crate::store::{Foreign, KeyStatus};
+use crate::text::short;
+
+/// The key was not obtained, at once or after `waited`. `is_first_level`: in the local store of `--local-first`.
+pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, is_first_level: bool) -> String {
+    let waited = waited.map(|waited| format!("gave up after {}, ", short(waited))).unwrap_or_default();
+    let hint = if is_first_level {
+        format!("--local-first; see: rlock inspect --url local: {}", operand(key))
+    } else {
+        inspect_hint(key)
+    };
+    format!("{}; {waited}not run ({hint})", is_held(key, held))
+}
+
+pub(super) fn queue_full(key: &str, held: &KeyStatus, waiting: usize) -> String {
+    format!("{}; {waiting} waiting is more than --max-queue, not run ({})", is_held(key, held), inspect_hint(key))
+}
+
+pub(super) fn held_too_long(key: &str, held: &KeyStatus, most: Duration) -> String {
+    format!("{}; that is longer than --warn-held {}, not run ({})", is_held(key, held), short(most), inspect_hint(key))
+}
+
+pub(super) fn queued(key: &str, held: &KeyStatus, position: usize, waited: Duration, is_live: bool) -> String {
+    let position = if position == 0 { String::new() } else { format!(", position {position}") };
+    if is_live {
+        // The terminal may cut the line, so the holder comes first and the key, which may be long, last.
+        return format!("{}{position}, waited {} for {}", held_by(held), short(waited), ticked(key));
+    }
+    let waited = if waited.as_secs() == 0 { String::new() } else { format!(" for {}", short(waited)) };
+    format!("{}; waiting{waited}{position}", is_held(key, held))
+}
+
+/// `` `key` is held by …``, and for a foreign holder what would free the key.
+fn is_held(key: &str, held: &KeyStatus) -> String {
+    let end = match held.foreign.as_ref().map(|foreign| foreign.left) {
+        _ if held.foreign.as_ref().is_some_and(|foreign| foreign.kind == Foreign::DELAY) => " at most".into(),
+        Some(Some(_)) => " unless its program renews it".into(),
+        Some(None) => {
+            format!(": it never expires; only its program or `rlock force-release --now {}` frees it", operand(key))
+        }
+        None => String::new(),
+    };
+    format!("{} is {}{end}", ticked(key), held_by(held))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::claim::{ClaimId, Entry, Limit};
+    use crate::text::fitted;
+
+    const HELD: &str = "held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left";
+
+    fn held(holders: usize) -> KeyStatus {
+        let record = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump""#.into();
+        let id = ClaimId::from_bits(1);
+        let limit = Limit::EXCLUSIVE;
+        let until_ms = 741_000;
+        let entry = Entry { id, limit, process: true, number: 7, since_ms: 0, until_ms, ttl_ms: 30_000, record };
+        KeyStatus { holders: vec![entry; holders], now_ms: 720_000, ..KeyStatus::default() }
+    }
+
+    #[test]
+    fn a_busy_line_names_the_holder_and_where_to_look() {
+        let busy = |key, holders, waited| busy(key, &held(holders), waited, false);
+        assert_eq!(busy("job:a", 1, None), format!("`job:a` is {HELD}; not run (see: rlock inspect job:a)"));
+        assert_eq!(
+            busy("a b", 0, Some(Duration::from_secs(30))),
+            "`a b` is held by something that is not rlock's; gave up after 30s, not run (see: rlock inspect 'a b')"
+        );
+        assert!(busy("k", 2, None).contains("lease 21s left and 1 more; not run"));
+    }
+
+    #[test]
+    fn a_waiting_line_gives_the_holder_the_time_and_the_position() {
+        let line = |ms| queued("k", &held(1), 2, Duration::from_millis(ms), false);
+        assert_eq!(line(130_000), format!("`k` is {HELD}; waiting for 2m10s, position 2"));
+        assert_eq!(line(3), format!("`k` is {HELD}; waiting, position 2"));
+    }
+
+    #[test]
+    fn a_live_line_begins_with_the_holder() {
+        let line = |key: &str| queued(key, &held(1), 2, Duration::from_secs(130), true);
+        assert_eq!(line("k"), format!("{HELD}, position 2, waited 2m10s for `k`"));
+        for key in ["x".repeat(512), "鍵".repeat(100), "\u{1b}".repeat(100)] {
+            let seen = fitted(&format!("rlock: {}", line(&key)), 80);
+            assert!(seen.starts_with(&format!("rlock: {HELD}, ")), "{seen}");
+            assert!(fitted(&seen, 40).starts_with("rlock: held by backup@db1 pid 4121"), "{seen}");
+        }
+    }
+}
