@@ -5,6 +5,7 @@ mod doctor;
 mod fence;
 mod force_release;
 mod global;
+mod help;
 mod lock;
 mod monitoring;
 mod run;

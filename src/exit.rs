@@ -29,7 +29,7 @@ pub enum ExitKind {
     Interrupted = 128,
 }
 
-/// Every code in order, with its `outcome` in a report and its meaning. The README and the man pages are made from it.
+/// Every code in order, with its `outcome` in a report and its meaning. The documentation is made from it.
 pub const TABLE: &[(ExitKind, &str, &str)] = &[
     (ExitKind::Ok, "ran", "done; for `run`, the command ended with 0"),
     (
@@ -37,20 +37,24 @@ pub const TABLE: &[(ExitKind, &str, &str)] = &[
         "ran",
         "`inspect`, `ttl`: one of the keys is free; `check`: not in order; `force-release`: left alone; `doctor`: problems",
     ),
-    (ExitKind::Usage, "config", "a usage error, a wait that could never end, or no terminal to confirm on"),
+    (
+        ExitKind::Usage,
+        "config",
+        "a usage error, or a wait that could never end; `force-release`: no terminal to confirm on",
+    ),
     (ExitKind::Unavailable, "unavailable", "the store is unreachable or failing"),
-    (ExitKind::Software, "failed", "an internal error in rlock"),
+    (ExitKind::Software, "failed", "an internal error in rlock, or its keeper process was killed"),
     (ExitKind::Os, "failed", "the operating system refused something that rlock needs"),
     (ExitKind::CannotCreate, "failed", "the report cannot be opened; `metrics`: --output cannot be written"),
     (
         ExitKind::Busy,
         "busy",
-        "busy: not obtained at once or within --wait (-E changes it); `force-release`, `release`, `fence`: still in use after -w",
+        "busy (-n, -w, --max-queue), or removed from the queue (-E changes the code); `force-release`, `release`, `fence`: still in use after -w",
     ),
     (ExitKind::Stale, "stale", "`fence`: the token is too old"),
     (ExitKind::Refused, "refused", "refused by the store: login or permission"),
     (ExitKind::Config, "config", "bad configuration, or a store that cannot do what was asked"),
-    (ExitKind::Lost, "lost", "the lease was lost; the command was stopped"),
+    (ExitKind::Lost, "lost", "the lease was lost; the command was stopped or not run"),
     (ExitKind::MaxRuntime, "max_runtime", "--max-runtime expired, and the command was stopped"),
     (ExitKind::CannotRun, "cannot_run", "the command cannot be run"),
     (ExitKind::NotFound, "cannot_run", "the command was not found"),

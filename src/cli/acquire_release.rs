@@ -43,7 +43,7 @@ pub enum Format {
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_RENEW)]
 pub struct RenewArgs {
-    /// The word that acquire printed
+    /// The claim that acquire printed
     #[arg(value_hint = ValueHint::Other)]
     pub claim: OsString,
     /// Make the lease last this long from now; it never gets shorter [default: the claim's ttl]
@@ -55,9 +55,7 @@ pub struct RenewArgs {
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_RELEASE)]
 pub struct ReleaseArgs {
-    /// The word that acquire printed; an empty word releases nothing
-    ///
-    /// Every acquired claim in the word is released. RLOCK_CLAIM also names those of a script's caller.
+    /// The claim that acquire printed; an empty one releases nothing
     #[arg(value_hint = ValueHint::Other)]
     pub claim: OsString,
     /// Exit 75 at once if a run has adopted the claim, and leave it held
@@ -71,22 +69,29 @@ pub struct ReleaseArgs {
 const AFTER_ACQUIRE: &str = "\
 Exit codes:
   0    the lock is held, and the claim was printed
-  64   usage, or a claim in RLOCK_CLAIM holds the key already
+  64   a usage error, or a wait that could never end: an enclosing claim holds the key
   69   the store is unreachable or failing
-  71   the claim could not be printed, and was released
-  75   busy: not obtained at once or within --wait (-E changes it)
-  79   one key was lost during the wait for another
+  70   an internal error in rlock
+  71   the claim could not be printed and was released, or another system error
+  75   busy (-n, -w), or removed from the queue (-E changes the code)
+  77   refused by the store: login or permission
+  78   bad configuration, or a store that cannot do what was asked
+  79   a key was lost before the claim was printed, as during the wait for another
+  if a signal ends the wait, rlock dies of that signal
 
 Examples:
-  claim=$(rlock acquire -k deploy --ttl 30m) || exit
-  rlock acquire -k deploy --ttl 30m --format env >> \"$GITHUB_ENV\"";
+  claim=$(rlock acquire -k job:deploy --ttl 30m) || exit
+  rlock acquire -k job:deploy --ttl 30m --format env >> \"$GITHUB_ENV\"";
 
 const AFTER_RENEW: &str = "\
 Exit codes:
   0    renewed
-  64   the claim belongs to a run
+  64   a usage error, or the claim belongs to a run or to another key
   69   the store is unreachable or failing
-  78   the claim was acquired in another store
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
+  77   refused by the store: login or permission
+  78   bad configuration, a store without acquire, or a claim from another store
   79   the claim no longer holds the key
 
 Examples:
@@ -94,12 +99,15 @@ Examples:
 
 const AFTER_RELEASE: &str = "\
 Exit codes:
-  0    released now or before, or the word is empty
-  64   the claim belongs to a run, or a run around this command has adopted it
+  0    released now or before, expired with no other holder on record, or CLAIM is empty
+  64   a usage error, the claim of a run or of another key, or an enclosing run has adopted it
   69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
   75   not released: a run has adopted the claim, on another host or beyond --wait
-  78   the claim was acquired in another store
-  79   the lease had expired, and someone else got the key
+  77   refused by the store: login or permission
+  78   bad configuration, a store without acquire, or a claim from another store
+  79   the lease had ended, and someone else got the key or the store cannot tell
 
 Examples:
   trap 'rlock release \"$claim\"' EXIT";

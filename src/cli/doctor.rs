@@ -14,6 +14,9 @@ use clap::{Args, ValueHint};
 ///
 /// Run it on the hosts that take locks, with their login. It takes ttl, kill-after and wait-replicas from the config
 /// file, as `run` does.
+///
+/// With --acl no server is contacted. The printed command adds to the user's permissions; for a new user, append:
+/// on '>PASSWORD'
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_DOCTOR)]
 pub struct DoctorArgs {
@@ -30,8 +33,6 @@ pub struct DoctorArgs {
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub wait_replicas: Option<String>,
     /// Only print the Redis command that lets a user use the keys that match this glob
-    ///
-    /// No server is contacted. The command adds to the user's permissions; for a new user, append: on '>PASSWORD'
     #[arg(long, value_name = "PATTERN", value_hint = ValueHint::Other, conflicts_with_all = ["key", "ttl", "kill_after"])]
     pub acl: Option<OsString>,
     /// With --acl, grant only what these subcommands need, as in run,inspect [default: all]
@@ -43,10 +44,12 @@ const AFTER_DOCTOR: &str = "\
 Exit codes:
   0    no problem was found
   1    there are problems
-  64   usage
+  64   a usage error
   69   the store is unreachable
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
   77   the login was refused, or the user may not see enough to judge
-  78   bad configuration, or the store does not reveal enough to judge
+  78   bad configuration, the store does not reveal enough to judge, or it has no ACL (--acl)
 
 Examples:
   rlock doctor -k job:backup

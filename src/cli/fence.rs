@@ -11,7 +11,7 @@ use clap::{Args, ValueHint};
 ///
 /// Use this on the host that the lock protects. rlock locks the state file, waiting for any earlier command, and exits 76
 /// if the token is lower than the one in the file. Otherwise it syncs the token to disk and runs the command. It uses no
-/// store and no config file; of the global options, only -q has an effect. The command keeps its stdin, stdout, stderr,
+/// store and no config file. The command keeps its stdin, stdout, stderr,
 /// terminal, environment and exit code, and rlock forwards signals to it.
 ///
 /// The file stays locked while the command runs. If rlock or the command is killed, all the command's processes are dead
@@ -46,11 +46,11 @@ rlock fence [OPTIONS] --state <FILE> --token <N> [--] <COMMAND>...
 
 const AFTER_FENCE: &str = "\
 Exit codes:
-  the command's own; if a signal killed the command, rlock dies of the same signal
-  64   usage
-  70   the process that guards the command died; the command was killed
+  the command's own; if a signal killed the command or ended the wait, rlock dies of that signal
+  64   a usage error
+  70   an internal error in rlock, or its keeper process died; the command was killed
   71   the state file cannot be opened, locked or written, or another system error
-  75   the state file is still locked after --wait; the command was not run, and the token not recorded
+  75   the state file is still locked (-n, -w); the command was not run, the token not recorded
   76   the token is too old; the command was not run
   78   the state file is damaged, or was replaced during the wait
   126  the command cannot be run
@@ -58,4 +58,4 @@ Exit codes:
 
 Examples:
   rlock fence --state /var/lib/app.fence --token \"$RLOCK_TOKEN\" -- ./install.sh
-  rlock run -k deploy -c 'ssh web1 rlock fence --state app.fence --token $RLOCK_TOKEN -- ./install.sh'";
+  rlock run -k job:deploy -c 'ssh web1 rlock fence --state app.fence --token $RLOCK_TOKEN -- ./install.sh'";

@@ -35,10 +35,15 @@ pub struct ForceRelease {
 
 const AFTER_FORCE_RELEASE: &str = "\
 Exit codes:
-  0    the key was released, or was not held
-  1    left alone: held by another claim, not confirmed, or another program's lock without --now
-  64   no terminal to confirm on: use --yes
-  75   the key was not released within -w
+  0    the key was released or was not held, or the waiter was removed
+  1    left alone: not confirmed, held by another claim, or another program's lock not removed
+  64   a usage error, or no terminal to confirm on: use --yes
+  69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
+  75   the holder was told to stop, but still had the key when the wait ended
+  77   refused by the store: login or permission
+  78   bad configuration, or a store that cannot tell a holder to stop: use --now
 
 Examples:
   rlock force-release job:backup

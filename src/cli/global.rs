@@ -17,18 +17,21 @@ use clap::{ArgAction, Args, ValueHint};
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]
+    /// The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]
+    ///
+    /// Redis and Valkey are redis[s]://[USER@]HOST[:PORT][/DB] or unix:///PATH[?db=N]. Redis Sentinel is
+    /// redis[s]+sentinel://[USER@]HOST,HOST,HOST/SERVICE[/DB], and Redis Cluster is
+    /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis(7).
+    ///
+    /// etcd is etcd[s]://HOST,HOST,HOST, ZooKeeper is zk[s]://HOST,HOST,HOST[/CHROOT], and Consul is consul[s]://HOST;
+    /// see rlock-stores(7). In every scheme, the s means TLS.
     ///
     /// local: is a per-user directory on this host: /run/rlock for root, ~/.local/state/rlock for everyone else. If no
     /// store is configured, rlock uses it and prints a notice; RLOCK_URL=local: silences the notice. A local:/PATH
-    /// that belongs to root and has mode 2770 is shared by its group: see rlock-hosts(7). Put a password in
-    /// RLOCK_URL or the config file (redis://USER:PASSWORD@HOST), or use --password-file. This option rejects passwords,
-    /// because every user of the host can read a command line.
+    /// that belongs to root and has mode 2770 is shared by its group: see rlock-hosts(7).
     ///
-    /// Redis Sentinel is redis[s]+sentinel://[USER@]HOST,HOST,HOST/SERVICE[/DB], and Redis Cluster is
-    /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis(7).
-    ///
-    /// For etcd[s]://HOST,HOST,HOST, zk[s]://HOST,HOST,HOST[/CHROOT] and consul[s]://HOST, see rlock-stores(7).
+    /// Put a password in RLOCK_URL or the config file (SCHEME://USER:PASSWORD@HOST), or use --password-file. This option
+    /// rejects passwords, because every user of the host can read a command line.
     ///
     /// Repeat --url, or put blanks between the URLs, for a quorum of 3, 5 or more independent Redis servers. A server has
     /// no vote for 5 minutes after it starts, unless a URL has ?quorum-max-ttl=DUR; see rlock-redis(7).
@@ -69,13 +72,13 @@ pub struct Global {
     /// Whether the grace came from the environment.
     #[arg(skip)]
     pub recovery_grace_from_environment: bool,
-    /// Read the store's password from this file on every connect
+    /// Read the store's password, or Consul's token, from this file on every connect
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub password_file: Option<PathBuf>,
-    /// For rediss://, trust the CAs in this PEM file instead of the system's
+    /// For TLS, trust the CAs in this PEM file instead of the system's
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub tls_ca: Option<PathBuf>,
-    /// For rediss://, present the client certificate in this PEM file
+    /// For TLS, present the client certificate in this PEM file
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub tls_cert: Option<PathBuf>,
     /// The client certificate's private key [default: in the file of --tls-cert]

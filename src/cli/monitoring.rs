@@ -13,9 +13,7 @@ pub enum MonitorArgs {
     ///
     /// Prints the key's log, oldest first and in local time: grants, how each run ended, losses, and who force-released
     /// whom. The logs of several keys are merged.
-    #[command(
-        after_long_help = "Examples:\n  rlock history job:backup\n  rlock history --failed --since 24h job:backup"
-    )]
+    #[command(after_long_help = AFTER_HISTORY)]
     History {
         /// The keys
         #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
@@ -35,7 +33,7 @@ pub enum MonitorArgs {
     /// Counts the runs in each key's log by result, and shows how long they held and waited. OVER is how far back the
     /// data goes, and SHARE the part of that time for which these runs held the key. CUT is the number of earlier runs
     /// that --log-entries or --log-max-age has removed. A run counts once it has ended; rlock list shows the others.
-    #[command(after_long_help = "Examples:\n  rlock stats\n  rlock stats --since 24h 'job:*'")]
+    #[command(after_long_help = AFTER_STATS)]
     Stats {
         /// Include only keys that match this glob: * ? [a-z]
         #[arg(value_hint = ValueHint::Other)]
@@ -81,11 +79,41 @@ pub struct CheckArgs {
     pub max_queue: Option<String>,
 }
 
+const AFTER_HISTORY: &str = "\
+Exit codes:
+  0    done, even if there are no entries
+  64   a usage error
+  69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
+  77   refused by the store: login or permission
+  78   bad configuration, or a store that keeps no log
+
+Examples:
+  rlock history job:backup
+  rlock history --failed --since 24h job:backup";
+
+const AFTER_STATS: &str = "\
+Exit codes:
+  0    done, even if no key matches
+  64   a usage error
+  69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
+  77   refused by the store: login or permission
+  78   bad configuration, or a store that keeps no log
+
+Examples:
+  rlock stats
+  rlock stats --since 24h 'job:*'";
+
 const AFTER_METRICS: &str = "\
 Exit codes:
   0    done
   64   a usage error
   69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
   73   the file of --output cannot be written
   77   refused by the store: login or permission
   78   bad configuration
@@ -100,9 +128,11 @@ Exit codes:
   1    at least one is not
   64   a usage error, such as a glob in place of a key
   69   unknown: the store is unreachable or failing
+  70   unknown: an internal error in rlock
+  71   unknown: the operating system refused something that rlock needs
   77   unknown: refused by the store
-  78   unknown: bad configuration, or --max-age is longer than a success is remembered
+  78   unknown: bad configuration, or the store does not keep what is checked, or not that long
 
 Examples:
   rlock check job:backup --max-age 25h --max-held 2h
-  rlock check -q deploy --max-queue 5";
+  rlock check -q job:deploy --max-queue 5";

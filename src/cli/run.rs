@@ -125,21 +125,23 @@ pub enum OnLostArg {
 
 const AFTER_RUN: &str = "\
 Exit codes:
-  the command's own; if a signal killed the command, rlock dies of the same signal
-  64   a usage error, a wait that could never end, or no terminal to confirm on
+  the command's own; if a signal killed the command or ended the wait, rlock dies of that signal
+  0    with --skip, also if the lock is busy
+  64   a usage error, or a wait that could never end
   69   the store is unreachable or failing
-  70   an internal error in rlock
+  70   an internal error in rlock, or its keeper process was killed
   71   the operating system refused something that rlock needs
   73   the report cannot be opened
-  75   busy: not obtained at once or within --wait (-E changes it)
+  75   busy (-n, -w, --max-queue), or removed from the queue (-E changes the code)
   77   refused by the store: login or permission
   78   bad configuration, or a store that cannot do what was asked
-  79   the lease was lost; the command was stopped
+  79   the lease was lost; the command was stopped or not run (with --on-lost warn it runs on)
   124  --max-runtime expired, and the command was stopped
   126  the command cannot be run
   127  the command was not found
 
 Examples:
   rlock run -k job:backup -- pg_dump -Fc app -f app.dump
-  rlock run -k deploy -w 10m -- ./deploy.sh
-  rlock run -k job:report --skip -c 'make report > report.txt'";
+  rlock run -k job:deploy -w 10m -- ./deploy.sh
+  rlock run -k job:report --skip -c 'make report > report.txt'
+  rlock run -k job:build --permits 4 --max-runtime 1h -- make";

@@ -13,11 +13,13 @@ use super::run::RunArgs;
 
 /// Run a command while holding a lock that other hosts respect.
 ///
-/// rlock acquires a lock in a store (a Redis server, or a directory on this host), runs a command, and releases the
-/// lock. The lock is a lease that rlock keeps renewing; if renewal fails, the command is dead before anyone else can
-/// get the lock. rlock's own messages go to stderr, one line per event, and its errors have their own exit codes.
+/// rlock acquires a lock in a store (Redis, etcd, ZooKeeper, Consul, or a directory on this host), runs a command, and
+/// releases the lock. The lock is a lease that rlock keeps renewing; if renewal fails, the command is dead before anyone
+/// else can get the lock. rlock's own messages go to stderr, one line per event, and its errors have their own exit codes.
 #[derive(Debug, Parser)]
-#[command(name = "rlock", version, disable_help_subcommand = true, args_override_self = true, after_long_help = AFTER_HELP, next_line_help = false)]
+#[command(name = "rlock", version, disable_help_subcommand = true, args_override_self = true, next_line_help = false)]
+#[command(after_help = EXAMPLES, after_long_help = format!("{AFTER_HELP}\n\n{EXAMPLES}"))]
+#[command(mut_subcommands = super::help::lay_out_when_built)]
 pub struct Cli {
     /// Options accepted before or after the subcommand.
     #[command(flatten)]
@@ -60,6 +62,8 @@ pub enum TaskArgs {
     ///
     /// Waits until every run that has adopted the claim has ended. Releasing twice is harmless, and a release that failed
     /// can be repeated. With several keys, it tries all, names those that are left, and the highest exit code wins.
+    ///
+    /// Every acquired claim in CLAIM is released. RLOCK_CLAIM also names those of a script's caller.
     Release(ReleaseArgs),
     /// Show who holds a key and who is waiting for it.
     ///
@@ -76,7 +80,7 @@ pub enum TaskArgs {
     /// List the keys that rlock holds or is waiting for.
     ///
     /// A key held by another program is listed only while an rlock is waiting for it; `inspect` always shows it.
-    #[command(after_long_help = "Examples:\n  rlock list\n  rlock list 'job:*'")]
+    #[command(after_long_help = AFTER_LIST)]
     List {
         /// List only keys that match this glob: * ? [a-z]
         #[arg(value_hint = ValueHint::Other)]
@@ -88,7 +92,7 @@ pub enum TaskArgs {
     /// Print the time left on a key's lease.
     ///
     /// A live holder renews its lease, so this does not predict when the key will be free. Exits 1 if any key is free.
-    #[command(after_long_help = "Examples:\n  rlock ttl job:backup\n  rlock ttl --ms job:backup")]
+    #[command(after_long_help = AFTER_TTL)]
     Ttl {
         /// The keys
         #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
@@ -111,6 +115,7 @@ pub enum TaskArgs {
     #[expect(missing_docs, reason = "a comment here would replace the help on `DoctorArgs`")]
     Doctor(super::doctor::DoctorArgs),
     /// Print a shell completion script.
+    #[command(after_long_help = AFTER_COMPLETIONS)]
     Completions {
         /// The shell
         shell: Shell,
@@ -131,16 +136,68 @@ pub enum Shell {
 const AFTER_HELP: &str = "\
 Durations are a number of seconds (30, 0.5) or have units (30s, 1m30s, 2h).
 
+Every subcommand accepts the global options. Its own help shows those that affect it, and its exit codes.";
+
+const EXAMPLES: &str = "\
 Examples:
   rlock run --key job:backup --ttl 30s -- pg_dump -Fc app -f app.dump
   rlock inspect job:backup
   rlock list 'job:*'
-  rlock force-release job:backup
+  rlock force-release job:backup";
 
-`rlock run --help` lists the exit codes.";
+const AFTER_INSPECT: &str = "\
+Exit codes:
+  0    every key is held
+  1    at least one is free
+  64   a usage error
+  69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
+  77   refused by the store: login or permission
+  78   bad configuration
 
-const AFTER_INSPECT: &str =
-    "Examples:\n  rlock inspect job:backup\n  rlock inspect --json job:backup | jq -r .holders[].host";
+Examples:
+  rlock inspect job:backup
+  rlock inspect --json job:backup | jq -r .holders[].host";
+
+const AFTER_LIST: &str = "\
+Exit codes:
+  0    done, even if no key matches
+  64   a usage error
+  69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
+  77   refused by the store: login or permission
+  78   bad configuration
+
+Examples:
+  rlock list
+  rlock list 'job:*'";
+
+const AFTER_TTL: &str = "\
+Exit codes:
+  0    every key is held
+  1    at least one is free
+  64   a usage error
+  69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
+  77   refused by the store: login or permission
+  78   bad configuration
+
+Examples:
+  rlock ttl job:backup
+  rlock ttl --ms job:backup";
+
+const AFTER_COMPLETIONS: &str = "\
+Exit codes:
+  0    done
+  64   a usage error
+  70   an internal error in rlock
+  71   stdout cannot be written
+
+Examples:
+  source <(rlock completions bash)";
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,6 @@
 //! `rlock completions`: shell scripts that complete rlock's options, held keys and the wrapped command.
 
-use clap::CommandFactory as _;
+use clap::{Command, CommandFactory as _};
 use clap_complete::shells::{Bash, Fish, Zsh};
 
 use crate::cli::{Cli, Shell};
@@ -19,7 +19,7 @@ pub fn completions(shell: Shell) -> anyhow::Result<Exit> {
 
 /// The completion script for `shell`.
 pub fn script(shell: Shell) -> String {
-    let mut command = Cli::command();
+    let mut command = without_hidden_options(Cli::command());
     let mut out = Vec::new();
     match shell {
         Shell::Bash => clap_complete::generate(Bash, &mut command, "rlock", &mut out),
@@ -57,9 +57,26 @@ pub fn script(shell: Shell) -> String {
     }
 }
 
+/// A copy with only the options that the help shows, because `clap_complete` offers hidden ones too.
+fn without_hidden_options(mut cli: Command) -> Command {
+    cli.build();
+    let copy = |command: &Command| {
+        let shown = command.get_arguments().filter(|arg| !arg.is_hide_set());
+        Command::new(command.get_name().to_owned())
+            .about(command.get_about().cloned().unwrap_or_default())
+            .disable_help_flag(true)
+            .args(shown.map(|arg| arg.clone().global(false)))
+    };
+    copy(&cli)
+        .version(env!("CARGO_PKG_VERSION"))
+        .disable_version_flag(true)
+        .disable_help_subcommand(true)
+        .subcommands(cli.get_subcommands().map(copy))
+}
+
 /// Every spelling of every option that takes a value.
-fn valued(command: &clap::Command) -> Vec<String> {
-    let all = std::iter::once(command).chain(command.get_subcommands()).flat_map(clap::Command::get_arguments);
+fn valued(command: &Command) -> Vec<String> {
+    let all = std::iter::once(command).chain(command.get_subcommands()).flat_map(Command::get_arguments);
     let mut names = Vec::new();
     for option in all.filter(|arg| !arg.is_positional() && arg.get_action().takes_values()) {
         names.extend(option.get_short_and_visible_aliases().iter().flatten().map(|short| format!("-{short}")));
@@ -70,4 +87,20 @@ fn valued(command: &clap::Command) -> Vec<String> {
     names.sort();
     names.dedup();
     names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_option_is_offered_only_where_it_has_an_effect() {
+        let fish = script(Shell::Fish);
+        let is_offered = |subcommand: &str, option: &str| {
+            let subcommand = format!(" {subcommand}\" ");
+            fish.lines().any(|line| line.contains(&subcommand) && line.contains(&format!(" -l {option} ")))
+        };
+        assert!(is_offered("ttl", "url") && is_offered("ttl", "json") && is_offered("fence", "quiet"));
+        assert!(!is_offered("ttl", "log-entries") && !is_offered("run", "json") && !is_offered("fence", "url"));
+    }
 }

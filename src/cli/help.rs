@@ -1,0 +1,122 @@
+//! The layout of each subcommand's help: which options it shows, in what order and under which headings.
+//!
+//! The man pages and the completions follow it. Parsing does not: every subcommand accepts every global option.
+
+use clap::{Arg, ArgAction, Command};
+
+/// The options that select and reach the store.
+const STORE: &[&str] = &["url", "config", "store_timeout", "password_file", "tls_ca", "tls_cert", "tls_key"];
+/// The options that take effect when a claim is changed: they are sent with the request.
+const WRITING: &[&str] = &["recovery_grace", "log_entries", "log_max_age"];
+
+/// A heading, or `None` for clap's "Options", and the ids of the options below it.
+type Section = (Option<&'static str>, &'static [&'static str]);
+
+/// The sections of `run` and `acquire`, commonest first.
+const LOCKING_SECTIONS: &[Section] = &[
+    (None, &["keys", "nonblock", "wait", "skip", "ttl", "format", "shell"]),
+    (Some("Lock options"), &["shared", "permits", "exclusive", "label", "no_reenter"]),
+    (Some("Waiting options"), &["conflict_exit_code", "warn_held", "max_queue", "jitter", "wait_log", "local_first"]),
+    (Some("Command options"), &["max_runtime", "hold_at_least", "hold_tree", "die_with_parent", "no_forward"]),
+    (Some("Lost lease options"), &["on_lost", "signal", "kill_after", "pause_at_most"]),
+    (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics"]),
+    (Some("Store options"), STORE),
+    (Some("Store options"), &["wait_replicas"]),
+    (Some("Store options"), WRITING),
+];
+
+/// The sections of the other subcommands. Their own options come before these.
+const OTHER_SECTIONS: &[Section] =
+    &[(None, &["json", "quiet", "verbose"]), (Some("Store options"), STORE), (Some("Store options"), WRITING)];
+
+/// Defers the layout until clap builds the subcommand, so that a command line pays only for the one that it names.
+pub(super) fn lay_out_when_built(subcommand: Command) -> Command {
+    subcommand.defer(lay_out)
+}
+
+/// By now the subcommand has its own copy of the global options.
+fn lay_out(subcommand: Command) -> Command {
+    let name = subcommand.get_name().to_owned();
+    let subcommand = subcommand.mut_args(|arg| if arg.is_global_set() { adapt_global(&name, arg) } else { arg });
+    match name.as_str() {
+        "run" | "acquire" => with_short_examples(in_sections(subcommand, LOCKING_SECTIONS)),
+        "completions" => subcommand,
+        _ => on_one_page(in_sections(subcommand, OTHER_SECTIONS)),
+    }
+}
+
+/// Hides a global option that does nothing in `subcommand`, and rewords one that does something particular.
+fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
+    let id = arg.get_id().as_str();
+    if !affects(id, subcommand) {
+        return arg.hide(true);
+    }
+    let help = match (id, subcommand) {
+        ("json", "acquire") => "Same as --format json",
+        ("json", "inspect" | "ttl" | "check" | "force-release") => "Print one JSON object per key",
+        ("json", "doctor") => "Print one JSON object",
+        ("quiet", "check") => "Print only the keys that are not in order",
+        ("quiet", "list" | "stats" | "metrics") => "Do not show the progress of a long search",
+        ("quiet", "release" | "force-release") => "Suppress messages about waiting",
+        ("verbose", "inspect") => "Also show what only this kind of store has",
+        ("verbose", "ttl") => "Show what each server of a quorum has, even if they agree",
+        ("verbose", "force-release") => "Also report the holder's lease, and each server of a quorum",
+        _ => return arg,
+    };
+    arg.help(help)
+}
+
+/// Whether the global option `id` changes what `subcommand` does.
+fn affects(id: &str, subcommand: &str) -> bool {
+    let changes_claims = matches!(subcommand, "run" | "acquire" | "renew" | "release" | "force-release");
+    match id {
+        _ if subcommand == "completions" => false,
+        "quiet" => !matches!(subcommand, "renew" | "inspect" | "ttl" | "history" | "doctor"),
+        _ if subcommand == "fence" => false,
+        "verbose" => matches!(subcommand, "run" | "acquire" | "inspect" | "ttl" | "force-release"),
+        "json" => !matches!(subcommand, "run" | "renew" | "release" | "metrics"),
+        "recovery_grace" => changes_claims || subcommand == "doctor",
+        // `check --max-age` needs to know how long a success is remembered.
+        "log_entries" | "log_max_age" => changes_claims || subcommand == "check",
+        _ => true,
+    }
+}
+
+/// `mut_arg` moves an option to the end, and clap orders headings by their first option.
+fn in_sections(mut subcommand: Command, sections: &[Section]) -> Command {
+    let mut order = subcommand.get_arguments().count();
+    for &(heading, ids) in sections {
+        for &id in ids {
+            if subcommand.get_arguments().any(|arg| arg.get_id() == id) {
+                subcommand = subcommand.mut_arg(id, |arg| arg.help_heading(heading).display_order(order));
+                order += 1;
+            }
+        }
+    }
+    subcommand
+}
+
+/// Ends `-h` with the examples of `--help`.
+fn with_short_examples(subcommand: Command) -> Command {
+    let after = subcommand.get_after_long_help().map(ToString::to_string).unwrap_or_default();
+    let Some(start) = after.find("Examples:") else { return subcommand };
+    subcommand.after_help(after[start..].to_owned())
+}
+
+/// Makes `-h` and `--help` the same page: the whole description, a line for each option, exit codes and examples.
+fn on_one_page(subcommand: Command) -> Command {
+    let description = subcommand.get_long_about().or(subcommand.get_about()).cloned().unwrap_or_default();
+    let after = subcommand.get_after_long_help().cloned().unwrap_or_default();
+    let after = format!("{after}\n\nMore: man rlock-{}", subcommand.get_name());
+    let subcommand = subcommand.mut_args(|arg| arg.hide_short_help(false));
+    let help = Arg::new("help").short('h').long("help").action(ArgAction::HelpShort).help("Print help");
+    subcommand
+        .disable_help_flag(true)
+        .arg(help.help_heading(None).display_order(usize::MAX))
+        .before_help(description)
+        .after_help(after)
+        .help_template("{before-help}{usage-heading} {usage}\n\n{all-args}{after-help}")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,145 @@
+use clap::CommandFactory as _;
+
+use super::*;
+use crate::cli::{Cli, ParseExit, parse};
+use crate::exit;
+
+/// Each subcommand with valid arguments, the global options beside the store's that it shows, and its exit codes.
+const SUBCOMMANDS: &[(&str, &str, &str)] = &[
+    ("run -k k true", "quiet verbose WRITING", "0 64 69 70 71 73 75 77 78 79 124 126 127"),
+    ("acquire -k k", "quiet verbose json WRITING", "0 64 69 70 71 75 77 78 79"),
+    ("renew c", "WRITING", "0 64 69 70 71 77 78 79"),
+    ("release c", "quiet WRITING", "0 64 69 70 71 75 77 78 79"),
+    ("inspect k", "json verbose", "0 1 64 69 70 71 77 78"),
+    ("list", "json quiet", "0 64 69 70 71 77 78"),
+    ("ttl k", "json verbose", "0 1 64 69 70 71 77 78"),
+    ("force-release k", "json quiet verbose WRITING", "0 1 64 69 70 71 75 77 78"),
+    ("history k", "json", "0 64 69 70 71 77 78"),
+    ("stats", "json quiet", "0 64 69 70 71 77 78"),
+    ("check k", "json quiet log_entries log_max_age", "0 1 64 69 70 71 77 78"),
+    ("metrics", "quiet", "0 64 69 70 71 73 77 78"),
+    ("fence --state s --token 1 true", "quiet", "64 70 71 75 76 78 126 127"),
+    ("doctor", "json recovery_grace", "0 1 64 69 70 71 77 78"),
+    ("completions bash", "", "0 64 70 71"),
+];
+
+fn name_of(line: &str) -> &str {
+    line.split(' ').next().unwrap()
+}
+
+/// Built, and with a width that does not depend on the terminal.
+fn subcommand(name: &str) -> Command {
+    let mut cli = Cli::command().term_width(100);
+    cli.build();
+    cli.find_subcommand(name).unwrap().clone()
+}
+
+fn help(name: &str, flag: &str) -> String {
+    Cli::command().term_width(100).try_get_matches_from(["rlock", name, flag]).unwrap_err().to_string()
+}
+
+fn headings(help: &str) -> Vec<&str> {
+    help.lines().filter(|line| !line.starts_with(' ')).filter_map(|line| line.strip_suffix(':')).collect()
+}
+
+#[test]
+fn the_table_has_every_subcommand() {
+    let cli = Cli::command();
+    assert!(cli.get_subcommands().map(Command::get_name).eq(SUBCOMMANDS.iter().map(|(line, ..)| name_of(line))));
+}
+
+#[test]
+fn the_options_of_run_and_acquire_are_grouped() {
+    let options = "Options, Lock options, Waiting options";
+    let run = format!("Arguments, {options}, Command options, Lost lease options, Output options, Store options");
+    let acquire = format!("{options}, Output options, Store options");
+    for (name, expected) in [("run", run), ("acquire", acquire)] {
+        assert_eq!(headings(&help(name, "-h")).join(", "), format!("{expected}, Examples"));
+        assert_eq!(headings(&help(name, "--help")).join(", "), format!("{expected}, Exit codes, Examples"));
+        assert!(help(name, "-h").contains("\nOptions:\n  -k, --key <KEY>"));
+    }
+}
+
+#[test]
+fn every_option_of_run_and_acquire_is_in_one_section() {
+    let mut placed: Vec<_> = LOCKING_SECTIONS.iter().flat_map(|(_, ids)| ids.iter().copied()).collect();
+    placed.sort_unstable();
+    let both = ["run", "acquire"].map(subcommand);
+    let options = both.iter().flat_map(Command::get_arguments).filter(|arg| !arg.is_positional());
+    let mut ids: Vec<_> = options.map(|arg| arg.get_id().as_str()).filter(|id| *id != "help").collect();
+    ids.sort_unstable();
+    ids.dedup();
+    assert_eq!(placed, ids);
+}
+
+#[test]
+fn a_subcommand_shows_only_the_global_options_that_affect_it() {
+    for (line, others, _) in SUBCOMMANDS {
+        let name = name_of(line);
+        let others = others.replace("WRITING", &WRITING.join(" "));
+        let has_store = !matches!(name, "fence" | "completions");
+        let help = help(name, "--help");
+        for arg in subcommand(name).get_arguments().filter(|arg| arg.is_global_set()) {
+            let id = arg.get_id().as_str();
+            let is_expected = has_store && STORE.contains(&id) || others.split(' ').any(|other| other == id);
+            assert_eq!(!arg.is_hide_set(), is_expected, "{name}: {id}");
+            let start = arg.get_short().map_or("    ".into(), |short| format!("-{short}, "));
+            let is_listed = help.contains(&format!("\n  {start}--{}", arg.get_long().unwrap()));
+            assert_eq!(is_listed, is_expected, "{name}: {id}");
+        }
+    }
+}
+
+fn is_long(name: &str) -> bool {
+    matches!(name, "run" | "acquire")
+}
+
+#[test]
+fn a_hidden_option_is_accepted_on_both_sides_of_the_subcommand() {
+    let global = |line: String| format!("{:?}", parse(line.split(' ')).expect(&line).global);
+    for arg in Cli::command().get_arguments() {
+        let value = if arg.get_action().takes_values() { " 7" } else { "" };
+        let option = format!("--{}{value}", arg.get_long().unwrap());
+        let expected = global(format!("rlock run {option} -k k true"));
+        assert_ne!(expected, global("rlock run -k k true".into()), "{option}");
+        for (line, ..) in SUBCOMMANDS {
+            let (name, rest) = line.split_at(name_of(line).len());
+            assert_eq!(global(format!("rlock {option} {line}")), expected, "{option} {line}");
+            assert_eq!(global(format!("rlock {name} {option}{rest}")), expected, "{line} {option}");
+        }
+    }
+}
+
+#[test]
+fn every_subcommand_lists_its_exit_codes() {
+    for (line, _, expected) in SUBCOMMANDS {
+        let help = help(name_of(line), "--help");
+        let section = help.split("Exit codes:\n").nth(1).unwrap().split("\n\n").next().unwrap();
+        let codes: Vec<u8> = section.lines().filter_map(|line| line.split_whitespace().next()?.parse().ok()).collect();
+        assert_eq!(codes.iter().map(u8::to_string).collect::<Vec<_>>().join(" "), *expected, "{line}");
+        assert!(codes.iter().all(|code| exit::TABLE.iter().any(|(kind, ..)| kind.number() == *code)));
+        assert!(section.lines().all(|line| line.starts_with("  ")), "a line is too long: {section}");
+    }
+}
+
+#[test]
+fn a_help_of_one_page_is_short_and_omits_nothing_of_its_own() {
+    for name in SUBCOMMANDS.iter().map(|(line, ..)| name_of(line)).filter(|name| !is_long(name)) {
+        let mut own = subcommand(name).get_arguments().cloned().collect::<Vec<_>>();
+        own.retain(|arg| !arg.is_global_set() && arg.get_id() != "help");
+        assert!(own.iter().all(|arg| arg.get_long_help().is_none()), "{name}");
+    }
+    let ttl = help("ttl", "--help");
+    assert!(ttl.lines().count() <= 50, "{ttl}");
+    assert_eq!(ttl, help("ttl", "-h"));
+}
+
+#[test]
+fn the_help_names_every_store() {
+    let Err(ParseExit::Shown(short)) = parse(["rlock", "-h"]) else { panic!("no help") };
+    for scheme in ["redis://", "etcd://", "zk://", "consul://", "local:"] {
+        assert!(short.contains(scheme), "{scheme}");
+    }
+    let about = Cli::command().get_long_about().unwrap().to_string();
+    assert!(["Redis", "etcd", "ZooKeeper", "Consul"].iter().all(|store| about.contains(store)));
+}
