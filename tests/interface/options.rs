@@ -20,8 +20,9 @@ fn section<'a>(help: &'a str, heading: &str) -> impl Iterator<Item = &'a str> {
 fn options(help: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut name = "";
-    for line in section(help, "Options:").chain(section(help, "Global options:")) {
-        let text = line.trim_start();
+    let headings = help.lines().filter(|line| !line.starts_with(' ') && line.to_lowercase().ends_with("options:"));
+    for line in headings.flat_map(|heading| section(help, heading)) {
+        let text = first_column(line);
         if let Some(list) = ["[alias: ", "[aliases: ", "[env: "].iter().find_map(|start| text.strip_prefix(start)) {
             words.extend(list.trim_end_matches(']').split(", ").map(|other| format!("{name}/{other}")));
         } else if let Some(value) = possible_value(line) {
@@ -46,10 +47,23 @@ fn operands(help: &str) -> Vec<String> {
         } else if line.starts_with("  <") || line.starts_with("  [") {
             at += 1;
             words.push(format!("operand{at}"));
-            words.extend(line.ends_with("...").then(|| format!("operand{at}...")));
+            words.extend(first_column(line).ends_with("...").then(|| format!("operand{at}...")));
         }
     }
     words
+}
+
+/// Without the description that may follow on the same line.
+fn first_column(line: &str) -> &str {
+    line.trim_start().split("  ").next().unwrap()
+}
+
+/// Whether the subcommand takes a global option, written as by [`options`]. Its help omits those without an effect.
+fn accepts(subcommand: &str, option: &str, all: &[String]) -> bool {
+    let (long, other) = option.trim_end_matches('=').split_once('/').unwrap_or((option.trim_end_matches('='), ""));
+    let spelling = if other.starts_with('-') { other } else { long };
+    let value = all.contains(&format!("{long}=")).then_some("1");
+    rlock([subcommand, spelling].into_iter().chain(value).chain(["--help"])).done().status.success()
 }
 
 fn possible_value(line: &str) -> Option<&str> {
@@ -60,11 +74,13 @@ fn possible_value(line: &str) -> Option<&str> {
 fn subcommands_and_options_remain() {
     let mut facts = Facts::default();
     let top = help(None);
-    facts.add("rlock", options(&top));
+    let global = options(&top);
+    facts.add("rlock", &global);
     for name in section(&top, "Commands:").filter_map(|line| line.split_whitespace().next()) {
         let help = help(Some(name));
         facts.add(name, operands(&help));
         facts.add(name, options(&help));
+        facts.add(name, global.iter().filter(|option| accepts(name, option, &global)));
     }
     facts.include("options.txt");
 }
