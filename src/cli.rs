@@ -26,7 +26,7 @@ pub use self::lock::LockArgs;
 pub use self::monitoring::MonitorArgs;
 pub use self::run::{OnLostArg, RunArgs};
 pub use self::subcommands::{Cli, Shell, TaskArgs};
-use self::usage_error::{dashed, nearest, stop, wants_value};
+use self::usage_error::{explain, explain_dashed_value, similar_subcommand, wants_value};
 use crate::registry;
 
 #[doc(hidden)]
@@ -46,7 +46,7 @@ struct RunAlone {
 /// The options before the subcommand; the rest is left unparsed.
 #[derive(Debug, Parser)]
 #[command(args_override_self = true, allow_external_subcommands = true)]
-struct Before {
+struct LeadingOptions {
     #[command(flatten)]
     global: Global,
 }
@@ -68,18 +68,18 @@ impl Global {
 
     /// Merges in the options before the subcommand. If an option appears on both sides, clap keeps only the later one.
     /// That is right except for `--url`, which must not be dropped silently, and `-q`, which adds up.
-    fn add_before(&mut self, words: &[OsString]) -> Result<(), ParseExit> {
-        if words.get(1).is_none_or(|word| !word.as_encoded_bytes().starts_with(b"-")) {
+    fn add_before(&mut self, args: &[OsString]) -> Result<(), ParseExit> {
+        if args.get(1).is_none_or(|word| !word.as_encoded_bytes().starts_with(b"-")) {
             return Ok(());
         }
-        let Ok(before) = Before::command().try_get_matches_from(words) else { return Ok(()) };
+        let Ok(before) = LeadingOptions::command().try_get_matches_from(args) else { return Ok(()) };
         let Some((name, rest)) = before.subcommand() else { return Ok(()) };
         let rest = rest.get_many::<OsString>("").into_iter().flatten().cloned();
         let rest = [OsString::from("rlock"), name.into()].into_iter().chain(rest);
         let Ok(after) = Cli::command().try_get_matches_from(rest) else { return Ok(()) };
         let Some((_, after)) = after.subcommand() else { return Ok(()) };
-        let is_typed = |matches: &ArgMatches| matches.value_source("url") == Some(ValueSource::CommandLine);
-        if is_typed(&before) && is_typed(after) {
+        let has_url = |matches: &ArgMatches| matches.value_source("url") == Some(ValueSource::CommandLine);
+        if has_url(&before) && has_url(after) {
             let advice = "give one, or all those of a quorum on the same side";
             return Err(ParseExit::Usage(format!("--url is given before `{name}` and after it; {advice}")));
         }
@@ -102,63 +102,63 @@ pub enum ParseExit {
 }
 
 /// Parses a command line. Options that have an environment variable fall back to it.
-pub fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, ParseExit> {
-    let mut words: Vec<OsString> = words.into_iter().map(Into::into).collect();
-    if let Some(cli) = parse_run(&words) {
+pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, ParseExit> {
+    let mut args: Vec<OsString> = args.into_iter().map(Into::into).collect();
+    if let Some(cli) = parse_run(&args) {
         return Ok(cli);
     }
-    if words.get(1).is_some_and(|word| word == "help") {
-        words.remove(1);
-        words.truncate(2);
-        words.push("--help".into());
+    if args.get(1).is_some_and(|word| word == "help") {
+        args.remove(1);
+        args.truncate(2);
+        args.push("--help".into());
     }
     let mut command = Cli::command();
-    let named = words.iter().skip(1).find_map(|word| command.find_subcommand(word).map(clap::Command::get_name));
+    let named = args.iter().skip(1).find_map(|word| command.find_subcommand(word).map(clap::Command::get_name));
     let help = named.map_or("rlock --help".into(), |name| format!("rlock {name} --help"));
-    if words.get(1).and_then(|word| word.to_str()).is_some_and(|w| w.starts_with("-k") || w.starts_with("--key")) {
+    if args.get(1).and_then(|word| word.to_str()).is_some_and(|w| w.starts_with("-k") || w.starts_with("--key")) {
         let wrong = if named.is_some() { "must come" } else { "is missing" };
         let line = format!("the subcommand {wrong} before -k, as in: rlock run -k KEY -- COMMAND; try: {help}");
         return Err(ParseExit::Usage(line));
     }
-    let near = nearest(&command, &words);
+    let near = similar_subcommand(&command, &args);
     let help = near.map_or(help, |name| format!("rlock {name} (a similar subcommand), or rlock --help"));
-    let matches = command.try_get_matches_from_mut(&words).map_err(|error| {
-        let sub = words.iter().skip(1).find_map(|word| command.find_subcommand(word));
-        dashed(sub.unwrap_or(&command), &words, &error, &help).unwrap_or_else(|| stop(&error, &help))
+    let matches = command.try_get_matches_from_mut(&args).map_err(|error| {
+        let sub = args.iter().skip(1).find_map(|word| command.find_subcommand(word));
+        explain_dashed_value(sub.unwrap_or(&command), &args, &error, &help).unwrap_or_else(|| explain(&error, &help))
     })?;
-    let mut cli = Cli::from_arg_matches(&matches).map_err(|error| stop(&error, &help))?;
+    let mut cli = Cli::from_arg_matches(&matches).map_err(|error| explain(&error, &help))?;
     cli.global.note_source(matches.subcommand().map_or(&matches, |(_, sub)| sub))?;
-    cli.global.add_before(&words)?;
+    cli.global.add_before(&args)?;
     Ok(cli)
 }
 
 /// The fast path for a valid `rlock [OPTIONS] run …`. Errors and help are left to the full parser.
-fn parse_run(words: &[OsString]) -> Option<Cli> {
-    let at = words.iter().skip(1).position(|word| word == "run")? + 1;
+fn parse_run(args: &[OsString]) -> Option<Cli> {
+    let at = args.iter().skip(1).position(|word| word == "run")? + 1;
     let command = RunAlone::command();
-    let before = &words[1..at];
-    let after = &words[at + 1..];
-    let names_url = |words: &[OsString]| words.iter().any(|word| word.as_encoded_bytes().starts_with(b"--url"));
+    let before = &args[1..at];
+    let after = &args[at + 1..];
+    let names_url = |args: &[OsString]| args.iter().any(|word| word.as_encoded_bytes().starts_with(b"--url"));
     if !are_global(&command, before) || names_url(before) && names_url(after) {
         return None;
     }
-    let matches = command.try_get_matches_from(words[..at].iter().chain(after)).ok()?;
+    let matches = command.try_get_matches_from(args[..at].iter().chain(after)).ok()?;
     let RunAlone { mut global, run } = RunAlone::from_arg_matches(&matches).ok()?;
     global.note_source(&matches).ok()?;
     Some(Cli { global, task: TaskArgs::Run(Box::new(run)) })
 }
 
-/// Whether `words` are global options with their values, which mean the same after the subcommand.
-fn are_global(command: &clap::Command, words: &[OsString]) -> bool {
+/// Whether `args` are global options with their values, which mean the same after the subcommand.
+fn are_global(command: &clap::Command, args: &[OsString]) -> bool {
     let globals = || command.get_arguments().filter(|arg| arg.is_global_set());
     let is_flag = |letter| globals().any(|arg| arg.get_short() == Some(letter) && !arg.get_action().takes_values());
-    let mut words = words.iter().map(|word| word.to_str().unwrap_or_default());
-    while let Some(word) = words.next() {
+    let mut args = args.iter().map(|word| word.to_str().unwrap_or_default());
+    while let Some(word) = args.next() {
         let is_global = match word.strip_prefix("--") {
             Some(long) => globals().any(|arg| arg.get_long() == long.split('=').next()),
             None => word.strip_prefix('-').is_some_and(|letters| !letters.is_empty() && letters.chars().all(is_flag)),
         };
-        if !is_global || wants_value(command, word).is_some() && words.next().is_none() {
+        if !is_global || wants_value(command, word).is_some() && args.next().is_none() {
             return false;
         }
     }
@@ -338,12 +338,12 @@ mod tests {
             "rlock --url u -qq --store-timeout=1 run -kk run",
             "rlock --store-timeout 1 --json run --store-timeout 2 -kk x",
         ] {
-            let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-            assert_eq!(format!("{:?}", parse_run(&words)), format!("{:?}", Some(Cli::try_parse_from(&words).unwrap())));
+            let args: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+            assert_eq!(format!("{:?}", parse_run(&args)), format!("{:?}", Some(Cli::try_parse_from(&args).unwrap())));
         }
         for before in ["--config", "--ttl 3", "-n", "-qn", "--", "-", "list", "--url a list", "--json x"] {
-            let words: Vec<_> = format!("rlock {before} run x -kk y").split(' ').map(OsString::from).collect();
-            assert!(!are_global(&RunAlone::command(), &words[1..words.len() - 4]), "{before}");
+            let args: Vec<_> = format!("rlock {before} run x -kk y").split(' ').map(OsString::from).collect();
+            assert!(!are_global(&RunAlone::command(), &args[1..args.len() - 4]), "{before}");
         }
     }
 
@@ -400,8 +400,11 @@ mod tests {
 
     #[test]
     fn a_single_typo_gets_a_suggestion() {
-        let nearest = |typed: &str| nearest(&Cli::command(), &["rlock".into(), typed.into()]);
-        assert_eq!(["rnu", "urn", "ru", "runn", "rum", "rin"].map(|typed| nearest(typed).unwrap()), ["run"; 6]);
-        assert!(["rm", "nur", "ruler", ""].into_iter().all(|typed| nearest(typed).is_none()));
+        let similar_subcommand = |typed: &str| similar_subcommand(&Cli::command(), &["rlock".into(), typed.into()]);
+        assert_eq!(
+            ["rnu", "urn", "ru", "runn", "rum", "rin"].map(|typed| similar_subcommand(typed).unwrap()),
+            ["run"; 6]
+        );
+        assert!(["rm", "nur", "ruler", ""].into_iter().all(|typed| similar_subcommand(typed).is_none()));
     }
 }

@@ -69,9 +69,9 @@ use settings::{Monitor, Output, Settings, Task};
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs the command line and returns how the process should end.
-pub fn main(words: impl IntoIterator<Item = OsString>) -> Exit {
+pub fn main(args: impl IntoIterator<Item = OsString>) -> Exit {
     tell_panics();
-    let done = catch_unwind(AssertUnwindSafe(|| match cli::parse(words) {
+    let done = catch_unwind(AssertUnwindSafe(|| match cli::parse(args) {
         Ok(cli) => dispatch(&cli),
         Err(ParseExit::Shown(text)) => report::print(&text).map(|()| ExitKind::Ok.exit()).map_err(Into::into),
         Err(ParseExit::Nothing(help)) => {
@@ -120,7 +120,7 @@ fn fail(error: &anyhow::Error) -> Exit {
     if ExitKind::of(error) == ExitKind::Interrupted {
         return Exit::Signal(libc::SIGINT);
     }
-    say(&Notice::Error(error));
+    log_final(&Notice::Error(error));
     ExitKind::of(error).exit()
 }
 
@@ -131,13 +131,13 @@ pub fn tell_panics() {
         let payload = panic.payload();
         let text = payload.downcast_ref::<&str>().copied();
         let what = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("panic");
-        say(&Notice::Panic { place: &place, what });
+        log_final(&Notice::Panic { place: &place, what });
     }));
 }
 
 /// Prints a last line without blocking on stderr.
-fn say(notice: &Notice<'_>) {
-    let voice = Logger::new(Output::default());
-    voice.say(notice);
-    voice.finish(FLUSH_TIMEOUT);
+fn log_final(notice: &Notice<'_>) {
+    let logger = Logger::new(Output::default());
+    logger.say(notice);
+    logger.finish(FLUSH_TIMEOUT);
 }

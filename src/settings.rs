@@ -92,7 +92,7 @@ pub enum Task {
     Release(ClaimList),
     /// Release these claims, unless their adopters run for longer than this.
     ReleaseWithin(ClaimList, Duration),
-    /// Examine the store.
+    /// Diagnose the store.
     Doctor(DoctorSettings),
     /// Print the ACL rule for the keys that match this glob, and for these subcommands (all, if empty).
     Acl(String, Vec<String>),
@@ -160,7 +160,7 @@ pub struct RunSettings {
     pub hold_tree: bool,
     /// Whether the death of rlock's parent counts as TERM.
     pub die_with_parent: bool,
-    /// The longest random delay before the first ask.
+    /// The longest random delay before the first acquire request.
     pub jitter: Duration,
     /// A note shown next to the holder.
     pub label: Option<String>,
@@ -205,7 +205,7 @@ pub enum ReportTarget {
 pub enum Command {
     /// A line for `/bin/sh -c`.
     Shell(OsString),
-    /// A program and its arguments, at least one word.
+    /// A program and its arguments, at least one.
     Argv(Vec<OsString>),
 }
 

@@ -10,17 +10,17 @@ use super::{Cli, ParseExit};
 use crate::text::quoted;
 
 /// The short subcommand one typo away from the first word. clap's own similarity measure is too strict for these.
-pub(super) fn nearest(command: &clap::Command, words: &[OsString]) -> Option<String> {
-    let typed = words.get(1)?.to_str()?;
+pub(super) fn similar_subcommand(command: &clap::Command, args: &[OsString]) -> Option<String> {
+    let typed = args.get(1)?.to_str()?;
     let names = command.get_subcommands().map(clap::Command::get_name);
     names.filter(|name| name.len() <= 4).find(|name| damerau_levenshtein(typed, name) == 1).map(str::to_owned)
 }
 
 /// Explains an option whose value is missing because the next word begins with a dash. Either the user forgot the
 /// value, or meant that word.
-pub(super) fn dashed(
+pub(super) fn explain_dashed_value(
     command: &clap::Command,
-    words: &[OsString],
+    args: &[OsString],
     error: &clap::Error,
     help: &str,
 ) -> Option<ParseExit> {
@@ -30,7 +30,7 @@ pub(super) fn dashed(
         ErrorKind::UnknownArgument => word.starts_with(named.as_str()),
         _ => false,
     };
-    let (option, word) = words.windows(2).find_map(|pair| {
+    let (option, word) = args.windows(2).find_map(|pair| {
         let option = pair[0].to_str()?;
         let word = pair[1].to_string_lossy();
         let arg = wants_value(command, option)?;
@@ -65,7 +65,7 @@ pub(super) fn spelling(arg: &Arg) -> String {
 }
 
 /// Condenses clap's message into one line that ends with what to try.
-pub(super) fn stop(error: &clap::Error, help: &str) -> ParseExit {
+pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
     let text = error.render().to_string();
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return ParseExit::Shown(text),
@@ -87,8 +87,8 @@ pub(super) fn stop(error: &clap::Error, help: &str) -> ParseExit {
         .any(|sub| help == format!("rlock {sub} --help"));
     let marks = ["\nUsage:", "\nFor more information", "\n  tip: to pass"];
     let end = marks[..if takes_key { 2 } else { 3 }].iter().filter_map(|mark| text.find(mark)).min();
-    let said = text[..end.unwrap_or(text.len())].trim_start_matches("error: ").replace("\n  tip: ", "; ");
-    let line = said.split_whitespace().collect::<Vec<_>>().join(" ").replace(" ; ", "; ");
+    let message = text[..end.unwrap_or(text.len())].trim_start_matches("error: ").replace("\n  tip: ", "; ");
+    let line = message.split_whitespace().collect::<Vec<_>>().join(" ").replace(" ; ", "; ");
     // clap blames the option when its environment variable is empty.
     if line.contains("'--config <FILE>'") && std::env::var_os("RLOCK_CONFIG").is_some_and(|path| path.is_empty()) {
         return ParseExit::Config(

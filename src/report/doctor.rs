@@ -22,7 +22,7 @@ pub struct DoctorView {
     v: u8,
     /// The store, without secrets.
     store: String,
-    /// Whether the examination was complete and found no problem.
+    /// Whether the diagnosis was complete and found no problem.
     pub safe: bool,
     /// Whether the store revealed enough to be judged.
     complete: bool,
@@ -66,7 +66,7 @@ struct FindingView {
     what: String,
     /// Why it matters for a lock.
     why: &'static str,
-    /// How to mend it.
+    /// How to fix it.
     fix: String,
 }
 
@@ -121,12 +121,12 @@ fn tenths(time_ms: u64) -> String {
 }
 
 impl DoctorView {
-    /// Escapes and cuts the texts of `checkup`.
-    pub fn new(store: String, checkup: &DoctorReport, timeline: TimelineView) -> Self {
-        let complete = checkup.blind.is_none();
-        let safe = complete && !checkup.findings.iter().any(|finding| finding.is_problem);
-        let nodes = checkup.nodes.iter().map(NodeView::new).collect();
-        let findings = checkup.findings.iter().map(FindingView::new).collect();
+    /// Escapes and cuts the texts of `report`.
+    pub fn new(store: String, report: &DoctorReport, timeline: TimelineView) -> Self {
+        let complete = report.blind.is_none();
+        let safe = complete && !report.findings.iter().any(|finding| finding.is_problem);
+        let nodes = report.nodes.iter().map(NodeView::new).collect();
+        let findings = report.findings.iter().map(FindingView::new).collect();
         Self { v: 1, store, safe, complete, nodes, findings, timeline }
     }
 
@@ -208,12 +208,12 @@ mod tests {
     }
 
     #[test]
-    fn a_servers_words_cannot_reach_the_terminal() {
+    fn text_from_a_server_is_escaped() {
         let evil = "\u{1b}[2J";
         let nodes =
             vec![ServerReport { name: evil.into(), facts: vec![("role", evil.into())], ..ServerReport::default() }; 2];
-        let checkup = DoctorReport { nodes, findings: vec![Finding::note("", evil, "", evil).on(evil)], blind: None };
+        let report = DoctorReport { nodes, findings: vec![Finding::note("", evil, "", evil).on(evil)], blind: None };
         let timeline = TimelineView::new(timing::LEAST_TTL, Duration::ZERO, None);
-        assert!(!DoctorView::new(String::new(), &checkup, timeline).text(true).contains('\u{1b}'));
+        assert!(!DoctorView::new(String::new(), &report, timeline).text(true).contains('\u{1b}'));
     }
 }

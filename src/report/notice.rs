@@ -1,4 +1,6 @@
-//! Every line that rlock says on stderr, with its level. The text follows the prefix `rlock: `.
+//! Every line that rlock prints on stderr, with its level. The text follows the prefix `rlock: `.
+//!
+//! The lines of one subject are worded in a file of that name, such as `notice/busy.rs`.
 
 mod busy;
 pub(super) mod claim;
@@ -45,7 +47,7 @@ pub enum Notice<'a> {
     Warning(&'a str),
     Unconfigured(&'a str),
     NotAPattern(&'a str),
-    /// A key, and what one server of a quorum says about it.
+    /// A key, and its state on one server of a quorum.
     OnServer(&'a str, &'a str),
     Run(&'a str, RunNotice<'a>),
     ForceRelease(&'a str, ForceReleaseNotice<'a>),
@@ -149,8 +151,8 @@ impl fmt::Display for Notice<'_> {
             Self::NotAPattern(key) => {
                 format!("{} is a key here, not a pattern (see: rlock list {})", ticked(key), operand(key))
             }
-            Self::Run(key, incident) => format!("{}: {}", ticked(key), incident.text(&inspect_hint(key))),
-            Self::ForceRelease(key, ref eviction) => eviction.text(key),
+            Self::Run(key, notice) => format!("{}: {}", ticked(key), notice.text(&inspect_hint(key))),
+            Self::ForceRelease(key, ref notice) => notice.text(key),
             Self::Searching { searched, all: None, found } => format!("searched {searched} keys, found {found}"),
             Self::Searching { searched, all: Some(all), found } => {
                 format!("searched {searched} of {all} keys, found {found}")

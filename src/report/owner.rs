@@ -18,7 +18,7 @@ use crate::text::{cut, shown};
 const PASSWD: &str = "/etc/passwd";
 
 /// The timeout for looking up a user, since the directory server may be down.
-const LOOK_UP: Duration = Duration::from_millis(300);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How much of a name is shown.
 const MOST_SHOWN: usize = 64;
@@ -141,11 +141,11 @@ fn lossy(text: &OsStr) -> String {
 }
 
 fn program(command: &Command) -> String {
-    let word = match command {
+    let first = match command {
         Command::Shell(_) => OsString::from("sh"),
-        Command::Argv(words) => words.first().cloned().unwrap_or_default(),
+        Command::Argv(args) => args.first().cloned().unwrap_or_default(),
     };
-    lossy(Path::new(&word).file_name().unwrap_or(&word))
+    lossy(Path::new(&first).file_name().unwrap_or(&first))
 }
 
 fn user() -> String {
@@ -165,7 +165,7 @@ fn name_in(passwd: &[u8], uid: Uid) -> Option<String> {
 
 /// Looks `uid` up through NSS, falling back to the number.
 fn looked_up(uid: Uid) -> String {
-    match within(LOOK_UP, move || Ok(User::from_uid(uid)?)) {
+    match within(LOOKUP_TIMEOUT, move || Ok(User::from_uid(uid)?)) {
         Ok(Some(user)) => user.name,
         _ => format!("uid {uid}"),
     }
@@ -233,12 +233,12 @@ mod tests {
     proptest! {
         #[test]
         fn a_record_fits_and_is_json_whatever_it_holds(host: String, user: String, cmd: String, label in "\\PC{0,2000}", control in "[\\x00-\\x1f\"]{0,1500}") {
-            let who = Owner { pause_at_most_ms: Some(86_400_000), acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control) };
-            let members = who.to_members();
+            let owner = Owner { pause_at_most_ms: Some(86_400_000), acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control) };
+            let members = owner.to_members();
             prop_assert!(members.len() <= LONGEST_RECORD);
             let back = Owner::from_members(&members);
             prop_assert_eq!(back.pid, Some(1));
-            prop_assert!(who.label.unwrap().starts_with(&back.label.unwrap()));
+            prop_assert!(owner.label.unwrap().starts_with(&back.label.unwrap()));
         }
 
         #[test]

@@ -33,30 +33,30 @@ pub struct PausedView {
 impl PausedView {
     /// This user's paused runs on this host. They cannot tell the store: they are paused because they do not reach it.
     pub fn here(key: &str, store: &str) -> Vec<Self> {
-        let ours = ClaimFile::paused().filter(|(_, charter, _)| charter.key == key && charter.store == store);
-        ours.map(|(claim, charter, [held, paused])| Self {
+        let ours = ClaimFile::paused().filter(|(_, info, _)| info.key == key && info.store == store);
+        ours.map(|(claim, info, [held, paused])| Self {
             claim,
-            token: charter.limit.is_exclusive().then_some(charter.number),
-            limit: charter.limit.into(),
+            token: info.limit.is_exclusive().then_some(info.number),
+            limit: info.limit.into(),
             held_ms: ms(held),
             paused_ms: Some(ms(paused)),
-            who: Owner::from_members(&charter.record.unwrap_or_default()),
+            who: Owner::from_members(&info.record.unwrap_or_default()),
         })
         .collect()
     }
 
     /// The runs that could still resume, going by the `log` of a free key.
-    pub fn in_log(log: &[LogEntry], look: &KeyStatus) -> Vec<Self> {
+    pub fn in_log(log: &[LogEntry], status: &KeyStatus) -> Vec<Self> {
         let is_open =
             |entry: &&LogEntry| matches!(entry.event, LogEvent::Acquired | LogEvent::Restored | LogEvent::Lost);
         let mut done: HashSet<_> = log.iter().filter(|entry| !is_open(entry)).map(|entry| entry.id).collect();
-        let open = log.iter().filter(|entry| entry.token >= Some(look.number) && done.insert(entry.id));
+        let open = log.iter().filter(|entry| entry.token >= Some(status.number) && done.insert(entry.id));
         open.filter_map(|entry| {
             let limit = entry.limit?;
             let who = Owner::from_members(&entry.record);
             who.pause_at_most_ms?;
             let token = entry.token.filter(|_| limit.is_exclusive());
-            let held_ms = look.now_ms.saturating_sub(entry.at_ms);
+            let held_ms = status.now_ms.saturating_sub(entry.at_ms);
             Some(Self { claim: entry.id?, token, limit: limit.into(), held_ms, paused_ms: None, who })
         })
         .collect()

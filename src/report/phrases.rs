@@ -56,15 +56,18 @@ pub(super) fn held_by(held: &KeyStatus) -> String {
         return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
     };
     let owner = Owner::from_members(&first.record);
-    let who = owner.shown();
+    let name = owner.shown();
     let more = and_more(held.holders.len() - 1 + held.more);
     let left = short_ms(first.until_ms.saturating_sub(held.now_ms));
     if !first.process && !owner.acquired {
-        return format!("kept until {}, {left} left, after a run of {who} that ended{more}", instant(first.until_ms));
+        return format!("kept until {}, {left} left, after a run of {name} that ended{more}", instant(first.until_ms));
     }
     let limit = held.holders.iter().fold(first.limit, |limit, holder| limit.stricter(holder.limit));
     let kind = if limit.is_exclusive() { String::new() } else { format!(" ({})", kind(limit)) };
-    format!("held by {who} for {}, lease {left} left{more}{kind}", short_ms(held.now_ms.saturating_sub(first.since_ms)))
+    format!(
+        "held by {name} for {}, lease {left} left{more}{kind}",
+        short_ms(held.now_ms.saturating_sub(first.since_ms))
+    )
 }
 
 /// `probably a redis-py lock (string), 21s left`.
@@ -75,7 +78,7 @@ pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
     format!("{what}{kind}, {}", left.map_or("without end".into(), |left| format!("{} left", short(left))))
 }
 
-/// `by root@db2 pid 77 (on call): disk full`, if the entry names who condemned a claim.
+/// `by root@db2 pid 77 (on call): disk full`, if the entry names who revoked a claim.
 pub fn revoked_by(entry: &LogEntry) -> Option<String> {
     let reason = entry.reason.as_ref().map(|reason| format!(": {}", shown(reason, 256))).unwrap_or_default();
     Some(format!("by {}{reason}", Owner::from_members(entry.by.as_ref()?).shown()))

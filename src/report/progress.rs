@@ -21,11 +21,11 @@ pub struct WaitProgress {
     latest: Option<Latest>,
     lines: QueueLines,
     /// When the last line about a silent store was printed.
-    silence_said: Option<BootInstant>,
+    silence_logged: Option<BootInstant>,
     was_live: bool,
 }
 
-/// The last news of the wait.
+/// The last event of the wait.
 #[derive(Debug)]
 enum Latest {
     Queued { key: String, began: BootInstant, position: usize, held: Box<KeyStatus>, at: BootInstant },
@@ -53,55 +53,55 @@ impl WaitProgress {
         self.latest = None;
     }
 
-    /// Whether the user was told of the queue.
+    /// Whether the user has seen a line about the queue.
     pub fn was_shown(&self) -> bool {
-        self.was_live || self.lines.said.is_some()
+        self.was_live || self.lines.logged.is_some()
     }
 
-    /// When to call [`Self::show`] if no news arrives.
-    pub fn next_at(&self, voice: &Logger) -> Option<BootInstant> {
+    /// When to call [`Self::show`] if no event arrives.
+    pub fn next_at(&self, logger: &Logger) -> Option<BootInstant> {
         let next_second = |from: BootInstant| from + Duration::from_secs(BootInstant::now().since(from).as_secs() + 1);
-        match *self.latest.as_ref().filter(|_| voice.output().quiet == 0)? {
-            Latest::Silent { since, .. } if voice.can_be_live() => Some(next_second(since)),
-            Latest::Silent { since, .. } => Some(silence_due(self.silence_said, since, self.lines.interval)),
-            Latest::Queued { began, .. } if self.lines.said.is_none() || voice.can_be_live() => {
+        match *self.latest.as_ref().filter(|_| logger.output().quiet == 0)? {
+            Latest::Silent { since, .. } if logger.can_be_live() => Some(next_second(since)),
+            Latest::Silent { since, .. } => Some(silence_due(self.silence_logged, since, self.lines.interval)),
+            Latest::Queued { began, .. } if self.lines.logged.is_none() || logger.can_be_live() => {
                 Some(next_second(began))
             }
-            Latest::Queued { began, .. } => Some(began + multiple_after(self.lines.said?, self.lines.interval?)),
+            Latest::Queued { began, .. } => Some(began + multiple_after(self.lines.logged?, self.lines.interval?)),
         }
     }
 
     /// Prints whatever is due.
-    pub fn show(&mut self, voice: &Logger) {
+    pub fn show(&mut self, logger: &Logger) {
         let now = BootInstant::now();
         match &self.latest {
             None => {}
             Some(Latest::Silent { error, since, until }) => {
                 let notice = Notice::StoreSilent { error, tried: now.since(*since), left: until.since(now) };
-                if voice.can_be_live() && now >= *since + FIRST {
-                    voice.live(&notice);
-                } else if now >= silence_due(self.silence_said, *since, self.lines.interval) {
-                    self.silence_said = Some(now);
-                    voice.say(&notice);
+                if logger.can_be_live() && now >= *since + FIRST {
+                    logger.live(&notice);
+                } else if now >= silence_due(self.silence_logged, *since, self.lines.interval) {
+                    self.silence_logged = Some(now);
+                    logger.say(&notice);
                 }
             }
             Some(Latest::Queued { key, began, position, held, at }) => {
                 let held = &held.at(held.now_ms + ms(now.since(*at)));
                 let waited = now.since(*began);
-                let is_live = voice.can_be_live();
+                let is_live = logger.can_be_live();
                 let lines = &mut self.lines;
                 let notice = |is_live| Notice::Queued { key, held, position: *position, waited, is_live };
                 let is_endless = held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none());
                 // An unlimited wait gets a permanent line even on a terminal.
-                let at_once = is_endless && !lines.said_endless && (is_live || lines.said.is_none());
+                let at_once = is_endless && !lines.logged_endless && (is_live || lines.logged.is_none());
                 let holder = held.holders.first().map(|holder| holder.id);
                 if at_once || !is_live && lines.is_due(waited, holder, is_endless) {
                     lines.note(waited, holder, is_endless);
-                    voice.say(&notice(false));
+                    logger.say(&notice(false));
                 }
                 if is_live && waited >= FIRST {
                     self.was_live = true;
-                    voice.live(&notice(true));
+                    logger.live(&notice(true));
                 }
             }
         }
@@ -114,54 +114,55 @@ struct QueueLines {
     /// `--wait-log`.
     interval: Option<Duration>,
     /// How far into the wait the last line came. On the default schedule, the first counts as printed at the start.
-    said: Option<Duration>,
+    logged: Option<Duration>,
     holder: Option<ClaimId>,
-    said_endless: bool,
+    logged_endless: bool,
 }
 
 impl QueueLines {
     fn is_due(&self, waited: Duration, holder: Option<ClaimId>, is_endless: bool) -> bool {
-        let Some(said) = self.said else { return waited >= FIRST };
+        let Some(logged) = self.logged else { return waited >= FIRST };
         if let Some(interval) = self.interval {
-            return waited >= multiple_after(said, interval);
+            return waited >= multiple_after(logged, interval);
         }
-        let is_news = holder != self.holder || is_endless && !self.said_endless;
-        waited >= said + MINUTE && (is_news || waited >= scheduled_after(said))
+        let has_changed = holder != self.holder || is_endless && !self.logged_endless;
+        waited >= logged + MINUTE && (has_changed || waited >= scheduled_after(logged))
     }
 
     fn note(&mut self, waited: Duration, holder: Option<ClaimId>, is_endless: bool) {
-        self.said = Some(if self.said.or(self.interval).is_none() { waited.saturating_sub(FIRST) } else { waited });
+        self.logged = Some(if self.logged.or(self.interval).is_none() { waited.saturating_sub(FIRST) } else { waited });
         self.holder = holder;
-        self.said_endless |= is_endless;
+        self.logged_endless |= is_endless;
     }
 }
 
 /// When the next line is due about a store that has been silent `since`, even if it answered after the last one.
-fn silence_due(said: Option<BootInstant>, since: BootInstant, interval: Option<Duration>) -> BootInstant {
-    if let Some((said, interval)) = said.zip(interval) {
-        return (said + interval).max(since + 2 * FIRST);
+fn silence_due(logged: Option<BootInstant>, since: BootInstant, interval: Option<Duration>) -> BootInstant {
+    if let Some((logged, interval)) = logged.zip(interval) {
+        return (logged + interval).max(since + 2 * FIRST);
     }
-    let next = since + said.filter(|said| *said >= since).map_or(2 * FIRST, |said| scheduled_after(said.since(since)));
-    said.map_or(next, |said| next.max(said + MINUTE))
+    let next = since
+        + logged.filter(|logged| *logged >= since).map_or(2 * FIRST, |logged| scheduled_after(logged.since(since)));
+    logged.map_or(next, |logged| next.max(logged + MINUTE))
 }
 
-fn multiple_after(said: Duration, interval: Duration) -> Duration {
-    Duration::from_millis((ms(said) + 1).next_multiple_of(ms(interval)))
+fn multiple_after(logged: Duration, interval: Duration) -> Duration {
+    Duration::from_millis((ms(logged) + 1).next_multiple_of(ms(interval)))
 }
 
-fn scheduled_after(said: Duration) -> Duration {
+fn scheduled_after(logged: Duration) -> Duration {
     let minutes = [1, 2].into_iter().chain((4..u32::MAX).step_by(5));
-    minutes.map(|minutes| minutes * MINUTE).find(|at| *at > said).unwrap_or(Duration::MAX)
+    minutes.map(|minutes| minutes * MINUTE).find(|at| *at > logged).unwrap_or(Duration::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// When lines are printed, given each answer's time, holder and whether the key never expires.
-    fn told(looks: impl IntoIterator<Item = (Duration, u128, bool)>) -> Vec<Duration> {
+    /// When lines are printed, given each response's time, holder and whether the key never expires.
+    fn printed(responses: impl IntoIterator<Item = (Duration, u128, bool)>) -> Vec<Duration> {
         let mut waiting = QueueLines::default();
-        let is_told = |(at, holder, is_endless): &(Duration, u128, bool)| {
+        let is_printed = |(at, holder, is_endless): &(Duration, u128, bool)| {
             let holder = Some(ClaimId::from_bits(*holder));
             let is_due = waiting.is_due(*at, holder, *is_endless);
             if is_due {
@@ -169,21 +170,21 @@ mod tests {
             }
             is_due
         };
-        looks.into_iter().filter(is_told).map(|(at, ..)| at).collect()
+        responses.into_iter().filter(is_printed).map(|(at, ..)| at).collect()
     }
 
     fn at_each_second(seconds: u64, holder: impl Fn(u64) -> u128) -> Vec<u64> {
-        let looks = (0..seconds).map(|s| (Duration::from_secs(s), holder(s), false));
-        told(looks).iter().map(Duration::as_secs).collect()
+        let responses = (0..seconds).map(|s| (Duration::from_secs(s), holder(s), false));
+        printed(responses).iter().map(Duration::as_secs).collect()
     }
 
     #[test]
     fn waiting_lines_become_rarer() {
-        let told = at_each_second(3600, |_| 1);
-        let minutes: Vec<u64> = told.iter().skip(1).map(|s| s / 60).collect();
-        assert_eq!(told[0], 1);
+        let printed = at_each_second(3600, |_| 1);
+        let minutes: Vec<u64> = printed.iter().skip(1).map(|s| s / 60).collect();
+        assert_eq!(printed[0], 1);
         assert_eq!(minutes, [1, 2, 4, 9, 14, 19, 24, 29, 34, 39, 44, 49, 54, 59]);
-        assert!(told.iter().skip(1).all(|s| s % 60 == 0), "{told:?}");
+        assert!(printed.iter().skip(1).all(|s| s % 60 == 0), "{printed:?}");
     }
 
     #[test]
@@ -191,21 +192,21 @@ mod tests {
         let second = Duration::from_secs;
         for (interval, expected) in [(1, [1, 2, 3]), (10, [1, 10, 20]), (600, [1, 600, 1200])] {
             let mut lines = QueueLines { interval: Some(second(interval)), ..QueueLines::default() };
-            let told = (0..20_000).filter_map(|tenth| {
+            let printed = (0..20_000).filter_map(|tenth| {
                 let at = second(tenth) / 10;
                 let holder = Some(ClaimId::from_bits(tenth.into()));
                 lines.is_due(at, holder, false).then(|| lines.note(at, holder, false)).map(|()| at)
             });
-            assert_eq!(told.take(3).collect::<Vec<_>>(), expected.map(second));
+            assert_eq!(printed.take(3).collect::<Vec<_>>(), expected.map(second));
         }
         let at = |seconds| BootInstant::at(second(seconds));
-        assert_eq!([None, Some(at(2))].map(|said| silence_due(said, at(0), Some(second(5)))), [at(2), at(7)]);
+        assert_eq!([None, Some(at(2))].map(|logged| silence_due(logged, at(0), Some(second(5)))), [at(2), at(7)]);
     }
 
     #[test]
     fn a_new_holder_is_reported_at_most_once_a_minute() {
-        let told = at_each_second(400, u128::from);
-        assert_eq!(told, [1, 60, 120, 180, 240, 300, 360]);
+        let printed = at_each_second(400, u128::from);
+        assert_eq!(printed, [1, 60, 120, 180, 240, 300, 360]);
         // One that comes between two lines of the schedule moves the next of them.
         assert_eq!(at_each_second(400, |s| u128::from(s >= 210)), [1, 60, 120, 210, 270]);
         assert_eq!(at_each_second(400, |s| u128::from(s >= 30)), [1, 60, 120, 240]);
@@ -218,35 +219,36 @@ mod tests {
             steps in proptest::collection::vec((0..3000_u64, 0..4_u128, proptest::bool::weighted(0.1)), 1..900)
         ) {
             let mut at = Duration::ZERO;
-            let told = told(steps.into_iter().map(|(ms, holder, is_endless)| {
+            let printed = printed(steps.into_iter().map(|(ms, holder, is_endless)| {
                 at += Duration::from_millis(ms);
                 (at, holder, is_endless)
             }));
-            let mut gaps = told.windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
+            let mut gaps = printed.windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
             // The first line comes a second after the wait began, the second a minute after that.
-            proptest::prop_assert!(gaps.next().is_none_or(|gap| gap + FIRST >= MINUTE), "{:?}", told);
-            proptest::prop_assert!(gaps.all(|gap| gap >= MINUTE), "{:?}", told);
+            proptest::prop_assert!(gaps.next().is_none_or(|gap| gap + FIRST >= MINUTE), "{:?}", printed);
+            proptest::prop_assert!(gaps.all(|gap| gap >= MINUTE), "{:?}", printed);
         }
     }
 
     #[test]
     fn a_store_that_comes_and_goes_is_reported_at_most_once_a_minute() {
         let at = |seconds| BootInstant::at(Duration::from_secs(seconds));
-        let told = |is_silent_since: fn(u64) -> Option<u64>| {
-            let mut said = None;
-            let is_told = |now: &u64| {
-                let is_due = is_silent_since(*now).is_some_and(|since| at(*now) >= silence_due(said, at(since), None));
+        let printed = |is_silent_since: fn(u64) -> Option<u64>| {
+            let mut logged = None;
+            let is_printed = |now: &u64| {
+                let is_due =
+                    is_silent_since(*now).is_some_and(|since| at(*now) >= silence_due(logged, at(since), None));
                 if is_due {
-                    said = Some(at(*now));
+                    logged = Some(at(*now));
                 }
                 is_due
             };
-            (0..1000).filter(is_told).collect::<Vec<_>>()
+            (0..1000).filter(is_printed).collect::<Vec<_>>()
         };
-        assert_eq!(told(|_| Some(0)), [2, 62, 122, 240, 540, 840]);
-        assert_eq!(told(|now| (now < 2).then_some(0)), [0; 0]);
+        assert_eq!(printed(|_| Some(0)), [2, 62, 122, 240, 540, 840]);
+        assert_eq!(printed(|now| (now < 2).then_some(0)), [0; 0]);
         // Silent for three seconds of four, and for three of ninety.
-        assert_eq!(told(|now| (now % 4 < 3).then_some(now / 4 * 4))[..4], [2, 62, 122, 182]);
-        assert_eq!(told(|now| (now % 90 < 3).then_some(now / 90 * 90))[..4], [2, 92, 182, 272]);
+        assert_eq!(printed(|now| (now % 4 < 3).then_some(now / 4 * 4))[..4], [2, 62, 122, 182]);
+        assert_eq!(printed(|now| (now % 90 < 3).then_some(now / 90 * 90))[..4], [2, 92, 182, 272]);
     }
 }

@@ -30,19 +30,19 @@ pub struct ServerView {
 impl ServerView {
     pub(super) fn new((server, reply): &(String, StoreResult<KeyStatus>)) -> Self {
         let nothing = KeyStatus::default();
-        let look = reply.as_ref().unwrap_or(&nothing);
+        let status = reply.as_ref().unwrap_or(&nothing);
         let error = reply.as_ref().err().map(ToString::to_string);
-        let left_ms = look.left().map(ms);
-        let (state, text) = match (&error, &look.holders[..], &look.foreign) {
+        let left_ms = status.left().map(ms);
+        let (state, text) = match (&error, &status.holders[..], &status.foreign) {
             (Some(error), ..) => ("unknown", error.trim_start_matches(server).trim_start_matches([':', ' ']).into()),
             (_, [first, more @ ..], _) => {
-                let who = Owner::from_members(&first.record).shown() + &and_more(more.len());
-                ("held", format!("{who}, {} left", short_ms(left_ms.unwrap_or_default())))
+                let owner = Owner::from_members(&first.record).shown() + &and_more(more.len());
+                ("held", format!("{owner}, {} left", short_ms(left_ms.unwrap_or_default())))
             }
             (.., Some(foreign)) => ("foreign", phrases::foreign(foreign)),
             (.., None) => ("free", "free".into()),
         };
-        let mut claims: Vec<_> = look.holders.iter().map(|held| held.id).collect();
+        let mut claims: Vec<_> = status.holders.iter().map(|held| held.id).collect();
         claims.sort();
         let line = escape(&format!("{server}: {text}"));
         Self { server: server.clone(), state, claims, left_ms, error, line }

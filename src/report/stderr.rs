@@ -15,7 +15,7 @@ use crate::settings::Output;
 use crate::text::{escape, fitted};
 
 /// How many lines are buffered while stderr blocks; further ones are dropped.
-const MOST_KEPT: usize = 1000;
+const MOST_PENDING: usize = 1000;
 
 /// A cheap handle to the writer; clones share it.
 #[derive(Clone)]
@@ -29,7 +29,7 @@ struct Writer {
     jobs: Sender<Job>,
     /// `None` once the thread has started.
     receiver: Mutex<Option<Receiver<Job>>>,
-    kept: Arc<AtomicUsize>,
+    pending: Arc<AtomicUsize>,
 }
 
 enum Job {
@@ -41,10 +41,10 @@ enum Job {
 }
 
 impl Logger {
-    /// A new voice. Its first line starts a thread, so print nothing before the last fork.
+    /// A new logger. Its first line starts a thread, so print nothing before the last fork.
     pub fn new(output: Output) -> Self {
         let (jobs, receiver) = mpsc::channel();
-        let writer = Writer { jobs, receiver: Mutex::new(Some(receiver)), kept: Arc::default() };
+        let writer = Writer { jobs, receiver: Mutex::new(Some(receiver)), pending: Arc::default() };
         Self { output, writer: Arc::new(writer) }
     }
 
@@ -114,33 +114,33 @@ impl Writer {
         self.receiver().is_none()
     }
 
-    fn submit(&self, what: Job) {
+    fn submit(&self, job: Job) {
         if let Some(receiver) = self.receiver().take() {
             self.begin(receiver);
         }
-        let is_flush = matches!(what, Job::Flush(_) | Job::Resume(_));
-        if self.kept.fetch_add(1, Ordering::Relaxed) >= MOST_KEPT && !is_flush {
-            self.kept.fetch_sub(1, Ordering::Relaxed);
+        let is_flush = matches!(job, Job::Flush(_) | Job::Resume(_));
+        if self.pending.fetch_add(1, Ordering::Relaxed) >= MOST_PENDING && !is_flush {
+            self.pending.fetch_sub(1, Ordering::Relaxed);
             return;
         }
         // Without a thread, write here even if stderr blocks: the keeper guards the deadline.
-        if let Err(unsent) = self.jobs.send(what) {
-            self.kept.fetch_sub(1, Ordering::Relaxed);
-            LineWriter::on_stderr().put(unsent.0);
+        if let Err(unsent) = self.jobs.send(job) {
+            self.pending.fetch_sub(1, Ordering::Relaxed);
+            LineWriter::on_stderr().perform(unsent.0);
         }
     }
 
     /// If the thread cannot start, the receiver is dropped and every send fails.
     fn begin(&self, receiver: Receiver<Job>) {
-        let written = Arc::clone(&self.kept);
+        let written = Arc::clone(&self.pending);
         let write = move || {
-            let mut pen = LineWriter::on_stderr();
+            let mut lines = LineWriter::on_stderr();
             for job in receiver {
-                pen.put(job);
+                lines.perform(job);
                 written.fetch_sub(1, Ordering::Relaxed);
             }
         };
-        let _ = Builder::new().name("voice".into()).spawn(write);
+        let _ = Builder::new().name("logger".into()).spawn(write);
     }
 }
 
@@ -180,8 +180,8 @@ impl LineWriter<Stderr> {
 }
 
 impl<W: Write> LineWriter<W> {
-    fn put(&mut self, what: Job) {
-        match what {
+    fn perform(&mut self, job: Job) {
+        match job {
             Job::Hold => self.held = Some(Vec::new()),
             Job::Resume(terminal) => {
                 if let Some(terminal) = terminal {
@@ -242,29 +242,29 @@ impl<W: Write> LineWriter<W> {
 mod tests {
     use super::*;
 
-    fn pen(columns: fn() -> usize, has_colour: bool) -> LineWriter<Vec<u8>> {
+    fn line_writer(columns: fn() -> usize, has_colour: bool) -> LineWriter<Vec<u8>> {
         LineWriter { to: Vec::new(), columns, has_colour, is_live: false, held: None }
     }
 
-    fn text(pen: LineWriter<Vec<u8>>) -> String {
-        String::from_utf8(pen.to).unwrap()
+    fn text(lines: LineWriter<Vec<u8>>) -> String {
+        String::from_utf8(lines.to).unwrap()
     }
 
     #[test]
     fn a_live_line_is_replaced_by_the_next_line() {
-        let mut pen = pen(|| 80, false);
-        pen.line("a");
-        pen.live("b\n");
-        pen.live("c");
-        pen.line("d");
-        pen.live("e");
-        pen.clear();
-        pen.clear();
+        let mut lines = line_writer(|| 80, false);
+        lines.line("a");
+        lines.live("b\n");
+        lines.live("c");
+        lines.line("d");
+        lines.live("e");
+        lines.clear();
+        lines.clear();
         let off = "\x1b[?7l";
         let on = "\x1b[?7h\r";
         let wipe = WIPE;
         assert_eq!(
-            text(pen),
+            text(lines),
             format!("rlock: a\n{off}rlock: b\\n{on}{wipe}{off}rlock: c{on}{wipe}rlock: d\n{off}rlock: e{on}{wipe}")
         );
     }
@@ -272,9 +272,9 @@ mod tests {
     #[test]
     fn a_live_line_fits_on_one_line() {
         for key in ["x".repeat(100), "鍵".repeat(100)] {
-            let mut pen = pen(|| 20, false);
-            pen.live(&key);
-            let text = text(pen);
+            let mut lines = line_writer(|| 20, false);
+            lines.live(&key);
+            let text = text(lines);
             let line = text.strip_prefix("\x1b[?7l").unwrap().strip_suffix("\x1b[?7h\r").unwrap();
             assert!((19..=20).contains(&crate::text::columns(line)) && line.ends_with('…'), "{line}");
         }
@@ -282,11 +282,11 @@ mod tests {
 
     #[test]
     fn colour_is_the_prefixs_alone_and_does_not_count() {
-        let mut pen = pen(|| 20, true);
-        pen.line("a");
-        pen.live(&"x".repeat(100));
+        let mut lines = line_writer(|| 20, true);
+        lines.line("a");
+        lines.live(&"x".repeat(100));
         let begin = "\x1b[33mrlock:\x1b[0m ";
         let end = "x".repeat(12);
-        assert_eq!(text(pen), format!("{begin}a\n\x1b[?7l{begin}{end}…\x1b[?7h\r"));
+        assert_eq!(text(lines), format!("{begin}a\n\x1b[?7l{begin}{end}…\x1b[?7h\r"));
     }
 }

@@ -78,7 +78,7 @@ pub struct HolderView {
     pub renew_every_ms: Option<u64>,
     /// Time since the last renewal, if a renewal is overdue.
     pub not_renewed_ms: Option<u64>,
-    /// Whether `force-release` told the holder to stop.
+    /// Whether `force-release` has revoked the claim, which tells the holder to stop.
     pub condemned: bool,
     /// Whether a running process owns the claim.
     pub process: bool,
@@ -134,11 +134,11 @@ pub struct ForeignWaiterView {
 
 impl HolderView {
     /// A holder at `now_ms` of the store's clock.
-    pub fn new(entry: &Entry, condemned: bool, now_ms: u64) -> Self {
+    pub fn new(entry: &Entry, is_revoked: bool, now_ms: u64) -> Self {
         let ttl = Duration::from_millis(entry.ttl_ms);
-        let who = Owner::from_members(&entry.record);
-        // Nothing renews a condemned claim or one without a process; an acquired one has no schedule.
-        let every = (entry.process && !condemned && !who.acquired).then(|| timing::renew_every(ttl));
+        let owner = Owner::from_members(&entry.record);
+        // Nothing renews a revoked claim or one without a process; an acquired one has no schedule.
+        let every = (entry.process && !is_revoked && !owner.acquired).then(|| timing::renew_every(ttl));
         // A grant from the queue lasts only a window until its owner confirms it.
         let renewed_ms = entry.until_ms.saturating_sub(entry.ttl_ms).max(entry.since_ms);
         let since = Duration::from_millis(now_ms.saturating_sub(renewed_ms));
@@ -154,9 +154,9 @@ impl HolderView {
             ttl_ms: entry.ttl_ms,
             renew_every_ms: every.map(ms),
             not_renewed_ms: every.filter(is_late).map(|_| ms(since)),
-            condemned,
+            condemned: is_revoked,
             process: entry.process,
-            who,
+            who: owner,
         }
     }
 
@@ -196,43 +196,45 @@ impl ForeignView {
 }
 
 impl KeyView {
-    /// What `look` found at `key`.
-    pub fn new(key: &str, store: &str, look: &KeyStatus) -> Self {
-        let holders =
-            look.holders.iter().map(|entry| HolderView::new(entry, look.condemned.contains(&entry.id), look.now_ms));
-        let foreign_queue = look
+    /// The view of `key` with this `status`.
+    pub fn new(key: &str, store: &str, status: &KeyStatus) -> Self {
+        let holders = status
+            .holders
+            .iter()
+            .map(|entry| HolderView::new(entry, status.condemned.contains(&entry.id), status.now_ms));
+        let foreign_queue = status
             .foreign_queue
             .iter()
             .map(|(position, what)| ForeignWaiterView { position: *position, what: shown(what, MOST_SHOWN) });
-        let positions = (1..).filter(|at| look.foreign_queue.iter().all(|(taken, _)| taken != at));
-        let queue = look.queue.iter().zip(positions).map(|(entry, position)| WaiterView {
+        let positions = (1..).filter(|at| status.foreign_queue.iter().all(|(taken, _)| taken != at));
+        let queue = status.queue.iter().zip(positions).map(|(entry, position)| WaiterView {
             position,
             limit: entry.limit.into(),
             kind: kind_name(entry.limit),
             claim: entry.id,
             since_at: instant(entry.since_ms),
-            waited_ms: look.now_ms.saturating_sub(entry.since_ms),
+            waited_ms: status.now_ms.saturating_sub(entry.since_ms),
             who: Owner::from_members(&entry.record),
         });
-        let limit = look.holders.iter().map(|holder| holder.limit).reduce(Limit::stricter);
+        let limit = status.holders.iter().map(|holder| holder.limit).reduce(Limit::stricter);
         Self {
             v: 1,
             key: key.to_owned(),
             store: store.to_owned(),
-            free: look.is_free(),
+            free: status.is_free(),
             kind: limit.map(kind_name),
             limit: limit.map(Into::into),
-            token: (look.number > 0).then_some(look.number),
-            left_ms: look.left().map(ms),
+            token: (status.number > 0).then_some(status.number),
+            left_ms: status.left().map(ms),
             holders: holders.collect(),
             queue: queue.collect(),
             paused: Vec::new(),
-            foreign: look.foreign.as_ref().map(ForeignView::new),
+            foreign: status.foreign.as_ref().map(ForeignView::new),
             foreign_queue: foreign_queue.collect(),
             facts: Vec::new(),
-            servers: look.servers.iter().map(ServerView::new).collect(),
-            whose: look.whose.clone(),
-            is_unordered: look.is_unordered,
+            servers: status.servers.iter().map(ServerView::new).collect(),
+            whose: status.whose.clone(),
+            is_unordered: status.is_unordered,
         }
     }
 
@@ -297,10 +299,10 @@ impl KeyView {
     /// The waiters of all programs, by position.
     fn waiters(&self) -> BTreeMap<usize, String> {
         let own = self.queue.iter().map(|waiter| {
-            let who = waiter.who.shown();
+            let owner = waiter.who.shown();
             let kind = self.other_kind(waiter.limit);
             let set = set(&waiter.who).map(|set| format!(", set {set}")).unwrap_or_default();
-            (waiter.position, format!("{who} waiting {}{kind}{set}", short_ms(waiter.waited_ms)))
+            (waiter.position, format!("{owner} waiting {}{kind}{set}", short_ms(waiter.waited_ms)))
         });
         own.chain(self.foreign_queue.iter().map(|waiter| (waiter.position, waiter.what.clone()))).collect()
     }
@@ -330,9 +332,9 @@ impl KeyView {
 }
 
 /// The keys that a claim's owner takes together, if there are several.
-fn set(who: &Owner) -> Option<String> {
-    let keys: Vec<String> = who.set.iter().map(|key| shown(key, MOST_SHOWN)).collect();
-    match who.set_size {
+fn set(owner: &Owner) -> Option<String> {
+    let keys: Vec<String> = owner.set.iter().map(|key| shown(key, MOST_SHOWN)).collect();
+    match owner.set_size {
         0 => None,
         size if keys.is_empty() => Some(format!("{size} keys")),
         size => Some(keys.join(", ") + &and_more(size.saturating_sub(keys.len()))),

@@ -237,10 +237,10 @@ mod tests {
             match File::parse(Path::new("/f.toml"), &text) {
                 Ok(file) => prop_assert!(file.values.keys().all(|name| KEYS.iter().any(|(known, ..)| known == name))),
                 Err(error) => {
-                    let said = error.to_string();
-                    let line = said.strip_prefix("/f.toml:").and_then(|rest| rest.split(':').next()?.parse().ok());
+                    let message = error.to_string();
+                    let line = message.strip_prefix("/f.toml:").and_then(|rest| rest.split(':').next()?.parse().ok());
                     let lines = text.split('\n').count();
-                    prop_assert!(line.is_some_and(|line: usize| (1..=lines).contains(&line)), "{}", said);
+                    prop_assert!(line.is_some_and(|line: usize| (1..=lines).contains(&line)), "{}", message);
                 }
             }
         }
@@ -285,8 +285,8 @@ mod tests {
             ("[run]\nttl = 3\n", "/f.toml:1: unknown key `run`"),
             ("key = 'a'\n", "/f.toml:1: unknown key `key`"),
         ] {
-            let said = parse(text).unwrap_err();
-            assert!(said.starts_with(error) && !said.contains('\n'), "{text:?}: {said}");
+            let message = parse(text).unwrap_err();
+            assert!(message.starts_with(error) && !message.contains('\n'), "{text:?}: {message}");
         }
     }
 
@@ -297,8 +297,8 @@ mod tests {
             ("ttl = 3\nttl = 4\n", "at `ttl`: write it once, for example: ttl = \"30s\""),
             ("<url>\n", "; a line is a key and a value, for example: url = \"redis://db1\""),
         ] {
-            let said = parse(text).unwrap_err();
-            assert!(said.ends_with(end) && !said.contains('\n'), "{text:?}: {said}");
+            let message = parse(text).unwrap_err();
+            assert!(message.ends_with(end) && !message.contains('\n'), "{text:?}: {message}");
         }
         let examples: Vec<String> = KEYS.iter().map(|(name, _, example)| format!("{name} = {example}")).collect();
         assert_eq!(parse(&examples.join("\n")).unwrap().values.len(), KEYS.len());

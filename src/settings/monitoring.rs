@@ -54,8 +54,9 @@ pub(super) fn task(
     args: &MonitorArgs,
     parse_keys: fn(&[OsString]) -> Result<Vec<Key>, Error>,
 ) -> Result<Monitor, Error> {
-    let age = |name, text: &Option<String>| text.as_ref().map(|it| Setting::typed(name, it).duration(&AGE)).transpose();
-    let number = |name, text: &Option<String>| count(text.as_ref().map(|text| Setting::typed(name, text)));
+    let age =
+        |name, text: &Option<String>| text.as_ref().map(|it| Setting::from_cli(name, it).duration(&AGE)).transpose();
+    let number = |name, text: &Option<String>| count(text.as_ref().map(|text| Setting::from_cli(name, text)));
     Ok(match args {
         MonitorArgs::History { keys, since, lines, failed } => {
             let selection = Selection { since: age("--since", since)?, lines: number("-n", lines)?, failed: *failed };
@@ -73,9 +74,10 @@ pub(super) fn task(
             }
             Monitor::Check(parse_keys(&args.keys)?, most)
         }
-        MonitorArgs::Metrics { pattern, output } => {
-            Monitor::Metrics(glob(pattern.as_ref())?, path(output.as_ref().map(|it| Setting::typed("--output", it)))?)
-        }
+        MonitorArgs::Metrics { pattern, output } => Monitor::Metrics(
+            glob(pattern.as_ref())?,
+            path(output.as_ref().map(|it| Setting::from_cli("--output", it)))?,
+        ),
     })
 }
 
@@ -90,7 +92,7 @@ pub(super) fn retention(global: &Global, sources: Sources<'_>) -> Result<Retenti
 }
 
 pub(super) fn glob(pattern: Option<&OsString>) -> Result<Option<String>, Error> {
-    pattern.map(|text| Setting::typed("the pattern", text).utf8().map(Into::into)).transpose()
+    pattern.map(|text| Setting::from_cli("the pattern", text).utf8().map(Into::into)).transpose()
 }
 
 pub(super) fn count(given: Option<Setting<'_>>) -> Result<Option<usize>, Error> {

@@ -11,7 +11,7 @@ use crate::text::short;
 /// Rejects an unreadable or empty file (78), and returns a warning if the file is world-readable.
 pub(super) fn check(path: &Path, limit: Duration) -> Result<Option<String>, Error> {
     let owned = path.to_owned();
-    read_within(limit, move || examine(&owned)).ok_or_else(|| {
+    read_within(limit, move || check_file(&owned)).ok_or_else(|| {
         ExitKind::Config.error(format!(
             "cannot read the password file {} within {}; {HUNG}",
             path.display(),
@@ -20,7 +20,7 @@ pub(super) fn check(path: &Path, limit: Duration) -> Result<Option<String>, Erro
     })?
 }
 
-fn examine(path: &Path) -> Result<Option<String>, Error> {
+fn check_file(path: &Path) -> Result<Option<String>, Error> {
     let unreadable = |error| ExitKind::Config.error(unreadable_password(path, &error) + "; correct --password-file");
     let metadata = open_regular(path).and_then(|file| file.metadata()).map_err(unreadable)?;
     let file = format!("the password file {}", path.display());

@@ -50,19 +50,19 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
         TaskArgs::Acquire(args) => acquire(args, cli.global.json, Sources { file })?,
         TaskArgs::Doctor(args) => doctor(args, Sources { file })?,
         TaskArgs::Renew(args) => {
-            let ttl = args.ttl.as_ref().map(|ttl| Setting::typed("--ttl", ttl).duration(&TTL));
+            let ttl = args.ttl.as_ref().map(|ttl| Setting::from_cli("--ttl", ttl).duration(&TTL));
             Task::Renew(claims(&args.claim, false)?, ttl.transpose()?)
         }
         TaskArgs::Release(args) => match typed_wait(args.nonblock, args.wait.as_ref())? {
             Some(wait) => Task::ReleaseWithin(claims(&args.claim, true)?, wait),
             None => Task::Release(claims(&args.claim, true)?),
         },
-        TaskArgs::Inspect { keys: words, watch: false } => Task::Inspect(keys(words)?),
-        TaskArgs::Inspect { keys: words, watch: true } => Task::Watch(Watched::Keys(keys(words)?)),
+        TaskArgs::Inspect { keys: names, watch: false } => Task::Inspect(keys(names)?),
+        TaskArgs::Inspect { keys: names, watch: true } => Task::Watch(Watched::Keys(keys(names)?)),
         TaskArgs::List { pattern, watch: false } => Task::List(monitoring::glob(pattern.as_ref())?),
         TaskArgs::List { pattern, watch: true } => Task::Watch(Watched::Matching(monitoring::glob(pattern.as_ref())?)),
         TaskArgs::Monitor(args) => Task::Monitor(monitoring::task(args, keys)?),
-        TaskArgs::Ttl { keys: words, ms } => Task::Ttl { keys: keys(words)?, ms: *ms },
+        TaskArgs::Ttl { keys: names, ms } => Task::Ttl { keys: keys(names)?, ms: *ms },
         TaskArgs::ForceRelease(args) => Task::ForceRelease(force_release(args)?),
         TaskArgs::Completions { .. } | TaskArgs::Fence(_) => {
             return Err(ExitKind::Software.error("this subcommand has no settings"));
@@ -105,7 +105,7 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
     };
     let mut options = Options { tls: super::tls::files(global, &url, sources)?, ..Options::default() };
     match sources.get("password-file", global.password_file.as_ref()) {
-        Some(path) if path.is_typed() || is_own() => options.password_file = Some(PathBuf::from(path.checked()?)),
+        Some(path) if path.is_from_cli() || is_own() => options.password_file = Some(PathBuf::from(path.checked()?)),
         Some(Setting { name, .. }) if given.is_some() && !url.has_password() => {
             let advice = "name this server there, or give --password-file";
             options.login_hint = Some(format!("{name} applies only to the `url` in that file: {advice}"));
@@ -139,7 +139,7 @@ fn url(given: &Setting<'_>, from_environment: bool) -> Result<Url, Error> {
         return Err(given.error(&format!("is empty; give a URL, as in redis://db1{or}")));
     }
     let url = Url::parse(text).map_err(|why| given.code.error(format!("{}: the URL {why}", given.name)))?;
-    if url.has_password() && given.is_typed() {
+    if url.has_password() && given.is_from_cli() {
         let advice = "put the URL in RLOCK_URL or the file, or the password in a --password-file";
         return Err(given.error(&format!("with a password would show it to every user of this host; {advice}")));
     }
@@ -192,7 +192,7 @@ fn lock(args: &LockArgs, ttl: Option<&String>, skip: bool, sources: Sources<'_>)
 fn limit(args: &LockArgs) -> Result<Limit, Error> {
     let parse = |text: &str| text.parse().ok().filter(|permits| *permits > 0).map(Limit::of);
     match &args.permits {
-        Some(text) => Setting::typed("--permits", text)
+        Some(text) => Setting::from_cli("--permits", text)
             .parse(parse, "is not a number of holders; give 1 or more, or --shared for any number"),
         None if args.shared => Ok(Limit::SHARED),
         None => Ok(Limit::EXCLUSIVE),
@@ -209,9 +209,9 @@ fn acquire(args: &AcquireArgs, json: bool, sources: Sources<'_>) -> Result<Task,
     Ok(Task::Acquire(Box::new(lock), args.format.unwrap_or(if json { Format::Json } else { Format::Word })))
 }
 
-fn claims(word: &OsString, may_be_empty: bool) -> Result<ClaimList, Error> {
-    let parse = |word: &str| ClaimList::parse(word).filter(|claims| may_be_empty || !claims.0.is_empty());
-    Setting::typed("the word", word).parse(parse, "is not a claim; give ID@KEY, as `rlock acquire` printed it")
+fn claims(references: &OsString, may_be_empty: bool) -> Result<ClaimList, Error> {
+    let parse = |text: &str| ClaimList::parse(text).filter(|claims| may_be_empty || !claims.0.is_empty());
+    Setting::from_cli("the word", references).parse(parse, "is not a claim; give ID@KEY, as `rlock acquire` printed it")
 }
 
 fn run(args: &RunArgs, sources: Sources<'_>) -> Result<RunSettings, Error> {
@@ -246,7 +246,7 @@ fn wait(args: &LockArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error
     let nonblock = sources.file.is_on("nonblock");
     match sources.get("wait", args.wait.as_ref()) {
         _ if args.nonblock => Ok(Some(Duration::ZERO)),
-        Some(wait) if nonblock && !wait.is_typed() => {
+        Some(wait) if nonblock && !wait.is_from_cli() => {
             Err(wait.error("and `nonblock` are mutually exclusive; keep one"))
         }
         Some(wait) => wait.duration(&WAIT).map(Some),
@@ -256,7 +256,7 @@ fn wait(args: &LockArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error
 
 /// `-n` or `-w` of `release` and `fence`. The config file's `wait` is about taking a key, so it does not apply.
 pub(crate) fn typed_wait(nonblock: bool, wait: Option<&String>) -> Result<Option<Duration>, Error> {
-    let wait = wait.map(|wait| Setting::typed("--wait", wait).duration(&WAIT)).transpose()?;
+    let wait = wait.map(|wait| Setting::from_cli("--wait", wait).duration(&WAIT)).transpose()?;
     Ok(wait.or(nonblock.then_some(Duration::ZERO)))
 }
 
@@ -276,15 +276,20 @@ fn on_lost(args: &RunArgs, sources: Sources<'_>) -> Result<OnLost, Error> {
     })
 }
 
-fn grace(typed: Option<&String>, sources: Sources<'_>, ttl: Duration, is_ttl_typed: bool) -> Result<Duration, Error> {
-    let Some(given) = sources.get("kill-after", typed) else { return Ok(timing::grace(ttl)) };
+fn grace(
+    on_cli: Option<&String>,
+    sources: Sources<'_>,
+    ttl: Duration,
+    is_ttl_from_cli: bool,
+) -> Result<Duration, Error> {
+    let Some(given) = sources.get("kill-after", on_cli) else { return Ok(timing::grace(ttl)) };
     let grace = given.duration(&WAIT)?;
     let most = timing::greatest_grace(ttl);
     if grace <= most {
         return Ok(grace);
     }
     // If --ttl invalidates the file's value, the command line is at fault.
-    let code = if is_ttl_typed { ExitKind::Usage } else { given.code };
+    let code = if is_ttl_from_cli { ExitKind::Usage } else { given.code };
     let [grace, ttl, most] = [grace, ttl, most].map(short);
     let why = format!("of {grace} is more than a third of the ttl of {ttl}; give {most} or less, or a longer --ttl");
     Err(Setting { code, ..given }.error(&why))
@@ -308,7 +313,7 @@ fn doctor(args: &DoctorArgs, sources: Sources<'_>) -> Result<Task, Error> {
         let is_plain =
             |glob: &str| !glob.is_empty() && !escape(glob).contains([' ', '\'', '\\']) && !glob.starts_with('~');
         let why = "is not a pattern of keys; give one like 'job:*', with ? in place of a blank, a quote or a backslash";
-        let glob = Setting::typed("--acl", glob).parse(|glob| is_plain(glob).then(|| glob.to_owned()), why)?;
+        let glob = Setting::from_cli("--acl", glob).parse(|glob| is_plain(glob).then(|| glob.to_owned()), why)?;
         return Ok(Task::Acl(glob, args.subcommands.iter().flat_map(|list| list.split(',')).map(Into::into).collect()));
     }
     let ttl = sources.duration("ttl", args.ttl.as_ref(), &TTL)?.unwrap_or(DEFAULT_TTL);
@@ -323,18 +328,19 @@ fn doctor(args: &DoctorArgs, sources: Sources<'_>) -> Result<Task, Error> {
 fn force_release(args: &ForceRelease) -> Result<ForceReleaseSettings, Error> {
     let keys = keys(&args.keys)?;
     let why = "is not a claim; give its 32 hexadecimal digits, as `rlock inspect` shows them";
-    let claim = args.claim.as_ref().map(|id| Setting::typed("--claim", id).parse(ClaimId::parse, why)).transpose()?;
-    let wait = args.wait.as_ref().map(|wait| Setting::typed("--wait", wait).duration(&WAIT)).transpose()?;
+    let claim =
+        args.claim.as_ref().map(|id| Setting::from_cli("--claim", id).parse(ClaimId::parse, why)).transpose()?;
+    let wait = args.wait.as_ref().map(|wait| Setting::from_cli("--wait", wait).duration(&WAIT)).transpose()?;
     let [reason, label] = [&args.reason, &args.label].map(|text| Some(text.as_ref()?.to_string_lossy().into_owned()));
     Ok(ForceReleaseSettings { keys, claim, reason, label, yes: args.yes, now: args.now, wait })
 }
 
-fn keys(words: &[OsString]) -> Result<Vec<Key>, Error> {
-    words.iter().map(|word| key(word)).collect()
+fn keys(names: &[OsString]) -> Result<Vec<Key>, Error> {
+    names.iter().map(|argument| key(argument)).collect()
 }
 
-pub(super) fn key(word: &OsStr) -> Result<Key, Error> {
-    let given = Setting::typed("the key", &word);
+pub(super) fn key(argument: &OsStr) -> Result<Key, Error> {
+    let given = Setting::from_cli("the key", &argument);
     let text = given.utf8()?;
     let name = if text.is_empty() { String::new() } else { format!("`{}` ", shown(text, 40)) };
     Key::parse(text).map_err(|why| given.error(&format!("{name}{why}")))

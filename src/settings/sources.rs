@@ -20,7 +20,7 @@ pub(super) struct Setting<'a> {
 
 impl<'a> Setting<'a> {
     /// A value from the command line.
-    pub(super) fn typed(name: &str, text: &'a impl AsRef<OsStr>) -> Self {
+    pub(super) fn from_cli(name: &str, text: &'a impl AsRef<OsStr>) -> Self {
         Self { text: text.as_ref(), name: name.into(), code: ExitKind::Usage }
     }
 
@@ -33,10 +33,10 @@ impl<'a> Setting<'a> {
                 code: ExitKind::Config,
             };
         }
-        Self::typed(&format!("--{name}"), text)
+        Self::from_cli(&format!("--{name}"), text)
     }
 
-    pub(super) fn is_typed(&self) -> bool {
+    pub(super) fn is_from_cli(&self) -> bool {
         self.code == ExitKind::Usage
     }
 
@@ -70,8 +70,8 @@ pub(super) struct Sources<'a> {
 }
 
 impl<'a> Sources<'a> {
-    pub(super) fn get(self, name: &str, typed: Option<&'a impl AsRef<OsStr>>) -> Option<Setting<'a>> {
-        typed.map(|text| Setting::typed(&format!("--{name}"), text)).or_else(|| self.in_file(name))
+    pub(super) fn get(self, name: &str, on_cli: Option<&'a impl AsRef<OsStr>>) -> Option<Setting<'a>> {
+        on_cli.map(|text| Setting::from_cli(&format!("--{name}"), text)).or_else(|| self.in_file(name))
     }
 
     pub(super) fn in_file(self, name: &str) -> Option<Setting<'a>> {
@@ -81,9 +81,9 @@ impl<'a> Sources<'a> {
     pub(super) fn duration(
         self,
         name: &str,
-        typed: Option<&'a String>,
+        on_cli: Option<&'a String>,
         range: &RangeInclusive<Duration>,
     ) -> Result<Option<Duration>, Error> {
-        self.get(name, typed).map(|given| given.duration(range)).transpose()
+        self.get(name, on_cli).map(|given| given.duration(range)).transpose()
     }
 }

@@ -7,10 +7,10 @@ use super::*;
 use crate::cli;
 use crate::exit::ExitKind::{self, Config, Usage};
 
-/// Parses the words after `rlock`. `RLOCK_URL=…` among them stands in for the environment variable.
+/// Parses the arguments after `rlock`. `RLOCK_URL=…` among them stands in for the environment variable.
 fn parsed(line: &str) -> Cli {
-    let words = format!("rlock {}", line.replace("RLOCK_URL=", "--url="));
-    let mut cli = cli::parse(words.split_whitespace().map(|word| word.trim_matches('\''))).expect(line);
+    let args = format!("rlock {}", line.replace("RLOCK_URL=", "--url="));
+    let mut cli = cli::parse(args.split_whitespace().map(|word| word.trim_matches('\''))).expect(line);
     cli.global.url.take_if(|_| cli.global.url_from_environment);
     cli.global.url_from_environment = line.contains("RLOCK_URL=");
     cli
@@ -133,10 +133,10 @@ fn errors_name_the_source_and_the_accepted_values() {
 #[test]
 fn keys_are_checked_in_every_subcommand() {
     for bad in ["''", "a\x1bb", "a}b", "{}a", &"x".repeat(513)] {
-        for words in ["run -k KEY x", "inspect a KEY", "ttl KEY", "force-release KEY"] {
-            let error = resolved(&words.replace("KEY", bad), "").unwrap_err();
+        for args in ["run -k KEY x", "inspect a KEY", "ttl KEY", "force-release KEY"] {
+            let error = resolved(&args.replace("KEY", bad), "").unwrap_err();
             let line = error.to_string();
-            assert!(error.code == Usage && line.starts_with("the key "), "{words}: {line}");
+            assert!(error.code == Usage && line.starts_with("the key "), "{args}: {line}");
             assert!(line.len() < 250 && !line.contains('\x1b'), "{line}");
         }
     }

@@ -10,13 +10,13 @@ use crate::registry::Url;
 /// believes that it protects the connection.
 pub(super) fn files(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsFiles, Error> {
     let mut in_url = url.tls();
-    let mut file = |name, typed| {
-        let Some(given) = sources.get(name, typed) else { return Ok(None) };
-        if given.is_typed() && in_url.is_empty() {
+    let mut file = |name, on_cli| {
+        let Some(given) = sources.get(name, on_cli) else { return Ok(None) };
+        if given.is_from_cli() && in_url.is_empty() {
             let advice = "use a URL with TLS, such as rediss://host";
             return Err(given.error(&format!("would not be used: {} is not encrypted; {advice}", url.name())));
         }
-        if given.is_typed() && in_url.iter_mut().all(|files| files.named(name).is_some_and(|file| file.is_some())) {
+        if given.is_from_cli() && in_url.iter_mut().all(|files| files.named(name).is_some_and(|file| file.is_some())) {
             return Err(given.error(&format!("would not be used: the URL has its own `{name}`; remove one of them")));
         }
         Ok(Some(given.checked()?.into()))

@@ -1,4 +1,4 @@
-//! Which claims of a word `renew` and `release` may touch.
+//! Which of the given claims `renew` and `release` may touch.
 
 use super::client::Client;
 use crate::claim::{ClaimId, Entry};
@@ -14,15 +14,15 @@ use crate::store::KeyStatus;
 pub(super) struct Acquired<'a> {
     pub(super) id: ClaimId,
     pub(super) key: &'a Key,
-    /// `None` on another host, user or container.
-    pub(super) gate: Option<ClaimFile>,
+    /// The claim file; `None` on another host, user or container.
+    pub(super) file: Option<ClaimFile>,
 }
 
 impl<'a> Acquired<'a> {
-    /// Returns the claims, and the highest exit code of those that it has reported and left out: they cannot be looked
-    /// at, or are in another store (78). Skips the claims of runs, which `RLOCK_CLAIM` names too. Fails with 64 if there
+    /// Returns the claims, and the highest exit code of those that it has reported and left out: they cannot be
+    /// inspected, or are in another store (78). Skips the claims of runs, which `RLOCK_CLAIM` names too. Fails with 64 if there
     /// are no others or a key is wrong.
-    pub(super) fn among(
+    pub(super) fn select(
         claims: &'a ClaimList,
         subcommand: &str,
         client: &mut Client<'_>,
@@ -34,23 +34,24 @@ impl<'a> Acquired<'a> {
         let mut worst = ExitKind::Ok.number();
         for &(id, ref key) in &claims.0 {
             registry::check_detached(client.store.as_ref())?;
-            let claim = Self { id, key, gate: ClaimFile::find(id) };
-            let charter = claim.charter();
-            if charter.as_ref().is_some_and(|charter| !charter.acquired) {
+            let claim = Self { id, key, file: ClaimFile::find(id) };
+            let info = claim.info();
+            if info.as_ref().is_some_and(|info| !info.acquired) {
                 continue;
             }
-            let look = match client.look(key) {
-                Ok(look) => look,
+            let status = match client.inspect(key) {
+                Ok(status) => status,
                 Err(error) => {
                     worst = worst.max(client.failed(subcommand, key, error)?.number());
                     continue;
                 }
             };
-            match (claim.entry(&look), &charter) {
+            match (claim.entry(&status), &info) {
                 (Some(held), _) if !Owner::from_members(&held.record).acquired => {}
-                (None, Some(charter)) if charter.key != key.as_str() => return refuse(key, ClaimNotice::OtherKey),
+                (None, Some(info)) if info.key != key.as_str() => return refuse(key, ClaimNotice::OtherKey),
                 (None, Some(ClaimInfo { store, .. })) if *store != client.store.name() => {
-                    worst = worst.max(claim.say(client, ClaimNotice::OtherStore { store }, ExitKind::Config).number());
+                    worst =
+                        worst.max(claim.report(client, ClaimNotice::OtherStore { store }, ExitKind::Config).number());
                 }
                 _ => acquired.push(claim),
             }
@@ -63,19 +64,19 @@ impl<'a> Acquired<'a> {
         }
     }
 
-    /// `None` without a gate, or once the store has answered a release on this host.
-    pub(super) fn charter(&self) -> Option<ClaimInfo> {
-        self.gate.as_ref().and_then(ClaimFile::kept_charter)
+    /// `None` without a claim file, or once the store has answered a release on this host.
+    pub(super) fn info(&self) -> Option<ClaimInfo> {
+        self.file.as_ref().and_then(ClaimFile::kept_charter)
     }
 
     /// The claim's entry, if it holds.
-    pub(super) fn entry<'b>(&self, look: &'b KeyStatus) -> Option<&'b Entry> {
-        look.holders.iter().find(|holder| holder.id == self.id)
+    pub(super) fn entry<'b>(&self, status: &'b KeyStatus) -> Option<&'b Entry> {
+        status.holders.iter().find(|holder| holder.id == self.id)
     }
 
-    /// Says `what` about the claim and returns `code`.
-    pub(super) fn say(&self, client: &Client<'_>, what: ClaimNotice<'_>, code: ExitKind) -> ExitKind {
-        client.voice.say(&Notice::Claim(self.key.as_str(), what));
+    /// Logs `what` about the claim and returns `code`.
+    pub(super) fn report(&self, client: &Client<'_>, what: ClaimNotice<'_>, code: ExitKind) -> ExitKind {
+        client.logger.say(&Notice::Claim(self.key.as_str(), what));
         code
     }
 }

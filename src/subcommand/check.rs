@@ -79,13 +79,13 @@ impl CheckView<'_> {
         if let Some(age) = most.age {
             self.judge_age(&client.history(key, 0)?, age, client.settings.options.log);
         }
-        let look = client.look(key)?;
+        let state = client.inspect(key)?;
         // A glob would be free, and so in order, for ever.
-        let is_glob = key.as_str().contains('*') && look.is_unknown() && look.number == 0;
+        let is_glob = key.as_str().contains('*') && state.is_unknown() && state.number == 0;
         if is_glob && !client.history(key, 0).is_ok_and(|log| log.totals.count() > 0) {
             return Err(ExitKind::Usage.error(Notice::NotAPattern(key.as_str()).to_string()).into());
         }
-        self.judge_state(&look, &client.view(key, &look), most);
+        self.judge_state(&state, &client.view(key, &state), most);
         Ok(())
     }
 
@@ -135,16 +135,16 @@ impl CheckView<'_> {
         }
     }
 
-    fn judge_state(&mut self, look: &KeyStatus, key: &KeyView, most: Thresholds) {
+    fn judge_state(&mut self, state: &KeyStatus, key: &KeyView, most: Thresholds) {
         let oldest = key.holders.iter().max_by_key(|holder| holder.held_ms);
         let waiters = key.waiting();
         self.held_ms = oldest.map(|holder| holder.held_ms);
         self.waiters = Some(waiters);
         let holder = oldest.map(HolderView::past).or_else(|| Some(key.foreign.as_ref()?.line.clone()));
         // A monitoring agent runs as its own user, whose `local:` is not the job's.
-        let free = look.whose.as_ref().map_or("free".into(), |whose| format!("free in {whose}"));
+        let free = state.whose.as_ref().map_or("free".into(), |whose| format!("free in {whose}"));
         let finding = holder.map_or(free, |holder| format!("held by {holder}"));
-        self.compare(&finding, most.held.filter(|most| look.is_held_longer_than(*most)).map(short));
+        self.compare(&finding, most.held.filter(|most| state.is_held_longer_than(*most)).map(short));
         if waiters > 0 {
             self.compare(
                 &format!("{waiters} waiting"),

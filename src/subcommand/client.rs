@@ -36,7 +36,7 @@ pub(super) struct Client<'a> {
     pub(super) store: Box<dyn Store>,
     pub(super) settings: &'a StoreSettings,
     pub(super) cancel: Cancel,
-    pub(super) voice: Logger,
+    pub(super) logger: Logger,
     /// `--store-timeout`, until [`Client::failed`] shortens it.
     timeout: Duration,
 }
@@ -47,12 +47,12 @@ impl<'a> Client<'a> {
         sys::set_disposition(libc::SIGXFSZ, true)
             .map_err(|e| ExitKind::Os.error(format!("cannot ignore SIGXFSZ: {e}")))?;
         let cancel = Cancel::new().map_err(|error| ExitKind::Os.error(format!("cannot create an eventfd: {error}")))?;
-        let voice = Logger::new(settings.output);
+        let logger = Logger::new(settings.output);
         if let Some(warning) = &settings.warning {
-            voice.say(&Notice::Warning(warning));
+            logger.say(&Notice::Warning(warning));
         }
         let store = settings.store.open(&cancel);
-        Ok(Self { store, settings: &settings.store, cancel, voice, timeout: settings.store.timeout })
+        Ok(Self { store, settings: &settings.store, cancel, logger, timeout: settings.store.timeout })
     }
 
     pub(super) fn request<T>(
@@ -62,7 +62,7 @@ impl<'a> Client<'a> {
         self.request_within(self.timeout, send)
     }
 
-    /// Says that `subcommand` failed for `key` and returns the code, so that the caller can go on with its other keys.
+    /// Logs that `subcommand` failed for `key` and returns the code, so that the caller can go on with its other keys.
     /// Passes on an error that is not about the key: an interrupt, or a usage error.
     pub(super) fn failed(&mut self, subcommand: &str, key: &Key, error: anyhow::Error) -> anyhow::Result<ExitKind> {
         let code = ExitKind::of(&error);
@@ -72,7 +72,7 @@ impl<'a> Client<'a> {
             ExitKind::Unavailable | ExitKind::Os => self.timeout = self.timeout.min(timing::LONGEST_TRY),
             _ => {}
         }
-        self.voice.say(&Notice::Claim(key.as_str(), ClaimNotice::Failed { subcommand, why: &format!("{error:#}") }));
+        self.logger.say(&Notice::Claim(key.as_str(), ClaimNotice::Failed { subcommand, why: &format!("{error:#}") }));
         Ok(code)
     }
 
@@ -95,7 +95,7 @@ impl<'a> Client<'a> {
             };
             if !is_reported && end.left() > pause && BootInstant::now().since(start) >= Duration::from_secs(1) {
                 is_reported = true;
-                self.voice.say(&Notice::Retrying(&error, end.left()));
+                self.logger.say(&Notice::Retrying(&error, end.left()));
             }
             self.sleep(pause.min(end.left()))?;
             if end.left().is_zero() {
@@ -116,28 +116,31 @@ impl<'a> Client<'a> {
         }
     }
 
-    pub(super) fn obey(&mut self, key: &Key, op: &Op) -> anyhow::Result<OpResult> {
-        self.request(|store, by| store.obey(key, op, by))
+    pub(super) fn apply(&mut self, key: &Key, op: &Op) -> anyhow::Result<OpResult> {
+        self.request(|store, deadline| store.obey(key, op, deadline))
     }
 
-    pub(super) fn obey_noted(&mut self, key: &Key, op: &Op, note: &LogEntry) -> anyhow::Result<OpResult> {
-        self.request(|store, by| store.obey_noted(key, op, Some(note), by))
+    pub(super) fn apply_logged(&mut self, key: &Key, op: &Op, entry: &LogEntry) -> anyhow::Result<OpResult> {
+        self.request(|store, deadline| store.obey_noted(key, op, Some(entry), deadline))
     }
 
     pub(super) fn history(&mut self, key: &Key, newest: usize) -> anyhow::Result<History> {
-        Ok(self.request(|store, by| store.history(std::slice::from_ref(key), newest, by))?.pop().unwrap_or_default())
+        Ok(self
+            .request(|store, deadline| store.history(std::slice::from_ref(key), newest, deadline))?
+            .pop()
+            .unwrap_or_default())
     }
 
-    pub(super) fn look(&mut self, key: &Key) -> anyhow::Result<KeyStatus> {
-        self.request(|store, by| store.look(key, by))
+    pub(super) fn inspect(&mut self, key: &Key) -> anyhow::Result<KeyStatus> {
+        self.request(|store, deadline| store.look(key, deadline))
     }
 
-    pub(super) fn view(&self, key: &Key, look: &KeyStatus) -> KeyView {
-        KeyView::new(key.as_str(), &self.store.name(), look)
+    pub(super) fn view(&self, key: &Key, status: &KeyStatus) -> KeyView {
+        KeyView::new(key.as_str(), &self.store.name(), status)
     }
 
     pub(super) fn views(&mut self, keys: &[Key]) -> anyhow::Result<Vec<KeyView>> {
-        keys.iter().map(|key| self.look(key).map(|look| self.view(key, &look))).collect()
+        keys.iter().map(|key| self.inspect(key).map(|status| self.view(key, &status))).collect()
     }
 
     /// Prints one line per item of `json` with `--json`, otherwise `text`. Pending notices go out first.
@@ -147,7 +150,7 @@ impl<'a> Client<'a> {
         text: impl FnOnce() -> String,
     ) -> anyhow::Result<()> {
         let lines = json.into_iter().map(|item| serde_json::to_string(&item).map(|line| safe_json(&line) + "\n"));
-        let text = if self.voice.output().json { lines.collect::<Result<_, _>>()? } else { text() };
+        let text = if self.logger.output().json { lines.collect::<Result<_, _>>()? } else { text() };
         self.flush();
         Ok(report::print(&text)?)
     }
@@ -162,12 +165,12 @@ impl<'a> Client<'a> {
         ExitKind::No.exit()
     }
 
-    /// Says what each server of a quorum has, if they differ or with `--verbose`.
+    /// Logs what each server of a quorum has, if they differ or with `--verbose`.
     pub(super) fn note_servers(&self, view: &KeyView) {
         let differ = view.servers.windows(2).any(|two| two[0].state != two[1].state || two[0].claims != two[1].claims);
-        let output = self.voice.output();
+        let output = self.logger.output();
         for server in view.servers.iter().filter(|_| (differ || output.verbose) && !output.json) {
-            self.voice.say(&Notice::OnServer(&view.key, &server.line));
+            self.logger.say(&Notice::OnServer(&view.key, &server.line));
             self.flush();
         }
     }
@@ -175,19 +178,19 @@ impl<'a> Client<'a> {
     /// Names the store if none is configured, for users whose search came up empty.
     pub(super) fn note_default_store(&self) {
         if self.settings.unconfigured {
-            self.voice.say(&Notice::Unconfigured(&self.store.name()));
+            self.logger.say(&Notice::Unconfigured(&self.store.name()));
         }
     }
 
     /// Suggests `rlock list` if a free key looks like a glob.
     pub(super) fn hint_at_list(&self, key: &str) {
         if key.contains(['*', '?', '[']) {
-            self.voice.say(&Notice::NotAPattern(key));
+            self.logger.say(&Notice::NotAPattern(key));
         }
     }
 
     pub(super) fn flush(&self) {
-        self.voice.finish(FLUSH_TIMEOUT);
+        self.logger.finish(FLUSH_TIMEOUT);
     }
 }
 

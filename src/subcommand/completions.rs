@@ -26,17 +26,17 @@ pub fn script(shell: Shell) -> String {
         Shell::Zsh => clap_complete::generate(Zsh, &mut command, "rlock", &mut out),
         Shell::Fish => clap_complete::generate(Fish, &mut command, "rlock", &mut out),
     }
-    let made = String::from_utf8_lossy(&out);
-    let words = |text: &str| text.replace("@KEYS@", KEYS).replace("@VALUED@", &valued(&command).join(" "));
+    let generated = String::from_utf8_lossy(&out);
+    let filled_in = |text: &str| text.replace("@KEYS@", KEYS).replace("@VALUED@", &valued(&command).join(" "));
     match shell {
-        Shell::Bash => made.into_owned() + &words(include_str!("completions/dynamic.bash")),
+        Shell::Bash => generated.into_owned() + &filled_in(include_str!("completions/dynamic.bash")),
         Shell::Zsh => {
-            let keyed = made
+            let keyed = generated
                 .replace(":KEY:' \\", ":KEY:_rlock_keys' \\")
                 .replace(" -- The keys:' \\", " -- The keys:_rlock_keys' \\")
                 .replace(":SIGNAL:' \\", ":SIGNAL:_signals' \\")
                 .replace("    (rlock)\n", "    (rlock)\n        local -A _rlock_opt_args=(\"${(@kv)opt_args}\")\n");
-            keyed.replacen("_rlock() {", &(words(include_str!("completions/dynamic.zsh")) + "\n_rlock() {"), 1)
+            keyed.replacen("_rlock() {", &(filled_in(include_str!("completions/dynamic.zsh")) + "\n_rlock() {"), 1)
         }
         Shell::Fish => {
             let of_run = |line: &str| {
@@ -52,7 +52,7 @@ pub fn script(shell: Shell) -> String {
                 };
                 line + values
             };
-            made.lines().map(of_run).collect::<String>() + &words(include_str!("completions/dynamic.fish"))
+            generated.lines().map(of_run).collect::<String>() + &filled_in(include_str!("completions/dynamic.fish"))
         }
     }
 }

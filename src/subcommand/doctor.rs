@@ -1,4 +1,4 @@
-//! `rlock doctor`: what is unsafe about the store, and how to mend it.
+//! `rlock doctor`: what is unsafe about the store, and how to fix it.
 
 use serde::Serialize;
 
@@ -22,7 +22,7 @@ struct AclView<'a> {
     acl: &'a str,
 }
 
-/// Examines the store. Exits 1 if there are problems; fails if the store cannot be judged.
+/// Diagnoses the store. Exits 1 if there are problems; fails if the store cannot be judged.
 pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Exit> {
     // A trial is no job: it must not show up in the statistics.
     let mut settings = settings.clone();
@@ -31,9 +31,9 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
     let random = getrandom::u64().map_err(|error| ExitKind::Os.error(format!("cannot get random numbers: {error}")))?;
     let scratch = Key::parse(SCRATCH_KEY).map_err(|why| ExitKind::Software.error(why))?;
     let id = ClaimId::from_bits(random.into());
-    let exam =
+    let request =
         DoctorRequest { key: doctor.key.clone(), scratch, id, ttl: doctor.ttl, grace: doctor.grace, sit_out: None };
-    let mut checkup = client.request(|store, by| store.examine(&exam, by.left()))?;
+    let mut checkup = client.request(|store, deadline| store.examine(&request, deadline.left()))?;
     if let Some(refusal) = registry::refusal_of_run(client.store.as_ref(), doctor.ttl, settings.store.options.replicas)
     {
         let what = "the store cannot provide these settings";

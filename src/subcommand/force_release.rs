@@ -95,22 +95,23 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
         registry::check(client.store.as_ref(), Requirement::Condemn)?;
     }
     let mut worst = ExitKind::Ok.number();
-    let mut cases = Vec::new();
+    let mut removals = Vec::new();
     for key in &force.keys {
-        match Case::open(&mut client, force, key) {
-            Ok(case) => cases.push(case),
+        match Removal::open(&mut client, force, key) {
+            Ok(removal) => removals.push(removal),
             Err(error) => worst = worst.max(client.failed("force-release", key, error)?.number()),
         }
     }
     // An interrupted wait must report whether the holder was told to stop.
-    if !force.now && cases.iter().any(|case| matches!(case.target, Target::Holders(_)) && !case.is_declined) {
+    if !force.now && removals.iter().any(|removal| matches!(removal.target, Target::Holders(_)) && !removal.is_declined)
+    {
         catch_sigint(&client.cancel)?;
     }
-    for case in &cases {
-        let (outcome, why) = match case.carry_out(&mut client) {
+    for removal in &removals {
+        let (outcome, why) = match removal.perform(&mut client) {
             Ok(explained) => explained,
             Err(error) => {
-                worst = worst.max(client.failed("force-release", case.key, error)?.number());
+                worst = worst.max(client.failed("force-release", removal.key, error)?.number());
                 continue;
             }
         };
@@ -119,18 +120,18 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
             Verdict::NotPassed => ExitKind::Busy.number(),
             _ => ExitKind::Ok.number(),
         };
-        let KeyView { key, store, holders, foreign, servers, .. } = &case.view;
+        let KeyView { key, store, holders, foreign, servers, .. } = &removal.view;
         if outcome == Verdict::NotHeld {
             client.note_default_store();
             client.hint_at_list(key);
         }
         if settings.output.json {
-            let why = case.notice(why).to_string();
+            let why = removal.notice(why).to_string();
             let view =
                 ReleaseView { v: 1, key, store, outcome, code, why: &why, holders, foreign: foreign.as_ref(), servers };
             client.print([view], String::new)?;
         } else {
-            client.voice.say(&case.notice(why));
+            client.logger.say(&removal.notice(why));
         }
         worst = worst.max(code);
     }
@@ -138,7 +139,7 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
 }
 
 /// One key to release, as the user saw it, and the user's answer.
-struct Case<'a> {
+struct Removal<'a> {
     key: &'a Key,
     force: &'a ForceReleaseSettings,
     target: Target,
@@ -152,13 +153,13 @@ struct Case<'a> {
     is_declined: bool,
 }
 
-impl<'a> Case<'a> {
-    /// Looks at the key and asks for confirmation.
+impl<'a> Removal<'a> {
+    /// Inspects the key and asks for confirmation.
     fn open(client: &mut Client<'_>, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
-        let mut look = client.look(key)?;
-        let paused = paused::paused(client.store.as_mut(), key, &look);
-        paused::add_paused(&mut look, &paused);
-        let view = client.view(key, &look);
+        let mut status = client.inspect(key)?;
+        let paused = paused::paused(client.store.as_mut(), key, &status);
+        paused::add_paused(&mut status, &paused);
+        let view = client.view(key, &status);
         let name = shown(key.as_str(), 120);
         client.note_servers(&view);
         let named = view.holders.iter().find(|held| Some(held.claim) == force.claim);
@@ -172,10 +173,10 @@ impl<'a> Case<'a> {
             ([], Some(foreign)) => (foreign.line.clone(), foreign.what.clone()),
             ([], None) => (String::new(), String::new()),
         };
-        let case = Self {
+        let removal = Self {
             key,
             force,
-            target: target(&look, force.claim),
+            target: target(&status, force.claim),
             view,
             seen: BootInstant::now(),
             name,
@@ -183,7 +184,7 @@ impl<'a> Case<'a> {
             was,
             is_declined: false,
         };
-        Ok(Self { is_declined: !force.yes && !case.confirm()?, ..case })
+        Ok(Self { is_declined: !force.yes && !removal.confirm()?, ..removal })
     }
 
     /// Returns true if the user agrees or nothing needs confirming. Fails with 64 if there is no terminal.
@@ -205,12 +206,12 @@ impl<'a> Case<'a> {
         Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
     }
 
-    fn notice<'b>(&'b self, eviction: ForceReleaseNotice<'b>) -> Notice<'b> {
-        Notice::ForceRelease(self.key.as_str(), eviction)
+    fn notice<'b>(&'b self, notice: ForceReleaseNotice<'b>) -> Notice<'b> {
+        Notice::ForceRelease(self.key.as_str(), notice)
     }
 
     /// The log entry that says who removed `claim`, and why.
-    fn note(&self, claim: &Entry) -> LogEntry {
+    fn log_entry(&self, claim: &Entry) -> LogEntry {
         let holder = self.view.holders.iter().find(|holder| holder.claim == claim.id);
         LogEntry {
             result: Some(RunResult::ForceReleased),
@@ -221,7 +222,7 @@ impl<'a> Case<'a> {
         }
     }
 
-    fn carry_out(&self, client: &mut Client<'_>) -> anyhow::Result<Explained<'_>> {
+    fn perform(&self, client: &mut Client<'_>) -> anyhow::Result<Explained<'_>> {
         let Self { is, was, .. } = self;
         Ok(match &self.target {
             _ if self.is_declined => (Verdict::LeftAlone, ForceReleaseNotice::Declined),
@@ -229,17 +230,17 @@ impl<'a> Case<'a> {
             Target::Another => (Verdict::LeftAlone, ForceReleaseNotice::OtherClaim { is }),
             Target::Foreign(found) => self.remove_foreign(client, found)?,
             &Target::Waiter(ref waiter @ Entry { id, ttl_ms, .. }) => {
-                client.obey_noted(self.key, &Op::Drop { id, ttl_ms }, &self.note(waiter))?;
+                client.apply_logged(self.key, &Op::Drop { id, ttl_ms }, &self.log_entry(waiter))?;
                 (Verdict::WaiterRemoved, ForceReleaseNotice::WaiterRemoved(id))
             }
             Target::Holders(targets) if self.force.now => {
                 for held in targets {
-                    let (id, ttl_ms) = paused::reach(held);
-                    // Condemning wakes the holder immediately; it would notice a drop only at its next renewal.
+                    let (id, ttl_ms) = paused::renewable_for(held);
+                    // Revoking wakes the holder immediately; it would notice a release only at its next renewal.
                     if registry::check(client.store.as_ref(), Requirement::Condemn).is_ok() {
-                        client.obey_noted(self.key, &Op::Condemn { id, ttl_ms }, &self.note(held))?;
+                        client.apply_logged(self.key, &Op::Condemn { id, ttl_ms }, &self.log_entry(held))?;
                     }
-                    client.obey(self.key, &Op::Drop { id, ttl_ms })?;
+                    client.apply(self.key, &Op::Drop { id, ttl_ms })?;
                 }
                 (Verdict::PassedAtOnce, ForceReleaseNotice::PassedAtOnce { was, may_run: may_run(targets) })
             }
@@ -259,12 +260,12 @@ impl<'a> Case<'a> {
         }
         // An unanswered attempt may have removed the lock, in which case the retry finds nothing.
         let mut is_unsure = false;
-        let removed = client.request(|store, by| {
-            let reply = store.remove_foreign(key, found, by);
+        let removed = client.request(|store, deadline| {
+            let reply = store.remove_foreign(key, found, deadline);
             is_unsure |= matches!(reply, Err(StoreError::Indeterminate(_)));
             reply
         })?;
-        if removed || is_unsure && client.look(key)?.foreign.is_none() {
+        if removed || is_unsure && client.inspect(key)?.foreign.is_none() {
             return Ok((Verdict::ForeignRemoved, ForceReleaseNotice::ForeignRemoved { was }));
         }
         Ok((Verdict::LeftAlone, ForceReleaseNotice::Changed))
@@ -276,15 +277,15 @@ fn may_run(targets: &[Entry]) -> bool {
     targets.iter().any(|held| held.process)
 }
 
-fn target(look: &KeyStatus, claim: Option<ClaimId>) -> Target {
+fn target(status: &KeyStatus, claim: Option<ClaimId>) -> Target {
     let named = |entries: &[Entry]| entries.iter().find(|entry| Some(entry.id) == claim).cloned();
-    match (named(&look.holders), named(&look.queue), &look.foreign) {
+    match (named(&status.holders), named(&status.queue), &status.foreign) {
         (Some(holder), ..) => Target::Holders(vec![holder]),
         (_, Some(waiter), _) => Target::Waiter(waiter),
-        _ if look.is_free() => Target::Nothing,
+        _ if status.is_free() => Target::Nothing,
         _ if claim.is_some() => Target::Another,
         (.., Some(foreign)) => Target::Foreign(foreign.clone()),
-        (.., None) => Target::Holders(look.holders.clone()),
+        (.., None) => Target::Holders(status.holders.clone()),
     }
 }
 
@@ -315,8 +316,8 @@ mod tests {
         Entry { id, limit, process: true, number: 1, since_ms: 0, until_ms: 9, ttl_ms: 9, record }
     }
 
-    fn found(claim: Option<u128>, look: &KeyStatus) -> Target {
-        target(look, claim.map(ClaimId::from_bits))
+    fn found(claim: Option<u128>, status: &KeyStatus) -> Target {
+        target(status, claim.map(ClaimId::from_bits))
     }
 
     #[test]

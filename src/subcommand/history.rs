@@ -51,7 +51,7 @@ struct EntryView<'a> {
     unknown: &'a BTreeMap<String, serde_json::Value>,
     /// The claim's owner.
     #[serde(flatten)]
-    who: Owner,
+    owner: Owner,
 }
 
 /// Prints the selected entries of all keys, oldest first.
@@ -61,7 +61,7 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
     for key in BTreeSet::from_iter(keys) {
         let log = client.history(key, MOST_ENTRIES)?;
         if log.entries.is_empty() {
-            client.voice.say(&Notice::EmptyLog(key.as_str(), log.totals.last_success_ms));
+            client.logger.say(&Notice::EmptyLog(key.as_str(), log.totals.last_success_ms));
             client.note_default_store();
         }
         all.extend(select(log, selection).map(|entry| (key.as_str(), entry)));
@@ -110,7 +110,7 @@ fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
         by: entry.by.as_deref().map(Owner::from_members),
         reason: entry.reason.as_deref(),
         unknown: &entry.unknown,
-        who: Owner::from_members(&entry.record),
+        owner: Owner::from_members(&entry.record),
     }
 }
 
@@ -128,6 +128,6 @@ fn row(key: &str, entry: &LogEntry) -> Vec<String> {
         [outcome, code, token, unproven, revoked_by(entry)].into_iter().flatten().chain(unknown).collect();
     let [waited, held] = [entry.waited_ms, entry.held_ms].map(|ms| ms.map_or("-".into(), short_ms));
     let event = shown(&word(&entry.event), 20);
-    let who = Owner::from_members(&entry.record).shown();
-    vec![local_time(entry.at_ms), shown(key, 120), event, waited, held, who, shown(&details.join(", "), 500)]
+    let owner = Owner::from_members(&entry.record).shown();
+    vec![local_time(entry.at_ms), shown(key, 120), event, waited, held, owner, shown(&details.join(", "), 500)]
 }

@@ -10,7 +10,7 @@ use crate::settings::Settings;
 pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let held = search(&mut client, pattern, KeySearch::held)?;
-    let views: Vec<_> = held.iter().map(|(key, look)| client.view(key, look)).collect();
+    let views: Vec<_> = held.iter().map(|(key, status)| client.view(key, status)).collect();
     if views.is_empty() {
         client.note_default_store();
     } else {

@@ -15,14 +15,14 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
     let mut client = Client::open(settings)?;
     let mut found = BTreeMap::new();
     let has_log = search(&mut client, pattern, |search| {
-        found.extend(search.held()?.into_iter().map(|(key, look)| (key, (look, Totals::default()))));
+        found.extend(search.held()?.into_iter().map(|(key, status)| (key, (status, Totals::default()))));
         match search.logs(0, |key, log| found.entry(key.clone()).or_default().1 = log.totals) {
             // The store keeps no log.
             Err(error) if ExitKind::of(&error) == ExitKind::Config => Ok(false),
             read => read.map(|()| true),
         }
     })?;
-    let keys: Vec<_> = found.into_iter().map(|(key, (look, totals))| (client.view(&key, &look), totals)).collect();
+    let keys: Vec<_> = found.into_iter().map(|(key, (status, totals))| (client.view(&key, &status), totals)).collect();
     if keys.is_empty() {
         client.note_default_store();
     }

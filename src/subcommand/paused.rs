@@ -13,12 +13,12 @@ use crate::store::{KeyStatus, Store};
 use crate::timing;
 
 /// The paused runs of this host and, as far as the log of a free key can be read, of others.
-pub(super) fn paused(store: &mut dyn Store, key: &Key, look: &KeyStatus) -> Vec<PausedView> {
+pub(super) fn paused(store: &mut dyn Store, key: &Key, status: &KeyStatus) -> Vec<PausedView> {
     let mut runs = PausedView::here(key.as_str(), &store.name());
-    if look.is_free() {
+    if status.is_free() {
         let logs =
             store.history(slice::from_ref(key), Retention::default().entries, BootInstant::now() + timing::LONGEST_TRY);
-        let logged = logs.iter().flatten().flat_map(|log| PausedView::in_log(&log.entries, look));
+        let logged = logs.iter().flatten().flat_map(|log| PausedView::in_log(&log.entries, status));
         let others: Vec<_> = logged.filter(|other| runs.iter().all(|run| run.claim != other.claim)).collect();
         runs.extend(others);
     }
@@ -26,21 +26,21 @@ pub(super) fn paused(store: &mut dyn Store, key: &Key, look: &KeyStatus) -> Vec<
 }
 
 /// The claim, and for how many milliseconds it could still renew: its lease and its longest pause, with clock drift.
-pub(super) fn reach(held: &Entry) -> (ClaimId, u64) {
+pub(super) fn renewable_for(held: &Entry) -> (ClaimId, u64) {
     let pause_ms = Owner::from_members(&held.record).pause_at_most_ms.unwrap_or(0).min(ms(timing::LONGEST_PAUSE));
     (held.id, held.ttl_ms + pause_ms + pause_ms / 100)
 }
 
 /// Counts paused runs whose leases have expired as the holders of a free key: they would take it again.
-pub(super) fn add_paused(look: &mut KeyStatus, paused: &[PausedView]) {
-    if look.is_free() {
-        look.holders.extend(paused.iter().map(|run| Entry {
+pub(super) fn add_paused(status: &mut KeyStatus, paused: &[PausedView]) {
+    if status.is_free() {
+        status.holders.extend(paused.iter().map(|run| Entry {
             id: run.claim,
             limit: Limit::of(run.limit),
             process: true,
             number: run.token.unwrap_or(0),
-            since_ms: look.now_ms.saturating_sub(run.held_ms),
-            until_ms: look.now_ms,
+            since_ms: status.now_ms.saturating_sub(run.held_ms),
+            until_ms: status.now_ms,
             ttl_ms: 0,
             record: run.who.to_members(),
         }));
@@ -51,16 +51,16 @@ impl Client<'_> {
     /// The state of `key` with its paused runs. Those of this host are named even if the store does not answer, since
     /// that is why they are paused.
     pub(super) fn view_with_paused(&mut self, key: &Key) -> anyhow::Result<KeyView> {
-        let look = self.look(key).inspect_err(|_| {
+        let status = self.inspect(key).inspect_err(|_| {
             for run in &PausedView::here(key.as_str(), &self.store.name()) {
-                self.voice.say(&Notice::Run(key.as_str(), RunNotice::Pause(PauseNotice::Found(run))));
+                self.logger.say(&Notice::Run(key.as_str(), RunNotice::Pause(PauseNotice::Found(run))));
             }
             self.flush();
         })?;
-        let mut view = self.view(key, &look);
-        view.paused = paused(self.store.as_mut(), key, &look);
-        if self.voice.output().verbose {
-            view.facts = look.facts;
+        let mut view = self.view(key, &status);
+        view.paused = paused(self.store.as_mut(), key, &status);
+        if self.logger.output().verbose {
+            view.facts = status.facts;
         }
         Ok(view)
     }

@@ -1,11 +1,11 @@
-//! `rlock release`: drops claims that `acquire` printed, once no run has them adopted.
+//! `rlock release`: releases claims that `acquire` printed, once no run has them adopted.
 
 mod expiry;
 
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
-use self::expiry::{Expiry, lapse};
+use self::expiry::{Expiry, expiry_of};
 use super::acquired::Acquired;
 use super::client::Client;
 use super::lockers::lockers;
@@ -28,37 +28,37 @@ pub fn release(settings: &Settings, claims: &ClaimList) -> anyhow::Result<Exit> 
 /// Like [`release`], but exits 75 and releases nothing if an adopter is still running after `wait`.
 pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let (mut acquired, mut worst) = Acquired::among(claims, "release", &mut client)?;
+    let (mut acquired, mut worst) = Acquired::select(claims, "release", &mut client)?;
     acquired.reverse();
     let runs = inherited::enclosing_runs();
     if let Some(claim) = acquired.iter().find(|claim| runs.iter().any(|run| ClaimFile::is_used_by(claim.id, *run))) {
-        return Ok(claim.say(&client, ClaimNotice::InsideAdopter, ExitKind::Usage).exit());
+        return Ok(claim.report(&client, ClaimNotice::InsideAdopter, ExitKind::Usage).exit());
     }
-    let is_vacant = outwait_adopters(&client, &acquired, wait)?;
+    let is_vacant = wait_for_adopters(&client, &acquired, wait)?;
     for claim in &acquired {
         let code = if is_vacant {
             claim.release(&mut client).or_else(|error| client.failed("release", claim.key, error))?
         } else {
-            let by = claim.gate.as_ref().and_then(|gate| lockers(gate.as_raw_fd()));
-            claim.say(&client, ClaimNotice::InUse { by: by.as_deref() }, ExitKind::Busy)
+            let by = claim.file.as_ref().and_then(|file| lockers(file.as_raw_fd()));
+            claim.report(&client, ClaimNotice::InUse { by: by.as_deref() }, ExitKind::Busy)
         };
         worst = worst.max(code.number());
     }
     Ok(Exit::Code(worst))
 }
 
-/// Locks the gates; false if `wait` ends first. Until then the adopters renew their claims themselves.
-fn outwait_adopters(client: &Client<'_>, claims: &[Acquired<'_>], wait: Option<Duration>) -> anyhow::Result<bool> {
-    let gates: Vec<&ClaimFile> = claims.iter().filter_map(|claim| claim.gate.as_ref()).collect();
+/// Locks the claim files; false if `wait` ends first. Until then the adopters renew their claims themselves.
+fn wait_for_adopters(client: &Client<'_>, claims: &[Acquired<'_>], wait: Option<Duration>) -> anyhow::Result<bool> {
+    let files: Vec<&ClaimFile> = claims.iter().filter_map(|claim| claim.file.as_ref()).collect();
     let end = wait.map(|wait| BootInstant::now() + wait);
-    let mut say_at = Some(BootInstant::now() + Duration::from_secs(1));
-    while !ClaimFile::lock_all(&gates) {
+    let mut notice_at = Some(BootInstant::now() + Duration::from_secs(1));
+    while !ClaimFile::lock_all(&files) {
         let now = BootInstant::now();
         if end.is_some_and(|end| now >= end) {
             return Ok(false);
         }
-        if say_at.take_if(|at| now >= *at).is_some() {
-            claims[0].say(client, ClaimNotice::Waiting, ExitKind::Ok);
+        if notice_at.take_if(|at| now >= *at).is_some() {
+            claims[0].report(client, ClaimNotice::Waiting, ExitKind::Ok);
         }
         client.sleep(timing::LINGER)?;
     }
@@ -71,111 +71,118 @@ fn may_arrive(error: &StoreError) -> bool {
 }
 
 /// Whether a claim with `limit` could hold beside the present holders.
-fn has_room(look: &KeyStatus, limit: Limit) -> bool {
-    let strictest = look.holders.iter().map(|holder| holder.limit).fold(limit, Limit::stricter);
-    look.foreign.is_none() && strictest.allows(look.holders.len() + 1)
+fn has_room(status: &KeyStatus, limit: Limit) -> bool {
+    let strictest = status.holders.iter().map(|holder| holder.limit).fold(limit, Limit::stricter);
+    status.foreign.is_none() && strictest.allows(status.holders.len() + 1)
 }
 
 impl Acquired<'_> {
     fn release(&self, client: &mut Client<'_>) -> anyhow::Result<ExitKind> {
-        let look = client.look(self.key)?;
-        // Otherwise an earlier release has sent a drop, which may have arrived or may yet arrive.
-        let was_open = self.gate.as_ref().and_then(ClaimFile::charter).is_some();
-        if let Some(Err(error)) = self.gate.as_ref().map(ClaimFile::begin_closing) {
+        let status = client.inspect(self.key)?;
+        // Otherwise an earlier release has sent its request, which may have arrived or may yet arrive.
+        let was_open = self.file.as_ref().and_then(ClaimFile::charter).is_some();
+        if let Some(Err(error)) = self.file.as_ref().map(ClaimFile::begin_closing) {
             return Err(ExitKind::Os
                 .error(format!("cannot close the claim's file in /dev/shm or /tmp: {error}"))
                 .into());
         }
-        let code = match self.entry(&look) {
-            Some(held) => self.held(client, &look, held, was_open)?,
-            None => self.not_held(client, &look, was_open)?,
+        let code = match self.entry(&status) {
+            Some(held) => self.release_held(client, &status, held, was_open)?,
+            None => self.explain_not_held(client, &status, was_open)?,
         };
-        self.gate.iter().for_each(ClaimFile::finish_closing);
+        self.file.iter().for_each(ClaimFile::finish_closing);
         Ok(code)
     }
 
-    /// Drops the claim. If the store refuses for certain, adopters may enter again.
-    fn held(
+    /// Releases the claim. If the store refuses for certain, adopters may enter again.
+    fn release_held(
         &self,
         client: &mut Client<'_>,
-        look: &KeyStatus,
+        status: &KeyStatus,
         held: &Entry,
         was_open: bool,
     ) -> anyhow::Result<ExitKind> {
         let id = self.id;
-        let op = match &self.gate {
+        let op = match &self.file {
             Some(_) => Some(Op::Drop { id, ttl_ms: 0 }),
-            // Without the gate an adopter could start at any moment. A condemnation drops the claim only if none has.
+            // Without the file an adopter could start at any moment. A revocation releases the claim only if none has.
             None => (!held.process).then_some(Op::Condemn { id, ttl_ms: 0 }),
         };
         let result = Some(RunResult::Released);
-        let held_ms = Some(look.now_ms.saturating_sub(held.since_ms));
-        let note =
+        let held_ms = Some(status.now_ms.saturating_sub(held.since_ms));
+        let log_entry =
             LogEntry { result, held_ms, outcome: Some("released".into()), ..LogEntry::about(LogEvent::Finished, held) };
         // A quorum's refusal is that of a majority; another of its servers may not have answered.
-        let mut can_reopen = was_open && look.servers.is_empty();
-        let said = op.map(|op| {
-            client.request(|store, by| {
-                let reply = store.obey_noted(self.key, &op, Some(&note), by);
+        let mut can_reopen = was_open && status.servers.is_empty();
+        let response = op.map(|op| {
+            client.request(|store, deadline| {
+                let reply = store.obey_noted(self.key, &op, Some(&log_entry), deadline);
                 can_reopen &= !reply.as_ref().is_err_and(may_arrive);
                 reply
             })
         });
-        if can_reopen && matches!(said, Some(Err(_))) {
-            self.gate.iter().for_each(ClaimFile::reopen);
+        if can_reopen && matches!(response, Some(Err(_))) {
+            self.file.iter().for_each(ClaimFile::reopen);
         }
-        Ok(match said.transpose()? {
+        Ok(match response.transpose()? {
             None | Some(OpResult::Condemn(RevokeResult::Marked { .. })) => {
                 let who = &Owner::from_members(&held.record);
-                let left_ms = held.until_ms.saturating_sub(look.now_ms);
-                self.say(client, ClaimNotice::AdoptedElsewhere { who, left_ms }, ExitKind::Busy)
+                let left_ms = held.until_ms.saturating_sub(status.now_ms);
+                self.report(client, ClaimNotice::AdoptedElsewhere { who, left_ms }, ExitKind::Busy)
             }
             Some(_) => ExitKind::Ok,
         })
     }
 
     /// Tells a claim that was released before from one that expired, and finds out whether anyone got the key since.
-    fn not_held(&self, client: &mut Client<'_>, look: &KeyStatus, was_open: bool) -> anyhow::Result<ExitKind> {
-        let charter = self.charter();
+    fn explain_not_held(
+        &self,
+        client: &mut Client<'_>,
+        status: &KeyStatus,
+        was_open: bool,
+    ) -> anyhow::Result<ExitKind> {
+        let info = self.info();
         let log = match client.history(self.key, MOST_ENTRIES) {
             Err(error) if matches!(ExitKind::of(&error), ExitKind::Refused | ExitKind::Config) => History::default(),
             log => log?,
         };
-        // An empty gate means released, unless the log knows better: version 0.1 emptied it even if its release failed.
-        if self.gate.is_some() && charter.is_none() && !log.totals.has_lost(self.id) {
+        // An empty file means released, unless the log knows better: version 0.1 emptied it even if its release failed.
+        if self.file.is_some() && info.is_none() && !log.totals.has_lost(self.id) {
             return Ok(ExitKind::Ok);
         }
-        let has_newer_token = charter.as_ref().is_some_and(|charter| look.number > charter.number);
-        let grant = charter.as_ref().map(|charter| (charter.limit, charter.number));
-        let retraced = client.request(|store, by| store.retrace(self.key, self.id, grant, by))?;
-        // After an unanswered drop only the store knows whether that released the claim. If it says it cannot tell, warn.
+        let has_newer_token = info.as_ref().is_some_and(|info| status.number > info.number);
+        let grant = info.as_ref().map(|info| (info.limit, info.number));
+        let retraced = client.request(|store, deadline| store.retrace(self.key, self.id, grant, deadline))?;
+        // After an unanswered release only the store knows whether it took effect. If it cannot tell, warn.
         let unreleased = grant.filter(|_| was_open || retraced.is_some()).map(|(limit, _)| limit);
-        let was_overtaken = match (retraced, lapse(&log, self.id, unreleased)) {
+        let was_overtaken = match (retraced, expiry_of(&log, self.id, unreleased)) {
             (Some(ClaimOutcome::Released), _) => return Ok(ExitKind::Ok),
             (Some(ClaimOutcome::Expired { was_overtaken }), _) => was_overtaken,
-            (_, Expiry::Expired { limit, was_overtaken }) => was_overtaken || has_newer_token || !has_room(look, limit),
-            (Some(ClaimOutcome::Untraced), _) if !look.is_free() => false,
-            (_, Expiry::Unknown) if has_newer_token || !look.is_free() => {
+            (_, Expiry::Expired { limit, was_overtaken }) => {
+                was_overtaken || has_newer_token || !has_room(status, limit)
+            }
+            (Some(ClaimOutcome::Untraced), _) if !status.is_free() => false,
+            (_, Expiry::Unknown) if has_newer_token || !status.is_free() => {
                 if self.has_tombstone(client)? {
                     return Ok(ExitKind::Ok);
                 }
                 true
             }
-            (_, Expiry::Unknown) if self.gate.is_none() => {
-                return Ok(self.say(client, ClaimNotice::NoRecord { store: &client.store.name() }, ExitKind::Ok));
+            (_, Expiry::Unknown) if self.file.is_none() => {
+                return Ok(self.report(client, ClaimNotice::NoRecord { store: &client.store.name() }, ExitKind::Ok));
             }
             (_, Expiry::Unknown | Expiry::Released) => return Ok(ExitKind::Ok),
         };
         let revocation = log.revocation(self.id);
         let (what, code) = if was_overtaken {
-            (ClaimNotice::Overtaken(look, revocation), ExitKind::Lost)
+            (ClaimNotice::Overtaken(status, revocation), ExitKind::Lost)
         } else if retraced == Some(ClaimOutcome::Untraced) {
             (ClaimNotice::Untraced, ExitKind::Lost)
         } else {
             (ClaimNotice::Expired(revocation), ExitKind::Ok)
         };
         self.log_late_release(client, &log, code);
-        Ok(self.say(client, what, code))
+        Ok(self.report(client, what, code))
     }
 
     /// Lets the next release know of this one, wherever it runs. Best effort.
@@ -184,19 +191,20 @@ impl Acquired<'_> {
         let LogEntry { limit, token, held_ms, record, .. } = last.cloned().unwrap_or_default();
         let id = Some(self.id);
         let held_ms = held_ms.or(Some(0));
-        let note = LogEntry { id, limit, token, held_ms, record, ..LogEntry::finished(ExitKind::Lost, code.number()) };
+        let log_entry =
+            LogEntry { id, limit, token, held_ms, record, ..LogEntry::finished(ExitKind::Lost, code.number()) };
         let op = Op::Drop { id: self.id, ttl_ms: ms(timing::LEAST_TTL) };
-        let _ = client.store.obey_noted(self.key, &op, Some(&note), BootInstant::now() + timing::LONGEST_TRY);
+        let _ = client.store.obey_noted(self.key, &op, Some(&log_entry), BootInstant::now() + timing::LONGEST_TRY);
     }
 
-    /// Only an ask reveals a tombstone. This one does not queue, and leaves a tombstone of its own.
+    /// Only an acquire request reveals a tombstone. This one does not queue, and leaves a tombstone of its own.
     fn has_tombstone(&self, client: &mut Client<'_>) -> anyhow::Result<bool> {
         let id = self.id;
         let ttl_ms = ms(timing::LEAST_TTL);
-        let ask =
+        let acquire =
             AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process: false, wait: false, record: String::new() };
-        let said = client.obey(self.key, &Op::Ask(ask))?;
-        client.obey(self.key, &Op::Drop { id, ttl_ms })?;
-        Ok(said == OpResult::Ask(AcquireResult::Gone))
+        let response = client.apply(self.key, &Op::Ask(acquire))?;
+        client.apply(self.key, &Op::Drop { id, ttl_ms })?;
+        Ok(response == OpResult::Ask(AcquireResult::Gone))
     }
 }

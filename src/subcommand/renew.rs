@@ -19,7 +19,7 @@ use crate::timing;
 /// no longer holds.
 pub fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let (acquired, mut worst) = Acquired::among(claims, "renew", &mut client)?;
+    let (acquired, mut worst) = Acquired::select(claims, "renew", &mut client)?;
     for claim in &acquired {
         let code = claim.renew(&mut client, ttl).or_else(|error| client.failed("renew", claim.key, error))?;
         worst = worst.max(code.number());
@@ -30,8 +30,8 @@ pub fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duration>) -> 
 impl Acquired<'_> {
     fn renew(&self, client: &mut Client<'_>, ttl: Option<Duration>) -> anyhow::Result<ExitKind> {
         let Self { id, key, .. } = *self;
-        let look = client.look(key)?;
-        let renewal = self.entry(&look).map(|held| {
+        let status = client.inspect(key)?;
+        let renewal = self.entry(&status).map(|held| {
             let ttl_ms = ttl.map_or(held.ttl_ms, ms);
             Op::Renew(RenewRequest {
                 id,
@@ -42,19 +42,19 @@ impl Acquired<'_> {
                 record: String::new(),
             })
         });
-        let said = renewal.map(|renewal| client.obey(key, &renewal)).transpose()?;
-        if matches!(said, Some(OpResult::Renew(RenewResult::Renewed { .. }))) {
-            self.gate.iter().for_each(ClaimFile::touch);
+        let result = renewal.map(|renewal| client.apply(key, &renewal)).transpose()?;
+        if matches!(result, Some(OpResult::Renew(RenewResult::Renewed { .. }))) {
+            self.file.iter().for_each(ClaimFile::touch);
             return Ok(ExitKind::Ok);
         }
         // Without the log, the line is only less specific.
         let logs = client.store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);
         let why = match logs.iter().flatten().find_map(|log| log.revocation(id)) {
-            None if said != Some(OpResult::Renew(RenewResult::Condemned)) => {
+            None if result != Some(OpResult::Renew(RenewResult::Condemned)) => {
                 ClaimNotice::NotRenewed { store: &client.store.name() }
             }
             revocation => ClaimNotice::Condemned(revocation),
         };
-        Ok(self.say(client, why, ExitKind::Lost))
+        Ok(self.report(client, why, ExitKind::Lost))
     }
 }

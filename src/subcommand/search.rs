@@ -20,24 +20,24 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 const LOGS: usize = 16;
 
 /// The progress line.
-struct Meter {
-    voice: Logger,
+struct ProgressLine {
+    logger: Logger,
     cancel: Cancel,
     redraw_at: BootInstant,
     is_drawn: bool,
 }
 
-impl Meter {
+impl ProgressLine {
     /// Returns false after Ctrl-C.
     fn show(&mut self, notice: &Notice<'_>) -> bool {
-        if BootInstant::now() >= self.redraw_at && self.voice.can_be_live() {
+        if BootInstant::now() >= self.redraw_at && self.logger.can_be_live() {
             if !self.is_drawn {
                 // Ctrl-C must now erase the line. If the handler cannot be installed, the line just stays.
                 let _ = catch_sigint(&self.cancel);
             }
             self.redraw_at = BootInstant::now() + PROGRESS_EVERY;
             self.is_drawn = true;
-            self.voice.live(notice);
+            self.logger.live(notice);
         }
         !(self.is_drawn && self.cancel.is_fired())
     }
@@ -47,7 +47,7 @@ impl Meter {
 pub(super) struct KeySearch<'a, 'b> {
     client: &'a mut Client<'b>,
     pattern: Option<&'a str>,
-    meter: Meter,
+    progress: ProgressLine,
 }
 
 /// Runs `work`, then removes the progress line.
@@ -56,17 +56,17 @@ pub(super) fn search<'a, 'b, T>(
     pattern: Option<&'a str>,
     work: impl FnOnce(&mut KeySearch<'a, 'b>) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let voice = client.voice.clone();
+    let logger = client.logger.clone();
     let cancel = client.cancel.clone();
-    let meter = Meter { voice, cancel, redraw_at: BootInstant::now() + PROGRESS_AFTER, is_drawn: false };
-    let mut search = KeySearch { client, pattern, meter };
+    let progress = ProgressLine { logger, cancel, redraw_at: BootInstant::now() + PROGRESS_AFTER, is_drawn: false };
+    let mut search = KeySearch { client, pattern, progress };
     let done = work(&mut search);
-    if search.meter.is_drawn {
-        search.meter.voice.finish(PROGRESS_AFTER);
+    if search.progress.is_drawn {
+        search.progress.logger.finish(PROGRESS_AFTER);
         // Restore the default action, so that Ctrl-C works while a pager blocks our output.
         sys::set_disposition(libc::SIGINT, false)
             .map_err(|e| ExitKind::Os.error(format!("cannot reset SIGINT: {e}")))?;
-        anyhow::ensure!(!search.meter.cancel.is_fired(), ExitKind::Interrupted.error("interrupted"));
+        anyhow::ensure!(!search.progress.cancel.is_fired(), ExitKind::Interrupted.error("interrupted"));
     }
     done
 }
@@ -88,9 +88,9 @@ impl KeySearch<'_, '_> {
         let mut read = 0;
         let mut refusal = None;
         while let Some(batch) =
-            batches.pop().filter(|_| self.meter.show(&Notice::ReadingLogs { read, all: keys.len() }))
+            batches.pop().filter(|_| self.progress.show(&Notice::ReadingLogs { read, all: keys.len() }))
         {
-            match self.client.request(|store, by| store.history(batch, newest, by)) {
+            match self.client.request(|store, deadline| store.history(batch, newest, deadline)) {
                 Ok(logs) => {
                     read += batch.len();
                     batch.iter().zip(logs).for_each(|(key, log)| each(key, log));
@@ -109,16 +109,16 @@ impl KeySearch<'_, '_> {
     ) -> anyhow::Result<BTreeMap<Key, KeyStatus>> {
         // A map, because a store may return a key twice and a failed search starts over.
         let mut found = BTreeMap::new();
-        let mut visit = |find| match find {
+        let mut visit = |event| match event {
             SearchEvent::Key(listed) => {
                 found.insert(listed.key, listed.look);
                 true
             }
             SearchEvent::Searched(searched, all) => {
-                self.meter.show(&Notice::Searching { searched, all, found: found.len() })
+                self.progress.show(&Notice::Searching { searched, all, found: found.len() })
             }
         };
-        self.client.request(|store, by| send(store, by.left(), &mut visit))?;
+        self.client.request(|store, deadline| send(store, deadline.left(), &mut visit))?;
         Ok(found)
     }
 }

@@ -98,14 +98,14 @@ fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> StoreResult
     match watched {
         Watched::Keys(keys) => {
             for key in keys {
-                let look = store.look(key, BootInstant::now() + step)?;
-                let mut view = KeyView::new(key.as_str(), &name, &look);
-                view.paused = paused(store, key, &look);
+                let status = store.look(key, BootInstant::now() + step)?;
+                let mut view = KeyView::new(key.as_str(), &name, &status);
+                view.paused = paused(store, key, &status);
                 views.insert(key.clone(), view);
             }
         }
-        Watched::Matching(pattern) => store.search(pattern.as_deref(), step, &mut |find| {
-            if let SearchEvent::Key(listed) = find {
+        Watched::Matching(pattern) => store.search(pattern.as_deref(), step, &mut |event| {
+            if let SearchEvent::Key(listed) = event {
                 views.insert(listed.key.clone(), KeyView::new(listed.key.as_str(), &name, &listed.look));
             }
             true
@@ -156,13 +156,14 @@ fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
     {
         let Some(reading) = feed.take()? else { continue };
         if mem::replace(&mut is_stale, reading.is_err()) != reading.is_err() {
-            client.voice.say(&reading.as_ref().err().map_or(Notice::WatchResumed, Notice::WatchStale));
+            client.logger.say(&reading.as_ref().err().map_or(Notice::WatchResumed, Notice::WatchStale));
         }
         let Ok(latest) = reading else { continue };
         let free = KeyStatus::default();
         let now_ms = wall_ms();
         let gone = known.keys().filter(|key| !latest.contains_key(key)).map(|key| client.view(key, &free));
-        let changed = latest.iter().filter(|(key, view)| known.get(key).map(essence) != Some(essence(view)));
+        let changed =
+            latest.iter().filter(|(key, view)| known.get(key).map(change_signature) != Some(change_signature(view)));
         let views: Vec<_> = gone.chain(changed.map(|(_, view)| view.clone())).collect();
         let json = views.iter().map(|key| ChangeView { key, seen_at: instant(now_ms) });
         client.print(json, || views.iter().map(|view| line(view, now_ms)).collect())?;
@@ -172,7 +173,7 @@ fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
 }
 
 /// What counts as a change: not the passing of time, and not a renewal.
-fn essence(view: &KeyView) -> impl PartialEq {
+fn change_signature(view: &KeyView) -> impl PartialEq {
     let holders: Vec<_> = view.holders.iter().map(|holder| (holder.claim, holder.condemned)).collect();
     let waiters: Vec<_> = view.queue.iter().map(|waiter| waiter.claim).collect();
     let paused: Vec<_> = view.paused.iter().map(|run| run.claim).collect();

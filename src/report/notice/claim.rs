@@ -51,21 +51,37 @@ impl Deadlock {
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum ClaimNotice<'a> {
-    NotRenewed { store: &'a str },
+    NotRenewed {
+        store: &'a str,
+    },
+    /// Not renewed because the claim was revoked, with the log entry if there is one.
     Condemned(Option<&'a LogEntry>),
-    OtherStore { store: &'a str },
+    OtherStore {
+        store: &'a str,
+    },
     OtherKey,
     OwnedByRun,
     InsideAdopter,
     Waiting,
-    AdoptedElsewhere { who: &'a Owner, left_ms: u64 },
+    AdoptedElsewhere {
+        who: &'a Owner,
+        left_ms: u64,
+    },
     LeftHeld(&'a ClaimList),
     Expired(Option<&'a LogEntry>),
+    /// The claim has ended, and the store cannot tell how.
     Untraced,
     Overtaken(&'a KeyStatus, Option<&'a LogEntry>),
-    InUse { by: Option<&'a str> },
-    NoRecord { store: &'a str },
-    Failed { subcommand: &'a str, why: &'a str },
+    InUse {
+        by: Option<&'a str>,
+    },
+    NoRecord {
+        store: &'a str,
+    },
+    Failed {
+        subcommand: &'a str,
+        why: &'a str,
+    },
 }
 
 impl ClaimNotice<'_> {
@@ -90,7 +106,9 @@ impl ClaimNotice<'_> {
             Self::InsideAdopter => {
                 "not released: the `rlock run` around this one has adopted the claim; release it after that run".into()
             }
-            Self::LeftHeld(word) => format!("not acquired, but some keys may still be held; run: rlock release {word}"),
+            Self::LeftHeld(claims) => {
+                format!("not acquired, but some keys may still be held; run: rlock release {claims}")
+            }
             Self::Waiting => "waiting for the runs that adopted this claim, or one released with it, to end".into(),
             Self::AdoptedElsewhere { who, left_ms } => format!(
                 "not released: a run has adopted the claim of {} and may still be running; release it on that host as \
@@ -118,12 +136,12 @@ impl ClaimNotice<'_> {
                 "the claim had ended before this release, and the store no longer shows how; the work may have \
                  overlapped: {LONGER}"
             ),
-            Self::Overtaken(look, entry) => {
+            Self::Overtaken(status, entry) => {
                 let why = if entry.is_some() { revoked(entry) } else { LONGER.into() };
-                let now = if look.is_free() {
+                let now = if status.is_free() {
                     "has been held by another since".into()
                 } else {
-                    format!("is now {}", held_by(look))
+                    format!("is now {}", held_by(status))
                 };
                 format!("the lease was lost before the release, and the key {now}; the work may have overlapped: {why}")
             }

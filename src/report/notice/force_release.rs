@@ -13,18 +13,46 @@ use crate::text::{short, short_ms, shown};
 pub enum ForceReleaseNotice<'a> {
     NotHeld,
     Declined,
-    OtherClaim { is: &'a str },
-    Foreign { is: &'a str, is_removable: bool },
-    Unremovable { is: &'a str, by_hand: Option<String> },
-    ForeignRemoved { was: &'a str },
+    OtherClaim {
+        is: &'a str,
+    },
+    Foreign {
+        is: &'a str,
+        is_removable: bool,
+    },
+    Unremovable {
+        is: &'a str,
+        by_hand: Option<String>,
+    },
+    ForeignRemoved {
+        was: &'a str,
+    },
     Changed,
     WaiterRemoved(ClaimId),
-    Condemned { left_ms: u64 },
-    Waiting { holder: &'a HolderView, waited: Duration, not_renewed: bool },
-    Interrupted { told: bool },
-    Passed { was: &'a str, before: &'a [HolderView], now: Box<KeyStatus> },
-    PassedAtOnce { was: &'a str, may_run: bool },
-    NotPassed { was: &'a str },
+    /// The claim was revoked.
+    Condemned {
+        left_ms: u64,
+    },
+    Waiting {
+        holder: &'a HolderView,
+        waited: Duration,
+        not_renewed: bool,
+    },
+    Interrupted {
+        told: bool,
+    },
+    Passed {
+        was: &'a str,
+        before: &'a [HolderView],
+        now: Box<KeyStatus>,
+    },
+    PassedAtOnce {
+        was: &'a str,
+        may_run: bool,
+    },
+    NotPassed {
+        was: &'a str,
+    },
 }
 
 impl ForceReleaseNotice<'_> {
@@ -78,8 +106,8 @@ impl ForceReleaseNotice<'_> {
     }
 }
 
-fn successor(before: &[HolderView], look: &KeyStatus) -> String {
-    match (&look.holders[..], &look.foreign) {
+fn successor(before: &[HolderView], status: &KeyStatus) -> String {
+    match (&status.holders[..], &status.foreign) {
         ([next, more @ ..], _) => {
             let how =
                 if before.iter().any(|held| held.claim == next.id) { "is still held by" } else { "has passed to" };

@@ -12,8 +12,8 @@ use crate::text::{instant, short};
 
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 
-/// Something that happened to a run. `error` is the store's last error, `keep` whether `--hold-at-least` was given, and
-/// `on_lost` is `None` if the command never started.
+/// Something that happened to a run. `error` is the store's last error, `look` the key's status, `keep`
+/// whether `--hold-at-least` was given, and `on_lost` is `None` if the command never started.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum RunNotice<'a> {
@@ -131,15 +131,15 @@ fn not_released(keep: bool, error: &str) -> String {
     if keep { format!("probably {NOT_KEPT} ({error}); if not,") } else { format!("not released ({error});") }
 }
 
-fn cause(loss: Loss, error: Option<&str>, look: &KeyStatus) -> String {
-    if let Some(by) = look.revocation.as_deref().and_then(revoked_by) {
+fn cause(loss: Loss, error: Option<&str>, status: &KeyStatus) -> String {
+    if let Some(by) = status.revocation.as_deref().and_then(revoked_by) {
         return format!("force-release revoked it, run {by}");
     }
     match loss {
         Loss::Late => format!("not renewed in time ({})", error.unwrap_or(STARVED)),
         Loss::Condemned => "force-release revoked it".into(),
-        Loss::Gone if look.is_free() => "the store no longer knows this claim".into(),
-        Loss::Gone => format!("the key is now {}", held_by(look)),
+        Loss::Gone if status.is_free() => "the store no longer knows this claim".into(),
+        Loss::Gone => format!("the key is now {}", held_by(status)),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Case, Explained, Verdict};
+use super::{Explained, Removal, Verdict};
 use crate::claim::{Entry, Op, OpResult, RevokeResult};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
@@ -23,73 +23,73 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 const FIRST_LIVE: Duration = Duration::from_secs(1);
 const FIRST_LINE: Duration = Duration::from_secs(2);
 
-/// Condemns the targets, and returns when none of them holds the key or the wait times out.
+/// Revokes the targets, and returns when none of them holds the key or the wait times out.
 pub(super) fn stop_and_wait<'a>(
     client: &mut Client<'_>,
-    case: &'a Case<'_>,
+    removal: &'a Removal<'_>,
     targets: &[Entry],
 ) -> anyhow::Result<Explained<'a>> {
-    let Case { was, .. } = case;
+    let Removal { was, .. } = removal;
     let mut told = false;
-    let released = wait(client, case, targets, &mut told);
+    let released = wait(client, removal, targets, &mut told);
     client.flush();
     if released.as_ref().is_err_and(|error| ExitKind::of(error) == ExitKind::Interrupted) {
-        client.voice.say(&case.notice(ForceReleaseNotice::Interrupted { told }));
+        client.logger.say(&removal.notice(ForceReleaseNotice::Interrupted { told }));
     }
-    let Some(look) = released? else { return Ok((Verdict::NotPassed, ForceReleaseNotice::NotPassed { was })) };
-    Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before: &case.view.holders, now: Box::new(look) }))
+    let Some(status) = released? else { return Ok((Verdict::NotPassed, ForceReleaseNotice::NotPassed { was })) };
+    Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before: &removal.view.holders, now: Box::new(status) }))
 }
 
-/// Returns the first look without any target, or `None` on timeout. Sets `told` once the store acknowledges a condemn.
+/// Returns the first status without any target, or `None` on timeout. Sets `told` once the store acknowledges a revoke.
 fn wait(
     client: &mut Client<'_>,
-    case: &Case<'_>,
+    removal: &Removal<'_>,
     targets: &[Entry],
     told: &mut bool,
 ) -> anyhow::Result<Option<KeyStatus>> {
     let start = BootInstant::now();
-    let mut end = start + case.force.wait.unwrap_or(PAST_EXPIRY);
-    let mut unmarked = targets.to_vec();
+    let mut end = start + removal.force.wait.unwrap_or(PAST_EXPIRY);
+    let mut unrevoked = targets.to_vec();
     let mut pause = FIRST_PAUSE;
     let mut is_reported = false;
     loop {
-        for held in &unmarked {
-            let (id, ttl_ms) = paused::reach(held);
+        for held in &unrevoked {
+            let (id, ttl_ms) = paused::renewable_for(held);
             let sent = BootInstant::now();
-            let said = client.obey_noted(case.key, &Op::Condemn { id, ttl_ms }, &case.note(held))?;
+            let result = client.apply_logged(removal.key, &Op::Condemn { id, ttl_ms }, &removal.log_entry(held))?;
             *told = true;
-            if let (OpResult::Condemn(RevokeResult::Marked { left_ms }), None) = (said, case.force.wait) {
+            if let (OpResult::Condemn(RevokeResult::Marked { left_ms }), None) = (result, removal.force.wait) {
                 end = end.max(sent + Duration::from_millis(left_ms) + PAST_EXPIRY);
-                client.voice.say(&case.notice(ForceReleaseNotice::Condemned { left_ms }));
+                client.logger.say(&removal.notice(ForceReleaseNotice::Condemned { left_ms }));
             }
         }
         let timeout = client.settings.timeout.min(end.left().max(Duration::from_secs(1)));
-        let look = client.request_within(timeout, |store, by| store.look(case.key, by))?;
-        let remaining = look.holders.iter().filter(|held| targets.iter().any(|target| target.id == held.id));
-        let Some(first) = remaining.clone().next() else { return Ok(Some(look)) };
+        let status = client.request_within(timeout, |store, deadline| store.look(removal.key, deadline))?;
+        let remaining = status.holders.iter().filter(|held| targets.iter().any(|target| target.id == held.id));
+        let Some(first) = remaining.clone().next() else { return Ok(Some(status)) };
         if end.left().is_zero() {
             return Ok(None);
         }
-        // The store cannot tell when the adopters of an acquired claim have ended, but a gate on this host can.
-        // No new adopter can start: its renewal would find the claim condemned.
+        // The store cannot tell when the adopters of an acquired claim have ended, but a claim file here can.
+        // No new adopter can start: its renewal would find the claim revoked.
         for &Entry { id, ttl_ms, .. } in remaining.clone().filter(|held| Owner::from_members(&held.record).acquired) {
-            if ClaimFile::find(id).is_some_and(ClaimFile::is_vacant) && look.condemned.contains(&id) {
-                client.obey(case.key, &Op::Drop { id, ttl_ms })?;
+            if ClaimFile::find(id).is_some_and(ClaimFile::is_vacant) && status.condemned.contains(&id) {
+                client.apply(removal.key, &Op::Drop { id, ttl_ms })?;
             }
         }
-        // Judge missed renewals by the first look: a condemned holder stops renewing anyway.
-        let was_late = case.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());
-        let holder = HolderView::new(first, true, look.now_ms);
+        // Judge missed renewals by the first status: a revoked holder stops renewing anyway.
+        let was_late = removal.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());
+        let holder = HolderView::new(first, true, status.now_ms);
         let waited = BootInstant::now().since(start);
-        let line = case.notice(ForceReleaseNotice::Waiting { holder: &holder, waited, not_renewed: was_late });
-        if waited >= FIRST_LIVE && client.voice.can_be_live() {
-            client.voice.live(&line);
+        let line = removal.notice(ForceReleaseNotice::Waiting { holder: &holder, waited, not_renewed: was_late });
+        if waited >= FIRST_LIVE && client.logger.can_be_live() {
+            client.logger.live(&line);
         } else if waited >= FIRST_LINE && !is_reported {
             is_reported = true;
-            client.voice.say(&line);
+            client.logger.say(&line);
         }
-        // The store may have lost a mark through data loss or a failover.
-        unmarked = remaining.filter(|held| !look.condemned.contains(&held.id)).cloned().collect();
+        // The store may have lost a revocation through data loss or a failover.
+        unrevoked = remaining.filter(|held| !status.condemned.contains(&held.id)).cloned().collect();
         client.sleep(pause.min(end.left()))?;
         pause = timing::backoff(pause, LONGEST_PAUSE);
     }
