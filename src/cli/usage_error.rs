@@ -74,7 +74,8 @@ pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
         }
         ErrorKind::UnknownArgument => {
             if let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg)
-                && let Some(hint) = flock_hint(option).filter(|_| matches!(help, "rlock --help" | "rlock run --help"))
+                && matches!(help, "rlock --help" | "rlock run --help")
+                && let Some(hint) = flock_hint(option)
             {
                 return ParseExit::Usage(format!("{option} is a flock option: {hint}; try: rlock run --help"));
             }

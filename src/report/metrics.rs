@@ -126,5 +126,9 @@ pub fn replace(path: &Path, text: &str) -> io::Result<()> {
     let draft = path.with_file_name(format!(".rlock.{}.{}", std::process::id(), clock::wall().as_nanos()));
     let mut file = File::create_new(&draft)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.set_permissions(Permissions::from_mode(0o644)));
-    written.and_then(|()| fs::rename(&draft, path)).inspect_err(|_| drop(fs::remove_file(&draft)))
+    let replaced = written.and_then(|()| fs::rename(&draft, path));
+    if replaced.is_err() {
+        let _ = fs::remove_file(&draft);
+    }
+    replaced
 }

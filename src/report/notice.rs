@@ -181,7 +181,9 @@ impl fmt::Display for Notice<'_> {
             Self::StoreFailed(StoreError::NotReplicated(text)) => format!("{text}; not run"),
             Self::StoreFailed(error) => error.to_string(),
             Self::ShortTtl { ttl, round_trip } => {
-                let [ttl, one, least] = [ttl, round_trip, round_trip.saturating_mul(100)].map(short);
+                let ttl = short(ttl);
+                let one = short(round_trip);
+                let least = short(round_trip.saturating_mul(100));
                 format!("--ttl {ttl} is short for a store whose answers take {one}; give {least} or more")
             }
             Self::CannotStop(all) => survivors::cannot_stop(all),

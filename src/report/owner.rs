@@ -49,7 +49,8 @@ pub struct Owner {
 impl Owner {
     /// Describes this process. May start a thread, so call it after the last fork.
     pub fn here(run: &RunSettings) -> Self {
-        let set: Vec<String> = run.keys.iter().filter(|_| run.keys.len() > 1).map(ToString::to_string).collect();
+        let set: Vec<String> =
+            if run.keys.len() > 1 { run.keys.iter().map(ToString::to_string).collect() } else { Vec::new() };
         Self {
             cmd: Some(run.command.as_ref().map_or("rlock acquire".into(), program)),
             acquired: run.command.is_none(),

@@ -50,16 +50,24 @@ impl PausedView {
         let is_open =
             |entry: &&LogEntry| matches!(entry.event, LogEvent::Acquired | LogEvent::Restored | LogEvent::Lost);
         let mut done: HashSet<_> = log.iter().filter(|entry| !is_open(entry)).map(|entry| entry.id).collect();
-        let open = log.iter().filter(|entry| entry.token >= Some(status.number) && done.insert(entry.id));
-        open.filter_map(|entry| {
-            let limit = entry.limit?;
-            let who = Owner::from_members(&entry.record);
-            who.pause_at_most_ms?;
-            let token = entry.token.filter(|_| limit.is_exclusive());
-            let held_ms = status.now_ms.saturating_sub(entry.at_ms);
-            Some(Self { claim: entry.id?, token, limit: limit.into(), held_ms, paused_ms: None, who })
-        })
-        .collect()
+        let mut runs = Vec::new();
+        for entry in log.iter().filter(|entry| entry.token >= Some(status.number)) {
+            let is_first = done.insert(entry.id);
+            if is_first {
+                runs.extend(Self::of_entry(entry, status.now_ms));
+            }
+        }
+        runs
+    }
+
+    /// `None` unless the entry is that of a run with `--on-lost pause`.
+    fn of_entry(entry: &LogEntry, now_ms: u64) -> Option<Self> {
+        let limit = entry.limit?;
+        let owner = Owner::from_members(&entry.record);
+        owner.pause_at_most_ms?;
+        let token = if limit.is_exclusive() { entry.token } else { None };
+        let held_ms = now_ms.saturating_sub(entry.at_ms);
+        Some(Self { claim: entry.id?, token, limit: limit.into(), held_ms, paused_ms: None, who: owner })
     }
 
     /// `backup@db1 pid 4121 (pg_dump) for 12m of at most 1h`.

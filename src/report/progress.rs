@@ -61,7 +61,10 @@ impl WaitProgress {
     /// When to call [`Self::show`] if no event arrives.
     pub fn next_at(&self, logger: &Logger) -> Option<BootInstant> {
         let next_second = |from: BootInstant| from + Duration::from_secs(BootInstant::now().since(from).as_secs() + 1);
-        match *self.latest.as_ref().filter(|_| logger.output().quiet == 0)? {
+        if logger.output().quiet > 0 {
+            return None;
+        }
+        match *self.latest.as_ref()? {
             Latest::Silent { since, .. } if logger.can_be_live() => Some(next_second(since)),
             Latest::Silent { since, .. } => Some(silence_due(self.silence_logged, since, self.lines.interval)),
             Latest::Queued { began, .. } if self.lines.logged.is_none() || logger.can_be_live() => {
@@ -162,15 +165,15 @@ mod tests {
     /// When lines are printed, given each response's time, holder and whether the key never expires.
     fn printed(responses: impl IntoIterator<Item = (Duration, u128, bool)>) -> Vec<Duration> {
         let mut waiting = QueueLines::default();
-        let is_printed = |(at, holder, is_endless): &(Duration, u128, bool)| {
-            let holder = Some(ClaimId::from_bits(*holder));
-            let is_due = waiting.is_due(*at, holder, *is_endless);
-            if is_due {
-                waiting.note(*at, holder, *is_endless);
+        let mut times = Vec::new();
+        for (at, holder, is_endless) in responses {
+            let holder = Some(ClaimId::from_bits(holder));
+            if waiting.is_due(at, holder, is_endless) {
+                waiting.note(at, holder, is_endless);
+                times.push(at);
             }
-            is_due
-        };
-        responses.into_iter().filter(is_printed).map(|(at, ..)| at).collect()
+        }
+        times
     }
 
     fn at_each_second(seconds: u64, holder: impl Fn(u64) -> u128) -> Vec<u64> {
@@ -192,12 +195,16 @@ mod tests {
         let second = Duration::from_secs;
         for (interval, expected) in [(1, [1, 2, 3]), (10, [1, 10, 20]), (600, [1, 600, 1200])] {
             let mut lines = QueueLines { interval: Some(second(interval)), ..QueueLines::default() };
-            let printed = (0..20_000).filter_map(|tenth| {
+            let mut printed = Vec::new();
+            for tenth in 0..20_000 {
                 let at = second(tenth) / 10;
                 let holder = Some(ClaimId::from_bits(tenth.into()));
-                lines.is_due(at, holder, false).then(|| lines.note(at, holder, false)).map(|()| at)
-            });
-            assert_eq!(printed.take(3).collect::<Vec<_>>(), expected.map(second));
+                if lines.is_due(at, holder, false) {
+                    lines.note(at, holder, false);
+                    printed.push(at);
+                }
+            }
+            assert_eq!(printed[..3], expected.map(second));
         }
         let at = |seconds| BootInstant::at(second(seconds));
         assert_eq!([None, Some(at(2))].map(|logged| silence_due(logged, at(0), Some(second(5)))), [at(2), at(7)]);
@@ -235,15 +242,14 @@ mod tests {
         let at = |seconds| BootInstant::at(Duration::from_secs(seconds));
         let printed = |is_silent_since: fn(u64) -> Option<u64>| {
             let mut logged = None;
-            let is_printed = |now: &u64| {
-                let is_due =
-                    is_silent_since(*now).is_some_and(|since| at(*now) >= silence_due(logged, at(since), None));
-                if is_due {
-                    logged = Some(at(*now));
+            let mut times = Vec::new();
+            for now in 0..1000 {
+                if is_silent_since(now).is_some_and(|since| at(now) >= silence_due(logged, at(since), None)) {
+                    logged = Some(at(now));
+                    times.push(now);
                 }
-                is_due
-            };
-            (0..1000).filter(is_printed).collect::<Vec<_>>()
+            }
+            times
         };
         assert_eq!(printed(|_| Some(0)), [2, 62, 122, 240, 540, 840]);
         assert_eq!(printed(|now| (now < 2).then_some(0)), [0; 0]);

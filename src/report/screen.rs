@@ -39,7 +39,8 @@ impl Screen {
         }
         lines.resize(height, String::new());
         // Switch screens and hide the cursor; then go home and replace line by line, which does not flicker.
-        let enter = if std::mem::replace(&mut self.is_entered, true) { "" } else { "\x1b[?1049h\x1b[?25l" };
+        let enter = if self.is_entered { "" } else { "\x1b[?1049h\x1b[?25l" };
+        self.is_entered = true;
         let lines: Vec<_> = lines.iter().map(|line| format!("\x1b[K{}", fitted(line, width))).collect();
         print(&format!("{enter}\x1b[H{}", lines.join("\r\n")))
     }

@@ -119,7 +119,8 @@ impl Writer {
             self.begin(receiver);
         }
         let is_flush = matches!(job, Job::Flush(_) | Job::Resume(_));
-        if self.pending.fetch_add(1, Ordering::Relaxed) >= MOST_PENDING && !is_flush {
+        let pending = self.pending.fetch_add(1, Ordering::Relaxed);
+        if pending >= MOST_PENDING && !is_flush {
             self.pending.fetch_sub(1, Ordering::Relaxed);
             return;
         }

@@ -24,7 +24,10 @@ impl Terminal {
     pub fn now() -> Option<Self> {
         let flags = (OFlag::O_NOCTTY | OFlag::O_NONBLOCK).bits();
         let file = OpenOptions::new().read(true).write(true).custom_flags(flags).open("/dev/tty").ok()?;
-        let modes = is_foreground(&file).then(|| tcgetattr(&file).ok())??;
+        if !is_foreground(&file) {
+            return None;
+        }
+        let modes = tcgetattr(&file).ok()?;
         Some(Self { file, modes })
     }
 

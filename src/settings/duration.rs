@@ -13,7 +13,9 @@ pub(super) const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Parses a duration within `range`. The error follows the option's name in a message, and states the range.
 pub(super) fn parse(text: &str, range: &RangeInclusive<Duration>) -> Result<Duration, String> {
     let accepted = || format!("from {} to {}", exact(*range.start()), exact(*range.end()));
-    if let Some(what) = unseen(text).filter(|_| !text.trim().is_empty()) {
+    if !text.trim().is_empty()
+        && let Some(what) = unseen(text)
+    {
         return Err(format!("`{text}` {what}; remove it, and give a duration {}", accepted()));
     }
     match read(text) {

@@ -90,7 +90,9 @@ fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettin
     let url = given.as_ref().map(|given| url(given, global.url_from_environment)).transpose()?;
     // A user without a lock directory gets an error instead of the notice about locking locally.
     let (url, unconfigured) = url.map_or_else(Url::local, |url| (url, false));
-    if let Some(Setting { name, .. }) = given.as_ref().filter(|_| global.password_file.is_some() && url.has_password())
+    if global.password_file.is_some()
+        && url.has_password()
+        && let Some(Setting { name, .. }) = &given
     {
         let advice = "remove it from the URL, or drop --password-file";
         return Err(
@@ -290,7 +292,9 @@ fn grace(
     }
     // If --ttl invalidates the file's value, the command line is at fault.
     let code = if is_ttl_from_cli { ExitKind::Usage } else { given.code };
-    let [grace, ttl, most] = [grace, ttl, most].map(short);
+    let grace = short(grace);
+    let ttl = short(ttl);
+    let most = short(most);
     let why = format!("of {grace} is more than a third of the ttl of {ttl}; give {most} or less, or a longer --ttl");
     Err(Setting { code, ..given }.error(&why))
 }
@@ -331,7 +335,8 @@ fn force_release(args: &ForceRelease) -> Result<ForceReleaseSettings, Error> {
     let claim =
         args.claim.as_ref().map(|id| Setting::from_cli("--claim", id).parse(ClaimId::parse, why)).transpose()?;
     let wait = args.wait.as_ref().map(|wait| Setting::from_cli("--wait", wait).duration(&WAIT)).transpose()?;
-    let [reason, label] = [&args.reason, &args.label].map(|text| Some(text.as_ref()?.to_string_lossy().into_owned()));
+    let reason = args.reason.as_ref().map(|text| text.to_string_lossy().into_owned());
+    let label = args.label.as_ref().map(|text| text.to_string_lossy().into_owned());
     Ok(ForceReleaseSettings { keys, claim, reason, label, yes: args.yes, now: args.now, wait })
 }
 

@@ -11,7 +11,9 @@ use crate::exit::ExitKind::{self, Config, Usage};
 fn parsed(line: &str) -> Cli {
     let args = format!("rlock {}", line.replace("RLOCK_URL=", "--url="));
     let mut cli = cli::parse(args.split_whitespace().map(|word| word.trim_matches('\''))).expect(line);
-    cli.global.url.take_if(|_| cli.global.url_from_environment);
+    if cli.global.url_from_environment {
+        cli.global.url = None;
+    }
     cli.global.url_from_environment = line.contains("RLOCK_URL=");
     cli
 }

@@ -157,7 +157,10 @@ impl CheckView<'_> {
     fn line(&self, most: Thresholds, is_alone: bool) -> String {
         let text = escape(&format!("RLOCK {} - {}: {}", word(self.status).to_uppercase(), self.key, self.why));
         let text = text.replace('|', r"\x7c");
-        let Some(waiters) = self.waiters.filter(|_| is_alone) else { return text + "\n" };
+        if !is_alone {
+            return text + "\n";
+        }
+        let Some(waiters) = self.waiters else { return text + "\n" };
         let seconds = |name, ms: u64, most: Option<Duration>| {
             format!("{name}={}s{} ", ms / 1000, most.map(|most| format!(";{}", most.as_secs_f64())).unwrap_or_default())
         };

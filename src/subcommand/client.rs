@@ -169,7 +169,10 @@ impl<'a> Client<'a> {
     pub(super) fn note_servers(&self, view: &KeyView) {
         let differ = view.servers.windows(2).any(|two| two[0].state != two[1].state || two[0].claims != two[1].claims);
         let output = self.logger.output();
-        for server in view.servers.iter().filter(|_| (differ || output.verbose) && !output.json) {
+        if output.json || !(differ || output.verbose) {
+            return;
+        }
+        for server in &view.servers {
             self.logger.say(&Notice::OnServer(&view.key, &server.line));
             self.flush();
         }

@@ -173,7 +173,7 @@ impl<'a> Removal<'a> {
             ([], Some(foreign)) => (foreign.line.clone(), foreign.what.clone()),
             ([], None) => (String::new(), String::new()),
         };
-        let removal = Self {
+        let mut removal = Self {
             key,
             force,
             target: target(&status, force.claim),
@@ -184,7 +184,10 @@ impl<'a> Removal<'a> {
             was,
             is_declined: false,
         };
-        Ok(Self { is_declined: !force.yes && !removal.confirm()?, ..removal })
+        if !force.yes {
+            removal.is_declined = !removal.confirm()?;
+        }
+        Ok(removal)
     }
 
     /// Returns true if the user agrees or nothing needs confirming. Fails with 64 if there is no terminal.

@@ -121,12 +121,14 @@ fn row(key: &str, entry: &LogEntry) -> Vec<String> {
         (outcome, _) => outcome.map(Into::into),
     };
     let code = entry.code.filter(|code| *code != 0).map(|code| format!("exit {code}"));
-    let token = token(entry).filter(|_| entry.event == LogEvent::Acquired).map(|token| format!("token {token}"));
+    let token =
+        if entry.event == LogEvent::Acquired { token(entry).map(|token| format!("token {token}")) } else { None };
     let unknown = entry.unknown.iter().map(|(name, value)| format!("{name}={value}"));
     let unproven = entry.is_unproven().then(|| "another run may have held it meanwhile".into());
     let details: Vec<String> =
         [outcome, code, token, unproven, revoked_by(entry)].into_iter().flatten().chain(unknown).collect();
-    let [waited, held] = [entry.waited_ms, entry.held_ms].map(|ms| ms.map_or("-".into(), short_ms));
+    let waited = entry.waited_ms.map_or("-".into(), short_ms);
+    let held = entry.held_ms.map_or("-".into(), short_ms);
     let event = shown(&word(&entry.event), 20);
     let owner = Owner::from_members(&entry.record).shown();
     vec![local_time(entry.at_ms), shown(key, 120), event, waited, held, owner, shown(&details.join(", "), 500)]

@@ -57,7 +57,8 @@ fn wait_for_adopters(client: &Client<'_>, claims: &[Acquired<'_>], wait: Option<
         if end.is_some_and(|end| now >= end) {
             return Ok(false);
         }
-        if notice_at.take_if(|at| now >= *at).is_some() {
+        if notice_at.is_some_and(|at| now >= at) {
+            notice_at = None;
             claims[0].report(client, ClaimNotice::Waiting, ExitKind::Ok);
         }
         client.sleep(timing::LINGER)?;
@@ -81,10 +82,10 @@ impl Acquired<'_> {
         let status = client.inspect(self.key)?;
         // Otherwise an earlier release has sent its request, which may have arrived or may yet arrive.
         let was_open = self.file.as_ref().and_then(ClaimFile::charter).is_some();
-        if let Some(Err(error)) = self.file.as_ref().map(ClaimFile::begin_closing) {
-            return Err(ExitKind::Os
-                .error(format!("cannot close the claim's file in /dev/shm or /tmp: {error}"))
-                .into());
+        if let Some(file) = &self.file {
+            file.begin_closing().map_err(|error| {
+                ExitKind::Os.error(format!("cannot close the claim's file in /dev/shm or /tmp: {error}"))
+            })?;
         }
         let code = match self.entry(&status) {
             Some(held) => self.release_held(client, &status, held, was_open)?,
@@ -154,7 +155,7 @@ impl Acquired<'_> {
         let grant = info.as_ref().map(|info| (info.limit, info.number));
         let retraced = client.request(|store, deadline| store.retrace(self.key, self.id, grant, deadline))?;
         // After an unanswered release only the store knows whether it took effect. If it cannot tell, warn.
-        let unreleased = grant.filter(|_| was_open || retraced.is_some()).map(|(limit, _)| limit);
+        let unreleased = if was_open || retraced.is_some() { grant.map(|(limit, _)| limit) } else { None };
         let was_overtaken = match (retraced, expiry_of(&log, self.id, unreleased)) {
             (Some(ClaimOutcome::Released), _) => return Ok(ExitKind::Ok),
             (Some(ClaimOutcome::Expired { was_overtaken }), _) => was_overtaken,

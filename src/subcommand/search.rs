@@ -87,9 +87,11 @@ impl KeySearch<'_, '_> {
         let mut batches = keys.chunks(LOGS).rev().collect::<Vec<_>>();
         let mut read = 0;
         let mut refusal = None;
-        while let Some(batch) =
-            batches.pop().filter(|_| self.progress.show(&Notice::ReadingLogs { read, all: keys.len() }))
-        {
+        while let Some(batch) = batches.pop() {
+            let goes_on = self.progress.show(&Notice::ReadingLogs { read, all: keys.len() });
+            if !goes_on {
+                break;
+            }
             match self.client.request(|store, deadline| store.history(batch, newest, deadline)) {
                 Ok(logs) => {
                     read += batch.len();
@@ -100,7 +102,10 @@ impl KeySearch<'_, '_> {
                 Err(error) => refusal = Some(error),
             }
         }
-        refusal.filter(|_| read == 0).map_or(Ok(()), Err)
+        match refusal {
+            Some(error) if read == 0 => Err(error),
+            _ => Ok(()),
+        }
     }
 
     fn find(

@@ -156,8 +156,8 @@ fn held_ms(entries: &[LogEntry], from_ms: u64, to_ms: u64) -> u64 {
     for entry in entries {
         if entry.event == LogEvent::Acquired {
             grants.insert(entry.id, entry.at_ms);
-        } else if let Some(held_ms) =
-            entry.held_ms.filter(|_| entry.result.is_some() || entry.event == LogEvent::Released)
+        } else if (entry.result.is_some() || entry.event == LogEvent::Released)
+            && let Some(held_ms) = entry.held_ms
         {
             // A loss is logged when it is noticed, so the grant says better when the hold began.
             let start = grants.get(&entry.id).copied().unwrap_or(entry.at_ms.saturating_sub(held_ms));

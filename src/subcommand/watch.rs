@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
-use std::{io, mem, thread};
+use std::{io, thread};
 
 use anyhow::Context as _;
 use nix::poll::PollFlags;
@@ -125,7 +125,8 @@ fn redraw(client: &Client<'_>, feed: &Feed, signals: &Signals, watched: &Watched
         poll::wait(&[(signals, PollFlags::POLLIN)], &feed.notifier, BootInstant::now() + EVERY);
         while let Some(received) = signals.read() {
             if signal::is_job_control(received.signal) {
-                drop(mem::take(&mut screen));
+                // Dropping the old screen leaves it.
+                screen = Screen::default();
                 signal::stop_self(received.signal);
             } else if signal::is_deadly(received.signal) {
                 return Ok(Exit::Signal(received.signal));
@@ -155,7 +156,8 @@ fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
     while poll::wait(&[(&io::stdout(), PollFlags::empty())], &feed.notifier, BootInstant::now() + EVERY) != Woken::Ready
     {
         let Some(reading) = feed.take()? else { continue };
-        if mem::replace(&mut is_stale, reading.is_err()) != reading.is_err() {
+        if is_stale != reading.is_err() {
+            is_stale = reading.is_err();
             client.logger.say(&reading.as_ref().err().map_or(Notice::WatchResumed, Notice::WatchStale));
         }
         let Ok(latest) = reading else { continue };

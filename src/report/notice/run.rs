@@ -117,7 +117,8 @@ fn lost_too_often(on_lost: Option<OnLost>) -> String {
 }
 
 fn overran(run: &RunSettings) -> String {
-    let [most, grace] = [run.max_runtime.unwrap_or_default(), run.grace].map(short);
+    let most = short(run.max_runtime.unwrap_or_default());
+    let grace = short(run.grace);
     let signal = signal::name(run.signal);
     format!("the command has run for {most} (--max-runtime); it gets {signal}, and KILL after {grace}")
 }

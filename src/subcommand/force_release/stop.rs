@@ -58,7 +58,9 @@ fn wait(
             let sent = BootInstant::now();
             let result = client.apply_logged(removal.key, &Op::Condemn { id, ttl_ms }, &removal.log_entry(held))?;
             *told = true;
-            if let (OpResult::Condemn(RevokeResult::Marked { left_ms }), None) = (result, removal.force.wait) {
+            if removal.force.wait.is_none()
+                && let OpResult::Condemn(RevokeResult::Marked { left_ms }) = result
+            {
                 end = end.max(sent + Duration::from_millis(left_ms) + PAST_EXPIRY);
                 client.logger.say(&removal.notice(ForceReleaseNotice::Condemned { left_ms }));
             }
