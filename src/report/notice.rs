@@ -218,9 +218,10 @@ mod tests {
     #[test]
     fn a_loss_says_why_and_what_follows() {
         let error = Some("no answer");
-        let look = &KeyStatus::default();
-        let lost =
-            |loss, then| Notice::Run("k", RunNotice::Lost { loss, error, look, on_lost: Some(then) }).to_string();
+        let status = &KeyStatus::default();
+        let lost = |loss, then| {
+            Notice::Run("k", RunNotice::Lost { loss, error, look: status, on_lost: Some(then) }).to_string()
+        };
         assert_eq!(
             lost(Loss::Late, OnLost::Terminate),
             "`k`: the lease is lost: not renewed in time (no answer); the command is stopped (see: rlock inspect k)"

@@ -33,23 +33,23 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
     let id = ClaimId::from_bits(random.into());
     let request =
         DoctorRequest { key: doctor.key.clone(), scratch, id, ttl: doctor.ttl, grace: doctor.grace, sit_out: None };
-    let mut checkup = client.request(|store, deadline| store.examine(&request, deadline.left()))?;
+    let mut diagnosis = client.request(|store, deadline| store.examine(&request, deadline.left()))?;
     if let Some(refusal) = registry::refusal_of_run(client.store.as_ref(), doctor.ttl, settings.store.options.replicas)
     {
         let what = "the store cannot provide these settings";
-        checkup.findings.push(Finding::problem("settings", what, "every run exits 78", refusal));
+        diagnosis.findings.push(Finding::problem("settings", what, "every run exits 78", refusal));
     }
     if settings.store.unconfigured {
         let why = "locks exclude only this user's commands on this host";
         let fix = format!("set RLOCK_URL, or url in {DEFAULT_PATH}: to a server, or to local: if that is enough");
-        checkup.findings.push(Finding::problem("settings", "no store is configured", why, fix));
+        diagnosis.findings.push(Finding::problem("settings", "no store is configured", why, fix));
     }
-    checkup.conclude(doctor.ttl);
-    let slowest = checkup.nodes.iter().filter_map(|node| node.round_trip).max();
-    let view = DoctorView::new(client.store.name(), &checkup, TimelineView::new(doctor.ttl, doctor.grace, slowest));
+    diagnosis.conclude(doctor.ttl);
+    let slowest = diagnosis.nodes.iter().filter_map(|node| node.round_trip).max();
+    let view = DoctorView::new(client.store.name(), &diagnosis, TimelineView::new(doctor.ttl, doctor.grace, slowest));
     client.print([&view], || view.text(doctor.shows_timeline))?;
     let code = if view.safe { ExitKind::Ok } else { ExitKind::No };
-    checkup.blind.map_or(Ok(code.exit()), |error| Err(Error::from(error).into()))
+    diagnosis.blind.map_or(Ok(code.exit()), |error| Err(Error::from(error).into()))
 }
 
 /// Prints the command that grants what `subcommands` (all, if empty) need on the keys that match `pattern`.

@@ -12,8 +12,8 @@ use crate::text::{instant, short};
 
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 
-/// Something that happened to a run. `error` is the store's last error, `look` the key's status, `keep`
-/// whether `--hold-at-least` was given, and `on_lost` is `None` if the command never started.
+/// Something that happened to a run. `error` is the store's last error, `look` the key's status, `keep` whether
+/// `--hold-at-least` was given, and `on_lost` is `None` if the command never started.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum RunNotice<'a> {
