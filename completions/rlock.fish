@@ -24,13 +24,13 @@ function __fish_rlock_using_subcommand
     contains -- $cmd[1] $argv
 end
 
-complete -c rlock -n "__fish_rlock_needs_command" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_needs_command" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_needs_command" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_needs_command" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_needs_command" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_needs_command" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_needs_command" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_needs_command" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
@@ -56,291 +56,228 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "doctor" -d 'Check wheth
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print a shell completion script'
 complete -c rlock -n "__rlock_in_options run" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__rlock_in_options run" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
-complete -c rlock -n "__rlock_in_options run" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__rlock_in_options run" -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
+complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
+complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
+complete -c rlock -n "__rlock_in_options run" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l warn-held -d 'If the lock is busy and has been held for longer than this, say so even with --skip or -qq' -r -f
+complete -c rlock -n "__rlock_in_options run" -l max-queue -d 'Exit 75 at once if more than N are already waiting' -r -f
+complete -c rlock -n "__rlock_in_options run" -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l hold-at-least -d 'Keep the lock this long after the command starts, even if it exits sooner [default: 0]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l on-lost -d 'What to do when the lease is about to be lost [default: terminate]' -r -f -a "terminate\t'Send --signal, then KILL: the command is dead before anyone else gets the lock'
 pause\t'Stop the command with SIGSTOP, and continue it if the lease can be renewed after all'
 kill\t'Send KILL immediately'
 warn\t'Print a warning and let the command continue without the lock'"
-complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a command that has been paused for this long, 1s to 24h [default: 1h]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
 complete -c rlock -n "__rlock_in_options run" -l kill-after -d 'The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l hold-at-least -d 'Keep the lock this long after the command starts, even if it exits sooner [default: 0]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69 [default: 0]' -r
+complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a command that has been paused for this long, 1s to 24h [default: 1h]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, or write it to an open descriptor' -r -F
 complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, whatever the outcome' -r -F
-complete -c rlock -n "__rlock_in_options run" -l warn-held -d 'If the lock is busy and has been held for longer than this, say so even with --skip or -qq' -r -f
-complete -c rlock -n "__rlock_in_options run" -l max-queue -d 'Exit 75 at once if more than N are already waiting' -r -f
-complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
-complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__rlock_in_options run" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__rlock_in_options run" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__rlock_in_options run" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__rlock_in_options run" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__rlock_in_options run" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__rlock_in_options run" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__rlock_in_options run" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69 [default: 0]' -r
+complete -c rlock -n "__rlock_in_options run" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
-complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
-complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
-complete -c rlock -n "__rlock_in_options run" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
 complete -c rlock -n "__rlock_in_options run" -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
+complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
+complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
+complete -c rlock -n "__rlock_in_options run" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
+complete -c rlock -n "__rlock_in_options run" -l local-first -d 'Queue on this host first, so that only one of its waiters queues in the store'
 complete -c rlock -n "__rlock_in_options run" -l hold-tree -d 'Hold the lock until every process that the command started has ended'
 complete -c rlock -n "__rlock_in_options run" -l die-with-parent -d 'Act as on TERM when the process that started rlock dies'
-complete -c rlock -n "__rlock_in_options run" -l local-first -d 'Queue on this host first, so that only one of its waiters queues in the store'
 complete -c rlock -n "__rlock_in_options run" -l no-forward -d 'Do not forward signals to the command'
-complete -c rlock -n "__rlock_in_options run" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__rlock_in_options run" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__rlock_in_options run" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__rlock_in_options run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How to print the claim [default: word]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
 env\t'RLOCK_CLAIM=, RLOCK_KEY= and RLOCK_TOKEN= lines for a CI env file; with several keys the last two are empty'
 sh\t'The same variables as shell commands, for eval'
 json\t'One JSON object'"
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l label -d 'A note shown next to the holder' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l json -d 'Same as --format json'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l ttl -d 'Make the lease last this long from now; it never gets shorter [default: the claim\'s ttl]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s w -l wait -d 'Wait at most this long for such runs to end, then exit 75 [default: forever]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s n -l nonblock -d 'Exit 75 at once if a run has adopted the claim, and leave it held'
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand release" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'Suppress messages about waiting'
+complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l watch -d 'Redraw every second; if not on a terminal or with --json, print a line per change'
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print one JSON object per key'
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also show what only this kind of store has'
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l watch -d 'Redraw every second; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand list" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand list" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__fish_rlock_using_subcommand list" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand list" -s q -l quiet -d 'Do not show the progress of a long search'
+complete -c rlock -n "__fish_rlock_using_subcommand list" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l ms -d 'Print milliseconds: -1 for a lock that never expires, -2 for a free key'
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l json -d 'Print one JSON object per key'
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s v -l verbose -d 'Show what each server of a quorum has, even if they agree'
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l claim -d 'Act only on this holding or waiting claim, as shown by `inspect`' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l reason -d 'Why; shown to the holder and kept in the log' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l label -d 'A note shown next to your user and host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s w -l wait -d 'How long to wait for the release [default: until 2s after the lease expires]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s y -l yes -d 'Do not ask for confirmation'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l now -d 'Release the key without waiting for the holder\'s command to stop: two commands may overlap'
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l json -d 'Print one JSON object per key'
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s q -l quiet -d 'Suppress messages about waiting'
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbose -d 'Also report the holder\'s lease, and each server of a quorum'
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l failed -d 'Show only runs that failed, were lost or were force-released'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand history" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand history" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended within this time' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -s q -l quiet -d 'Do not show the progress of a long search'
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-age -d 'Fail unless a run has succeeded within this time' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-held -d 'Fail if a holder has had the key for longer than this' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-queue -d 'Fail if more than N are waiting' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand check" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l json -d 'Print one JSON object per key'
+complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Print only the keys that are not in order'
+complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l output -d 'Replace this file atomically instead, for node_exporter\'s textfile collector' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s q -l quiet -d 'Do not show the progress of a long search'
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help'
 complete -c rlock -n "__rlock_in_options fence" -l state -d 'The file that records the highest token seen, one per key; created if missing' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l token -d 'The lock holder\'s RLOCK_TOKEN' -r -f
 complete -c rlock -n "__rlock_in_options fence" -s w -l wait -d 'Wait at most this long for the state file, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__rlock_in_options fence" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
-complete -c rlock -n "__rlock_in_options fence" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
-complete -c rlock -n "__rlock_in_options fence" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
-complete -c rlock -n "__rlock_in_options fence" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__rlock_in_options fence" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__rlock_in_options fence" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__rlock_in_options fence" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__rlock_in_options fence" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
-complete -c rlock -n "__rlock_in_options fence" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__rlock_in_options fence" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
-complete -c rlock -n "__rlock_in_options fence" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__rlock_in_options fence" -s n -l nonblock -d 'Exit 75 at once if the state file is locked'
-complete -c rlock -n "__rlock_in_options fence" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__rlock_in_options fence" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__rlock_in_options fence" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__rlock_in_options fence" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__rlock_in_options fence" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s k -l key -d 'Check the permissions for this key, which may be held meanwhile' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l ttl -d 'Check for this lease, and print its timeline' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l kill-after -d 'The --kill-after of your runs, for the timeline' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l wait-replicas -d 'The --wait-replicas of your runs' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l acl -d 'Only print the Redis command that lets a user use the keys that match this glob' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l for -d 'With --acl, grant only what these subcommands need, as in run,inspect [default: all]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l password-file -d 'Read the store\'s password, or Consul\'s token, from this file on every connect' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l url -d 'The store: redis[s]://[USER@]HOST[:PORT][/DB], unix:///PATH[?db=N], local: or local:/PATH [default: local:]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l password-file -d 'Read the store\'s password from this file on every connect' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l tls-ca -d 'For rediss://, trust the CAs in this PEM file instead of the system\'s' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l tls-cert -d 'For rediss://, present the client certificate in this PEM file' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -l json -d 'Print one JSON object per line instead of a table'
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
-complete -c rlock -n "__fish_rlock_using_subcommand completions" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l json -d 'Print one JSON object'
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -s h -l help -d 'Print help (see more with \'--help\')'
 
 # The generated part above completes options and their values. The rest completes held keys and the wrapped command.
