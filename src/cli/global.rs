@@ -21,20 +21,20 @@ pub struct Global {
     ///
     /// Redis and Valkey are redis[s]://[USER@]HOST[:PORT][/DB] or unix:///PATH[?db=N]. Redis Sentinel is
     /// redis[s]+sentinel://[USER@]HOST,HOST,HOST/SERVICE[/DB], and Redis Cluster is
-    /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis(7).
+    /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis(7) and rlock-redis-failover(7).
     ///
     /// etcd is etcd[s]://HOST,HOST,HOST, ZooKeeper is zk[s]://HOST,HOST,HOST[/CHROOT], and Consul is consul[s]://HOST;
     /// see rlock-stores(7). In every scheme, the s means TLS.
     ///
     /// local: is a per-user directory on this host: /run/rlock for root, ~/.local/state/rlock for everyone else. If no
     /// store is configured, rlock uses it and prints a notice; RLOCK_URL=local: silences the notice. A local:/PATH
-    /// that belongs to root and has mode 2770 is shared by its group: see rlock-hosts(7).
+    /// that belongs to root and has mode 2770 is shared by its group: see rlock-local(7).
     ///
     /// Put a password in RLOCK_URL or the config file (SCHEME://USER:PASSWORD@HOST), or use --password-file. This option
     /// rejects passwords, because every user of the host can read a command line.
     ///
     /// Repeat --url, or put blanks between the URLs, for a quorum of 3, 5 or more independent Redis servers. A server has
-    /// no vote for 5 minutes after it starts, unless a URL has ?quorum-max-ttl=DUR; see rlock-redis(7).
+    /// no vote for 5 minutes after it starts, unless a URL has ?quorum-max-ttl=DUR; see rlock-redis-quorum(7).
     #[arg(long, global = true, value_name = "URL", value_hint = ValueHint::Other, env = "RLOCK_URL", hide_env_values = true, action = ArgAction::Append)]
     pub url: Option<OsString>,
     /// Whether the URL came from the environment.
@@ -66,7 +66,7 @@ pub struct Global {
     ///
     /// The server may have lost locks, and their holders get this long to reclaim them. The time counts against
     /// --store-timeout, not --wait. From 0 to 24h; with the longest ttl in use, even a holder that cannot reach the
-    /// server is safe. See rlock-redis(7).
+    /// server is safe. See rlock-redis-recovery(7).
     #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, env = "RLOCK_RECOVERY_GRACE", hide_env_values = true)]
     pub recovery_grace: Option<String>,
     /// Whether the grace came from the environment.
