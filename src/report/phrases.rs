@@ -10,6 +10,8 @@ use crate::text::{instant, quoted, short, short_ms, shown};
 pub(super) const MOST_SHOWN: usize = 120;
 /// How many processes a line names.
 pub(super) const MOST_NAMED: usize = 5;
+/// Why a lease was not renewed if no renewal failed.
+pub(super) const STARVED: &str = "this process was stopped or starved of CPU";
 
 /// A key in backticks, escaped and cut.
 pub fn ticked(key: &str) -> String {
@@ -48,34 +50,24 @@ pub(super) fn operand(word: &str) -> String {
     format!("{}{}", if word.starts_with('-') { "-- " } else { "" }, quoted(word))
 }
 
-/// `` `key` is held by …``, and for a foreign holder what would free the key.
-pub(super) fn is_held(key: &str, held: &KeyStatus) -> String {
-    let end = match held.foreign.as_ref().map(|foreign| foreign.left) {
-        _ if held.foreign.as_ref().is_some_and(|foreign| foreign.kind == Foreign::DELAY) => " at most".into(),
-        Some(Some(_)) => " unless its program renews it".into(),
-        Some(None) => {
-            format!(": it never expires; only its program or `rlock force-release --now {}` frees it", operand(key))
-        }
-        None => String::new(),
-    };
-    format!("{} is {}{end}", ticked(key), held_by(held))
-}
-
 /// `held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
 pub(super) fn held_by(held: &KeyStatus) -> String {
     let Some(first) = held.holders.first() else {
         return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
     };
     let owner = Owner::from_members(&first.record);
-    let who = owner.shown();
+    let name = owner.shown();
     let more = and_more(held.holders.len() - 1 + held.more);
     let left = short_ms(first.until_ms.saturating_sub(held.now_ms));
     if !first.process && !owner.acquired {
-        return format!("kept until {}, {left} left, after a run of {who} that ended{more}", instant(first.until_ms));
+        return format!("kept until {}, {left} left, after a run of {name} that ended{more}", instant(first.until_ms));
     }
     let limit = held.holders.iter().fold(first.limit, |limit, holder| limit.stricter(holder.limit));
     let kind = if limit.is_exclusive() { String::new() } else { format!(" ({})", kind(limit)) };
-    format!("held by {who} for {}, lease {left} left{more}{kind}", short_ms(held.now_ms.saturating_sub(first.since_ms)))
+    format!(
+        "held by {name} for {}, lease {left} left{more}{kind}",
+        short_ms(held.now_ms.saturating_sub(first.since_ms))
+    )
 }
 
 /// `probably a redis-py lock (string), 21s left`.
@@ -86,7 +78,7 @@ pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
     format!("{what}{kind}, {}", left.map_or("without end".into(), |left| format!("{} left", short(left))))
 }
 
-/// `by root@db2 pid 77 (on call): disk full`, if the entry names who condemned a claim.
+/// `by root@db2 pid 77 (on call): disk full`, if the entry names who revoked a claim.
 pub fn revoked_by(entry: &LogEntry) -> Option<String> {
     let reason = entry.reason.as_ref().map(|reason| format!(": {}", shown(reason, 256))).unwrap_or_default();
     Some(format!("by {}{reason}", Owner::from_members(entry.by.as_ref()?).shown()))

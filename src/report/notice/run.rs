@@ -2,20 +2,18 @@
 
 use std::time::Duration;
 
+use super::pause::PauseNotice;
 use crate::lock::lease::{Loss, OnLost};
-use crate::report::PauseNotice;
-use crate::report::phrases::{MOST_NAMED, held_by, revoked_by};
+use crate::report::phrases::{MOST_NAMED, STARVED, held_by, revoked_by};
 use crate::settings::RunSettings;
 use crate::signal;
 use crate::store::KeyStatus;
 use crate::text::{instant, short};
 
-/// Why a lease was not renewed if no renewal failed.
-pub(crate) const STARVED: &str = "this process was stopped or starved of CPU";
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 
-/// Something that happened to a run. `error` is the store's last error, `keep` whether `--hold-at-least` was given, and
-/// `on_lost` is `None` if the command never started.
+/// Something that happened to a run. `error` is the store's last error, `look` the key's status, `keep` whether
+/// `--hold-at-least` was given, and `on_lost` is `None` if the command never started.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum RunNotice<'a> {
@@ -119,7 +117,8 @@ fn lost_too_often(on_lost: Option<OnLost>) -> String {
 }
 
 fn overran(run: &RunSettings) -> String {
-    let [most, grace] = [run.max_runtime.unwrap_or_default(), run.grace].map(short);
+    let most = short(run.max_runtime.unwrap_or_default());
+    let grace = short(run.grace);
     let signal = signal::name(run.signal);
     format!("the command has run for {most} (--max-runtime); it gets {signal}, and KILL after {grace}")
 }
@@ -133,15 +132,15 @@ fn not_released(keep: bool, error: &str) -> String {
     if keep { format!("probably {NOT_KEPT} ({error}); if not,") } else { format!("not released ({error});") }
 }
 
-fn cause(loss: Loss, error: Option<&str>, look: &KeyStatus) -> String {
-    if let Some(by) = look.revocation.as_deref().and_then(revoked_by) {
+fn cause(loss: Loss, error: Option<&str>, status: &KeyStatus) -> String {
+    if let Some(by) = status.revocation.as_deref().and_then(revoked_by) {
         return format!("force-release revoked it, run {by}");
     }
     match loss {
         Loss::Late => format!("not renewed in time ({})", error.unwrap_or(STARVED)),
         Loss::Condemned => "force-release revoked it".into(),
-        Loss::Gone if look.is_free() => "the store no longer knows this claim".into(),
-        Loss::Gone => format!("the key is now {}", held_by(look)),
+        Loss::Gone if status.is_free() => "the store no longer knows this claim".into(),
+        Loss::Gone => format!("the key is now {}", held_by(status)),
     }
 }
 
