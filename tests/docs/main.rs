@@ -3,10 +3,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod commands;
 mod fencing;
 mod fields;
 mod install;
-mod readme;
+mod markdown;
 mod tidy;
 
 use std::fmt::Write as _;

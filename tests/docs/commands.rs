@@ -3,17 +3,16 @@
 
 #![allow(clippy::print_stdout, reason = "what was left out")]
 
-mod page;
+mod host;
 mod steps;
-mod world;
 
 use std::path::Path;
 use std::thread;
 
 use rlock::cli::{self, ParseExit};
 
-use page::{Section, inline_code, sections};
-use world::{Place, follow};
+use crate::markdown::{Section, inline_code, sections};
+use host::{Place, follow};
 
 /// Sections that begin in a checkout.
 const IN_CHECKOUT: &str = "Try it";

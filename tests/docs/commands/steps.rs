@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::page::{Block, Section};
-use super::world::Step;
+use super::host::Step;
+use crate::markdown::{Block, Section};
 
 /// Blocks that cannot be run here, and why. They are lines of `.ci/run`.
 pub(crate) const ELSEWHERE: [(&str, &str); 1] = [("tests/run.sh", "it runs this test")];
