@@ -13,5 +13,5 @@ jobs:
       - uses: actions/checkout@v5
       # Cancelling signals only the step's shell, hence --die-with-parent.
       - run: |
-          rlock run -k deploy -w 30m --wait-log 1m --die-with-parent --label "run $GITHUB_RUN_ID" -- ./deploy.sh
+          rlock run -k job:deploy -w 30m --wait-log 1m --die-with-parent --label "run $GITHUB_RUN_ID" -- ./deploy.sh
           echo deployed

@@ -7,5 +7,5 @@ deploy:
   script:
     # Without the variable, rlock might lock on this runner only.
     - test -n "$RLOCK_URL"
-    - rlock run -k deploy -w 30m --wait-log 1m --die-with-parent --label "job $CI_JOB_ID" -- ./deploy.sh
+    - rlock run -k job:deploy -w 30m --wait-log 1m --die-with-parent --label "job $CI_JOB_ID" -- ./deploy.sh
     - echo deployed

@@ -45,6 +45,9 @@ share=$root/usr/share
 for page in man/*; do
     zcat "$share/man/man${page##*.}/${page##*/}.gz" | cmp "$page"
 done
+for page in docs/*; do
+    cmp "$page" "$share/doc/rlock/$page"
+done
 cmp completions/rlock.bash "$share/bash-completion/completions/rlock"
 cmp completions/_rlock "$share/zsh/vendor-completions/_rlock"
 cmp completions/rlock.fish "$share/fish/vendor_completions.d/rlock.fish"

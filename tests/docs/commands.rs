@@ -1,81 +1,134 @@
-//! Runs every command in the README and checks the result. Each section runs verbatim, top to bottom, on a fresh host.
-//! A block that no test covers is an error.
-
-#![allow(clippy::print_stdout, reason = "what was left out")]
+//! Runs every command in the README and in docs/, and checks the result. Each section runs verbatim, top to bottom, on
+//! a fresh host. A block that is neither run nor listed here is an error.
 
 mod host;
 mod steps;
 
-use std::path::Path;
 use std::thread;
 
 use rlock::cli::{self, ParseExit};
 
-use crate::markdown::{Section, inline_code, sections};
-use host::{Place, follow};
+use self::host::{Step, Workdir};
+use crate::markdown::{Block, Section, blocks, inline_code, sections};
+use crate::{pages, read};
 
-/// Sections that begin in a checkout.
+/// The section of the README that begins in a checkout.
 const IN_CHECKOUT: &str = "Try it";
 
-fn file(name: &str) -> String {
-    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(name)).unwrap()
+/// The README's test command. It runs this test, and CI runs it.
+const TEST_COMMAND: &str = "tests/run.sh";
+
+/// The README's install command, whose URL is a placeholder. CI installs with `--path`.
+const GIT_INSTALL: &str = "cargo install --locked --git URL rlock";
+
+/// The pages and headings whose blocks are not run here.
+const NOT_RUN: &[(&str, &[&str])] = &[
+    // Run by tests/docs/fencing.rs.
+    ("docs/fencing.md", &["A host", "SQLite", "PostgreSQL", "etcd"]),
+    // Run or compared with the program by tests/cli.
+    ("docs/ci.md", &["GitHub Actions", "GitLab CI", "Jenkins"]),
+    ("docs/monitoring.md", &["cron", "Prometheus", "How much is kept"]),
+    ("docs/redis.md", &["Commands by subcommand"]),
+    // tests/static.sh, tests/deb.sh and tests/store do the same with commands of their own.
+    ("docs/install.md", &["Static binary", "Debian package"]),
+    ("docs/etcd.md", &["Permissions"]),
+    ("docs/consul.md", &["Sessions and the lock delay", "Access"]),
+    // Run by no test.
+    ("docs/fencing.md", &["MariaDB", "An object store", "ZooKeeper"]),
+    ("docs/benchmarks.md", &["Running it"]),
+    // A diagram.
+    ("docs/architecture.md", &["Processes and threads"]),
+];
+
+fn is_run(path: &str, block: &Block) -> bool {
+    let is_listed = NOT_RUN.iter().any(|(page, headings)| *page == path && headings.contains(&block.heading.as_str()));
+    !is_listed && ![TEST_COMMAND, GIT_INSTALL].contains(&block.text.trim())
 }
 
-/// The failures on a page, or `None` if namespaces are unavailable.
-fn wrong(page: &str) -> Option<Vec<String>> {
-    let sections = sections(page);
-    let try_out = |section: &Section| {
-        let place = if section.title == IN_CHECKOUT { Place::Checkout } else { Place::Work };
-        match steps::of(section) {
-            Ok(steps) if steps.is_empty() => Some(Ok(())),
-            Ok(steps) => follow(place, &steps),
-            Err(why) => Some(Err(why)),
-        }
+fn steps_of(path: &str, mut section: Section) -> Result<Vec<Step>, String> {
+    section.blocks.retain(|block| is_run(path, block));
+    steps::of(&section)
+}
+
+fn workdir_of(section: &Section) -> Workdir {
+    if section.title == IN_CHECKOUT { Workdir::Checkout } else { Workdir::Stubs }
+}
+
+/// Runs the sections of a page that begin in `workdir`, all at once, and returns their failures.
+fn failures(path: &str, page: &str, workdir: Workdir) -> Vec<String> {
+    let sections = sections(page).into_iter().filter(|section| workdir_of(section) == workdir);
+    let run = |section| {
+        let steps = steps_of(path, section)?;
+        if steps.is_empty() { Ok(()) } else { host::run(workdir, &steps) }
     };
-    let results: Vec<_> = thread::scope(|scope| {
-        let threads: Vec<_> = sections.iter().map(|section| scope.spawn(move || try_out(section))).collect();
-        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
-    });
-    if results.contains(&None) {
-        assert!(std::env::var_os("CI").is_none(), "CI must run as root, where namespaces are allowed");
-        println!("left out: the README is followed by root, where namespaces are allowed");
-        return None;
-    }
-    Some(results.into_iter().flatten().filter_map(Result::err).collect())
+    thread::scope(|scope| {
+        let threads: Vec<_> = sections.map(|section| scope.spawn(move || run(section))).collect();
+        threads.into_iter().filter_map(|thread| thread.join().unwrap().err()).collect()
+    })
 }
 
 #[test]
-fn every_command_does_what_the_page_says() {
-    let wrong = wrong(&file("README.md")).unwrap_or_default();
-    assert!(wrong.is_empty(), "README.md, {}", wrong.join("\nREADME.md, "));
+#[ignore = "needs root, iproute2, sqlite3 and systemd"]
+fn every_command_does_what_its_page_says() {
+    let mut found = Vec::new();
+    for path in pages() {
+        found.extend(failures(&path, &read(&path), Workdir::Stubs).iter().map(|failure| format!("{path}, {failure}")));
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 #[test]
-fn ci_runs_the_blocks_skipped_here() {
-    let ci = file(".ci/run");
-    for (line, reason) in steps::ELSEWHERE {
-        assert!(ci.lines().any(|own| own == line), "{line} ({reason}) is not a line of .ci/run");
+#[ignore = "needs root and iproute2, and makes a release build"]
+fn the_readme_builds_and_installs_from_a_checkout() {
+    let page = read("README.md");
+    assert!(blocks(&page).iter().any(|block| block.heading == IN_CHECKOUT));
+    let found = failures("README.md", &page, Workdir::Checkout);
+    assert!(found.is_empty(), "README.md, {}", found.join("\n"));
+}
+
+#[test]
+fn every_block_is_run_or_listed() {
+    for path in pages() {
+        for section in sections(&read(&path)) {
+            assert_eq!(steps_of(&path, section).err(), None, "{path}");
+        }
     }
+    for (path, headings) in NOT_RUN {
+        let blocks = blocks(&read(path));
+        for heading in *headings {
+            assert!(blocks.iter().any(|block| block.heading == *heading), "{path} has no block under {heading}");
+        }
+    }
+}
+
+#[test]
+fn ci_runs_the_test_command_of_the_readme() {
+    assert!(blocks(&read("README.md")).iter().any(|block| block.text.trim() == TEST_COMMAND));
+    assert!(read(".ci/run").lines().any(|line| line == TEST_COMMAND));
 }
 
 #[test]
 fn every_inline_command_parses() {
-    let page = file("README.md");
     // Quotes need a shell. Commands that have them are in the flock table, which is executed.
     let is_whole = |code: &str| code.starts_with("rlock ") && !code.contains(['…', '\'']);
-    let commands = inline_code(&page).into_iter().filter(|(_, code)| is_whole(code));
     let mut count = 0;
-    for (line, code) in commands {
-        count += 1;
-        let parsed = cli::parse(code.split_whitespace());
-        assert!(!matches!(parsed, Err(ParseExit::Usage(_))), "README.md, line {line}: {code}: {parsed:?}");
+    for path in pages() {
+        for (line, code) in inline_code(&read(&path)).into_iter().filter(|(_, code)| is_whole(code)) {
+            count += 1;
+            // A bare subcommand is a name, not an example.
+            let is_name = code.split_whitespace().count() == 2;
+            let args = code.split_whitespace().chain(is_name.then_some("--help"));
+            let parsed = cli::parse(args);
+            assert!(!matches!(parsed, Err(ParseExit::Usage(_))), "{path}, line {line}: {code}: {parsed:?}");
+        }
     }
-    assert!(count > 5, "only {count} were found");
+    assert!(count > 20, "only {count} were found");
 }
 
 #[test]
+#[ignore = "needs root, iproute2 and systemd"]
 fn planted_mistakes_are_caught() {
-    for (slip, part) in [
+    for (mistake, part) in [
         ("```sh\nrlock rnu -k job -- true\n```", "rlock rnu"),
         ("```sh\ntrue\nrlock run -k job -- echo $UNSET\n```", "UNSET"),
         ("```sh\nredis-cli -h db1 CONFIG STE appendonly yes\n```", "an error of Redis"),
@@ -90,32 +143,32 @@ fn planted_mistakes_are_caught() {
         ("```text\nnobody makes this\n```", "no test"),
         ("```python\nprint()\n```", "no test"),
         (
-            "| with flock | with rlock |\n|---|---|\n| `flock -n -E 0 /run/lock/job cmd` | `rlock run -n -k job -- cmd` | 0 → 0 |",
+            "| with flock | with rlock |\n|---|---|\n| `flock -n -E 0 /run/lock/job cmd` | `rlock run -n -k job:sync -- cmd` | 0 and 0 |",
             "0 75",
         ),
         (
-            "| with flock | with rlock |\n|---|---|\n| `flock /run/lock/job cmd` | `rlock run -k job -- cdm` | waits |",
+            "| with flock | with rlock |\n|---|---|\n| `flock /run/lock/job cmd` | `rlock run -k job:sync -- cdm` | waits |",
             "it failed",
         ),
     ] {
-        let Some(found) = wrong(&format!("# Page\n\n## Section\n\n{slip}\n")) else { return };
-        assert!(found.len() == 1 && found[0].contains(part) && found[0].starts_with("line "), "{slip}: {found:?}");
+        let found = failures("", &format!("# Page\n\n## Section\n\n{mistake}\n"), Workdir::Stubs);
+        assert!(found.len() == 1 && found[0].contains(part) && found[0].starts_with("line "), "{mistake}: {found:?}");
     }
 }
 
 #[test]
 fn a_process_that_the_self_locking_script_left_behind_does_not_run_it_unlocked() {
-    let page = file("README.md");
+    let page = read("docs/migrating.md");
     let row = page.lines().find(|line| line.starts_with("| `exec 9>")).unwrap();
-    let pattern = row.split('`').nth(3).unwrap().replace(r"\|", "|");
-    let stage = kit::Fixture::<kit::Directory>::new();
-    stage.fifo("again");
+    let pattern = row.split('`').nth(3).unwrap().replace(r"\|", "|").replace("job:sync", "job");
+    let fixture = kit::Fixture::<kit::Directory>::new();
+    fixture.fifo("again");
     let body = r#"[ "$1" = first ] || exit 0; (read x < again; ./script second; echo $? > code) > /dev/null 2>&1 &"#;
-    stage.write("text", format!("#!/bin/sh\n{}\n", pattern.replace("rlock", "\"$R\"").replace("cmd", body)));
-    stage.through("sh", &["-c", "install text script && ./script first"]).done().is(0, "");
-    let holder = stage.holder_until_go(&[]);
-    stage.write("again", "x\n");
-    assert_eq!(stage.written("code"), "75");
-    stage.go();
+    fixture.write("text", format!("#!/bin/sh\n{}\n", pattern.replace("rlock", "\"$R\"").replace("cmd", body)));
+    fixture.through("sh", &["-c", "install text script && ./script first"]).done().is(0, "");
+    let holder = fixture.holder_until_go(&[]);
+    fixture.write("again", "x\n");
+    assert_eq!(fixture.written("code"), "75");
+    fixture.go();
     holder.done().code(0);
 }

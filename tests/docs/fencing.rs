@@ -1,4 +1,4 @@
-//! Runs the examples of rlock-fencing(7), as man(1) shows them, against the real resources.
+//! Runs the recipes of docs/fencing.md against the real resources.
 
 use std::fs::{self, Permissions};
 use std::io::Write as _;
@@ -10,27 +10,17 @@ use kit::{Cmd, Done, Etcd, Fixture, Redis, Running, binary, dies, send, state, u
 use nix::sys::signal::Signal;
 use nix::unistd::{User, geteuid};
 
-use crate::root;
+use crate::{markdown, read};
 
 /// The setup and the script under a heading.
 fn blocks(heading: &str) -> [String; 2] {
-    let path = root("man/rlock-fencing.7");
-    let shown = Command::new("man").args(["--warnings", "-l"]).arg(&path).env("LC_ALL", "C.UTF-8").output();
-    let shown = Done::from(shown.unwrap()).code(0);
-    assert_eq!(shown.stderr, "");
-    let page = fs::read_to_string(path).unwrap();
-    let section = page.split("\n.SS ").find(|section| section.starts_with(heading)).unwrap();
-    let blocks = section.split(".EX\n").skip(1).map(|rest| {
-        let block = rest.split_once(".EE\n").unwrap().0.replace("\\-", "-").replace("\\(aq", "'").replace("\\e", "\\");
-        assert!(block.lines().all(|line| shown.stdout.contains(line)), "man garbles:\n{block}");
-        block
-    });
-    blocks.collect::<Vec<_>>().try_into().unwrap()
+    let blocks = markdown::blocks(&read("docs/fencing.md")).into_iter().filter(|block| block.heading == heading);
+    blocks.map(|block| block.text).collect::<Vec<_>>().try_into().unwrap()
 }
 
 /// One example, set up in a directory of its own.
 struct Example {
-    stage: Fixture<Redis>,
+    fixture: Fixture<Redis>,
     /// Shell variables that lead to the resource.
     variables: String,
 }
@@ -38,24 +28,24 @@ struct Example {
 impl Example {
     fn new(heading: &str, variables: &str) -> Self {
         let [setup, script] = blocks(heading);
-        let example = Self { stage: Fixture::new(), variables: variables.into() };
-        example.stage.write("set-version", script);
+        let example = Self { fixture: Fixture::new(), variables: variables.into() };
+        example.fixture.write("set-version", script);
         example.shell(&setup).done().code(0);
         example
     }
 
     fn shell(&self, line: &str) -> Cmd {
         let line = format!("export PATH=\"$BIN:$PATH\" {}\n{line}", self.variables);
-        self.stage.through("sh", &["-ec", &line]).env("BIN", binary().parent().unwrap())
+        self.fixture.through("sh", &["-ec", &line]).env("BIN", binary().parent().unwrap())
     }
 
     fn write(&self, token: u64, version: u64) -> Running {
         self.shell(&format!("RLOCK_TOKEN={token} sh set-version {version}")).start()
     }
 
-    /// `read` prints the resource's version, and `refusal` is part of what a stale writer prints.
-    fn check(&self, read: &str, refusal: &str) {
-        let has = |version: u64| self.shell(read).done().is(0, &format!("{version}\n"));
+    /// `query` prints the resource's version, and `refusal` is part of what a stale writer prints.
+    fn check(&self, query: &str, refusal: &str) {
+        let has = |version: u64| self.shell(query).done().is(0, &format!("{version}\n"));
         // As text, 9 sorts after 10.
         for (token, version, is_accepted, now) in
             [(9, 1, true, 1), (10, 2, true, 2), (10, 3, true, 3), (9, 4, false, 3)]
@@ -76,12 +66,12 @@ impl Example {
 
         // A paused machine cannot kill its command in time. `--on-lost warn` has the same effect.
         let job = "sh set-version 100; echo $? > early; echo $$ > pid; kill -STOP $$; sh set-version 102";
-        let holder = self.shell(&format!("exec rlock run -k deploy --ttl 2s --on-lost warn -c '{job}'")).start();
-        let pid = self.stage.written("pid");
+        let holder = self.shell(&format!("exec rlock run -k job:deploy --ttl 2s --on-lost warn -c '{job}'")).start();
+        let pid = self.fixture.written("pid");
         until("the command is frozen", || state(&pid) == Some('T'));
         holder.signal(Signal::SIGSTOP);
-        assert_eq!(self.stage.written("early"), "0");
-        self.shell("rlock run -k deploy -- sh set-version 101").done().code(0);
+        assert_eq!(self.fixture.written("early"), "0");
+        self.shell("rlock run -k job:deploy -- sh set-version 101").done().code(0);
         send(&pid, Signal::SIGCONT);
         dies(&pid);
         holder.signal(Signal::SIGCONT);
@@ -97,19 +87,22 @@ fn a_host_rejects_a_frozen_holder() {
 }
 
 #[test]
+#[ignore = "needs sqlite3"]
 fn sqlite_rejects_a_frozen_holder() {
     Example::new("SQLite", "").check("sqlite3 app.db 'SELECT version FROM app'", "stale_token");
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn etcd_rejects_a_frozen_holder() {
     let dir = tempfile::tempdir().unwrap();
-    let etcd = Etcd::start_in(dir.path()).expect("etcd must be installed; tests/run.sh does that");
+    let etcd = Etcd::start_in(dir.path()).expect("etcd");
     let variables = format!("ETCDCTL_ENDPOINTS=127.0.0.1:{} ETCDCTL_COMMAND_TIMEOUT=30s", etcd.port);
     Example::new("etcd", &variables).check("etcdctl get --print-value-only app/version", "stale token");
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn postgresql_rejects_a_frozen_holder() {
     let server = Postgres::start();
     let variables = format!("PGHOST='{}' PGPORT=5432 PGUSER=app PGDATABASE=postgres", server.0.path().display());

@@ -1,41 +1,41 @@
 //! Extracts the JSON fields and their doc comments from the source, so that the manual cannot omit one.
 
-use super::root;
+use crate::{files_in, read};
 
-/// A file of the source and a type in it.
+/// A module of the source, and a type in it or below it.
 pub(crate) type Type = (&'static str, &'static str);
 
-pub(crate) const REPORT: Type = ("report/outcome.rs", "struct Report");
-pub(crate) const KEY: Type = ("report/view.rs", "struct KeyView");
-pub(crate) const ACQUIRED: Type = ("run/acquire.rs", "struct AcquiredView");
-pub(crate) const HOLDER: Type = ("report/view.rs", "struct HolderView");
-pub(crate) const WAITER: Type = ("report/view.rs", "struct WaiterView");
-pub(crate) const FOREIGN: Type = ("report/view.rs", "struct ForeignView");
-pub(crate) const SERVER: Type = ("report/servers.rs", "struct ServerView");
-pub(crate) const TTL: Type = ("command/ttl.rs", "struct TtlView");
-pub(crate) const RELEASE: Type = ("command/force_release.rs", "struct ReleaseView");
-pub(crate) const OUTCOMES_OF_RELEASE: Type = ("command/force_release.rs", "enum Verdict");
-pub(crate) const CHECKUP: Type = ("report/checkup.rs", "struct CheckupView");
-pub(crate) const NODE: Type = ("report/checkup.rs", "struct NodeView");
-pub(crate) const FINDING: Type = ("report/checkup.rs", "struct FindingView");
-pub(crate) const TIMELINE: Type = ("report/checkup.rs", "struct TimelineView");
-pub(crate) const ACL: Type = ("command/doctor.rs", "struct AclView");
-pub(crate) const ENTRY: Type = ("command/history.rs", "struct EntryView");
-pub(crate) const STATS: Type = ("command/stats.rs", "struct StatsView");
-pub(crate) const CHECK: Type = ("command/check.rs", "struct CheckView");
-const WHO: Type = ("report/who.rs", "struct Who");
+pub(crate) const REPORT: Type = ("report", "struct Report");
+pub(crate) const KEY: Type = ("report", "struct KeyView");
+pub(crate) const ACQUIRED: Type = ("run", "struct AcquiredView");
+pub(crate) const HOLDER: Type = ("report", "struct HolderView");
+pub(crate) const WAITER: Type = ("report", "struct WaiterView");
+pub(crate) const FOREIGN: Type = ("report", "struct ForeignView");
+pub(crate) const SERVER: Type = ("report", "struct ServerView");
+pub(crate) const TTL: Type = ("subcommand", "struct TtlView");
+pub(crate) const RELEASE: Type = ("subcommand", "struct ReleaseView");
+pub(crate) const OUTCOMES_OF_RELEASE: Type = ("subcommand/force_release", "enum Verdict");
+pub(crate) const DOCTOR: Type = ("report", "struct DoctorView");
+pub(crate) const NODE: Type = ("report", "struct NodeView");
+pub(crate) const FINDING: Type = ("report", "struct FindingView");
+pub(crate) const TIMELINE: Type = ("report", "struct TimelineView");
+pub(crate) const ACL: Type = ("subcommand", "struct AclView");
+pub(crate) const ENTRY: Type = ("subcommand", "struct EntryView");
+pub(crate) const STATS: Type = ("subcommand", "struct StatsView");
+pub(crate) const CHECK: Type = ("subcommand", "struct CheckView");
+const OWNER: Type = ("report", "struct Owner");
 
 /// The fields or variants of a type: how each is written in JSON, and what it is.
-pub(crate) fn documented((file, name): Type) -> Vec<(String, String)> {
-    let source = std::fs::read_to_string(root("src").join(file)).unwrap();
-    let lines = source.lines().skip_while(|line| !line.split(['<', '{']).next().unwrap().trim_end().ends_with(name));
+pub(crate) fn documented((module, name): Type) -> Vec<(String, String)> {
+    let source = source_with(module, name);
+    let lines = source.lines().skip_while(|line| !declares(line, name));
     let mut found = Vec::new();
     let mut text = Vec::new();
     let mut is_flat = false;
     let mut is_left_out = false;
     for line in lines.skip(1).take_while(|line| *line != "}").map(str::trim) {
-        if let Some(words) = line.strip_prefix("/// ") {
-            text.push(words);
+        if let Some(sentence) = line.strip_prefix("/// ") {
+            text.push(sentence);
             continue;
         }
         is_flat |= line == "#[serde(flatten)]";
@@ -43,19 +43,36 @@ pub(crate) fn documented((file, name): Type) -> Vec<(String, String)> {
         if line.starts_with('#') || line.is_empty() {
             continue;
         }
-        let said = std::mem::take(&mut text).join(" ");
-        match line.trim_start_matches("pub ").trim_end_matches(',').split_once(": ") {
-            _ if std::mem::take(&mut is_left_out) => {}
-            Some(_) if std::mem::take(&mut is_flat) => found.extend(documented(WHO)),
-            Some((field, kind)) => found.push((field.to_owned(), format!("{said} ({})", in_json(kind)))),
-            None => found.push((snake(line.trim_end_matches(',')), said)),
+        let comment = std::mem::take(&mut text).join(" ");
+        let flattens = std::mem::take(&mut is_flat);
+        if std::mem::take(&mut is_left_out) {
+            continue;
+        }
+        let field = line.trim_start_matches("pub(crate) ").trim_start_matches("pub(super) ").trim_start_matches("pub ");
+        match field.trim_end_matches(',').split_once(": ") {
+            Some(_) if flattens => found.extend(documented(OWNER)),
+            Some((field, kind)) => found.push((field.to_owned(), format!("{comment} ({})", in_json(kind)))),
+            None => found.push((snake(line.trim_end_matches(',')), comment)),
         }
     }
-    assert!(!found.is_empty(), "{name} is not in {file}");
+    assert!(!found.is_empty(), "{name} is empty");
     for (field, text) in &found {
         assert!(!text.starts_with('('), "{name} does not say what {field} is");
     }
     found
+}
+
+fn declares(line: &str, name: &str) -> bool {
+    line.split(['<', '{']).next().unwrap().trim_end().ends_with(name)
+}
+
+/// The text of the one file of the module that declares the type.
+fn source_with(module: &str, name: &str) -> String {
+    let paths = files_in("src").into_iter().filter(|path| path.starts_with(&format!("src/{module}")));
+    let sources = paths.map(|path| read(&path));
+    let mut found: Vec<String> = sources.filter(|text| text.lines().any(|line| declares(line, name))).collect();
+    assert_eq!(found.len(), 1, "files of {module} that declare {name}");
+    found.remove(0)
 }
 
 /// The JSON type of a Rust type.
@@ -66,7 +83,7 @@ fn in_json(kind: &str) -> String {
         _ if inner("Vec<").is_some() || kind.starts_with("&'a [") => "list".into(),
         "bool" => "true or false".into(),
         "u8" | "u32" | "u64" | "usize" | "i32" | "f64" | "i64" => "number".into(),
-        _ if kind.ends_with("View") || kind == "Who" || kind.contains("Map<") => "object".into(),
+        _ if kind.ends_with("View") || kind == "Owner" || kind.contains("Map<") => "object".into(),
         _ => "text".into(),
     }
 }

@@ -1,4 +1,4 @@
-//! A throwaway host for the README's commands, with its own host name, network, processes, `/run`, `/etc` and
+//! A throwaway host for the manual's commands, with its own host name, network, processes, `/run`, `/etc` and
 //! `/usr/local/bin`, and a Redis server called db1.
 
 use std::fmt::Write as _;
@@ -7,10 +7,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The timeout for a world, in seconds; long enough for a build.
+/// The timeout for a host, in seconds; long enough for a build.
 const TIMEOUT: &str = "1200";
 
-/// Before the first step. `$AT` is the world's directory.
+/// Before the first step. `$AT` is the host's directory.
 const SET_UP: &str = r#"
 hostname web1
 ip link set lo up
@@ -21,24 +21,25 @@ rm -rf /run/etc/rlock
 mount --bind /run/etc /etc
 mount --bind $AT/bin /usr/local/bin
 echo "127.0.0.1 localhost web1 db1" > /etc/hosts
+grep -q ^deploy: /etc/group || echo deploy:x:4711: >> /etc/group
 redis-server --port 6379 --save '' --dir $AT/redis > $AT/redis/log 2>&1 < /dev/null &
 PATH="/usr/local/bin:$PATH"
-soon redis-cli -h db1 PING > $AT/ping
+retry redis-cli -h db1 PING > $AT/ping
 "#;
 
 /// Retries a command until it succeeds.
-const SOON: &str = "end=$(($(date +%s) + 60))
+const RETRY: &str = "end=$(($(date +%s) + 60))
 until \"$@\" 2>&1; do [ \"$(date +%s)\" -lt $end ] || exit 1; sleep 0.05; done";
 
 /// Validates a step's output.
 type Check = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
-/// A script, and its line in the README.
+/// A script, and its line on the page.
 pub(crate) struct Step {
     pub(crate) line: usize,
     /// Run with `sh -eu`.
     pub(crate) script: String,
-    /// Compares the output with the README.
+    /// Compares the output with the page.
     pub(crate) check: Check,
 }
 
@@ -52,59 +53,60 @@ impl Step {
     }
 }
 
-/// A world's working directory.
+/// Where the steps begin.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
-    /// A directory with stubs of the scripts that the README mentions.
-    Work,
+pub(crate) enum Workdir {
+    /// A directory with stubs of the scripts that the pages mention.
+    Stubs,
     /// This checkout.
     Checkout,
 }
 
-/// Runs the steps in a new world and returns the first failure, or `None` if namespaces are unavailable.
-pub(crate) fn follow(place: Place, steps: &[Step]) -> Option<Result<(), String>> {
+/// Runs the steps on a new host and returns the first failure.
+pub(crate) fn run(workdir: Workdir, steps: &[Step]) -> Result<(), String> {
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path();
-    let here = place_in(at, place);
-    let mut driver = format!("set -e\nAT={}\n{SET_UP}\ncd {}\n", at.display(), here.display());
+    install(at);
+    let enter = match workdir {
+        // Only here, because a checkout may itself be under /var/lib.
+        Workdir::Stubs => "mount -t tmpfs -o mode=755 none /var/lib\ncd $AT/work",
+        Workdir::Checkout => concat!("cd '", env!("CARGO_MANIFEST_DIR"), "'"),
+    };
+    let mut driver = format!("set -e\nAT={}\n{SET_UP}\n{enter}\n", at.display());
     for (number, step) in steps.iter().enumerate() {
         fs::write(at.join(format!("{number}.sh")), &step.script).unwrap();
-        let _ = writeln!(driver, "echo {number} > $AT/now\nsh -eu $AT/{number}.sh > $AT/{number}.out 2>&1");
+        let _ = writeln!(driver, "echo {number} > $AT/last\nsh -eu $AT/{number}.sh > $AT/{number}.out 2>&1");
     }
     let mut command = Command::new("timeout");
     command.args(["--signal=KILL", TIMEOUT, "unshare", "--mount", "--net", "--pid", "--uts", "--fork"]);
     command.args(["--kill-child", "--mount-proc", "--propagation", "private", "sh", "-c", &driver]);
     let output = environment(&mut command, at).stdin(Stdio::null()).output().unwrap();
     let read = |name: String| fs::read_to_string(at.join(name)).unwrap_or_default();
-    let now = read("now".into());
-    let Ok(now) = now.trim().parse::<usize>() else {
-        println!("no world can be made: {}", String::from_utf8_lossy(&output.stderr));
-        return None;
+    let Ok(last) = read("last".into()).trim().parse::<usize>() else {
+        panic!("cannot set up a host, which takes root: {}", String::from_utf8_lossy(&output.stderr));
     };
-    for (number, step) in steps.iter().enumerate().take(now + 1) {
+    for (number, step) in steps.iter().enumerate().take(last + 1) {
         let out = read(format!("{number}.out"));
-        let failed = number == now && !output.status.success();
+        let failed = number == last && !output.status.success();
         let checked = if failed { Err(format!("it failed, {}", output.status)) } else { (step.check)(&out) };
         if let Err(why) = checked {
-            return Some(Err(format!("line {}: {why}\n--- run\n{}--- printed\n{out}", step.line, step.script)));
+            return Err(format!("line {}: {why}\n--- run\n{}--- printed\n{out}", step.line, step.script));
         }
     }
-    Some(Ok(()))
+    Ok(())
 }
 
-/// Installs rlock and the stubs, and returns the working directory.
-fn place_in(at: &Path, place: Place) -> PathBuf {
+/// Installs rlock and the stubs.
+fn install(at: &Path) {
     for folder in ["bin", "home", "redis", "work"] {
         fs::create_dir(at.join(folder)).unwrap();
     }
     fs::copy(env!("CARGO_BIN_EXE_rlock"), at.join("bin/rlock")).unwrap();
-    program(&at.join("bin/soon"), SOON);
-    for name in ["bin/cmd", "bin/report", "bin/backup", "work/deploy.sh", "work/report.sh", "work/dump.sh"] {
+    program(&at.join("bin/retry"), RETRY);
+    for name in
+        ["bin/cmd", "bin/report", "bin/backup", "work/deploy.sh", "work/report.sh", "work/dump.sh", "work/migrate.sh"]
+    {
         program(&at.join(name), "echo \"${0##*/} ran\"");
-    }
-    match place {
-        Place::Work => at.join("work"),
-        Place::Checkout => env!("CARGO_MANIFEST_DIR").into(),
     }
 }
 
@@ -122,7 +124,7 @@ fn environment<'a>(command: &'a mut Command, at: &Path) -> &'a mut Command {
     for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_KEY", "RLOCK_TOKEN", "RLOCK_CLAIM"] {
         command.env_remove(name);
     }
-    // The README's server has been running for a while.
+    // The manual's server has been running for a while.
     command.env("RLOCK_RECOVERY_GRACE", "0");
     // Cargo sets these for a test. The build script of ring watches them, so they would cause a whole release build.
     let is_cargos =

@@ -5,16 +5,13 @@ use std::fmt::Write as _;
 use super::host::Step;
 use crate::markdown::{Block, Section};
 
-/// Blocks that cannot be run here, and why. They are lines of `.ci/run`.
-pub(crate) const ELSEWHERE: [(&str, &str); 1] = [("tests/run.sh", "it runs this test")];
-
 /// Acquires, waits for, inspects and force-releases a lock, using the config file.
-const EVERYTHING: &str = "
+const ALL_OPERATIONS: &str = "
 rlock list
 rlock run -q -k job:all -- sleep 600 &
-soon rlock inspect job:all
+retry rlock inspect job:all
 rlock run -q -k job:all -- echo waiter ran &
-soon sh -c 'rlock list | grep -q [1-9]$'
+retry sh -c 'rlock list | grep -q [1-9]$'
 rlock ttl job:all
 rlock force-release --yes job:all
 wait $!
@@ -26,20 +23,17 @@ pub(crate) fn of(section: &Section) -> Result<Vec<Step>, String> {
     for block in &section.blocks {
         let line = block.line;
         match block.language.as_str() {
-            "sh" if ELSEWHERE.iter().any(|(text, _)| *text == block.text.trim()) => {}
             "sh" => steps.push(shell(block)),
             "console" => steps.push(console(block)),
-            "toml" => steps.push(Step::new(line, written(block)? + EVERYTHING).checked(ran(1))),
+            "toml" => steps.push(Step::new(line, write_file(block)? + ALL_OPERATIONS).checked(ran(1))),
             "crontab" => steps.push(crontab(block)?),
             "ini" => steps.extend(unit(block)?),
             "yaml" => steps.push(yaml(block)?),
-            // Generated, and checked by the docs tests.
-            "text" if section.title == "Reference" => {}
             other => return Err(format!("line {line}: no test runs a block of {other:?}")),
         }
     }
-    let pairs = section.rows.iter().skip_while(|(_, cells)| cells[0] != "with flock").skip(2);
-    steps.extend(pairs.map(|(line, cells)| pair(*line, cells)));
+    let rows = section.rows.iter().skip_while(|(_, cells)| cells[0] != "with flock").skip(2);
+    steps.extend(rows.map(|(line, cells)| flock_row(*line, cells)));
     Ok(steps)
 }
 
@@ -71,18 +65,18 @@ fn console(block: &Block) -> Step {
         let shown = line.replace('\'', "'\\''");
         let _ = writeln!(script, "printf '%s\\n' '$ {shown}'\n(exit $last)\n{line}\nlast=$?");
         if line.ends_with('&') {
-            script.push_str("soon sh -c 'rlock list | grep -q pid'\n");
+            script.push_str("retry sh -c 'rlock list | grep -q pid'\n");
         }
     }
-    let page = plain(&block.text);
+    let page = masked(&block.text);
     Step::new(block.line, script).checked(move |out| {
-        let out = plain(out);
+        let out = masked(out);
         if out == page { Ok(()) } else { Err(format!("the page says otherwise:\n{page}--- but it is\n{out}")) }
     })
 }
 
 /// Masks the parts that vary between runs: numbers, units, claims and column widths.
-fn plain(text: &str) -> String {
+fn masked(text: &str) -> String {
     let mut out = String::new();
     for line in text.lines() {
         let words = line.split_whitespace().map(|word| {
@@ -97,7 +91,7 @@ fn plain(text: &str) -> String {
 }
 
 /// A script that writes the block to its file.
-fn written(block: &Block) -> Result<String, String> {
+fn write_file(block: &Block) -> Result<String, String> {
     let file = &block.file;
     let (folder, _) = file.rsplit_once('/').ok_or(format!("line {}: the file has no name", block.line))?;
     Ok(format!("mkdir -p {folder}\ncat > {file} <<'END OF FILE'\n{}END OF FILE\n", block.text))
@@ -131,8 +125,8 @@ fn crontab(block: &Block) -> Result<Step, String> {
 
 /// Verified by systemd; a service is also started by hand.
 fn unit(block: &Block) -> Result<Vec<Step>, String> {
-    let verify = format!("{}systemd-analyze verify {}\n", written(block)?, block.file);
-    let silent = |out: &str| if out.is_empty() { Ok(()) } else { Err("systemd is not content".to_owned()) };
+    let verify = format!("{}systemd-analyze verify {}\n", write_file(block)?, block.file);
+    let silent = |out: &str| if out.is_empty() { Ok(()) } else { Err("systemd found a mistake".to_owned()) };
     let mut steps = vec![Step::new(block.line, verify).checked(silent)];
     if let Some(start) = block.text.lines().find_map(|line| line.strip_prefix("ExecStart=")) {
         steps.push(Step::new(block.line, format!("{start}\n")).checked(ran(1)));
@@ -166,7 +160,7 @@ mkdir cancelled
 printf '#!/bin/sh\necho $$ > pid\nexec sleep 600\n' > cancelled/deploy.sh
 chmod +x cancelled/deploy.sh
 (cd cancelled && exec bash -e ../step) & shell=$!
-soon [ -s cancelled/pid ]
+retry [ -s cancelled/pid ]
 kill -TERM $shell
 wait $shell || true
 [ ! -e "/proc/$(cat cancelled/pid)" ]
@@ -174,10 +168,14 @@ if rlock list | grep job:deploy; then exit 1; fi
 rm -r cancelled
 "#;
 
-/// A row of the table: both commands while the lock is free, then while it is held.
-fn pair(line: usize, cells: &[String]) -> Step {
+/// A row of the flock table: both commands while the lock is free, then while it is held.
+fn flock_row(line: usize, cells: &[String]) -> Step {
     let [flock, rlock, held] = cells else { panic!("line {line}: {cells:?}") };
-    let (most, codes) = if held == "waits" { (1, "124 124".to_owned()) } else { (60, held.replace(" → ", " ")) };
+    let flock = flock.trim_matches('`');
+    let rlock = rlock.trim_matches('`');
+    let waits = held == "waits";
+    let timeout = if waits { 1 } else { 60 };
+    let codes = if waits { "124 124".to_owned() } else { held.replace(" and ", " ") };
     // The rlock form must also work under `set -u`.
     let script = format!(
         r"export RLOCK_URL=local:
@@ -196,18 +194,22 @@ chmod +x flock.sh rlock.sh
 grep -q 'cmd ran' flock.out
 cmp flock.out rlock.out
 flock -F /run/lock/job sleep 600 & left=$!
-rlock run -k job -- sleep 600 & right=$!
+rlock run -k job:sync -- sleep 600 & right=$!
 mkdir /run/lock/job.d
-soon sh -c '! flock -n /run/lock/job true && rlock inspect job' > looked
+retry sh -c '! flock -n /run/lock/job true && rlock inspect job:sync' > status
 set +e
-timeout {most} ./flock.sh > /dev/null 2>&1; printf '%s ' $? > codes
-timeout {most} ./rlock.sh > /dev/null 2>&1; echo $? >> codes
+timeout {timeout} ./flock.sh > /dev/null 2>&1; printf '%s ' $? > codes
+timeout {timeout} ./rlock.sh > /dev/null 2>&1; echo $? >> codes
 kill $left $right; wait
 rmdir /run/lock/job.d
 cat codes
 "
     );
     Step::new(line, script).checked(move |out| {
-        if out == format!("{codes}\n") { Ok(()) } else { Err(format!("held, they are to end with {codes}")) }
+        if out == format!("{codes}\n") {
+            Ok(())
+        } else {
+            Err(format!("while the lock is held, they must exit with {codes}"))
+        }
     })
 }

@@ -1,0 +1,61 @@
+//! The help of the command line, and the exit codes that it shares with the manual.
+
+use std::fmt::Write as _;
+
+use clap::CommandFactory as _;
+use rlock::cli::Cli;
+use rlock::exit;
+
+use crate::{assert_current, read};
+
+pub(crate) const EXIT_CODES_PAGE: &str = "docs/exit-codes.md";
+
+/// Every fixed exit code with its meaning.
+pub(crate) fn exit_codes() -> impl Iterator<Item = (u8, &'static str)> {
+    exit::TABLE.iter().map(|(code, _, text)| (code.number(), *text)).filter(|(code, _)| *code < 128)
+}
+
+/// The page of exit codes, with a fresh table between its two markers.
+pub(crate) fn exit_codes_page() -> String {
+    let begin = "<!-- exit codes -->\n";
+    let end = "<!-- end of exit codes -->\n";
+    let page = read(EXIT_CODES_PAGE);
+    let (before, rest) = page.split_once(begin).expect(begin);
+    let (_, after) = rest.split_once(end).expect(end);
+    let mut rows = "| code | meaning |\n|---|---|\n| as is | the command ran: its own code |\n\
+                    | signal | a signal killed the command: rlock dies of the same signal (or exits 128 + n), as it does if \
+                    signalled while waiting |\n"
+        .to_owned();
+    for (code, text) in exit_codes() {
+        let _ = writeln!(rows, "| {code} | {text} |");
+    }
+    format!("{before}{begin}{rows}{end}{after}")
+}
+
+#[test]
+fn the_table_of_exit_codes_is_current() {
+    assert_current(EXIT_CODES_PAGE, &exit_codes_page());
+}
+
+#[test]
+fn the_help_of_run_matches_the_exit_code_table() {
+    let command = Cli::command();
+    let after = command.find_subcommand("run").unwrap().get_after_long_help().unwrap().to_string();
+    for (code, text) in exit_codes().filter(|(code, _)| *code > 1 && *code != exit::Code::Stale.number()) {
+        let text = text.split(';').next().unwrap();
+        let line = format!("\n  {code:<5}{}", text.replace('`', ""));
+        assert!(after.contains(&line), "{line:?} is not in the help of run:\n{after}");
+    }
+}
+
+#[test]
+fn every_option_has_a_help_text_without_a_full_stop() {
+    let mut command = Cli::command();
+    command.build();
+    for sub in std::iter::once(&command).chain(command.get_subcommands()) {
+        for arg in sub.get_arguments() {
+            let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+            assert!(!help.is_empty() && !help.ends_with('.'), "{} {}: {help:?}", sub.get_name(), arg.get_id());
+        }
+    }
+}

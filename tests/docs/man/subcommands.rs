@@ -1,0 +1,246 @@
+//! The pages of section 1, made from the help of the command line.
+
+use std::fmt::Write as _;
+
+use clap::CommandFactory as _;
+use clap_mangen::Man;
+use rlock::cli::Cli;
+use rlock::exit;
+use rlock::settings::{DEFAULT_PATH, file_keys};
+
+use super::{see_also, topics};
+use crate::fields;
+use crate::help::exit_codes;
+
+const ENVIRONMENT: [(&str, &str); 10] = [
+    ("RLOCK_URL", "The store, unless --url is given. May contain a password."),
+    ("RLOCK_CONFIG", "The config file, unless --config is given."),
+    ("RLOCK_RECOVERY_GRACE", "The grace after a restart or failover of Redis, unless --recovery-grace is given."),
+    ("RLOCK_KEY", "Set for the command: the locked key."),
+    (
+        "RLOCK_TOKEN",
+        "Set for the command: a fencing token that increases with every grant of the key. A resource that rejects \
+         tokens lower than one it has seen is safe from stale holders.",
+    ),
+    ("RLOCK_CLAIM", "Set for the command: the held claims, outermost first, each as id@key."),
+    ("TERM", "If dumb or unset, progress is printed as plain lines, without colour."),
+    ("NO_COLOR", "If set and not empty, disables colour."),
+    ("COLUMNS", "The width of the help if the output is not a terminal."),
+    ("PATH", "The search path for the command."),
+];
+
+/// The DURATIONS section of the man pages.
+const DURATIONS: &str = "A duration is a number of seconds (30, 0.5) or a sum of numbers with units (500ms, 90s, \
+    1m30s, 2h, 1d12h). The units are us, ms, s, m, h, d and w. Quote a duration that contains spaces. Durations cannot \
+    be negative, and each option has a range, which its error message states. 0 means no limit for --max-runtime, and \
+    no waiting for --wait. In the config file, use a string (\"30s\") or a number of seconds.";
+
+/// Conventions shared by all JSON output.
+const JSON: &str = "Each line is one object. Fields ending in _ms are milliseconds; fields ending in _at are RFC 3339 \
+    timestamps in UTC. Later versions only add fields.";
+
+/// The path and the text of each page.
+pub(super) fn pages() -> Vec<(String, String)> {
+    let mut command = Cli::command();
+    command.build();
+    let mut pages = vec![("man/rlock.1".to_owned(), page(&command))];
+    for sub in command.get_subcommands() {
+        pages.push((format!("man/rlock-{}.1", sub.get_name()), page(sub)));
+    }
+    pages
+}
+
+/// The page of a command, in the order of flock(1).
+fn page(command: &clap::Command) -> String {
+    let mut out = Vec::new();
+    let after = command.get_after_long_help().map(ToString::to_string).unwrap_or_default();
+    let man =
+        Man::new(command.clone().after_long_help("").mut_args(with_aliases)).date("").source("rlock").manual("rlock");
+    man.render_title(&mut out).unwrap();
+    man.render_name_section(&mut out).unwrap();
+    out.extend(synopsis(command).into_bytes());
+    man.render_description_section(&mut out).unwrap();
+    if command.get_subcommands().next().is_some() {
+        man.render_subcommands_section(&mut out).unwrap();
+    }
+    man.render_options_section(&mut out).unwrap();
+    let mut page = String::from_utf8(out).unwrap();
+    if !matches!(command.get_name(), "completions" | "fence") {
+        let _ = writeln!(page, ".SH \"DURATIONS\"\n{}", roff(DURATIONS));
+    }
+    json(&mut page, command.get_name());
+    match part(&after, "Exit codes:") {
+        Some(codes) => verbatim(&mut page, "EXIT STATUS", codes),
+        None => table(&mut page, "EXIT STATUS", &codes(command.get_name())),
+    }
+    if command.get_name() != "fence" {
+        table(&mut page, "ENVIRONMENT", &ENVIRONMENT.map(|(name, text)| (name.to_owned(), text)));
+        let keys: Vec<_> = file_keys().map(|(name, example)| format!("{name} = {example}")).collect();
+        let file = format!(
+            "A TOML file with defaults for these long options, shown with example values: {}. Unknown keys are errors.",
+            keys.join("; ")
+        );
+        table(&mut page, "FILES", &[(DEFAULT_PATH.to_owned(), &file)]);
+    }
+    if let Some(examples) = part(&after, "Examples:") {
+        verbatim(&mut page, "EXAMPLES", examples);
+    }
+    page += &see_also(&related(command));
+    page
+}
+
+/// The pages that a command's page refers to. That of rlock itself names them all.
+fn related(command: &clap::Command) -> Vec<(String, u8)> {
+    if command.get_name() == "rlock" {
+        let subcommands = command.get_subcommands().map(|sub| (format!("rlock-{}", sub.get_name()), 1));
+        let topics = topics::all().into_iter().map(|topic| (topic.man_name(), 7));
+        return subcommands.chain(topics).chain([("flock".to_owned(), 1)]).collect();
+    }
+    let topics: &[&str] = match command.get_name() {
+        "run" => &["locks", "hosts", "pausing", "guarantees", "fencing", "cron", "ci"],
+        "acquire" | "renew" | "release" => &["steps", "ci"],
+        "inspect" | "list" | "ttl" | "force-release" => &["troubleshooting"],
+        "history" | "stats" | "check" | "metrics" => &["monitoring"],
+        "doctor" => &["stores", "redis"],
+        "fence" => &["fencing"],
+        _ => &["install"],
+    };
+    let topics = topics.iter().map(|topic| (format!("rlock-{topic}"), 7));
+    [("rlock".to_owned(), 1)].into_iter().chain(topics).collect()
+}
+
+/// The SYNOPSIS section: literals in bold, placeholders in italics.
+fn synopsis(command: &clap::Command) -> String {
+    let subcommands: Vec<&clap::Command> = command.get_subcommands().collect();
+    let each = if subcommands.is_empty() { vec![command] } else { subcommands };
+    let usage = |command: &clap::Command| {
+        let usage = command.clone().render_usage().to_string();
+        let lines = usage.trim_start_matches("Usage: ").lines().map(|line| line.trim().to_owned());
+        lines.collect::<Vec<_>>()
+    };
+    let lines: Vec<String> = each
+        .into_iter()
+        .flat_map(usage)
+        .map(|line| line.split(' ').map(styled).collect::<Vec<_>>().join(" "))
+        .collect();
+    format!(".SH SYNOPSIS\n{}\n", lines.join("\n.br\n"))
+}
+
+/// One word of a usage line.
+fn styled(word: &str) -> String {
+    if let Some(inner) = word.strip_prefix('[').and_then(|word| word.strip_suffix(']')) {
+        return format!("[{}]", styled(inner));
+    }
+    if let Some(inner) = word.strip_suffix("...") {
+        return format!("{}...", styled(inner));
+    }
+    if let Some(inner) = word.strip_prefix('<').and_then(|word| word.strip_suffix('>')) {
+        return format!("\\fI{}\\fR", roff(inner));
+    }
+    let font = if word.chars().all(char::is_uppercase) { 'I' } else { 'B' };
+    format!("\\f{font}{}\\fR", roff(word))
+}
+
+/// Appends an option's aliases to its help.
+fn with_aliases(arg: clap::Arg) -> clap::Arg {
+    let long = arg.get_all_aliases().unwrap_or_default().into_iter().map(|name| format!("--{name}"));
+    let short = arg.get_all_short_aliases().unwrap_or_default().into_iter().map(|name| format!("-{name}"));
+    let also: Vec<String> = short.chain(long).collect();
+    match arg.get_help().map(ToString::to_string) {
+        Some(help) if !also.is_empty() => arg.help(format!("{help} [also: {}]", also.join(", "))),
+        _ => arg,
+    }
+}
+
+/// Documents the fields and outcomes of a subcommand's JSON output.
+fn json(page: &mut String, name: &str) {
+    let mut part = |heading: &str, of: fields::Type| {
+        let _ = writeln!(page, ".PP\n{}", roff(heading));
+        for (name, text) in fields::documented(of) {
+            let _ = writeln!(page, ".TP\n.B {}\n{}", roff(&name), roff(&text));
+        }
+    };
+    let heading = if name == "run" { "REPORT" } else { "JSON" };
+    match name {
+        "run" => {
+            part(&format!("{JSON} --report appends one at the end of the run, whatever the outcome."), fields::REPORT);
+            outcomes(page);
+        }
+        "inspect" | "list" => {
+            part(&format!("{JSON} With --json there is one object per key."), fields::KEY);
+            part("Each element of holders:", fields::HOLDER);
+            part("Each element of queue:", fields::WAITER);
+            part("The fields of foreign:", fields::FOREIGN);
+            part("Each element of servers:", fields::SERVER);
+        }
+        "doctor" => {
+            part(&format!("{JSON} --json prints one."), fields::DOCTOR);
+            part("Each element of nodes:", fields::NODE);
+            part("Each element of findings:", fields::FINDING);
+            part("The fields of timeline:", fields::TIMELINE);
+            part("With --acl, instead:", fields::ACL);
+        }
+        "acquire" => part(&format!("{JSON} --format json prints one."), fields::ACQUIRED),
+        "history" => part(&format!("{JSON} With --json there is one object per entry."), fields::ENTRY),
+        "stats" => part(&format!("{JSON} With --json there is one object per key."), fields::STATS),
+        "check" => part(&format!("{JSON} With --json there is one object per key."), fields::CHECK),
+        "ttl" => part(&format!("{JSON} With --json there is one object per key."), fields::TTL),
+        "force-release" => {
+            part(&format!("{JSON} With --json there is one object per key."), fields::RELEASE);
+            part("The outcomes:", fields::OUTCOMES_OF_RELEASE);
+        }
+        _ => return,
+    }
+    let at = page.rfind(&format!(".PP\n{}", roff(JSON))).unwrap();
+    page.replace_range(at..at + ".PP\n".len(), &format!(".SH \"{heading}\"\n"));
+}
+
+/// The outcomes of a run. Several codes may share one.
+fn outcomes(page: &mut String) {
+    let mut meanings = std::collections::BTreeMap::<_, Vec<_>>::new();
+    meanings.insert("ran", vec!["the command ran under the lock and ended by itself; code and signal are its own"]);
+    for (_, outcome, text) in exit::TABLE.iter().filter(|(_, outcome, _)| !matches!(*outcome, "ran" | "stale")) {
+        meanings.entry(outcome).or_default().extend(text.split(';').next());
+    }
+    page.push_str(".PP\nThe outcomes:\n");
+    for (outcome, texts) in meanings {
+        let _ = writeln!(page, ".TP\n.B {outcome}\n{}", roff(&texts.join("; ")));
+    }
+}
+
+/// The exit codes of a subcommand whose help does not list them.
+fn codes(name: &str) -> Vec<(String, &'static str)> {
+    let applies = |code: u8| match name {
+        "rlock" => true,
+        "inspect" | "ttl" => matches!(code, 0 | 1 | 64 | 69..=71 | 77 | 78),
+        "list" | "history" | "stats" => matches!(code, 0 | 64 | 69..=71 | 77 | 78),
+        _ => matches!(code, 0 | 64 | 71),
+    };
+    exit_codes().filter(|(code, _)| applies(*code)).map(|(code, text)| (code.to_string(), text)).collect()
+}
+
+/// The lines below a heading, to the next empty line.
+fn part<'a>(text: &'a str, heading: &str) -> Option<&'a str> {
+    let (_, rest) = text.split_once(&format!("{heading}\n"))?;
+    Some(rest.split("\n\n").next().unwrap_or(rest))
+}
+
+fn roff(text: &str) -> String {
+    let plain = text.replace('\\', "\\e").replace('-', "\\-").replace('`', "");
+    if plain.starts_with(['.', '\'']) { format!("\\&{plain}") } else { plain }
+}
+
+fn verbatim(page: &mut String, heading: &str, text: &str) {
+    let _ = writeln!(page, ".SH \"{heading}\"\n.nf");
+    for line in text.lines() {
+        let _ = writeln!(page, "{}", roff(line.strip_prefix("  ").unwrap_or(line)));
+    }
+    let _ = writeln!(page, ".fi");
+}
+
+fn table(page: &mut String, heading: &str, rows: &[(String, &str)]) {
+    let _ = writeln!(page, ".SH \"{heading}\"");
+    for (name, text) in rows {
+        let _ = writeln!(page, ".TP\n.B {}\n{}", roff(name), roff(text));
+    }
+}
