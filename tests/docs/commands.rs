@@ -104,7 +104,7 @@ fn every_block_is_run_or_listed() {
 #[test]
 fn ci_runs_the_test_command_of_the_readme() {
     assert!(blocks(&read("README.md")).iter().any(|block| block.text.trim() == TEST_COMMAND));
-    assert!(read(".ci/run").lines().any(|line| line == TEST_COMMAND));
+    assert!(read(".ci/run").lines().any(|line| line.trim_start_matches("check ") == TEST_COMMAND));
 }
 
 #[test]
