@@ -1,6 +1,6 @@
 //! Reads the files that users name, without blocking on a FIFO, a device or a hung file system.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::panic::resume_unwind;
@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::sys;
+use crate::sys::proc::ThreadEntry;
 
 /// The largest password file, in bytes.
 const LONGEST_PASSWORD: u64 = 4096;
@@ -30,7 +31,7 @@ pub(crate) fn read_within<T: Send + 'static>(
     let copy = read.clone();
     let work = move || {
         let _running = running;
-        (copy(), fs::read_link("/proc/thread-self"))
+        (copy(), ThreadEntry::of_this_thread())
     };
     let Ok(reader) = thread::Builder::new().name("file".into()).spawn(work) else { return Some(read()) };
     let mut waited = Duration::ZERO;
@@ -42,7 +43,7 @@ pub(crate) fn read_within<T: Send + 'static>(
     }
     let (result, task) = reader.join().unwrap_or_else(|panic| resume_unwind(panic));
     // The kernel counts a thread for a moment after it was joined.
-    while task.as_ref().is_ok_and(|task| Path::new("/proc").join(task).exists()) {
+    while task.as_ref().is_ok_and(ThreadEntry::exists) {
         thread::yield_now();
     }
     Some(result)

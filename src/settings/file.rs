@@ -13,9 +13,6 @@ use crate::file::{HUNG, open_regular, read_within};
 use crate::registry;
 use crate::text::short;
 
-/// The device number of `/dev/null` on Linux. `--config /dev/null` disables the config file.
-const NULL_DEVICE: u64 = nix::sys::stat::makedev(1, 3);
-
 /// The default location of the config file.
 pub const DEFAULT_PATH: &str = "/etc/rlock/config.toml";
 
@@ -156,7 +153,9 @@ impl File {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    let is_null = path.metadata().is_ok_and(|stat| stat.file_type().is_char_device() && stat.rdev() == NULL_DEVICE);
+    let is_null = path
+        .metadata()
+        .is_ok_and(|stat| stat.file_type().is_char_device() && stat.rdev() == crate::sys::fs::NULL_DEVICE);
     if is_null { Ok(String::new()) } else { io::read_to_string(open_regular(path)?) }
 }
 

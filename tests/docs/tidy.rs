@@ -1,6 +1,7 @@
 //! The house rules: which file may use which, and what must not appear in the source.
 
 mod items;
+mod linux;
 mod paths;
 
 use std::fs;
@@ -10,7 +11,7 @@ use items::Items;
 
 /// The layers, highest first. A file may use its own layer and those after it, so `net` cannot use any store.
 const LAYERS: &str = "main lib compat subcommand run report settings cli registry lock keeper child signal \
-                      store/* store history claim key net exit clock timing text file proc sys";
+                      store/* store history claim key net exit clock timing text file sys";
 
 /// Public items that src does not use, each with the reason to keep it.
 const KEPT_UNUSED: &[&str] = &[
@@ -109,6 +110,13 @@ fn src_uses_all_its_public_items() {
     let mut unused = Items::of(&modules()).unused();
     unused.sort();
     assert_eq!(unused, KEPT_UNUSED);
+}
+
+#[test]
+fn only_sys_knows_linux() {
+    for (module, file) in modules().iter().filter(|(module, _)| !is_within(module, "sys")) {
+        assert_none(linux::uses(file).iter().map(|name| format!("{module} uses {name}")));
+    }
 }
 
 /// A file that no `mod`, `include_str!` or script names would rot unnoticed.
