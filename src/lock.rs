@@ -1,5 +1,5 @@
-//! A claim from its first ask to its release. The decisions are pure state machines; `worker.rs` and `handle.rs`
-//! carry them out on the stores, and `claim_file.rs` is the lock file that adopters share with an owner.
+//! A claim from its first acquire request to its release. The decisions are pure state machines; `worker.rs` and
+//! `handle.rs` carry them out on the stores, and `claim_file.rs` is the lock file that adopters share with an owner.
 
 pub mod claim_file;
 pub mod claimant;

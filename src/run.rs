@@ -1,4 +1,4 @@
-//! `rlock run`: ask, spawn, supervise, release.
+//! `rlock run`: acquire, spawn, supervise, release.
 //!
 //! `supervisor` decides what happens next, without I/O. `event_loop` carries that out on the main thread, which owns the
 //! deadline. It leaves the store, name look-ups and pipes that could be full to other threads.
@@ -29,11 +29,11 @@ use event_loop::EventLoop;
 pub use crate::compat::in_run::*;
 
 /// How long a blocked stderr may delay the exit.
-const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a hung file system may.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs the command under the lock. An error means that rlock could not ask for the lock or supervise the command.
+/// Runs the command under the lock. An error means that rlock could not request the lock or supervise the command.
 pub fn run(settings: &Settings, run: &RunSettings) -> anyhow::Result<Exit> {
     run_on(settings, run, |cancel| settings.store.open(cancel))
 }
@@ -47,7 +47,7 @@ pub fn run_on(
     // Take over `--report fd:N` before rlock opens a descriptor that could get that number.
     let file = run.report.as_ref().map(ReportFile::open).transpose()?;
     let mut account = Account::new(settings, run);
-    let exit = setup::start(&mut account, open).and_then(|parts| EventLoop::new(&mut account, parts).run());
+    let exit = setup::start(&mut account, open).and_then(|resources| EventLoop::new(&mut account, resources).run());
     account.claims.clean_up();
     let report = &mut account.report;
     if let Some(error) = exit.as_ref().err().and_then(anyhow::Error::downcast_ref::<Error>) {
@@ -67,6 +67,6 @@ pub fn run_on(
             account.voice.say(&Notice::MetricsNotWritten(path, &error));
         }
     }
-    account.voice.finish(FLUSH_TIMEOUT);
+    account.voice.finish(EXIT_FLUSH_TIMEOUT);
     exit
 }

@@ -1,6 +1,7 @@
-//! Every timing constant of the lock and the lease, with its derivation. Nothing here reads a clock.
+//! The timings that the lock's guarantees and its fairness rest on, each with its derivation. A timeout or interval
+//! that concerns one module only is declared there. Nothing here reads a clock.
 //!
-//! The figures come from simulations of the rule under message loss, delay, pauses and clock drift.
+//! The figures come from simulations of the locking rule under message loss, delay, pauses and clock drift.
 //! `tests/sim/measure.rs` compares the chosen values with alternatives.
 
 use std::time::Duration;
@@ -16,29 +17,30 @@ pub const GREATEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// 19 did at 2 s, 12 at 3 s and 2 at 5 s).
 pub const WINDOW: Duration = Duration::from_secs(3);
 
-/// The timeout of the `drop` that ends a wait, over all connections: a signal or time limit must not seem ignored.
+/// The timeout of the release that ends a wait, over all connections: a signal or time limit must not seem ignored.
 pub const LAST_WORD: Duration = Duration::from_secs(1);
 
 /// How long a release is retried if rlock was asked to stop, or has no lease.
 pub(crate) const BRIEF_RELEASE: Duration = Duration::from_secs(3);
 
-/// How often a waiter asks again. Shorter than the window, or a lost wake-up would cost the waiter its place (at 10 %
-/// message loss, 8,807 of 614,956 grants were missed with a longer refresh, and none with a shorter one).
+/// How often a waiter repeats its acquire request. Shorter than the window, or a lost wake-up would cost the waiter its
+/// place (at 10 % message loss, 8,807 of 614,956 grants were missed with a longer refresh, and none with a shorter
+/// one).
 pub const REFRESH: Duration = Duration::from_secs(1);
 
 /// The refresh interval far back in the queue. With an overdue wake-up reply and a retry on a new connection, 600 ms
 /// each, it still fits in the window: 1.7 + 1.2 < 3 s.
 pub const LONGEST_REFRESH: Duration = Duration::from_millis(1700);
 
-/// How long the waiter at `position` (1 is the head) sleeps before it asks again. Waiters further back poll less often,
-/// or a thousand of them would dominate the traffic. None sleeps much past the next lease expiry, `lapse`: if a dead
-/// waiter was granted the key, the next live one asks when that window ends. Those asks are staggered by a millisecond
-/// per position, several times what a server needs for one.
-pub fn rest(position: usize, lapse: Option<Duration>) -> Duration {
+/// How long the waiter at `position` (1 is the head) sleeps before it repeats its request. Waiters further back poll
+/// less often, or a thousand of them would dominate the traffic. None sleeps much past the next lease expiry, `expiry`:
+/// if a dead waiter was granted the key, the next live one sends its request when that window ends. Those requests are
+/// staggered by a millisecond per position, several times what a server needs for one.
+pub fn rest(position: usize, expiry: Option<Duration>) -> Duration {
     let behind = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
     let each = |ms| Duration::from_millis(ms).saturating_mul(behind);
     let refresh = (REFRESH + each(20)).min(LONGEST_REFRESH);
-    lapse.map_or(refresh, |lapse| refresh.min(lapse + each(1)))
+    expiry.map_or(refresh, |expiry| refresh.min(expiry + each(1)))
 }
 
 /// The last position whose waiter refreshes within the window.
@@ -47,27 +49,28 @@ pub const NEAR: usize = 100;
 /// The refresh interval at the back of a crowd: half a heartbeat. `tests/sim/measure.rs` has the alternatives.
 pub const CROWD_REFRESH: Duration = Duration::from_secs(5);
 
-/// [`rest`] for a waiter that gets wake-ups. Each position behind [`NEAR`] adds 10 ms, so only a queue that moves faster
-/// than that reaches a waiter during a rest longer than the window, where a lost wake-up costs it its place. The asks
-/// after a `lapse` are spread over one [`REFRESH`], which keeps the bound of [`HEARTBEAT`].
-pub fn rest_in_crowd(position: usize, lapse: Option<Duration>) -> Duration {
+/// [`rest`] for a waiter that gets wake-ups. Each position behind [`NEAR`] adds 10 ms, so only a queue that moves
+/// faster than that reaches a waiter during a rest longer than the window, where a lost wake-up costs it its place. The
+/// requests after an `expiry` are spread over one [`REFRESH`], which keeps the bound of [`HEARTBEAT`].
+pub fn rest_in_crowd(position: usize, expiry: Option<Duration>) -> Duration {
     if position <= NEAR {
-        return rest(position, lapse);
+        return rest(position, expiry);
     }
     let ms = |count: usize| Duration::from_millis(count as u64);
     let refresh = (LONGEST_REFRESH + ms(position - NEAR) * 10).min(CROWD_REFRESH);
-    lapse.map_or(refresh, |lapse| refresh.min(lapse + ms((position - 1) % 1000)))
+    expiry.map_or(refresh, |expiry| refresh.min(expiry + ms((position - 1) % 1000)))
 }
 
-/// A waiter whose wait for a wake-up ends at least this long after its last ask refreshes at once. It would otherwise
-/// be deaf for the last 0.11 s of each 1.7 s, which adds 0.11/1.7 × 55 ms = 3.6 ms to the mean hand-over.
+/// A waiter whose wait for a wake-up ends at least this long after its last request refreshes at once. It would
+/// otherwise miss wake-ups for the last 0.11 s of each 1.7 s, which adds 0.11/1.7 × 55 ms = 3.6 ms to the mean
+/// hand-over.
 pub const EARLY_REFRESH: Duration = Duration::from_millis(750);
 
 /// How often the first waiter polls a key held by a program that sends no wake-ups: every 20 to 100 ms, 17 times a
 /// second. Lock libraries poll every 50 to 250 ms, mostly 100, and a slower client starves (0 of 73 grants against
-/// three of them when polling once a second). `dice` must be uniformly random.
-pub fn between_looks(dice: u8) -> Duration {
-    Duration::from_millis(20 + 80 * u64::from(dice) / 255)
+/// three of them when polling once a second). `random` must be uniformly random.
+pub fn between_looks(random: u8) -> Duration {
+    Duration::from_millis(20 + 80 * u64::from(random) / 255)
 }
 
 /// A holder's longest single wait for a wake-up. A connection that died silently is detected after this long, rather
@@ -78,8 +81,9 @@ pub const LONGEST_LISTEN: Duration = Duration::from_secs(10);
 /// that is not blocked. An earlier wake-up stays queued until then.
 pub const LISTEN_AFTER: Duration = Duration::from_millis(100);
 
-/// How long a waiter stays queued after its last ask. However many waiters died, the next live one gets the key within
-/// heartbeat + window + the head's refresh = 14 s, since waiters with a longer refresh also ask when a lease expires.
+/// How long a waiter stays queued after its last request. However many waiters died, the next live one gets the key
+/// within heartbeat + window + the head's refresh = 14 s, since waiters with a longer refresh also send a request when
+/// a lease expires.
 pub const HEARTBEAT: Duration = Duration::from_secs(10);
 
 /// How long a tombstone outlives the lease: longer than any plausible message delay. An even later message costs a ttl
@@ -91,13 +95,13 @@ pub const LONGEST_TRY: Duration = Duration::from_secs(2);
 
 /// A waiter's maximum timeout: a try longer than the window could not confirm a grant. Without this cap, one 4.5 s
 /// reply led to a 36 s timeout, and a message lost just as the store came back cost 48 s. A waiter keeps its place
-/// through an outage of heartbeat − rest − try − pause = 10 − 1.7 − 3 − 0.6 = 4.7 s, or 7.1 s on a fast network.
+/// through an outage of heartbeat − rest − try − backoff = 10 − 1.7 − 3 − 0.6 = 4.7 s, or 7.1 s on a fast network.
 pub const LONGEST_WAITERS_TRY: Duration = WINDOW;
 
-/// The pause after a failed try. It doubles up to the timeout of a try.
+/// The backoff after a failed try. It doubles up to the timeout of a try.
 pub const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
-/// The longest pause between failed renewals: a holder must reach a restarted server well within [`RECOVERY_GRACE`].
+/// The longest backoff between failed renewals: a holder must reach a restarted server well within [`RECOVERY_GRACE`].
 pub(crate) const LONGEST_RENEWAL_PAUSE: Duration = Duration::from_millis(500);
 
 /// How often a holder on Redis reads its keys, and asks the sentinels for the master.
@@ -109,7 +113,7 @@ pub(crate) const RECOVERY_GRACE: Duration = Duration::from_secs(3);
 /// How often an owner checks whether its adopters have ended: one system call per key, and at most this much idle time.
 pub const LINGER: Duration = Duration::from_millis(25);
 
-/// The pause or timeout to use after `last`: twice as long, at most `longest`.
+/// The backoff or timeout to use after `last`: twice as long, at most `longest`.
 pub fn backoff(last: Duration, longest: Duration) -> Duration {
     last.saturating_mul(2).min(longest)
 }
@@ -171,8 +175,8 @@ pub(crate) fn grace_within(ttl: Duration, chosen: Option<Duration>) -> Duration 
     chosen.map_or(grace(ttl), |chosen| chosen.min(greatest_grace(ttl)))
 }
 
-/// The maximum `--pause-at-most`. Stores remember a key's last number for longer, so a paused claim still finds out
-/// that it was overtaken.
+/// The maximum `--pause-at-most`. Stores remember a key's last token for longer, so a paused claim still finds out that
+/// it was overtaken.
 pub const LONGEST_PAUSE: Duration = GREATEST_TTL;
 
 /// The renewal interval: ttl/3, as in other lock libraries (ttl/2 needlessly loses ten times as many leases). An outage

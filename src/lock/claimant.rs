@@ -1,7 +1,8 @@
-//! One claim, from its first ask to its release, as a pure state machine.
+//! One claim, from its first acquire request to its release, as a pure state machine.
 //!
 //! [`Claimant::next`] says what is due, [`Claimant::heard`] and [`Claimant::listened`] take the result, and
-//! [`Claimant::interrupted`] takes the main thread's orders. The carrier drives the machine, and so does the simulator.
+//! [`Claimant::interrupted`] takes the main thread's commands. The worker drives the machine, and so does the
+//! simulator.
 
 mod acquire;
 mod adopt;
@@ -25,10 +26,10 @@ use crate::timing;
 #[doc(hidden)]
 pub use crate::compat::in_claimant::*;
 
-/// What a claim asks for, and its timeouts.
+/// What a claim requests, and its timeouts.
 #[derive(Clone, Debug)]
 pub struct ClaimConfig {
-    /// The request.
+    /// The acquire request.
     pub ask: AcquireRequest,
     /// How long to wait for the key; `None` for no limit. Zero if `ask.wait` is false.
     pub wait: Option<Duration>,
@@ -41,19 +42,19 @@ pub struct ClaimConfig {
 /// A request to the store, about the claim's key.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// An operation of the rule.
+    /// An operation of the locking rule.
     Op(Op),
-    /// A look.
+    /// Inspect the key.
     Look,
 }
 
-/// The answer to a [`Request`].
+/// The response to a [`Request`].
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "passed on once, never stored")]
 pub enum Response {
-    /// To an operation.
+    /// The result of an operation.
     Said(OpResult),
-    /// To a look.
+    /// The status of the key.
     Look(KeyStatus),
 }
 
@@ -66,16 +67,16 @@ pub enum ClaimAction {
     Send(Request, BootInstant),
     /// Listen for a wake-up until this instant.
     Listen(BootInstant),
-    /// Wait for an order.
+    /// Wait for a [`ClaimCommand`].
     Await,
     /// The claim is finished.
     Over,
 }
 
-/// The step after a look at a foreign holder.
+/// The step after inspecting the holders.
 #[derive(Clone, Copy, Debug)]
-enum Then {
-    /// Keep waiting at this position, and ask again at `until`.
+enum AfterInspect {
+    /// Keep waiting at this position, and repeat the request at `until`.
     Wait { position: usize, until: BootInstant },
     /// Give up.
     Leave,
@@ -83,26 +84,26 @@ enum Then {
 
 #[derive(Debug)]
 enum Phase {
-    /// Earlier members of the party must be granted first.
-    Ahead,
-    Asking,
-    LookingAtHolders {
+    /// Earlier members of the lock set must be granted first.
+    Pending,
+    Acquiring,
+    InspectingHolders {
         began: BootInstant,
-        then: Then,
+        then: AfterInspect,
     },
-    /// The wait is over; the drop times out at `by`.
+    /// The wait is over; the release times out at `deadline`.
     Leaving {
-        end: AcquireFailure,
-        by: BootInstant,
+        failure: AcquireFailure,
+        deadline: BootInstant,
         is_repeated: bool,
     },
     Holding {
-        number: u64,
+        token: u64,
     },
-    LookingAtLoss(Loss),
+    InspectingLoss(Loss),
     Lost,
     Releasing {
-        by: BootInstant,
+        deadline: BootInstant,
         keep_until: Option<BootInstant>,
         may_be_done: bool,
     },
@@ -113,166 +114,165 @@ enum Phase {
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Claimant {
-    terms: ClaimConfig,
+    config: ClaimConfig,
     adoption: Option<Adoption>,
     /// The enclosing claim, if the store did not know it.
-    missed: Option<ClaimId>,
+    missed_claim: Option<ClaimId>,
     phase: Phase,
     /// The most waiters to queue behind, until the claim has queued.
     max_queue: Option<usize>,
-    /// For the log: the exit code if the key is busy, and the number of the grant.
+    /// For the log: the exit code if the key is busy, and the grant's token.
     busy_code: u8,
     token: Option<u64>,
     /// See [`ClaimCommand::ListHolders`].
     lists_holders: bool,
     /// Nothing is due before this instant.
     not_before: BootInstant,
-    /// When listening ends and the next ask is due.
-    listen: Option<BootInstant>,
+    /// When listening ends and the next acquire request is due.
+    listen_until: Option<BootInstant>,
     began: BootInstant,
-    /// When the store last answered an ask; the beginning if it never did.
-    answered: BootInstant,
-    has_asked: bool,
+    /// When the store last responded to an acquire request; the beginning if it never did.
+    responded_at: BootInstant,
+    has_requested: bool,
     /// The store may know this claim: it is queued there, or a request went unanswered.
     may_be_queued: bool,
     /// A request has failed, and may yet reach the store.
     has_failed: bool,
-    pause: Duration,
+    backoff: Duration,
     /// The timeout of a try until a round trip has been measured. It doubles, so that a slow store gets through.
     first_try_limit: Duration,
-    /// The store has said that the key is held.
-    heard_busy: bool,
-    /// The last ask was put off for a grace, during which `--wait` does not run out.
+    /// The store has reported that the key is held.
+    was_busy: bool,
+    /// The last acquire request was put off for a grace, during which `--wait` does not run out.
     is_in_grace: bool,
-    /// When the asks began to fail because servers of a quorum sit out.
+    /// When the acquire requests began to fail because servers of a quorum sit out.
     sit_out_since: Option<BootInstant>,
-    /// What the store said of a recovery, along with the reply that is passed next.
+    /// What the store reported of a recovery, along with the response that is passed next.
     recovery: Option<Recovery>,
     /// How many grants arrived too late to be used.
-    late: u32,
-    last: StoreError,
+    late_grants: u32,
+    last_error: StoreError,
     /// The current holders.
     held: KeyStatus,
-    /// When a foreign holder was last looked at.
-    looked: Option<BootInstant>,
-    pace: RenewalSchedule,
+    /// When a foreign holder was last inspected.
+    inspected_at: Option<BootInstant>,
+    schedule: RenewalSchedule,
     /// The timeout of the current try.
-    limit: Duration,
+    try_timeout: Duration,
     /// The first round trips, for the warning about a short ttl.
     round_trips: Vec<Option<Duration>>,
     clock: StoreClock,
-    news: Vec<ClaimEvent>,
+    events: Vec<ClaimEvent>,
 }
 
 impl Claimant {
-    /// A claim that is first asked for at `began`.
-    pub fn new(terms: ClaimConfig, began: BootInstant) -> Self {
-        let last = StoreError::Indeterminate(format!("{} did not answer", terms.store));
+    /// A claim that is first requested at `began`.
+    pub fn new(config: ClaimConfig, began: BootInstant) -> Self {
+        let last_error = StoreError::Indeterminate(format!("{} did not answer", config.store));
         Self {
-            pace: RenewalSchedule::new(Duration::from_millis(terms.ask.ttl_ms), began),
+            schedule: RenewalSchedule::new(Duration::from_millis(config.ask.ttl_ms), began),
             adoption: None,
-            missed: None,
+            missed_claim: None,
             max_queue: None,
             busy_code: ExitKind::Busy.number(),
             token: None,
             lists_holders: false,
-            terms,
-            phase: Phase::Asking,
+            config,
+            phase: Phase::Acquiring,
             not_before: began,
-            listen: None,
+            listen_until: None,
             began,
-            answered: began,
-            has_asked: false,
+            responded_at: began,
+            has_requested: false,
             may_be_queued: false,
             has_failed: false,
-            pause: timing::FIRST_PAUSE,
+            backoff: timing::FIRST_PAUSE,
             first_try_limit: timing::waiter_try_limit(None, false),
-            heard_busy: false,
+            was_busy: false,
             is_in_grace: false,
             sit_out_since: None,
             recovery: None,
-            late: 0,
-            last,
+            late_grants: 0,
+            last_error,
             held: KeyStatus::default(),
-            looked: None,
-            limit: Duration::ZERO,
+            inspected_at: None,
+            try_timeout: Duration::ZERO,
             round_trips: Vec::new(),
             clock: StoreClock::default(),
-            news: Vec::new(),
+            events: Vec::new(),
         }
     }
 
-    /// A claim that waits for [`ClaimCommand::Ask`] before it asks. Its `--wait` still counts from `began`.
-    pub fn ahead(terms: ClaimConfig, began: BootInstant) -> Self {
-        Self { phase: Phase::Ahead, ..Self::new(terms, began) }
+    /// A claim that waits for [`ClaimCommand::Ask`] before its first request. Its `--wait` still counts from `began`.
+    pub fn ahead(config: ClaimConfig, began: BootInstant) -> Self {
+        Self { phase: Phase::Pending, ..Self::new(config, began) }
     }
 
     /// The id of the adopted claim, or of the claimant's own.
     pub fn id(&self) -> ClaimId {
-        self.adoption.map_or(self.terms.ask.id, |adoption| adoption.id)
+        self.adoption.map_or(self.config.ask.id, |adoption| adoption.id)
     }
 
     fn ttl(&self) -> Duration {
-        Duration::from_millis(self.adoption.map_or(self.terms.ask.ttl_ms, |adoption| adoption.ttl_ms))
+        Duration::from_millis(self.adoption.map_or(self.config.ask.ttl_ms, |adoption| adoption.ttl_ms))
     }
 
-    /// Takes the pending news.
+    /// Takes the pending events.
     pub fn news(&mut self) -> Vec<ClaimEvent> {
-        mem::take(&mut self.news)
+        mem::take(&mut self.events)
     }
 
     /// What is due at `now`.
-    pub fn next(&mut self, now: BootInstant, line: &ConnectionState) -> ClaimAction {
+    pub fn next(&mut self, now: BootInstant, connection: &ConnectionState) -> ClaimAction {
         if now < self.not_before {
             return ClaimAction::Rest(self.not_before);
         }
         let id = self.id();
-        let ttl_ms = if self.has_failed { self.terms.ask.ttl_ms } else { 0 };
+        let ttl_ms = if self.has_failed { self.config.ask.ttl_ms } else { 0 };
         match &self.phase {
-            Phase::Asking => {
-                if let Some(until) = self.listen.filter(|until| now < *until) {
+            Phase::Acquiring => {
+                if let Some(until) = self.listen_until.filter(|until| now < *until) {
                     return ClaimAction::Listen(until);
                 }
-                self.listen = None;
-                if let Some(end) = self.timed_out(now, line) {
-                    self.leave(end, now);
-                    return self.next(now, line);
+                self.listen_until = None;
+                if let Some(failure) = self.timed_out(now, connection) {
+                    self.leave(failure, now);
+                    return self.next(now, connection);
                 }
                 let op = match self.adoption {
-                    Some(adoption) => Op::Renew(self.renewal(adoption.number)),
-                    None => Op::Ask(self.terms.ask.clone()),
+                    Some(adoption) => Op::Renew(self.renew_request(adoption.number)),
+                    None => Op::Ask(self.config.ask.clone()),
                 };
-                ClaimAction::Send(Request::Op(op), self.try_ends(now, line))
+                ClaimAction::Send(Request::Op(op), self.try_deadline(now, connection))
             }
-            Phase::LookingAtHolders { .. } => ClaimAction::Send(Request::Look, self.try_ends(now, line)),
-            Phase::Leaving { by, .. } => ClaimAction::Send(Request::Op(Op::Drop { id, ttl_ms }), *by),
-            Phase::Holding { number } => {
-                let number = *number;
-                if now < self.pace.due() {
+            Phase::InspectingHolders { .. } => ClaimAction::Send(Request::Look, self.try_deadline(now, connection)),
+            Phase::Leaving { deadline, .. } => ClaimAction::Send(Request::Op(Op::Drop { id, ttl_ms }), *deadline),
+            Phase::Holding { token } => {
+                let token = *token;
+                if now < self.schedule.due() {
                     // A wake-up reaches only one of a claim's processes, and a claim without a process gets none. If
                     // the connection is down it may be lost, and a restarted server may have forgotten the claim.
-                    if self.adoption.is_some() || !self.terms.ask.process || !line.is_up {
-                        self.pace.listener_lost(now);
+                    if self.adoption.is_some() || !self.config.ask.process || !connection.is_up {
+                        self.schedule.listener_lost(now);
                     }
                     if self.adoption.is_some_and(|adoption| adoption.has_owner) {
-                        return ClaimAction::Rest(self.pace.due());
+                        return ClaimAction::Rest(self.schedule.due());
                     }
-                    return ClaimAction::Listen(self.pace.due().min(now + timing::LONGEST_LISTEN));
+                    return ClaimAction::Listen(self.schedule.due().min(now + timing::LONGEST_LISTEN));
                 }
-                self.limit = self.try_limit(line);
-                ClaimAction::Send(Request::Op(Op::Renew(self.renewal(number))), now + self.limit)
+                self.try_timeout = self.try_limit(connection);
+                ClaimAction::Send(Request::Op(Op::Renew(self.renew_request(token))), now + self.try_timeout)
             }
-            Phase::LookingAtLoss(_) => {
-                ClaimAction::Send(Request::Look, now + self.try_limit(line).min(timing::FIRST_PAUSE * 4))
+            Phase::InspectingLoss(_) => {
+                ClaimAction::Send(Request::Look, now + self.try_limit(connection).min(timing::FIRST_PAUSE * 4))
             }
-            Phase::Ahead | Phase::Lost => ClaimAction::Await,
-            Phase::Releasing { by, keep_until, .. } => {
-                let by = *by;
+            Phase::Pending | Phase::Lost => ClaimAction::Await,
+            Phase::Releasing { deadline, keep_until, .. } => {
+                let deadline = *deadline;
                 let left = keep_until.map(|until| until.since(now)).filter(|left| !left.is_zero());
-                self.limit = self.try_limit(line);
-                let last_word =
-                    left.map_or(Op::Drop { id, ttl_ms }, |left| Op::Finish { id, left_ms: ms(left), ttl_ms });
-                ClaimAction::Send(Request::Op(last_word), by.min(now + self.limit))
+                self.try_timeout = self.try_limit(connection);
+                let op = left.map_or(Op::Drop { id, ttl_ms }, |left| Op::Finish { id, left_ms: ms(left), ttl_ms });
+                ClaimAction::Send(Request::Op(op), deadline.min(now + self.try_timeout))
             }
             Phase::Over => ClaimAction::Over,
         }
@@ -284,117 +284,126 @@ impl Claimant {
         self.recovery = recovery;
     }
 
-    /// Takes the reply to the request sent at `sent`. `rest` is [`Store::rest`](crate::store::Store::rest).
+    /// Takes the response to the request sent at `sent`. `rest` is [`Store::rest`](crate::store::Store::rest).
     pub fn heard(
         &mut self,
         (sent, now): (BootInstant, BootInstant),
-        line: &ConnectionState,
+        connection: &ConnectionState,
         rest: impl Fn(usize, Option<Duration>) -> Duration,
-        reply: StoreResult<Response>,
+        response: StoreResult<Response>,
     ) {
-        self.has_failed |= reply.is_err();
+        self.has_failed |= response.is_err();
         let recovery = self.recovery.take();
         match &mut self.phase {
-            Phase::Asking => {
-                self.has_asked = true;
+            Phase::Acquiring => {
+                self.has_requested = true;
                 self.note_recovery(recovery, now);
-                match reply {
-                    Ok(Response::Said(OpResult::Ask(answer))) => self.answered(sent, now, line, rest, answer),
-                    Ok(Response::Said(OpResult::Renew(renewal))) => self.adopted((sent, now), line, renewal),
+                match response {
+                    Ok(Response::Said(OpResult::Ask(result))) => {
+                        self.on_acquire_result(sent, now, connection, rest, result)
+                    }
+                    Ok(Response::Said(OpResult::Renew(renewal))) => {
+                        self.on_adopt_result((sent, now), connection, renewal)
+                    }
                     Ok(_) => {}
-                    Err(error) => self.not_answered(sent, now, error),
+                    Err(error) => self.on_acquire_error(sent, now, error),
                 }
             }
-            Phase::LookingAtHolders { .. } => self.looked(now, line, reply),
+            Phase::InspectingHolders { .. } => self.on_holders_inspected(now, connection, response),
             Phase::Leaving { is_repeated, .. } => {
-                // If an order interrupts the drop, send it once more.
+                // If a command interrupts the release, send it once more.
                 let is_first = !mem::replace(is_repeated, true);
-                let error = reply.err();
+                let error = response.err();
                 if !is_first || error != Some(StoreError::Cancelled) {
-                    self.dropped(now, error);
+                    self.on_leave_response(now, error);
                 }
             }
-            Phase::Holding { .. } => match reply {
-                Ok(Response::Said(OpResult::Renew(renewal))) => self.renewed(sent, line, renewal),
+            Phase::Holding { .. } => match response {
+                Ok(Response::Said(OpResult::Renew(renewal))) => self.on_renew_result(sent, connection, renewal),
                 Ok(_) | Err(StoreError::Cancelled) => {}
                 // An error is not a loss: even a refused login may be a password rotation. The deadline decides.
                 Err(error) => {
-                    self.pace.failed(sent, now, self.limit.min(timing::LONGEST_RENEWAL_PAUSE));
-                    self.news.push(ClaimEvent::NotRenewed(error.to_string()));
-                    self.check_round_trips(line);
-                    self.check_clock(line);
+                    self.schedule.failed(sent, now, self.try_timeout.min(timing::LONGEST_RENEWAL_PAUSE));
+                    self.events.push(ClaimEvent::NotRenewed(error.to_string()));
+                    self.check_round_trips(connection);
+                    self.check_clock(connection);
                 }
             },
-            Phase::LookingAtLoss(loss) => {
-                let look = if let Ok(Response::Look(look)) = reply { Some(Box::new(look)) } else { None };
+            Phase::InspectingLoss(loss) => {
+                let status = if let Ok(Response::Look(status)) = response { Some(Box::new(status)) } else { None };
                 let loss = *loss;
-                if !(loss == Loss::Gone && look.as_ref().is_some_and(|look| self.awaits_restore(look, sent, now))) {
-                    self.news.push(ClaimEvent::Lost(loss, look));
+                if !(loss == Loss::Gone && status.as_ref().is_some_and(|status| self.awaits_restore(status, sent, now)))
+                {
+                    self.events.push(ClaimEvent::Lost(loss, status));
                     self.phase = Phase::Lost;
                 }
             }
-            Phase::Releasing { .. } => self.released(sent, now, line, reply),
-            Phase::Ahead | Phase::Lost | Phase::Over => {}
+            Phase::Releasing { .. } => self.on_release_response(sent, now, connection, response),
+            Phase::Pending | Phase::Lost | Phase::Over => {}
         }
     }
 
     /// Takes the result of listening, which was to last `until`: whether this claim was woken.
-    pub fn listened(&mut self, now: BootInstant, until: BootInstant, called: StoreResult<bool>) {
-        let is_asking = matches!(self.phase, Phase::Asking);
-        let listened_to = self.listen.take().unwrap_or(until);
-        match called {
-            Ok(true) if !is_asking => self.pace.hurry(now),
+    pub fn listened(&mut self, now: BootInstant, until: BootInstant, woken: StoreResult<bool>) {
+        let is_acquiring = matches!(self.phase, Phase::Acquiring);
+        let listened_to = self.listen_until.take().unwrap_or(until);
+        match woken {
+            Ok(true) if !is_acquiring => self.schedule.renew_now(now),
             // The wake-up or the timeout was another claim's: keep listening.
-            Ok(false) if is_asking && now < listened_to => self.listen = Some(listened_to),
+            Ok(false) if is_acquiring && now < listened_to => self.listen_until = Some(listened_to),
             Ok(_) | Err(StoreError::Cancelled) => {}
-            Err(error) if is_asking && !error.is_transient() => self.leave(AcquireFailure::Failed(error), now),
-            Err(_) if is_asking => self.not_before = listened_to.min(now + timing::LONGEST_REFRESH),
-            // A wake-up is only a hint; the next renewal brings the same news.
-            Err(error) if !error.is_transient() => self.not_before = self.pace.due(),
+            Err(error) if is_acquiring && !error.is_transient() => self.leave(AcquireFailure::Failed(error), now),
+            Err(_) if is_acquiring => self.not_before = listened_to.min(now + timing::LONGEST_REFRESH),
+            // A wake-up is only a hint; the next renewal brings the same information.
+            Err(error) if !error.is_transient() => self.not_before = self.schedule.due(),
             // The server may have restarted without its data, and a wake-up may be lost.
             Err(_) => {
-                self.pace.listener_lost(now);
-                self.not_before = self.pace.due();
+                self.schedule.listener_lost(now);
+                self.not_before = self.schedule.due();
             }
         }
     }
 
-    /// The current request or wait was interrupted, by this order or by none for this claim.
-    pub fn interrupted(&mut self, order: Option<ClaimCommand>, now: BootInstant) {
-        let is_delayed = matches!(self.phase, Phase::Asking) && !self.has_asked;
-        let Some(order) = order else {
+    /// The current request or wait was interrupted, by this command or by none for this claim.
+    pub fn interrupted(&mut self, command: Option<ClaimCommand>, now: BootInstant) {
+        let is_delayed = matches!(self.phase, Phase::Acquiring) && !self.has_requested;
+        let Some(command) = command else {
             if !is_delayed {
                 self.not_before = now;
             }
             return;
         };
         self.not_before = now;
-        match (&mut self.phase, order) {
-            (_, ClaimCommand::Renew) => self.pace.hurry(now),
-            (_, ClaimCommand::ListHolders) => (self.lists_holders, self.listen) = (true, None),
-            (Phase::Ahead, ClaimCommand::Ask) => (self.phase, self.answered) = (Phase::Asking, now),
-            (Phase::Asking | Phase::LookingAtHolders { .. }, ClaimCommand::Leave) => self.end(AcquireFailure::GivenUp),
-            (Phase::Asking | Phase::LookingAtHolders { .. }, ClaimCommand::Release { .. }) => {
+        match (&mut self.phase, command) {
+            (_, ClaimCommand::Renew) => self.schedule.renew_now(now),
+            (_, ClaimCommand::ListHolders) => (self.lists_holders, self.listen_until) = (true, None),
+            (Phase::Pending, ClaimCommand::Ask) => (self.phase, self.responded_at) = (Phase::Acquiring, now),
+            (Phase::Acquiring | Phase::InspectingHolders { .. }, ClaimCommand::Leave) => {
+                self.fail(AcquireFailure::GivenUp)
+            }
+            (Phase::Acquiring | Phase::InspectingHolders { .. }, ClaimCommand::Release { .. }) => {
                 // The interrupted request may have reached the store.
-                self.may_be_queued = self.has_asked;
+                self.may_be_queued = self.has_requested;
                 self.leave(AcquireFailure::GivenUp, now);
             }
-            (Phase::Ahead, _)
-            | (Phase::Holding { .. } | Phase::LookingAtLoss(_) | Phase::Lost, ClaimCommand::Leave) => {
+            (Phase::Pending, _)
+            | (Phase::Holding { .. } | Phase::InspectingLoss(_) | Phase::Lost, ClaimCommand::Leave) => {
                 self.phase = Phase::Over;
             }
             (
-                Phase::Holding { .. } | Phase::LookingAtLoss(_) | Phase::Lost,
-                ClaimCommand::Release { by, keep_until },
+                Phase::Holding { .. } | Phase::InspectingLoss(_) | Phase::Lost,
+                ClaimCommand::Release { by: deadline, keep_until },
             ) => {
                 if self.adoption.is_some() {
                     self.phase = Phase::Over;
-                    return self.news.push(ClaimEvent::Released(Release::Done));
+                    return self.events.push(ClaimEvent::Released(Release::Done));
                 }
-                self.pace = RenewalSchedule::new(self.ttl(), now);
-                self.phase = Phase::Releasing { by, keep_until, may_be_done: false };
+                self.schedule = RenewalSchedule::new(self.ttl(), now);
+                self.phase = Phase::Releasing { deadline, keep_until, may_be_done: false };
             }
-            (Phase::Releasing { by, .. }, ClaimCommand::Release { by: sooner, .. }) => *by = sooner.min(*by),
+            (Phase::Releasing { deadline, .. }, ClaimCommand::Release { by: sooner, .. }) => {
+                *deadline = sooner.min(*deadline)
+            }
             (Phase::Leaving { .. } | Phase::Releasing { .. } | Phase::Over, _) | (_, ClaimCommand::Ask) => {}
         }
     }

@@ -1,4 +1,4 @@
-//! The main thread's side of the carriers: feeds their news to the party, and delivers its orders.
+//! The main thread's side of the workers: feeds their events to the lock set, and delivers its commands.
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -18,60 +18,69 @@ use crate::store::Store;
 /// A store, the cancel that it was opened with, and the claims to make there.
 pub(crate) type Load = (Box<dyn Store>, Cancel, Vec<Member>);
 
-/// A party and the carriers that serve it.
+/// A lock set and the workers that serve it.
 pub(crate) struct LockHandle {
-    pub(crate) party: LockSet,
-    carriers: Vec<WorkerHandle>,
+    pub(crate) lock_set: LockSet,
+    workers: Vec<WorkerHandle>,
     inbox: Receiver<Option<(usize, ClaimEvent)>>,
     notifier: Cancel,
-    summary: Arc<OnceLock<LogEntry>>,
+    log_entry: Arc<OnceLock<LogEntry>>,
     unproven_reclaims: Arc<AtomicU64>,
-    /// The party's unread news.
-    told: VecDeque<(usize, ClaimEvent)>,
+    /// The lock set's unread events.
+    unread: VecDeque<(usize, ClaimEvent)>,
     is_over: bool,
 }
 
-/// The link to one carrier's thread.
+/// The link to one worker's thread.
 struct WorkerHandle {
-    /// The party's number for the carrier's first member.
+    /// The lock set's index of the worker's first member.
     first: usize,
-    orders: Sender<(usize, ClaimCommand)>,
-    /// Makes the carrier read its orders.
+    commands: Sender<(usize, ClaimCommand)>,
+    /// Makes the worker read its commands.
     cancel: Cancel,
 }
 
-/// A carrier has panicked.
+/// A worker has panicked.
 #[derive(Debug)]
 pub(crate) struct ThreadGone;
 
 impl LockHandle {
-    /// Starts one carrier for each load; their members, in order, are those of `party`. `notifier` fires on news.
-    pub(crate) fn start(party: LockSet, loads: Vec<Load>, notifier: Cancel) -> io::Result<Self> {
-        let (news, inbox) = channel();
-        let summary = Arc::default();
+    /// Starts one worker for each load; their members, in order, are those of `lock_set`. `notifier` fires on an event.
+    pub(crate) fn start(lock_set: LockSet, loads: Vec<Load>, notifier: Cancel) -> io::Result<Self> {
+        let (events, inbox) = channel();
+        let log_entry = Arc::default();
         let unproven_reclaims = Arc::default();
-        let mut carriers = Vec::new();
+        let mut workers = Vec::new();
         let mut first = loads.iter().map(|(.., members)| members.len()).sum();
-        // The first level starts last, so that a thread that fails does so before its ask.
+        // The first level starts last, so that a thread that fails does so before its first request.
         for (store, cancel, members) in loads.into_iter().rev() {
             first -= members.len();
             let outbox = Outbox {
                 first,
-                news: news.clone(),
+                events: events.clone(),
                 notifier: notifier.clone(),
-                summary: Arc::clone(&summary),
+                log_entry: Arc::clone(&log_entry),
                 unproven_reclaims: Arc::clone(&unproven_reclaims),
             };
-            let (carrier, orders) = StoreWorker::new(store, members, cancel.clone(), outbox);
-            thread::Builder::new().name("renewal".into()).spawn(move || carrier.run())?;
-            carriers.push(WorkerHandle { first, orders, cancel });
+            let (worker, commands) = StoreWorker::new(store, members, cancel.clone(), outbox);
+            thread::Builder::new().name("renewal".into()).spawn(move || worker.run())?;
+            workers.push(WorkerHandle { first, commands, cancel });
         }
-        Ok(Self { party, carriers, inbox, notifier, summary, unproven_reclaims, told: VecDeque::new(), is_over: false })
+        Ok(Self {
+            lock_set,
+            workers,
+            inbox,
+            notifier,
+            log_entry,
+            unproven_reclaims,
+            unread: VecDeque::new(),
+            is_over: false,
+        })
     }
 
-    /// Sets the log entry that the members' last words carry. The first one stands.
-    pub(crate) fn summarise(&self, summary: LogEntry) {
-        self.summary.get_or_init(|| summary);
+    /// Sets the log entry that the members' final requests carry. The first one stands.
+    pub(crate) fn set_log_entry(&self, log_entry: LogEntry) {
+        self.log_entry.get_or_init(|| log_entry);
     }
 
     /// How often a claim was reclaimed although somebody else may have held its key meanwhile.
@@ -79,75 +88,75 @@ impl LockHandle {
         self.unproven_reclaims.load(Ordering::SeqCst)
     }
 
-    /// Gives every member its last order.
-    pub(crate) fn order(&mut self, order: ClaimCommand) {
-        let wants = self.party.order(order);
-        self.carry_out(wants);
+    /// Sends every member its final command.
+    pub(crate) fn send_to_all(&mut self, command: ClaimCommand) {
+        let actions = self.lock_set.order(command);
+        self.perform(actions);
     }
 
-    /// Gives an order to some members.
-    pub(crate) fn order_members(&mut self, members: impl IntoIterator<Item = usize>, order: ClaimCommand) {
-        self.carry_out(members.into_iter().map(|member| LockSetAction::Order(member, order)).collect());
+    /// Sends a command to some members.
+    pub(crate) fn send_to(&mut self, members: impl IntoIterator<Item = usize>, command: ClaimCommand) {
+        self.perform(members.into_iter().map(|member| LockSetAction::Order(member, command)).collect());
     }
 
-    /// Orders every member to leave the queue or release, and waits for that until `by`.
-    pub(crate) fn give_up(&mut self, by: BootInstant) {
-        self.order(ClaimCommand::Release { by, keep_until: None });
-        while self.next_by(Some(by)).is_some() {}
+    /// Tells every member to leave the queue or release, and waits for that until `deadline`.
+    pub(crate) fn give_up(&mut self, deadline: BootInstant) {
+        self.send_to_all(ClaimCommand::Release { by: deadline, keep_until: None });
+        while self.next_until(Some(deadline)).is_some() {}
     }
 
-    /// The next news and the member that it concerns, if there is any. Nothing follows an error or a last word.
+    /// The next event and the member that it concerns, if there is any. Nothing follows an error or a final event.
     pub(crate) fn next(&mut self) -> Option<Result<(usize, ClaimEvent), ThreadGone>> {
-        self.next_by(None)
+        self.next_until(None)
     }
 
-    fn next_by(&mut self, by: Option<BootInstant>) -> Option<Result<(usize, ClaimEvent), ThreadGone>> {
+    fn next_until(&mut self, deadline: Option<BootInstant>) -> Option<Result<(usize, ClaimEvent), ThreadGone>> {
         while !self.is_over {
-            if let Some(told) = self.told.pop_front() {
-                self.is_over = matches!(told.1, ClaimEvent::NotObtained(_) | ClaimEvent::Released(_));
-                return Some(Ok(told));
+            if let Some(next) = self.unread.pop_front() {
+                self.is_over = matches!(next.1, ClaimEvent::NotObtained(_) | ClaimEvent::Released(_));
+                return Some(Ok(next));
             }
             let received = match self.inbox.try_recv() {
                 Ok(received) => received,
-                Err(_) => self.inbox.recv_timeout(by?.left()).ok()?,
+                Err(_) => self.inbox.recv_timeout(deadline?.left()).ok()?,
             };
-            let Some((member, news)) = received else {
+            let Some((member, event)) = received else {
                 self.is_over = true;
                 return Some(Err(ThreadGone));
             };
-            let wants = self.party.heard(member, news, BootInstant::now());
-            self.carry_out(wants);
+            let actions = self.lock_set.heard(member, event, BootInstant::now());
+            self.perform(actions);
         }
         None
     }
 
-    /// Interrupts a carrier only once all its orders are sent, so that it sees them together.
-    fn carry_out(&mut self, wants: Vec<LockSetAction>) {
-        let mut ordered = Vec::new();
-        for want in wants {
-            match want {
-                LockSetAction::Tell(member, news) => self.told.push_back((member, news)),
-                LockSetAction::Order(member, order) => {
-                    let Some(at) = self.carriers.iter().position(|route| route.first <= member) else { continue };
-                    let route = &self.carriers[at];
-                    // A carrier that is gone has finished, or has reported its panic.
-                    let _ = route.orders.send((member - route.first, order));
-                    ordered.push(at);
+    /// Interrupts a worker only once all its commands are sent, so that it sees them together.
+    fn perform(&mut self, actions: Vec<LockSetAction>) {
+        let mut to_wake = Vec::new();
+        for action in actions {
+            match action {
+                LockSetAction::Tell(member, event) => self.unread.push_back((member, event)),
+                LockSetAction::Order(member, command) => {
+                    let Some(at) = self.workers.iter().position(|worker| worker.first <= member) else { continue };
+                    let worker = &self.workers[at];
+                    // A worker that is gone has finished, or has reported its panic.
+                    let _ = worker.commands.send((member - worker.first, command));
+                    to_wake.push(at);
                 }
             }
         }
-        ordered.dedup();
-        for at in ordered {
-            self.carriers[at].cancel.fire();
+        to_wake.dedup();
+        for at in to_wake {
+            self.workers[at].cancel.fire();
         }
     }
 
-    /// Resets the descriptor. Call it before reading the news.
+    /// Resets the descriptor. Call it before reading the events.
     pub(crate) fn clear(&self) {
         self.notifier.clear();
     }
 
-    /// The descriptor that becomes readable when there is news; `None` after the last.
+    /// The descriptor that becomes readable when there is an event; `None` after the last.
     pub(crate) fn fd(&self) -> Option<BorrowedFd<'_>> {
         (!self.is_over).then(|| self.notifier.as_fd())
     }

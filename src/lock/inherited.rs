@@ -16,19 +16,20 @@ pub const CLAIM: &str = "RLOCK_CLAIM";
 /// Everything in a key but `A-Za-z0-9._:/-` is percent-encoded.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b':').remove(b'/').remove(b'-');
 
-/// Claims in the order of acquiring, written as one word: `id@key,id@key`.
+/// Claims in the order of acquiring, written as a list of claim references: `id@key,id@key`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClaimList(pub Vec<(ClaimId, Key)>);
 
 impl ClaimList {
     /// The claims held around this process. A part of the variable that is not a claim is skipped.
     pub fn inherited() -> Self {
-        Self::default().with(std::env::var(CLAIM).unwrap_or_default().split(',').filter_map(claim))
+        Self::default().with(std::env::var(CLAIM).unwrap_or_default().split(',').filter_map(parse_reference))
     }
 
-    /// Parses a word, which may be empty; `None` if any part is not a claim.
-    pub fn parse(word: &str) -> Option<Self> {
-        let claims: Option<Vec<_>> = word.trim().split(',').filter(|part| !part.is_empty()).map(claim).collect();
+    /// Parses a list of claim references, which may be empty; `None` if any part is not a claim.
+    pub fn parse(list: &str) -> Option<Self> {
+        let claims: Option<Vec<_>> =
+            list.trim().split(',').filter(|part| !part.is_empty()).map(parse_reference).collect();
         Some(Self::default().with(claims?))
     }
 
@@ -51,13 +52,13 @@ impl ClaimList {
 
 impl fmt::Display for ClaimList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let words = self.0.iter().map(|(id, key)| format!("{id}@{}", utf8_percent_encode(key.as_str(), ESCAPED)));
-        f.write_str(&words.collect::<Vec<_>>().join(","))
+        let references = self.0.iter().map(|(id, key)| format!("{id}@{}", utf8_percent_encode(key.as_str(), ESCAPED)));
+        f.write_str(&references.collect::<Vec<_>>().join(","))
     }
 }
 
-fn claim(word: &str) -> Option<(ClaimId, Key)> {
-    let (id, key) = word.split_once('@')?;
+fn parse_reference(reference: &str) -> Option<(ClaimId, Key)> {
+    let (id, key) = reference.split_once('@')?;
     Some((ClaimId::parse(id)?, Key::parse(&text::decode(key)?).ok()?))
 }
 
@@ -78,21 +79,21 @@ mod tests {
     fn claims_are_appended_once_and_read_back() {
         let [outer, inner] = [1, 2].map(ClaimId::from_bits);
         let key = Key::parse("job:a,b %").unwrap();
-        let nest = ClaimList::default().with([outer, inner, outer].map(|id| (id, key.clone())));
-        assert_eq!(nest.to_string(), format!("{outer}@job:a%2Cb%20%25,{inner}@job:a%2Cb%20%25"));
-        assert_eq!(nest.on(&key).collect::<Vec<_>>(), [inner, outer]);
-        assert_eq!(nest.on(&Key::parse("k").unwrap()).next(), None);
-        assert_eq!(ClaimList::parse(&nest.to_string()), Some(nest));
+        let claims = ClaimList::default().with([outer, inner, outer].map(|id| (id, key.clone())));
+        assert_eq!(claims.to_string(), format!("{outer}@job:a%2Cb%20%25,{inner}@job:a%2Cb%20%25"));
+        assert_eq!(claims.on(&key).collect::<Vec<_>>(), [inner, outer]);
+        assert_eq!(claims.on(&Key::parse("k").unwrap()).next(), None);
+        assert_eq!(ClaimList::parse(&claims.to_string()), Some(claims));
     }
 
     #[test]
-    fn a_word_may_be_empty_but_not_malformed() {
+    fn a_list_may_be_empty_but_not_malformed() {
         let id = ClaimId::from_bits(1);
         assert_eq!(ClaimList::parse(""), Some(ClaimList::default()));
-        for word in
+        for list in
             ["x", "a@b", "123@k", &id.to_string(), &format!("{id}@"), &format!("{id}@%zz"), &format!("{id}@k,x")]
         {
-            assert_eq!(ClaimList::parse(word), None, "{word}");
+            assert_eq!(ClaimList::parse(list), None, "{list}");
         }
     }
 }

@@ -54,7 +54,7 @@ pub enum Loss {
     Late,
     /// The store says that the claim no longer holds.
     Gone,
-    /// Somebody condemned the claim (`force-release`).
+    /// Somebody revoked the claim (`force-release`).
     Condemned,
 }
 
@@ -74,7 +74,7 @@ pub enum LeaseAction {
     CheckPause,
     /// The whole tree gets KILL.
     Kill(Loss),
-    /// The command runs on; say that the lease is lost.
+    /// The command runs on; report that the lease is lost.
     Warn(Loss),
 }
 
@@ -98,7 +98,7 @@ enum LeaseState {
 /// A held lease, from the grant to its end.
 #[derive(Clone, Debug)]
 pub struct Lease {
-    plan: LeaseConfig,
+    config: LeaseConfig,
     deadline: BootInstant,
     /// When the last answered request was sent.
     sent: BootInstant,
@@ -111,8 +111,15 @@ pub struct Lease {
 
 impl Lease {
     /// The lease granted to the request sent at `sent`, with `left` remaining at the store.
-    pub fn granted(plan: LeaseConfig, sent: BootInstant, left: Duration) -> Self {
-        Self { plan, deadline: plan.deadline(sent, left), sent, has_warned: false, tasks: 0, state: LeaseState::Held }
+    pub fn granted(config: LeaseConfig, sent: BootInstant, left: Duration) -> Self {
+        Self {
+            config,
+            deadline: config.deadline(sent, left),
+            sent,
+            has_warned: false,
+            tasks: 0,
+            state: LeaseState::Held,
+        }
     }
 
     /// The instant after which nobody may act as holder.
@@ -122,7 +129,7 @@ impl Lease {
 
     /// The instant at which the key may pass to another.
     pub fn ends_at(&self) -> BootInstant {
-        self.deadline + timing::margin(self.plan.ttl)
+        self.deadline + timing::margin(self.config.ttl)
     }
 
     /// Whether the command may still start or continue: no signal is due.
@@ -132,7 +139,7 @@ impl Lease {
 
     /// A renewal that was sent at `sent` was answered. It never shortens the lease and never takes back a signal.
     pub fn renewed(&mut self, sent: BootInstant, left: Duration) {
-        self.deadline = self.deadline.max(self.plan.deadline(sent, left));
+        self.deadline = self.deadline.max(self.config.deadline(sent, left));
         if sent > self.sent {
             self.sent = sent;
             self.has_warned = false;
@@ -142,7 +149,7 @@ impl Lease {
     /// Whether the keeper may have paused the tree, so that nothing must continue it.
     pub fn is_paused(&self, now: BootInstant) -> bool {
         match self.state {
-            LeaseState::Held => self.plan.on_lost.pause_at_most().is_some() && now >= self.first_due(),
+            LeaseState::Held => self.config.on_lost.pause_at_most().is_some() && now >= self.first_due(),
             state => matches!(state, LeaseState::Paused { .. }),
         }
     }
@@ -168,26 +175,26 @@ impl Lease {
     /// The store confirmed that the lease is lost.
     pub fn lost(&mut self, loss: Loss, now: BootInstant) -> Option<LeaseAction> {
         if self.is_paused(now) {
-            return Some(self.over(LeaseAction::Kill(loss)));
+            return Some(self.finish_with(LeaseAction::Kill(loss)));
         }
         if self.state != LeaseState::Held {
             return None;
         }
-        match self.plan.on_lost {
-            OnLost::Warn => Some(self.over(LeaseAction::Warn(loss))),
-            OnLost::Kill => Some(self.over(LeaseAction::Kill(loss))),
+        match self.config.on_lost {
+            OnLost::Warn => Some(self.finish_with(LeaseAction::Warn(loss))),
+            OnLost::Kill => Some(self.finish_with(LeaseAction::Kill(loss))),
             OnLost::Terminate | OnLost::Pause(_) => Some(self.signal(loss, now)),
         }
     }
 
-    /// What is due at `now`. Call this first after every pause.
+    /// What is due at `now`. Call this first after every wait.
     pub fn due(&mut self, now: BootInstant) -> Option<LeaseAction> {
         match self.state {
             LeaseState::Held if now < self.first_due() => self.at_risk(now),
-            LeaseState::Held => match self.plan.on_lost {
-                OnLost::Warn => Some(self.over(LeaseAction::Warn(Loss::Late))),
+            LeaseState::Held => match self.config.on_lost {
+                OnLost::Warn => Some(self.finish_with(LeaseAction::Warn(Loss::Late))),
                 OnLost::Terminate if now < self.kill_by_deadline() => Some(self.signal(Loss::Late, now)),
-                OnLost::Terminate | OnLost::Kill => Some(self.over(LeaseAction::Kill(Loss::Late))),
+                OnLost::Terminate | OnLost::Kill => Some(self.finish_with(LeaseAction::Kill(Loss::Late))),
                 OnLost::Pause(at_most) => {
                     // After a suspend the keeper has only just woken up too.
                     let check_at = self.kill_by_deadline().max(now + timing::slack(timing::LEAST_TTL, self.tasks));
@@ -195,11 +202,15 @@ impl Lease {
                     self.due(now)
                 }
             },
-            LeaseState::Paused { kill_at, .. } if now >= kill_at => Some(self.over(LeaseAction::Kill(Loss::Late))),
+            LeaseState::Paused { kill_at, .. } if now >= kill_at => {
+                Some(self.finish_with(LeaseAction::Kill(Loss::Late)))
+            }
             LeaseState::Paused { ref mut check_at, .. } => {
                 check_at.take_if(|at| now >= *at).map(|_| LeaseAction::CheckPause)
             }
-            LeaseState::Signalled { loss, kill_at } if now >= kill_at => Some(self.over(LeaseAction::Kill(loss))),
+            LeaseState::Signalled { loss, kill_at } if now >= kill_at => {
+                Some(self.finish_with(LeaseAction::Kill(loss)))
+            }
             LeaseState::Signalled { .. } | LeaseState::Over => None,
         }
     }
@@ -217,7 +228,7 @@ impl Lease {
 
     /// When the keeper must act if rlock cannot; `None` if it never must.
     pub fn instants(&self) -> Option<Deadlines> {
-        match (self.state, self.plan.on_lost) {
+        match (self.state, self.config.on_lost) {
             (LeaseState::Signalled { kill_at, .. }, _) => Some(Deadlines { signal_at: None, kill_at }),
             (LeaseState::Over, _) | (_, OnLost::Warn) => None,
             (_, OnLost::Kill) => Some(Deadlines { signal_at: None, kill_at: self.kill_by_deadline() }),
@@ -228,11 +239,11 @@ impl Lease {
     }
 
     fn first_due(&self) -> BootInstant {
-        match self.plan.on_lost {
-            OnLost::Terminate => self.kill_by_deadline().before(self.plan.grace),
+        match self.config.on_lost {
+            OnLost::Terminate => self.kill_by_deadline().before(self.config.grace),
             // A process stops only when its write to a disk returns, and one that never does must still die in time.
             OnLost::Pause(_) => {
-                self.kill_by_deadline().before(self.plan.grace.max(timing::slack(self.plan.ttl, self.tasks)))
+                self.kill_by_deadline().before(self.config.grace.max(timing::slack(self.config.ttl, self.tasks)))
             }
             OnLost::Kill => self.kill_by_deadline(),
             OnLost::Warn => self.deadline,
@@ -255,24 +266,25 @@ impl Lease {
     }
 
     fn kill_by_deadline(&self) -> BootInstant {
-        self.deadline.before(timing::slack(self.plan.ttl, self.tasks))
+        self.deadline.before(timing::slack(self.config.ttl, self.tasks))
     }
 
     /// KILL follows after the grace, whatever later renewals say, and never later than the deadline allows.
     fn signal(&mut self, loss: Loss, now: BootInstant) -> LeaseAction {
-        let kill_at = (now + self.plan.grace).min(self.kill_by_deadline().max(now));
+        let kill_at = (now + self.config.grace).min(self.kill_by_deadline().max(now));
         self.state = LeaseState::Signalled { loss, kill_at };
         LeaseAction::Signal(loss)
     }
 
-    fn over(&mut self, act: LeaseAction) -> LeaseAction {
+    fn finish_with(&mut self, action: LeaseAction) -> LeaseAction {
         self.state = LeaseState::Over;
-        act
+        action
     }
 }
 
 impl LeaseConfig {
-    /// The plan for an adopted claim of another `ttl`. It takes a grace that equals the default for one that nobody chose.
+    /// The config for an adopted claim of another `ttl`. It takes a grace that equals the default for one that nobody
+    /// chose.
     #[must_use]
     pub fn with_ttl(self, ttl: Duration) -> Self {
         let chosen = Some(self.grace).filter(|grace| *grace != timing::grace(self.ttl));
@@ -302,9 +314,9 @@ mod tests {
     #[test]
     fn the_deadline_counts_from_the_request_and_never_exceeds_the_ttl() {
         assert_eq!(lease(OnLost::Terminate).deadline(), at(30_000 - 302));
-        let plan = LeaseConfig { ttl: TTL, grace: GRACE, on_lost: OnLost::Kill };
-        assert_eq!(Lease::granted(plan, at(0), Duration::from_secs(3)).deadline(), at(3_000 - 302));
-        assert_eq!(Lease::granted(plan, at(0), Duration::from_secs(3600)).deadline(), at(30_000 - 302));
+        let config = LeaseConfig { ttl: TTL, grace: GRACE, on_lost: OnLost::Kill };
+        assert_eq!(Lease::granted(config, at(0), Duration::from_secs(3)).deadline(), at(3_000 - 302));
+        assert_eq!(Lease::granted(config, at(0), Duration::from_secs(3600)).deadline(), at(30_000 - 302));
     }
 
     #[test]
@@ -329,8 +341,8 @@ mod tests {
         // 24,398 − 24,398/6 = 20,331.67.
         assert!(lease.next_at() > Some(at(20_331)) && lease.next_at() < Some(at(20_332)));
         assert_eq!(lease.due(at(20_331)), None);
-        let act = LeaseAction::AtRisk { since: at(0), ends: at(24_398) };
-        assert_eq!((lease.due(at(20_332)), lease.due(at(20_333))), (Some(act), None));
+        let action = LeaseAction::AtRisk { since: at(0), ends: at(24_398) };
+        assert_eq!((lease.due(at(20_332)), lease.due(at(20_333))), (Some(action), None));
         assert_eq!(lease.next_at(), Some(at(24_398)));
         lease.renewed(at(21_000), TTL);
         assert_eq!(lease.due(at(41_331)), None);
@@ -338,7 +350,7 @@ mod tests {
         assert_eq!(
             lease.due(at(99_000)),
             Some(LeaseAction::Kill(Loss::Late)),
-            "after a pause there is nothing to warn of"
+            "after a stall there is nothing to warn of"
         );
     }
 
@@ -372,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_long_pause_kill_comes_at_once() {
+    fn after_a_long_stall_kill_comes_at_once() {
         assert_eq!(lease(OnLost::Terminate).due(at(29_398)), Some(LeaseAction::Kill(Loss::Late)));
         assert_eq!(lease(OnLost::Terminate).due(at(500_000)), Some(LeaseAction::Kill(Loss::Late)));
     }
@@ -389,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn late_news_of_a_loss_never_postpones_the_kill() {
+    fn a_loss_reported_late_never_postpones_the_kill() {
         let mut lease = lease(OnLost::Terminate);
         assert_eq!(lease.lost(Loss::Gone, at(29_000)), Some(LeaseAction::Signal(Loss::Gone)));
         assert_eq!(lease.next_at(), Some(at(29_398)));

@@ -13,19 +13,19 @@ use crate::timing;
 pub use crate::compat::in_message::*;
 
 /// How long a release may take after the deadline.
-const LATE_RELEASE: Duration = Duration::from_millis(500);
+const LATE_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// An order from the main thread to a claimant.
+/// A command from the main thread to a claimant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimCommand {
-    /// Leave the queue or release, retrying until `by`. If `keep_until` is in the future, the lease ends then instead.
-    /// A release that is under way only takes an earlier `by` from it.
+    /// Leave the queue or release, retrying until the deadline `by`. If `keep_until` is in the future, the lease ends
+    /// then instead. A release that is under way only takes an earlier `by` from it.
     Release { by: BootInstant, keep_until: Option<BootInstant> },
     /// Stop and leave the key as it is.
     Leave,
-    /// Begin to ask: the claims before this one are held.
+    /// Begin to acquire: the claims before this one are held.
     Ask,
-    /// Report every holder once: the reply to an ask may list only the first few.
+    /// Report every holder once: the result of an acquire request may list only the first few.
     ListHolders,
     /// Renew now.
     Renew,
@@ -39,20 +39,20 @@ impl ClaimCommand {
 
     /// Release. Retries end at the deadline, but there is always one try: after a stop the claim may have been restored.
     pub fn release(deadline: BootInstant, now: BootInstant, keep_until: Option<BootInstant>) -> Self {
-        Self::Release { by: deadline.max(now + LATE_RELEASE), keep_until }
+        Self::Release { by: deadline.max(now + LATE_RELEASE_TIMEOUT), keep_until }
     }
 }
 
-/// News from a claimant.
+/// An event from a claimant.
 #[derive(Clone, Debug)]
 pub enum ClaimEvent {
     /// The claim is queued at `position`, counted from 1, behind the holders in `held`.
     Waiting { position: usize, held: Box<KeyStatus> },
     /// The store has given no usable answer `since`; the claimant retries `until`.
     Silent { error: String, since: BootInstant, until: BootInstant },
-    /// The request sent at `sent` was granted with this `number` and `left` of a lease of `ttl`.
+    /// The request sent at `sent` was granted with the fencing token `number` and `left` of a lease of `ttl`.
     Granted { number: u64, sent: BootInstant, left: Duration, ttl: Duration },
-    /// The enclosing claim no longer holds, so the claimant asks for one of its own.
+    /// The enclosing claim no longer holds, so the claimant acquires one of its own.
     NotAdopted,
     /// The ttl is short for a store whose fastest round trip took this long.
     ShortTtl(Duration),
@@ -75,13 +75,13 @@ pub enum ClaimEvent {
 /// How a wait ends without the key.
 #[derive(Clone, Debug)]
 pub enum AcquireFailure {
-    /// The store said that the key is `held`; `waited` is the `--wait` that ran out, `None` with `-n`.
+    /// The store reported that the key is `held`; `waited` is the `--wait` that ran out, `None` with `-n`.
     Busy { held: Box<KeyStatus>, waited: Option<Duration> },
     /// More were `waiting` than `--max-queue` allows.
     QueueFull { held: Box<KeyStatus>, waiting: usize },
     /// Somebody removed this claim from the queue.
     Removed,
-    /// One key of a party was lost during the wait for another.
+    /// One key of a lock set was lost during the wait for another.
     Lost(Loss, Option<Box<KeyStatus>>),
     /// An enclosing claim holds the key and cannot be adopted.
     HeldAround,
@@ -89,7 +89,7 @@ pub enum AcquireFailure {
     Silent { after: Duration, last: StoreError },
     /// An error that no retry can cure.
     Failed(StoreError),
-    /// The main thread ordered the claimant to give up.
+    /// The main thread told the claimant to give up.
     GivenUp,
 }
 

@@ -12,13 +12,13 @@ pub(super) struct RenewalSchedule {
     /// When the last answered try was sent.
     sent: BootInstant,
     due: BootInstant,
-    pause: Duration,
+    backoff: Duration,
 }
 
 impl RenewalSchedule {
-    /// The pace of a lease of `ttl` whose grant was asked for at `sent`.
+    /// The schedule of a lease of `ttl` whose grant was requested at `sent`.
     pub(super) fn new(ttl: Duration, sent: BootInstant) -> Self {
-        Self { ttl, sent, due: sent + timing::renew_every(ttl), pause: timing::FIRST_PAUSE }
+        Self { ttl, sent, due: sent + timing::renew_every(ttl), backoff: timing::FIRST_PAUSE }
     }
 
     /// When the next try begins.
@@ -32,29 +32,29 @@ impl RenewalSchedule {
     }
 
     /// The next try begins at `now`: something may have changed.
-    pub(super) fn hurry(&mut self, now: BootInstant) {
+    pub(super) fn renew_now(&mut self, now: BootInstant) {
         self.due = self.due.min(now);
     }
 
-    /// The listener was lost, so a condemnation may have been missed: renew soon, but at least a second after the last
+    /// The listener was lost, so a revocation may have been missed: renew soon, but at least a second after the last
     /// renewal. Failing tries keep their backoff.
     pub(super) fn listener_lost(&mut self, now: BootInstant) {
-        if self.pause == timing::FIRST_PAUSE {
+        if self.backoff == timing::FIRST_PAUSE {
             let soon = (now + timing::FIRST_PAUSE).max(self.sent + timing::REFRESH);
             self.due = self.due.min(soon);
         }
     }
 
     /// A try that was sent at `sent` was answered.
-    pub(super) fn answered(&mut self, sent: BootInstant) {
+    pub(super) fn succeeded(&mut self, sent: BootInstant) {
         *self = Self::new(self.ttl, sent);
     }
 
     /// The try started at `began` failed. After a timeout the next follows at once; after a quick failure there is a
-    /// pause that doubles up to `limit`.
+    /// backoff that doubles up to `limit`.
     pub(super) fn failed(&mut self, began: BootInstant, now: BootInstant, limit: Duration) {
-        self.due = now.max(began + self.pause);
-        self.pause = timing::backoff(self.pause, limit);
+        self.due = now.max(began + self.backoff);
+        self.backoff = timing::backoff(self.backoff, limit);
     }
 }
 
@@ -70,40 +70,40 @@ mod tests {
 
     #[test]
     fn tries_follow_each_other_on_a_silent_store_and_back_off_on_a_refusing_one() {
-        let mut pace = RenewalSchedule::new(TTL, at(0));
+        let mut schedule = RenewalSchedule::new(TTL, at(0));
         let limit = Duration::from_secs(2);
-        assert_eq!(pace.due(), at(10_000));
-        pace.failed(at(10_000), at(12_000), limit);
-        assert_eq!(pace.due(), at(12_000));
+        assert_eq!(schedule.due(), at(10_000));
+        schedule.failed(at(10_000), at(12_000), limit);
+        assert_eq!(schedule.due(), at(12_000));
         let mut now = 12_000;
-        let mut pauses = Vec::new();
+        let mut backoffs = Vec::new();
         for _ in 0..7 {
-            pace.failed(at(now), at(now), limit);
-            let pause = u64::try_from(pace.due().since(at(now)).as_millis()).unwrap();
-            pauses.push(pause);
-            now += pause;
+            schedule.failed(at(now), at(now), limit);
+            let backoff = u64::try_from(schedule.due().since(at(now)).as_millis()).unwrap();
+            backoffs.push(backoff);
+            now += backoff;
         }
-        assert_eq!(pauses, [100, 200, 400, 800, 1600, 2000, 2000]);
-        pace.listener_lost(at(now));
-        assert_eq!(pace.due(), at(now), "a failing try keeps its pause");
-        pace.answered(at(20_000));
-        assert_eq!(pace.due(), at(30_000));
-        pace.hurry(at(21_000));
-        assert_eq!(pace.due(), at(21_000));
-        pace.failed(at(21_000), at(21_000), limit);
-        assert_eq!(pace.due(), at(21_050));
+        assert_eq!(backoffs, [100, 200, 400, 800, 1600, 2000, 2000]);
+        schedule.listener_lost(at(now));
+        assert_eq!(schedule.due(), at(now), "a failing try keeps its backoff");
+        schedule.succeeded(at(20_000));
+        assert_eq!(schedule.due(), at(30_000));
+        schedule.renew_now(at(21_000));
+        assert_eq!(schedule.due(), at(21_000));
+        schedule.failed(at(21_000), at(21_000), limit);
+        assert_eq!(schedule.due(), at(21_050));
     }
 
     #[test]
     fn without_a_listener_the_next_try_comes_soon() {
-        let mut pace = RenewalSchedule::new(TTL, at(0));
-        pace.listener_lost(at(5_000));
-        assert_eq!(pace.due(), at(5_050));
-        pace.answered(at(5_050));
-        pace.listener_lost(at(5_060));
-        assert_eq!(pace.due(), at(6_050), "a second after the last one");
-        pace.answered(at(6_050));
-        pace.listener_lost(at(16_040));
-        assert_eq!(pace.due(), at(16_050), "never later than it was due");
+        let mut schedule = RenewalSchedule::new(TTL, at(0));
+        schedule.listener_lost(at(5_000));
+        assert_eq!(schedule.due(), at(5_050));
+        schedule.succeeded(at(5_050));
+        schedule.listener_lost(at(5_060));
+        assert_eq!(schedule.due(), at(6_050), "a second after the last one");
+        schedule.succeeded(at(6_050));
+        schedule.listener_lost(at(16_040));
+        assert_eq!(schedule.due(), at(16_050), "never later than it was due");
     }
 }

@@ -9,7 +9,7 @@ use crate::clock::BootInstant;
 
 /// Bounds on how far the store's clock is ahead of this host's, in milliseconds.
 #[derive(Clone, Copy, Debug)]
-struct Ahead {
+struct Offset {
     least: i64,
     most: i64,
 }
@@ -17,22 +17,22 @@ struct Ahead {
 /// The store's clock as seen in its replies.
 #[derive(Debug, Default)]
 pub(super) struct StoreClock {
-    last: Option<Ahead>,
+    last: Option<Offset>,
 }
 
 impl StoreClock {
-    /// Takes the store's `now_ms` from a request that was `sent` and `heard` then. Returns the jump since the last
-    /// reply in milliseconds, if it exceeds `tolerated`, which the margin covers.
-    pub(super) fn saw(
+    /// Takes the store's `now_ms` from a request that was `sent` then, and whose response was `received` then. Returns
+    /// the jump since the last reply in milliseconds, if it exceeds `tolerated`, which the margin covers.
+    pub(super) fn observe(
         &mut self,
         sent: BootInstant,
-        heard: BootInstant,
+        received: BootInstant,
         now_ms: u64,
         tolerated: Duration,
     ) -> Option<i64> {
         let ahead_of = |here: BootInstant| signed(u128::from(now_ms)) - signed(here.since_boot().as_millis());
         // Both clocks have a resolution of one millisecond.
-        let now = Ahead { least: ahead_of(heard) - 1, most: ahead_of(sent) + 1 };
+        let now = Offset { least: ahead_of(received) - 1, most: ahead_of(sent) + 1 };
         let last = self.last.replace(now)?;
         let jump = if now.least > last.most { now.least - last.most } else { (now.most - last.least).min(0) };
         (signed(tolerated.as_millis()) < jump.abs()).then_some(jump)
@@ -53,21 +53,24 @@ mod tests {
         BootInstant::at(Duration::from_millis(ms))
     }
 
-    /// Answers as (sent, heard, the store's clock); the first only sets the bounds.
-    fn jumps(answers: &[(u64, u64, u64)]) -> Vec<Option<i64>> {
+    /// Responses as (sent, received, the store's clock); the first only sets the bounds.
+    fn jumps(responses: &[(u64, u64, u64)]) -> Vec<Option<i64>> {
         let mut clock = StoreClock::default();
-        answers.iter().map(|&(sent, heard, now_ms)| clock.saw(at(sent), at(heard), now_ms, MARGIN)).collect()
+        responses
+            .iter()
+            .map(|&(sent, received, now_ms)| clock.observe(at(sent), at(received), now_ms, MARGIN))
+            .collect()
     }
 
     #[test]
-    fn a_slow_answer_and_a_drift_are_no_jump() {
+    fn a_slow_response_and_a_drift_are_no_jump() {
         assert_eq!(jumps(&[(1_000, 1_001, 90_000), (11_000, 11_900, 100_000), (21_000, 21_001, 110_000)]), [None; 3]);
         assert_eq!(jumps(&[(1_000, 1_001, 90_000), (11_000, 11_001, 100_100), (21_000, 21_001, 110_200)]), [None; 3]);
         assert_eq!(jumps(&[(1_000, 1_001, 0), (1_002, 1_003, 0)]), [None; 2]);
     }
 
     #[test]
-    fn a_step_is_told_once_in_both_directions() {
+    fn a_step_is_reported_once_in_both_directions() {
         let forth = jumps(&[(1_000, 1_001, 90_000), (11_000, 11_001, 160_000), (21_000, 21_001, 170_000)]);
         assert_eq!(forth, [None, Some(59_997), None]);
         let back = jumps(&[(1_000, 1_001, 90_000), (11_000, 11_001, 40_000), (21_000, 21_001, 50_000)]);

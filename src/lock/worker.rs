@@ -16,19 +16,19 @@ use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::store::{KeyStatus, Recovery, Store, StoreError};
 
-/// How many of the latest log entries are searched for who condemned a claim.
-const RECENT: usize = 64;
+/// How many of the latest log entries are searched for who revoked a claim.
+const RECENT_ENTRIES: usize = 64;
 
 /// A claim and its key.
 pub(crate) type Member = (Key, Claimant);
 
-/// What a carrier has to do next.
+/// What a worker has to do next.
 enum WorkerAction {
     /// Send this member's request, and time out then.
     Send(usize, Request, BootInstant),
     /// Listen for these members until then.
     Listen(Vec<usize>, BootInstant),
-    /// Sleep until then, or until an order arrives.
+    /// Sleep until then, or until a command arrives.
     Rest(BootInstant),
 }
 
@@ -39,26 +39,26 @@ pub(super) struct StoreWorker {
     /// The member that sent last.
     last: usize,
     cancel: Cancel,
-    orders: Receiver<(usize, ClaimCommand)>,
+    commands: Receiver<(usize, ClaimCommand)>,
     outbox: Outbox,
 }
 
 /// The channel to the main thread. `None` reports a panic.
 pub(super) struct Outbox {
-    /// The party's number for this carrier's first member.
+    /// The lock set's index of this worker's first member.
     pub(super) first: usize,
-    pub(super) news: Sender<Option<(usize, ClaimEvent)>>,
+    pub(super) events: Sender<Option<(usize, ClaimEvent)>>,
     pub(super) notifier: Cancel,
-    /// How the run ended. The main thread sets it before its last order.
-    pub(super) summary: Arc<OnceLock<LogEntry>>,
+    /// How the run ended. The main thread sets it before its final command.
+    pub(super) log_entry: Arc<OnceLock<LogEntry>>,
     /// How often a claim was reclaimed although somebody else may have held its key meanwhile.
     pub(super) unproven_reclaims: Arc<AtomicU64>,
 }
 
 impl Outbox {
-    fn post(&self, news: Option<(usize, ClaimEvent)>) {
+    fn post(&self, event: Option<(usize, ClaimEvent)>) {
         // A main thread that no longer listens is about to end.
-        let _ = self.news.send(news.map(|(at, news)| (self.first + at, news)));
+        let _ = self.events.send(event.map(|(at, event)| (self.first + at, event)));
         self.notifier.fire();
     }
 }
@@ -72,93 +72,93 @@ impl Drop for Outbox {
 }
 
 impl StoreWorker {
-    /// Also returns the channel for its orders, which it reads when the store's `cancel` fires.
+    /// Also returns the channel for its commands, which it reads when the store's `cancel` fires.
     pub(super) fn new(
         store: Box<dyn Store>,
         members: Vec<Member>,
         cancel: Cancel,
         outbox: Outbox,
     ) -> (Self, Sender<(usize, ClaimCommand)>) {
-        let (sender, orders) = channel();
-        (Self { store, members, last: 0, cancel, orders, outbox }, sender)
+        let (sender, commands) = channel();
+        (Self { store, members, last: 0, cancel, commands, outbox }, sender)
     }
 
     /// Serves the claims until all are finished.
     pub(super) fn run(mut self) {
-        while let Some(chore) = self.chore() {
-            self.perform(chore);
+        while let Some(action) = self.next_action() {
+            self.perform(action);
         }
     }
 
     /// The next request or wait, serving the members round-robin from the last. `None` when all are finished.
-    fn chore(&mut self) -> Option<WorkerAction> {
+    fn next_action(&mut self) -> Option<WorkerAction> {
         let now = BootInstant::now();
-        let line = self.store.line();
+        let connection = self.store.line();
         let mut send = None;
         let mut listen = Vec::new();
         let mut until = None::<BootInstant>;
         let mut awaits = false;
         let count = self.members.len();
         for at in (1..=count).map(|behind| (self.last + count - behind) % count) {
-            let rests = match self.members[at].1.next(now, &line) {
-                ClaimAction::Send(request, by) => {
-                    send = send.or(Some((at, request, by)));
+            let wake_at = match self.members[at].1.next(now, &connection) {
+                ClaimAction::Send(request, deadline) => {
+                    send = send.or(Some((at, request, deadline)));
                     continue;
                 }
-                ClaimAction::Listen(rests) => {
+                ClaimAction::Listen(wake_at) => {
                     listen.push(at);
-                    rests
+                    wake_at
                 }
-                ClaimAction::Rest(rests) => rests,
+                ClaimAction::Rest(wake_at) => wake_at,
                 ClaimAction::Await => {
                     awaits = true;
                     continue;
                 }
                 ClaimAction::Over => continue,
             };
-            until = Some(until.map_or(rests, |until| until.min(rests)));
+            until = Some(until.map_or(wake_at, |until| until.min(wake_at)));
         }
-        self.tell();
+        self.post_events();
         match (send, until) {
-            (Some((at, request, by)), _) => Some(WorkerAction::Send(at, request, by)),
+            (Some((at, request, deadline)), _) => Some(WorkerAction::Send(at, request, deadline)),
             (None, Some(until)) if !listen.is_empty() => Some(WorkerAction::Listen(listen, until)),
             (None, until) => until.or(awaits.then_some(BootInstant::at(Duration::MAX))).map(WorkerAction::Rest),
         }
     }
 
-    /// Carries out `chore` and posts the news.
-    fn perform(&mut self, chore: WorkerAction) {
-        match chore {
-            WorkerAction::Send(at, request, by) => self.send(at, &request, by),
+    /// Carries out `action` and posts the events.
+    fn perform(&mut self, action: WorkerAction) {
+        match action {
+            WorkerAction::Send(at, request, deadline) => self.send(at, &request, deadline),
             WorkerAction::Listen(listeners, until) => self.listen(&listeners, until),
             WorkerAction::Rest(until) if poll::wait(&[], &self.cancel, until) == Woken::Cancelled => self.interrupted(),
             WorkerAction::Rest(_) => {}
         }
-        self.tell();
+        self.post_events();
     }
 
     /// Sends one member's request. A silent store is silent for all, so the others' due requests fail with it.
-    fn send(&mut self, at: usize, request: &Request, by: BootInstant) {
+    fn send(&mut self, at: usize, request: &Request, deadline: BootInstant) {
         self.last = at;
         let (key, claimant) = &self.members[at];
         let sent = BootInstant::now();
-        let reply = match request {
+        let response = match request {
             Request::Op(op) => {
-                let note = claimant.note(self.outbox.summary.get(), sent);
-                self.store.obey_noted(key, op, note.as_ref(), by).map(Response::Said)
+                let entry = claimant.note(self.outbox.log_entry.get(), sent);
+                self.store.obey_noted(key, op, entry.as_ref(), deadline).map(Response::Said)
             }
-            Request::Look if claimant.is_lost() => self.store.look(key, by).map(|look| {
+            Request::Look if claimant.is_lost() => self.store.look(key, deadline).map(|status| {
                 Response::Look(KeyStatus {
-                    revocation: revocation(self.store.as_mut(), key, claimant.id(), by),
-                    ..look
+                    revocation: revocation(self.store.as_mut(), key, claimant.id(), deadline),
+                    ..status
                 })
             }),
-            Request::Look => self.store.look(key, by).map(Response::Look),
+            Request::Look => self.store.look(key, deadline).map(Response::Look),
         };
         let times = (sent, BootInstant::now());
-        let line = self.store.line();
-        let failed = reply.as_ref().err().filter(|error| matches!(error, StoreError::Indeterminate(_))).cloned();
-        let is_interrupted = matches!(reply, Err(StoreError::Cancelled));
+        let connection = self.store.line();
+        let failed = response.as_ref().err().filter(|error| matches!(error, StoreError::Indeterminate(_))).cloned();
+        let is_interrupted = matches!(response, Err(StoreError::Cancelled));
         self.store.warning().into_iter().for_each(|warning| self.outbox.post(Some((at, ClaimEvent::Warning(warning)))));
         let recovery = self.store.recovery();
         if recovery == Some(Recovery::UnprovenReclaim) {
@@ -166,12 +166,13 @@ impl StoreWorker {
         }
         self.members[at].1.recovering(recovery);
         let store = &self.store;
-        let rest = |position, lapse| store.rest(position, lapse);
-        self.members[at].1.heard(times, &line, rest, reply);
-        let others = self.members.iter_mut().enumerate().filter(|(other, _)| *other != at).map(|(_, (_, one))| one);
-        for one in others.filter(|_| failed.is_some()) {
-            if let ClaimAction::Send(Request::Op(Op::Ask(_) | Op::Renew(_)), _) = one.next(times.1, &line) {
-                one.heard(times, &line, rest, failed.clone().map_or(Err(StoreError::Cancelled), Err));
+        let rest = |position, expiry| store.rest(position, expiry);
+        self.members[at].1.heard(times, &connection, rest, response);
+        let others =
+            self.members.iter_mut().enumerate().filter(|(other, _)| *other != at).map(|(_, (_, claimant))| claimant);
+        for claimant in others.filter(|_| failed.is_some()) {
+            if let ClaimAction::Send(Request::Op(Op::Ask(_) | Op::Renew(_)), _) = claimant.next(times.1, &connection) {
+                claimant.heard(times, &connection, rest, failed.clone().map_or(Err(StoreError::Cancelled), Err));
             }
         }
         if is_interrupted {
@@ -190,51 +191,51 @@ impl StoreWorker {
     fn listen(&mut self, listeners: &[usize], until: BootInstant) {
         let claims: Vec<(&Key, ClaimId)> =
             listeners.iter().map(|at| (&self.members[*at].0, self.members[*at].1.id())).collect();
-        let called = self.store.wait(&claims, until);
+        let woken = self.store.wait(&claims, until);
         if let Some(warning) = self.store.warning() {
             self.outbox.post(Some((listeners[0], ClaimEvent::Warning(warning))));
         }
         let now = BootInstant::now();
-        let is_interrupted = matches!(called, Err(StoreError::Cancelled));
+        let is_interrupted = matches!(woken, Err(StoreError::Cancelled));
         for at in listeners {
-            let one = &mut self.members[*at].1;
-            one.listened(now, until, called.clone().map(|called| called == Some(one.id())));
+            let claimant = &mut self.members[*at].1;
+            claimant.listened(now, until, woken.clone().map(|woken| woken == Some(claimant.id())));
         }
         if is_interrupted {
             self.interrupted();
         }
     }
 
-    /// Clears the cancel and delivers the pending orders. If the main thread is gone, all members stop.
+    /// Clears the cancel and delivers the pending commands. If the main thread is gone, all members stop.
     fn interrupted(&mut self) {
         self.cancel.clear();
         let now = BootInstant::now();
-        let mut order = self.orders.try_recv();
-        if order.is_err() {
-            let order = matches!(order, Err(TryRecvError::Disconnected)).then_some(ClaimCommand::Leave);
-            self.members.iter_mut().for_each(|(_, one)| one.interrupted(order, now));
+        let mut received = self.commands.try_recv();
+        if received.is_err() {
+            let command = matches!(received, Err(TryRecvError::Disconnected)).then_some(ClaimCommand::Leave);
+            self.members.iter_mut().for_each(|(_, claimant)| claimant.interrupted(command, now));
         }
-        while let Ok((at, one)) = order {
-            self.members[at].1.interrupted(Some(one), now);
-            // Restart the round, so that claims are dropped in reverse.
+        while let Ok((at, command)) = received {
+            self.members[at].1.interrupted(Some(command), now);
+            // Restart the round, so that claims are released in reverse.
             self.last = 0;
-            order = self.orders.try_recv();
+            received = self.commands.try_recv();
         }
-        self.tell();
+        self.post_events();
     }
 
-    fn tell(&mut self) {
+    fn post_events(&mut self) {
         for (at, (_, claimant)) in self.members.iter_mut().enumerate() {
-            for news in claimant.news() {
-                self.outbox.post(Some((at, news)));
+            for event in claimant.news() {
+                self.outbox.post(Some((at, event)));
             }
         }
     }
 }
 
-/// The entry that says who condemned claim `id`, if the log can be read in the time that the look has left.
-fn revocation(store: &mut dyn Store, key: &Key, id: ClaimId, by: BootInstant) -> Option<Box<LogEntry>> {
-    let log = store.history(std::slice::from_ref(key), RECENT, by).ok()?.pop()?;
+/// The entry that says who revoked claim `id`, if the log can be read in the time that the inspection has left.
+fn revocation(store: &mut dyn Store, key: &Key, id: ClaimId, deadline: BootInstant) -> Option<Box<LogEntry>> {
+    let log = store.history(std::slice::from_ref(key), RECENT_ENTRIES, deadline).ok()?.pop()?;
     log.revocation(id).cloned().map(Box::new)
 }
 
@@ -247,16 +248,16 @@ mod tests {
     use crate::lock::claimant::ClaimConfig;
     use crate::store::{Capabilities, ConnectionState, Foreign, SearchEvent, StoreResult};
 
-    /// A store that fails every request with one error, and records which claims asked.
-    struct Deaf(StoreError, Arc<Mutex<Vec<ClaimId>>>);
+    /// A store that fails every request with one error, and records which claims sent one.
+    struct FailingStore(StoreError, Arc<Mutex<Vec<ClaimId>>>);
 
-    impl Store for Deaf {
+    impl Store for FailingStore {
         fn name(&self) -> String {
-            "deaf".into()
+            "failing".into()
         }
 
         fn can(&self) -> Capabilities {
-            unreachable!("nobody asks")
+            unreachable!("not called")
         }
 
         fn line(&self) -> ConnectionState {
@@ -292,35 +293,40 @@ mod tests {
             let id = ClaimId::from_bits(at);
             let limit = Limit::EXCLUSIVE;
             let record = String::new();
-            let ask = AcquireRequest { id, limit, ttl_ms: 30_000, process: true, wait: true, record };
-            let terms = ClaimConfig { ask, wait: None, store_timeout: Duration::from_secs(30), store: "deaf".into() };
-            (Key::parse("job").unwrap(), Claimant::new(terms, BootInstant::now()))
+            let request = AcquireRequest { id, limit, ttl_ms: 30_000, process: true, wait: true, record };
+            let config = ClaimConfig {
+                ask: request,
+                wait: None,
+                store_timeout: Duration::from_secs(30),
+                store: "failing".into(),
+            };
+            (Key::parse("job").unwrap(), Claimant::new(config, BootInstant::now()))
         };
-        let (_orders, orders) = channel();
-        let (news, heard) = channel();
+        let (_commands, commands) = channel();
+        let (events, inbox) = channel();
         let outbox = Outbox {
             first: 0,
-            news,
+            events,
             notifier: Cancel::new().unwrap(),
-            summary: Arc::default(),
+            log_entry: Arc::default(),
             unproven_reclaims: Arc::default(),
         };
-        let store = Box::new(Deaf(error, Arc::clone(&sent)));
+        let store = Box::new(FailingStore(error, Arc::clone(&sent)));
         let members = (0..3).map(member).collect();
-        let mut carrier = StoreWorker { store, members, last: 1, cancel: Cancel::new().unwrap(), orders, outbox };
+        let mut worker = StoreWorker { store, members, last: 1, cancel: Cancel::new().unwrap(), commands, outbox };
         for _ in 0..turns {
-            let chore = carrier.chore().unwrap();
-            carrier.perform(chore);
+            let action = worker.next_action().unwrap();
+            worker.perform(action);
         }
         let mut silences = [0; 3];
-        for (at, news) in heard.try_iter().flatten() {
-            silences[at] += usize::from(matches!(news, ClaimEvent::Silent { .. }));
+        for (at, event) in inbox.try_iter().flatten() {
+            silences[at] += usize::from(matches!(event, ClaimEvent::Silent { .. }));
         }
         (sent.lock().unwrap().clone(), silences)
     }
 
     #[test]
-    fn a_silent_line_costs_all_its_claims_one_try() {
+    fn a_silent_connection_costs_all_its_claims_one_try() {
         let (sent, silences) = after(1, StoreError::Indeterminate("no answer".into()));
         assert_eq!((sent, silences), (vec![ClaimId::from_bits(0)], [1; 3]));
     }

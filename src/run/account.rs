@@ -120,19 +120,19 @@ impl<'a> Account<'a> {
         self.report.why = Some(notice.to_string());
     }
 
-    /// Reads the carriers' news up to the next that concerns the supervisor.
-    pub(super) fn next_input(&mut self, carrier: &mut LockHandle) -> Option<Input> {
+    /// Reads the workers' news up to the next that concerns the supervisor.
+    pub(super) fn next_input(&mut self, lock: &mut LockHandle) -> Option<Input> {
         loop {
-            let Ok((member, news)) = carrier.next()? else { return Some(self.thread_gone()) };
+            let Ok((member, news)) = lock.next()? else { return Some(self.thread_gone()) };
             self.subject = member;
-            self.report.unproven_reclaims = carrier.unproven_reclaims();
-            if let Some(input) = self.hear(news, carrier) {
+            self.report.unproven_reclaims = lock.unproven_reclaims();
+            if let Some(input) = self.hear(news, lock) {
                 return Some(input);
             }
         }
     }
 
-    fn hear(&mut self, news: ClaimEvent, carrier: &mut LockHandle) -> Option<Input> {
+    fn hear(&mut self, news: ClaimEvent, lock: &mut LockHandle) -> Option<Input> {
         if self.granted.is_none() {
             self.report.waited_ms = ms(BootInstant::now().since(self.began));
         }
@@ -140,7 +140,7 @@ impl<'a> Account<'a> {
             ClaimEvent::Waiting { held, .. } if self.is_deadlocked(&held) => return Some(Input::SelfDeadlock),
             ClaimEvent::Waiting { position, held } => {
                 if held.more > 0 && self.listed.replace(self.subject) != Some(self.subject) && self.claims.is_nested() {
-                    carrier.order_members([self.subject], ClaimCommand::ListHolders);
+                    lock.send_to([self.subject], ClaimCommand::ListHolders);
                 }
                 self.progress.queued(self.key(), self.began, position, held);
             }
@@ -153,7 +153,7 @@ impl<'a> Account<'a> {
             }
             ClaimEvent::Granted { sent, left, ttl, .. } => {
                 self.ttl = ttl;
-                self.obtained(carrier.party.numbers());
+                self.obtained(lock.lock_set.numbers());
                 return Some(Input::Granted { sent, left });
             }
             ClaimEvent::NotObtained(end) => return Some(Input::NotObtained(self.not_obtained(&end))),
@@ -379,7 +379,7 @@ impl<'a> Account<'a> {
         Input::KeeperGone
     }
 
-    /// Once the account is closed, the carrier is expected to end.
+    /// Once the account is closed, the worker is expected to end.
     fn thread_gone(&mut self) -> Input {
         if self.closed.is_none() {
             self.remark(RunNotice::ThreadGone { is_held: self.granted.is_some() });

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::account::Account;
 use super::event_loop::sleep;
 use super::events::Input;
-use super::{FLUSH_TIMEOUT, setup};
+use super::{EXIT_FLUSH_TIMEOUT, setup};
 use crate::cli::Format;
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
@@ -25,13 +25,13 @@ use crate::text::safe_json;
 use crate::timing;
 
 /// The time that each key adds to giving up: a round trip between continents. A key left held costs its whole ttl.
-const PER_KEY: Duration = Duration::from_millis(200);
+const GIVE_UP_TIMEOUT_PER_KEY: Duration = Duration::from_millis(200);
 
 #[derive(Serialize)]
 struct AcquiredView<'a> {
     /// The format version.
     v: u8,
-    /// The word that `renew` and `release` take.
+    /// The claim references that `renew` and `release` take.
     claim: String,
     /// The first key.
     key: &'a str,
@@ -50,7 +50,7 @@ pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow
     let mut account = Account::new(settings, run);
     let exit = obtain(&mut account, format);
     account.claims.clean_up();
-    account.voice.finish(FLUSH_TIMEOUT);
+    account.voice.finish(EXIT_FLUSH_TIMEOUT);
     exit
 }
 
@@ -58,44 +58,50 @@ fn obtain(account: &mut Account<'_>, format: Format) -> anyhow::Result<Exit> {
     let signals = Signals::block_all()?;
     let store = &account.settings.store;
     let (levels, _) = setup::enrol(account, |cancel| store.open(cancel))?;
-    let mut carrier = setup::ask(account, levels)?;
-    let failure = wait(account, &mut carrier, &signals).transpose().or_else(|| print(account, format).err().map(Err));
+    let mut lock = setup::ask(account, levels)?;
+    let failure = wait(account, &mut lock, &signals).transpose().or_else(|| print(account, format).err().map(Err));
     let Some(failure) = failure else {
-        carrier.order(ClaimCommand::Leave);
+        lock.send_to_all(ClaimCommand::Leave);
         return Ok(ExitKind::Ok.exit());
     };
     if account.claims.close() {
-        carrier.give_up(account.run.keys.iter().fold(BootInstant::now() + timing::LONGEST_TRY, |by, _| by + PER_KEY));
+        lock.give_up(
+            account
+                .run
+                .keys
+                .iter()
+                .fold(BootInstant::now() + timing::LONGEST_TRY, |by, _| by + GIVE_UP_TIMEOUT_PER_KEY),
+        );
     }
-    if !carrier.party.has_released_all() {
+    if !lock.lock_set.has_released_all() {
         account.voice.say(&Notice::Claim(account.key(), ClaimNotice::LeftHeld(&account.claims.word())));
     }
     failure
 }
 
 /// Returns `None` once every key is held, or else the exit.
-fn wait(account: &mut Account<'_>, carrier: &mut LockHandle, signals: &Signals) -> anyhow::Result<Option<Exit>> {
+fn wait(account: &mut Account<'_>, lock: &mut LockHandle, signals: &Signals) -> anyhow::Result<Option<Exit>> {
     let timer = setup::timer()?;
     let count = account.claims.all.len();
     loop {
-        sleep(&timer, account.progress.next_at(&account.voice), &[Some(signals.as_fd()), carrier.fd()])
+        sleep(&timer, account.progress.next_at(&account.voice), &[Some(signals.as_fd()), lock.fd()])
             .context(ExitKind::Os.error("cannot wait for events"))?;
         account.progress.show(&account.voice);
         while let Some(received) = signals.read() {
             if received.signal == libc::SIGTSTP {
                 account.voice.say(&Notice::WaitSuspended(account.key()));
-                account.voice.finish(FLUSH_TIMEOUT);
+                account.voice.finish(EXIT_FLUSH_TIMEOUT);
                 signal::stop_self(received.signal);
             } else if signal::is_deadly(received.signal) {
                 return Ok(Some(Exit::Signal(received.signal)));
             }
         }
-        carrier.clear();
-        while let Some(input) = account.next_input(carrier) {
+        lock.clear();
+        while let Some(input) = account.next_input(lock) {
             return Ok(match input {
                 // No renewal follows that would reveal an earlier key's removal, so confirm them all now.
                 Input::Granted { .. } if count > 1 => {
-                    carrier.order_members(0..count, ClaimCommand::Renew);
+                    lock.send_to(0..count, ClaimCommand::Renew);
                     continue;
                 }
                 Input::Renewed { sent, .. } if count > 1 && Some(sent) < account.granted => continue,
@@ -143,7 +149,7 @@ fn print(account: &Account<'_>, format: Format) -> anyhow::Result<()> {
             vec![safe_json(&serde_json::to_string(&view)?)]
         }
     };
-    account.voice.finish(FLUSH_TIMEOUT);
+    account.voice.finish(EXIT_FLUSH_TIMEOUT);
     let printed =
         report::within(timing::LONGEST_TRY, move || io::stdout().write_all((lines.join("\n") + "\n").as_bytes()));
     Ok(printed.map_err(|error| ExitKind::Os.error(format!("cannot print the claim: {error}; the lock is released")))?)

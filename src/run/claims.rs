@@ -21,11 +21,11 @@ pub(super) struct RunClaim {
     pub(super) gate: Option<ClaimFile>,
     /// The enclosing claim on the key, until the store turns out not to know it.
     pub(super) outer: Option<Outer>,
-    /// The number of the grant, once the whole party holds.
+    /// The number of the grant, once the whole lock set holds.
     pub(super) number: Option<u64>,
 }
 
-/// An enclosing claim whose gate this run has entered.
+/// An enclosing claim whose claim file this run has entered.
 pub(super) struct Outer {
     pub(super) id: ClaimId,
     pub(super) charter: ClaimInfo,
@@ -39,7 +39,7 @@ impl RunClaim {
     }
 }
 
-/// The members of a run's party.
+/// The members of a run's lock set.
 #[derive(Default)]
 pub(super) struct Claims {
     /// The first `first_level` are those of `--local-first`, which the command never hears of.
@@ -48,8 +48,8 @@ pub(super) struct Claims {
     /// The release went unanswered, so the claims may hold for a while yet.
     pub(super) may_still_hold: bool,
     nest: ClaimList,
-    /// The claims of `nest` that had a gate at the start, and whether it was open. A later look could miss a gate whose
-    /// owner has released since the store named it as a holder.
+    /// The claims of `nest` that had a claim file at the start, and whether it was open. A later look could miss a
+    /// claim file whose owner has released since the store named it as a holder.
     in_reach: BTreeMap<ClaimId, bool>,
     /// Read only if the run has to wait.
     enclosing_runs: OnceCell<Vec<Pid>>,
@@ -63,8 +63,8 @@ impl Claims {
         Self { nest, in_reach, ..Self::default() }
     }
 
-    /// Enters the gate of the innermost claim on `key` in `store`. Failing that, any store's claim is worth a try, since
-    /// one server can have several names.
+    /// Enters the claim file of the innermost claim on `key` in `store`. Failing that, any store's claim is worth a
+    /// try, since one server can have several names.
     pub(super) fn enter(&self, key: &Key, store: &str) -> Option<Outer> {
         let enter = |id| ClaimFile::find(id).and_then(|gate| Some(Outer { id, charter: gate.enter()?, gate }));
         self.nest.on(key).filter_map(enter).min_by_key(|outer| outer.charter.store != store)
@@ -82,12 +82,12 @@ impl Claims {
         self.all.iter().filter_map(|claim| Some(&claim.outer.as_ref()?.gate))
     }
 
-    /// The gates, which must stay locked until the command's tree is dead.
+    /// The claim files, which must stay locked until the command's tree is dead.
     pub(super) fn descriptors(&self) -> Vec<RawFd> {
         self.own_gates().chain(self.outer_gates()).map(ClaimFile::as_raw_fd).collect()
     }
 
-    /// The gates of the run's own claims in the configured store, on which a pause shows.
+    /// The claim files of the run's own claims in the configured store, on which a pause shows.
     pub(super) fn shown_gates(&self) -> Vec<RawFd> {
         self.visible().filter_map(|claim| claim.gate.as_ref()).map(ClaimFile::as_raw_fd).collect()
     }
@@ -102,12 +102,13 @@ impl Claims {
         }
     }
 
-    /// Closes the gates, after which the claims may be dropped. Returns false while an adopter runs.
+    /// Closes the claim files, after which the claims may be dropped. Returns false while an adopter runs.
     pub(super) fn close(&self) -> bool {
         ClaimFile::close_all(&self.own_gates().collect::<Vec<_>>())
     }
 
-    /// At exit, removes the closed gates. While its claim holds, a closed gate tells a nested run that waiting will work.
+    /// At exit, removes the closed claim files. While its claim holds, a closed claim file tells a nested run that
+    /// waiting will work.
     pub(super) fn clean_up(&self) {
         self.own_gates().filter(|gate| !self.may_still_hold && gate.charter().is_none()).for_each(ClaimFile::remove);
         self.outer_gates().for_each(ClaimFile::touch);
@@ -127,21 +128,21 @@ impl Claims {
     pub(super) fn deadlock(&self, key: &Key, holder: &Entry, here: &Owner) -> Option<Deadlock> {
         let who = Owner::from_members(&holder.record);
         if self.nest.on(key).any(|id| id == holder.id) {
-            // If the gate is in reach and the claim was not adopted, it is being released or is condemned.
+            // If the claim file is in reach and the claim was not adopted, it is being released or is revoked.
             let is_stuck = (holder.process || who.acquired) && !self.in_reach.contains_key(&holder.id);
             return is_stuck.then_some(Deadlock::OutOfReach);
         }
         let owner = who.pid.filter(|_| !who.acquired && who.host == here.host);
         self.enclosing_runs.get_or_init(inherited::enclosing_runs).iter().find_map(|run| {
             let pid = u32::try_from(run.as_raw()).ok()?;
-            // The record names only the owner; an adopter is known by its gate.
+            // The record names only the owner; an adopter is known by its claim file.
             let holds = holder.process && (owner == Some(pid) || ClaimFile::is_used_by(holder.id, *run));
             (holds && !self.is_releasing(*run, key)).then_some(Deadlock::NotInherited { pid })
         })
     }
 
-    /// Whether the enclosing `run` has closed the gate of its inherited claim on `key`. Its claim for `--local-first`,
-    /// which nobody inherits, ends next.
+    /// Whether the enclosing `run` has closed the claim file of its inherited claim on `key`. Its claim for
+    /// `--local-first`, which nobody inherits, ends next.
     fn is_releasing(&self, run: Pid, key: &Key) -> bool {
         let is_closed = |id| ClaimFile::find(id).is_none_or(|gate| gate.charter().is_none());
         self.nest.on(key).any(|id| self.in_reach.contains_key(&id) && ClaimFile::is_used_by(id, run) && is_closed(id))

@@ -33,11 +33,11 @@ use crate::timing;
 /// How long the keeper may take to exit.
 const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the release may take once the loop itself has failed.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+const ABORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long pending lines may delay the command's start, or a stop by job control.
-const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
+const BRIEF_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 /// The extra time that a killed process gets before it is reported as a survivor.
-const DYING: Duration = Duration::from_millis(200);
+const SURVIVOR_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The resources that the loop acts on.
 pub(super) struct Resources {
@@ -46,7 +46,7 @@ pub(super) struct Resources {
     pub(super) timer: TimerFd,
     /// `None` once dismissed.
     pub(super) keeper: Option<Keeper>,
-    pub(super) carrier: LockHandle,
+    pub(super) lock: LockHandle,
     /// With `--die-with-parent`, until it dies.
     pub(super) parent: Option<Parent>,
 }
@@ -54,7 +54,7 @@ pub(super) struct Resources {
 /// The loop's state.
 pub(super) struct EventLoop<'a, 'b> {
     account: &'a mut Account<'b>,
-    parts: Resources,
+    resources: Resources,
     supervisor: Supervisor,
     exiting_keeper: Option<Pid>,
     /// The command's first process.
@@ -63,27 +63,27 @@ pub(super) struct EventLoop<'a, 'b> {
     /// rlock was stopped with the command and has yet to read the SIGCONT that resumed it.
     has_resumed: bool,
     /// A stop signal has arrived, so its sender is waiting for rlock to end.
-    is_asked_to_stop: bool,
+    has_stop_signal: bool,
     is_releasing: bool,
     /// When the running command's tree is counted next.
     count_at: Option<BootInstant>,
 }
 
 impl<'a, 'b> EventLoop<'a, 'b> {
-    pub(super) fn new(account: &'a mut Account<'b>, parts: Resources) -> Self {
+    pub(super) fn new(account: &'a mut Account<'b>, resources: Resources) -> Self {
         let RunSettings { ttl, grace, on_lost, signal, forward, max_runtime, hold_at_least, hold_tree, .. } =
             *account.run;
         let plan = LeaseConfig { ttl, grace, on_lost };
         let supervisor = Supervisor::new(Policy { plan, signal, forward, max_runtime, hold_at_least, hold_tree });
         Self {
             account,
-            parts,
+            resources,
             supervisor,
             exiting_keeper: None,
             first: None,
             exit: None,
             has_resumed: false,
-            is_asked_to_stop: false,
+            has_stop_signal: false,
             is_releasing: false,
             count_at: None,
         }
@@ -94,21 +94,21 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         loop {
             // The keeper first, because its events are ordered; then the deadline; then signals before the store, so
             // that nothing is spawned after a stop signal.
-            self.hear_keeper();
+            self.read_keeper_events();
             if self.count_at.is_some_and(|at| BootInstant::now() >= at) {
                 self.count_tree();
-                self.hear_keeper();
+                self.read_keeper_events();
             }
             self.feed(Input::Tick);
             self.account.progress.show(&self.account.voice);
-            self.hear_signals();
-            if self.parts.parent.take_if(|parent| parent.is_dead()).is_some() {
+            self.read_signals();
+            if self.resources.parent.take_if(|parent| parent.is_dead()).is_some() {
                 // A signal to the whole group may have killed it just now.
-                self.hear_signals();
+                self.read_signals();
                 self.hurry();
                 self.feed(Input::ParentDied(Parent::death_signal()));
             }
-            self.hear_carrier();
+            self.read_claim_events();
             if let Some(exit) = self.exit {
                 self.reap_keeper();
                 self.account.exit(exit);
@@ -120,9 +120,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn await_events(&self) -> anyhow::Result<()> {
         let due = [self.supervisor.wake_at(), self.count_at, self.account.progress.next_at(&self.account.voice)];
-        let keeper = self.parts.keeper.as_ref().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
-        let fds = [Some(self.parts.signals.as_fd()), self.parts.carrier.fd(), keeper];
-        sleep(&self.parts.timer, due.into_iter().flatten().min(), &fds)
+        let keeper = self.resources.keeper.as_ref().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
+        let fds = [Some(self.resources.signals.as_fd()), self.resources.lock.fd(), keeper];
+        sleep(&self.resources.timer, due.into_iter().flatten().min(), &fds)
             .context(ExitKind::Os.error("cannot wait for events"))
     }
 
@@ -130,43 +130,46 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn abort(&mut self) {
         self.account.before_kill();
         let now = BootInstant::now();
-        let survivors = self.kill(self.deadline().unwrap_or(now + DYING).min(now + DYING));
+        let survivors = self.kill(self.deadline().unwrap_or(now + SURVIVOR_TIMEOUT).min(now + SURVIVOR_TIMEOUT));
         self.account.cannot_stop(&survivors);
-        if let Some(keeper) = self.parts.keeper.take().filter(|_| survivors.is_empty() && self.account.claims.close()) {
+        if let Some(keeper) =
+            self.resources.keeper.take().filter(|_| survivors.is_empty() && self.account.claims.close())
+        {
             self.exiting_keeper = Some(keeper.done());
-            self.parts.carrier.give_up(now + RELEASE_TIMEOUT);
+            self.resources.lock.give_up(now + ABORT_RELEASE_TIMEOUT);
         }
         self.account.close();
     }
 
     fn reap_keeper(&self) {
         let Some(pid) = self.exiting_keeper else { return };
-        let by = BootInstant::now() + KEEPER_EXIT_TIMEOUT;
-        while !keeper::reap_exited(pid) && BootInstant::now() < by {
+        let deadline = BootInstant::now() + KEEPER_EXIT_TIMEOUT;
+        while !keeper::reap_exited(pid) && BootInstant::now() < deadline {
             // On error, just loop again.
-            let _ = sleep(&self.parts.timer, Some(by), &[Some(self.parts.signals.as_fd())]);
-            while self.parts.signals.read().is_some() {}
+            let _ = sleep(&self.resources.timer, Some(deadline), &[Some(self.resources.signals.as_fd())]);
+            while self.resources.signals.read().is_some() {}
         }
     }
 
-    fn hear_signals(&mut self) {
-        while let Some(received) = self.parts.signals.read() {
+    fn read_signals(&mut self) {
+        while let Some(received) = self.resources.signals.read() {
             if received.signal == libc::SIGCHLD {
-                self.parts.parent.iter_mut().for_each(|parent| parent.hear(received));
-                if let Some(keeper) = &mut self.parts.keeper {
+                self.resources.parent.iter_mut().for_each(|parent| parent.on_sigchld(received));
+                if let Some(keeper) = &mut self.resources.keeper {
                     keeper.resume_if_stopped();
                     keeper.reap();
                 }
                 continue;
             }
-            // The keeper's socket closed, which `hear_keeper` handles; or `ulimit -f` refused to let rlock write a gate.
+            // The keeper's socket closed, which `read_keeper_events` handles; or `ulimit -f` refused to let rlock write
+            // a claim file.
             if received.is_from_descriptor() || received.signal == libc::SIGXFSZ && received.sender == Some(Pid::this())
             {
                 continue;
             }
             if received.signal == libc::SIGCONT {
                 let has_resumed = take(&mut self.has_resumed);
-                let is_from_keeper = self.parts.keeper.as_ref().is_some_and(|it| received.sender == Some(it.pid()));
+                let is_from_keeper = self.resources.keeper.as_ref().is_some_and(|it| received.sender == Some(it.pid()));
                 // The command was resumed first, or by the same signal.
                 if is_from_keeper || has_resumed && !self.is_first_stopped() {
                     continue;
@@ -175,15 +178,15 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             if signal::is_stop(received.signal) {
                 self.hurry();
             }
-            let keeper = self.parts.keeper.as_ref();
+            let keeper = self.resources.keeper.as_ref();
             let from_terminal = received.is_from_terminal();
             let from_command = keeper.zip(received.sender).is_some_and(|(keeper, sender)| keeper.is_first(sender));
             self.feed(Input::Signal { number: received.signal, from_terminal, from_command });
         }
     }
 
-    fn hear_keeper(&mut self) {
-        while let Some(event) = self.parts.keeper.as_mut().and_then(Keeper::try_recv) {
+    fn read_keeper_events(&mut self) {
+        while let Some(event) = self.resources.keeper.as_mut().and_then(Keeper::try_recv) {
             let input = match event {
                 KeeperEvent::Started { pid } => {
                     self.first = Some(Pid::from_raw(pid));
@@ -198,12 +201,12 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     self.account.pause_event(&event);
                     continue;
                 }
-                KeeperEvent::Ended(ending) => {
+                KeeperEvent::Ended(status) => {
                     // A signal to the whole group may have ended the command while rlock's copy is still unread.
-                    self.hear_signals();
+                    self.read_signals();
                     self.account.ran();
                     self.first = None;
-                    Input::Ended(ending)
+                    Input::Ended(status)
                 }
                 KeeperEvent::Signalled { left } | KeeperEvent::Killed { left } => {
                     self.account.cannot_stop(&left);
@@ -215,9 +218,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
     }
 
-    fn hear_carrier(&mut self) {
-        self.parts.carrier.clear();
-        while let Some(input) = self.account.next_input(&mut self.parts.carrier) {
+    fn read_claim_events(&mut self) {
+        self.resources.lock.clear();
+        while let Some(input) = self.account.next_input(&mut self.resources.lock) {
             if matches!(input, Input::Granted { .. }) {
                 self.feed(Input::Ttl(self.account.ttl));
                 self.supervisor.set_grace(self.account.grace());
@@ -231,7 +234,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// A larger tree must be killed earlier, and it may grow while no renewal succeeds.
     fn count_tree(&mut self) {
-        if let Some(keeper) = &self.parts.keeper {
+        if let Some(keeper) = &self.resources.keeper {
             self.feed(Input::TreeSize(keeper.tree().tasks(timing::MOST_TASKS, BootInstant::now() + timing::COUNTING)));
         }
         self.plan_count();
@@ -239,28 +242,29 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// Past the deadline a command lives on only paused or with `--on-lost warn`, and a renewal plans the next count.
     fn plan_count(&mut self) {
-        let left = self.deadline().map(BootInstant::left).filter(|left| !left.is_zero() && self.parts.keeper.is_some());
+        let left =
+            self.deadline().map(BootInstant::left).filter(|left| !left.is_zero() && self.resources.keeper.is_some());
         self.count_at = left.map(|left| BootInstant::now() + timing::count_every(left));
     }
 
     fn feed(&mut self, input: Input) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
-            for todo in self.supervisor.next(input, BootInstant::now()) {
-                inputs.extend(self.carry_out(todo));
+            for action in self.supervisor.next(input, BootInstant::now()) {
+                inputs.extend(self.perform(action));
             }
         }
     }
 
-    /// Performs `todo` and returns its immediate result, if it has one.
-    fn carry_out(&mut self, todo: Action) -> Option<Input> {
-        let keeper = self.parts.keeper.as_ref();
+    /// Performs `action` and returns its immediate result, if it has one.
+    fn perform(&mut self, action: Action) -> Option<Input> {
+        let keeper = self.resources.keeper.as_ref();
         let now = BootInstant::now();
-        match todo {
+        match action {
             Action::GiveUp => self.end_claims(ClaimCommand::give_up(now)),
             Action::Spawn => return self.spawn(),
-            Action::ArmKeeper(instants) => {
-                keeper?.set_instants(instants, self.supervisor.lease().map(Lease::ends_at));
+            Action::ArmKeeper(deadlines) => {
+                keeper?.set_instants(deadlines, self.supervisor.lease().map(Lease::ends_at));
                 keeper.filter(|_| self.account.is_spawned)?.resume();
             }
             Action::CheckPause => return (!keeper?.has_paused()).then_some(Input::NotPaused),
@@ -271,7 +275,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 self.account.report_once(slice::from_ref(&first), &Notice::NotForwarded(number, &first));
             }
             Action::SignalTree(number) => self.account.cannot_stop(&keeper?.tree().signal(number)),
-            Action::KillTree { by } => return Some(self.kill_tree(by)),
+            Action::KillTree { by: deadline } => return Some(self.kill_tree(deadline)),
             Action::CheckTree if keeper.is_some_and(|keeper| crate::proc::has_live_child(keeper.pid())) => {}
             Action::CountSurvivors | Action::CheckTree => {
                 self.account.report.left_running = keeper.map_or(0, Keeper::count);
@@ -292,7 +296,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::Abandon => self.dismiss(ClaimCommand::Leave),
             Action::LeaveToKeeper => {
                 // Closing the socket tells the keeper that it is on its own.
-                self.parts.keeper = None;
+                self.resources.keeper = None;
                 self.dismiss(ClaimCommand::Leave);
             }
             Action::Finish(exit) => self.exit = Some(exit),
@@ -307,11 +311,11 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn spawn(&mut self) -> Option<Input> {
         if self.account.voice.has_terminal() {
             // Clear the live line before the command prints.
-            self.account.voice.finish(FLUSH_TIMEOUT);
+            self.account.voice.finish(BRIEF_FLUSH_TIMEOUT);
         }
         let environment = self.account.claims.environment(self.account.run.limit);
         self.account.before_spawn();
-        let keeper = self.parts.keeper.as_mut()?;
+        let keeper = self.resources.keeper.as_mut()?;
         let sent = keeper.spawn(environment);
         keeper.resume();
         sent.err().map(|error| match error.kind() {
@@ -329,12 +333,12 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
         self.mark_suspended(false);
         // The keeper before the deadline, as in `run`: the command may have ended in time.
-        self.hear_keeper();
+        self.read_keeper_events();
         is_due.then_some(Input::Tick)
     }
 
     fn mark_suspended(&self, is_suspended: bool) {
-        if let Some(keeper) = &self.parts.keeper {
+        if let Some(keeper) = &self.resources.keeper {
             keeper.set_suspended(is_suspended);
         }
     }
@@ -347,7 +351,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Some(deadline) => self.account.say(RunNotice::Suspended(deadline.left())),
             None => self.account.voice.say(&Notice::WaitSuspended(self.account.key())),
         }
-        self.account.voice.finish(FLUSH_TIMEOUT);
+        self.account.voice.finish(BRIEF_FLUSH_TIMEOUT);
         signal::stop_self(number);
         self.has_resumed = self.first.is_some();
     }
@@ -355,36 +359,36 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     /// Retries for as long as the lease lasts, within `--store-timeout`: until then a failure blocks the key.
     fn release(&mut self, keep_until: Option<BootInstant>, now: BootInstant) {
         let timeout = self.account.settings.store.timeout;
-        let mut by = now + if self.is_asked_to_stop { timeout.min(timing::BRIEF_RELEASE) } else { timeout };
+        let mut deadline = now + if self.has_stop_signal { timeout.min(timing::BRIEF_RELEASE) } else { timeout };
         if self.account.blocks_after_outage().is_none() || self.account.report.outcome == ExitKind::Lost {
-            by = by.min(self.deadline().unwrap_or(now));
+            deadline = deadline.min(self.deadline().unwrap_or(now));
         }
         self.is_releasing = true;
-        self.dismiss(ClaimCommand::release(by, now, keep_until));
+        self.dismiss(ClaimCommand::release(deadline, now, keep_until));
     }
 
     /// Notes that rlock should end soon, and leaves a release that is under way only one more try.
     fn hurry(&mut self) {
-        self.is_asked_to_stop = true;
+        self.has_stop_signal = true;
         if self.is_releasing {
             let now = BootInstant::now();
-            self.parts.carrier.order(ClaimCommand::release(now, now, None));
+            self.resources.lock.send_to_all(ClaimCommand::release(now, now, None));
         }
     }
 
-    /// Gives the carrier its last order first, because others wait for the key; the keeper has nothing left to guard.
-    fn dismiss(&mut self, order: ClaimCommand) {
-        self.end_claims(order);
-        if let Some(keeper) = self.parts.keeper.take() {
+    /// Gives the worker its final command first, because others wait for the key; the keeper has nothing left to guard.
+    fn dismiss(&mut self, command: ClaimCommand) {
+        self.end_claims(command);
+        if let Some(keeper) = self.resources.keeper.take() {
             self.exiting_keeper = Some(keeper.done());
         }
         self.account.close();
     }
 
-    /// The log entry goes first, so that it can travel with the last word.
-    fn end_claims(&mut self, order: ClaimCommand) {
-        self.parts.carrier.summarise(self.account.summarise(self.supervisor.exit()));
-        self.parts.carrier.order(order);
+    /// The log entry goes first, so that it can travel with the final request.
+    fn end_claims(&mut self, command: ClaimCommand) {
+        self.resources.lock.set_log_entry(self.account.summarise(self.supervisor.exit()));
+        self.resources.lock.send_to_all(command);
     }
 
     fn is_first_stopped(&self) -> bool {
@@ -392,18 +396,18 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.first.is_some_and(|first| crate::proc::is_stopped(first) || self.supervisor.is_paused(BootInstant::now()))
     }
 
-    fn kill(&self, by: BootInstant) -> Vec<Survivor> {
-        self.parts.keeper.as_ref().map(|keeper| keeper.tree().kill(by)).unwrap_or_default()
+    fn kill(&self, deadline: BootInstant) -> Vec<Survivor> {
+        self.resources.keeper.as_ref().map(|keeper| keeper.tree().kill(deadline)).unwrap_or_default()
     }
 
-    fn kill_tree(&mut self, by: BootInstant) -> Input {
-        let mut survivors = self.kill(by);
+    fn kill_tree(&mut self, deadline: BootInstant) -> Input {
+        let mut survivors = self.kill(deadline);
         // Do not send the operator after a process that is about to die.
         if survivors
             .iter()
             .any(|survivor| survivor.why == SurvivalReason::NotDead && !self.account.has_reported(survivor))
         {
-            survivors = self.kill(BootInstant::now() + DYING);
+            survivors = self.kill(BootInstant::now() + SURVIVOR_TIMEOUT);
         }
         self.account.cannot_stop(&survivors);
         Input::Killed { all: survivors.is_empty() }
@@ -414,7 +418,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         if errno == libc::ETIME {
             return Input::KeeperActed;
         }
-        let error = self.parts.program.not_started(errno);
+        let error = self.resources.program.not_started(errno);
         self.account.conclude(error.code, &Notice::Error(&error));
         Input::NotStarted(error.code.number())
     }

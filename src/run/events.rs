@@ -14,7 +14,7 @@ pub use crate::compat::in_events::*;
 /// What the user asked for on loss, signals and limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
-    /// The timing of the lease.
+    /// The lease's configuration.
     pub plan: LeaseConfig,
     /// The first signal when the lease is lost.
     pub signal: i32,
@@ -61,7 +61,7 @@ pub enum Input {
     Released,
     /// Nothing was released, because an adopter is still running.
     Adopted,
-    /// The carrier thread is gone, so nothing renews the lease.
+    /// The worker thread is gone, so nothing renews the lease.
     ThreadGone,
     /// The command runs.
     Started,
@@ -94,37 +94,37 @@ pub enum Action {
     ArmKeeper(Option<Deadlines>),
     /// Find out whether the keeper has paused the tree; if not, [`Input::NotPaused`] follows.
     CheckPause,
-    /// Say that a paused command cannot act on this signal.
+    /// Log that a paused command cannot act on this signal.
     SaySignalInPause(i32),
     /// Send the signal to the first process.
     Forward(i32),
     /// Send the signal, then CONT, to the whole tree.
     SignalTree(i32),
-    /// Kill the tree until it is empty or `by` has passed; [`Input::Killed`] follows.
+    /// Kill the tree until it is empty or the deadline `by` has passed; [`Input::Killed`] follows.
     KillTree { by: BootInstant },
     /// Count the remaining processes; [`Input::Survivors`] follows.
     CountSurvivors,
     /// Like [`Action::CountSurvivors`], unless a quick check finds a live process; then nothing follows.
     CheckTree,
-    /// Say that `--hold-tree` waits for this many processes.
+    /// Log that `--hold-tree` waits for this many processes.
     SayHoldingTree(usize),
-    /// Say that this signal ends that wait, since the exit status will not show it.
+    /// Log that this signal ends that wait, since the exit status will not show it.
     SayTreeStopped(i32),
-    /// Say that the parent has died, and which signal the command gets if there is one.
+    /// Log that the parent has died, and which signal the command gets if there is one.
     SayParentDied(Option<i32>),
     /// Warn that the lease has not been renewed `since`, and that the `--on-lost` action is due at `ends`.
     SayAtRisk { since: BootInstant, ends: BootInstant },
-    /// Say that the lease is lost.
+    /// Log that the lease is lost.
     SayLost(Loss),
-    /// Say that `--max-runtime` expired.
+    /// Log that `--max-runtime` expired.
     SayOverrun,
-    /// Say that some processes survived KILL, and that the key stays held until they end.
+    /// Log that some processes survived KILL, and that the key stays held until they end.
     SayOutlived,
-    /// Say that this signal ends the adopters, since the exit status, which is the command's, will not show it.
+    /// Log that this signal ends the adopters, since the exit status, which is the command's, will not show it.
     SayAdoptersStopped(i32),
-    /// Say that the claim is left to an adopter outside the tree.
+    /// Log that the claim is left to an adopter outside the tree.
     SayLeftToAdopter,
-    /// Say when the lease ends, then stop with the signal that stopped the command, which the shell will name.
+    /// Log when the lease ends, then stop with the signal that stopped the command, which the shell will name.
     StopSelf(i32),
     /// Dismiss the keeper and release the key, or keep it until this instant; [`Input::Released`] or
     /// [`Input::Adopted`] follows.

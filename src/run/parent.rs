@@ -27,7 +27,7 @@ impl Parent {
     }
 
     /// Takes note of a SIGCHLD.
-    pub(super) fn hear(&mut self, received: Received) {
+    pub(super) fn on_sigchld(&mut self, received: Received) {
         self.has_lost_a_thread |= received.code == libc::SI_USER && received.sender.is_none();
     }
 

@@ -26,20 +26,20 @@ use crate::signal::Signals;
 use crate::store::{Options, Requirement, Store};
 use crate::{registry, sys};
 
-/// How long a run that cannot begin waits for the store to drop its claim.
-const DROP_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a run that cannot begin waits for the store to release its claim.
+const SETUP_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A store and its cancel.
 type Opened = (Box<dyn Store>, Cancel);
 
-/// Finds the command, forks the keeper and starts the carriers, which ask for the keys.
+/// Finds the command, forks the keeper and starts the workers, which acquire the keys.
 pub(super) fn start(
     account: &mut Account<'_>,
     open: impl FnOnce(&Cancel) -> Box<dyn Store>,
 ) -> anyhow::Result<Resources> {
     let program = match account.run.command.clone().context("a run needs a command")? {
         Command::Shell(line) => Program::shell(line)?,
-        Command::Argv(words) => Program::find(words)?,
+        Command::Argv(args) => Program::find(args)?,
     };
     sys::prepare_heap();
     let signals = Signals::block_all()?;
@@ -50,10 +50,10 @@ pub(super) fn start(
     let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: account.run.signal, keep, pause };
     let keeper = Keeper::fork(spec)?;
     let timer = timer()?;
-    let mut carrier = ask(account, levels)?;
+    let mut lock = ask(account, levels)?;
     // The keeper got ready while the first request was in flight.
-    keeper.wait_ready().inspect_err(|_| carrier.give_up(BootInstant::now() + DROP_TIMEOUT))?;
-    Ok(Resources { program, signals, timer, keeper: Some(keeper), carrier, parent })
+    keeper.wait_ready().inspect_err(|_| lock.give_up(BootInstant::now() + SETUP_RELEASE_TIMEOUT))?;
+    Ok(Resources { program, signals, timer, keeper: Some(keeper), lock, parent })
 }
 
 pub(super) fn timer() -> anyhow::Result<TimerFd> {
@@ -61,8 +61,8 @@ pub(super) fn timer() -> anyhow::Result<TimerFd> {
         .context(ExitKind::Os.error("cannot open a timer (see ulimit -n)"))
 }
 
-/// Opens the stores and makes the claims. Returns the stores in the order of taking, and the descriptors that the keeper
-/// must keep open.
+/// Opens the stores and makes the claims. Returns the stores in the order of acquiring, and the descriptors that the
+/// keeper must keep open.
 pub(super) fn enrol(
     account: &mut Account<'_>,
     open: impl FnOnce(&Cancel) -> Box<dyn Store>,
@@ -123,20 +123,20 @@ fn new_claim(key: &Key, store: &mut dyn Store, keep: &mut Vec<RawFd>) -> Result<
     Ok(RunClaim { key: key.clone(), id, gate: None, outer: None, number: None })
 }
 
-/// Starts a carrier for each store, which asks for the first key.
+/// Starts a worker for each store, which acquires the first key.
 pub(super) fn ask(account: &mut Account<'_>, levels: Vec<Opened>) -> anyhow::Result<LockHandle> {
     account.begin(random_delay(account.run.jitter)?);
     let count = account.claims.all.len();
     let first_level = account.claims.first_level;
-    let party = LockSet::of(count, account.settings.store.timeout).with_first_level(first_level);
-    let party = party.sorted_by(|at| &account.claims.all[at].key);
-    let first = party.first();
+    let lock_set = LockSet::of(count, account.settings.store.timeout).with_first_level(first_level);
+    let lock_set = lock_set.sorted_by(|at| &account.claims.all[at].key);
+    let first = lock_set.first();
     let ranges = [0..first_level, first_level..count].into_iter().filter(|range| !range.is_empty());
     let loads = levels.into_iter().zip(ranges).map(|((store, cancel), range)| {
         let members = range.map(|at| member(account, at, at == first, store.name())).collect();
         (store, cancel, members)
     });
-    LockHandle::start(party, loads.collect(), new_cancel()?)
+    LockHandle::start(lock_set, loads.collect(), new_cancel()?)
         .context(ExitKind::Os.error("cannot start a thread (see ulimit -u and -v)"))
 }
 
@@ -158,12 +158,12 @@ fn member(account: &Account<'_>, at: usize, is_first: bool, store: String) -> (K
         number: charter.number,
         ttl_ms: charter.ttl_ms,
         has_owner: !charter.acquired,
-        // `acquire` cannot adopt: its `release` would drop the enclosing claim.
+        // `acquire` cannot adopt: its `release` would release the enclosing claim.
         is_enough: ask.process && charter.limit.stricter(run.limit) == charter.limit,
     });
-    let terms = ClaimConfig { ask, wait: run.wait, store_timeout: account.settings.store.timeout, store };
+    let config = ClaimConfig { ask, wait: run.wait, store_timeout: account.settings.store.timeout, store };
     let claimant = if is_first { Claimant::new } else { Claimant::ahead };
-    (claim.key.clone(), claimant(terms, account.began).adopting(adoption).when_busy(run.max_queue, run.busy_code))
+    (claim.key.clone(), claimant(config, account.began).adopting(adoption).when_busy(run.max_queue, run.busy_code))
 }
 
 fn random<const N: usize>() -> Result<[u8; N], Error> {

@@ -35,19 +35,19 @@ pub struct Supervisor {
     early_signals: Vec<i32>,
     /// There is no thread to release with.
     skip_release: bool,
-    /// Some process survived KILL, and rlock said so.
+    /// Some process survived KILL, and rlock logged it.
     has_outlived: bool,
     exit: Exit,
-    /// The answer to the current input.
-    todo: Vec<Action>,
+    /// The actions for the current input.
+    actions: Vec<Action>,
 }
 
 impl Supervisor {
-    /// A run that has just asked for the key.
+    /// A run that has just requested the key.
     pub fn new(policy: Policy) -> Self {
         Self {
             policy,
-            stage: Stage::Asking,
+            stage: Stage::Acquiring,
             lease: None,
             stopping: None,
             spawned_at: None,
@@ -56,7 +56,7 @@ impl Supervisor {
             skip_release: false,
             has_outlived: false,
             exit: ExitKind::Software.exit(),
-            todo: Vec::new(),
+            actions: Vec::new(),
         }
     }
 
@@ -103,7 +103,7 @@ impl Supervisor {
     }
 
     fn cause(&self) -> Option<StopCause> {
-        self.stopping.map(|stopping| stopping.why)
+        self.stopping.map(|stopping| stopping.cause)
     }
 
     fn is_lost(&self) -> bool {
@@ -117,15 +117,16 @@ impl Supervisor {
 
     /// What to do about `input` at `now`.
     pub fn next(&mut self, input: Input, now: BootInstant) -> Vec<Action> {
-        // Check the deadline first: after a pause the input may be stale. The keeper's events are exempt, as is anything
-        // read along with them: an end reported before the keeper's own signals happened in time. A tick follows them.
+        // Check the deadline first: after a stall the input may be stale. The keeper's events are exempt, as is
+        // anything read along with them: an end reported before the keeper's own signals happened in time. A tick
+        // follows them.
         match input {
             Input::Started | Input::NotStarted(_) | Input::Stopped(_) | Input::Ended(_) => {}
             _ if matches!(input, Input::Survivors(_) | Input::TreeSize(_) | Input::Signal { .. }) => {}
             _ => self.tick(now),
         }
         match input {
-            Input::Stopped(number) if signal::is_job_control(number) => self.todo.push(Action::StopSelf(number)),
+            Input::Stopped(number) if signal::is_job_control(number) => self.actions.push(Action::StopSelf(number)),
             Input::Signal { number, from_terminal, from_command } => {
                 self.signalled(number, from_terminal, from_command, now);
             }
@@ -140,15 +141,15 @@ impl Supervisor {
             }
             Input::Adopted => self.linger(now),
             Input::Granted { sent, left } => self.granted(sent, left, now),
-            Input::SelfDeadlock if self.stage == Stage::Asking => self.give_up(ExitKind::Usage.exit()),
+            Input::SelfDeadlock if self.stage == Stage::Acquiring => self.give_up(ExitKind::Usage.exit()),
             Input::NotObtained(exit) => {
-                if self.stage == Stage::Asking {
+                if self.stage == Stage::Acquiring {
                     self.exit = exit;
                 }
                 self.finish(Some(Action::Abandon));
             }
             Input::Renewed { sent, left } => self.renewed(sent, left, now),
-            Input::TreeSize(tasks) => self.sized(tasks, now),
+            Input::TreeSize(tasks) => self.tree_counted(tasks, now),
             Input::Lost(loss) => self.lost(loss, now),
             Input::Released => self.finish(None),
             Input::ThreadGone => self.thread_gone(),
@@ -157,7 +158,7 @@ impl Supervisor {
                 self.exit = Exit::Code(code);
                 self.release();
             }
-            Input::Ended(ending) if matches!(self.stage, Stage::Starting | Stage::Running) => self.ended(ending),
+            Input::Ended(status) if matches!(self.stage, Stage::Starting | Stage::Running) => self.ended(status),
             // The tree needs no second signal, but KILL must follow even if a renewal was in flight.
             Input::KeeperActed => {
                 self.mark_lost(Loss::Late).signalled = true;
@@ -170,7 +171,7 @@ impl Supervisor {
             // A tick, or an input that the stage has overtaken.
             _ => {}
         }
-        mem::take(&mut self.todo)
+        mem::take(&mut self.actions)
     }
 
     fn tick(&mut self, now: BootInstant) {
@@ -182,8 +183,8 @@ impl Supervisor {
             }
             _ => return,
         }
-        if let Some(act) = self.lease.as_mut().and_then(|lease| lease.due(now)) {
-            self.act(act, now);
+        if let Some(action) = self.lease.as_mut().and_then(|lease| lease.due(now)) {
+            self.apply(action, now);
         }
         if self.overrun_at().is_some_and(|at| now >= at) {
             self.overrun(now);
@@ -200,10 +201,10 @@ impl Supervisor {
     /// Starts the command only if the lease is still good: this process may have been stopped since the reply.
     fn granted(&mut self, sent: BootInstant, left: Duration, now: BootInstant) {
         let lease = self.lease.insert(Lease::granted(self.policy.plan, sent, left));
-        if self.stage == Stage::Asking && lease.is_held(now) {
-            self.todo.push(Action::ArmKeeper(lease.instants()));
+        if self.stage == Stage::Acquiring && lease.is_held(now) {
+            self.actions.push(Action::ArmKeeper(lease.instants()));
             self.spawn(now);
-        } else if self.stage == Stage::Asking {
+        } else if self.stage == Stage::Acquiring {
             self.stage = Stage::Late { until: (now + timing::LONGEST_TRY).max(lease.deadline()) };
         }
     }
@@ -211,29 +212,29 @@ impl Supervisor {
     fn renewed(&mut self, sent: BootInstant, left: Duration, now: BootInstant) {
         let Some(lease) = &mut self.lease else { return };
         lease.renewed(sent, left);
-        self.todo.push(Action::ArmKeeper(lease.instants()));
+        self.actions.push(Action::ArmKeeper(lease.instants()));
         if lease.resume(now) && self.stage == Stage::Running {
-            self.todo.extend(self.early_signals.drain(..).map(Action::Forward));
+            self.actions.extend(self.early_signals.drain(..).map(Action::Forward));
         }
         if matches!(self.stage, Stage::Late { .. }) && lease.is_held(now) {
             self.spawn(now);
         }
     }
 
-    fn sized(&mut self, tasks: usize, now: BootInstant) {
+    fn tree_counted(&mut self, tasks: usize, now: BootInstant) {
         // Later instants would make the keeper resume a paused tree.
         let Some(lease) = self.lease.as_mut().filter(|lease| !lease.is_paused(now)) else { return };
         let before = lease.instants();
         lease.counted(tasks);
         if lease.instants() != before {
-            self.todo.push(Action::ArmKeeper(lease.instants()));
+            self.actions.push(Action::ArmKeeper(lease.instants()));
         }
     }
 
     fn spawn(&mut self, now: BootInstant) {
         self.stage = Stage::Starting;
         self.spawned_at = Some(now);
-        self.todo.push(Action::Spawn);
+        self.actions.push(Action::Spawn);
     }
 
     fn started(&mut self) {
@@ -241,7 +242,7 @@ impl Supervisor {
         self.is_started = true;
         // The start did not hang, so the command may take its time over a stop signal.
         self.stopping.iter_mut().for_each(|stopping| stopping.kill_at = None);
-        self.todo.extend(self.early_signals.drain(..).map(Action::Forward));
+        self.actions.extend(self.early_signals.drain(..).map(Action::Forward));
     }
 
     fn lost(&mut self, loss: Loss, now: BootInstant) {
@@ -249,8 +250,8 @@ impl Supervisor {
             self.mark_lost(loss);
             self.release();
         }
-        if let Some(act) = self.lease.as_mut().and_then(|lease| lease.lost(loss, now)) {
-            self.act(act, now);
+        if let Some(action) = self.lease.as_mut().and_then(|lease| lease.lost(loss, now)) {
+            self.apply(action, now);
         }
     }
 
@@ -259,31 +260,31 @@ impl Supervisor {
         let stopping = match self.stopping {
             Some(stopping) if self.is_lost() => stopping,
             earlier => {
-                self.todo.push(Action::SayLost(loss));
-                Stopping { why: StopCause::Lost, signalled: false, kill_at: earlier.and_then(|it| it.kill_at) }
+                self.actions.push(Action::SayLost(loss));
+                Stopping { cause: StopCause::Lost, signalled: false, kill_at: earlier.and_then(|it| it.kill_at) }
             }
         };
         self.stopping.insert(stopping)
     }
 
     /// Does what the lease demands.
-    fn act(&mut self, act: LeaseAction, now: BootInstant) {
-        match act {
+    fn apply(&mut self, action: LeaseAction, now: BootInstant) {
+        match action {
             LeaseAction::Warn(loss) => {
-                self.todo.push(Action::SayLost(loss));
+                self.actions.push(Action::SayLost(loss));
                 if matches!(self.stage, Stage::Outlived { .. }) {
                     self.finish(Some(Action::LeaveToKeeper));
                 }
             }
             _ if !self.stage.has_command() => {}
-            LeaseAction::CheckPause => self.todo.push(Action::CheckPause),
-            LeaseAction::AtRisk { since, ends } => self.todo.push(Action::SayAtRisk { since, ends }),
+            LeaseAction::CheckPause => self.actions.push(Action::CheckPause),
+            LeaseAction::AtRisk { since, ends } => self.actions.push(Action::SayAtRisk { since, ends }),
             // A command that is still starting could miss the signal, and survivors have had KILL already.
             LeaseAction::Signal(loss) if !matches!(self.stage, Stage::Starting | Stage::Outlived { .. }) => {
                 if !mem::replace(&mut self.mark_lost(loss).signalled, true) {
-                    self.todo.push(Action::SignalTree(self.policy.signal));
+                    self.actions.push(Action::SignalTree(self.policy.signal));
                 }
-                self.todo.push(Action::ArmKeeper(self.lease.as_ref().and_then(Lease::instants)));
+                self.actions.push(Action::ArmKeeper(self.lease.as_ref().and_then(Lease::instants)));
             }
             LeaseAction::Signal(loss) | LeaseAction::Kill(loss) => {
                 self.mark_lost(loss);
@@ -294,7 +295,7 @@ impl Supervisor {
 
     fn overrun(&mut self, now: BootInstant) {
         self.exit = ExitKind::MaxRuntime.exit();
-        self.todo.push(Action::SayOverrun);
+        self.actions.push(Action::SayOverrun);
         match self.stage {
             Stage::Starting => self.kill(now),
             _ => self.signal_tree(StopCause::Overrun, self.policy.signal, now),
@@ -302,15 +303,15 @@ impl Supervisor {
     }
 
     /// Signals the whole tree now; KILL follows after the grace.
-    fn signal_tree(&mut self, why: StopCause, number: i32, now: BootInstant) {
-        self.stopping = Some(Stopping { why, signalled: true, kill_at: Some(now + self.policy.plan.grace) });
+    fn signal_tree(&mut self, cause: StopCause, number: i32, now: BootInstant) {
+        self.stopping = Some(Stopping { cause, signalled: true, kill_at: Some(now + self.policy.plan.grace) });
         // A paused tree could only handle the signal without its lease.
-        if self.is_paused(now) { self.kill(now) } else { self.todo.push(Action::SignalTree(number)) }
+        if self.is_paused(now) { self.kill(now) } else { self.actions.push(Action::SignalTree(number)) }
     }
 
     /// Notes that the rest of the tree gets `number` once the first process has ended. The first cause stands.
     fn stop_later(&mut self, number: i32, kill_at: Option<BootInstant>) {
-        self.stopping.get_or_insert(Stopping { why: StopCause::Signal(number), signalled: false, kill_at });
+        self.stopping.get_or_insert(Stopping { cause: StopCause::Signal(number), signalled: false, kill_at });
     }
 
     fn signalled(&mut self, number: i32, from_terminal: bool, from_command: bool, now: BootInstant) {
@@ -318,16 +319,16 @@ impl Supervisor {
             return;
         }
         match self.stage {
-            Stage::Asking | Stage::Lingering { .. } if number == libc::SIGTSTP => {
-                self.todo.push(Action::StopSelf(number));
+            Stage::Acquiring | Stage::Lingering { .. } if number == libc::SIGTSTP => {
+                self.actions.push(Action::StopSelf(number));
             }
-            Stage::Asking if signal::is_deadly(number) => self.give_up(Exit::Signal(number)),
+            Stage::Acquiring if signal::is_deadly(number) => self.give_up(Exit::Signal(number)),
             Stage::Late { .. } if signal::is_deadly(number) => {
                 self.exit = Exit::Signal(number);
                 self.release();
             }
             Stage::Lingering { .. } if signal::is_stop(number) && self.stopping.is_none() => {
-                self.todo.push(Action::SayAdoptersStopped(number));
+                self.actions.push(Action::SayAdoptersStopped(number));
                 self.stop_later(number, None);
             }
             _ if self.is_holding_tree() => self.signalled_holding_tree(number, now),
@@ -342,15 +343,15 @@ impl Supervisor {
                     // Even a signal from the terminal may have come before the command existed.
                     self.early_signals.push(number);
                 } else if forward && !from_terminal {
-                    self.todo.push(Action::Forward(number));
+                    self.actions.push(Action::Forward(number));
                 }
             }
             _ => {}
         }
     }
 
-    fn ended(&mut self, ending: ChildStatus) {
-        match ending {
+    fn ended(&mut self, status: ChildStatus) {
+        match status {
             _ if self.is_cut_short() => {}
             ChildStatus::Code(code) => self.exit = Exit::Code(u8::try_from(code).unwrap_or(u8::MAX)),
             ChildStatus::Signal(number) => {
@@ -364,7 +365,7 @@ impl Supervisor {
 
     fn count(&mut self) {
         self.stage = Stage::Counting;
-        self.todo.push(Action::CountSurvivors);
+        self.actions.push(Action::CountSurvivors);
     }
 
     /// After an ordinary exit the remaining processes run on; when stopping, they must end before the release.
@@ -374,10 +375,10 @@ impl Supervisor {
             (Stage::Killing, _) => self.outlived(now),
             (Stage::Counting, None) if self.policy.hold_tree => self.hold_tree(count, now),
             (Stage::Counting, None) => self.release(),
-            (Stage::Counting, Some(why)) => {
+            (Stage::Counting, Some(cause)) => {
                 self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
-                if let StopCause::Signal(number) = why {
-                    self.signal_tree(why, number, now);
+                if let StopCause::Signal(number) = cause {
+                    self.signal_tree(cause, number, now);
                 }
             }
             _ => {}
@@ -390,14 +391,14 @@ impl Supervisor {
         // the kill, so take ttl/10 of the ttl/3 or more that they leave; survivors are killed again later.
         let ttl = self.policy.plan.ttl;
         let deadline = self.lease.as_ref().map_or(now, Lease::deadline);
-        let by = if self.is_lost() { deadline } else { now + ttl / 10 }.max(now + timing::slack(ttl, 0));
-        self.todo.push(Action::KillTree { by: if self.has_outlived { now } else { by } });
+        let kill_until = if self.is_lost() { deadline } else { now + ttl / 10 }.max(now + timing::slack(ttl, 0));
+        self.actions.push(Action::KillTree { by: if self.has_outlived { now } else { kill_until } });
     }
 
     /// The key is not released while a process that should be dead lives; if the lease is lost, the keeper takes over.
     fn killed(&mut self, all: bool, now: BootInstant) {
         match all {
-            true if self.has_outlived => self.todo.push(Action::CountSurvivors),
+            true if self.has_outlived => self.actions.push(Action::CountSurvivors),
             true => self.release(),
             false if self.is_lost() => self.finish(Some(Action::LeaveToKeeper)),
             false => self.outlived(now),
@@ -407,7 +408,7 @@ impl Supervisor {
     fn outlived(&mut self, now: BootInstant) {
         self.stage = Stage::Outlived { kill_at: now + KILL_EVERY };
         if !mem::replace(&mut self.has_outlived, true) {
-            self.todo.push(Action::SayOutlived);
+            self.actions.push(Action::SayOutlived);
         }
     }
 
@@ -419,7 +420,7 @@ impl Supervisor {
                 }
                 self.kill(now);
             }
-            Stage::Asking | Stage::Late { .. } => self.give_up(ExitKind::Software.exit()),
+            Stage::Acquiring | Stage::Late { .. } => self.give_up(ExitKind::Software.exit()),
             Stage::Killing | Stage::Outlived { .. } | Stage::Releasing | Stage::Over => {}
         }
     }
@@ -427,7 +428,7 @@ impl Supervisor {
     /// Nothing renews without the thread: the deadline ends the command, and the lease expires.
     fn thread_gone(&mut self) {
         self.skip_release = true;
-        if matches!(self.stage, Stage::Asking | Stage::Late { .. } | Stage::Releasing) {
+        if matches!(self.stage, Stage::Acquiring | Stage::Late { .. } | Stage::Releasing) {
             self.finish(self.spawned_at.is_none().then_some(Action::Abandon));
         }
     }
@@ -435,7 +436,7 @@ impl Supervisor {
     fn give_up(&mut self, exit: Exit) {
         self.stage = Stage::Releasing;
         self.exit = exit;
-        self.todo.push(Action::GiveUp);
+        self.actions.push(Action::GiveUp);
     }
 
     fn release(&mut self) {
@@ -446,7 +447,7 @@ impl Supervisor {
         // `--hold-at-least` applies only to a command that ran, under a lease that is still held.
         let started = self.spawned_at.filter(|_| self.is_started && !self.is_lost());
         let keep_until = started.zip(self.policy.hold_at_least).map(|(started, least)| started + least);
-        self.todo.push(Action::Release { keep_until });
+        self.actions.push(Action::Release { keep_until });
     }
 
     /// Waits for the adopters. When stopping, the tree is dead by now, so they are outside it and renew for themselves.
@@ -454,14 +455,14 @@ impl Supervisor {
         if self.stopping.is_none() {
             self.stage = Stage::Lingering { retry_at: now + timing::LINGER };
         } else {
-            self.todo.push(Action::SayLeftToAdopter);
+            self.actions.push(Action::SayLeftToAdopter);
             self.finish(Some(Action::Abandon));
         }
     }
 
     fn finish(&mut self, last: Option<Action>) {
         self.stage = Stage::Over;
-        self.todo.extend(last.into_iter().chain([Action::Finish(self.exit)]));
+        self.actions.extend(last.into_iter().chain([Action::Finish(self.exit)]));
     }
 }
 

@@ -20,9 +20,9 @@ use crate::settings::{Output, typed_wait};
 use crate::text::shown;
 
 /// A shorter wait for the state file goes unmentioned.
-const SILENT_WAIT: Duration = Duration::from_secs(1);
+const LOG_WAIT_AFTER: Duration = Duration::from_secs(1);
 /// How long a blocked stderr may delay the exit.
-const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Records the token and runs the command with the state file locked. Fails with 76 if the file has a higher token;
 /// exits 75 if it is still locked after the wait.
@@ -31,11 +31,11 @@ pub fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
     let wait = typed_wait(args.nonblock, args.wait.as_ref())?;
     let program = args.shell.clone().map_or_else(|| Program::find(args.command.clone()), Program::shell)?;
     let state = StateFile::open(&args.state)?;
-    let voice = Logger::new(Output { quiet, ..Output::default() });
-    let mut guard = Guard::new(program, state.descriptor(), &voice)?;
-    let exit = admit(&state, token, wait, &mut guard, &voice);
+    let logger = Logger::new(Output { quiet, ..Output::default() });
+    let mut guard = Guard::new(program, state.descriptor(), &logger)?;
+    let exit = admit(&state, token, wait, &mut guard, &logger);
     guard.dismiss();
-    voice.finish(FLUSH_TIMEOUT);
+    logger.finish(EXIT_FLUSH_TIMEOUT);
     Ok(exit?)
 }
 
@@ -44,19 +44,19 @@ fn admit(
     token: u64,
     wait: Option<Duration>,
     guard: &mut Guard<'_>,
-    voice: &Logger,
+    logger: &Logger,
 ) -> Result<Exit, Error> {
-    let end = wait.map(|wait| BootInstant::now() + wait);
-    let mut announce_at = Some(BootInstant::now() + SILENT_WAIT);
+    let deadline = wait.map(|wait| BootInstant::now() + wait);
+    let mut announce_at = Some(BootInstant::now() + LOG_WAIT_AFTER);
     // Polling, because a blocking flock would notice neither a signal nor that the token has become stale.
     while !state.try_admit(token)? {
         let now = BootInstant::now();
-        if end.is_some_and(|end| now >= end) {
-            say_busy(state, voice);
+        if deadline.is_some_and(|deadline| now >= deadline) {
+            log_busy(state, logger);
             return Ok(ExitKind::Busy.exit());
         }
         if announce_at.take_if(|at| now >= *at).is_some() {
-            say_waiting(state, voice);
+            log_waiting(state, logger);
         }
         guard.pause();
         if let Some(exit) = guard.interruption() {
@@ -66,25 +66,25 @@ fn admit(
     guard.interruption().map_or_else(|| guard.run(), Ok)
 }
 
-fn say_waiting(state: &StateFile<'_>, voice: &Logger) {
-    if voice.output().quiet > 0 {
+fn log_waiting(state: &StateFile<'_>, logger: &Logger) {
+    if logger.output().quiet > 0 {
         return;
     }
     let file = state.name();
     match lockers(state.descriptor()) {
-        Some(by) => voice.say(&Notice::Warning(&format!("waiting for {file}: it is locked by {by}"))),
-        None => voice.say(&Notice::FenceLocked(&file)),
+        Some(lockers) => logger.say(&Notice::Warning(&format!("waiting for {file}: it is locked by {lockers}"))),
+        None => logger.say(&Notice::FenceLocked(&file)),
     }
 }
 
-fn say_busy(state: &StateFile<'_>, voice: &Logger) {
-    if voice.output().quiet > 1 {
+fn log_busy(state: &StateFile<'_>, logger: &Logger) {
+    if logger.output().quiet > 1 {
         return;
     }
     let file = state.name();
-    let by = lockers(state.descriptor()).unwrap_or_else(|| format!("another command (see: fuser -v {file})"));
+    let lockers = lockers(state.descriptor()).unwrap_or_else(|| format!("another command (see: fuser -v {file})"));
     let advice = "give a longer --wait, or end the process if an earlier command left it behind";
-    voice.say(&Notice::Warning(&format!("{file} is locked by {by}; not run: {advice}")));
+    logger.say(&Notice::Warning(&format!("{file} is locked by {lockers}; not run: {advice}")));
 }
 
 fn parse_token(text: &str) -> Result<u64, Error> {

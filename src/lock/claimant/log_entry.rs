@@ -13,17 +13,17 @@ impl Claimant {
         Self { max_queue, busy_code, ..self }
     }
 
-    /// The note for the operation that is due. `summary` is the run's own, once the main thread has ended it. Without
-    /// one, a key that is given back because another of its set is busy gets no note.
+    /// The log entry for the operation that is due. `summary` is the run's own, once the main thread has ended it.
+    /// Without one, a key that is released because another of its set is busy gets no entry.
     pub fn note(&self, summary: Option<&LogEntry>, now: BootInstant) -> Option<LogEntry> {
         let not_obtained = |outcome: ExitKind| {
             let code = if outcome == ExitKind::Busy { self.busy_code } else { outcome.number() };
             LogEntry { waited_ms: Some(ms(now.since(self.began))), ..LogEntry::finished(outcome, code) }
         };
-        let ask = &self.terms.ask;
-        let note = match &self.phase {
-            Phase::Asking if !ask.wait && self.adoption.is_none() => not_obtained(ExitKind::Busy),
-            Phase::Leaving { end, .. } => match end {
+        let request = &self.config.ask;
+        let entry = match &self.phase {
+            Phase::Acquiring if !request.wait && self.adoption.is_none() => not_obtained(ExitKind::Busy),
+            Phase::Leaving { failure, .. } => match failure {
                 AcquireFailure::Busy { .. } | AcquireFailure::QueueFull { .. } | AcquireFailure::Removed => {
                     not_obtained(ExitKind::Busy)
                 }
@@ -37,16 +37,16 @@ impl Claimant {
             _ => return None,
         };
         Some(LogEntry {
-            id: Some(ask.id),
-            limit: Some(ask.limit),
+            id: Some(request.id),
+            limit: Some(request.limit),
             token: self.token,
-            record: ask.record.clone(),
-            ..note
+            record: request.record.clone(),
+            ..entry
         })
     }
 
-    /// Whether the look that is due is to explain a loss.
+    /// Whether the inspection that is due is to explain a loss.
     pub fn is_lost(&self) -> bool {
-        matches!(self.phase, Phase::LookingAtLoss(_))
+        matches!(self.phase, Phase::InspectingLoss(_))
     }
 }

@@ -11,69 +11,69 @@ use crate::store::{ConnectionState, StoreError, StoreResult};
 use crate::timing;
 
 /// How many round trips are sampled.
-const SAMPLES: usize = 3;
+const ROUND_TRIP_SAMPLES: usize = 3;
 
 impl Claimant {
-    pub(super) fn try_limit(&self, line: &ConnectionState) -> Duration {
-        timing::try_limit(self.ttl(), line.round_trip, line.is_up)
+    pub(super) fn try_limit(&self, connection: &ConnectionState) -> Duration {
+        timing::try_limit(self.ttl(), connection.round_trip, connection.is_up)
     }
 
-    pub(super) fn renewal(&self, number: u64) -> RenewRequest {
-        let AcquireRequest { limit, process, record, .. } = self.terms.ask.clone();
+    pub(super) fn renew_request(&self, token: u64) -> RenewRequest {
+        let AcquireRequest { limit, process, record, .. } = self.config.ask.clone();
         let process = process && self.adoption.is_none_or(|adoption| adoption.is_enough);
-        let number = self.adoption.is_none().then_some(number);
-        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number, record }
+        let token = self.adoption.is_none().then_some(token);
+        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number: token, record }
     }
 
-    pub(super) fn renewed(&mut self, sent: BootInstant, line: &ConnectionState, renewal: RenewResult) {
+    pub(super) fn on_renew_result(&mut self, sent: BootInstant, connection: &ConnectionState, renewal: RenewResult) {
         let loss = match renewal {
             RenewResult::Renewed { left_ms, restored } => {
-                self.pace.answered(sent);
-                self.news.push(ClaimEvent::Renewed { sent, left: Duration::from_millis(left_ms), restored });
-                self.check_round_trips(line);
-                return self.check_clock(line);
+                self.schedule.succeeded(sent);
+                self.events.push(ClaimEvent::Renewed { sent, left: Duration::from_millis(left_ms), restored });
+                self.check_round_trips(connection);
+                return self.check_clock(connection);
             }
             RenewResult::Condemned => Loss::Condemned,
             RenewResult::Gone => Loss::Gone,
         };
-        self.phase = Phase::LookingAtLoss(loss);
+        self.phase = Phase::InspectingLoss(loss);
     }
 
     /// Warns of a store too slow for the ttl. The fastest sample counts, since a busy host can delay any one reply.
-    pub(super) fn check_round_trips(&mut self, line: &ConnectionState) {
+    pub(super) fn check_round_trips(&mut self, connection: &ConnectionState) {
         // A failed try yields no sample.
-        if self.round_trips.len() == SAMPLES || !line.is_up {
+        if self.round_trips.len() == ROUND_TRIP_SAMPLES || !connection.is_up {
             return;
         }
-        self.round_trips.push(line.round_trip);
+        self.round_trips.push(connection.round_trip);
         let fastest = self.round_trips.iter().flatten().min().copied();
-        let is_short = |one: &Duration| timing::is_short_for(self.ttl(), *one);
-        let fastest = fastest.filter(is_short).filter(|_| self.round_trips.len() == SAMPLES);
-        self.news.extend(fastest.map(ClaimEvent::ShortTtl));
+        let is_short = |round_trip: &Duration| timing::is_short_for(self.ttl(), *round_trip);
+        let fastest = fastest.filter(is_short).filter(|_| self.round_trips.len() == ROUND_TRIP_SAMPLES);
+        self.events.extend(fastest.map(ClaimEvent::ShortTtl));
     }
 
     /// Warns if the store's clock has jumped since the last reply.
-    pub(super) fn check_clock(&mut self, line: &ConnectionState) {
-        let sent = self.pace.sent();
+    pub(super) fn check_clock(&mut self, connection: &ConnectionState) {
+        let sent = self.schedule.sent();
         // After a failed try the reading is stale.
-        let Some((now_ms, heard)) = line.clock.filter(|(_, heard)| *heard >= sent) else { return };
-        let jump = self.clock.saw(sent, heard, now_ms, timing::margin(self.ttl()));
-        self.news.extend(jump.map(ClaimEvent::ClockJumped));
+        let Some((now_ms, received)) = connection.clock.filter(|(_, received)| *received >= sent) else { return };
+        let jump = self.clock.observe(sent, received, now_ms, timing::margin(self.ttl()));
+        self.events.extend(jump.map(ClaimEvent::ClockJumped));
     }
 
-    /// Takes the reply to a release, which is retried until `by`.
-    pub(super) fn released(
+    /// Takes the response to a release, which is retried until `deadline`.
+    pub(super) fn on_release_response(
         &mut self,
         sent: BootInstant,
         now: BootInstant,
-        line: &ConnectionState,
-        reply: StoreResult<Response>,
+        connection: &ConnectionState,
+        response: StoreResult<Response>,
     ) {
-        let Phase::Releasing { by, may_be_done, .. } = &mut self.phase else { return };
-        // A repeated finish succeeds until the lease ends; a drop finds the claim only once.
-        let release = match reply {
+        let Phase::Releasing { deadline, may_be_done, .. } = &mut self.phase else { return };
+        // A repeated finish succeeds until the lease ends; a release finds the claim only once.
+        let release = match response {
             Ok(Response::Said(OpResult::Renew(RenewResult::Renewed { left_ms, .. }))) => {
-                Release::Kept { until_ms: line.now_ms + left_ms }
+                Release::Kept { until_ms: connection.now_ms + left_ms }
             }
             Ok(Response::Said(OpResult::Renew(RenewResult::Condemned) | OpResult::Drop(ReleaseResult::Held(_)))) => {
                 Release::Done
@@ -83,16 +83,17 @@ impl Claimant {
             Ok(_) => Release::NotOurs,
             Err(error) => {
                 *may_be_done |= matches!(error, StoreError::Indeterminate(_) | StoreError::Cancelled);
-                self.pace.failed(sent, now, self.limit);
-                self.not_before = self.pace.due();
-                if self.pace.due() < *by {
-                    let silent = ClaimEvent::Silent { error: error.to_string(), since: self.pace.sent(), until: *by };
-                    return self.news.push(silent);
+                self.schedule.failed(sent, now, self.try_timeout);
+                self.not_before = self.schedule.due();
+                if self.schedule.due() < *deadline {
+                    let silent =
+                        ClaimEvent::Silent { error: error.to_string(), since: self.schedule.sent(), until: *deadline };
+                    return self.events.push(silent);
                 }
                 Release::Unanswered(error.to_string())
             }
         };
-        self.news.push(ClaimEvent::Released(release));
+        self.events.push(ClaimEvent::Released(release));
         self.phase = Phase::Over;
     }
 }

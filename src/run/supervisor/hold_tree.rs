@@ -20,26 +20,26 @@ impl Supervisor {
 
     pub(super) fn hold_tree(&mut self, count: usize, now: BootInstant) {
         self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
-        self.todo.push(Action::SayHoldingTree(count));
+        self.actions.push(Action::SayHoldingTree(count));
     }
 
     pub(super) fn recount(&mut self, now: BootInstant) {
-        let (todo, interval) = if self.is_holding_tree() {
+        let (action, interval) = if self.is_holding_tree() {
             (Action::CheckTree, CHECK_EVERY)
         } else {
             (Action::CountSurvivors, COUNT_EVERY)
         };
         self.stage = Stage::Draining { count_at: now + interval };
-        self.todo.push(todo);
+        self.actions.push(action);
     }
 
     /// There is no first process to forward to, so only stop signals and Ctrl-Z have an effect.
     pub(super) fn signalled_holding_tree(&mut self, number: i32, now: BootInstant) {
         if signal::is_stop(number) {
-            self.todo.push(Action::SayTreeStopped(number));
+            self.actions.push(Action::SayTreeStopped(number));
             self.signal_tree(StopCause::Signal(number), number, now);
         } else if number == libc::SIGTSTP {
-            self.todo.push(Action::StopSelf(number));
+            self.actions.push(Action::StopSelf(number));
         }
     }
 
@@ -51,22 +51,22 @@ impl Supervisor {
         }
         match self.stage {
             _ if self.is_paused(now) => {
-                self.todo.push(Action::SayParentDied(Some(libc::SIGKILL)));
+                self.actions.push(Action::SayParentDied(Some(libc::SIGKILL)));
                 return self.lost(Loss::Late, now);
             }
-            Stage::Asking | Stage::Late { .. } => self.signalled(libc::SIGTERM, false, false, now),
+            Stage::Acquiring | Stage::Late { .. } => self.signalled(libc::SIGTERM, false, false, now),
             Stage::Starting => {
                 self.stop_later(number, Some(now + self.policy.plan.grace));
                 self.early_signals.push(number);
             }
             Stage::Running => {
                 self.stop_later(number, None);
-                self.todo.push(Action::Forward(number));
+                self.actions.push(Action::Forward(number));
             }
             Stage::Lingering { .. } => self.stop_later(number, None),
             _ if self.is_holding_tree() => self.signal_tree(StopCause::Signal(number), number, now),
             _ => return,
         }
-        self.todo.push(Action::SayParentDied(self.spawned_at.and(Some(number))));
+        self.actions.push(Action::SayParentDied(self.spawned_at.and(Some(number))));
     }
 }

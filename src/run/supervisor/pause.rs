@@ -20,9 +20,9 @@ impl Supervisor {
             }
             libc::SIGCONT => {}
             // If rlock stopped, nothing would renew.
-            libc::SIGTSTP => self.todo.push(Action::SaySignalInPause(number)),
+            libc::SIGTSTP => self.actions.push(Action::SaySignalInPause(number)),
             _ if signal::is_stop(number) => {
-                self.todo.push(Action::SaySignalInPause(number));
+                self.actions.push(Action::SaySignalInPause(number));
                 self.lost(Loss::Late, now);
             }
             _ => return false,
@@ -81,12 +81,15 @@ mod tests {
 
     #[test]
     fn a_renewal_after_the_longest_pause_resumes_nothing() {
-        let todo = running(PAUSE).next(renewed(124_000), at(124_398));
-        assert!(matches!(todo[..], [Action::SayLost(_), Action::KillTree { .. }, Action::ArmKeeper(None)]), "{todo:?}");
+        let actions = running(PAUSE).next(renewed(124_000), at(124_398));
+        assert!(
+            matches!(actions[..], [Action::SayLost(_), Action::KillTree { .. }, Action::ArmKeeper(None)]),
+            "{actions:?}"
+        );
     }
 
     #[test]
-    fn a_running_tree_that_is_condemned_may_clean_up() {
+    fn a_running_tree_whose_claim_is_revoked_may_clean_up() {
         assert!(running(PAUSE).next(Input::Lost(Loss::Condemned), at(9)).contains(&Action::SignalTree(libc::SIGTERM)));
     }
 }

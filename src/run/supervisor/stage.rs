@@ -5,7 +5,7 @@ use crate::clock::BootInstant;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// Waiting for the key.
-    Asking,
+    Acquiring,
     /// The key is ours, but too little of the lease remains: a renewal must arrive by `until`.
     Late { until: BootInstant },
     /// The keeper was told to start the command.
@@ -22,7 +22,7 @@ pub(super) enum Stage {
     Outlived { kill_at: BootInstant },
     /// The command is over, but adopters still run; the release is tried again at `retry_at`.
     Lingering { retry_at: BootInstant },
-    /// The claim is being dropped. If a grant arrives after rlock gave up waiting, the same order releases it.
+    /// The claim is being released. If a grant arrives after rlock gave up waiting, the same command releases it.
     Releasing,
     /// The run has ended.
     Over,
@@ -31,7 +31,7 @@ pub(super) enum Stage {
 impl Stage {
     /// Whether there may be a command that a lost lease must end.
     pub(super) fn has_command(self) -> bool {
-        !matches!(self, Self::Asking | Self::Late { .. } | Self::Killing | Self::Releasing | Self::Over)
+        !matches!(self, Self::Acquiring | Self::Late { .. } | Self::Killing | Self::Releasing | Self::Over)
     }
 }
 
@@ -49,7 +49,7 @@ pub(super) enum StopCause {
 /// The whole tree must end before the key is released.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stopping {
-    pub(super) why: StopCause,
+    pub(super) cause: StopCause,
     /// The whole tree has had its first signal.
     pub(super) signalled: bool,
     /// When KILL is due. After a loss the lease may demand it sooner.

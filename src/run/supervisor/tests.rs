@@ -30,8 +30,8 @@ pub(super) fn signal(number: i32) -> Input {
 
 pub(super) fn running(on_lost: OnLost) -> Supervisor {
     let mut run = run(on_lost);
-    let todo = run.next(Input::Granted { sent: at(0), left: TTL }, at(1));
-    assert!(matches!(todo[..], [Action::ArmKeeper(_), Action::Spawn]), "{todo:?}");
+    let actions = run.next(Input::Granted { sent: at(0), left: TTL }, at(1));
+    assert!(matches!(actions[..], [Action::ArmKeeper(_), Action::Spawn]), "{actions:?}");
     assert_eq!(run.next(Input::Started, at(2)), []);
     run
 }
@@ -71,7 +71,7 @@ fn a_command_that_ends_on_that_signal_is_124_too_and_its_children_are_killed_in_
     let _ = run.next(Input::Tick, at(10_001));
     assert_eq!(run.next(Input::Ended(ChildStatus::Code(0)), at(10_100)), [Action::CountSurvivors]);
     assert_eq!(run.next(Input::Survivors(1), at(10_100)), []);
-    assert!(run.next(Input::Tick, at(14_999)).iter().all(|todo| *todo == Action::CountSurvivors));
+    assert!(run.next(Input::Tick, at(14_999)).iter().all(|action| *action == Action::CountSurvivors));
     assert!(matches!(run.next(Input::Tick, at(15_001))[..], [Action::KillTree { .. }]));
     assert_eq!(run.next(Input::Killed { all: true }, at(15_002)), [RELEASE]);
     assert_eq!(run.next(Input::Released, at(15_003)), [Action::Finish(Exit::Code(124))]);
@@ -121,8 +121,8 @@ fn a_signal_while_waiting_leaves_the_queue_and_runs_nothing() {
     assert_eq!(run.next(signal(libc::SIGWINCH), at(1)), []);
     assert_eq!(run.next(signal(TERM), at(1)), [Action::GiveUp]);
     assert_eq!(run.next(signal(libc::SIGINT), at(1)), []);
-    let todo = run.next(Input::NotObtained(Exit::Code(75)), at(2));
-    assert_eq!(todo, [Action::Abandon, Action::Finish(Exit::Signal(TERM))]);
+    let actions = run.next(Input::NotObtained(Exit::Code(75)), at(2));
+    assert_eq!(actions, [Action::Abandon, Action::Finish(Exit::Signal(TERM))]);
 }
 
 #[test]
@@ -138,8 +138,8 @@ fn nothing_is_started_under_a_lease_that_has_too_little_left() {
     let late = |run: &mut Supervisor| run.next(Input::Granted { sent: at(0), left: TTL }, at(24_398));
     let mut renewed = run(OnLost::Terminate);
     assert_eq!(late(&mut renewed), []);
-    let todo = renewed.next(Input::Renewed { sent: at(24_400), left: TTL }, at(24_401));
-    assert!(matches!(todo[..], [Action::ArmKeeper(Some(_)), Action::Spawn]), "{todo:?}");
+    let actions = renewed.next(Input::Renewed { sent: at(24_400), left: TTL }, at(24_401));
+    assert!(matches!(actions[..], [Action::ArmKeeper(Some(_)), Action::Spawn]), "{actions:?}");
 
     let mut silent = run(OnLost::Terminate);
     late(&mut silent);
@@ -148,8 +148,8 @@ fn nothing_is_started_under_a_lease_that_has_too_little_left() {
 
     let mut gone = run(OnLost::Terminate);
     late(&mut gone);
-    let todo = gone.next(Input::Lost(Loss::Gone), at(24_500));
-    assert_eq!(todo, [Action::SayLost(Loss::Gone), RELEASE]);
+    let actions = gone.next(Input::Lost(Loss::Gone), at(24_500));
+    assert_eq!(actions, [Action::SayLost(Loss::Gone), RELEASE]);
     assert_eq!(gone.next(Input::Released, at(24_501)), [Action::Finish(Exit::Code(79))]);
 
     let mut signalled = run(OnLost::Terminate);
@@ -197,12 +197,12 @@ fn after_a_stop_signal_the_rest_of_the_tree_ends_before_the_release() {
 #[test]
 fn an_unrenewed_lease_ends_the_tree_and_then_releases() {
     let mut run = running(OnLost::Terminate);
-    let said = Action::SayAtRisk { since: at(0), ends: at(24_398) };
-    assert_eq!(run.next(Input::Tick, at(20_332)), [said]);
+    let warning = Action::SayAtRisk { since: at(0), ends: at(24_398) };
+    assert_eq!(run.next(Input::Tick, at(20_332)), [warning]);
     assert_eq!(run.wake_at(), Some(at(24_398)));
-    let todo = run.next(Input::Tick, at(24_398));
-    let instants = Some(Deadlines { signal_at: None, kill_at: at(29_398) });
-    assert_eq!(todo, [Action::SayLost(Loss::Late), Action::SignalTree(TERM), Action::ArmKeeper(instants)]);
+    let actions = run.next(Input::Tick, at(24_398));
+    let deadlines = Some(Deadlines { signal_at: None, kill_at: at(29_398) });
+    assert_eq!(actions, [Action::SayLost(Loss::Late), Action::SignalTree(TERM), Action::ArmKeeper(deadlines)]);
     // Renewing works again: the kill still comes, and the command's own 0 does not count.
     run.next(Input::Renewed { sent: at(25_000), left: TTL }, at(25_001));
     let mut early = run.next(Input::Tick, at(29_397));
@@ -222,13 +222,13 @@ fn a_command_that_obeys_the_first_signal_still_ends_with_79() {
     assert_eq!(run.next(Input::Released, at(24_501)), [Action::Finish(Exit::Code(79))]);
 }
 
-/// A store that lost its data does not know the claim, and a delayed ask may still reach it.
+/// A store that lost its data does not know the claim, and a delayed acquire request may still reach it.
 #[test]
-fn a_claim_that_was_removed_is_dropped_all_the_same() {
+fn a_claim_that_was_removed_is_released_all_the_same() {
     for loss in [Loss::Gone, Loss::Condemned] {
         let mut run = running(OnLost::Terminate);
-        let todo = run.next(Input::Lost(loss), at(100));
-        assert_eq!(todo[..2], [Action::SayLost(loss), Action::SignalTree(TERM)]);
+        let actions = run.next(Input::Lost(loss), at(100));
+        assert_eq!(actions[..2], [Action::SayLost(loss), Action::SignalTree(TERM)]);
         run.next(Input::Ended(ChildStatus::Signal(TERM)), at(200));
         assert_eq!(run.next(Input::Survivors(0), at(200)), [RELEASE]);
     }
@@ -237,8 +237,8 @@ fn a_claim_that_was_removed_is_dropped_all_the_same() {
 #[test]
 fn after_a_long_stop_the_deadline_goes_first() {
     let mut run = running(OnLost::Terminate);
-    let todo = run.next(Input::Renewed { sent: at(90_000), left: TTL }, at(90_000));
-    assert_eq!(todo[..2], [Action::SayLost(Loss::Late), Action::KillTree { by: at(90_300) }]);
+    let actions = run.next(Input::Renewed { sent: at(90_000), left: TTL }, at(90_000));
+    assert_eq!(actions[..2], [Action::SayLost(Loss::Late), Action::KillTree { by: at(90_300) }]);
 }
 
 #[test]
@@ -268,8 +268,8 @@ fn without_its_keeper_or_its_thread_a_run_ends_safely() {
 fn survivors_of_a_lost_lease_are_left_to_the_keeper() {
     let mut run = running(OnLost::Kill);
     assert_eq!(run.next(Input::Tick, at(29_398))[1], Action::KillTree { by: at(29_698) });
-    let todo = run.next(Input::Killed { all: false }, at(29_698));
-    assert_eq!(todo, [Action::LeaveToKeeper, Action::Finish(Exit::Code(79))]);
+    let actions = run.next(Input::Killed { all: false }, at(29_698));
+    assert_eq!(actions, [Action::LeaveToKeeper, Action::Finish(Exit::Code(79))]);
 }
 
 /// A command that ran too long and has a process that survived KILL.
@@ -289,7 +289,7 @@ fn the_key_is_held_while_a_process_survives_kill() {
     assert_eq!(run.next(Input::Tick, at(6_101)), []);
     for ms in [6_102, 6_202] {
         assert_eq!(run.next(Input::Tick, at(ms)), [Action::KillTree { by: at(ms) }]);
-        assert_eq!(run.next(Input::Killed { all: false }, at(ms)), [], "it is said once");
+        assert_eq!(run.next(Input::Killed { all: false }, at(ms)), [], "it is reported once");
     }
     // This lasts as long as renewals succeed.
     let renewed = run.next(Input::Renewed { sent: at(20_000), left: TTL }, at(20_001));
@@ -325,18 +325,18 @@ fn survivors_of_a_stop_signal_keep_the_key_held_too() {
 fn a_lease_that_is_lost_meanwhile_leaves_survivors_to_the_keeper() {
     for (input, ms) in [(Input::Tick, 24_398), (Input::Lost(Loss::Condemned), 6_050)] {
         let mut run = outlived(OnLost::Terminate);
-        let todo = run.next(input, at(ms));
-        assert!(matches!(todo[..], [Action::SayLost(_), Action::KillTree { .. }, ..]), "{todo:?}");
-        let todo = run.next(Input::Killed { all: false }, at(ms));
-        assert_eq!(todo, [Action::LeaveToKeeper, Action::Finish(Exit::Code(79))]);
+        let actions = run.next(input, at(ms));
+        assert!(matches!(actions[..], [Action::SayLost(_), Action::KillTree { .. }, ..]), "{actions:?}");
+        let actions = run.next(Input::Killed { all: false }, at(ms));
+        assert_eq!(actions, [Action::LeaveToKeeper, Action::Finish(Exit::Code(79))]);
     }
     let mut run = outlived(OnLost::Warn);
-    let todo = run.next(Input::Lost(Loss::Gone), at(6_050));
-    assert_eq!(todo, [Action::SayLost(Loss::Gone), Action::LeaveToKeeper, Action::Finish(Exit::Code(124))]);
+    let actions = run.next(Input::Lost(Loss::Gone), at(6_050));
+    assert_eq!(actions, [Action::SayLost(Loss::Gone), Action::LeaveToKeeper, Action::Finish(Exit::Code(124))]);
 }
 
 #[test]
-fn a_command_that_cannot_start_gives_the_key_back() {
+fn a_command_that_cannot_start_releases_the_key() {
     let mut run = run(OnLost::Terminate);
     run.next(Input::Granted { sent: at(0), left: TTL }, at(1));
     assert_eq!(run.next(Input::NotStarted(126), at(2)), [RELEASE]);
@@ -357,8 +357,8 @@ fn job_control_stops_rlock_with_its_command_and_an_outside_stop_does_not() {
 fn a_command_that_is_still_starting_is_killed_at_the_first_instant() {
     let mut run = run(OnLost::Terminate);
     run.next(Input::Granted { sent: at(0), left: TTL }, at(1));
-    let todo = run.next(Input::Tick, at(24_398));
-    assert_eq!(todo, [Action::SayLost(Loss::Late), Action::KillTree { by: at(29_698) }]);
+    let actions = run.next(Input::Tick, at(24_398));
+    assert_eq!(actions, [Action::SayLost(Loss::Late), Action::KillTree { by: at(29_698) }]);
     assert_eq!(run.next(Input::NotStarted(71), at(24_399)), []);
     assert_eq!(run.next(Input::Started, at(24_399)), []);
     assert_eq!(run.next(Input::Killed { all: true }, at(24_400)), [RELEASE]);
@@ -389,7 +389,7 @@ fn a_terminal_signal_before_the_start_reaches_the_command() {
 }
 
 #[test]
-fn an_end_in_time_is_no_loss_however_late_the_news_arrives() {
+fn an_end_in_time_is_no_loss_however_late_the_event_arrives() {
     let mut run = running(OnLost::Terminate);
     assert_eq!(run.next(Input::Ended(ChildStatus::Code(6)), at(90_000)), [Action::CountSurvivors]);
     assert_eq!(run.next(Input::Survivors(0), at(90_000)), [RELEASE]);
@@ -401,8 +401,8 @@ fn an_end_in_time_is_no_loss_however_late_the_news_arrives() {
 fn after_the_keepers_signal_kill_follows_although_a_renewal_was_in_flight() {
     let mut run = running(OnLost::Terminate);
     run.next(Input::Renewed { sent: at(20_000), left: TTL }, at(24_390));
-    let instants = Some(Deadlines { signal_at: None, kill_at: at(29_450) });
-    assert_eq!(run.next(Input::KeeperActed, at(24_450)), [Action::SayLost(Loss::Late), Action::ArmKeeper(instants)]);
+    let deadlines = Some(Deadlines { signal_at: None, kill_at: at(29_450) });
+    assert_eq!(run.next(Input::KeeperActed, at(24_450)), [Action::SayLost(Loss::Late), Action::ArmKeeper(deadlines)]);
     run.next(Input::Renewed { sent: at(25_000), left: TTL }, at(25_001));
     assert!(matches!(run.next(Input::Tick, at(29_450))[..], [Action::KillTree { .. }]));
 }
@@ -424,16 +424,16 @@ fn an_owner_lingers_for_its_adopters_and_keeps_the_commands_code() {
 }
 
 #[test]
-fn a_lingering_owner_that_must_stop_ends_its_tree_and_never_drops_under_an_adopter() {
+fn a_lingering_owner_that_must_stop_ends_its_tree_and_never_releases_under_an_adopter() {
     let most = Some(Duration::from_millis(150));
     for (input, most, code) in [(signal(TERM), None, 3), (Input::Lost(Loss::Gone), None, 79), (Input::Tick, most, 124)]
     {
         let mut run = lingering(most);
-        let mut todo = run.next(input, at(if most.is_some() { 151 } else { 110 }));
-        todo.extend(run.next(Input::Tick, at(152)));
-        assert_eq!(todo.last(), Some(&Action::CountSurvivors));
-        todo.extend(run.next(Input::Survivors(3), at(152)));
-        assert_eq!(todo.iter().filter(|todo| **todo == Action::SignalTree(TERM)).count(), 1);
+        let mut actions = run.next(input, at(if most.is_some() { 151 } else { 110 }));
+        actions.extend(run.next(Input::Tick, at(152)));
+        assert_eq!(actions.last(), Some(&Action::CountSurvivors));
+        actions.extend(run.next(Input::Survivors(3), at(152)));
+        assert_eq!(actions.iter().filter(|action| **action == Action::SignalTree(TERM)).count(), 1);
         assert_eq!(run.next(Input::Survivors(0), at(162)), [RELEASE]);
         assert_eq!(
             run.next(Input::Adopted, at(162)),
@@ -444,6 +444,6 @@ fn a_lingering_owner_that_must_stop_ends_its_tree_and_never_drops_under_an_adopt
 
 #[test]
 fn a_loss_is_not_missed_when_it_arrives_as_the_release_is_retried() {
-    let todo = lingering(None).next(Input::Lost(Loss::Condemned), at(125));
-    assert_eq!(todo[..2], [Action::SayLost(Loss::Condemned), Action::SignalTree(TERM)]);
+    let actions = lingering(None).next(Input::Lost(Loss::Condemned), at(125));
+    assert_eq!(actions[..2], [Action::SayLost(Loss::Condemned), Action::SignalTree(TERM)]);
 }

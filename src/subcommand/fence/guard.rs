@@ -29,7 +29,7 @@ pub(super) struct Guard<'a> {
     program: Program,
     signals: Signals,
     keeper: Keeper,
-    voice: &'a Logger,
+    logger: &'a Logger,
     /// The first stop signal that rlock received.
     stop_signal: Option<i32>,
     /// Signals to forward once the command has started.
@@ -39,8 +39,8 @@ pub(super) struct Guard<'a> {
 }
 
 impl<'a> Guard<'a> {
-    /// Forks a keeper that holds `lock` open. Call it before `voice` has said anything.
-    pub(super) fn new(program: Program, lock: RawFd, voice: &'a Logger) -> Result<Self, Error> {
+    /// Forks a keeper that holds `lock` open. Call it before `logger` has said anything.
+    pub(super) fn new(program: Program, lock: RawFd, logger: &'a Logger) -> Result<Self, Error> {
         let signals = Signals::block_all()?;
         let at_entry = signals.at_entry();
         let keeper = Keeper::fork(Spec {
@@ -53,7 +53,7 @@ impl<'a> Guard<'a> {
         keeper.wait_ready()?;
         // With a lease that never ends, an orphaned keeper outlasts even processes that it may not kill.
         keeper.set_instants(None, Some(BootInstant::at(Duration::MAX)));
-        Ok(Self { program, signals, keeper, voice, stop_signal: None, early_signals: Vec::new(), has_resumed: false })
+        Ok(Self { program, signals, keeper, logger, stop_signal: None, early_signals: Vec::new(), has_resumed: false })
     }
 
     /// Sleeps briefly, or until a signal arrives.
@@ -179,7 +179,7 @@ impl<'a> Guard<'a> {
 
     fn forward(&self, first: Pid, number: i32) {
         if let Some(survivor) = child::signal(first, number) {
-            self.voice.say(&Notice::NotForwarded(number, &survivor));
+            self.logger.say(&Notice::NotForwarded(number, &survivor));
         }
     }
 
@@ -189,7 +189,7 @@ impl<'a> Guard<'a> {
         let kill_at = BootInstant::now() + grace;
         let forbidden = tree.signal(signal);
         if !forbidden.is_empty() {
-            self.voice.say(&Notice::CannotStop(&forbidden));
+            self.logger.say(&Notice::CannotStop(&forbidden));
         }
         while tree.count(None) > 0 {
             if BootInstant::now() >= kill_at {
