@@ -8,6 +8,6 @@ pub mod inherited;
 pub mod lease;
 pub mod lock_set;
 pub mod message;
-mod schedule;
+mod renewal_schedule;
 mod store_clock;
 mod worker;

@@ -3,11 +3,11 @@
 //! `supervisor` decides what happens next, without I/O. `event_loop` carries that out on the main thread, which owns the
 //! deadline. It leaves the store, name look-ups and pipes that could be full to other threads.
 
-mod account;
 mod acquire;
-mod claims;
 mod event_loop;
+mod members;
 mod parent;
+mod reporter;
 mod setup;
 // Public for the simulator.
 pub mod events;
@@ -21,9 +21,9 @@ use crate::report::{Notice, Owner, ReportFile, metrics, within};
 use crate::settings::{RunSettings, Settings};
 use crate::store::Store;
 
-use account::Account;
 pub use acquire::acquire;
 use event_loop::EventLoop;
+use reporter::Account;
 
 #[doc(hidden)]
 pub use crate::compat::in_run::*;

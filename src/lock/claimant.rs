@@ -7,6 +7,7 @@
 mod acquire;
 mod adopt;
 mod log_entry;
+mod release;
 mod renew;
 
 use std::mem;
@@ -15,7 +16,7 @@ use std::time::Duration;
 pub use self::adopt::Adoption;
 use super::lease::Loss;
 use super::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
-use super::schedule::RenewalSchedule;
+use super::renewal_schedule::RenewalSchedule;
 use super::store_clock::StoreClock;
 use crate::claim::{AcquireRequest, ClaimId, Op, OpResult};
 use crate::clock::{BootInstant, ms};

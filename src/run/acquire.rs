@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde::Serialize;
 
-use super::account::Account;
 use super::event_loop::sleep;
 use super::events::Input;
+use super::reporter::Account;
 use super::{EXIT_FLUSH_TIMEOUT, setup};
 use crate::cli::Format;
 use crate::clock::{BootInstant, ms};

@@ -14,9 +14,9 @@ use nix::sys::timer::TimerSetTimeFlags;
 use nix::sys::timerfd::{Expiration, TimerFd};
 use nix::unistd::Pid;
 
-use super::account::Account;
 use super::events::{Action, Input, Policy};
 use super::parent::Parent;
+use super::reporter::Account;
 use super::supervisor::Supervisor;
 use crate::child::{self, Program, SurvivalReason, Survivor};
 use crate::clock::BootInstant;

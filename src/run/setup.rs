@@ -6,10 +6,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use nix::sys::timerfd::{ClockId, TimerFd, TimerFlags};
 
-use super::account::Account;
-use super::claims::{Outer, RunClaim};
 use super::event_loop::Resources;
+use super::members::{Outer, RunClaim};
 use super::parent::Parent;
+use super::reporter::Account;
 use crate::child::Program;
 use crate::claim::{AcquireRequest, ClaimId};
 use crate::clock::{BootInstant, ms};

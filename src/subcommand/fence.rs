@@ -3,12 +3,12 @@
 //! rlock, the keeper and the command share one lock on the state file, which the kernel releases when the last of them
 //! closes it. The command's copy alone would not do: ssh, sudo and Python's `subprocess` close inherited descriptors.
 
-mod guard;
+mod event_loop;
 mod state;
 
 use std::time::Duration;
 
-use self::guard::Guard;
+use self::event_loop::Guard;
 use self::state::StateFile;
 use super::lockers::lockers;
 use crate::child::Program;

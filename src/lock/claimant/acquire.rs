@@ -8,7 +8,7 @@ use crate::claim::{AcquireResult, Entry};
 use crate::clock::{BootInstant, ms};
 use crate::lock::lease::Loss;
 use crate::lock::message::{AcquireFailure, ClaimEvent};
-use crate::lock::schedule::RenewalSchedule;
+use crate::lock::renewal_schedule::RenewalSchedule;
 use crate::store::{ConnectionState, KeyStatus, Recovery, StoreError, StoreResult};
 use crate::timing;
 

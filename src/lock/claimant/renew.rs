@@ -1,13 +1,13 @@
-//! The second half of a claim's life: its renewals and its release.
+//! Renews the lease of a claim that holds.
 
 use std::time::Duration;
 
-use super::{Claimant, Phase, Response};
-use crate::claim::{AcquireRequest, OpResult, ReleaseResult, RenewRequest, RenewResult};
+use super::{Claimant, Phase};
+use crate::claim::{AcquireRequest, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::lock::lease::Loss;
-use crate::lock::message::{ClaimEvent, Release};
-use crate::store::{ConnectionState, StoreError, StoreResult};
+use crate::lock::message::ClaimEvent;
+use crate::store::ConnectionState;
 use crate::timing;
 
 /// How many round trips are sampled.
@@ -59,41 +59,5 @@ impl Claimant {
         let Some((now_ms, received)) = connection.clock.filter(|(_, received)| *received >= sent) else { return };
         let jump = self.clock.observe(sent, received, now_ms, timing::margin(self.ttl()));
         self.events.extend(jump.map(ClaimEvent::ClockJumped));
-    }
-
-    /// Takes the response to a release, which is retried until `deadline`.
-    pub(super) fn on_release_response(
-        &mut self,
-        sent: BootInstant,
-        now: BootInstant,
-        connection: &ConnectionState,
-        response: StoreResult<Response>,
-    ) {
-        let Phase::Releasing { deadline, may_be_done, .. } = &mut self.phase else { return };
-        // A repeated finish succeeds until the lease ends; a release finds the claim only once.
-        let release = match response {
-            Ok(Response::Said(OpResult::Renew(RenewResult::Renewed { left_ms, .. }))) => {
-                Release::Kept { until_ms: connection.now_ms + left_ms }
-            }
-            Ok(Response::Said(OpResult::Renew(RenewResult::Condemned) | OpResult::Drop(ReleaseResult::Held(_)))) => {
-                Release::Done
-            }
-            // An earlier try may have succeeded and lost only its reply.
-            Ok(_) if *may_be_done => Release::Done,
-            Ok(_) => Release::NotOurs,
-            Err(error) => {
-                *may_be_done |= matches!(error, StoreError::Indeterminate(_) | StoreError::Cancelled);
-                self.schedule.failed(sent, now, self.try_timeout);
-                self.not_before = self.schedule.due();
-                if self.schedule.due() < *deadline {
-                    let silent =
-                        ClaimEvent::Silent { error: error.to_string(), since: self.schedule.sent(), until: *deadline };
-                    return self.events.push(silent);
-                }
-                Release::Unanswered(error.to_string())
-            }
-        };
-        self.events.push(ClaimEvent::Released(release));
-        self.phase = Phase::Over;
     }
 }

@@ -5,8 +5,8 @@ mod pause;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::claims::Claims;
 use super::events::Input;
+use super::members::Claims;
 use crate::child::Survivor;
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
