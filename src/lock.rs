@@ -8,6 +8,7 @@ pub mod inherited;
 pub mod lease;
 pub mod lock_set;
 pub mod message;
+mod pause;
 mod renewal_schedule;
 mod store_clock;
 mod worker;

@@ -1,4 +1,4 @@
-//! The claim file: the host-local lock file through which nested runs adopt it.
+//! The claim file: the host-local lock file through which nested runs adopt a claim.
 //!
 //! The owner creates the claim file and, once granted, opens it by writing a [`ClaimInfo`]. An adopter locks the claim
 //! file shared, checks that it is open, and only then renews. The owner locks it exclusively, closes it by emptying the
@@ -12,7 +12,7 @@
 //! These are open file description locks: a keeper shares them across the fork, and unlike `flock`, a failed upgrade
 //! keeps the shared lock.
 
-use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use std::fs::{self, DirEntry, File, Metadata, OpenOptions, Permissions};
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::claim::{ClaimId, Limit};
 use crate::clock::BootInstant;
-use crate::{clock, keeper, proc, sys, timing};
+use crate::{proc, sys, timing};
 
 #[doc(hidden)]
 pub use crate::compat::in_claim_file::*;
@@ -41,7 +41,7 @@ const ABANDONED: Duration = timing::GREATEST_TTL.saturating_mul(2);
 /// How long an adopter waits for an owner that is trying to close its claim files, which takes microseconds.
 const ENTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The first byte of an open claim file, and of one whose claim a `release` may have released.
+/// The first byte of an open claim file, and of one whose claim `rlock release` may have ended.
 const OPEN: u8 = b'{';
 const CLOSING: u8 = b'!';
 
@@ -99,25 +99,18 @@ impl ClaimFile {
         (stat.is_file() && stat.uid() == geteuid().as_raw()).then_some(Self { file, path })
     }
 
-    /// This user's claims whose commands are paused, with the times since the grant and since the keeper marked the
-    /// claim file.
-    pub fn paused() -> impl Iterator<Item = (ClaimId, ClaimInfo, [Duration; 2])> {
+    /// The claims that have a file on this host, whoever made it.
+    pub(super) fn list() -> impl Iterator<Item = (ClaimId, DirEntry)> {
         // Listing /tmp could take long, and it is used only on hosts without /dev/shm.
-        fs::read_dir(FOLDERS[0]).into_iter().flatten().flatten().filter_map(|entry| {
-            let id = ClaimId::parse(entry.file_name().to_str()?.strip_prefix(PREFIX)?.rsplit('-').next()?)?;
-            let stat = entry.metadata().ok().filter(|stat| stat.mode() & 0o777 == keeper::PAUSED_MODE)?;
-            let marked = Duration::new(stat.ctime().try_into().ok()?, stat.ctime_nsec().try_into().ok()?);
-            let claim_file = Self::find(id)?;
-            let held = stat.modified().ok()?.elapsed().unwrap_or_default();
-            let info = claim_file.charter()?;
-            (!claim_file.is_vacant()).then(|| (id, info, [held, clock::wall().saturating_sub(marked)]))
-        })
+        fs::read_dir(FOLDERS[0]).into_iter().flatten().flatten().filter_map(|entry| Some((claim_of(&entry)?, entry)))
     }
 
     /// Admits adopters. A claim file that cannot be written is removed, so that nested runs are refused instead of
     /// waiting.
     pub fn open(&self, info: &ClaimInfo) {
-        if !serde_json::to_vec(info).is_ok_and(|text| self.file.write_all_at(&text, 0).is_ok()) {
+        let written =
+            serde_json::to_vec(info).map_err(io::Error::from).and_then(|text| self.file.write_all_at(&text, 0));
+        if written.is_err() {
             self.remove();
         }
     }
@@ -169,7 +162,9 @@ impl ClaimFile {
     pub fn enter(&self) -> Option<ClaimInfo> {
         let deadline = BootInstant::now() + ENTER_TIMEOUT;
         while !self.lock(libc::F_RDLCK) {
-            self.charter().filter(|_| BootInstant::now() < deadline)?;
+            if self.charter().is_none() || BootInstant::now() >= deadline {
+                return None;
+            }
             sleep(Duration::from_millis(1));
         }
         self.charter()
@@ -187,24 +182,28 @@ impl ClaimFile {
 
     /// Closes all of `claim_files`, or none if one has an adopter: that adopter may yet nest a run on another of the keys.
     pub fn close_all(claim_files: &[&Self]) -> bool {
-        Self::lock_all(claim_files) && claim_files.iter().all(|claim_file| claim_file.file.set_len(0).is_ok())
+        if !Self::lock_all(claim_files) {
+            return false;
+        }
+        claim_files.iter().try_for_each(|claim_file| claim_file.file.set_len(0)).is_ok()
     }
 
     /// Locks all of `claim_files` exclusively, or none.
     pub(crate) fn lock_all(claim_files: &[&Self]) -> bool {
-        let locked = claim_files.iter().take_while(|claim_file| claim_file.lock(libc::F_WRLCK)).count();
-        if locked == claim_files.len() {
-            return true;
+        for (locked, claim_file) in claim_files.iter().enumerate() {
+            let is_locked = claim_file.lock(libc::F_WRLCK);
+            if !is_locked {
+                claim_files[..locked].iter().for_each(|earlier| earlier.downgrade());
+                return false;
+            }
         }
-        for claim_file in &claim_files[..locked] {
-            // An owner stays inside; `release` must not keep a second `release` out.
-            claim_file.lock(if claim_file.charter().is_some_and(|info| !info.acquired) {
-                libc::F_RDLCK
-            } else {
-                libc::F_UNLCK
-            });
-        }
-        false
+        true
+    }
+
+    /// Gives up the exclusive lock. An owner stays inside; `release` must not keep a second `release` out.
+    fn downgrade(&self) {
+        let is_owner = self.charter().is_some_and(|info| !info.acquired);
+        self.lock(if is_owner { libc::F_RDLCK } else { libc::F_UNLCK });
     }
 
     /// Protects the claim file from the sweep for another lease. Best effort: a missing claim file only prevents
@@ -241,19 +240,24 @@ fn file_name(id: ClaimId) -> String {
     format!("{PREFIX}{}-{id}", proc::boot_id().unwrap_or_default())
 }
 
+/// The claim that a file is named after.
+fn claim_of(entry: &DirEntry) -> Option<ClaimId> {
+    ClaimId::parse(entry.file_name().to_str()?.strip_prefix(PREFIX)?.rsplit('-').next()?)
+}
+
 /// Removes this user's old claim files: those of runs that could not release, and those of `acquire`, which outlive
 /// theirs.
 fn sweep(folder: &Path) {
     let is_old = |stat: Metadata| stat.modified().is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED));
-    let is_claim_file =
-        |name: &str| name.starts_with(PREFIX) && name.rsplit('-').next().and_then(ClaimId::parse).is_some();
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-        if entry.file_name().to_str().is_some_and(is_claim_file)
+        if claim_of(&entry).is_some()
             && entry.metadata().is_ok_and(is_old)
             && let Some(claim_file) = ClaimFile::open_at(entry.path(), &mut OpenOptions::new())
-            && ClaimFile::close_all(&[&claim_file])
         {
-            claim_file.remove();
+            let is_closed = ClaimFile::close_all(&[&claim_file]);
+            if is_closed {
+                claim_file.remove();
+            }
         }
     }
 }

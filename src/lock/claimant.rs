@@ -15,11 +15,11 @@ use std::time::Duration;
 
 pub use self::adopt::Adoption;
 use super::lease::Loss;
-use super::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
+use super::message::{AcquireFailure, ClaimCommand, ClaimEvent};
 use super::renewal_schedule::RenewalSchedule;
 use super::store_clock::StoreClock;
 use crate::claim::{AcquireRequest, ClaimId, Op, OpResult};
-use crate::clock::{BootInstant, ms};
+use crate::clock::BootInstant;
 use crate::exit::ExitKind;
 use crate::store::{ConnectionState, KeyStatus, Recovery, StoreError, StoreResult};
 use crate::timing;
@@ -228,53 +228,16 @@ impl Claimant {
         if now < self.not_before {
             return ClaimAction::Rest(self.not_before);
         }
-        let id = self.id();
-        let ttl_ms = if self.has_failed { self.config.ask.ttl_ms } else { 0 };
-        match &self.phase {
-            Phase::Acquiring => {
-                if let Some(until) = self.listen_until.filter(|until| now < *until) {
-                    return ClaimAction::Listen(until);
-                }
-                self.listen_until = None;
-                if let Some(failure) = self.timed_out(now, connection) {
-                    self.leave(failure, now);
-                    return self.next(now, connection);
-                }
-                let op = match self.adoption {
-                    Some(adoption) => Op::Renew(self.renew_request(adoption.number)),
-                    None => Op::Ask(self.config.ask.clone()),
-                };
-                ClaimAction::Send(Request::Op(op), self.try_deadline(now, connection))
-            }
+        match self.phase {
+            Phase::Acquiring => self.next_acquire(now, connection),
             Phase::InspectingHolders { .. } => ClaimAction::Send(Request::Look, self.try_deadline(now, connection)),
-            Phase::Leaving { deadline, .. } => ClaimAction::Send(Request::Op(Op::Drop { id, ttl_ms }), *deadline),
-            Phase::Holding { token } => {
-                let token = *token;
-                if now < self.schedule.due() {
-                    // A wake-up reaches only one of a claim's processes, and a claim without a process gets none. If
-                    // the connection is down it may be lost, and a restarted server may have forgotten the claim.
-                    if self.adoption.is_some() || !self.config.ask.process || !connection.is_up {
-                        self.schedule.listener_lost(now);
-                    }
-                    if self.adoption.is_some_and(|adoption| adoption.has_owner) {
-                        return ClaimAction::Rest(self.schedule.due());
-                    }
-                    return ClaimAction::Listen(self.schedule.due().min(now + timing::LONGEST_LISTEN));
-                }
-                self.try_timeout = self.try_limit(connection);
-                ClaimAction::Send(Request::Op(Op::Renew(self.renew_request(token))), now + self.try_timeout)
-            }
+            Phase::Leaving { deadline, .. } => ClaimAction::Send(Request::Op(self.release_op(None)), deadline),
+            Phase::Holding { token } => self.next_renewal(token, now, connection),
             Phase::InspectingLoss(_) => {
                 ClaimAction::Send(Request::Look, now + self.try_limit(connection).min(timing::FIRST_PAUSE * 4))
             }
             Phase::Pending | Phase::Lost => ClaimAction::Await,
-            Phase::Releasing { deadline, keep_until, .. } => {
-                let deadline = *deadline;
-                let left = keep_until.map(|until| until.since(now)).filter(|left| !left.is_zero());
-                self.try_timeout = self.try_limit(connection);
-                let op = left.map_or(Op::Drop { id, ttl_ms }, |left| Op::Finish { id, left_ms: ms(left), ttl_ms });
-                ClaimAction::Send(Request::Op(op), deadline.min(now + self.try_timeout))
-            }
+            Phase::Releasing { deadline, keep_until, .. } => self.next_release(deadline, keep_until, now, connection),
             Phase::Over => ClaimAction::Over,
         }
     }
@@ -301,10 +264,10 @@ impl Claimant {
                 self.note_recovery(recovery, now);
                 match response {
                     Ok(Response::Said(OpResult::Ask(result))) => {
-                        self.on_acquire_result(sent, now, connection, rest, result)
+                        self.on_acquire_result(sent, now, connection, rest, result);
                     }
                     Ok(Response::Said(OpResult::Renew(renewal))) => {
-                        self.on_adopt_result((sent, now), connection, renewal)
+                        self.on_adopt_result((sent, now), connection, renewal);
                     }
                     Ok(_) => {}
                     Err(error) => self.on_acquire_error(sent, now, error),
@@ -313,32 +276,19 @@ impl Claimant {
             Phase::InspectingHolders { .. } => self.on_holders_inspected(now, connection, response),
             Phase::Leaving { is_repeated, .. } => {
                 // If a command interrupts the release, send it once more.
-                let is_first = !mem::replace(is_repeated, true);
+                let is_first = !*is_repeated;
+                *is_repeated = true;
                 let error = response.err();
                 if !is_first || error != Some(StoreError::Cancelled) {
                     self.on_leave_response(now, error);
                 }
             }
             Phase::Holding { .. } => match response {
-                Ok(Response::Said(OpResult::Renew(renewal))) => self.on_renew_result(sent, connection, renewal),
+                Ok(Response::Said(OpResult::Renew(result))) => self.on_renew_result(sent, connection, result),
                 Ok(_) | Err(StoreError::Cancelled) => {}
-                // An error is not a loss: even a refused login may be a password rotation. The deadline decides.
-                Err(error) => {
-                    self.schedule.failed(sent, now, self.try_timeout.min(timing::LONGEST_RENEWAL_PAUSE));
-                    self.events.push(ClaimEvent::NotRenewed(error.to_string()));
-                    self.check_round_trips(connection);
-                    self.check_clock(connection);
-                }
+                Err(error) => self.on_renew_error(sent, now, connection, &error),
             },
-            Phase::InspectingLoss(loss) => {
-                let status = if let Ok(Response::Look(status)) = response { Some(Box::new(status)) } else { None };
-                let loss = *loss;
-                if !(loss == Loss::Gone && status.as_ref().is_some_and(|status| self.awaits_restore(status, sent, now)))
-                {
-                    self.events.push(ClaimEvent::Lost(loss, status));
-                    self.phase = Phase::Lost;
-                }
-            }
+            &mut Phase::InspectingLoss(loss) => self.on_loss_inspected(loss, sent, now, response),
             Phase::Releasing { .. } => self.on_release_response(sent, now, connection, response),
             Phase::Pending | Phase::Lost | Phase::Over => {}
         }
@@ -377,10 +327,16 @@ impl Claimant {
         self.not_before = now;
         match (&mut self.phase, command) {
             (_, ClaimCommand::Renew) => self.schedule.renew_now(now),
-            (_, ClaimCommand::ListHolders) => (self.lists_holders, self.listen_until) = (true, None),
-            (Phase::Pending, ClaimCommand::Ask) => (self.phase, self.responded_at) = (Phase::Acquiring, now),
+            (_, ClaimCommand::ListHolders) => {
+                self.lists_holders = true;
+                self.listen_until = None;
+            }
+            (Phase::Pending, ClaimCommand::Ask) => {
+                self.phase = Phase::Acquiring;
+                self.responded_at = now;
+            }
             (Phase::Acquiring | Phase::InspectingHolders { .. }, ClaimCommand::Leave) => {
-                self.fail(AcquireFailure::GivenUp)
+                self.fail(AcquireFailure::GivenUp);
             }
             (Phase::Acquiring | Phase::InspectingHolders { .. }, ClaimCommand::Release { .. }) => {
                 // The interrupted request may have reached the store.
@@ -394,16 +350,9 @@ impl Claimant {
             (
                 Phase::Holding { .. } | Phase::InspectingLoss(_) | Phase::Lost,
                 ClaimCommand::Release { by: deadline, keep_until },
-            ) => {
-                if self.adoption.is_some() {
-                    self.phase = Phase::Over;
-                    return self.events.push(ClaimEvent::Released(Release::Done));
-                }
-                self.schedule = RenewalSchedule::new(self.ttl(), now);
-                self.phase = Phase::Releasing { deadline, keep_until, may_be_done: false };
-            }
+            ) => self.begin_release(deadline, keep_until, now),
             (Phase::Releasing { deadline, .. }, ClaimCommand::Release { by: sooner, .. }) => {
-                *deadline = sooner.min(*deadline)
+                *deadline = sooner.min(*deadline);
             }
             (Phase::Leaving { .. } | Phase::Releasing { .. } | Phase::Over, _) | (_, ClaimCommand::Ask) => {}
         }

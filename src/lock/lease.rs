@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use super::pause::{Pause, PauseAction};
 use crate::clock::BootInstant;
 use crate::keeper::Deadlines;
 use crate::timing;
@@ -81,11 +82,8 @@ pub enum LeaseAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaseState {
     Held,
-    /// The tree must not run. A renewal before `kill_at` leads back to `Held`.
-    Paused {
-        check_at: Option<BootInstant>,
-        kill_at: BootInstant,
-    },
+    /// The tree must not run. A renewal in time leads back to `Held`.
+    Paused(Pause),
     /// The first signal was sent, so the loss is final.
     Signalled {
         loss: Loss,
@@ -150,13 +148,13 @@ impl Lease {
     pub fn is_paused(&self, now: BootInstant) -> bool {
         match self.state {
             LeaseState::Held => self.config.on_lost.pause_at_most().is_some() && now >= self.first_due(),
-            state => matches!(state, LeaseState::Paused { .. }),
+            state => matches!(state, LeaseState::Paused(_)),
         }
     }
 
     /// Ends a pause if the renewals so far leave time to run. Returns whether it did.
     pub fn resume(&mut self, now: BootInstant) -> bool {
-        let resumes = matches!(self.state, LeaseState::Paused { .. }) && now < self.first_due();
+        let resumes = matches!(self.state, LeaseState::Paused(_)) && now < self.first_due();
         if resumes {
             self.state = LeaseState::Held;
         }
@@ -198,16 +196,14 @@ impl Lease {
                 OnLost::Pause(at_most) => {
                     // After a suspend the keeper has only just woken up too.
                     let check_at = self.kill_by_deadline().max(now + timing::slack(timing::LEAST_TTL, self.tasks));
-                    self.state = LeaseState::Paused { check_at: Some(check_at), kill_at: self.first_due() + at_most };
+                    self.state = LeaseState::Paused(Pause::new(check_at, self.first_due() + at_most));
                     self.due(now)
                 }
             },
-            LeaseState::Paused { kill_at, .. } if now >= kill_at => {
-                Some(self.finish_with(LeaseAction::Kill(Loss::Late)))
-            }
-            LeaseState::Paused { ref mut check_at, .. } => {
-                check_at.take_if(|at| now >= *at).map(|_| LeaseAction::CheckPause)
-            }
+            LeaseState::Paused(ref mut pause) => match pause.due(now)? {
+                PauseAction::Check => Some(LeaseAction::CheckPause),
+                PauseAction::Kill => Some(self.finish_with(LeaseAction::Kill(Loss::Late))),
+            },
             LeaseState::Signalled { loss, kill_at } if now >= kill_at => {
                 Some(self.finish_with(LeaseAction::Kill(loss)))
             }
@@ -220,8 +216,8 @@ impl Lease {
         match self.state {
             LeaseState::Held if self.has_warned => Some(self.first_due()),
             LeaseState::Held => Some(self.risk_at()),
-            LeaseState::Paused { check_at: Some(check_at), kill_at } => Some(check_at.min(kill_at)),
-            LeaseState::Paused { kill_at, .. } | LeaseState::Signalled { kill_at, .. } => Some(kill_at),
+            LeaseState::Paused(pause) => Some(pause.next_at()),
+            LeaseState::Signalled { kill_at, .. } => Some(kill_at),
             LeaseState::Over => None,
         }
     }

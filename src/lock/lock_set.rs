@@ -159,7 +159,9 @@ impl LockSet {
             }
             (ClaimEvent::Lost(loss, status), _) => {
                 self.members[index] = MemberState::Lost;
-                match (self.is_granted, mem::replace(&mut self.is_lost, true)) {
+                let was_lost = self.is_lost;
+                self.is_lost = true;
+                match (self.is_granted, was_lost) {
                     (true, false) => vec![LockSetAction::Tell(index, ClaimEvent::Lost(loss, status))],
                     (true, true) => Vec::new(),
                     (false, _) => self.give_up(index, AcquireFailure::Lost(loss, status), now),
@@ -201,8 +203,14 @@ impl LockSet {
     /// overdue renewal delays the start.
     fn start(&mut self, index: usize, now: BootInstant) -> Vec<LockSetAction> {
         let is_fresh = |grant: &Grant| now.since(grant.sent) < timing::renew_every(grant.ttl);
-        let is_ready = |(other, member): (usize, &MemberState)| matches!(member, MemberState::Held(grant) if other == index || is_fresh(grant));
-        let (Some(Grant { token, sent, left, ttl }), None) = (self.lease(), &self.failure) else { return Vec::new() };
+        let is_ready = |(other, member): (usize, &MemberState)| match member {
+            MemberState::Held(grant) => other == index || is_fresh(grant),
+            _ => false,
+        };
+        if self.failure.is_some() {
+            return Vec::new();
+        }
+        let Some(Grant { token, sent, left, ttl }) = self.lease() else { return Vec::new() };
         if !self.members.iter().enumerate().all(is_ready) {
             return self.delay(index, now);
         }
@@ -228,7 +236,10 @@ impl LockSet {
 
     /// The lease that ends first, in terms of the shortest ttl; `None` unless every member holds.
     fn lease(&self) -> Option<Grant> {
-        let ttl = self.grants().map(|grant| grant.ttl).min().filter(|_| self.grants().count() == self.members.len())?;
+        if self.grants().count() < self.members.len() {
+            return None;
+        }
+        let ttl = self.grants().map(|grant| grant.ttl).min()?;
         self.grants().map(|grant| grant.as_lease_of(ttl)).min_by_key(|grant| grant.sent + grant.left)
     }
 
@@ -249,7 +260,8 @@ impl LockSet {
             return Vec::new();
         }
         if !self.is_over_from(0) {
-            return (0..mem::take(&mut self.first_level))
+            let first_level = mem::take(&mut self.first_level);
+            return (0..first_level)
                 .rev()
                 .map(|index| LockSetAction::Order(index, ClaimCommand::give_up(now)))
                 .collect();

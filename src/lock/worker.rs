@@ -131,8 +131,12 @@ impl StoreWorker {
         match action {
             WorkerAction::Send(at, request, deadline) => self.send(at, &request, deadline),
             WorkerAction::Listen(listeners, until) => self.listen(&listeners, until),
-            WorkerAction::Rest(until) if poll::wait(&[], &self.cancel, until) == Woken::Cancelled => self.interrupted(),
-            WorkerAction::Rest(_) => {}
+            WorkerAction::Rest(until) => {
+                let woken = poll::wait(&[], &self.cancel, until);
+                if woken == Woken::Cancelled {
+                    self.interrupted();
+                }
+            }
         }
         self.post_events();
     }
@@ -155,11 +159,13 @@ impl StoreWorker {
             }),
             Request::Look => self.store.look(key, deadline).map(Response::Look),
         };
-        let times = (sent, BootInstant::now());
+        let received = BootInstant::now();
         let connection = self.store.line();
-        let failed = response.as_ref().err().filter(|error| matches!(error, StoreError::Indeterminate(_))).cloned();
+        let timeout = response.as_ref().err().filter(|error| matches!(error, StoreError::Indeterminate(_))).cloned();
         let is_interrupted = matches!(response, Err(StoreError::Cancelled));
-        self.store.warning().into_iter().for_each(|warning| self.outbox.post(Some((at, ClaimEvent::Warning(warning)))));
+        if let Some(warning) = self.store.warning() {
+            self.outbox.post(Some((at, ClaimEvent::Warning(warning))));
+        }
         let recovery = self.store.recovery();
         if recovery == Some(Recovery::UnprovenReclaim) {
             self.report_unproven(at);
@@ -167,12 +173,14 @@ impl StoreWorker {
         self.members[at].1.recovering(recovery);
         let store = &self.store;
         let rest = |position, expiry| store.rest(position, expiry);
-        self.members[at].1.heard(times, &connection, rest, response);
-        let others =
-            self.members.iter_mut().enumerate().filter(|(other, _)| *other != at).map(|(_, (_, claimant))| claimant);
-        for claimant in others.filter(|_| failed.is_some()) {
-            if let ClaimAction::Send(Request::Op(Op::Ask(_) | Op::Renew(_)), _) = claimant.next(times.1, &connection) {
-                claimant.heard(times, &connection, rest, failed.clone().map_or(Err(StoreError::Cancelled), Err));
+        self.members[at].1.heard((sent, received), &connection, rest, response);
+        if let Some(error) = timeout {
+            for other in (0..self.members.len()).filter(|other| *other != at) {
+                let claimant = &mut self.members[other].1;
+                let due = claimant.next(received, &connection);
+                if matches!(due, ClaimAction::Send(Request::Op(Op::Ask(_) | Op::Renew(_)), _)) {
+                    claimant.heard((sent, received), &connection, rest, Err(error.clone()));
+                }
             }
         }
         if is_interrupted {
@@ -213,7 +221,9 @@ impl StoreWorker {
         let mut received = self.commands.try_recv();
         if received.is_err() {
             let command = matches!(received, Err(TryRecvError::Disconnected)).then_some(ClaimCommand::Leave);
-            self.members.iter_mut().for_each(|(_, claimant)| claimant.interrupted(command, now));
+            for (_, claimant) in &mut self.members {
+                claimant.interrupted(command, now);
+            }
         }
         while let Ok((at, command)) = received {
             self.members[at].1.interrupted(Some(command), now);

@@ -77,7 +77,7 @@ impl Supervisor {
 
     /// When the next [`Input::Tick`] is due.
     pub fn wake_at(&self) -> Option<BootInstant> {
-        let lease = self.lease.as_ref().filter(|_| self.stage.has_command()).and_then(Lease::next_at);
+        let lease = if self.stage.has_command() { self.lease.as_ref().and_then(Lease::next_at) } else { None };
         let stage = match self.stage {
             Stage::Draining { count_at: at } | Stage::Late { until: at } | Stage::Lingering { retry_at: at } => {
                 Some(at)
@@ -91,7 +91,10 @@ impl Supervisor {
     fn overrun_at(&self) -> Option<BootInstant> {
         let applies =
             matches!(self.stage, Stage::Starting | Stage::Running | Stage::Lingering { .. }) && !self.is_cut_short();
-        Some(self.spawned_at.filter(|_| applies || self.is_holding_tree())? + self.policy.max_runtime?)
+        if !applies && !self.is_holding_tree() {
+            return None;
+        }
+        Some(self.spawned_at? + self.policy.max_runtime?)
     }
 
     fn kill_at(&self) -> Option<BootInstant> {
@@ -121,10 +124,20 @@ impl Supervisor {
         // anything read along with them: an end reported before the keeper's own signals happened in time. A tick
         // follows them.
         match input {
-            Input::Started | Input::NotStarted(_) | Input::Stopped(_) | Input::Ended(_) => {}
-            _ if matches!(input, Input::Survivors(_) | Input::TreeSize(_) | Input::Signal { .. }) => {}
+            Input::Started
+            | Input::NotStarted(_)
+            | Input::Stopped(_)
+            | Input::Ended(_)
+            | Input::Survivors(_)
+            | Input::TreeSize(_)
+            | Input::Signal { .. } => {}
             _ => self.tick(now),
         }
+        self.handle(input, now);
+        mem::take(&mut self.actions)
+    }
+
+    fn handle(&mut self, input: Input, now: BootInstant) {
         match input {
             Input::Stopped(number) if signal::is_job_control(number) => self.actions.push(Action::StopSelf(number)),
             Input::Signal { number, from_terminal, from_command } => {
@@ -171,7 +184,6 @@ impl Supervisor {
             // A tick, or an input that the stage has overtaken.
             _ => {}
         }
-        mem::take(&mut self.actions)
     }
 
     fn tick(&mut self, now: BootInstant) {
@@ -183,13 +195,16 @@ impl Supervisor {
             }
             _ => return,
         }
-        if let Some(action) = self.lease.as_mut().and_then(|lease| lease.due(now)) {
+        let due = self.lease.as_mut().and_then(|lease| lease.due(now));
+        if let Some(action) = due {
             self.apply(action, now);
         }
         if self.overrun_at().is_some_and(|at| now >= at) {
             self.overrun(now);
         } else if self.kill_at().is_some_and(|at| now >= at) {
-            if let (Stage::Starting, Some(StopCause::Signal(number))) = (self.stage, self.cause()) {
+            if self.stage == Stage::Starting
+                && let Some(StopCause::Signal(number)) = self.cause()
+            {
                 self.exit = Exit::Signal(number);
             }
             self.kill(now);
@@ -213,7 +228,8 @@ impl Supervisor {
         let Some(lease) = &mut self.lease else { return };
         lease.renewed(sent, left);
         self.actions.push(Action::ArmKeeper(lease.instants()));
-        if lease.resume(now) && self.stage == Stage::Running {
+        let has_resumed = lease.resume(now);
+        if has_resumed && self.stage == Stage::Running {
             self.actions.extend(self.early_signals.drain(..).map(Action::Forward));
         }
         if matches!(self.stage, Stage::Late { .. }) && lease.is_held(now) {
@@ -241,7 +257,9 @@ impl Supervisor {
         self.stage = Stage::Running;
         self.is_started = true;
         // The start did not hang, so the command may take its time over a stop signal.
-        self.stopping.iter_mut().for_each(|stopping| stopping.kill_at = None);
+        if let Some(stopping) = &mut self.stopping {
+            stopping.kill_at = None;
+        }
         self.actions.extend(self.early_signals.drain(..).map(Action::Forward));
     }
 
@@ -250,7 +268,8 @@ impl Supervisor {
             self.mark_lost(loss);
             self.release();
         }
-        if let Some(action) = self.lease.as_mut().and_then(|lease| lease.lost(loss, now)) {
+        let due = self.lease.as_mut().and_then(|lease| lease.lost(loss, now));
+        if let Some(action) = due {
             self.apply(action, now);
         }
     }
@@ -261,7 +280,11 @@ impl Supervisor {
             Some(stopping) if self.is_lost() => stopping,
             earlier => {
                 self.actions.push(Action::SayLost(loss));
-                Stopping { cause: StopCause::Lost, signalled: false, kill_at: earlier.and_then(|it| it.kill_at) }
+                Stopping {
+                    cause: StopCause::Lost,
+                    signalled: false,
+                    kill_at: earlier.and_then(|stopping| stopping.kill_at),
+                }
             }
         };
         self.stopping.insert(stopping)
@@ -281,7 +304,9 @@ impl Supervisor {
             LeaseAction::AtRisk { since, ends } => self.actions.push(Action::SayAtRisk { since, ends }),
             // A command that is still starting could miss the signal, and survivors have had KILL already.
             LeaseAction::Signal(loss) if !matches!(self.stage, Stage::Starting | Stage::Outlived { .. }) => {
-                if !mem::replace(&mut self.mark_lost(loss).signalled, true) {
+                let stopping = self.mark_lost(loss);
+                if !stopping.signalled {
+                    stopping.signalled = true;
                     self.actions.push(Action::SignalTree(self.policy.signal));
                 }
                 self.actions.push(Action::ArmKeeper(self.lease.as_ref().and_then(Lease::instants)));
@@ -315,7 +340,8 @@ impl Supervisor {
     }
 
     fn signalled(&mut self, number: i32, from_terminal: bool, from_command: bool, now: BootInstant) {
-        if self.is_paused(now) && self.signalled_in_pause(number, now) {
+        if self.is_paused(now) && pause::intercepts(number) {
+            self.signalled_in_pause(number, now);
             return;
         }
         match self.stage {
@@ -391,7 +417,8 @@ impl Supervisor {
         // the kill, so take ttl/10 of the ttl/3 or more that they leave; survivors are killed again later.
         let ttl = self.policy.plan.ttl;
         let deadline = self.lease.as_ref().map_or(now, Lease::deadline);
-        let kill_until = if self.is_lost() { deadline } else { now + ttl / 10 }.max(now + timing::slack(ttl, 0));
+        let kill_until = if self.is_lost() { deadline } else { now + ttl / 10 };
+        let kill_until = kill_until.max(now + timing::slack(ttl, 0));
         self.actions.push(Action::KillTree { by: if self.has_outlived { now } else { kill_until } });
     }
 
@@ -407,7 +434,8 @@ impl Supervisor {
 
     fn outlived(&mut self, now: BootInstant) {
         self.stage = Stage::Outlived { kill_at: now + KILL_EVERY };
-        if !mem::replace(&mut self.has_outlived, true) {
+        if !self.has_outlived {
+            self.has_outlived = true;
             self.actions.push(Action::SayOutlived);
         }
     }
@@ -445,7 +473,7 @@ impl Supervisor {
         }
         self.stage = Stage::Releasing;
         // `--hold-at-least` applies only to a command that ran, under a lease that is still held.
-        let started = self.spawned_at.filter(|_| self.is_started && !self.is_lost());
+        let started = if self.is_started && !self.is_lost() { self.spawned_at } else { None };
         let keep_until = started.zip(self.policy.hold_at_least).map(|(started, least)| started + least);
         self.actions.push(Action::Release { keep_until });
     }

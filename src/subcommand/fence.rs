@@ -55,7 +55,8 @@ fn admit(
             log_busy(state, logger);
             return Ok(ExitKind::Busy.exit());
         }
-        if announce_at.take_if(|at| now >= *at).is_some() {
+        if announce_at.is_some_and(|at| now >= at) {
+            announce_at = None;
             log_waiting(state, logger);
         }
         guard.pause();

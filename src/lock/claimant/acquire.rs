@@ -3,8 +3,8 @@
 use std::mem;
 use std::time::Duration;
 
-use super::{AfterInspect, Claimant, Phase, Response};
-use crate::claim::{AcquireResult, Entry};
+use super::{AfterInspect, ClaimAction, Claimant, Phase, Request, Response};
+use crate::claim::{AcquireResult, Entry, Op};
 use crate::clock::{BootInstant, ms};
 use crate::lock::lease::Loss;
 use crate::lock::message::{AcquireFailure, ClaimEvent};
@@ -18,8 +18,30 @@ const MOST_LATE_GRANTS: u32 = 5;
 const INSPECT_EVERY: Duration = Duration::from_secs(10);
 
 impl Claimant {
+    /// Listens until the next acquire request is due, then sends it unless the wait has timed out.
+    pub(super) fn next_acquire(&mut self, now: BootInstant, connection: &ConnectionState) -> ClaimAction {
+        if let Some(until) = self.listen_until.filter(|until| now < *until) {
+            return ClaimAction::Listen(until);
+        }
+        self.listen_until = None;
+        if let Some(failure) = self.timed_out(now, connection) {
+            self.leave(failure, now);
+            return self.next(now, connection);
+        }
+        let op = match self.adoption {
+            Some(adoption) => Op::Renew(self.renew_request(adoption.number)),
+            None => Op::Ask(self.config.ask.clone()),
+        };
+        ClaimAction::Send(Request::Op(op), self.try_deadline(now, connection))
+    }
+
+    /// `instant`, or the end of the wait if that is earlier.
+    fn within_wait(&self, instant: BootInstant) -> BootInstant {
+        self.wait_ends_at().map_or(instant, |wait_end| instant.min(wait_end))
+    }
+
     /// When the wait ends.
-    pub(super) fn wait_ends_at(&self) -> Option<BootInstant> {
+    fn wait_ends_at(&self) -> Option<BootInstant> {
         if self.is_in_grace { None } else { self.config.wait.map(|wait| self.began + wait) }
     }
 
@@ -39,24 +61,26 @@ impl Claimant {
     }
 
     /// When `--store-timeout` expires.
-    pub(super) fn store_timeout_at(&self) -> BootInstant {
+    fn store_timeout_at(&self) -> BootInstant {
         self.responded_at + self.config.store_timeout
     }
 
     /// Checks both timeouts. Only `--store-timeout` applies to a claim that does not wait.
-    pub(super) fn timed_out(&self, now: BootInstant, connection: &ConnectionState) -> Option<AcquireFailure> {
+    fn timed_out(&self, now: BootInstant, connection: &ConnectionState) -> Option<AcquireFailure> {
         let silent =
             || AcquireFailure::Silent { after: now.since(self.failing_since()), last: self.last_error.clone() };
         if now >= self.store_timeout_at() {
             return Some(silent());
         }
         // A later member of a lock set sends one request even if `--wait` has run out before its turn.
-        let until = self.wait_ends_at().filter(|_| self.config.ask.wait && self.has_requested)?;
+        if !self.config.ask.wait || !self.has_requested || now < self.wait_ends_at()? {
+            return None;
+        }
         // Report busy only if the store did.
-        (now >= until).then(|| if self.was_busy { self.busy(self.config.wait, connection) } else { silent() })
+        Some(if self.was_busy { self.busy(self.config.wait, connection) } else { silent() })
     }
 
-    pub(super) fn busy(&self, waited: Option<Duration>, connection: &ConnectionState) -> AcquireFailure {
+    fn busy(&self, waited: Option<Duration>, connection: &ConnectionState) -> AcquireFailure {
         AcquireFailure::Busy { held: Box::new(self.held.at(connection.now_ms)), waited }
     }
 
@@ -65,10 +89,9 @@ impl Claimant {
             None => self.first_try_limit,
             measured => timing::waiter_try_limit(measured, connection.is_up),
         };
-        let ends = (now + limit).min(self.store_timeout_at());
+        let deadline = (now + limit).min(self.store_timeout_at());
         // The first try gets its full time however short the wait, so that a slow store can name the holder.
-        let until = self.wait_ends_at().filter(|_| self.config.ask.wait && self.may_be_queued);
-        until.map_or(ends, |until| ends.min(until))
+        if self.config.ask.wait && self.may_be_queued { self.within_wait(deadline) } else { deadline }
     }
 
     pub(super) fn on_acquire_result(
@@ -92,8 +115,7 @@ impl Claimant {
                 let rest =
                     rest(position, lapse_ms.map(Duration::from_millis)).min(self.store_timeout_at().since(now) / 2);
                 // The store counts whole milliseconds; without one more, the request would come just before the expiry.
-                let until = now + rest + Duration::from_millis(1);
-                let until = self.wait_ends_at().map_or(until, |wait_end| until.min(wait_end));
+                let until = self.within_wait(now + rest + Duration::from_millis(1));
                 self.note_holders(now, connection, count, holders, AfterInspect::Wait { position, until });
             }
             AcquireResult::Busy { count, holders } => {
@@ -111,7 +133,8 @@ impl Claimant {
     /// Works with the lease that the server grants, where that differs from `--ttl`.
     fn accept_ttl(&mut self, connection: &ConnectionState) {
         let Some(granted) = connection.ttl.filter(|granted| ms(*granted) != self.config.ask.ttl_ms) else { return };
-        let [requested, shown] = [self.ttl(), granted].map(|ttl| ttl.as_secs_f64());
+        let requested = self.ttl().as_secs_f64();
+        let shown = granted.as_secs_f64();
         let store = &self.config.store;
         let warning =
             format!("{store} grants a lease of {shown}s, not {requested}s; give --ttl {shown}s to silence this");
@@ -157,7 +180,7 @@ impl Claimant {
 
     /// Records the holders. The result of an acquire request does not describe a foreign holder, and its position may
     /// count dead waiters behind a live one. Both need an inspection.
-    pub(super) fn note_holders(
+    fn note_holders(
         &mut self,
         now: BootInstant,
         connection: &ConnectionState,
@@ -169,7 +192,10 @@ impl Claimant {
         if holders.iter().any(|held| held.process && Some(held.id) == self.missed_claim) {
             return self.leave(AcquireFailure::Lost(Loss::Gone, None), now);
         }
-        if !holders.is_empty() && (count <= holders.len() || !mem::take(&mut self.lists_holders)) {
+        let is_partial = !holders.is_empty() && count > holders.len();
+        if is_partial && self.lists_holders {
+            self.lists_holders = false;
+        } else if !holders.is_empty() {
             let more = count.saturating_sub(holders.len());
             self.held = KeyStatus { holders, more, ..KeyStatus::default() };
             self.inspected_at = None;
@@ -210,19 +236,15 @@ impl Claimant {
     }
 
     fn exceeds_max_queue(&self, then: &AfterInspect) -> bool {
-        matches!((then, self.max_queue), (AfterInspect::Wait { position, .. }, Some(most)) if position.saturating_sub(1) > most)
+        let AfterInspect::Wait { position, .. } = then else { return false };
+        self.max_queue.is_some_and(|most| position.saturating_sub(1) > most)
     }
 
-    pub(super) fn proceed(&mut self, now: BootInstant, connection: &ConnectionState, then: AfterInspect) {
+    fn proceed(&mut self, now: BootInstant, connection: &ConnectionState, then: AfterInspect) {
         match then {
             AfterInspect::Wait { position, .. } if self.exceeds_max_queue(&then) => {
-                self.leave(
-                    AcquireFailure::QueueFull {
-                        held: Box::new(self.held.at(connection.now_ms)),
-                        waiting: position - 1,
-                    },
-                    now,
-                );
+                let held = Box::new(self.held.at(connection.now_ms));
+                self.leave(AcquireFailure::QueueFull { held, waiting: position - 1 }, now);
             }
             AfterInspect::Wait { position, until } => {
                 self.max_queue = None;
@@ -244,7 +266,7 @@ impl Claimant {
         }
     }
 
-    pub(super) fn back_off(&mut self, sent: BootInstant, now: BootInstant, error: StoreError) {
+    fn back_off(&mut self, sent: BootInstant, now: BootInstant, error: StoreError) {
         // A quick failure says nothing about how slow the store is.
         if now.since(sent) >= self.first_try_limit {
             self.first_try_limit = timing::backoff(self.first_try_limit, timing::LONGEST_WAITERS_TRY);
@@ -256,8 +278,7 @@ impl Claimant {
         self.events.push(ClaimEvent::Silent { error: error.to_string(), since, until: shown });
         self.last_error = error;
         let next = (sent + self.backoff).min(until);
-        self.not_before =
-            self.wait_ends_at().filter(|_| self.config.ask.wait).map_or(next, |wait_end| next.min(wait_end));
+        self.not_before = if self.config.ask.wait { self.within_wait(next) } else { next };
         self.backoff = timing::backoff(self.backoff, timing::waiter_try_limit(None, true));
     }
 

@@ -21,6 +21,15 @@ pub struct Adoption {
     pub is_enough: bool,
 }
 
+impl Adoption {
+    /// Only an owner can restore a claim after the store has lost its data, and only while the key is untouched.
+    pub(super) fn may_be_restored(&self, status: &KeyStatus) -> bool {
+        let is_untouched = status.is_unknown() && status.number == 0;
+        let is_restored = status.holders.iter().any(|holder| holder.id == self.id && holder.process);
+        self.has_owner && (is_untouched || is_restored)
+    }
+}
+
 impl Claimant {
     /// Makes the claimant try `adoption` before it acquires a claim of its own. An adopter never releases.
     #[must_use]
@@ -28,25 +37,18 @@ impl Claimant {
         Self { adoption, ..self }
     }
 
-    /// Only an owner can restore a claim after the store has lost its data. While the key is untouched, its adopter treats
-    /// `gone` as a failed renewal; the deadline still applies.
-    pub(super) fn awaits_restore(&mut self, status: &KeyStatus, sent: BootInstant, now: BootInstant) -> bool {
-        let Some(Adoption { id, number: token, has_owner: true, .. }) = self.adoption else { return false };
-        let awaits = status.is_unknown() && status.number == 0
-            || status.holders.iter().any(|held| held.id == id && held.process);
-        if awaits {
-            self.phase = Phase::Holding { token };
-            self.schedule.failed(sent, now, self.try_timeout);
-            self.events
-                .push(ClaimEvent::NotRenewed("the store has lost the claim, and its owner has not restored it".into()));
-        }
-        awaits
+    /// Treats `gone` as a failed renewal; the deadline still applies.
+    pub(super) fn await_restore(&mut self, adoption: Adoption, sent: BootInstant, now: BootInstant) {
+        self.phase = Phase::Holding { token: adoption.number };
+        self.schedule.failed(sent, now, self.try_timeout);
+        let error = "the store has lost the claim, and its owner has not restored it";
+        self.events.push(ClaimEvent::NotRenewed(error.into()));
     }
 
     /// Takes the response to the first renewal.
     pub(super) fn on_adopt_result(
         &mut self,
-        times: (BootInstant, BootInstant),
+        (sent, now): (BootInstant, BootInstant),
         connection: &ConnectionState,
         renewal: RenewResult,
     ) {
@@ -58,12 +60,12 @@ impl Claimant {
                 // The server may grant less than the owner requested. The owner has warned of that.
                 let ttl_ms = connection.ttl.map_or(adoption.ttl_ms, |granted| ms(granted).min(adoption.ttl_ms));
                 self.adoption = Some(Adoption { ttl_ms, ..adoption });
-                self.granted(times, connection, adoption.number, left_ms);
+                self.granted((sent, now), connection, adoption.number, left_ms);
             }
             _ => {
                 self.missed_claim = (renewal == RenewResult::Gone).then(|| self.id());
                 self.adoption = None;
-                self.responded_at = times.1;
+                self.responded_at = now;
                 self.has_requested = false;
                 self.may_be_queued = false;
                 self.events.push(ClaimEvent::NotAdopted);

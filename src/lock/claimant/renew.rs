@@ -2,18 +2,36 @@
 
 use std::time::Duration;
 
-use super::{Claimant, Phase};
-use crate::claim::{AcquireRequest, RenewRequest, RenewResult};
+use super::{ClaimAction, Claimant, Phase, Request, Response};
+use crate::claim::{AcquireRequest, Op, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::lock::lease::Loss;
 use crate::lock::message::ClaimEvent;
-use crate::store::ConnectionState;
+use crate::store::{ConnectionState, StoreError, StoreResult};
 use crate::timing;
 
 /// How many round trips are sampled.
 const ROUND_TRIP_SAMPLES: usize = 3;
 
 impl Claimant {
+    /// Sends the renewal if it is due, and otherwise listens for a revocation until then.
+    pub(super) fn next_renewal(&mut self, token: u64, now: BootInstant, connection: &ConnectionState) -> ClaimAction {
+        if now >= self.schedule.due() {
+            self.try_timeout = self.try_limit(connection);
+            return ClaimAction::Send(Request::Op(Op::Renew(self.renew_request(token))), now + self.try_timeout);
+        }
+        // A wake-up reaches only one of a claim's processes, and a claim without a process gets none. If the
+        // connection is down it may be lost, and a restarted server may have forgotten the claim.
+        if self.adoption.is_some() || !self.config.ask.process || !connection.is_up {
+            self.schedule.listener_lost(now);
+        }
+        if self.adoption.is_some_and(|adoption| adoption.has_owner) {
+            return ClaimAction::Rest(self.schedule.due());
+        }
+        ClaimAction::Listen(self.schedule.due().min(now + timing::LONGEST_LISTEN))
+    }
+
+    /// The timeout of one try to renew or release.
     pub(super) fn try_limit(&self, connection: &ConnectionState) -> Duration {
         timing::try_limit(self.ttl(), connection.round_trip, connection.is_up)
     }
@@ -25,8 +43,8 @@ impl Claimant {
         RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number: token, record }
     }
 
-    pub(super) fn on_renew_result(&mut self, sent: BootInstant, connection: &ConnectionState, renewal: RenewResult) {
-        let loss = match renewal {
+    pub(super) fn on_renew_result(&mut self, sent: BootInstant, connection: &ConnectionState, result: RenewResult) {
+        let loss = match result {
             RenewResult::Renewed { left_ms, restored } => {
                 self.schedule.succeeded(sent);
                 self.events.push(ClaimEvent::Renewed { sent, left: Duration::from_millis(left_ms), restored });
@@ -39,6 +57,41 @@ impl Claimant {
         self.phase = Phase::InspectingLoss(loss);
     }
 
+    /// An error is not a loss: even a refused login may be a password rotation. The deadline decides.
+    pub(super) fn on_renew_error(
+        &mut self,
+        sent: BootInstant,
+        now: BootInstant,
+        connection: &ConnectionState,
+        error: &StoreError,
+    ) {
+        self.schedule.failed(sent, now, self.try_timeout.min(timing::LONGEST_RENEWAL_PAUSE));
+        self.events.push(ClaimEvent::NotRenewed(error.to_string()));
+        self.check_round_trips(connection);
+        self.check_clock(connection);
+    }
+
+    /// Reports the loss with the key's status, if that could be read.
+    pub(super) fn on_loss_inspected(
+        &mut self,
+        loss: Loss,
+        sent: BootInstant,
+        now: BootInstant,
+        response: StoreResult<Response>,
+    ) {
+        let status = if let Ok(Response::Look(status)) = response { Some(Box::new(status)) } else { None };
+        if loss == Loss::Gone
+            && let Some(status) = &status
+            && let Some(adoption) = self.adoption
+            && adoption.may_be_restored(status)
+        {
+            self.await_restore(adoption, sent, now);
+            return;
+        }
+        self.events.push(ClaimEvent::Lost(loss, status));
+        self.phase = Phase::Lost;
+    }
+
     /// Warns of a store too slow for the ttl. The fastest sample counts, since a busy host can delay any one reply.
     pub(super) fn check_round_trips(&mut self, connection: &ConnectionState) {
         // A failed try yields no sample.
@@ -46,10 +99,12 @@ impl Claimant {
             return;
         }
         self.round_trips.push(connection.round_trip);
-        let fastest = self.round_trips.iter().flatten().min().copied();
-        let is_short = |round_trip: &Duration| timing::is_short_for(self.ttl(), *round_trip);
-        let fastest = fastest.filter(is_short).filter(|_| self.round_trips.len() == ROUND_TRIP_SAMPLES);
-        self.events.extend(fastest.map(ClaimEvent::ShortTtl));
+        if self.round_trips.len() == ROUND_TRIP_SAMPLES
+            && let Some(&fastest) = self.round_trips.iter().flatten().min()
+            && timing::is_short_for(self.ttl(), fastest)
+        {
+            self.events.push(ClaimEvent::ShortTtl(fastest));
+        }
     }
 
     /// Warns if the store's clock has jumped since the last reply.

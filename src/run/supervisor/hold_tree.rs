@@ -24,13 +24,13 @@ impl Supervisor {
     }
 
     pub(super) fn recount(&mut self, now: BootInstant) {
-        let (action, interval) = if self.is_holding_tree() {
-            (Action::CheckTree, CHECK_EVERY)
+        if self.is_holding_tree() {
+            self.stage = Stage::Draining { count_at: now + CHECK_EVERY };
+            self.actions.push(Action::CheckTree);
         } else {
-            (Action::CountSurvivors, COUNT_EVERY)
-        };
-        self.stage = Stage::Draining { count_at: now + interval };
-        self.actions.push(action);
+            self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
+            self.actions.push(Action::CountSurvivors);
+        }
     }
 
     /// There is no first process to forward to, so only stop signals and Ctrl-Z have an effect.

@@ -12,8 +12,8 @@ impl Supervisor {
         self.stage.has_command() && self.lease.as_ref().is_some_and(|lease| lease.is_paused(now))
     }
 
-    /// Returns false if the signal can be forwarded as usual: it stays pending until the command resumes.
-    pub(super) fn signalled_in_pause(&mut self, number: i32, now: BootInstant) -> bool {
+    /// Handles a signal that the pause [`intercepts`].
+    pub(super) fn signalled_in_pause(&mut self, number: i32, now: BootInstant) {
         match number {
             libc::SIGCONT if self.policy.forward && !self.early_signals.contains(&number) => {
                 self.early_signals.push(number);
@@ -21,14 +21,17 @@ impl Supervisor {
             libc::SIGCONT => {}
             // If rlock stopped, nothing would renew.
             libc::SIGTSTP => self.actions.push(Action::SaySignalInPause(number)),
-            _ if signal::is_stop(number) => {
+            _ => {
                 self.actions.push(Action::SaySignalInPause(number));
                 self.lost(Loss::Late, now);
             }
-            _ => return false,
         }
-        true
     }
+}
+
+/// Any other signal can be forwarded as usual: it stays pending until the command resumes.
+pub(super) fn intercepts(number: i32) -> bool {
+    matches!(number, libc::SIGCONT | libc::SIGTSTP) || signal::is_stop(number)
 }
 
 #[cfg(test)]
