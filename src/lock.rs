@@ -1,5 +1,9 @@
-//! A claim from its first acquire request to its release. The decisions are pure state machines; `worker.rs` and
-//! `handle.rs` carry them out on the stores, and `claim_file.rs` is the lock file that adopters share with an owner.
+//! A claim from its first acquire request to its release.
+//!
+//! The decisions are pure state machines: `claimant` acquires, renews and releases one claim, `lock_set` holds several
+//! together, and `lease` says when the command must be signalled and killed. `worker` sends a claimant's requests to
+//! its store, and `handle` is the main thread's link to the workers. `claim_file` is the lock file that adopters share
+//! with an owner.
 
 pub mod claim_file;
 pub mod claimant;
@@ -7,8 +11,9 @@ pub(crate) mod handle;
 pub mod inherited;
 pub mod lease;
 pub mod lock_set;
+pub(crate) mod member;
 pub mod message;
 mod pause;
 mod renewal_schedule;
 mod store_clock;
-mod worker;
+pub(crate) mod worker;

@@ -8,34 +8,40 @@ use std::sync::{Arc, OnceLock};
 use std::{io, thread};
 
 use super::lock_set::{LockSet, LockSetAction};
+use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
-use super::worker::{Member, Outbox, StoreWorker};
+use super::worker::{Outbox, StoreWorker, WorkerClaim};
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::net::cancel::Cancel;
 use crate::store::Store;
 
-/// A store, the cancel that it was opened with, and the claims to make there.
-pub(crate) type Load = (Box<dyn Store>, Cancel, Vec<Member>);
+/// What one worker is started with.
+pub(crate) struct WorkerSpec {
+    pub(crate) store: Box<dyn Store>,
+    /// The cancel that the store was opened with.
+    pub(crate) cancel: Cancel,
+    /// The claims to make in that store.
+    pub(crate) claims: Vec<WorkerClaim>,
+}
 
 /// A lock set and the workers that serve it.
 pub(crate) struct LockHandle {
-    pub(crate) lock_set: LockSet,
+    lock_set: LockSet,
     workers: Vec<WorkerHandle>,
-    inbox: Receiver<Option<(usize, ClaimEvent)>>,
+    inbox: Receiver<Option<(MemberId, ClaimEvent)>>,
     notifier: Cancel,
     log_entry: Arc<OnceLock<LogEntry>>,
     unproven_reclaims: Arc<AtomicU64>,
     /// The lock set's unread events.
-    unread: VecDeque<(usize, ClaimEvent)>,
+    unread: VecDeque<(MemberId, ClaimEvent)>,
     is_over: bool,
 }
 
 /// The link to one worker's thread.
 struct WorkerHandle {
-    /// The lock set's index of the worker's first member.
-    first: usize,
-    commands: Sender<(usize, ClaimCommand)>,
+    members: Vec<MemberId>,
+    commands: Sender<(MemberId, ClaimCommand)>,
     /// Makes the worker read its commands.
     cancel: Cancel,
 }
@@ -45,26 +51,24 @@ struct WorkerHandle {
 pub(crate) struct ThreadGone;
 
 impl LockHandle {
-    /// Starts one worker for each load; their members, in order, are those of `lock_set`. `notifier` fires on an event.
-    pub(crate) fn start(lock_set: LockSet, loads: Vec<Load>, notifier: Cancel) -> io::Result<Self> {
+    /// Starts one worker for each spec; their claims are the members of `lock_set`. `notifier` fires on an event.
+    pub(crate) fn start(lock_set: LockSet, specs: Vec<WorkerSpec>, notifier: Cancel) -> io::Result<Self> {
         let (events, inbox) = channel();
         let log_entry = Arc::default();
         let unproven_reclaims = Arc::default();
         let mut workers = Vec::new();
-        let mut first = loads.iter().map(|(.., members)| members.len()).sum();
         // The first level starts last, so that a thread that fails does so before its first request.
-        for (store, cancel, members) in loads.into_iter().rev() {
-            first -= members.len();
+        for WorkerSpec { store, cancel, claims } in specs.into_iter().rev() {
+            let members = claims.iter().map(|claim| claim.member).collect();
             let outbox = Outbox {
-                first,
                 events: events.clone(),
                 notifier: notifier.clone(),
                 log_entry: Arc::clone(&log_entry),
                 unproven_reclaims: Arc::clone(&unproven_reclaims),
             };
-            let (worker, commands) = StoreWorker::new(store, members, cancel.clone(), outbox);
+            let (worker, commands) = StoreWorker::new(store, claims, cancel.clone(), outbox);
             thread::Builder::new().name("renewal".into()).spawn(move || worker.run())?;
-            workers.push(WorkerHandle { first, commands, cancel });
+            workers.push(WorkerHandle { members, commands, cancel });
         }
         Ok(Self {
             lock_set,
@@ -88,6 +92,16 @@ impl LockHandle {
         self.unproven_reclaims.load(Ordering::SeqCst)
     }
 
+    /// At the grant, each member's fencing token, in the order of their ids.
+    pub(crate) fn tokens(&self) -> Vec<u64> {
+        self.lock_set.numbers()
+    }
+
+    /// Whether every member that held has had its release answered.
+    pub(crate) fn has_released_all(&self) -> bool {
+        self.lock_set.has_released_all()
+    }
+
     /// Sends every member its final command.
     pub(crate) fn send_to_all(&mut self, command: ClaimCommand) {
         let actions = self.lock_set.order(command);
@@ -95,8 +109,8 @@ impl LockHandle {
     }
 
     /// Sends a command to some members.
-    pub(crate) fn send_to(&mut self, members: impl IntoIterator<Item = usize>, command: ClaimCommand) {
-        self.perform(members.into_iter().map(|member| LockSetAction::Order(member, command)).collect());
+    pub(crate) fn send_to(&mut self, members: impl IntoIterator<Item = MemberId>, command: ClaimCommand) {
+        self.perform(members.into_iter().map(|member| LockSetAction::Order(member.index(), command)).collect());
     }
 
     /// Tells every member to leave the queue or release, and waits for that until `deadline`.
@@ -106,11 +120,11 @@ impl LockHandle {
     }
 
     /// The next event and the member that it concerns, if there is any. Nothing follows an error or a final event.
-    pub(crate) fn next(&mut self) -> Option<Result<(usize, ClaimEvent), ThreadGone>> {
+    pub(crate) fn next(&mut self) -> Option<Result<(MemberId, ClaimEvent), ThreadGone>> {
         self.next_until(None)
     }
 
-    fn next_until(&mut self, deadline: Option<BootInstant>) -> Option<Result<(usize, ClaimEvent), ThreadGone>> {
+    fn next_until(&mut self, deadline: Option<BootInstant>) -> Option<Result<(MemberId, ClaimEvent), ThreadGone>> {
         while !self.is_over {
             if let Some(next) = self.unread.pop_front() {
                 self.is_over = matches!(next.1, ClaimEvent::NotObtained(_) | ClaimEvent::Released(_));
@@ -124,7 +138,7 @@ impl LockHandle {
                 self.is_over = true;
                 return Some(Err(ThreadGone));
             };
-            let actions = self.lock_set.heard(member, event, BootInstant::now());
+            let actions = self.lock_set.heard(member.index(), event, BootInstant::now());
             self.perform(actions);
         }
         None
@@ -135,12 +149,15 @@ impl LockHandle {
         let mut to_wake = Vec::new();
         for action in actions {
             match action {
-                LockSetAction::Tell(member, event) => self.unread.push_back((member, event)),
-                LockSetAction::Order(member, command) => {
-                    let Some(at) = self.workers.iter().position(|worker| worker.first <= member) else { continue };
+                LockSetAction::Tell(index, event) => self.unread.push_back((MemberId::from_index(index), event)),
+                LockSetAction::Order(index, command) => {
+                    let member = MemberId::from_index(index);
+                    let Some(at) = self.workers.iter().position(|worker| worker.members.contains(&member)) else {
+                        continue;
+                    };
                     let worker = &self.workers[at];
                     // A worker that is gone has finished, or has reported its panic.
-                    let _ = worker.commands.send((member - worker.first, command));
+                    let _ = worker.commands.send((member, command));
                     to_wake.push(at);
                 }
             }

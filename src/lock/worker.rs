@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::claimant::{ClaimAction, Claimant, Request, Response};
+use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
 use crate::claim::{ClaimId, Op};
 use crate::clock::BootInstant;
@@ -19,14 +20,18 @@ use crate::store::{KeyStatus, Recovery, Store, StoreError};
 /// How many of the latest log entries are searched for who revoked a claim.
 const RECENT_ENTRIES: usize = 64;
 
-/// A claim and its key.
-pub(crate) type Member = (Key, Claimant);
+/// A member of the lock set, as its worker knows it.
+pub(crate) struct WorkerClaim {
+    pub(crate) member: MemberId,
+    pub(crate) key: Key,
+    pub(crate) claimant: Claimant,
+}
 
 /// What a worker has to do next.
 enum WorkerAction {
-    /// Send this member's request, and time out then.
+    /// Send the request of the claim at this index, and time out then.
     Send(usize, Request, BootInstant),
-    /// Listen for these members until then.
+    /// Listen for the claims at these indices until then.
     Listen(Vec<usize>, BootInstant),
     /// Sleep until then, or until a command arrives.
     Rest(BootInstant),
@@ -35,19 +40,17 @@ enum WorkerAction {
 /// A store and its claimants.
 pub(super) struct StoreWorker {
     store: Box<dyn Store>,
-    members: Vec<Member>,
-    /// The member that sent last.
+    claims: Vec<WorkerClaim>,
+    /// The index of the claim that sent last.
     last: usize,
     cancel: Cancel,
-    commands: Receiver<(usize, ClaimCommand)>,
+    commands: Receiver<(MemberId, ClaimCommand)>,
     outbox: Outbox,
 }
 
 /// The channel to the main thread. `None` reports a panic.
 pub(super) struct Outbox {
-    /// The lock set's index of this worker's first member.
-    pub(super) first: usize,
-    pub(super) events: Sender<Option<(usize, ClaimEvent)>>,
+    pub(super) events: Sender<Option<(MemberId, ClaimEvent)>>,
     pub(super) notifier: Cancel,
     /// How the run ended. The main thread sets it before its final command.
     pub(super) log_entry: Arc<OnceLock<LogEntry>>,
@@ -56,9 +59,13 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    fn post(&self, event: Option<(usize, ClaimEvent)>) {
+    fn post(&self, member: MemberId, event: ClaimEvent) {
+        self.send(Some((member, event)));
+    }
+
+    fn send(&self, message: Option<(MemberId, ClaimEvent)>) {
         // A main thread that no longer listens is about to end.
-        let _ = self.events.send(event.map(|(at, event)| (self.first + at, event)));
+        let _ = self.events.send(message);
         self.notifier.fire();
     }
 }
@@ -66,7 +73,7 @@ impl Outbox {
 impl Drop for Outbox {
     fn drop(&mut self) {
         if thread::panicking() {
-            self.post(None);
+            self.send(None);
         }
     }
 }
@@ -75,12 +82,12 @@ impl StoreWorker {
     /// Also returns the channel for its commands, which it reads when the store's `cancel` fires.
     pub(super) fn new(
         store: Box<dyn Store>,
-        members: Vec<Member>,
+        claims: Vec<WorkerClaim>,
         cancel: Cancel,
         outbox: Outbox,
-    ) -> (Self, Sender<(usize, ClaimCommand)>) {
+    ) -> (Self, Sender<(MemberId, ClaimCommand)>) {
         let (sender, commands) = channel();
-        (Self { store, members, last: 0, cancel, commands, outbox }, sender)
+        (Self { store, claims, last: 0, cancel, commands, outbox }, sender)
     }
 
     /// Serves the claims until all are finished.
@@ -90,7 +97,7 @@ impl StoreWorker {
         }
     }
 
-    /// The next request or wait, serving the members round-robin from the last. `None` when all are finished.
+    /// The next request or wait, serving the claims round-robin from the last. `None` when all are finished.
     fn next_action(&mut self) -> Option<WorkerAction> {
         let now = BootInstant::now();
         let connection = self.store.line();
@@ -98,9 +105,9 @@ impl StoreWorker {
         let mut listen = Vec::new();
         let mut until = None::<BootInstant>;
         let mut awaits = false;
-        let count = self.members.len();
+        let count = self.claims.len();
         for at in (1..=count).map(|behind| (self.last + count - behind) % count) {
-            let wake_at = match self.members[at].1.next(now, &connection) {
+            let wake_at = match self.claims[at].claimant.next(now, &connection) {
                 ClaimAction::Send(request, deadline) => {
                     send = send.or(Some((at, request, deadline)));
                     continue;
@@ -141,10 +148,10 @@ impl StoreWorker {
         self.post_events();
     }
 
-    /// Sends one member's request. A silent store is silent for all, so the others' due requests fail with it.
+    /// Sends one claim's request. A silent store is silent for all, so the others' due requests fail with it.
     fn send(&mut self, at: usize, request: &Request, deadline: BootInstant) {
         self.last = at;
-        let (key, claimant) = &self.members[at];
+        let WorkerClaim { key, claimant, .. } = &self.claims[at];
         let sent = BootInstant::now();
         let response = match request {
             Request::Op(op) => {
@@ -164,19 +171,19 @@ impl StoreWorker {
         let timeout = response.as_ref().err().filter(|error| matches!(error, StoreError::Indeterminate(_))).cloned();
         let is_interrupted = matches!(response, Err(StoreError::Cancelled));
         if let Some(warning) = self.store.warning() {
-            self.outbox.post(Some((at, ClaimEvent::Warning(warning))));
+            self.outbox.post(self.claims[at].member, ClaimEvent::Warning(warning));
         }
         let recovery = self.store.recovery();
         if recovery == Some(Recovery::UnprovenReclaim) {
             self.report_unproven(at);
         }
-        self.members[at].1.recovering(recovery);
+        self.claims[at].claimant.recovering(recovery);
         let store = &self.store;
         let rest = |position, expiry| store.rest(position, expiry);
-        self.members[at].1.heard((sent, received), &connection, rest, response);
+        self.claims[at].claimant.heard((sent, received), &connection, rest, response);
         if let Some(error) = timeout {
-            for other in (0..self.members.len()).filter(|other| *other != at) {
-                let claimant = &mut self.members[other].1;
+            for other in (0..self.claims.len()).filter(|other| *other != at) {
+                let claimant = &mut self.claims[other].claimant;
                 let due = claimant.next(received, &connection);
                 if matches!(due, ClaimAction::Send(Request::Op(Op::Ask(_) | Op::Renew(_)), _)) {
                     claimant.heard((sent, received), &connection, rest, Err(error.clone()));
@@ -190,23 +197,24 @@ impl StoreWorker {
 
     fn report_unproven(&self, at: usize) {
         self.outbox.unproven_reclaims.fetch_add(1, Ordering::SeqCst);
-        let what = format!("`{}`: {} had lost the lock, and it was taken again", self.members[at].0, self.store.name());
+        let what =
+            format!("`{}`: {} had lost the lock, and it was taken again", self.claims[at].key, self.store.name());
         let warning = format!("{what}; another run may have held it meanwhile (see: rlock doctor)");
-        self.outbox.post(Some((at, ClaimEvent::Warning(warning))));
+        self.outbox.post(self.claims[at].member, ClaimEvent::Warning(warning));
     }
 
-    /// Waits for a wake-up for any of these members. A store finds out here whether it can deliver wake-ups.
+    /// Waits for a wake-up for any of these claims. A store finds out here whether it can deliver wake-ups.
     fn listen(&mut self, listeners: &[usize], until: BootInstant) {
-        let claims: Vec<(&Key, ClaimId)> =
-            listeners.iter().map(|at| (&self.members[*at].0, self.members[*at].1.id())).collect();
-        let woken = self.store.wait(&claims, until);
+        let listening: Vec<(&Key, ClaimId)> =
+            listeners.iter().map(|at| (&self.claims[*at].key, self.claims[*at].claimant.id())).collect();
+        let woken = self.store.wait(&listening, until);
         if let Some(warning) = self.store.warning() {
-            self.outbox.post(Some((listeners[0], ClaimEvent::Warning(warning))));
+            self.outbox.post(self.claims[listeners[0]].member, ClaimEvent::Warning(warning));
         }
         let now = BootInstant::now();
         let is_interrupted = matches!(woken, Err(StoreError::Cancelled));
         for at in listeners {
-            let claimant = &mut self.members[*at].1;
+            let claimant = &mut self.claims[*at].claimant;
             claimant.listened(now, until, woken.clone().map(|woken| woken == Some(claimant.id())));
         }
         if is_interrupted {
@@ -214,19 +222,21 @@ impl StoreWorker {
         }
     }
 
-    /// Clears the cancel and delivers the pending commands. If the main thread is gone, all members stop.
+    /// Clears the cancel and delivers the pending commands. If the main thread is gone, all claims stop.
     fn interrupted(&mut self) {
         self.cancel.clear();
         let now = BootInstant::now();
         let mut received = self.commands.try_recv();
         if received.is_err() {
             let command = matches!(received, Err(TryRecvError::Disconnected)).then_some(ClaimCommand::Leave);
-            for (_, claimant) in &mut self.members {
-                claimant.interrupted(command, now);
+            for claim in &mut self.claims {
+                claim.claimant.interrupted(command, now);
             }
         }
-        while let Ok((at, command)) = received {
-            self.members[at].1.interrupted(Some(command), now);
+        while let Ok((member, command)) = received {
+            if let Some(claim) = self.claims.iter_mut().find(|claim| claim.member == member) {
+                claim.claimant.interrupted(Some(command), now);
+            }
             // Restart the round, so that claims are released in reverse.
             self.last = 0;
             received = self.commands.try_recv();
@@ -235,9 +245,9 @@ impl StoreWorker {
     }
 
     fn post_events(&mut self) {
-        for (at, (_, claimant)) in self.members.iter_mut().enumerate() {
-            for event in claimant.news() {
-                self.outbox.post(Some((at, event)));
+        for claim in &mut self.claims {
+            for event in claim.claimant.news() {
+                self.outbox.post(claim.member, event);
             }
         }
     }
@@ -299,8 +309,8 @@ mod tests {
     /// Runs three claims for `turns`. Returns the senders, and how often each claim reported silence.
     fn after(turns: usize, error: StoreError) -> (Vec<ClaimId>, [usize; 3]) {
         let sent = Arc::new(Mutex::new(Vec::new()));
-        let member = |at: u128| {
-            let id = ClaimId::from_bits(at);
+        let claim = |at: u8| {
+            let id = ClaimId::from_bits(at.into());
             let limit = Limit::EXCLUSIVE;
             let record = String::new();
             let request = AcquireRequest { id, limit, ttl_ms: 30_000, process: true, wait: true, record };
@@ -310,27 +320,27 @@ mod tests {
                 store_timeout: Duration::from_secs(30),
                 store: "failing".into(),
             };
-            (Key::parse("job").unwrap(), Claimant::new(config, BootInstant::now()))
+            let claimant = Claimant::new(config, BootInstant::now());
+            WorkerClaim { member: MemberId::from_index(at.into()), key: Key::parse("job").unwrap(), claimant }
         };
         let (_commands, commands) = channel();
         let (events, inbox) = channel();
         let outbox = Outbox {
-            first: 0,
             events,
             notifier: Cancel::new().unwrap(),
             log_entry: Arc::default(),
             unproven_reclaims: Arc::default(),
         };
         let store = Box::new(FailingStore(error, Arc::clone(&sent)));
-        let members = (0..3).map(member).collect();
-        let mut worker = StoreWorker { store, members, last: 1, cancel: Cancel::new().unwrap(), commands, outbox };
+        let claims = (0..3).map(claim).collect();
+        let mut worker = StoreWorker { store, claims, last: 1, cancel: Cancel::new().unwrap(), commands, outbox };
         for _ in 0..turns {
             let action = worker.next_action().unwrap();
             worker.perform(action);
         }
         let mut silences = [0; 3];
-        for (at, event) in inbox.try_iter().flatten() {
-            silences[at] += usize::from(matches!(event, ClaimEvent::Silent { .. }));
+        for (member, event) in inbox.try_iter().flatten() {
+            silences[member.index()] += usize::from(matches!(event, ClaimEvent::Silent { .. }));
         }
         (sent.lock().unwrap().clone(), silences)
     }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde::Serialize;
 
+use super::context::RunContext;
 use super::event_loop::sleep;
 use super::events::Input;
-use super::reporter::Account;
-use super::{EXIT_FLUSH_TIMEOUT, setup};
+use super::reporter::Reporter;
+use super::{claim_events, setup};
 use crate::cli::Format;
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
@@ -18,7 +19,7 @@ use crate::keeper::Environment;
 use crate::lock::handle::LockHandle;
 use crate::lock::lease::Loss;
 use crate::lock::message::ClaimCommand;
-use crate::report::{self, ClaimNotice, ClaimView, Notice};
+use crate::report::{self, ClaimView};
 use crate::settings::{RunSettings, Settings};
 use crate::signal::{self, Signals};
 use crate::text::safe_json;
@@ -47,88 +48,103 @@ struct AcquiredView<'a> {
 
 /// Waits for the keys as `run` does, and prints the claims in `format`. On failure it releases what it has.
 pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow::Result<Exit> {
-    let mut account = Account::new(settings, run);
-    let exit = obtain(&mut account, format);
-    account.claims.clean_up();
-    account.voice.finish(EXIT_FLUSH_TIMEOUT);
-    exit
+    let mut context = RunContext::new(settings, run);
+    let mut reporter = Reporter::new(&context);
+    let result = obtain(&mut context, &mut reporter, format);
+    context.clean_up();
+    reporter.flush();
+    result
 }
 
-fn obtain(account: &mut Account<'_>, format: Format) -> anyhow::Result<Exit> {
+fn obtain(context: &mut RunContext<'_>, reporter: &mut Reporter, format: Format) -> anyhow::Result<Exit> {
     let signals = Signals::block_all()?;
-    let store = &account.settings.store;
-    let (levels, _) = setup::enrol(account, |cancel| store.open(cancel))?;
-    let mut lock = setup::ask(account, levels)?;
-    let failure = wait(account, &mut lock, &signals).transpose().or_else(|| print(account, format).err().map(Err));
-    let Some(failure) = failure else {
-        lock.send_to_all(ClaimCommand::Leave);
-        return Ok(ExitKind::Ok.exit());
+    let store = &context.settings.store;
+    let (stores, _) = setup::create_members(context, |cancel| store.open(cancel))?;
+    let mut lock = setup::start_workers(context, reporter, stores)?;
+    let failure = match wait(context, reporter, &mut lock, &signals) {
+        Ok(WaitResult::Held) => match print(context, reporter, format) {
+            Ok(()) => {
+                lock.send_to_all(ClaimCommand::Leave);
+                return Ok(ExitKind::Ok.exit());
+            }
+            Err(error) => Err(error),
+        },
+        Ok(WaitResult::Failed(exit)) => Ok(exit),
+        Err(error) => Err(error),
     };
-    if account.claims.close() {
-        lock.give_up(
-            account
-                .run
-                .keys
-                .iter()
-                .fold(BootInstant::now() + timing::LONGEST_TRY, |by, _| by + GIVE_UP_TIMEOUT_PER_KEY),
-        );
+    let is_closed = context.members.close_files();
+    if is_closed {
+        let keys = u32::try_from(context.run.keys.len()).unwrap_or(u32::MAX);
+        lock.give_up(BootInstant::now() + timing::LONGEST_TRY + GIVE_UP_TIMEOUT_PER_KEY * keys);
     }
-    if !lock.lock_set.has_released_all() {
-        account.voice.say(&Notice::Claim(account.key(), ClaimNotice::LeftHeld(&account.claims.word())));
+    if !lock.has_released_all() {
+        reporter.left_held(context);
     }
     failure
 }
 
-/// Returns `None` once every key is held, or else the exit.
-fn wait(account: &mut Account<'_>, lock: &mut LockHandle, signals: &Signals) -> anyhow::Result<Option<Exit>> {
+enum WaitResult {
+    /// Every key is held, with a fresh lease.
+    Held,
+    Failed(Exit),
+}
+
+fn wait(
+    context: &mut RunContext<'_>,
+    reporter: &mut Reporter,
+    lock: &mut LockHandle,
+    signals: &Signals,
+) -> anyhow::Result<WaitResult> {
     let timer = setup::timer()?;
-    let count = account.claims.all.len();
+    let is_set = context.members.len() > 1;
     loop {
-        sleep(&timer, account.progress.next_at(&account.voice), &[Some(signals.as_fd()), lock.fd()])
+        sleep(&timer, reporter.next_progress_at(), &[Some(signals.as_fd()), lock.fd()])
             .context(ExitKind::Os.error("cannot wait for events"))?;
-        account.progress.show(&account.voice);
+        reporter.show_progress();
         while let Some(received) = signals.read() {
             if received.signal == libc::SIGTSTP {
-                account.voice.say(&Notice::WaitSuspended(account.key()));
-                account.voice.finish(EXIT_FLUSH_TIMEOUT);
+                reporter.wait_suspended(context);
+                reporter.flush();
                 signal::stop_self(received.signal);
             } else if signal::is_deadly(received.signal) {
-                return Ok(Some(Exit::Signal(received.signal)));
+                return Ok(WaitResult::Failed(Exit::Signal(received.signal)));
             }
         }
         lock.clear();
-        while let Some(input) = account.next_input(lock) {
-            return Ok(match input {
+        while let Some(input) = claim_events::next_input(context, reporter, lock) {
+            match input {
                 // No renewal follows that would reveal an earlier key's removal, so confirm them all now.
-                Input::Granted { .. } if count > 1 => {
-                    lock.send_to(0..count, ClaimCommand::Renew);
-                    continue;
+                Input::Granted { .. } if is_set => lock.send_to(context.members.ids(), ClaimCommand::Renew),
+                Input::Renewed { sent, .. } if is_set && Some(sent) < context.granted => {}
+                Input::Granted { sent, .. } | Input::Renewed { sent, .. } => {
+                    // Otherwise this process was stopped after the response: wait for the renewal, which is due.
+                    if BootInstant::now().since(sent) < timing::renew_every(context.run.ttl) {
+                        return Ok(WaitResult::Held);
+                    }
                 }
-                Input::Renewed { sent, .. } if count > 1 && Some(sent) < account.granted => continue,
-                // This process was stopped after the reply: wait for the renewal, which is due.
-                Input::Granted { sent, .. } | Input::Renewed { sent, .. }
-                    if BootInstant::now().since(sent) >= timing::renew_every(account.run.ttl) =>
-                {
-                    continue;
-                }
-                Input::Granted { .. } | Input::Renewed { .. } => None,
-                Input::NotObtained(exit) => Some(exit),
-                Input::SelfDeadlock => Some(ExitKind::Usage.exit()),
-                Input::Lost(loss) => Some(account.lost(loss)),
-                _ => Some(ExitKind::Software.exit()),
-            });
+                Input::NotObtained(exit) => return Ok(WaitResult::Failed(exit)),
+                Input::SelfDeadlock => return Ok(WaitResult::Failed(ExitKind::Usage.exit())),
+                Input::Lost(loss) => return Ok(lost(context, reporter, loss)),
+                _ => return Ok(WaitResult::Failed(ExitKind::Software.exit())),
+            }
         }
-        if account.granted.is_some_and(|at| BootInstant::now().since(at) > account.settings.store.timeout) {
-            return Ok(Some(account.lost(Loss::Late)));
+        if context.granted.is_some_and(|at| BootInstant::now().since(at) > context.settings.store.timeout) {
+            return Ok(lost(context, reporter, Loss::Late));
         }
     }
 }
 
+fn lost(context: &mut RunContext<'_>, reporter: &mut Reporter, loss: Loss) -> WaitResult {
+    context.outcome = ExitKind::Lost;
+    reporter.lost(context, loss);
+    WaitResult::Failed(ExitKind::Lost.exit())
+}
+
 /// A claim that nobody learns of could not be released, so even a closed pipe is an error here.
-fn print(account: &Account<'_>, format: Format) -> anyhow::Result<()> {
-    let report = &account.report;
-    let claim = account.claims.word().to_string();
-    let Environment { set, unset } = account.claims.environment(account.run.limit);
+fn print(context: &RunContext<'_>, reporter: &Reporter, format: Format) -> anyhow::Result<()> {
+    let report = reporter.report();
+    let claim = context.members.references().to_string();
+    let Environment { set, unset } = context.environment();
     let lines: Vec<String> = match format {
         Format::Word => vec![claim],
         Format::Sh => {
@@ -144,12 +160,12 @@ fn print(account: &Account<'_>, format: Format) -> anyhow::Result<()> {
             let key = &report.key;
             let store = &report.store;
             let claims = &report.claims;
-            let ttl_ms = ms(account.run.ttl);
+            let ttl_ms = ms(context.run.ttl);
             let view = AcquiredView { v: 1, claim, key, token: report.token, store, ttl_ms, claims };
             vec![safe_json(&serde_json::to_string(&view)?)]
         }
     };
-    account.voice.finish(EXIT_FLUSH_TIMEOUT);
+    reporter.flush();
     let printed =
         report::within(timing::LONGEST_TRY, move || io::stdout().write_all((lines.join("\n") + "\n").as_bytes()));
     Ok(printed.map_err(|error| ExitKind::Os.error(format!("cannot print the claim: {error}; the lock is released")))?)

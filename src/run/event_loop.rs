@@ -2,9 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
-use std::mem::take;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::slice;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -14,28 +12,27 @@ use nix::sys::timer::TimerSetTimeFlags;
 use nix::sys::timerfd::{Expiration, TimerFd};
 use nix::unistd::Pid;
 
+use super::claim_events;
+use super::context::RunContext;
 use super::events::{Action, Input, Policy};
+use super::job::Job;
 use super::parent::Parent;
-use super::reporter::Account;
+use super::reporter::Reporter;
 use super::supervisor::Supervisor;
-use crate::child::{self, Program, SurvivalReason, Survivor};
+use crate::child::{Program, SurvivalReason, Survivor};
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
-use crate::keeper::{self, Keeper, KeeperEvent};
+use crate::keeper::{Keeper, KeeperEvent};
 use crate::lock::handle::LockHandle;
-use crate::lock::lease::{Lease, LeaseConfig};
+use crate::lock::lease::{Lease, LeaseConfig, Loss};
 use crate::lock::message::ClaimCommand;
-use crate::report::{Notice, PauseNotice, RunNotice};
+use crate::report::{PauseNotice, RunNotice};
 use crate::settings::RunSettings;
 use crate::signal::{self, Signals};
-use crate::timing;
+use crate::{proc, timing};
 
-/// How long the keeper may take to exit.
-const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the release may take once the loop itself has failed.
 const ABORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long pending lines may delay the command's start, or a stop by job control.
-const BRIEF_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 /// The extra time that a killed process gets before it is reported as a survivor.
 const SURVIVOR_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -44,8 +41,7 @@ pub(super) struct Resources {
     pub(super) program: Program,
     pub(super) signals: Signals,
     pub(super) timer: TimerFd,
-    /// `None` once dismissed.
-    pub(super) keeper: Option<Keeper>,
+    pub(super) job: Job,
     pub(super) lock: LockHandle,
     /// With `--die-with-parent`, until it dies.
     pub(super) parent: Option<Parent>,
@@ -53,15 +49,11 @@ pub(super) struct Resources {
 
 /// The loop's state.
 pub(super) struct EventLoop<'a, 'b> {
-    account: &'a mut Account<'b>,
+    context: &'a mut RunContext<'b>,
+    reporter: &'a mut Reporter,
     resources: Resources,
     supervisor: Supervisor,
-    exiting_keeper: Option<Pid>,
-    /// The command's first process.
-    first: Option<Pid>,
     exit: Option<Exit>,
-    /// rlock was stopped with the command and has yet to read the SIGCONT that resumed it.
-    has_resumed: bool,
     /// A stop signal has arrived, so its sender is waiting for rlock to end.
     has_stop_signal: bool,
     is_releasing: bool,
@@ -70,19 +62,17 @@ pub(super) struct EventLoop<'a, 'b> {
 }
 
 impl<'a, 'b> EventLoop<'a, 'b> {
-    pub(super) fn new(account: &'a mut Account<'b>, resources: Resources) -> Self {
+    pub(super) fn new(context: &'a mut RunContext<'b>, reporter: &'a mut Reporter, resources: Resources) -> Self {
         let RunSettings { ttl, grace, on_lost, signal, forward, max_runtime, hold_at_least, hold_tree, .. } =
-            *account.run;
-        let plan = LeaseConfig { ttl, grace, on_lost };
-        let supervisor = Supervisor::new(Policy { plan, signal, forward, max_runtime, hold_at_least, hold_tree });
+            *context.run;
+        let config = LeaseConfig { ttl, grace, on_lost };
+        let policy = Policy { plan: config, signal, forward, max_runtime, hold_at_least, hold_tree };
         Self {
-            account,
+            context,
+            reporter,
             resources,
-            supervisor,
-            exiting_keeper: None,
-            first: None,
+            supervisor: Supervisor::new(policy),
             exit: None,
-            has_resumed: false,
             has_stop_signal: false,
             is_releasing: false,
             count_at: None,
@@ -100,9 +90,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 self.read_keeper_events();
             }
             self.feed(Input::Tick);
-            self.account.progress.show(&self.account.voice);
+            self.reporter.show_progress();
             self.read_signals();
-            if self.resources.parent.take_if(|parent| parent.is_dead()).is_some() {
+            if self.resources.parent.as_ref().is_some_and(Parent::is_dead) {
+                self.resources.parent = None;
                 // A signal to the whole group may have killed it just now.
                 self.read_signals();
                 self.hurry();
@@ -111,16 +102,22 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             self.read_claim_events();
             if let Some(exit) = self.exit {
                 self.reap_keeper();
-                self.account.exit(exit);
                 return Ok(exit);
             }
-            self.await_events().inspect_err(|_| self.abort())?;
+            if let Err(error) = self.await_events() {
+                self.abort();
+                return Err(error);
+            }
         }
     }
 
+    fn keeper(&self) -> Option<&Keeper> {
+        self.resources.job.keeper.as_ref()
+    }
+
     fn await_events(&self) -> anyhow::Result<()> {
-        let due = [self.supervisor.wake_at(), self.count_at, self.account.progress.next_at(&self.account.voice)];
-        let keeper = self.resources.keeper.as_ref().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
+        let due = [self.supervisor.wake_at(), self.count_at, self.reporter.next_progress_at()];
+        let keeper = self.keeper().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
         let fds = [Some(self.resources.signals.as_fd()), self.resources.lock.fd(), keeper];
         sleep(&self.resources.timer, due.into_iter().flatten().min(), &fds)
             .context(ExitKind::Os.error("cannot wait for events"))
@@ -128,69 +125,54 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// The loop cannot go on: kills the command, then releases the key.
     fn abort(&mut self) {
-        self.account.before_kill();
+        self.reporter.before_kill();
         let now = BootInstant::now();
-        let survivors = self.kill(self.deadline().unwrap_or(now + SURVIVOR_TIMEOUT).min(now + SURVIVOR_TIMEOUT));
-        self.account.cannot_stop(&survivors);
-        if let Some(keeper) =
-            self.resources.keeper.take().filter(|_| survivors.is_empty() && self.account.claims.close())
-        {
-            self.exiting_keeper = Some(keeper.done());
-            self.resources.lock.give_up(now + ABORT_RELEASE_TIMEOUT);
+        let latest = now + SURVIVOR_TIMEOUT;
+        let survivors = self.resources.job.kill_tree(self.deadline().map_or(latest, |deadline| deadline.min(latest)));
+        self.reporter.cannot_stop(&survivors);
+        if self.keeper().is_some() && survivors.is_empty() {
+            let is_closed = self.context.members.close_files();
+            if is_closed {
+                self.resources.job.dismiss_keeper();
+                self.resources.lock.give_up(now + ABORT_RELEASE_TIMEOUT);
+            }
         }
-        self.account.close();
+        // A keeper that was not dismissed sees its socket close, and takes over.
+        self.resources.job.keeper = None;
+        self.command_over();
     }
 
     fn reap_keeper(&self) {
-        let Some(pid) = self.exiting_keeper else { return };
-        let deadline = BootInstant::now() + KEEPER_EXIT_TIMEOUT;
-        while !keeper::reap_exited(pid) && BootInstant::now() < deadline {
-            // On error, just loop again.
-            let _ = sleep(&self.resources.timer, Some(deadline), &[Some(self.resources.signals.as_fd())]);
-            while self.resources.signals.read().is_some() {}
-        }
+        let Resources { job, signals, timer, .. } = &self.resources;
+        job.reap_keeper(signals, |deadline| {
+            // An error only shortens the sleep.
+            let _ = sleep(timer, Some(deadline), &[Some(signals.as_fd())]);
+        });
     }
 
     fn read_signals(&mut self) {
         while let Some(received) = self.resources.signals.read() {
-            if received.signal == libc::SIGCHLD {
-                self.resources.parent.iter_mut().for_each(|parent| parent.on_sigchld(received));
-                if let Some(keeper) = &mut self.resources.keeper {
-                    keeper.resume_if_stopped();
-                    keeper.reap();
-                }
-                continue;
-            }
-            // The keeper's socket closed, which `read_keeper_events` handles; or `ulimit -f` refused to let rlock write
-            // a claim file.
-            if received.is_from_descriptor() || received.signal == libc::SIGXFSZ && received.sender == Some(Pid::this())
+            if received.signal == libc::SIGCHLD
+                && let Some(parent) = &mut self.resources.parent
             {
-                continue;
-            }
-            if received.signal == libc::SIGCONT {
-                let has_resumed = take(&mut self.has_resumed);
-                let is_from_keeper = self.resources.keeper.as_ref().is_some_and(|it| received.sender == Some(it.pid()));
-                // The command was resumed first, or by the same signal.
-                if is_from_keeper || has_resumed && !self.is_first_stopped() {
-                    continue;
-                }
+                parent.on_sigchld(received);
             }
             if signal::is_stop(received.signal) {
                 self.hurry();
             }
-            let keeper = self.resources.keeper.as_ref();
-            let from_terminal = received.is_from_terminal();
-            let from_command = keeper.zip(received.sender).is_some_and(|(keeper, sender)| keeper.is_first(sender));
-            self.feed(Input::Signal { number: received.signal, from_terminal, from_command });
+            let input = self.resources.job.on_signal(received, &self.supervisor);
+            if let Some(input) = input {
+                self.feed(input);
+            }
         }
     }
 
     fn read_keeper_events(&mut self) {
-        while let Some(event) = self.resources.keeper.as_mut().and_then(Keeper::try_recv) {
+        while let Some(event) = self.resources.job.keeper.as_mut().and_then(Keeper::try_recv) {
             let input = match event {
                 KeeperEvent::Started { pid } => {
-                    self.first = Some(Pid::from_raw(pid));
-                    self.account.is_started = true;
+                    self.resources.job.first = Some(Pid::from_raw(pid));
+                    self.context.is_started = true;
                     self.plan_count();
                     Input::Started
                 }
@@ -198,21 +180,21 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 KeeperEvent::Stopped { signal } => Input::Stopped(signal),
                 KeeperEvent::Continued => continue,
                 KeeperEvent::Pause(event) => {
-                    self.account.pause_event(&event);
+                    self.reporter.pause_event(self.context, &event);
                     continue;
                 }
                 KeeperEvent::Ended(status) => {
                     // A signal to the whole group may have ended the command while rlock's copy is still unread.
                     self.read_signals();
-                    self.account.ran();
-                    self.first = None;
+                    self.context.on_command_ended();
+                    self.resources.job.first = None;
                     Input::Ended(status)
                 }
                 KeeperEvent::Signalled { left } | KeeperEvent::Killed { left } => {
-                    self.account.cannot_stop(&left);
+                    self.reporter.cannot_stop(&left);
                     Input::KeeperActed
                 }
-                KeeperEvent::Gone => self.account.keeper_gone(),
+                KeeperEvent::Gone => self.keeper_gone(),
             };
             self.feed(input);
         }
@@ -220,10 +202,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn read_claim_events(&mut self) {
         self.resources.lock.clear();
-        while let Some(input) = self.account.next_input(&mut self.resources.lock) {
+        while let Some(input) = claim_events::next_input(self.context, self.reporter, &mut self.resources.lock) {
             if matches!(input, Input::Granted { .. }) {
-                self.feed(Input::Ttl(self.account.ttl));
-                self.supervisor.set_grace(self.account.grace());
+                self.feed(Input::Ttl(self.context.ttl));
+                self.supervisor.set_grace(self.context.grace());
             }
             self.feed(input);
             if matches!(input, Input::Renewed { .. }) && self.count_at.is_none() {
@@ -234,17 +216,18 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// A larger tree must be killed earlier, and it may grow while no renewal succeeds.
     fn count_tree(&mut self) {
-        if let Some(keeper) = &self.resources.keeper {
-            self.feed(Input::TreeSize(keeper.tree().tasks(timing::MOST_TASKS, BootInstant::now() + timing::COUNTING)));
+        if let Some(keeper) = self.keeper() {
+            let tasks = keeper.tree().tasks(timing::MOST_TASKS, BootInstant::now() + timing::COUNTING);
+            self.feed(Input::TreeSize(tasks));
         }
         self.plan_count();
     }
 
     /// Past the deadline a command lives on only paused or with `--on-lost warn`, and a renewal plans the next count.
     fn plan_count(&mut self) {
-        let left =
-            self.deadline().map(BootInstant::left).filter(|left| !left.is_zero() && self.resources.keeper.is_some());
-        self.count_at = left.map(|left| BootInstant::now() + timing::count_every(left));
+        let left = self.deadline().map(BootInstant::left).unwrap_or_default();
+        let is_needed = !left.is_zero() && self.keeper().is_some();
+        self.count_at = is_needed.then(|| BootInstant::now() + timing::count_every(left));
     }
 
     fn feed(&mut self, input: Input) {
@@ -258,45 +241,52 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// Performs `action` and returns its immediate result, if it has one.
     fn perform(&mut self, action: Action) -> Option<Input> {
-        let keeper = self.resources.keeper.as_ref();
-        let now = BootInstant::now();
         match action {
-            Action::GiveUp => self.end_claims(ClaimCommand::give_up(now)),
+            Action::GiveUp => self.end_claims(ClaimCommand::give_up(BootInstant::now())),
             Action::Spawn => return self.spawn(),
             Action::ArmKeeper(deadlines) => {
-                keeper?.set_instants(deadlines, self.supervisor.lease().map(Lease::ends_at));
-                keeper.filter(|_| self.account.is_spawned)?.resume();
+                let keeper = self.keeper()?;
+                keeper.set_instants(deadlines, self.supervisor.lease().map(Lease::ends_at));
+                if self.context.is_spawned {
+                    keeper.resume();
+                }
             }
-            Action::CheckPause => return (!keeper?.has_paused()).then_some(Input::NotPaused),
-            Action::SaySignalInPause(number) => self.account.say(RunNotice::Pause(PauseNotice::Signal(number))),
+            Action::CheckPause => return (!self.keeper()?.has_paused()).then_some(Input::NotPaused),
             Action::Forward(number) => {
-                // The process may have ended, but it is not reaped yet, so its pid cannot have been reused.
-                let first = child::signal(self.first?, number)?;
-                self.account.report_once(slice::from_ref(&first), &Notice::NotForwarded(number, &first));
+                let not_permitted = self.resources.job.forward(number);
+                if let Some(first) = not_permitted {
+                    self.reporter.not_forwarded(number, &first);
+                }
             }
-            Action::SignalTree(number) => self.account.cannot_stop(&keeper?.tree().signal(number)),
+            Action::SignalTree(number) => {
+                let not_permitted = self.resources.job.signal_tree(number);
+                self.reporter.cannot_stop(&not_permitted);
+            }
             Action::KillTree { by: deadline } => return Some(self.kill_tree(deadline)),
-            Action::CheckTree if keeper.is_some_and(|keeper| crate::proc::has_live_child(keeper.pid())) => {}
+            Action::CheckTree if self.keeper().is_some_and(|keeper| proc::has_live_child(keeper.pid())) => {}
             Action::CountSurvivors | Action::CheckTree => {
-                self.account.report.left_running = keeper.map_or(0, Keeper::count);
-                return Some(Input::Survivors(self.account.report.left_running));
+                let count = self.resources.job.count();
+                self.reporter.record_left_running(count);
+                return Some(Input::Survivors(count));
             }
-            Action::SayLost(loss) => _ = self.account.lost(loss),
-            Action::SayAdoptersStopped(number) => self.account.remark(RunNotice::AdoptersStopped(number)),
-            Action::SayHoldingTree(count) => self.account.say(RunNotice::HoldingTree(count)),
-            Action::SayTreeStopped(number) => self.account.remark(RunNotice::TreeStopped(number)),
-            Action::SayParentDied(signal) => self.account.say(RunNotice::ParentDied(signal)),
-            Action::SayLeftToAdopter => self.account.say(RunNotice::LeftToAdopter),
-            Action::SayAtRisk { since, ends } => self.account.at_risk(since, ends),
-            Action::SayOverrun => self.account.overran(),
-            Action::SayOutlived => self.account.outlived(),
+            Action::SayLost(loss) => self.lost(loss),
+            Action::SayOverrun => self.overran(),
+            Action::SayAdoptersStopped(number) => {
+                self.reporter.explain(self.context, RunNotice::AdoptersStopped(number))
+            }
+            Action::SayTreeStopped(number) => self.reporter.explain(self.context, RunNotice::TreeStopped(number)),
+            Action::SaySignalInPause(number) => self.log(RunNotice::Pause(PauseNotice::Signal(number))),
+            Action::SayHoldingTree(count) => self.log(RunNotice::HoldingTree(count)),
+            Action::SayParentDied(signal) => self.log(RunNotice::ParentDied(signal)),
+            Action::SayLeftToAdopter => self.log(RunNotice::LeftToAdopter),
+            Action::SayAtRisk { since, ends } => self.reporter.at_risk(self.context, since, ends),
+            Action::SayOutlived => self.reporter.outlived(self.context),
             Action::StopSelf(number) => return self.suspend(number),
-            Action::Release { .. } if !self.account.claims.close() => return Some(Input::Adopted),
-            Action::Release { keep_until } => self.release(keep_until, now),
+            Action::Release { keep_until } => return self.release(keep_until),
             Action::Abandon => self.dismiss(ClaimCommand::Leave),
             Action::LeaveToKeeper => {
                 // Closing the socket tells the keeper that it is on its own.
-                self.resources.keeper = None;
+                self.resources.job.keeper = None;
                 self.dismiss(ClaimCommand::Leave);
             }
             Action::Finish(exit) => self.exit = Some(exit),
@@ -304,67 +294,92 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         None
     }
 
+    fn log(&self, notice: RunNotice<'_>) {
+        self.reporter.log(self.context, notice);
+    }
+
     fn deadline(&self) -> Option<BootInstant> {
         self.supervisor.lease().map(Lease::deadline)
     }
 
     fn spawn(&mut self) -> Option<Input> {
-        if self.account.voice.has_terminal() {
-            // Clear the live line before the command prints.
-            self.account.voice.finish(BRIEF_FLUSH_TIMEOUT);
-        }
-        let environment = self.account.claims.environment(self.account.run.limit);
-        self.account.before_spawn();
-        let keeper = self.resources.keeper.as_mut()?;
-        let sent = keeper.spawn(environment);
+        self.reporter.before_spawn();
+        self.context.is_spawned = true;
+        let keeper = self.resources.job.keeper.as_mut()?;
+        let sent = keeper.spawn(self.context.environment());
         keeper.resume();
-        sent.err().map(|error| match error.kind() {
-            BrokenPipe | ConnectionReset => self.account.keeper_gone(),
+        let error = sent.err()?;
+        Some(match error.kind() {
+            BrokenPipe | ConnectionReset => self.keeper_gone(),
             _ => self.not_started(error.raw_os_error().unwrap_or(libc::E2BIG)),
         })
     }
 
-    /// Stops rlock along with the command, unless that was resumed in the meantime.
-    fn suspend(&mut self, number: i32) -> Option<Input> {
-        self.mark_suspended(self.first.is_some());
-        let is_due = self.first.is_none() || self.is_first_stopped();
-        if is_due {
-            self.stop(number);
+    fn not_started(&mut self, errno: i32) -> Input {
+        // The keeper found the lease too old to start anything; a renewal in flight does not change that.
+        if errno == libc::ETIME {
+            return Input::KeeperActed;
         }
-        self.mark_suspended(false);
+        let error = self.resources.program.not_started(errno);
+        self.context.outcome = error.code;
+        self.reporter.not_started(&error);
+        Input::NotStarted(error.code.number())
+    }
+
+    fn keeper_gone(&mut self) -> Input {
+        self.context.on_keeper_gone();
+        self.reporter.keeper_gone(self.context);
+        Input::KeeperGone
+    }
+
+    fn lost(&mut self, loss: Loss) {
+        self.context.outcome = ExitKind::Lost;
+        self.reporter.lost(self.context, loss);
+    }
+
+    fn overran(&mut self) {
+        self.context.outcome = ExitKind::MaxRuntime;
+        self.reporter.overran(self.context);
+    }
+
+    fn suspend(&mut self, number: i32) -> Option<Input> {
+        let deadline = self.deadline();
+        let announce = || self.reporter.suspended(self.context, deadline);
+        let was_stopped = self.resources.job.suspend(number, &self.supervisor, announce);
         // The keeper before the deadline, as in `run`: the command may have ended in time.
         self.read_keeper_events();
-        is_due.then_some(Input::Tick)
+        was_stopped.then_some(Input::Tick)
     }
 
-    fn mark_suspended(&self, is_suspended: bool) {
-        if let Some(keeper) = &self.resources.keeper {
-            keeper.set_suspended(is_suspended);
+    fn kill_tree(&mut self, deadline: BootInstant) -> Input {
+        let job = &self.resources.job;
+        let mut survivors = job.kill_tree(deadline);
+        // Do not send the operator after a process that is about to die.
+        let may_be_dying =
+            |survivor: &Survivor| survivor.why == SurvivalReason::NotDead && !self.reporter.has_reported(survivor);
+        if survivors.iter().any(may_be_dying) {
+            survivors = job.kill_tree(BootInstant::now() + SURVIVOR_TIMEOUT);
         }
+        self.reporter.cannot_stop(&survivors);
+        Input::Killed { all: survivors.is_empty() }
     }
 
-    fn stop(&mut self, number: i32) {
-        match self.deadline() {
-            Some(deadline) if self.account.run.on_lost.pause_at_most().is_some() => {
-                self.account.say(RunNotice::Pause(PauseNotice::Suspended(deadline.left())));
-            }
-            Some(deadline) => self.account.say(RunNotice::Suspended(deadline.left())),
-            None => self.account.voice.say(&Notice::WaitSuspended(self.account.key())),
+    /// Closes the claim files and releases, unless an adopter runs. Retries for as long as the lease lasts, within
+    /// `--store-timeout`: until then a failure blocks the key.
+    fn release(&mut self, keep_until: Option<BootInstant>) -> Option<Input> {
+        let now = BootInstant::now();
+        let is_closed = self.context.members.close_files();
+        if !is_closed {
+            return Some(Input::Adopted);
         }
-        self.account.voice.finish(BRIEF_FLUSH_TIMEOUT);
-        signal::stop_self(number);
-        self.has_resumed = self.first.is_some();
-    }
-
-    /// Retries for as long as the lease lasts, within `--store-timeout`: until then a failure blocks the key.
-    fn release(&mut self, keep_until: Option<BootInstant>, now: BootInstant) {
-        let timeout = self.account.settings.store.timeout;
-        let mut deadline = now + if self.has_stop_signal { timeout.min(timing::BRIEF_RELEASE) } else { timeout };
-        if self.account.blocks_after_outage().is_none() || self.account.report.outcome == ExitKind::Lost {
-            deadline = deadline.min(self.deadline().unwrap_or(now));
+        let timeout = self.context.settings.store.timeout;
+        let mut retry_until = now + if self.has_stop_signal { timeout.min(timing::BRIEF_RELEASE) } else { timeout };
+        if self.context.blocks_after_outage().is_none() || self.context.outcome == ExitKind::Lost {
+            retry_until = retry_until.min(self.deadline().unwrap_or(now));
         }
         self.is_releasing = true;
-        self.dismiss(ClaimCommand::release(deadline, now, keep_until));
+        self.dismiss(ClaimCommand::release(retry_until, now, keep_until));
+        None
     }
 
     /// Notes that rlock should end soon, and leaves a release that is under way only one more try.
@@ -376,51 +391,23 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
     }
 
-    /// Gives the worker its final command first, because others wait for the key; the keeper has nothing left to guard.
+    /// Sends the workers their final command before it dismisses the keeper, because others wait for the key.
     fn dismiss(&mut self, command: ClaimCommand) {
         self.end_claims(command);
-        if let Some(keeper) = self.resources.keeper.take() {
-            self.exiting_keeper = Some(keeper.done());
-        }
-        self.account.close();
+        self.resources.job.dismiss_keeper();
+        self.command_over();
     }
 
     /// The log entry goes first, so that it can travel with the final request.
     fn end_claims(&mut self, command: ClaimCommand) {
-        self.resources.lock.set_log_entry(self.account.summarise(self.supervisor.exit()));
+        let entry = self.reporter.log_entry(self.context, self.context.outcome, self.supervisor.exit());
+        self.resources.lock.set_log_entry(entry);
         self.resources.lock.send_to_all(command);
     }
 
-    fn is_first_stopped(&self) -> bool {
-        // A pause hides whether the process was stopped before it.
-        self.first.is_some_and(|first| crate::proc::is_stopped(first) || self.supervisor.is_paused(BootInstant::now()))
-    }
-
-    fn kill(&self, deadline: BootInstant) -> Vec<Survivor> {
-        self.resources.keeper.as_ref().map(|keeper| keeper.tree().kill(deadline)).unwrap_or_default()
-    }
-
-    fn kill_tree(&mut self, deadline: BootInstant) -> Input {
-        let mut survivors = self.kill(deadline);
-        // Do not send the operator after a process that is about to die.
-        if survivors
-            .iter()
-            .any(|survivor| survivor.why == SurvivalReason::NotDead && !self.account.has_reported(survivor))
-        {
-            survivors = self.kill(BootInstant::now() + SURVIVOR_TIMEOUT);
-        }
-        self.account.cannot_stop(&survivors);
-        Input::Killed { all: survivors.is_empty() }
-    }
-
-    fn not_started(&mut self, errno: i32) -> Input {
-        // The keeper found the lease too old to start anything; a renewal in flight does not change that.
-        if errno == libc::ETIME {
-            return Input::KeeperActed;
-        }
-        let error = self.resources.program.not_started(errno);
-        self.account.conclude(error.code, &Notice::Error(&error));
-        Input::NotStarted(error.code.number())
+    fn command_over(&mut self) {
+        self.context.ended = Some(BootInstant::now());
+        self.reporter.command_over(self.context);
     }
 }
 

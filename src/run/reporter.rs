@@ -1,57 +1,49 @@
-//! What a run says on stderr and records in its report.
-
-mod pause;
+//! What a run prints on stderr and records in its report, its log entry and its metrics.
+//!
+//! The reporter only reads the [`RunContext`]: it decides nothing about the lock, the command or the exit code.
 
 use std::collections::BTreeMap;
+use std::slice;
 use std::time::Duration;
 
-use super::events::Input;
-use super::members::Claims;
+use super::context::RunContext;
+use super::members::Level;
 use crate::child::Survivor;
 use crate::clock::{BootInstant, ms};
-use crate::exit::{Exit, ExitKind};
+use crate::exit::{Error, Exit, ExitKind};
 use crate::history::{LogEntry, RunResult};
-use crate::lock::claim_file::ClaimInfo;
-use crate::lock::handle::LockHandle;
+use crate::keeper::PauseEvent;
 use crate::lock::lease::{Loss, OnLost};
-use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
+use crate::lock::member::MemberId;
+use crate::lock::message::{AcquireFailure, Release};
 use crate::report::{
-    Deadlock, HolderView, Logger, Notice, Owner, PauseNotice, Report, RunNotice, Terminal, WaitProgress,
+    ClaimNotice, Deadlock, HolderView, Logger, Notice, Owner, PauseNotice, Report, ReportFile, RunNotice, Terminal,
+    WaitProgress, metrics, within,
 };
-use crate::settings::{RunSettings, Settings};
+use crate::settings::RunSettings;
 use crate::store::KeyStatus;
 use crate::text::instant;
-use crate::timing;
 
-/// The account of one run.
-pub(super) struct Account<'a> {
-    pub(super) settings: &'a Settings,
-    pub(super) run: &'a RunSettings,
-    pub(super) claims: Claims,
-    /// The member that the latest news concerns; lines name its key.
-    subject: usize,
-    /// The last member that was ordered to list all holders.
-    listed: Option<usize>,
-    /// The ttl in force, which is an adopted claim's own.
-    pub(super) ttl: Duration,
-    pub(super) voice: Logger,
-    pub(super) report: Report,
-    pub(super) progress: WaitProgress,
-    /// When the wait for the key began, after any `--jitter`.
-    pub(super) began: BootInstant,
-    pub(super) granted: Option<BootInstant>,
-    /// The keeper was told to start the command, which may run from then on.
-    pub(super) is_spawned: bool,
-    /// The keeper confirmed the start.
-    pub(super) is_started: bool,
-    /// When the command, if there was one, was over.
-    closed: Option<BootInstant>,
-    /// When the current pause began.
-    paused: Option<BootInstant>,
+/// How long a blocked stderr may delay the exit.
+const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long it may delay the command's start, or a stop by job control.
+const BRIEF_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a hung file system may delay the exit.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The output of one run.
+pub(super) struct Reporter {
+    logger: Logger,
+    report: Report,
+    progress: WaitProgress,
+    /// The member that the latest event concerns; lines name its key.
+    subject: MemberId,
     /// The members whose last renewal failed, and why.
-    renewal_errors: BTreeMap<usize, String>,
-    /// The state of the key when the store reported the lease lost.
-    look_at_loss: Option<Box<KeyStatus>>,
+    renewal_errors: BTreeMap<MemberId, String>,
+    /// The status of the key when the store reported the lease lost.
+    status_at_loss: Option<Box<KeyStatus>>,
+    /// When the current pause began.
+    paused_since: Option<BootInstant>,
     /// The terminal as it was before the command.
     terminal: Option<Terminal>,
     /// Moved here from `terminal` once rlock ends the command, which then cannot restore the terminal itself.
@@ -60,422 +52,524 @@ pub(super) struct Account<'a> {
     reported: Vec<Survivor>,
 }
 
-impl<'a> Account<'a> {
-    pub(super) fn new(settings: &'a Settings, run: &'a RunSettings) -> Self {
+impl Reporter {
+    pub(super) fn new(context: &RunContext<'_>) -> Self {
+        let RunContext { settings, run, .. } = context;
         Self {
-            settings,
-            run,
-            claims: Claims::new(),
-            subject: 0,
-            listed: None,
-            ttl: run.ttl,
-            voice: Logger::new(settings.output),
+            logger: Logger::new(settings.output),
             report: Report { limit: run.limit.into(), ..Report::new(&run.keys[0], settings.store.url.name()) },
             progress: WaitProgress::every(run.wait_log),
-            began: BootInstant::now(),
-            granted: None,
-            is_spawned: false,
-            is_started: false,
-            closed: None,
-            paused: None,
+            subject: MemberId::from_index(0),
             renewal_errors: BTreeMap::new(),
-            look_at_loss: None,
+            status_at_loss: None,
+            paused_since: None,
             terminal: None,
             to_restore: None,
             reported: Vec::new(),
         }
     }
 
-    /// The wait begins after `delay`. May start threads, so call it after the last fork.
-    pub(super) fn begin(&mut self, delay: Duration) {
-        if let Some(warning) = &self.settings.warning {
-            self.voice.say(&Notice::Warning(warning));
-        }
-        if self.settings.store.unconfigured {
-            self.voice.say(&Notice::Unconfigured(&self.report.store));
-        }
-        if !delay.is_zero() {
-            let notice = Notice::Run(self.key(), RunNotice::Delayed(delay));
-            if self.voice.has_terminal() { self.voice.live(&notice) } else { self.voice.say(&notice) }
-        }
-        self.report.who = Owner::here(self.run);
-        self.report_claims();
-        self.began = BootInstant::now() + delay;
+    pub(super) fn report(&self) -> &Report {
+        &self.report
     }
 
-    pub(super) fn key(&self) -> &'a str {
-        let keys = &self.run.keys;
-        let subject = &self.claims.all[self.subject].key;
-        keys[keys.binary_search(subject).unwrap_or_default()].as_str()
+    fn key<'c>(&self, context: &'c RunContext<'_>) -> &'c str {
+        context.members[self.subject].key.as_str()
     }
 
-    pub(super) fn say(&self, incident: RunNotice<'_>) {
-        self.voice.say(&Notice::Run(self.key(), incident));
+    pub(super) fn log(&self, context: &RunContext<'_>, notice: RunNotice<'_>) {
+        self.logger.say(&Notice::Run(self.key(context), notice));
     }
 
-    /// Says `notice` and records it as the reason for `outcome`.
-    pub(super) fn conclude(&mut self, outcome: ExitKind, notice: &Notice<'_>) {
-        self.voice.say(notice);
-        self.report.outcome = outcome;
+    /// Logs `notice`, and records it in the report as the reason for the outcome.
+    pub(super) fn explain(&mut self, context: &RunContext<'_>, notice: RunNotice<'_>) {
+        self.explain_with(&Notice::Run(self.key(context), notice));
+    }
+
+    fn explain_with(&mut self, notice: &Notice<'_>) {
+        self.logger.say(notice);
         self.report.why = Some(notice.to_string());
     }
 
-    /// Reads the workers' news up to the next that concerns the supervisor.
-    pub(super) fn next_input(&mut self, lock: &mut LockHandle) -> Option<Input> {
-        loop {
-            let Ok((member, news)) = lock.next()? else { return Some(self.thread_gone()) };
-            self.subject = member;
-            self.report.unproven_reclaims = lock.unproven_reclaims();
-            if let Some(input) = self.hear(news, lock) {
-                return Some(input);
-            }
-        }
+    pub(super) fn warning(&self, text: &str) {
+        self.logger.say(&Notice::Warning(text));
     }
 
-    fn hear(&mut self, news: ClaimEvent, lock: &mut LockHandle) -> Option<Input> {
-        if self.granted.is_none() {
-            self.report.waited_ms = ms(BootInstant::now().since(self.began));
-        }
-        match news {
-            ClaimEvent::Waiting { held, .. } if self.is_deadlocked(&held) => return Some(Input::SelfDeadlock),
-            ClaimEvent::Waiting { position, held } => {
-                if held.more > 0 && self.listed.replace(self.subject) != Some(self.subject) && self.claims.is_nested() {
-                    lock.send_to([self.subject], ClaimCommand::ListHolders);
-                }
-                self.progress.queued(self.key(), self.began, position, held);
-            }
-            // A release that succeeds in the end leaves nothing in a log.
-            ClaimEvent::Silent { .. } if self.closed.is_some() && !self.voice.can_be_live() => {}
-            ClaimEvent::Silent { error, since, until } => self.progress.silent(error, since, until),
-            ClaimEvent::NotAdopted => {
-                self.claims.all[self.subject].outer.take()?.gate.leave();
-                self.report_claims();
-            }
-            ClaimEvent::Granted { sent, left, ttl, .. } => {
-                self.ttl = ttl;
-                self.obtained(lock.lock_set.numbers());
-                return Some(Input::Granted { sent, left });
-            }
-            ClaimEvent::NotObtained(end) => return Some(Input::NotObtained(self.not_obtained(&end))),
-            // Every member on the configured store notices these; one line is enough.
-            ClaimEvent::ShortTtl(_) | ClaimEvent::ClockJumped(_) if self.subject != self.claims.first_level => {}
-            ClaimEvent::ShortTtl(round_trip) => self.voice.say(&Notice::ShortTtl { ttl: self.ttl, round_trip }),
-            ClaimEvent::Warning(text) => self.voice.say(&Notice::Warning(&text)),
-            ClaimEvent::ClockJumped(ms) => self.say(RunNotice::ClockJumped { store: &self.report.store, ms }),
-            ClaimEvent::Renewed { sent, left, restored } => {
-                self.report.renewals += 1;
-                self.renewal_errors.remove(&self.subject);
-                if restored {
-                    self.say(RunNotice::Restored);
-                }
-                return Some(Input::Renewed { sent, left });
-            }
-            // An outage may last hours: report only a change of the error.
-            ClaimEvent::NotRenewed(error) if self.renewal_errors.get(&self.subject) == Some(&error) => {}
-            ClaimEvent::NotRenewed(error) => {
-                self.say(RunNotice::NotRenewed(&error));
-                self.renewal_errors.insert(self.subject, error);
-            }
-            ClaimEvent::Lost(loss, look) => {
-                self.look_at_loss = look;
-                return Some(Input::Lost(loss));
-            }
-            ClaimEvent::Released(release) => {
-                self.claims.may_still_hold = matches!(release, Release::Unanswered(_));
-                self.progress.end();
-                self.released(&release);
-                return Some(Input::Released);
-            }
-        }
-        self.progress.show(&self.voice);
-        None
+    /// Waits for the pending lines to be written, unless stderr is blocked.
+    pub(super) fn flush(&self) {
+        self.logger.finish(EXIT_FLUSH_TIMEOUT);
     }
 
-    fn report_claims(&mut self) {
-        let claims = self.claims.views(self.run.limit);
+    /// Takes note of an event of `member`, before the event's own method.
+    pub(super) fn begin_event(&mut self, context: &RunContext<'_>, member: MemberId, unproven_reclaims: u64) {
+        self.subject = member;
+        self.report.unproven_reclaims = unproven_reclaims;
+        if context.granted.is_none() {
+            self.report.waited_ms = ms(BootInstant::now().since(context.began));
+        }
+    }
+}
+
+/// The wait for the lock.
+impl Reporter {
+    /// The wait begins after `delay`. May start a thread, so call it after the last fork.
+    pub(super) fn begin_wait(&mut self, context: &RunContext<'_>, delay: Duration) {
+        if let Some(warning) = &context.settings.warning {
+            self.warning(warning);
+        }
+        if context.settings.store.unconfigured {
+            self.logger.say(&Notice::Unconfigured(&self.report.store));
+        }
+        if !delay.is_zero() {
+            let notice = Notice::Run(self.key(context), RunNotice::Delayed(delay));
+            if self.logger.has_terminal() { self.logger.live(&notice) } else { self.logger.say(&notice) }
+        }
+        self.report.who = context.owner.clone();
+        self.record_claims(context);
+    }
+
+    pub(super) fn record_claims(&mut self, context: &RunContext<'_>) {
+        let claims = context.members.views(context.run.limit);
         self.report.claim = Some(claims[0].claim);
         self.report.token = claims[0].token;
         self.report.claims = claims;
     }
 
-    fn obtained(&mut self, numbers: Vec<u64>) {
-        let limit = self.run.limit;
-        let ttl_ms = ms(self.run.ttl);
-        let acquired = self.report.who.acquired;
-        let record = self.report.who.pause_at_most_ms.map(|_| self.report.who.to_members());
-        let charter = |key, number| ClaimInfo {
-            store: self.report.store.clone(),
-            key,
-            limit,
-            ttl_ms,
-            number,
-            acquired,
-            record: record.clone(),
-        };
-        self.claims.granted(numbers, charter);
-        self.report_claims();
-        self.granted = Some(BootInstant::now());
+    pub(super) fn queued(&mut self, context: &RunContext<'_>, position: usize, held: Box<KeyStatus>) {
+        self.progress.queued(self.key(context), context.began, position, held);
+    }
+
+    pub(super) fn store_silent(
+        &mut self,
+        context: &RunContext<'_>,
+        error: String,
+        since: BootInstant,
+        until: BootInstant,
+    ) {
+        // A release that succeeds in the end leaves nothing in a log.
+        if context.ended.is_none() || self.logger.can_be_live() {
+            self.progress.silent(error, since, until);
+        }
+    }
+
+    /// Prints what is due about a wait or a silent store.
+    pub(super) fn show_progress(&mut self) {
+        self.progress.show(&self.logger);
+    }
+
+    /// When to call [`Self::show_progress`] next.
+    pub(super) fn next_progress_at(&self) -> Option<BootInstant> {
+        self.progress.next_at(&self.logger)
+    }
+
+    pub(super) fn end_progress(&mut self) {
         self.progress.end();
-        if self.run.hold_at_least.is_some()
+    }
+
+    pub(super) fn wait_suspended(&self, context: &RunContext<'_>) {
+        self.logger.say(&Notice::WaitSuspended(self.key(context)));
+    }
+
+    pub(super) fn granted(&mut self, context: &RunContext<'_>) {
+        self.record_claims(context);
+        self.progress.end();
+        if context.run.hold_at_least.is_some()
             && let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted)
         {
-            self.voice.say(&Notice::Run(&claim.key, RunNotice::AdopterCannotKeep));
+            self.logger.say(&Notice::Run(&claim.key, RunNotice::AdopterCannotKeep));
         }
         if self.progress.was_shown() {
-            self.say(RunNotice::Obtained(Duration::from_millis(self.report.waited_ms)));
+            self.log(context, RunNotice::Obtained(Duration::from_millis(self.report.waited_ms)));
         }
     }
 
-    /// Whether one of the holders is waiting for this run to end. Says so once.
-    fn is_deadlocked(&mut self, held: &KeyStatus) -> bool {
-        let key = &self.claims.all[self.subject].key;
-        let is_open = self.run.reenter && self.report.outcome != ExitKind::Usage;
-        let mut holders = held.holders.iter().filter(|_| is_open);
-        if let Some(why) = holders.find_map(|holder| self.claims.deadlock(key, holder, &self.report.who)) {
-            self.conclude(ExitKind::Usage, &Notice::SelfDeadlock(self.key(), why));
-        }
-        self.report.outcome == ExitKind::Usage
+    pub(super) fn deadlock(&mut self, context: &RunContext<'_>, deadlock: Deadlock) {
+        self.explain_with(&Notice::SelfDeadlock(self.key(context), deadlock));
     }
 
-    fn not_obtained(&mut self, end: &AcquireFailure) -> Exit {
-        self.progress.end();
-        let (code, notice) = match end {
-            // The supervisor gave the order and knows the exit; the reason has been said.
-            AcquireFailure::GivenUp => return ExitKind::Software.exit(),
-            AcquireFailure::Busy { held, .. } | AcquireFailure::QueueFull { held, .. } if self.is_deadlocked(held) => {
-                return ExitKind::Usage.exit();
-            }
+    pub(super) fn not_obtained(&mut self, context: &RunContext<'_>, failure: AcquireFailure) {
+        let key = self.key(context);
+        let member = &context.members[self.subject];
+        let is_first_level = member.level == Level::LocalFirst;
+        match failure {
+            // The reason has been logged.
+            AcquireFailure::GivenUp => {}
             AcquireFailure::HeldAround => {
-                let outer = self.claims.all[self.subject].outer.as_ref().filter(|_| self.run.command.is_some());
-                let upgrade =
-                    outer.map(|outer| Deadlock::Upgrade { held: outer.charter.limit, wanted: self.run.limit });
-                (ExitKind::Usage, Notice::SelfDeadlock(self.key(), upgrade.unwrap_or(Deadlock::AcquiredAgain)))
+                let deadlock = match &member.outer {
+                    Some(outer) if context.run.command.is_some() => {
+                        Deadlock::Upgrade { held: outer.info.limit, wanted: context.run.limit }
+                    }
+                    _ => Deadlock::AcquiredAgain,
+                };
+                self.deadlock(context, deadlock);
             }
-            AcquireFailure::Lost(loss, look) => {
-                self.look_at_loss.clone_from(look);
-                return self.lost(*loss);
+            AcquireFailure::Lost(loss, status) => {
+                self.record_status_at_loss(status);
+                self.lost(context, loss);
             }
             AcquireFailure::Busy { held, waited } => {
-                let is_first_level = self.subject < self.claims.first_level;
-                self.busy(held, Notice::Busy { key: self.key(), held, waited: *waited, is_first_level })
+                self.busy(context, &held, &Notice::Busy { key, held: &held, waited, is_first_level });
             }
             AcquireFailure::QueueFull { held, waiting } => {
-                self.busy(held, Notice::QueueFull { key: self.key(), held, waiting: *waiting })
+                self.busy(context, &held, &Notice::QueueFull { key, held: &held, waiting });
             }
-            AcquireFailure::Removed => (ExitKind::Busy, Notice::Run(self.key(), RunNotice::Removed)),
+            AcquireFailure::Removed => self.explain(context, RunNotice::Removed),
             AcquireFailure::Silent { after, last } => {
-                let code = if last.is_transient() { last.code() } else { ExitKind::Unavailable };
-                let advice = self.settings.store.url.advice(last).filter(|_| self.subject >= self.claims.first_level);
-                (code, Notice::StoreTimedOut { last, after: *after, advice })
+                let advice = if is_first_level { None } else { context.settings.store.url.advice(&last) };
+                self.explain_with(&Notice::StoreTimedOut { last: &last, after, advice });
             }
-            AcquireFailure::Failed(error) => (error.code(), Notice::StoreFailed(error)),
-        };
-        self.conclude(code, &notice);
-        if code == ExitKind::Busy { Exit::Code(self.run.busy_code) } else { code.exit() }
+            AcquireFailure::Failed(error) => self.explain_with(&Notice::StoreFailed(&error)),
+        }
     }
 
     /// Records the oldest holder. If it exceeds `--warn-held`, a line that cannot be silenced replaces `notice`.
-    fn busy<'b>(&mut self, held: &'b KeyStatus, notice: Notice<'b>) -> (ExitKind, Notice<'b>)
-    where
-        'a: 'b,
-    {
+    fn busy(&mut self, context: &RunContext<'_>, held: &KeyStatus, notice: &Notice<'_>) {
         self.report.holder = held.holders.first().map(|holder| HolderView::new(holder, false, held.now_ms));
-        let exceeded = self.run.warn_held.filter(|most| held.is_held_longer_than(*most));
-        (ExitKind::Busy, exceeded.map_or(notice, |most| Notice::HeldTooLong { key: self.key(), held, most }))
-    }
-
-    /// A failed release is only a warning: the command's status stands. After a loss there is nothing to add.
-    fn released(&mut self, release: &Release) {
-        if self.report.outcome == ExitKind::Lost || !self.is_started {
-            return;
-        }
-        let keep = self.run.hold_at_least.is_some();
-        let incident = match release {
-            Release::Done => return,
-            Release::Kept { until_ms } => {
-                self.report.kept_until_at = Some(instant(*until_ms));
-                return self.say(RunNotice::Kept { until_ms: *until_ms });
+        match context.run.warn_held {
+            Some(most) if held.is_held_longer_than(most) => {
+                self.explain_with(&Notice::HeldTooLong { key: self.key(context), held, most });
             }
-            Release::NotOurs => RunNotice::WasNotHeld { keep },
-            Release::Unanswered(error) => self.not_released(keep, error),
-        };
-        self.remark(incident);
-    }
-
-    fn not_released<'b>(&self, keep: bool, error: &'b str) -> RunNotice<'b> {
-        if let Some(blocks) = self.blocks_after_outage() {
-            return RunNotice::NotReleasedInOutage { keep, error, blocks };
+            _ => self.explain_with(notice),
         }
-        // A renewal may have reached the store just before the release, and gone unanswered.
-        let left = (self.closed.unwrap_or_else(BootInstant::now) + self.ttl).left();
-        RunNotice::NotReleased { keep, error, left }
+    }
+}
+
+/// The lease, from the grant to the release.
+impl Reporter {
+    pub(super) fn short_ttl(&self, context: &RunContext<'_>, round_trip: Duration) {
+        if self.is_first_in_store(context) {
+            self.logger.say(&Notice::ShortTtl { ttl: context.ttl, round_trip });
+        }
     }
 
-    /// How long the lease can outlast an outage of the store, if the outage restarts it.
-    pub(super) fn blocks_after_outage(&self) -> Option<Duration> {
-        self.settings.store.url.blocks_after_outage(self.ttl)
+    pub(super) fn clock_jumped(&self, context: &RunContext<'_>, ms: i64) {
+        if self.is_first_in_store(context) {
+            self.log(context, RunNotice::ClockJumped { store: &self.report.store, ms });
+        }
     }
 
-    /// The time between the first signal and KILL under the ttl in force.
-    pub(super) fn grace(&self) -> Duration {
-        timing::grace_within(self.ttl, self.run.is_grace_chosen.then_some(self.run.grace))
+    /// Every member in the configured store notices the same things about it; the line of the first is enough.
+    fn is_first_in_store(&self, context: &RunContext<'_>) -> bool {
+        context.members.ids_at(Level::Configured).next() == Some(self.subject)
+    }
+
+    pub(super) fn renewed(&mut self, context: &RunContext<'_>, restored: bool) {
+        self.report.renewals += 1;
+        self.renewal_errors.remove(&self.subject);
+        if restored {
+            self.log(context, RunNotice::Restored);
+        }
+    }
+
+    /// An outage may last hours, so only a change of the error is logged.
+    pub(super) fn not_renewed(&mut self, context: &RunContext<'_>, error: String) {
+        if self.renewal_errors.get(&self.subject) != Some(&error) {
+            self.log(context, RunNotice::NotRenewed(&error));
+            self.renewal_errors.insert(self.subject, error);
+        }
     }
 
     /// Makes a member whose renewal failed the subject, and returns its error.
-    fn blame_renewal(&mut self) -> Option<String> {
+    fn select_failed_renewal(&mut self) -> Option<String> {
         let (member, error) = self.renewal_errors.first_key_value()?;
         self.subject = *member;
         Some(error.clone())
     }
 
-    pub(super) fn at_risk(&mut self, since: BootInstant, ends: BootInstant) {
-        let error = self.blame_renewal();
-        let error = error.as_deref();
-        let on_lost = self.run.on_lost;
-        self.say(RunNotice::AtRisk { silent: BootInstant::now().since(since), left: ends.left(), error, on_lost });
+    pub(super) fn at_risk(&mut self, context: &RunContext<'_>, since: BootInstant, ends: BootInstant) {
+        let error = self.select_failed_renewal();
+        let silent = BootInstant::now().since(since);
+        let on_lost = context.run.on_lost;
+        self.log(context, RunNotice::AtRisk { silent, left: ends.left(), error: error.as_deref(), on_lost });
     }
 
-    pub(super) fn lost(&mut self, loss: Loss) -> Exit {
-        let on_lost = self.is_spawned.then(|| self.action_at(loss));
+    pub(super) fn record_status_at_loss(&mut self, status: Option<Box<KeyStatus>>) {
+        self.status_at_loss = status;
+    }
+
+    pub(super) fn lost(&mut self, context: &RunContext<'_>, loss: Loss) {
+        let on_lost = context.is_spawned.then(|| self.effect_of(context, loss));
         if on_lost.is_some_and(|on_lost| on_lost != OnLost::Warn) {
             self.before_kill();
         }
-        let error = if loss == Loss::Late { self.blame_renewal() } else { None };
-        let look = self.look_at_loss.clone().unwrap_or_default();
-        let own = self.claims.all[self.subject].in_force();
-        let is_given_up = self.report.unproven_reclaims > 0 && look.holders.iter().any(|holder| holder.id == own);
-        let incident = if loss == Loss::Gone && is_given_up {
+        let error = if loss == Loss::Late { self.select_failed_renewal() } else { None };
+        let status = self.status_at_loss.clone().unwrap_or_default();
+        let own = context.members[self.subject].claim_in_force();
+        let is_given_up = self.report.unproven_reclaims > 0 && status.holders.iter().any(|holder| holder.id == own);
+        let notice = if let Some(notice) = self.lost_in_pause(context, loss, error.as_deref()) {
+            RunNotice::Pause(notice)
+        } else if loss == Loss::Gone && is_given_up {
             RunNotice::LostTooOften { on_lost }
         } else {
-            RunNotice::Lost { loss, error: error.as_deref(), look: &look, on_lost }
+            RunNotice::Lost { loss, error: error.as_deref(), look: &status, on_lost }
         };
-        let incident = self.lost_in_pause(loss, error.as_deref()).map_or(incident, RunNotice::Pause);
-        self.conclude(ExitKind::Lost, &Notice::Run(self.key(), incident));
-        let other = look.holders.iter().find(|holder| holder.id != own);
-        self.report.holder = other.map(|other| HolderView::new(other, false, look.now_ms));
-        ExitKind::Lost.exit()
+        self.explain(context, notice);
+        let other = status.holders.iter().find(|holder| holder.id != own);
+        self.report.holder = other.map(|other| HolderView::new(other, false, status.now_ms));
     }
 
-    /// Says `incident` and notes it in the report, without changing the outcome.
-    pub(super) fn remark(&mut self, incident: RunNotice<'_>) {
-        self.conclude(self.report.outcome, &Notice::Run(self.key(), incident));
-    }
-
-    pub(super) fn overran(&mut self) {
-        self.before_kill();
-        let in_force = RunSettings { grace: self.grace(), ..self.run.clone() };
-        let incident = self.paused.map_or(RunNotice::Overran(&in_force), |_| RunNotice::Pause(PauseNotice::Overran));
-        self.conclude(ExitKind::MaxRuntime, &Notice::Run(self.key(), incident));
-    }
-
-    pub(super) fn keeper_gone(&mut self) -> Input {
-        self.before_kill();
-        let notice = Notice::Run(self.key(), RunNotice::KeeperGone { is_spawned: self.is_spawned });
-        // An earlier loss remains the outcome.
-        match self.report.outcome {
-            ExitKind::Lost => self.voice.say(&notice),
-            _ => self.conclude(ExitKind::Software, &notice),
+    /// Once the command is over, the worker is expected to end.
+    pub(super) fn thread_gone(&mut self, context: &RunContext<'_>) {
+        if context.ended.is_none() {
+            self.explain(context, RunNotice::ThreadGone { is_held: context.granted.is_some() });
         }
-        Input::KeeperGone
     }
 
-    /// Once the account is closed, the worker is expected to end.
-    fn thread_gone(&mut self) -> Input {
-        if self.closed.is_none() {
-            self.remark(RunNotice::ThreadGone { is_held: self.granted.is_some() });
+    /// A failed release is only a warning: the command's status stands. After a loss there is nothing to add.
+    pub(super) fn released(&mut self, context: &RunContext<'_>, release: &Release) {
+        self.progress.end();
+        if context.outcome == ExitKind::Lost || !context.is_started {
+            return;
         }
-        Input::ThreadGone
+        let keep = context.run.hold_at_least.is_some();
+        match release {
+            Release::Done => {}
+            Release::Kept { until_ms } => {
+                self.report.kept_until_at = Some(instant(*until_ms));
+                self.log(context, RunNotice::Kept { until_ms: *until_ms });
+            }
+            Release::NotOurs => self.explain(context, RunNotice::WasNotHeld { keep }),
+            Release::Unanswered(error) => {
+                let notice = if let Some(blocks) = context.blocks_after_outage() {
+                    RunNotice::NotReleasedInOutage { keep, error, blocks }
+                } else {
+                    // A renewal may have reached the store just before the release, and gone unanswered.
+                    let left = (context.ended.unwrap_or_else(BootInstant::now) + context.ttl).left();
+                    RunNotice::NotReleased { keep, error, left }
+                };
+                self.explain(context, notice);
+            }
+        }
     }
 
+    /// `rlock acquire` failed, and could not release what it had.
+    pub(super) fn left_held(&self, context: &RunContext<'_>) {
+        self.logger.say(&Notice::Claim(self.key(context), ClaimNotice::LeftHeld(&context.members.references())));
+    }
+}
+
+/// The command.
+impl Reporter {
+    /// Clears the live line before the command prints, and notes the state of the terminal.
     pub(super) fn before_spawn(&mut self) {
-        self.is_spawned = true;
+        if self.logger.has_terminal() {
+            self.logger.finish(BRIEF_FLUSH_TIMEOUT);
+        }
         self.terminal = Terminal::now();
+    }
+
+    pub(super) fn not_started(&mut self, error: &Error) {
+        self.explain_with(&Notice::Error(error));
+    }
+
+    /// rlock is about to stop by job control, with this `deadline` if it holds the lock.
+    pub(super) fn suspended(&self, context: &RunContext<'_>, deadline: Option<BootInstant>) {
+        match deadline {
+            Some(deadline) if context.run.on_lost.pause_at_most().is_some() => {
+                self.log(context, RunNotice::Pause(PauseNotice::Suspended(deadline.left())));
+            }
+            Some(deadline) => self.log(context, RunNotice::Suspended(deadline.left())),
+            None => self.wait_suspended(context),
+        }
+        self.logger.finish(BRIEF_FLUSH_TIMEOUT);
+    }
+
+    pub(super) fn overran(&mut self, context: &RunContext<'_>) {
+        self.before_kill();
+        if self.paused_since.is_some() {
+            self.explain(context, RunNotice::Pause(PauseNotice::Overran));
+        } else {
+            let in_force = RunSettings { grace: context.grace(), ..context.run.clone() };
+            self.explain(context, RunNotice::Overran(&in_force));
+        }
+    }
+
+    pub(super) fn keeper_gone(&mut self, context: &RunContext<'_>) {
+        self.before_kill();
+        let notice = RunNotice::KeeperGone { is_spawned: context.is_spawned };
+        if context.outcome == ExitKind::Lost { self.log(context, notice) } else { self.explain(context, notice) }
     }
 
     /// Holds further lines back until a full-screen program is gone, since it would wipe them.
     pub(super) fn before_kill(&mut self) {
         let Some(terminal) = self.terminal.take() else { return };
         if terminal.is_changed() {
-            self.voice.hold();
+            self.logger.hold();
         }
         self.to_restore = Some(terminal);
     }
 
-    /// Reports processes that rlock could not stop, unless all of them were reported before.
+    pub(super) fn not_forwarded(&mut self, signal: i32, first: &Survivor) {
+        self.log_once(slice::from_ref(first), &Notice::NotForwarded(signal, first));
+    }
+
+    /// Reports processes that rlock could not stop.
     pub(super) fn cannot_stop(&mut self, survivors: &[Survivor]) {
         if !survivors.is_empty() {
             self.report.unkilled = survivors.iter().map(|survivor| survivor.pid).collect();
         }
-        self.report_once(survivors, &Notice::CannotStop(survivors));
+        self.log_once(survivors, &Notice::CannotStop(survivors));
     }
 
-    pub(super) fn report_once(&mut self, survivors: &[Survivor], notice: &Notice<'_>) {
+    /// Logs `notice` unless all of `survivors` were reported before.
+    fn log_once(&mut self, survivors: &[Survivor], notice: &Notice<'_>) {
         if !survivors.iter().all(|survivor| self.has_reported(survivor)) {
-            self.voice.say(notice);
+            self.logger.say(notice);
             self.reported.extend_from_slice(survivors);
         }
     }
 
     pub(super) fn has_reported(&self, survivor: &Survivor) -> bool {
-        self.reported.iter().any(|known| (known.pid, known.why) == (survivor.pid, survivor.why))
+        self.reported.iter().any(|known| known.pid == survivor.pid && known.why == survivor.why)
     }
 
-    pub(super) fn outlived(&self) {
+    pub(super) fn record_left_running(&mut self, count: usize) {
+        self.report.left_running = count;
+    }
+
+    pub(super) fn outlived(&self, context: &RunContext<'_>) {
         // This state may last hours, so the line cannot wait for the terminal to be restored.
-        self.voice.resume(None);
-        self.say(RunNotice::Outlived(&self.report.unkilled));
-    }
-
-    /// The first process ended by itself, or of a signal that rlock forwarded.
-    pub(super) fn ran(&mut self) {
-        if self.report.outcome == ExitKind::Software {
-            self.report.outcome = ExitKind::Ok;
-        }
+        self.logger.resume(None);
+        self.log(context, RunNotice::Outlived(&self.report.unkilled));
     }
 
     /// The command, if there was one, is over.
-    pub(super) fn close(&mut self) {
-        self.closed = Some(BootInstant::now());
+    pub(super) fn command_over(&mut self, context: &RunContext<'_>) {
         self.end_pause(BootInstant::now());
         if let Some(terminal) = self.to_restore.take() {
-            self.voice.resume(Some(terminal));
+            self.logger.resume(Some(terminal));
         }
-        self.report.held_ms = self.held_ms();
+        self.end_hold(context);
     }
 
-    fn held_ms(&self) -> Option<u64> {
-        self.report.held_ms.or(self.granted.map(|granted| ms(BootInstant::now().since(granted))))
+    /// The first call fixes the time for which the lock was held.
+    fn end_hold(&mut self, context: &RunContext<'_>) {
+        if self.report.held_ms.is_none() {
+            self.report.held_ms = context.granted.map(|granted| ms(BootInstant::now().since(granted)));
+        }
+    }
+}
+
+/// `--on-lost pause`.
+impl Reporter {
+    pub(super) fn pause_event(&mut self, context: &RunContext<'_>, event: &PauseEvent) {
+        let error = self.select_failed_renewal();
+        let notice = match event {
+            PauseEvent::Paused(at) => {
+                self.paused_since = Some(BootInstant::at(*at));
+                self.report.pauses += 1;
+                let at_most = context.run.on_lost.pause_at_most().unwrap_or_default();
+                PauseNotice::Paused { at_most, error: error.as_deref() }
+            }
+            PauseEvent::Resumed(at) => PauseNotice::Resumed(self.end_pause(BootInstant::at(*at))),
+            PauseEvent::Failed(obstacle) => PauseNotice::Failed(obstacle),
+        };
+        self.log(context, RunNotice::Pause(notice));
     }
 
-    /// Ends the wait or the hold, and returns the log entry of a run that ends in `exit`.
-    pub(super) fn summarise(&mut self, exit: Exit) -> LogEntry {
+    /// Returns how long the pause lasted, if there was one.
+    fn end_pause(&mut self, at: BootInstant) -> Duration {
+        let length = self.paused_since.take().map(|since| at.since(since)).unwrap_or_default();
+        self.report.paused_ms += ms(length);
+        length
+    }
+
+    /// What the line about `loss` says will happen to the command.
+    fn effect_of(&self, context: &RunContext<'_>, loss: Loss) -> OnLost {
+        match context.run.on_lost {
+            OnLost::Pause(_) if self.paused_since.is_some() || loss == Loss::Late => OnLost::Kill,
+            OnLost::Pause(_) => OnLost::Terminate,
+            on_lost => on_lost,
+        }
+    }
+
+    /// The notice of a `loss` whose reason is peculiar to a pause.
+    fn lost_in_pause<'e>(
+        &self,
+        context: &RunContext<'_>,
+        loss: Loss,
+        error: Option<&'e str>,
+    ) -> Option<PauseNotice<'e>> {
+        let since = self.paused_since?;
+        let at_most = context.run.on_lost.pause_at_most()?;
+        let last_token = self.status_at_loss.as_ref().filter(|status| status.is_free()).map(|status| status.number);
+        match loss {
+            Loss::Late if BootInstant::now() >= since + at_most => Some(PauseNotice::Expired { at_most, error }),
+            Loss::Gone if last_token > context.members[self.subject].token => Some(PauseNotice::Overtaken),
+            _ => None,
+        }
+    }
+}
+
+/// The log entry, the report and the metrics.
+impl Reporter {
+    /// Ends the wait or the hold, and returns the log entry of a run that ends in `outcome` and `exit`.
+    pub(super) fn log_entry(&mut self, context: &RunContext<'_>, outcome: ExitKind, exit: Exit) -> LogEntry {
         self.progress.end();
-        self.report.held_ms = self.held_ms();
-        let Report { outcome, held_ms, waited_ms, renewals, .. } = self.report;
-        let outcome = if matches!(exit, Exit::Signal(_)) && !self.is_spawned { ExitKind::Interrupted } else { outcome };
-        let waited_ms = Some(if held_ms.is_some() { waited_ms } else { ms(BootInstant::now().since(self.began)) });
+        self.end_hold(context);
+        let Report { held_ms, waited_ms, renewals, .. } = self.report;
+        let is_interrupted = matches!(exit, Exit::Signal(_)) && !context.is_spawned;
+        let outcome = if is_interrupted { ExitKind::Interrupted } else { outcome };
+        let waited_ms = Some(if held_ms.is_some() { waited_ms } else { ms(BootInstant::now().since(context.began)) });
         let mut entry =
             LogEntry { held_ms, waited_ms, renewals: Some(renewals), ..LogEntry::finished(outcome, exit.shown()) };
-        if outcome == ExitKind::Lost && self.look_at_loss.as_ref().is_some_and(|look| look.revocation.is_some()) {
+        let is_revoked = self.status_at_loss.as_ref().is_some_and(|status| status.revocation.is_some());
+        if outcome == ExitKind::Lost && is_revoked {
             entry.result = Some(RunResult::ForceReleased);
         }
         entry
     }
 
-    /// Records the exit. A signal before the command's start is the outcome, even if the grant arrived after it.
-    pub(super) fn exit(&mut self, exit: Exit) {
+    /// Completes the report with the `result` of the run, and writes it to `file` and as metrics.
+    pub(super) fn finish(mut self, context: &RunContext<'_>, result: &anyhow::Result<Exit>, file: Option<ReportFile>) {
+        self.report.outcome = context.outcome;
+        match result {
+            Ok(exit) => self.record_exit(context, *exit),
+            Err(error) => self.record_error(context, error),
+        }
+        if let Some(file) = file {
+            let written = file.write(&mut self.report);
+            if let Err(error) = written {
+                self.logger.say(&Notice::ReportNotWritten(&error));
+            }
+        }
+        self.write_metrics(context);
+        self.flush();
+    }
+
+    /// A signal before the command's start is the outcome, even if the grant arrived after it.
+    fn record_exit(&mut self, context: &RunContext<'_>, exit: Exit) {
         let report = &mut self.report;
         report.code = exit.shown();
         let Exit::Signal(number) = exit else { return };
         report.signal = Some(number);
-        if report.outcome != ExitKind::Software || report.why.is_some() || self.is_started {
+        if report.outcome != ExitKind::Software || report.why.is_some() || context.is_started {
             return;
         }
-        if self.is_spawned {
+        if context.is_spawned {
             report.why = Some("a signal came before the keeper confirmed the start; the command may have run".into());
         } else {
             report.outcome = ExitKind::Interrupted;
             report.why = Some("a signal ended the wait".into());
+        }
+    }
+
+    fn record_error(&mut self, context: &RunContext<'_>, error: &anyhow::Error) {
+        let Some(error) = error.downcast_ref::<Error>() else { return };
+        self.report.outcome = error.code;
+        self.report.code = error.code.number();
+        self.report.why = Some(error.to_string());
+        self.report.who = Owner::here(context.run);
+    }
+
+    fn write_metrics(&mut self, context: &RunContext<'_>) {
+        let Some(path) = &context.run.metrics else { return };
+        let result = self.log_entry(context, self.report.outcome, Exit::Code(self.report.code)).result;
+        let text = metrics::of_run(&context.run.keys, &self.report, result);
+        let target = path.clone();
+        let written = within(METRICS_TIMEOUT, move || metrics::replace(&target, &text));
+        if let Err(error) = written {
+            self.logger.say(&Notice::MetricsNotWritten(path, &error));
         }
     }
 }

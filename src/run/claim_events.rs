@@ -1,0 +1,123 @@
+//! Applies the events of the lock set to the run's state, has them reported, and turns them into the supervisor's inputs.
+
+use super::context::RunContext;
+use super::events::Input;
+use super::reporter::Reporter;
+use crate::exit::{Exit, ExitKind};
+use crate::lock::handle::LockHandle;
+use crate::lock::member::MemberId;
+use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
+use crate::store::KeyStatus;
+
+/// Reads the events of `lock` up to the next that concerns the supervisor.
+pub(super) fn next_input(
+    context: &mut RunContext<'_>,
+    reporter: &mut Reporter,
+    lock: &mut LockHandle,
+) -> Option<Input> {
+    loop {
+        let Ok((member, event)) = lock.next()? else {
+            reporter.thread_gone(context);
+            return Some(Input::ThreadGone);
+        };
+        reporter.begin_event(context, member, lock.unproven_reclaims());
+        let input = apply(context, reporter, lock, member, event);
+        if input.is_some() {
+            return input;
+        }
+        reporter.show_progress();
+    }
+}
+
+fn apply(
+    context: &mut RunContext<'_>,
+    reporter: &mut Reporter,
+    lock: &mut LockHandle,
+    member: MemberId,
+    event: ClaimEvent,
+) -> Option<Input> {
+    match event {
+        ClaimEvent::Waiting { position, held } => {
+            detect_deadlock(context, reporter, member, &held);
+            if is_deadlocked(context) {
+                return Some(Input::SelfDeadlock);
+            }
+            if held.more > 0 {
+                list_all_holders(context, lock, member);
+            }
+            reporter.queued(context, position, held);
+        }
+        ClaimEvent::Silent { error, since, until } => reporter.store_silent(context, error, since, until),
+        ClaimEvent::NotAdopted => {
+            context.members[member].leave_outer();
+            reporter.record_claims(context);
+        }
+        ClaimEvent::Granted { sent, left, ttl, .. } => {
+            context.on_granted(lock.tokens(), ttl);
+            reporter.granted(context);
+            return Some(Input::Granted { sent, left });
+        }
+        ClaimEvent::NotObtained(failure) => {
+            return Some(Input::NotObtained(not_obtained(context, reporter, member, failure)));
+        }
+        ClaimEvent::ShortTtl(round_trip) => reporter.short_ttl(context, round_trip),
+        ClaimEvent::ClockJumped(ms) => reporter.clock_jumped(context, ms),
+        ClaimEvent::Warning(text) => reporter.warning(&text),
+        ClaimEvent::Renewed { sent, left, restored } => {
+            reporter.renewed(context, restored);
+            return Some(Input::Renewed { sent, left });
+        }
+        ClaimEvent::NotRenewed(error) => reporter.not_renewed(context, error),
+        ClaimEvent::Lost(loss, status) => {
+            reporter.record_status_at_loss(status);
+            return Some(Input::Lost(loss));
+        }
+        ClaimEvent::Released(release) => {
+            context.may_still_hold = matches!(release, Release::Unanswered(_));
+            reporter.released(context, &release);
+            return Some(Input::Released);
+        }
+    }
+    None
+}
+
+/// A holder that the result left out could be a claim around this run. One complete list for each member is enough.
+fn list_all_holders(context: &mut RunContext<'_>, lock: &mut LockHandle, member: MemberId) {
+    if context.last_crowded != Some(member) && context.enclosing.is_nested() {
+        lock.send_to([member], ClaimCommand::ListHolders);
+    }
+    context.last_crowded = Some(member);
+}
+
+fn not_obtained(
+    context: &mut RunContext<'_>,
+    reporter: &mut Reporter,
+    member: MemberId,
+    failure: AcquireFailure,
+) -> Exit {
+    reporter.end_progress();
+    if let AcquireFailure::Busy { held, .. } | AcquireFailure::QueueFull { held, .. } = &failure {
+        detect_deadlock(context, reporter, member, held);
+        if is_deadlocked(context) {
+            return ExitKind::Usage.exit();
+        }
+    }
+    let exit = context.on_not_obtained(&failure);
+    reporter.not_obtained(context, failure);
+    exit
+}
+
+/// Makes a deadlock the outcome, and reports it once.
+fn detect_deadlock(context: &mut RunContext<'_>, reporter: &mut Reporter, member: MemberId, status: &KeyStatus) {
+    if !is_deadlocked(context)
+        && let Some(deadlock) = context.find_deadlock(member, status)
+    {
+        context.outcome = ExitKind::Usage;
+        reporter.deadlock(context, deadlock);
+    }
+}
+
+/// Nothing else makes a wait end as a usage error before its final event.
+fn is_deadlocked(context: &RunContext<'_>) -> bool {
+    context.outcome == ExitKind::Usage
+}

@@ -1,0 +1,158 @@
+//! The state of one run: its settings, its claims, how far it has come, and its outcome. It prints nothing.
+
+use std::time::Duration;
+
+use super::enclosing::Enclosing;
+use super::members::Members;
+use crate::clock::{BootInstant, ms};
+use crate::exit::{Exit, ExitKind};
+use crate::keeper::Environment;
+use crate::lock::claim_file::ClaimInfo;
+use crate::lock::inherited;
+use crate::lock::member::MemberId;
+use crate::lock::message::AcquireFailure;
+use crate::report::{Deadlock, Owner};
+use crate::settings::{RunSettings, Settings};
+use crate::store::KeyStatus;
+use crate::timing;
+
+/// The state of one run.
+pub(super) struct RunContext<'a> {
+    pub(super) settings: &'a Settings,
+    pub(super) run: &'a RunSettings,
+    pub(super) members: Members,
+    pub(super) enclosing: Enclosing,
+    /// This process, as its claims describe it. Set when the wait begins.
+    pub(super) owner: Owner,
+    /// The ttl in force, which is an adopted claim's own.
+    pub(super) ttl: Duration,
+    /// When the wait for the key began, after any `--jitter`.
+    pub(super) began: BootInstant,
+    /// The last member whose holders were too many for the result of an acquire request.
+    pub(super) last_crowded: Option<MemberId>,
+    pub(super) granted: Option<BootInstant>,
+    /// The keeper was told to start the command, which may run from then on.
+    pub(super) is_spawned: bool,
+    /// The keeper confirmed the start.
+    pub(super) is_started: bool,
+    /// When the command, if there was one, was over.
+    pub(super) ended: Option<BootInstant>,
+    /// The release went unanswered, so the claims may hold for a while yet.
+    pub(super) may_still_hold: bool,
+    /// How the run ends, as far as is known.
+    pub(super) outcome: ExitKind,
+}
+
+impl<'a> RunContext<'a> {
+    pub(super) fn new(settings: &'a Settings, run: &'a RunSettings) -> Self {
+        Self {
+            settings,
+            run,
+            members: Members::default(),
+            enclosing: Enclosing::find(),
+            owner: Owner::default(),
+            ttl: run.ttl,
+            began: BootInstant::now(),
+            last_crowded: None,
+            granted: None,
+            is_spawned: false,
+            is_started: false,
+            ended: None,
+            may_still_hold: false,
+            outcome: ExitKind::Software,
+        }
+    }
+
+    /// The wait begins after `delay`.
+    pub(super) fn begin_wait(&mut self, delay: Duration) {
+        self.owner = Owner::here(self.run);
+        self.began = BootInstant::now() + delay;
+    }
+
+    /// Every member holds, with these `tokens` and a lease of `ttl`. Admits adopters.
+    pub(super) fn on_granted(&mut self, tokens: Vec<u64>, ttl: Duration) {
+        let store = self.settings.store.url.name();
+        let record = self.owner.pause_at_most_ms.map(|_| self.owner.to_members());
+        self.members.granted(tokens, |key, token| ClaimInfo {
+            store: store.clone(),
+            key: key.to_string(),
+            limit: self.run.limit,
+            ttl_ms: ms(self.run.ttl),
+            number: token,
+            acquired: self.owner.acquired,
+            record: record.clone(),
+        });
+        self.ttl = ttl;
+        self.granted = Some(BootInstant::now());
+    }
+
+    /// Why `member` would wait for ever, if one of the holders is waiting for this run to end.
+    pub(super) fn find_deadlock(&self, member: MemberId, status: &KeyStatus) -> Option<Deadlock> {
+        if !self.run.reenter {
+            return None;
+        }
+        let key = &self.members[member].key;
+        status.holders.iter().find_map(|holder| self.enclosing.deadlock(key, holder, &self.owner))
+    }
+
+    /// Sets the outcome of a wait that ended without the key, and returns the exit.
+    pub(super) fn on_not_obtained(&mut self, failure: &AcquireFailure) -> Exit {
+        self.outcome = match failure {
+            // The supervisor gave up, and knows the exit.
+            AcquireFailure::GivenUp => return ExitKind::Software.exit(),
+            AcquireFailure::Busy { .. } | AcquireFailure::QueueFull { .. } | AcquireFailure::Removed => ExitKind::Busy,
+            AcquireFailure::HeldAround => ExitKind::Usage,
+            AcquireFailure::Lost(..) => ExitKind::Lost,
+            AcquireFailure::Silent { last, .. } if last.is_transient() => last.code(),
+            AcquireFailure::Silent { .. } => ExitKind::Unavailable,
+            AcquireFailure::Failed(error) => error.code(),
+        };
+        if self.outcome == ExitKind::Busy { Exit::Code(self.run.busy_code) } else { self.outcome.exit() }
+    }
+
+    /// The first process ended by itself, or of a signal that rlock forwarded.
+    pub(super) fn on_command_ended(&mut self) {
+        if self.outcome == ExitKind::Software {
+            self.outcome = ExitKind::Ok;
+        }
+    }
+
+    /// An earlier loss remains the outcome.
+    pub(super) fn on_keeper_gone(&mut self) {
+        if self.outcome != ExitKind::Lost {
+            self.outcome = ExitKind::Software;
+        }
+    }
+
+    /// How long the lease can outlast an outage of the store, if the outage restarts it.
+    pub(super) fn blocks_after_outage(&self) -> Option<Duration> {
+        self.settings.store.url.blocks_after_outage(self.ttl)
+    }
+
+    /// The time between the first signal and KILL under the ttl in force.
+    pub(super) fn grace(&self) -> Duration {
+        timing::grace_within(self.ttl, self.run.is_grace_chosen.then_some(self.run.grace))
+    }
+
+    /// The variables that tell a command of its lock.
+    pub(super) fn environment(&self) -> Environment {
+        let views = self.members.views(self.run.limit);
+        let keys: Vec<_> = views.iter().map(|view| view.key.as_str()).collect();
+        let claims = self.enclosing.unreleased().with(self.members.references().0).to_string();
+        let set = vec![(inherited::CLAIM.into(), claims), ("RLOCK_KEY".into(), keys.join("\n"))];
+        let mut environment = Environment { set, unset: Vec::new() };
+        match views.iter().map(|view| Some(view.token?.to_string())).collect::<Option<Vec<_>>>() {
+            Some(tokens) => environment.set.push(("RLOCK_TOKEN".into(), tokens.join("\n"))),
+            None => environment.unset.push("RLOCK_TOKEN".into()),
+        }
+        environment
+    }
+
+    /// Tidies the claim files at exit. While its claim holds, a closed file tells a nested run that waiting will work.
+    pub(super) fn clean_up(&self) {
+        if !self.may_still_hold {
+            self.members.remove_closed_files();
+        }
+        self.members.touch_outer_files();
+    }
+}

@@ -1,0 +1,133 @@
+//! The command as a job under its keeper: which signals concern it, and how rlock stops and resumes along with it.
+//!
+//! The event loops of `run` and `fence` share this, so that both treat signals and job control alike.
+
+use std::mem::take;
+use std::time::Duration;
+
+use nix::unistd::Pid;
+
+use super::events::Input;
+use super::supervisor::Supervisor;
+use crate::child::{self, Survivor};
+use crate::clock::BootInstant;
+use crate::keeper::{self, Keeper};
+use crate::proc;
+use crate::signal::{self, Received, Signals};
+
+/// How long the keeper may take to exit.
+const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The keeper and the command, from before the start until the keeper has exited.
+pub(crate) struct Job {
+    /// `None` once dismissed.
+    pub(crate) keeper: Option<Keeper>,
+    /// The command's first process, while it runs.
+    pub(crate) first: Option<Pid>,
+    exiting_keeper: Option<Pid>,
+    /// rlock was stopped with the command and has yet to read the SIGCONT that resumed it.
+    has_resumed: bool,
+}
+
+impl Job {
+    pub(crate) fn new(keeper: Keeper) -> Self {
+        Self { keeper: Some(keeper), first: None, exiting_keeper: None, has_resumed: false }
+    }
+
+    /// Handles a signal that concerns only rlock, and returns any other as an input for the supervisor.
+    pub(crate) fn on_signal(&mut self, received: Received, supervisor: &Supervisor) -> Option<Input> {
+        if received.signal == libc::SIGCHLD {
+            if let Some(keeper) = &mut self.keeper {
+                keeper.resume_if_stopped();
+                keeper.reap();
+            }
+            return None;
+        }
+        // The keeper's socket closed, which is an event of its own.
+        if received.is_from_descriptor() {
+            return None;
+        }
+        // `ulimit -f` refused to let rlock write a claim file.
+        if received.signal == libc::SIGXFSZ && received.sender == Some(Pid::this()) {
+            return None;
+        }
+        let keeper = self.keeper.as_ref();
+        if received.signal == libc::SIGCONT {
+            let has_resumed = take(&mut self.has_resumed);
+            let is_from_keeper = keeper.is_some_and(|keeper| received.sender == Some(keeper.pid()));
+            // The command was resumed first, or by the same signal.
+            if is_from_keeper || has_resumed && !self.is_first_stopped(supervisor) {
+                return None;
+            }
+        }
+        let from_terminal = received.is_from_terminal();
+        let from_command = keeper.zip(received.sender).is_some_and(|(keeper, sender)| keeper.is_first(sender));
+        Some(Input::Signal { number: received.signal, from_terminal, from_command })
+    }
+
+    /// Sends the signal to the first process, and returns that process if rlock may not signal it.
+    pub(crate) fn forward(&self, number: i32) -> Option<Survivor> {
+        // The process may have ended, but it is not reaped yet, so its pid cannot have been reused.
+        child::signal(self.first?, number)
+    }
+
+    /// Stops rlock along with the command, unless that was resumed in the meantime. Returns whether it did, once resumed.
+    pub(crate) fn suspend(&mut self, number: i32, supervisor: &Supervisor, before_stop: impl FnOnce()) -> bool {
+        self.mark_suspended(self.first.is_some());
+        let is_due = self.first.is_none() || self.is_first_stopped(supervisor);
+        if is_due {
+            before_stop();
+            signal::stop_self(number);
+            self.has_resumed = self.first.is_some();
+        }
+        self.mark_suspended(false);
+        is_due
+    }
+
+    fn mark_suspended(&self, is_suspended: bool) {
+        if let Some(keeper) = &self.keeper {
+            keeper.set_suspended(is_suspended);
+        }
+    }
+
+    fn is_first_stopped(&self, supervisor: &Supervisor) -> bool {
+        // A pause hides whether the process was stopped before it.
+        self.first.is_some_and(|first| proc::is_stopped(first) || supervisor.is_paused(BootInstant::now()))
+    }
+
+    /// Sends the signal to the whole tree, and returns the processes that rlock may not signal.
+    pub(crate) fn signal_tree(&self, number: i32) -> Vec<Survivor> {
+        self.keeper.as_ref().map(|keeper| keeper.tree().signal(number)).unwrap_or_default()
+    }
+
+    /// Kills the tree until it is empty or `deadline` has passed, and returns the survivors.
+    pub(crate) fn kill_tree(&self, deadline: BootInstant) -> Vec<Survivor> {
+        self.keeper.as_ref().map(|keeper| keeper.tree().kill(deadline)).unwrap_or_default()
+    }
+
+    /// The number of live processes in the tree.
+    pub(crate) fn count(&self) -> usize {
+        self.keeper.as_ref().map_or(0, Keeper::count)
+    }
+
+    /// Tells the keeper to exit: it has nothing left to guard.
+    pub(crate) fn dismiss_keeper(&mut self) {
+        if let Some(keeper) = self.keeper.take() {
+            self.exiting_keeper = Some(keeper.done());
+        }
+    }
+
+    /// Waits briefly for a dismissed keeper to exit. `sleep` returns on a signal, or at the instant that it is given.
+    pub(crate) fn reap_keeper(&self, signals: &Signals, sleep: impl Fn(BootInstant)) {
+        let Some(pid) = self.exiting_keeper else { return };
+        let deadline = BootInstant::now() + KEEPER_EXIT_TIMEOUT;
+        loop {
+            let has_exited = keeper::reap_exited(pid);
+            if has_exited || BootInstant::now() >= deadline {
+                return;
+            }
+            sleep(deadline);
+            while signals.read().is_some() {}
+        }
+    }
+}
