@@ -3,6 +3,7 @@
 //! An [`Input`] and the current instant go in, [`Action`]s come out. Nothing here reads a clock, a socket or a process.
 
 mod hold_tree;
+mod no_lease;
 mod pause;
 mod stage;
 

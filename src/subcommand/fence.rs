@@ -8,7 +8,7 @@ mod state;
 
 use std::time::Duration;
 
-use self::event_loop::Guard;
+use self::event_loop::EventLoop;
 use self::state::StateFile;
 use super::lockers::lockers;
 use crate::child::Program;
@@ -32,9 +32,9 @@ pub fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
     let program = args.shell.clone().map_or_else(|| Program::find(args.command.clone()), Program::shell)?;
     let state = StateFile::open(&args.state)?;
     let logger = Logger::new(Output { quiet, ..Output::default() });
-    let mut guard = Guard::new(program, state.descriptor(), &logger)?;
-    let exit = admit(&state, token, wait, &mut guard, &logger);
-    guard.dismiss();
+    let mut event_loop = EventLoop::new(program, state.descriptor(), &logger)?;
+    let exit = admit(&state, token, wait, &mut event_loop, &logger);
+    event_loop.dismiss();
     logger.finish(EXIT_FLUSH_TIMEOUT);
     Ok(exit?)
 }
@@ -43,7 +43,7 @@ fn admit(
     state: &StateFile<'_>,
     token: u64,
     wait: Option<Duration>,
-    guard: &mut Guard<'_>,
+    event_loop: &mut EventLoop<'_>,
     logger: &Logger,
 ) -> Result<Exit, Error> {
     let deadline = wait.map(|wait| BootInstant::now() + wait);
@@ -59,12 +59,12 @@ fn admit(
             announce_at = None;
             log_waiting(state, logger);
         }
-        guard.pause();
-        if let Some(exit) = guard.interruption() {
+        let interruption = event_loop.sleep_before_retry();
+        if let Some(exit) = interruption {
             return Ok(exit);
         }
     }
-    guard.interruption().map_or_else(|| guard.run(), Ok)
+    event_loop.run()
 }
 
 fn log_waiting(state: &StateFile<'_>, logger: &Logger) {
