@@ -1,31 +1,28 @@
 //! The keeper: the process between rlock and the command that kills the command's tree when rlock cannot.
 //!
 //! The keeper is forked before any thread or connection exists, and is the command's parent. rlock publishes the
-//! lease's two instants in one word of shared memory: a queue could fill with stale ones while the keeper is stopped.
+//! two [`Deadlines`] in one word of shared memory: a queue could fill with stale ones while the keeper is stopped.
 //! All other messages use a socket pair. The keeper acts slightly later than rlock would, or at once if the socket
 //! closes, which means that rlock has died.
 //!
-//! This file is rlock's side; `keeper/serve.rs` is the keeper's.
+//! This file is rlock's side; `keeper/process.rs` is the keeper's.
 
 mod pause;
 mod process;
 mod shared;
 
 use std::ffi::CStr;
-use std::fs;
 use std::io;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::prctl;
-use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, recv, send, socketpair};
 use nix::sys::wait::WaitPidFlag;
-use nix::unistd::{Pid, getpid, pipe2};
+use nix::unistd::{Pid, getpid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +32,7 @@ use crate::child::{ChildStatus, Program, Survivor, Tree};
 use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};
 use crate::signal::AtEntry;
-use crate::{proc, sys};
+use crate::sys::{self, proc};
 
 #[doc(hidden)]
 pub use crate::compat::in_keeper::*;
@@ -53,7 +50,7 @@ pub struct Deadlines {
 pub const NAME: &CStr = proc::KEEPER_NAME;
 
 /// How long a new keeper may take to become ready.
-const READY_WITHIN: Duration = Duration::from_secs(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The keeper's configuration, fixed at the fork.
 #[derive(Clone, Debug)]
@@ -89,7 +86,7 @@ pub enum KeeperEvent {
     },
     /// The command could not be started. See [`Program::not_started`].
     NotStarted {
-        /// The cause. ETIME means that the first instant had already passed.
+        /// The cause. ETIME means that the first deadline had already passed.
         errno: i32,
     },
     /// The first process was stopped.
@@ -101,26 +98,30 @@ pub enum KeeperEvent {
     Continued,
     /// The first process exited or was killed.
     Ended(ChildStatus),
-    /// The first instant passed: the keeper has sent the first signal to the whole tree.
+    /// The first deadline passed: the keeper has sent the first signal to the whole tree.
     Signalled {
         /// The processes that the keeper is not permitted to signal.
         left: Vec<Survivor>,
     },
-    /// The second instant passed: the keeper has killed the whole tree.
+    /// The second deadline passed: the keeper has killed the whole tree.
     Killed {
         /// Up to 16 survivors. The event is repeated when they change.
         left: Vec<Survivor>,
     },
-    /// News of `--on-lost pause`.
+    /// The tree was paused or resumed, or cannot be paused.
     Pause(PauseEvent),
     /// The keeper has died. This is the last event; rlock must now kill [`Keeper::tree`] itself.
     Gone,
 }
 
+/// A message to the keeper.
 #[derive(Debug, Serialize, Deserialize)]
 enum Instruction {
+    /// Start the command.
     Spawn(Environment),
+    /// The deadlines in shared memory have changed.
     Reload,
+    /// Exit.
     Done,
 }
 
@@ -130,8 +131,9 @@ pub struct Keeper {
     pid: Pid,
     socket: OwnedFd,
     /// A pipe that closes when the keeper dies and then resumes us if we are stopped: only we can still kill the tree.
-    _lifeline: OwnedFd,
-    slot: SharedState,
+    _liveness_pipe: OwnedFd,
+    shared: SharedState,
+    /// The command's first process, once it has started.
     first: Option<Pid>,
     /// The first process is dead.
     has_ended: bool,
@@ -147,23 +149,24 @@ impl Keeper {
     /// [`crate::signal::Signals::block_all`] and [`sys::take_fd`], before any other thread or any connection exists.
     pub fn fork(spec: Spec) -> Result<Self, Error> {
         check_proc()?;
-        prctl::set_child_subreaper(true).map_err(failed)?;
-        let (ours, theirs) =
-            socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC).map_err(failed)?;
-        let (our_pipe, their_pipe) = pipe2(OFlag::O_CLOEXEC).map_err(failed)?;
-        let slot = SharedState::new().map_err(failed)?;
+        sys::reaper::become_subreaper().map_err(cannot_start)?;
+        let (ours, theirs) = sys::socket::message_pair().map_err(cannot_start)?;
+        let (our_pipe, their_pipe) = sys::spawn::pipe(OFlag::O_CLOEXEC).map_err(cannot_start)?;
+        let shared = SharedState::new().map_err(cannot_start)?;
         let unrelated_children = if sys::has_live_children() { proc::children_of(getpid()) } else { Vec::new() };
-        let Some(pid) = sys::fork().map_err(failed)? else {
-            drop((ours, our_pipe));
-            process::serve(spec, theirs, their_pipe, slot);
+        let Some(pid) = sys::fork().map_err(cannot_start)? else {
+            drop(ours);
+            drop(our_pipe);
+            process::run(spec, theirs, their_pipe, shared);
         };
-        drop((theirs, their_pipe));
-        sys::sigcont_on_hangup(our_pipe.as_fd()).map_err(failed)?;
+        drop(theirs);
+        drop(their_pipe);
+        sys::sigcont_on_hangup(our_pipe.as_fd()).map_err(cannot_start)?;
         Ok(Self {
             pid,
             socket: ours,
-            _lifeline: our_pipe,
-            slot,
+            _liveness_pipe: our_pipe,
+            shared,
             first: None,
             has_ended: false,
             unrelated_children: Mutex::new(unrelated_children),
@@ -175,38 +178,43 @@ impl Keeper {
     /// Waits until the keeper is ready. Call it before any other method.
     pub fn wait_ready(&self) -> Result<(), Error> {
         let mut fds = [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)];
-        let by = BootInstant::now() + READY_WITHIN;
-        while poll(&mut fds, PollTimeout::from(100_u8)).map_err(failed)? == 0 {
+        let deadline = BootInstant::now() + READY_TIMEOUT;
+        while poll(&mut fds, PollTimeout::from(100_u8)).map_err(cannot_start)? == 0 {
             // Nothing else would wake a keeper that was stopped this early.
             self.resume();
-            if by.left().is_zero() {
-                return Err(failed(io::ErrorKind::TimedOut));
+            if deadline.left().is_zero() {
+                return Err(cannot_start(io::ErrorKind::TimedOut));
             }
         }
         match receive::<Result<(), i32>>(&self.socket) {
-            Incoming::Message(ready) => ready.map_err(|errno| failed(io::Error::from_raw_os_error(errno))),
-            Incoming::Nothing | Incoming::End => Err(failed(io::Error::other("it was killed"))),
+            Incoming::Message(ready) => ready.map_err(|errno| cannot_start(io::Error::from_raw_os_error(errno))),
+            Incoming::Nothing | Incoming::End => Err(cannot_start(io::Error::other("it was killed"))),
         }
     }
 
     /// Asks the keeper to start the command; [`KeeperEvent::Started`] or [`KeeperEvent::NotStarted`] follows. After
     /// `BrokenPipe` or `ConnectionReset` the keeper is dead and there are no more events.
     pub fn spawn(&mut self, environment: Environment) -> io::Result<()> {
-        let sent = transmit(&self.socket, &Instruction::Spawn(environment));
+        let sent = send(&self.socket, &Instruction::Spawn(environment));
         self.is_starting = sent.is_ok();
         self.is_gone |= sent.as_ref().is_err_and(|error| matches!(error.kind(), BrokenPipe | ConnectionReset));
         sent
     }
 
-    /// Sets or clears the instants, and the end of the lease: if rlock dies, a keeper that cannot kill the whole tree
+    /// Sets or clears the deadlines, and the end of the lease: if rlock dies, a keeper that cannot kill the whole tree
     /// stays until then. Never blocks, and the latest values win however long the keeper was stopped. Once rlock has
     /// sent the first signal itself, `signal_at` must be `None`.
-    pub fn set_instants(&self, instants: Option<Deadlines>, ends_at: Option<BootInstant>) {
-        self.slot.set_end(ends_at);
-        // Without a command there is nothing to wake the keeper for: it reads the slot before it starts one.
+    pub fn set_instants(&self, deadlines: Option<Deadlines>, ends_at: Option<BootInstant>) {
+        self.shared.set_lease_end(ends_at);
+        // Without a command there is nothing to wake the keeper for: it reads the deadlines before it starts one.
         let is_idle = !self.is_starting && self.first.is_none();
-        if self.slot.set(instants) && (is_idle || transmit(&self.socket, &Instruction::Reload).is_err()) {
-            self.slot.clear_pending();
+        let needs_reload = self.shared.set_deadlines(deadlines);
+        if !needs_reload {
+            return;
+        }
+        let is_sent = if is_idle { false } else { send(&self.socket, &Instruction::Reload).is_ok() };
+        if !is_sent {
+            self.shared.clear_reload_pending();
         }
     }
 
@@ -249,14 +257,14 @@ impl Keeper {
     /// still running; its other processes live on.
     pub fn done(self) -> Pid {
         // Fails only if the keeper is dead.
-        let _ = transmit(&self.socket, &Instruction::Done);
+        let _ = send(&self.socket, &Instruction::Done);
         self.resume();
         self.pid
     }
 
     /// Whether the keeper has paused the whole tree. Unlike an event, the answer cannot be stale.
     pub fn has_paused(&self) -> bool {
-        self.slot.is_paused()
+        self.shared.is_paused()
     }
 
     /// Whether the keeper is known to be dead.
@@ -272,28 +280,32 @@ impl Keeper {
     /// Tells the keeper whether rlock has stopped itself along with the command. If so, it resumes rlock along with it.
     /// Set it before checking that the command is stopped, so that the keeper sees it after any later SIGCONT.
     pub(crate) fn set_suspended(&self, is_suspended: bool) {
-        self.slot.set_suspended(is_suspended);
+        self.shared.set_suspended(is_suspended);
     }
 
     /// The command's tree: the descendants of the keeper, which rlock inherits if the keeper dies, possibly in the
     /// middle of a kill. While the command is starting, the tree includes the keeper: a stopped keeper would start the
     /// command later.
     pub fn tree(&self) -> Tree {
-        let tree = self.own_children().without(&self.note_unrelated_children());
+        let tree = self.own_children().without(&self.update_unrelated_children());
         if self.is_gone || self.is_starting { tree } else { tree.through(self.pid) }
     }
 
     /// The number of live processes in the command's tree.
     pub fn count(&self) -> usize {
-        if self.slot.is_empty() {
+        if self.shared.is_empty() {
             return 0;
         }
-        self.tree().count(self.first.filter(|_| self.has_ended && !self.is_gone))
+        let known_zombie = if self.has_ended && !self.is_gone { self.first } else { None };
+        self.tree().count(known_zombie)
     }
 
     /// Whether `pid` is the command's first process.
     pub fn is_first(&self, pid: Pid) -> bool {
-        self.first.map_or_else(|| proc::parent_of(pid) == Some(self.pid), |first| pid == first)
+        match self.first {
+            Some(first) => pid == first,
+            None => proc::parent_of(pid) == Some(self.pid),
+        }
     }
 
     /// Reaps inherited orphans and unrelated children that have exited. Call it on SIGCHLD.
@@ -301,11 +313,11 @@ impl Keeper {
         let reaped = self.own_children().reap();
         let unrelated = self.unrelated_children.get_mut().unwrap_or_else(PoisonError::into_inner);
         unrelated.retain(|child| !reaped.contains(child));
-        self.note_unrelated_children();
+        self.update_unrelated_children();
     }
 
     /// While the keeper lives, the command's orphans are its children, so any other child of ours is unrelated.
-    fn note_unrelated_children(&self) -> Vec<Pid> {
+    fn update_unrelated_children(&self) -> Vec<Pid> {
         let mut unrelated = self.unrelated_children.lock().unwrap_or_else(PoisonError::into_inner);
         let children = proc::children_of(getpid());
         // The check comes after the list: a keeper that is alive now has left nothing in it.
@@ -336,15 +348,14 @@ pub fn reap_exited(pid: Pid) -> bool {
     is_gone
 }
 
-fn failed(error: impl Into<io::Error>) -> Error {
+fn cannot_start(error: impl Into<io::Error>) -> Error {
     ExitKind::Os
         .error(format!("cannot start the process that guards the command: {} (see ulimit -u, -n and -i)", error.into()))
 }
 
 /// The tree is read from /proc, which must therefore belong to our PID namespace.
 fn check_proc() -> Result<(), Error> {
-    let own = fs::read_link("/proc/self").ok();
-    if own.is_some_and(|own| own.as_os_str() == getpid().to_string().as_str()) {
+    if proc::is_ours() {
         return Ok(());
     }
     Err(ExitKind::Os.error(
@@ -359,33 +370,26 @@ enum Incoming<T> {
     End,
 }
 
+/// The next message that can be parsed. Never blocks.
 fn receive<T: DeserializeOwned>(socket: &OwnedFd) -> Incoming<T> {
     loop {
-        return match receive_bytes(socket) {
-            Ok(bytes) if bytes.is_empty() => Incoming::End,
-            Ok(bytes) => match serde_json::from_slice(&bytes) {
-                Ok(message) => Incoming::Message(message),
-                Err(_) => continue,
-            },
-            Err(Errno::EAGAIN) => Incoming::Nothing,
+        match sys::socket::receive_message(socket) {
+            Ok(bytes) if bytes.is_empty() => return Incoming::End,
+            Ok(bytes) => {
+                if let Ok(message) = serde_json::from_slice(&bytes) {
+                    return Incoming::Message(message);
+                }
+            }
+            Err(Errno::EAGAIN) => return Incoming::Nothing,
             // ECONNRESET: the peer closed with unread messages. Our own queue may still hold some.
-            Err(Errno::ECONNRESET | Errno::EINTR) => continue,
-            Err(_) => Incoming::End,
-        };
+            Err(Errno::ECONNRESET | Errno::EINTR) => {}
+            Err(_) => return Incoming::End,
+        }
     }
 }
 
-/// The next message; empty at end of file. Peeks at the length first: most messages are far shorter than the longest.
-fn receive_bytes(socket: &OwnedFd) -> nix::Result<Vec<u8>> {
-    let peek = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_PEEK | MsgFlags::MSG_TRUNC;
-    let mut bytes = vec![0; recv(socket.as_raw_fd(), &mut [], peek)?];
-    let length = recv(socket.as_raw_fd(), &mut bytes, MsgFlags::MSG_DONTWAIT)?;
-    bytes.truncate(length);
-    Ok(bytes)
-}
-
-fn transmit<T: Serialize>(socket: &OwnedFd, message: &T) -> io::Result<()> {
+fn send<T: Serialize>(socket: &OwnedFd, message: &T) -> io::Result<()> {
     let text = serde_json::to_vec(message)?;
-    send(socket.as_raw_fd(), &text, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL)?;
+    sys::socket::send_message(socket, &text)?;
     Ok(())
 }

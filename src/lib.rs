@@ -10,6 +10,9 @@
 //!
 //! To read or change the source, start with `docs/architecture.md`.
 
+// Elsewhere the library is empty, so that the one error in `main.rs` is not buried under hundreds.
+#![cfg(target_os = "linux")]
+
 #[doc(hidden)]
 pub mod child;
 #[doc(hidden)]
@@ -32,7 +35,6 @@ pub mod key;
 pub mod lock;
 #[doc(hidden)]
 pub mod net;
-mod proc;
 #[doc(hidden)]
 pub mod registry;
 #[doc(hidden)]
@@ -64,6 +66,7 @@ pub use compat::in_root::*;
 use exit::{Exit, ExitKind};
 use report::{Logger, Notice};
 use settings::{Monitor, Output, Settings, Task};
+use sys::proc;
 
 /// How long a blocked stderr may delay the exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use nix::unistd::Pid;
 
 use super::SurvivalReason;
-use crate::proc;
-use crate::sys::ProcessHandle;
+use crate::sys::proc;
+use crate::sys::reaper::ProcessHandle;
 
 /// The pids that a scan of a tree has found, and those where it began.
 pub(super) struct TreeListing(HashSet<Pid>);
@@ -16,14 +16,17 @@ impl TreeListing {
         Self(pids.into_iter().collect())
     }
 
-    /// Returns whether `pid` is new.
-    pub(super) fn add(&mut self, pid: Pid) -> bool {
-        self.0.insert(pid)
+    pub(super) fn add(&mut self, pid: Pid) {
+        self.0.insert(pid);
+    }
+
+    pub(super) fn contains(&self, pid: Pid) -> bool {
+        self.0.contains(&pid)
     }
 
     /// Whether the present owner of `pid` is in the tree. In doubt it is: a survivor would run without the lock.
     pub(super) fn is_member(&self, pid: Pid) -> bool {
-        proc::parent_of(pid).is_none_or(|parent| self.0.contains(&parent))
+        proc::parent_of(pid).is_none_or(|parent| self.contains(parent))
     }
 
     /// Sends `signal` to a member. Returns why the process may still be there, or `None` if it is gone.
@@ -50,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listed_pid_that_a_stranger_now_has_is_not_signalled() {
+    fn a_listed_pid_that_an_unrelated_process_now_has_is_not_signalled() {
         let mut sleep = Command::new("sleep").arg("100").spawn().unwrap();
         let pid = Pid::from_raw(sleep.id().try_into().unwrap());
         let another_tree = TreeListing::of([pid]);

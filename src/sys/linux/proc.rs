@@ -1,9 +1,11 @@
-//! The state, parent and children of processes, from Linux's /proc.
+//! What /proc shows: the state, parent, children and open files of processes, and the boot id.
 
 use std::collections::HashMap;
 use std::ffi::CStr;
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
-use std::path::Path;
+use std::os::fd::RawFd;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::{fs, io};
 
@@ -18,6 +20,11 @@ pub(crate) const KEEPER_NAME: &CStr = c"lease-keeper";
 /// Whether this is the name of a keeper, which may be one of version 0.1.
 pub(crate) fn is_keeper_name(name: &str) -> bool {
     name.as_bytes() == KEEPER_NAME.to_bytes() || name == "rlock-keeper"
+}
+
+/// Whether /proc is mounted, and belongs to our PID namespace.
+pub(crate) fn is_ours() -> bool {
+    fs::read_link("/proc/self").is_ok_and(|own| own.as_os_str() == getpid().to_string().as_str())
 }
 
 /// Replaces this process's command line, which `pkill -f` and `pidof` match, with as much of `title` as fits.
@@ -59,7 +66,7 @@ pub(crate) fn boot_id() -> io::Result<&'static str> {
 pub(crate) struct Stat {
     /// The kernel's name for the process.
     pub(crate) comm: String,
-    pub(crate) state: u8,
+    state: u8,
     flags: u32,
     parent: Pid,
     pub(crate) threads: u32,
@@ -109,13 +116,41 @@ pub(crate) fn is_stopped(pid: Pid) -> bool {
     Stat::of(pid).is_some_and(|stat| stat.state == b'T')
 }
 
-/// The threads of `pid` with their state letters. A process that is gone has none.
-pub(crate) fn threads_of(pid: Pid) -> io::Result<Vec<(Pid, u8)>> {
+/// What a thread is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ThreadState {
+    /// Running, or in a sleep that a signal ends.
+    Active,
+    /// In a sleep that a signal does not end.
+    Uninterruptible,
+    /// Stopped by a signal.
+    Stopped,
+    /// Stopped by a tracer.
+    Traced,
+    Dead,
+}
+
+impl ThreadState {
+    fn of(stat: &Stat) -> Self {
+        match stat.state {
+            b'D' => Self::Uninterruptible,
+            b'T' => Self::Stopped,
+            b't' => Self::Traced,
+            b'Z' | b'X' => Self::Dead,
+            _ => Self::Active,
+        }
+    }
+}
+
+/// The threads of `pid`. A process that is gone has none.
+pub(crate) fn threads_of(pid: Pid) -> io::Result<Vec<(Pid, ThreadState)>> {
     let mut threads = Vec::new();
     for thread in unless_gone(fs::read_dir(format!("/proc/{pid}/task")))?.into_iter().flatten() {
         let Some(thread) = unless_gone(thread)? else { break };
         let stat = unless_gone(fs::read(thread.path().join("stat")))?.and_then(|text| Stat::parse(&text));
-        threads.extend(thread.file_name().to_str().and_then(parse_pid).zip(stat.map(|stat| stat.state)));
+        let Some(stat) = stat else { continue };
+        let Some(id) = thread.file_name().to_str().and_then(parse_pid) else { continue };
+        threads.push((id, ThreadState::of(&stat)));
     }
     Ok(threads)
 }
@@ -133,8 +168,10 @@ pub(crate) fn has_children_files() -> bool {
 
 /// The children of `pid`, including zombies.
 pub(crate) fn children_of(pid: Pid) -> Vec<Pid> {
-    let by_parent = || Ok(all_by_parent()?.remove(&pid).unwrap_or_default());
-    if has_children_files() { listed_children(pid) } else { by_parent() }.unwrap_or_default()
+    if has_children_files() {
+        return listed_children(pid).unwrap_or_default();
+    }
+    all_by_parent().unwrap_or_default().remove(&pid).unwrap_or_default()
 }
 
 /// Whether a child of `pid` was seen alive. Unlike a scan of the tree, this can miss one.
@@ -142,6 +179,7 @@ pub(crate) fn has_live_child(pid: Pid) -> bool {
     children_of(pid).into_iter().rev().filter_map(Stat::of).any(|stat| !stat.is_dead())
 }
 
+/// As [`listed_children`], but only those of the main thread.
 pub(crate) fn children_of_first_thread(pid: Pid) -> io::Result<Vec<Pid>> {
     read_children(Path::new(&format!("/proc/{pid}/task/{pid}")))
 }
@@ -168,15 +206,79 @@ fn unless_gone<T>(read: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+/// The children of every process, from a scan of them all.
 pub(crate) fn all_by_parent() -> io::Result<HashMap<Pid, Vec<Pid>>> {
     let mut map: HashMap<Pid, Vec<Pid>> = HashMap::new();
     for name in fs::read_dir("/proc")? {
-        let pid = name?.file_name().to_str().and_then(parse_pid);
-        if let Some((pid, stat)) = pid.and_then(|pid| Some((pid, Stat::of(pid)?))) {
-            map.entry(stat.parent).or_default().push(pid);
-        }
+        let Some(pid) = name?.file_name().to_str().and_then(parse_pid) else { continue };
+        let Some(stat) = Stat::of(pid) else { continue };
+        map.entry(stat.parent).or_default().push(pid);
     }
     Ok(map)
+}
+
+/// Every process that is visible, read as the iterator advances. Empty if /proc cannot be listed.
+pub(crate) fn all_pids() -> impl Iterator<Item = Pid> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| parse_pid(entry.file_name().to_str()?))
+}
+
+/// A thread of this process, which the kernel still counts for a moment after it was joined.
+pub(crate) struct ThreadEntry(PathBuf);
+
+impl ThreadEntry {
+    pub(crate) fn of_this_thread() -> io::Result<Self> {
+        fs::read_link("/proc/thread-self").map(|task| Self(Path::new("/proc").join(task)))
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.0.exists()
+    }
+}
+
+/// The path of the file that this process has open as `fd`.
+pub(crate) fn path_of(fd: RawFd) -> io::Result<PathBuf> {
+    fs::read_link(format!("/proc/self/fd/{fd}"))
+}
+
+/// Whether `pid` has a file open whose name is `name`.
+pub(crate) fn has_open(pid: Pid, name: &str) -> bool {
+    descriptors_of(pid).any(|fd| fs::read_link(fd.path()).is_ok_and(|path| path.ends_with(name)))
+}
+
+/// Whether `pid` has or shares any lock on `file`. Compares paths, because a `stat` of another process's file could
+/// hang.
+pub(crate) fn has_lock(pid: Pid, file: &Path) -> bool {
+    descriptors_of(pid)
+        .filter(|fd| fs::read_link(fd.path()).is_ok_and(|path| path == file))
+        .any(|fd| descriptor_info(pid, &fd).contains("\nlock:"))
+}
+
+/// Whether `pid` itself has taken a `flock` on the file with this device and inode number.
+pub(crate) fn has_taken_flock(pid: Pid, (device, inode): (u64, u64)) -> bool {
+    descriptors_of(pid)
+        .filter(|fd| fs::metadata(fd.path()).is_ok_and(|open| open.dev() == device && open.ino() == inode))
+        .any(|fd| {
+            let info = descriptor_info(pid, &fd);
+            info.lines().filter_map(|line| flock_on(line.strip_prefix("lock:")?, inode)).any(|holder| holder == pid)
+        })
+}
+
+fn descriptors_of(pid: Pid) -> impl Iterator<Item = fs::DirEntry> {
+    fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten()
+}
+
+/// Empty if it cannot be read.
+fn descriptor_info(pid: Pid, fd: &fs::DirEntry) -> String {
+    fs::read_to_string(format!("/proc/{pid}/fdinfo/{}", fd.file_name().display())).unwrap_or_default()
+}
+
+/// The holder in a `lock:` line of fdinfo, if that is a flock on `inode`. The device is ignored: `stat`'s may differ.
+fn flock_on(line: &str, inode: u64) -> Option<Pid> {
+    let fields: Vec<_> = line.split_ascii_whitespace().collect();
+    let [_, "FLOCK", _, _, pid, file, ..] = fields[..] else { return None };
+    let is_this = file.rsplit(':').next()?.parse() == Ok(inode);
+    pid.parse().ok().filter(|_| is_this).map(Pid::from_raw)
 }
 
 fn parse_pid(text: &str) -> Option<Pid> {
@@ -191,11 +293,29 @@ mod tests {
     fn a_stat_line_is_parsed_whatever_the_name() {
         let line = b"42 (a) b (c) Z 7 42 42 0 -1 4 0 0 0 0 0 0 0 0 20 0 3 0 100 0";
         let stat = Stat::parse(line).unwrap();
-        assert_eq!((stat.comm.as_str(), stat.state, stat.parent.as_raw(), stat.threads), ("a) b (c", b'Z', 7, 3));
+        assert_eq!(stat.comm, "a) b (c");
+        assert_eq!(stat.state, b'Z');
+        assert_eq!(stat.parent.as_raw(), 7);
+        assert_eq!(stat.threads, 3);
         assert!(!stat.is_dead(), "other threads run");
         assert!(Stat::parse(b"42 (x").is_none());
         let own = Stat::of(getpid()).unwrap();
         assert_eq!(own.parent, nix::unistd::getppid());
         assert!(own.threads >= 2);
+    }
+
+    #[test]
+    fn lock_lines_are_parsed() {
+        let held = |line: &str| flock_on(line, 4711).map(Pid::as_raw);
+        assert_eq!(held("1: FLOCK  ADVISORY  WRITE 24486 fe:00:4711 0 EOF"), Some(24486));
+        assert_eq!(held("12: FLOCK  ADVISORY  READ  7 00:1a:4711 0 EOF"), Some(7));
+        for other in [
+            "1: FLOCK  ADVISORY  WRITE 24486 fe:00:47110 0 EOF",
+            "1: POSIX  ADVISORY  WRITE 24486 fe:00:4711 0 EOF",
+            "1: -> FLOCK  ADVISORY  WRITE 24486 fe:00:4711 0 EOF",
+            "",
+        ] {
+            assert_eq!(held(other), None, "{other}");
+        }
     }
 }
