@@ -25,14 +25,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::claim::{ClaimId, Limit};
 use crate::clock::BootInstant;
-use crate::{proc, sys, timing};
+use crate::sys::{self, proc};
+use crate::timing;
 
 #[doc(hidden)]
 pub use crate::compat::in_claim_file::*;
 
 /// Where claim files live. The first is in memory, so it never blocks, and it needs no home directory. Both are open to
 /// all users, but a claim file is created before its random name is published, and only the user's own files count.
-const FOLDERS: [&str; 2] = ["/dev/shm", "/tmp"];
+const FOLDERS: [&str; 2] = [sys::fs::MEMORY_DIR, "/tmp"];
 const PREFIX: &str = "rlock-";
 /// One new claim file in this many, chosen by its random claim id, also removes abandoned claim files.
 const SWEEP_EVERY: u128 = 256;
@@ -101,7 +102,7 @@ impl ClaimFile {
 
     /// The claims that have a file on this host, whoever made it.
     pub(super) fn list() -> impl Iterator<Item = (ClaimId, DirEntry)> {
-        // Listing /tmp could take long, and it is used only on hosts without /dev/shm.
+        // Listing /tmp could take long, and it is used only on hosts without the folder in memory.
         fs::read_dir(FOLDERS[0]).into_iter().flatten().flatten().filter_map(|entry| Some((claim_of(&entry)?, entry)))
     }
 
@@ -219,9 +220,7 @@ impl ClaimFile {
 
     /// Whether the process `pid` has the claim's file open. Goes by name, so that it also works across `sudo`.
     pub fn is_used_by(id: ClaimId, pid: Pid) -> bool {
-        let name = file_name(id);
-        let mut fds = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        fds.any(|fd| fs::read_link(fd.path()).is_ok_and(|path| path.ends_with(&name)))
+        proc::has_open(pid, &file_name(id))
     }
 
     /// Sets the lock on the whole file without blocking; false if another lock is in the way.

@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::claim::ClaimId;
 use crate::key::Key;
-use crate::proc::{self, Stat};
+use crate::sys::proc::{self, Stat};
 use crate::text;
 
 /// The environment variable that names the claims.

@@ -8,8 +8,6 @@ use std::time::Duration;
 use anyhow::Context as _;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::timer::TimerSetTimeFlags;
-use nix::sys::timerfd::{Expiration, TimerFd};
 use nix::unistd::Pid;
 
 use super::claim_events;
@@ -29,7 +27,9 @@ use crate::lock::message::ClaimCommand;
 use crate::report::{PauseNotice, RunNotice};
 use crate::settings::RunSettings;
 use crate::signal::{self, Signals};
-use crate::{proc, timing};
+use crate::sys::events::Timer;
+use crate::sys::{self, proc};
+use crate::timing;
 
 /// How long the release may take once the loop itself has failed.
 const ABORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ const SURVIVOR_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) struct Resources {
     pub(super) program: Program,
     pub(super) signals: Signals,
-    pub(super) timer: TimerFd,
+    pub(super) timer: Timer,
     pub(super) job: Job,
     pub(super) lock: LockHandle,
     /// With `--die-with-parent`, until it dies.
@@ -317,7 +317,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn not_started(&mut self, errno: i32) -> Input {
         // The keeper found the lease too old to start anything; a renewal in flight does not change that.
-        if errno == libc::ETIME {
+        if errno == sys::errno::ETIME as i32 {
             return Input::KeeperActed;
         }
         let error = self.resources.program.not_started(errno);
@@ -412,11 +412,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 }
 
 /// Waits until one of `fds` is readable, or for `until`. Unlike poll's timeout, the timer counts suspend.
-pub(super) fn sleep(timer: &TimerFd, until: Option<BootInstant>, fds: &[Option<BorrowedFd<'_>>]) -> nix::Result<()> {
-    match until {
-        Some(at) => timer.set(Expiration::OneShot(at.since_boot().into()), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?,
-        None => timer.unset()?,
-    }
+pub(super) fn sleep(timer: &Timer, until: Option<BootInstant>, fds: &[Option<BorrowedFd<'_>>]) -> nix::Result<()> {
+    timer.set(until.map(BootInstant::since_boot))?;
     let fds = fds.iter().flatten().copied().chain([timer.as_fd()]);
     match poll(&mut fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect::<Vec<_>>(), PollTimeout::NONE) {
         Ok(_) | Err(Errno::EINTR) => Ok(()),

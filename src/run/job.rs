@@ -12,8 +12,8 @@ use super::supervisor::Supervisor;
 use crate::child::{self, Survivor};
 use crate::clock::BootInstant;
 use crate::keeper::{self, Keeper};
-use crate::proc;
 use crate::signal::{self, Received, Signals};
+use crate::sys::proc;
 
 /// How long the keeper may take to exit.
 const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);

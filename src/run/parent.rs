@@ -4,7 +4,6 @@
 //! time. So the signal is only a wake-up, and a changed parent pid is the proof. SIGCHLD suits: rlock never ignores or
 //! forwards it.
 
-use nix::sys::prctl;
 use nix::sys::signal::Signal;
 use nix::unistd::getppid;
 
@@ -20,7 +19,7 @@ pub(super) struct Parent {
 impl Parent {
     /// Call it on the main thread, with signals blocked.
     pub(super) fn watch() -> Result<Self, Error> {
-        prctl::set_pdeathsig(Signal::SIGCHLD).map_err(|errno| {
+        sys::reaper::signal_on_parent_death(Signal::SIGCHLD).map_err(|errno| {
             ExitKind::Os.error(format!("cannot watch the parent process: {}; omit --die-with-parent", errno.desc()))
         })?;
         Ok(Self { has_lost_a_thread: false })
@@ -28,7 +27,7 @@ impl Parent {
 
     /// Takes note of a SIGCHLD.
     pub(super) fn on_sigchld(&mut self, received: Received) {
-        self.has_lost_a_thread |= received.code == libc::SI_USER && received.sender.is_none();
+        self.has_lost_a_thread |= received.code == sys::signals::FROM_KILL && received.sender.is_none();
     }
 
     pub(super) fn is_dead(&self) -> bool {

@@ -4,7 +4,6 @@ use std::os::fd::{AsRawFd as _, RawFd};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use nix::sys::timerfd::{ClockId, TimerFd, TimerFlags};
 
 use super::context::RunContext;
 use super::enclosing::OuterClaim;
@@ -28,6 +27,7 @@ use crate::net::cancel::Cancel;
 use crate::settings::Command;
 use crate::signal::Signals;
 use crate::store::{Options, Requirement, Store};
+use crate::sys::events::Timer;
 use crate::{registry, sys};
 
 /// How long a run that cannot begin waits for the store to release its claim.
@@ -84,9 +84,8 @@ pub(super) fn start(
     Ok(Resources { program, signals, timer, job: Job::new(keeper), lock, parent })
 }
 
-pub(super) fn timer() -> anyhow::Result<TimerFd> {
-    TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK)
-        .context(ExitKind::Os.error("cannot open a timer (see ulimit -n)"))
+pub(super) fn timer() -> anyhow::Result<Timer> {
+    Timer::new().context(ExitKind::Os.error("cannot open a timer (see ulimit -n)"))
 }
 
 /// Opens the stores and fills `context.members`. Returns the stores, the first level first, and the descriptors that the
