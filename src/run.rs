@@ -1,8 +1,8 @@
 //! `rlock run`: acquire, spawn, supervise, release.
 //!
-//! `supervisor` decides what happens next, without I/O. `event_loop` carries that out on the main thread, which owns the
-//! deadline. It leaves the store, name look-ups and pipes that could be full to other threads. `context` is the state
-//! of the run, and `reporter` prints and records it.
+//! `supervisor` decides what happens next, without I/O. `event_loop` carries that out on the main thread, which owns
+//! the deadline. It leaves the store, name look-ups and pipes that could be full to other threads. `context` is the
+//! state of the run, and `reporter` prints and records it.
 
 mod acquire;
 mod claim_events;

@@ -107,7 +107,8 @@ pub(crate) const LONGEST_RENEWAL_PAUSE: Duration = Duration::from_millis(500);
 /// How often a holder on Redis reads its keys, and asks the sentinels for the master.
 pub(crate) const HOLDER_CHECK: Duration = Duration::from_secs(1);
 
-/// The default `--recovery-grace`: a holder notices a new master within 1 s and renews within another, which leaves 1 s.
+/// The default `--recovery-grace`: a holder notices a new master within 1 s and renews within another, which leaves 1
+/// s.
 pub(crate) const RECOVERY_GRACE: Duration = Duration::from_secs(3);
 
 /// How often an owner checks whether its adopters have ended: one system call per key, and at most this much idle time.
@@ -137,8 +138,8 @@ pub(crate) fn time_to_die(tasks: usize) -> Duration {
 }
 
 /// How long after one count of the tree the next is due, with this much `left` of the lease. A fork takes longer than
-/// [`DYING`], so what grows in a quarter of the time can die in the rest. On a lease that is renewed in time, that makes
-/// two counts for each renewal.
+/// [`DYING`], so what grows in a quarter of the time can die in the rest. On a lease that is renewed in time, that
+/// makes two counts for each renewal.
 pub(crate) fn count_every(left: Duration) -> Duration {
     (left / 4).max(COUNTING * 2)
 }
@@ -170,7 +171,8 @@ pub fn greatest_grace(ttl: Duration) -> Duration {
     ttl / 3
 }
 
-/// The grace in force on a lease of `ttl`, which may be an adopted claim's: the `chosen` one, as far as that ttl allows.
+/// The grace in force on a lease of `ttl`, which may be an adopted claim's: the `chosen` one, as far as that ttl
+/// allows.
 pub(crate) fn grace_within(ttl: Duration, chosen: Option<Duration>) -> Duration {
     chosen.map_or(grace(ttl), |chosen| chosen.min(greatest_grace(ttl)))
 }

@@ -181,7 +181,8 @@ impl ClaimFile {
         self.lock(libc::F_WRLCK)
     }
 
-    /// Closes all of `claim_files`, or none if one has an adopter: that adopter may yet nest a run on another of the keys.
+    /// Closes all of `claim_files`, or none if one has an adopter: that adopter may yet nest a run on another of the
+    /// keys.
     pub fn close_all(claim_files: &[&Self]) -> bool {
         if !Self::lock_all(claim_files) {
             return false;

@@ -266,8 +266,8 @@ impl Claimant {
                     Ok(Response::Said(OpResult::Ask(result))) => {
                         self.on_acquire_result(sent, now, connection, rest, result);
                     }
-                    Ok(Response::Said(OpResult::Renew(renewal))) => {
-                        self.on_adopt_result((sent, now), connection, renewal);
+                    Ok(Response::Said(OpResult::Renew(result))) => {
+                        self.on_adopt_result((sent, now), connection, result);
                     }
                     Ok(_) => {}
                     Err(error) => self.on_acquire_error(sent, now, error),

@@ -26,7 +26,7 @@ pub enum OnLost {
     Pause(Duration),
     /// KILL at once.
     Kill,
-    /// Say so and let the command run.
+    /// Log the loss and let the command run.
     Warn,
 }
 

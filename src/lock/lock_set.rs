@@ -76,7 +76,8 @@ pub struct LockSet {
 }
 
 impl LockSet {
-    /// A lock set of `count` members, numbered in the order of acquiring. The first is already acquiring.
+    /// A lock set of `count` members, named by their indices, which are also the order of acquiring unless
+    /// [`Self::sorted_by`] changes it. The first is already acquiring.
     pub fn of(count: usize, store_timeout: Duration) -> Self {
         let mut members = vec![MemberState::Pending; count];
         members[0] = MemberState::Acquiring;

@@ -37,7 +37,8 @@ impl ClaimCommand {
         Self::Release { by: now + timing::BRIEF_RELEASE, keep_until: None }
     }
 
-    /// Release. Retries end at the deadline, but there is always one try: after a stop the claim may have been restored.
+    /// Release. Retries end at the deadline, but there is always one try: after a stop the claim may have been
+    /// restored.
     pub fn release(deadline: BootInstant, now: BootInstant, keep_until: Option<BootInstant>) -> Self {
         Self::Release { by: deadline.max(now + LATE_RELEASE_TIMEOUT), keep_until }
     }

@@ -1,4 +1,5 @@
-//! Applies the events of the lock set to the run's state, has them reported, and turns them into the supervisor's inputs.
+//! Applies the events of the lock set to the run's state, has them reported, and turns them into the supervisor's
+//! inputs.
 
 use super::context::RunContext;
 use super::events::Input;

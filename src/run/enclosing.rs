@@ -22,8 +22,8 @@ pub(super) struct OuterClaim {
 pub(super) struct Enclosing {
     /// From `RLOCK_CLAIM`.
     inherited: ClaimList,
-    /// The inherited claims that had a claim file at the start, and whether it was open. A later check could miss a file
-    /// whose owner has released since the store named it as a holder.
+    /// The inherited claims that had a claim file at the start, and whether it was open. A later check could miss a
+    /// file whose owner has released since the store named it as a holder.
     in_reach: BTreeMap<ClaimId, bool>,
     /// Read only if the run has to wait.
     runs: OnceCell<Vec<Pid>>,
@@ -41,8 +41,8 @@ impl Enclosing {
         self.runs.get_or_init(inherited::enclosing_runs)
     }
 
-    /// Enters the file of the innermost claim on `key` in `store`. Failing that, any store's claim is worth a try, since
-    /// one server can have several names.
+    /// Enters the file of the innermost claim on `key` in `store`. Failing that, any store's claim is worth a try,
+    /// since one server can have several names.
     pub(super) fn enter(&self, key: &Key, store: &str) -> Option<OuterClaim> {
         let mut entered = Vec::new();
         for id in self.inherited.on(key) {

@@ -1,4 +1,4 @@
-//! The event loop: gathers what happened, asks the [`Supervisor`], and carries out its answer.
+//! The event loop: gathers what happened, asks the [`Supervisor`], and performs its actions.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
@@ -272,7 +272,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::SayLost(loss) => self.lost(loss),
             Action::SayOverrun => self.overran(),
             Action::SayAdoptersStopped(number) => {
-                self.reporter.explain(self.context, RunNotice::AdoptersStopped(number))
+                self.reporter.explain(self.context, RunNotice::AdoptersStopped(number));
             }
             Action::SayTreeStopped(number) => self.reporter.explain(self.context, RunNotice::TreeStopped(number)),
             Action::SaySignalInPause(number) => self.log(RunNotice::Pause(PauseNotice::Signal(number))),

@@ -71,7 +71,8 @@ impl Job {
         child::signal(self.first?, number)
     }
 
-    /// Stops rlock along with the command, unless that was resumed in the meantime. Returns whether it did, once resumed.
+    /// Stops rlock along with the command, unless that was resumed in the meantime. Returns whether it did, once
+    /// resumed.
     pub(crate) fn suspend(&mut self, number: i32, supervisor: &Supervisor, before_stop: impl FnOnce()) -> bool {
         self.mark_suspended(self.first.is_some());
         let is_due = self.first.is_none() || self.is_first_stopped(supervisor);

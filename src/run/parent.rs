@@ -1,8 +1,8 @@
 //! Notices the death of the process that started rlock (`--die-with-parent`).
 //!
-//! The kernel sends its parent-death signal whenever the parent *thread* exits, which a thread pool's workers do all the
-//! time. So the signal is only a wake-up, and a changed parent pid is the proof. SIGCHLD suits: rlock never ignores or
-//! forwards it.
+//! The kernel sends its parent-death signal whenever the parent *thread* exits, which a thread pool's workers do all
+//! the time. So the signal is only a wake-up, and a changed parent pid is the proof. SIGCHLD suits: rlock never ignores
+//! or forwards it.
 
 use nix::sys::signal::Signal;
 use nix::unistd::getppid;

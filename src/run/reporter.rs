@@ -528,7 +528,7 @@ impl Reporter {
             Err(error) => self.record_error(context, error),
         }
         if let Some(file) = file {
-            let written = file.write(&mut self.report);
+            let written = file.write(&self.report);
             if let Err(error) = written {
                 self.logger.say(&Notice::ReportNotWritten(&error));
             }

@@ -88,8 +88,8 @@ pub(super) fn timer() -> anyhow::Result<Timer> {
     Timer::new().context(ExitKind::Os.error("cannot open a timer (see ulimit -n)"))
 }
 
-/// Opens the stores and fills `context.members`. Returns the stores, the first level first, and the descriptors that the
-/// keeper must keep open.
+/// Opens the stores and fills `context.members`. Returns the stores, the first level first, and the descriptors that
+/// the keeper must keep open.
 pub(super) fn create_members(
     context: &mut RunContext<'_>,
     open: impl FnOnce(&Cancel) -> Box<dyn Store>,

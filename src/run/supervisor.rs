@@ -88,7 +88,8 @@ impl Supervisor {
         [lease, stage, self.overrun_at(), self.kill_at()].into_iter().flatten().min()
     }
 
-    /// When `--max-runtime` expires. A command whose first process has ended was in time, unless rlock waits for others.
+    /// When `--max-runtime` expires. A command whose first process has ended was in time, unless rlock waits for
+    /// others.
     fn overrun_at(&self) -> Option<BootInstant> {
         let applies =
             matches!(self.stage, Stage::Starting | Stage::Running | Stage::Lingering { .. }) && !self.is_cut_short();

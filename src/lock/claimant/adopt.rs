@@ -50,9 +50,9 @@ impl Claimant {
         &mut self,
         (sent, now): (BootInstant, BootInstant),
         connection: &ConnectionState,
-        renewal: RenewResult,
+        result: RenewResult,
     ) {
-        match (self.adoption, renewal) {
+        match (self.adoption, result) {
             (Some(Adoption { is_enough: false, .. }), RenewResult::Renewed { .. }) => {
                 self.fail(AcquireFailure::HeldAround);
             }
@@ -63,7 +63,7 @@ impl Claimant {
                 self.granted((sent, now), connection, adoption.number, left_ms);
             }
             _ => {
-                self.missed_claim = (renewal == RenewResult::Gone).then(|| self.id());
+                self.missed_claim = (result == RenewResult::Gone).then(|| self.id());
                 self.adoption = None;
                 self.responded_at = now;
                 self.has_requested = false;

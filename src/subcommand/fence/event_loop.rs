@@ -102,7 +102,7 @@ impl<'a> EventLoop<'a> {
         match poll(&mut fds, left.map_or(PollTimeout::NONE, poll_timeout)) {
             Ok(_) | Err(Errno::EINTR) => {}
             Err(errno) => {
-                self.abort(ExitKind::Os.error(format!("cannot wait for events: {errno}; the command was killed")))
+                self.abort(ExitKind::Os.error(format!("cannot wait for events: {errno}; the command was killed")));
             }
         }
     }
