@@ -1,98 +1,118 @@
-//! The second half of a claim's life: its renewals and its release.
+//! Renews the lease of a claim that holds.
 
 use std::time::Duration;
 
-use super::{Claimant, Phase, Response};
-use crate::claim::{AcquireRequest, OpResult, ReleaseResult, RenewRequest, RenewResult};
+use super::{ClaimAction, Claimant, Phase, Request, Response};
+use crate::claim::{AcquireRequest, Op, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::lock::lease::Loss;
-use crate::lock::message::{ClaimEvent, Release};
+use crate::lock::message::ClaimEvent;
 use crate::store::{ConnectionState, StoreError, StoreResult};
 use crate::timing;
 
 /// How many round trips are sampled.
-const SAMPLES: usize = 3;
+const ROUND_TRIP_SAMPLES: usize = 3;
 
 impl Claimant {
-    pub(super) fn try_limit(&self, line: &ConnectionState) -> Duration {
-        timing::try_limit(self.ttl(), line.round_trip, line.is_up)
+    /// Sends the renewal if it is due, and otherwise listens for a revocation until then.
+    pub(super) fn next_renewal(&mut self, token: u64, now: BootInstant, connection: &ConnectionState) -> ClaimAction {
+        if now >= self.schedule.due() {
+            self.try_timeout = self.try_limit(connection);
+            return ClaimAction::Send(Request::Op(Op::Renew(self.renew_request(token))), now + self.try_timeout);
+        }
+        // A wake-up reaches only one of a claim's processes, and a claim without a process gets none. If the
+        // connection is down it may be lost, and a restarted server may have forgotten the claim.
+        if self.adoption.is_some() || !self.config.ask.process || !connection.is_up {
+            self.schedule.listener_lost(now);
+        }
+        if self.adoption.is_some_and(|adoption| adoption.has_owner) {
+            return ClaimAction::Rest(self.schedule.due());
+        }
+        ClaimAction::Listen(self.schedule.due().min(now + timing::LONGEST_LISTEN))
     }
 
-    pub(super) fn renewal(&self, number: u64) -> RenewRequest {
-        let AcquireRequest { limit, process, record, .. } = self.terms.ask.clone();
+    /// The timeout of one try to renew or release.
+    pub(super) fn try_limit(&self, connection: &ConnectionState) -> Duration {
+        timing::try_limit(self.ttl(), connection.round_trip, connection.is_up)
+    }
+
+    pub(super) fn renew_request(&self, token: u64) -> RenewRequest {
+        let AcquireRequest { limit, process, record, .. } = self.config.ask.clone();
         let process = process && self.adoption.is_none_or(|adoption| adoption.is_enough);
-        let number = self.adoption.is_none().then_some(number);
-        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number, record }
+        let token = self.adoption.is_none().then_some(token);
+        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number: token, record }
     }
 
-    pub(super) fn renewed(&mut self, sent: BootInstant, line: &ConnectionState, renewal: RenewResult) {
-        let loss = match renewal {
+    pub(super) fn on_renew_result(&mut self, sent: BootInstant, connection: &ConnectionState, result: RenewResult) {
+        let loss = match result {
             RenewResult::Renewed { left_ms, restored } => {
-                self.pace.answered(sent);
-                self.news.push(ClaimEvent::Renewed { sent, left: Duration::from_millis(left_ms), restored });
-                self.check_round_trips(line);
-                return self.check_clock(line);
+                self.schedule.succeeded(sent);
+                self.events.push(ClaimEvent::Renewed { sent, left: Duration::from_millis(left_ms), restored });
+                self.check_round_trips(connection);
+                return self.check_clock(connection);
             }
             RenewResult::Condemned => Loss::Condemned,
             RenewResult::Gone => Loss::Gone,
         };
-        self.phase = Phase::LookingAtLoss(loss);
+        self.phase = Phase::InspectingLoss(loss);
     }
 
-    /// Warns of a store too slow for the ttl. The fastest sample counts, since a busy host can delay any one reply.
-    pub(super) fn check_round_trips(&mut self, line: &ConnectionState) {
-        // A failed try yields no sample.
-        if self.round_trips.len() == SAMPLES || !line.is_up {
-            return;
-        }
-        self.round_trips.push(line.round_trip);
-        let fastest = self.round_trips.iter().flatten().min().copied();
-        let is_short = |one: &Duration| timing::is_short_for(self.ttl(), *one);
-        let fastest = fastest.filter(is_short).filter(|_| self.round_trips.len() == SAMPLES);
-        self.news.extend(fastest.map(ClaimEvent::ShortTtl));
-    }
-
-    /// Warns if the store's clock has jumped since the last reply.
-    pub(super) fn check_clock(&mut self, line: &ConnectionState) {
-        let sent = self.pace.sent();
-        // After a failed try the reading is stale.
-        let Some((now_ms, heard)) = line.clock.filter(|(_, heard)| *heard >= sent) else { return };
-        let jump = self.clock.saw(sent, heard, now_ms, timing::margin(self.ttl()));
-        self.news.extend(jump.map(ClaimEvent::ClockJumped));
-    }
-
-    /// Takes the reply to a release, which is retried until `by`.
-    pub(super) fn released(
+    /// An error is not a loss: even a refused login may be a password rotation. The deadline decides.
+    pub(super) fn on_renew_error(
         &mut self,
         sent: BootInstant,
         now: BootInstant,
-        line: &ConnectionState,
-        reply: StoreResult<Response>,
+        connection: &ConnectionState,
+        error: &StoreError,
     ) {
-        let Phase::Releasing { by, may_be_done, .. } = &mut self.phase else { return };
-        // A repeated finish succeeds until the lease ends; a drop finds the claim only once.
-        let release = match reply {
-            Ok(Response::Said(OpResult::Renew(RenewResult::Renewed { left_ms, .. }))) => {
-                Release::Kept { until_ms: line.now_ms + left_ms }
-            }
-            Ok(Response::Said(OpResult::Renew(RenewResult::Condemned) | OpResult::Drop(ReleaseResult::Held(_)))) => {
-                Release::Done
-            }
-            // An earlier try may have succeeded and lost only its reply.
-            Ok(_) if *may_be_done => Release::Done,
-            Ok(_) => Release::NotOurs,
-            Err(error) => {
-                *may_be_done |= matches!(error, StoreError::Indeterminate(_) | StoreError::Cancelled);
-                self.pace.failed(sent, now, self.limit);
-                self.not_before = self.pace.due();
-                if self.pace.due() < *by {
-                    let silent = ClaimEvent::Silent { error: error.to_string(), since: self.pace.sent(), until: *by };
-                    return self.news.push(silent);
-                }
-                Release::Unanswered(error.to_string())
-            }
-        };
-        self.news.push(ClaimEvent::Released(release));
-        self.phase = Phase::Over;
+        self.schedule.failed(sent, now, self.try_timeout.min(timing::LONGEST_RENEWAL_PAUSE));
+        self.events.push(ClaimEvent::NotRenewed(error.to_string()));
+        self.check_round_trips(connection);
+        self.check_clock(connection);
+    }
+
+    /// Reports the loss with the key's status, if that could be read.
+    pub(super) fn on_loss_inspected(
+        &mut self,
+        loss: Loss,
+        sent: BootInstant,
+        now: BootInstant,
+        response: StoreResult<Response>,
+    ) {
+        let status = if let Ok(Response::Look(status)) = response { Some(Box::new(status)) } else { None };
+        if loss == Loss::Gone
+            && let Some(status) = &status
+            && let Some(adoption) = self.adoption
+            && adoption.may_be_restored(status)
+        {
+            self.await_restore(adoption, sent, now);
+            return;
+        }
+        self.events.push(ClaimEvent::Lost(loss, status));
+        self.phase = Phase::Lost;
+    }
+
+    /// Warns of a store too slow for the ttl. The fastest sample counts, since a busy host can delay any one reply.
+    pub(super) fn check_round_trips(&mut self, connection: &ConnectionState) {
+        // A failed try yields no sample.
+        if self.round_trips.len() == ROUND_TRIP_SAMPLES || !connection.is_up {
+            return;
+        }
+        self.round_trips.push(connection.round_trip);
+        if self.round_trips.len() == ROUND_TRIP_SAMPLES
+            && let Some(&fastest) = self.round_trips.iter().flatten().min()
+            && timing::is_short_for(self.ttl(), fastest)
+        {
+            self.events.push(ClaimEvent::ShortTtl(fastest));
+        }
+    }
+
+    /// Warns if the store's clock has jumped since the last reply.
+    pub(super) fn check_clock(&mut self, connection: &ConnectionState) {
+        let sent = self.schedule.sent();
+        // After a failed try the reading is stale.
+        let Some((now_ms, received)) = connection.clock.filter(|(_, received)| *received >= sent) else { return };
+        let jump = self.clock.observe(sent, received, now_ms, timing::margin(self.ttl()));
+        self.events.extend(jump.map(ClaimEvent::ClockJumped));
     }
 }

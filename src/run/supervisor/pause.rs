@@ -12,23 +12,26 @@ impl Supervisor {
         self.stage.has_command() && self.lease.as_ref().is_some_and(|lease| lease.is_paused(now))
     }
 
-    /// Returns false if the signal can be forwarded as usual: it stays pending until the command resumes.
-    pub(super) fn signalled_in_pause(&mut self, number: i32, now: BootInstant) -> bool {
+    /// Handles a signal that the pause [`intercepts`].
+    pub(super) fn signalled_in_pause(&mut self, number: i32, now: BootInstant) {
         match number {
             libc::SIGCONT if self.policy.forward && !self.early_signals.contains(&number) => {
                 self.early_signals.push(number);
             }
             libc::SIGCONT => {}
             // If rlock stopped, nothing would renew.
-            libc::SIGTSTP => self.todo.push(Action::SaySignalInPause(number)),
-            _ if signal::is_stop(number) => {
-                self.todo.push(Action::SaySignalInPause(number));
+            libc::SIGTSTP => self.actions.push(Action::SaySignalInPause(number)),
+            _ => {
+                self.actions.push(Action::SaySignalInPause(number));
                 self.lost(Loss::Late, now);
             }
-            _ => return false,
         }
-        true
     }
+}
+
+/// Any other signal can be forwarded as usual: it stays pending until the command resumes.
+pub(super) fn intercepts(number: i32) -> bool {
+    matches!(number, libc::SIGCONT | libc::SIGTSTP) || signal::is_stop(number)
 }
 
 #[cfg(test)]
@@ -81,12 +84,15 @@ mod tests {
 
     #[test]
     fn a_renewal_after_the_longest_pause_resumes_nothing() {
-        let todo = running(PAUSE).next(renewed(124_000), at(124_398));
-        assert!(matches!(todo[..], [Action::SayLost(_), Action::KillTree { .. }, Action::ArmKeeper(None)]), "{todo:?}");
+        let actions = running(PAUSE).next(renewed(124_000), at(124_398));
+        assert!(
+            matches!(actions[..], [Action::SayLost(_), Action::KillTree { .. }, Action::ArmKeeper(None)]),
+            "{actions:?}"
+        );
     }
 
     #[test]
-    fn a_running_tree_that_is_condemned_may_clean_up() {
+    fn a_running_tree_whose_claim_is_revoked_may_clean_up() {
         assert!(running(PAUSE).next(Input::Lost(Loss::Condemned), at(9)).contains(&Action::SignalTree(libc::SIGTERM)));
     }
 }

@@ -1,0 +1,575 @@
+//! What a run prints on stderr and records in its report, its log entry and its metrics.
+//!
+//! The reporter only reads the [`RunContext`]: it decides nothing about the lock, the command or the exit code.
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::time::Duration;
+
+use super::context::RunContext;
+use super::members::Level;
+use crate::child::Survivor;
+use crate::clock::{BootInstant, ms};
+use crate::exit::{Error, Exit, ExitKind};
+use crate::history::{LogEntry, RunResult};
+use crate::keeper::PauseEvent;
+use crate::lock::lease::{Loss, OnLost};
+use crate::lock::member::MemberId;
+use crate::lock::message::{AcquireFailure, Release};
+use crate::report::{
+    ClaimNotice, Deadlock, HolderView, Logger, Notice, Owner, PauseNotice, Report, ReportFile, RunNotice, Terminal,
+    WaitProgress, metrics, within,
+};
+use crate::settings::RunSettings;
+use crate::store::KeyStatus;
+use crate::text::instant;
+
+/// How long a blocked stderr may delay the exit.
+const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long it may delay the command's start, or a stop by job control.
+const BRIEF_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a hung file system may delay the exit.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The output of one run.
+pub(super) struct Reporter {
+    logger: Logger,
+    report: Report,
+    progress: WaitProgress,
+    /// The member that the latest event concerns; lines name its key.
+    subject: MemberId,
+    /// The members whose last renewal failed, and why.
+    renewal_errors: BTreeMap<MemberId, String>,
+    /// The status of the key when the store reported the lease lost.
+    status_at_loss: Option<Box<KeyStatus>>,
+    /// When the current pause began.
+    paused_since: Option<BootInstant>,
+    /// The terminal as it was before the command.
+    terminal: Option<Terminal>,
+    /// Moved here from `terminal` once rlock ends the command, which then cannot restore the terminal itself.
+    to_restore: Option<Terminal>,
+    /// The processes already reported as unstoppable.
+    reported: Vec<Survivor>,
+}
+
+impl Reporter {
+    pub(super) fn new(context: &RunContext<'_>) -> Self {
+        let RunContext { settings, run, .. } = context;
+        Self {
+            logger: Logger::new(settings.output),
+            report: Report { limit: run.limit.into(), ..Report::new(&run.keys[0], settings.store.url.name()) },
+            progress: WaitProgress::every(run.wait_log),
+            subject: MemberId::from_index(0),
+            renewal_errors: BTreeMap::new(),
+            status_at_loss: None,
+            paused_since: None,
+            terminal: None,
+            to_restore: None,
+            reported: Vec::new(),
+        }
+    }
+
+    pub(super) fn report(&self) -> &Report {
+        &self.report
+    }
+
+    fn key<'c>(&self, context: &'c RunContext<'_>) -> &'c str {
+        context.members[self.subject].key.as_str()
+    }
+
+    pub(super) fn log(&self, context: &RunContext<'_>, notice: RunNotice<'_>) {
+        self.logger.say(&Notice::Run(self.key(context), notice));
+    }
+
+    /// Logs `notice`, and records it in the report as the reason for the outcome.
+    pub(super) fn explain(&mut self, context: &RunContext<'_>, notice: RunNotice<'_>) {
+        self.explain_with(&Notice::Run(self.key(context), notice));
+    }
+
+    fn explain_with(&mut self, notice: &Notice<'_>) {
+        self.logger.say(notice);
+        self.report.why = Some(notice.to_string());
+    }
+
+    pub(super) fn warning(&self, text: &str) {
+        self.logger.say(&Notice::Warning(text));
+    }
+
+    /// Waits for the pending lines to be written, unless stderr is blocked.
+    pub(super) fn flush(&self) {
+        self.logger.finish(EXIT_FLUSH_TIMEOUT);
+    }
+
+    /// Takes note of an event of `member`, before the event's own method.
+    pub(super) fn begin_event(&mut self, context: &RunContext<'_>, member: MemberId, unproven_reclaims: u64) {
+        self.subject = member;
+        self.report.unproven_reclaims = unproven_reclaims;
+        if context.granted.is_none() {
+            self.report.waited_ms = ms(BootInstant::now().since(context.began));
+        }
+    }
+}
+
+/// The wait for the lock.
+impl Reporter {
+    /// The wait begins after `delay`. May start a thread, so call it after the last fork.
+    pub(super) fn begin_wait(&mut self, context: &RunContext<'_>, delay: Duration) {
+        if let Some(warning) = &context.settings.warning {
+            self.warning(warning);
+        }
+        if context.settings.store.unconfigured {
+            self.logger.say(&Notice::Unconfigured(&self.report.store));
+        }
+        if !delay.is_zero() {
+            let notice = Notice::Run(self.key(context), RunNotice::Delayed(delay));
+            if self.logger.has_terminal() { self.logger.live(&notice) } else { self.logger.say(&notice) }
+        }
+        self.report.who = context.owner.clone();
+        self.record_claims(context);
+    }
+
+    pub(super) fn record_claims(&mut self, context: &RunContext<'_>) {
+        let claims = context.members.views(context.run.limit);
+        self.report.claim = Some(claims[0].claim);
+        self.report.token = claims[0].token;
+        self.report.claims = claims;
+    }
+
+    pub(super) fn queued(&mut self, context: &RunContext<'_>, position: usize, held: Box<KeyStatus>) {
+        self.progress.queued(self.key(context), context.began, position, held);
+    }
+
+    pub(super) fn store_silent(
+        &mut self,
+        context: &RunContext<'_>,
+        error: String,
+        since: BootInstant,
+        until: BootInstant,
+    ) {
+        // A release that succeeds in the end leaves nothing in a log.
+        if context.ended.is_none() || self.logger.can_be_live() {
+            self.progress.silent(error, since, until);
+        }
+    }
+
+    /// Prints what is due about a wait or a silent store.
+    pub(super) fn show_progress(&mut self) {
+        self.progress.show(&self.logger);
+    }
+
+    /// When to call [`Self::show_progress`] next.
+    pub(super) fn next_progress_at(&self) -> Option<BootInstant> {
+        self.progress.next_at(&self.logger)
+    }
+
+    pub(super) fn end_progress(&mut self) {
+        self.progress.end();
+    }
+
+    pub(super) fn wait_suspended(&self, context: &RunContext<'_>) {
+        self.logger.say(&Notice::WaitSuspended(self.key(context)));
+    }
+
+    pub(super) fn granted(&mut self, context: &RunContext<'_>) {
+        self.record_claims(context);
+        self.progress.end();
+        if context.run.hold_at_least.is_some()
+            && let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted)
+        {
+            self.logger.say(&Notice::Run(&claim.key, RunNotice::AdopterCannotKeep));
+        }
+        if self.progress.was_shown() {
+            self.log(context, RunNotice::Obtained(Duration::from_millis(self.report.waited_ms)));
+        }
+    }
+
+    pub(super) fn deadlock(&mut self, context: &RunContext<'_>, deadlock: Deadlock) {
+        self.explain_with(&Notice::SelfDeadlock(self.key(context), deadlock));
+    }
+
+    pub(super) fn not_obtained(&mut self, context: &RunContext<'_>, failure: AcquireFailure) {
+        let key = self.key(context);
+        let member = &context.members[self.subject];
+        let is_first_level = member.level == Level::LocalFirst;
+        match failure {
+            // The reason has been logged.
+            AcquireFailure::GivenUp => {}
+            AcquireFailure::HeldAround => {
+                let deadlock = match &member.outer {
+                    Some(outer) if context.run.command.is_some() => {
+                        Deadlock::Upgrade { held: outer.info.limit, wanted: context.run.limit }
+                    }
+                    _ => Deadlock::AcquiredAgain,
+                };
+                self.deadlock(context, deadlock);
+            }
+            AcquireFailure::Lost(loss, status) => {
+                self.record_status_at_loss(status);
+                self.lost(context, loss);
+            }
+            AcquireFailure::Busy { held, waited } => {
+                self.busy(context, &held, &Notice::Busy { key, held: &held, waited, is_first_level });
+            }
+            AcquireFailure::QueueFull { held, waiting } => {
+                self.busy(context, &held, &Notice::QueueFull { key, held: &held, waiting });
+            }
+            AcquireFailure::Removed => self.explain(context, RunNotice::Removed),
+            AcquireFailure::Silent { after, last } => {
+                let advice = if is_first_level { None } else { context.settings.store.url.advice(&last) };
+                self.explain_with(&Notice::StoreTimedOut { last: &last, after, advice });
+            }
+            AcquireFailure::Failed(error) => self.explain_with(&Notice::StoreFailed(&error)),
+        }
+    }
+
+    /// Records the oldest holder. If it exceeds `--warn-held`, a line that cannot be silenced replaces `notice`.
+    fn busy(&mut self, context: &RunContext<'_>, held: &KeyStatus, notice: &Notice<'_>) {
+        self.report.holder = held.holders.first().map(|holder| HolderView::new(holder, false, held.now_ms));
+        match context.run.warn_held {
+            Some(most) if held.is_held_longer_than(most) => {
+                self.explain_with(&Notice::HeldTooLong { key: self.key(context), held, most });
+            }
+            _ => self.explain_with(notice),
+        }
+    }
+}
+
+/// The lease, from the grant to the release.
+impl Reporter {
+    pub(super) fn short_ttl(&self, context: &RunContext<'_>, round_trip: Duration) {
+        if self.is_first_in_store(context) {
+            self.logger.say(&Notice::ShortTtl { ttl: context.ttl, round_trip });
+        }
+    }
+
+    pub(super) fn clock_jumped(&self, context: &RunContext<'_>, ms: i64) {
+        if self.is_first_in_store(context) {
+            self.log(context, RunNotice::ClockJumped { store: &self.report.store, ms });
+        }
+    }
+
+    /// Every member in the configured store notices the same things about it; the line of the first is enough.
+    fn is_first_in_store(&self, context: &RunContext<'_>) -> bool {
+        context.members.ids_at(Level::Configured).next() == Some(self.subject)
+    }
+
+    pub(super) fn renewed(&mut self, context: &RunContext<'_>, restored: bool) {
+        self.report.renewals += 1;
+        self.renewal_errors.remove(&self.subject);
+        if restored {
+            self.log(context, RunNotice::Restored);
+        }
+    }
+
+    /// An outage may last hours, so only a change of the error is logged.
+    pub(super) fn not_renewed(&mut self, context: &RunContext<'_>, error: String) {
+        if self.renewal_errors.get(&self.subject) != Some(&error) {
+            self.log(context, RunNotice::NotRenewed(&error));
+            self.renewal_errors.insert(self.subject, error);
+        }
+    }
+
+    /// Makes a member whose renewal failed the subject, and returns its error.
+    fn select_failed_renewal(&mut self) -> Option<String> {
+        let (member, error) = self.renewal_errors.first_key_value()?;
+        self.subject = *member;
+        Some(error.clone())
+    }
+
+    pub(super) fn at_risk(&mut self, context: &RunContext<'_>, since: BootInstant, ends: BootInstant) {
+        let error = self.select_failed_renewal();
+        let silent = BootInstant::now().since(since);
+        let on_lost = context.run.on_lost;
+        self.log(context, RunNotice::AtRisk { silent, left: ends.left(), error: error.as_deref(), on_lost });
+    }
+
+    pub(super) fn record_status_at_loss(&mut self, status: Option<Box<KeyStatus>>) {
+        self.status_at_loss = status;
+    }
+
+    pub(super) fn lost(&mut self, context: &RunContext<'_>, loss: Loss) {
+        let on_lost = context.is_spawned.then(|| self.effect_of(context, loss));
+        if on_lost.is_some_and(|on_lost| on_lost != OnLost::Warn) {
+            self.before_kill();
+        }
+        let error = if loss == Loss::Late { self.select_failed_renewal() } else { None };
+        let status = self.status_at_loss.clone().unwrap_or_default();
+        let own = context.members[self.subject].claim_in_force();
+        let is_given_up = self.report.unproven_reclaims > 0 && status.holders.iter().any(|holder| holder.id == own);
+        let notice = if let Some(notice) = self.lost_in_pause(context, loss, error.as_deref()) {
+            RunNotice::Pause(notice)
+        } else if loss == Loss::Gone && is_given_up {
+            RunNotice::LostTooOften { on_lost }
+        } else {
+            RunNotice::Lost { loss, error: error.as_deref(), look: &status, on_lost }
+        };
+        self.explain(context, notice);
+        let other = status.holders.iter().find(|holder| holder.id != own);
+        self.report.holder = other.map(|other| HolderView::new(other, false, status.now_ms));
+    }
+
+    /// Once the command is over, the worker is expected to end.
+    pub(super) fn thread_gone(&mut self, context: &RunContext<'_>) {
+        if context.ended.is_none() {
+            self.explain(context, RunNotice::ThreadGone { is_held: context.granted.is_some() });
+        }
+    }
+
+    /// A failed release is only a warning: the command's status stands. After a loss there is nothing to add.
+    pub(super) fn released(&mut self, context: &RunContext<'_>, release: &Release) {
+        self.progress.end();
+        if context.outcome == ExitKind::Lost || !context.is_started {
+            return;
+        }
+        let keep = context.run.hold_at_least.is_some();
+        match release {
+            Release::Done => {}
+            Release::Kept { until_ms } => {
+                self.report.kept_until_at = Some(instant(*until_ms));
+                self.log(context, RunNotice::Kept { until_ms: *until_ms });
+            }
+            Release::NotOurs => self.explain(context, RunNotice::WasNotHeld { keep }),
+            Release::Unanswered(error) => {
+                let notice = if let Some(blocks) = context.blocks_after_outage() {
+                    RunNotice::NotReleasedInOutage { keep, error, blocks }
+                } else {
+                    // A renewal may have reached the store just before the release, and gone unanswered.
+                    let left = (context.ended.unwrap_or_else(BootInstant::now) + context.ttl).left();
+                    RunNotice::NotReleased { keep, error, left }
+                };
+                self.explain(context, notice);
+            }
+        }
+    }
+
+    /// `rlock acquire` failed, and could not release what it had.
+    pub(super) fn left_held(&self, context: &RunContext<'_>) {
+        self.logger.say(&Notice::Claim(self.key(context), ClaimNotice::LeftHeld(&context.members.references())));
+    }
+}
+
+/// The command.
+impl Reporter {
+    /// Clears the live line before the command prints, and notes the state of the terminal.
+    pub(super) fn before_spawn(&mut self) {
+        if self.logger.has_terminal() {
+            self.logger.finish(BRIEF_FLUSH_TIMEOUT);
+        }
+        self.terminal = Terminal::now();
+    }
+
+    pub(super) fn not_started(&mut self, error: &Error) {
+        self.explain_with(&Notice::Error(error));
+    }
+
+    /// rlock is about to stop by job control, with this `deadline` if it holds the lock.
+    pub(super) fn suspended(&self, context: &RunContext<'_>, deadline: Option<BootInstant>) {
+        match deadline {
+            Some(deadline) if context.run.on_lost.pause_at_most().is_some() => {
+                self.log(context, RunNotice::Pause(PauseNotice::Suspended(deadline.left())));
+            }
+            Some(deadline) => self.log(context, RunNotice::Suspended(deadline.left())),
+            None => self.wait_suspended(context),
+        }
+        self.logger.finish(BRIEF_FLUSH_TIMEOUT);
+    }
+
+    pub(super) fn overran(&mut self, context: &RunContext<'_>) {
+        self.before_kill();
+        if self.paused_since.is_some() {
+            self.explain(context, RunNotice::Pause(PauseNotice::Overran));
+        } else {
+            let in_force = RunSettings { grace: context.grace(), ..context.run.clone() };
+            self.explain(context, RunNotice::Overran(&in_force));
+        }
+    }
+
+    pub(super) fn keeper_gone(&mut self, context: &RunContext<'_>) {
+        self.before_kill();
+        let notice = RunNotice::KeeperGone { is_spawned: context.is_spawned };
+        if context.outcome == ExitKind::Lost { self.log(context, notice) } else { self.explain(context, notice) }
+    }
+
+    /// Holds further lines back until a full-screen program is gone, since it would wipe them.
+    pub(super) fn before_kill(&mut self) {
+        let Some(terminal) = self.terminal.take() else { return };
+        if terminal.is_changed() {
+            self.logger.hold();
+        }
+        self.to_restore = Some(terminal);
+    }
+
+    pub(super) fn not_forwarded(&mut self, signal: i32, first: &Survivor) {
+        self.log_once(slice::from_ref(first), &Notice::NotForwarded(signal, first));
+    }
+
+    /// Reports processes that rlock could not stop.
+    pub(super) fn cannot_stop(&mut self, survivors: &[Survivor]) {
+        if !survivors.is_empty() {
+            self.report.unkilled = survivors.iter().map(|survivor| survivor.pid).collect();
+        }
+        self.log_once(survivors, &Notice::CannotStop(survivors));
+    }
+
+    /// Logs `notice` unless all of `survivors` were reported before.
+    fn log_once(&mut self, survivors: &[Survivor], notice: &Notice<'_>) {
+        if !survivors.iter().all(|survivor| self.has_reported(survivor)) {
+            self.logger.say(notice);
+            self.reported.extend_from_slice(survivors);
+        }
+    }
+
+    pub(super) fn has_reported(&self, survivor: &Survivor) -> bool {
+        self.reported.iter().any(|known| known.pid == survivor.pid && known.why == survivor.why)
+    }
+
+    pub(super) fn record_left_running(&mut self, count: usize) {
+        self.report.left_running = count;
+    }
+
+    pub(super) fn outlived(&self, context: &RunContext<'_>) {
+        // This state may last hours, so the line cannot wait for the terminal to be restored.
+        self.logger.resume(None);
+        self.log(context, RunNotice::Outlived(&self.report.unkilled));
+    }
+
+    /// The command, if there was one, is over.
+    pub(super) fn command_over(&mut self, context: &RunContext<'_>) {
+        self.end_pause(BootInstant::now());
+        if let Some(terminal) = self.to_restore.take() {
+            self.logger.resume(Some(terminal));
+        }
+        self.end_hold(context);
+    }
+
+    /// The first call fixes the time for which the lock was held.
+    fn end_hold(&mut self, context: &RunContext<'_>) {
+        if self.report.held_ms.is_none() {
+            self.report.held_ms = context.granted.map(|granted| ms(BootInstant::now().since(granted)));
+        }
+    }
+}
+
+/// `--on-lost pause`.
+impl Reporter {
+    pub(super) fn pause_event(&mut self, context: &RunContext<'_>, event: &PauseEvent) {
+        let error = self.select_failed_renewal();
+        let notice = match event {
+            PauseEvent::Paused(at) => {
+                self.paused_since = Some(BootInstant::at(*at));
+                self.report.pauses += 1;
+                let at_most = context.run.on_lost.pause_at_most().unwrap_or_default();
+                PauseNotice::Paused { at_most, error: error.as_deref() }
+            }
+            PauseEvent::Resumed(at) => PauseNotice::Resumed(self.end_pause(BootInstant::at(*at))),
+            PauseEvent::Failed(obstacle) => PauseNotice::Failed(obstacle),
+        };
+        self.log(context, RunNotice::Pause(notice));
+    }
+
+    /// Returns how long the pause lasted, if there was one.
+    fn end_pause(&mut self, at: BootInstant) -> Duration {
+        let length = self.paused_since.take().map(|since| at.since(since)).unwrap_or_default();
+        self.report.paused_ms += ms(length);
+        length
+    }
+
+    /// What the line about `loss` says will happen to the command.
+    fn effect_of(&self, context: &RunContext<'_>, loss: Loss) -> OnLost {
+        match context.run.on_lost {
+            OnLost::Pause(_) if self.paused_since.is_some() || loss == Loss::Late => OnLost::Kill,
+            OnLost::Pause(_) => OnLost::Terminate,
+            on_lost => on_lost,
+        }
+    }
+
+    /// The notice of a `loss` whose reason is peculiar to a pause.
+    fn lost_in_pause<'e>(
+        &self,
+        context: &RunContext<'_>,
+        loss: Loss,
+        error: Option<&'e str>,
+    ) -> Option<PauseNotice<'e>> {
+        let since = self.paused_since?;
+        let at_most = context.run.on_lost.pause_at_most()?;
+        let last_token = self.status_at_loss.as_ref().filter(|status| status.is_free()).map(|status| status.number);
+        match loss {
+            Loss::Late if BootInstant::now() >= since + at_most => Some(PauseNotice::Expired { at_most, error }),
+            Loss::Gone if last_token > context.members[self.subject].token => Some(PauseNotice::Overtaken),
+            _ => None,
+        }
+    }
+}
+
+/// The log entry, the report and the metrics.
+impl Reporter {
+    /// Ends the wait or the hold, and returns the log entry of a run that ends in `outcome` and `exit`.
+    pub(super) fn log_entry(&mut self, context: &RunContext<'_>, outcome: ExitKind, exit: Exit) -> LogEntry {
+        self.progress.end();
+        self.end_hold(context);
+        let Report { held_ms, waited_ms, renewals, .. } = self.report;
+        let is_interrupted = matches!(exit, Exit::Signal(_)) && !context.is_spawned;
+        let outcome = if is_interrupted { ExitKind::Interrupted } else { outcome };
+        let waited_ms = Some(if held_ms.is_some() { waited_ms } else { ms(BootInstant::now().since(context.began)) });
+        let mut entry =
+            LogEntry { held_ms, waited_ms, renewals: Some(renewals), ..LogEntry::finished(outcome, exit.shown()) };
+        let is_revoked = self.status_at_loss.as_ref().is_some_and(|status| status.revocation.is_some());
+        if outcome == ExitKind::Lost && is_revoked {
+            entry.result = Some(RunResult::ForceReleased);
+        }
+        entry
+    }
+
+    /// Completes the report with the `result` of the run, and writes it to `file` and as metrics.
+    pub(super) fn finish(mut self, context: &RunContext<'_>, result: &anyhow::Result<Exit>, file: Option<ReportFile>) {
+        self.report.outcome = context.outcome;
+        match result {
+            Ok(exit) => self.record_exit(context, *exit),
+            Err(error) => self.record_error(context, error),
+        }
+        if let Some(file) = file {
+            let written = file.write(&self.report);
+            if let Err(error) = written {
+                self.logger.say(&Notice::ReportNotWritten(&error));
+            }
+        }
+        self.write_metrics(context);
+        self.flush();
+    }
+
+    /// A signal before the command's start is the outcome, even if the grant arrived after it.
+    fn record_exit(&mut self, context: &RunContext<'_>, exit: Exit) {
+        let report = &mut self.report;
+        report.code = exit.shown();
+        let Exit::Signal(number) = exit else { return };
+        report.signal = Some(number);
+        if report.outcome != ExitKind::Software || report.why.is_some() || context.is_started {
+            return;
+        }
+        if context.is_spawned {
+            report.why = Some("a signal came before the keeper confirmed the start; the command may have run".into());
+        } else {
+            report.outcome = ExitKind::Interrupted;
+            report.why = Some("a signal ended the wait".into());
+        }
+    }
+
+    fn record_error(&mut self, context: &RunContext<'_>, error: &anyhow::Error) {
+        let Some(error) = error.downcast_ref::<Error>() else { return };
+        self.report.outcome = error.code;
+        self.report.code = error.code.number();
+        self.report.why = Some(error.to_string());
+        self.report.who = Owner::here(context.run);
+    }
+
+    fn write_metrics(&mut self, context: &RunContext<'_>) {
+        let Some(path) = &context.run.metrics else { return };
+        let result = self.log_entry(context, self.report.outcome, Exit::Code(self.report.code)).result;
+        let text = metrics::of_run(&context.run.keys, &self.report, result);
+        let target = path.clone();
+        let written = within(METRICS_TIMEOUT, move || metrics::replace(&target, &text));
+        if let Err(error) = written {
+            self.logger.say(&Notice::MetricsNotWritten(path, &error));
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! The event loop of `fence`. The supervisor of `run` decides; there is no store, no lease and no report.
+
+use std::os::fd::{AsFd as _, RawFd};
+use std::thread;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::unistd::Pid;
+
+use crate::child::Program;
+use crate::clock::{BootInstant, poll_timeout};
+use crate::exit::{Error, Exit, ExitKind};
+use crate::keeper::{Environment, Keeper, KeeperEvent, Spec};
+use crate::report::{Logger, Notice};
+use crate::run::events::{Action, Input};
+use crate::run::job::Job;
+use crate::run::supervisor::Supervisor;
+use crate::signal::Signals;
+
+/// The interval between tries to lock the state file.
+const RETRY_EVERY: Duration = Duration::from_millis(20);
+/// How long a stopped command's leftovers, or a start that hangs, have before KILL: the default of `run --kill-after`.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// The loop's state, from the wait for the state file to the command's end.
+pub(super) struct EventLoop<'a> {
+    program: Program,
+    signals: Signals,
+    job: Job,
+    supervisor: Supervisor,
+    logger: &'a Logger,
+    /// The keeper has yet to report how the first process ended, and that still matters.
+    awaits_keeper: bool,
+    has_signalled_tree: bool,
+    /// Why the command was not run, or was killed. It replaces the exit.
+    error: Option<Error>,
+    exit: Option<Exit>,
+}
+
+impl<'a> EventLoop<'a> {
+    /// Forks a keeper that holds `lock` open. Call it before `logger` has printed anything.
+    pub(super) fn new(program: Program, lock: RawFd, logger: &'a Logger) -> Result<Self, Error> {
+        let signals = Signals::block_all()?;
+        let at_entry = signals.at_entry();
+        let spec = Spec { program: program.clone(), at_entry, signal: libc::SIGTERM, keep: vec![lock], pause: None };
+        let keeper = Keeper::fork(spec)?;
+        keeper.wait_ready()?;
+        // With a lease that never ends, an orphaned keeper outlasts even processes that it may not kill.
+        keeper.set_instants(None, Some(BootInstant::at(Duration::MAX)));
+        Ok(Self {
+            program,
+            signals,
+            job: Job::new(keeper),
+            supervisor: Supervisor::without_lease(GRACE),
+            logger,
+            awaits_keeper: false,
+            has_signalled_tree: false,
+            error: None,
+            exit: None,
+        })
+    }
+
+    /// Sleeps until the next try to lock the state file. Returns the exit if a signal ends the wait.
+    pub(super) fn sleep_before_retry(&mut self) -> Option<Exit> {
+        await_signal(&self.signals, RETRY_EVERY);
+        self.read_signals();
+        self.exit
+    }
+
+    /// Runs the command and returns its status. Unless it exits of its own accord, none of its processes survives.
+    pub(super) fn run(&mut self) -> Result<Exit, Error> {
+        self.read_signals();
+        let actions = self.supervisor.start_without_lease(BootInstant::now());
+        self.perform_all(actions);
+        loop {
+            self.read_keeper_events();
+            self.read_signals();
+            self.feed(Input::Tick);
+            if let Some(exit) = self.exit {
+                return self.error.take().map_or(Ok(exit), Err);
+            }
+            self.await_events();
+        }
+    }
+
+    /// Ends the keeper, so that its copy of the lock does not outlive rlock.
+    pub(super) fn dismiss(mut self) {
+        self.job.dismiss_keeper();
+        self.job.reap_keeper(&self.signals, |deadline| await_signal(&self.signals, deadline.left()));
+    }
+
+    /// Waits for a signal, an event from the keeper, or the supervisor's next tick.
+    fn await_events(&mut self) {
+        let left = self.supervisor.wake_at().map(BootInstant::left);
+        let keeper = match &self.job.keeper {
+            Some(keeper) if self.awaits_keeper => keeper,
+            // The tree is being ended. No signal changes that, and nothing may cut it short.
+            _ => return thread::sleep(left.unwrap_or(RETRY_EVERY)),
+        };
+        let mut fds = [keeper.as_fd(), self.signals.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+        match poll(&mut fds, left.map_or(PollTimeout::NONE, poll_timeout)) {
+            Ok(_) | Err(Errno::EINTR) => {}
+            Err(errno) => {
+                self.abort(ExitKind::Os.error(format!("cannot wait for events: {errno}; the command was killed")));
+            }
+        }
+    }
+
+    fn read_signals(&mut self) {
+        while let Some(received) = self.signals.read() {
+            let input = self.job.on_signal(received, &self.supervisor);
+            if let Some(input) = input {
+                self.feed(input);
+            }
+        }
+    }
+
+    fn read_keeper_events(&mut self) {
+        while self.awaits_keeper {
+            let Some(event) = self.job.keeper.as_mut().and_then(Keeper::try_recv) else { return };
+            // Signals first: one to the whole group may have come before the command existed, or may have ended it.
+            self.read_signals();
+            match event {
+                KeeperEvent::Started { pid } => {
+                    self.job.first = Some(Pid::from_raw(pid));
+                    self.feed(Input::Started);
+                }
+                KeeperEvent::Stopped { signal } => self.feed(Input::Stopped(signal)),
+                KeeperEvent::Ended(status) => {
+                    self.awaits_keeper = false;
+                    self.job.first = None;
+                    self.feed(Input::Ended(status));
+                }
+                // The child that failed to exec may not have exited yet, and it has a copy of the lock.
+                KeeperEvent::NotStarted { errno } => self.abort(self.program.not_started(errno)),
+                KeeperEvent::Gone => self.abort(keeper_died("the command was killed")),
+                // The keeper has no deadline to act on.
+                KeeperEvent::Continued
+                | KeeperEvent::Signalled { .. }
+                | KeeperEvent::Killed { .. }
+                | KeeperEvent::Pause(_) => {}
+            }
+        }
+    }
+
+    /// Kills the tree, and ends with `error` once it is empty.
+    fn abort(&mut self, error: Error) {
+        self.error = Some(error);
+        let actions = self.supervisor.abort(BootInstant::now());
+        self.perform_all(actions);
+    }
+
+    fn feed(&mut self, input: Input) {
+        let actions = self.supervisor.next(input, BootInstant::now());
+        self.perform_all(actions);
+    }
+
+    fn perform_all(&mut self, actions: Vec<Action>) {
+        for action in actions {
+            self.perform(action);
+        }
+    }
+
+    fn perform(&mut self, action: Action) {
+        match action {
+            Action::Spawn => self.spawn(),
+            Action::Forward(number) => {
+                let not_permitted = self.job.forward(number);
+                if let Some(first) = not_permitted {
+                    self.logger.say(&Notice::NotForwarded(number, &first));
+                }
+            }
+            Action::StopSelf(number) => {
+                self.job.suspend(number, &self.supervisor, || ());
+            }
+            Action::SignalTree(number) => self.signal_tree(number),
+            Action::KillTree { by: deadline } => self.kill_tree(deadline),
+            Action::CountSurvivors | Action::CheckTree => self.feed(Input::Survivors(self.job.count())),
+            // The kernel releases the lock when the last descriptor closes.
+            Action::GiveUp | Action::Release { .. } => self.feed(Input::Released),
+            Action::Finish(exit) => self.exit = Some(exit),
+            // The rest concerns a lease or an option of `run`, or repeats the line of `signal_tree`.
+            _ => {}
+        }
+    }
+
+    fn spawn(&mut self) {
+        let Some(keeper) = &mut self.job.keeper else { return };
+        self.awaits_keeper = true;
+        match keeper.spawn(Environment::default()) {
+            Ok(()) => keeper.resume(),
+            Err(_) => self.abort(keeper_died("not run")),
+        }
+    }
+
+    fn signal_tree(&mut self, number: i32) {
+        self.has_signalled_tree = true;
+        let not_permitted = self.job.signal_tree(number);
+        if !not_permitted.is_empty() {
+            self.logger.say(&Notice::CannotStop(&not_permitted));
+        }
+    }
+
+    fn kill_tree(&mut self, deadline: BootInstant) {
+        self.awaits_keeper = false;
+        // Only the first signal names the processes that rlock may not stop.
+        if !self.has_signalled_tree {
+            self.signal_tree(libc::SIGKILL);
+        }
+        self.job.kill_tree(deadline);
+        // A kill that runs out of time may have missed a process; the count cannot.
+        self.feed(Input::Killed { all: self.job.count() == 0 });
+    }
+}
+
+fn keeper_died(consequence: &str) -> Error {
+    ExitKind::Software.error(format!("the process that guards the command has died; {consequence}"))
+}
+
+/// Sleeps for `timeout`, or until a signal arrives.
+fn await_signal(signals: &Signals, timeout: Duration) {
+    // An error only shortens the sleep.
+    let _ = poll(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], poll_timeout(timeout));
+}
