@@ -134,3 +134,7 @@ pub(crate) mod in_zk {
 pub(crate) mod in_sys {
     pub use crate::sys::{prepare_heap as share_heap, raise_priority as run_before_others};
 }
+
+pub(crate) mod in_timing {
+    pub use crate::timing::{FINAL_RELEASE_TIMEOUT as LAST_WORD, poll_interval as between_looks};
+}

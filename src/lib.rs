@@ -66,7 +66,6 @@ pub use compat::in_root::*;
 use exit::{Exit, ExitKind};
 use report::{Logger, Notice};
 use settings::{Monitor, Output, Settings, Task};
-use sys::proc;
 
 /// How long a blocked stderr may delay the exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -26,8 +26,8 @@ use crate::store::{Options, Store};
 use file::File;
 pub use file::{DEFAULT_PATH, file_keys};
 pub use monitoring::{Monitor, Selection, Thresholds};
+pub(crate) use resolve::cli_wait;
 use resolve::resolve;
-pub(crate) use resolve::typed_wait;
 use sources::Setting;
 
 /// A file gets `--store-timeout` at startup, but at least this long: that may be too short for a busy disk.

@@ -13,7 +13,7 @@ pub mod force_release;
 pub mod history;
 pub mod inspect;
 pub mod list;
-mod lockers;
+mod locking_processes;
 pub mod metrics;
 mod paused;
 pub mod release;

@@ -6,6 +6,9 @@
 
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::compat::in_timing::*;
+
 /// The minimum `--ttl`. Pauses of rlock itself caused 368 late kills at 1 s, 58 at 2 s and none at 5 s.
 pub const LEAST_TTL: Duration = Duration::from_secs(2);
 
@@ -18,7 +21,7 @@ pub const GREATEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 pub const WINDOW: Duration = Duration::from_secs(3);
 
 /// The timeout of the release that ends a wait, over all connections: a signal or time limit must not seem ignored.
-pub const LAST_WORD: Duration = Duration::from_secs(1);
+pub const FINAL_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a release is retried if rlock was asked to stop, or has no lease.
 pub(crate) const BRIEF_RELEASE: Duration = Duration::from_secs(3);
@@ -69,7 +72,7 @@ pub const EARLY_REFRESH: Duration = Duration::from_millis(750);
 /// How often the first waiter polls a key held by a program that sends no wake-ups: every 20 to 100 ms, 17 times a
 /// second. Lock libraries poll every 50 to 250 ms, mostly 100, and a slower client starves (0 of 73 grants against
 /// three of them when polling once a second). `random` must be uniformly random.
-pub fn between_looks(random: u8) -> Duration {
+pub fn poll_interval(random: u8) -> Duration {
     Duration::from_millis(20 + 80 * u64::from(random) / 255)
 }
 
@@ -102,7 +105,7 @@ pub const LONGEST_WAITERS_TRY: Duration = WINDOW;
 pub const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// The longest backoff between failed renewals: a holder must reach a restarted server well within [`RECOVERY_GRACE`].
-pub(crate) const LONGEST_RENEWAL_PAUSE: Duration = Duration::from_millis(500);
+pub(crate) const LONGEST_RENEWAL_BACKOFF: Duration = Duration::from_millis(500);
 
 /// How often a holder on Redis reads its keys, and asks the sentinels for the master.
 pub(crate) const HOLDER_CHECK: Duration = Duration::from_secs(1);
@@ -227,8 +230,8 @@ mod tests {
 
     #[test]
     fn a_foreign_holder_is_polled_17_times_a_second() {
-        assert_eq!((between_looks(0), between_looks(255)), (MS(20), MS(100)));
-        let all: Duration = (0..=255).map(between_looks).sum();
+        assert_eq!((poll_interval(0), poll_interval(255)), (MS(20), MS(100)));
+        let all: Duration = (0..=255).map(poll_interval).sum();
         assert_eq!((all / 256).as_millis(), 59);
     }
 

@@ -122,7 +122,7 @@ impl ClaimFile {
     }
 
     /// The claim info of a claim file that is open or closing.
-    pub(crate) fn kept_charter(&self) -> Option<ClaimInfo> {
+    pub(crate) fn kept_info(&self) -> Option<ClaimInfo> {
         let mut text = self.text()?;
         *text.first_mut()? = OPEN;
         serde_json::from_slice(&text).ok()
@@ -149,7 +149,7 @@ impl ClaimFile {
     /// Undoes [`Self::begin_closing`]; no release may be on its way. Best effort: a closing claim file only prevents
     /// adoption.
     pub(crate) fn reopen(&self) {
-        if self.kept_charter().is_some() {
+        if self.kept_info().is_some() {
             let _ = self.file.write_all_at(&[OPEN], 0);
         }
     }
@@ -310,7 +310,7 @@ mod tests {
         let before = fs::read(&closing.path).unwrap();
         closing.begin_closing().unwrap();
         assert!(closed(folder.path(), "a").enter().is_none());
-        assert_eq!(closing.kept_charter().unwrap().number, 7);
+        assert_eq!(closing.kept_info().unwrap().number, 7);
         // This is how every version decides whether a claim file is open.
         assert!(serde_json::from_slice::<ClaimInfo>(&fs::read(&closing.path).unwrap()).is_err());
         closing.reopen();

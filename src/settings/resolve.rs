@@ -53,7 +53,7 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
             let ttl = args.ttl.as_ref().map(|ttl| Setting::from_cli("--ttl", ttl).duration(&TTL));
             Task::Renew(claims(&args.claim, false)?, ttl.transpose()?)
         }
-        TaskArgs::Release(args) => match typed_wait(args.nonblock, args.wait.as_ref())? {
+        TaskArgs::Release(args) => match cli_wait(args.nonblock, args.wait.as_ref())? {
             Some(wait) => Task::ReleaseWithin(claims(&args.claim, true)?, wait),
             None => Task::Release(claims(&args.claim, true)?),
         },
@@ -257,7 +257,7 @@ fn wait(args: &LockArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error
 }
 
 /// `-n` or `-w` of `release` and `fence`. The config file's `wait` is about taking a key, so it does not apply.
-pub(crate) fn typed_wait(nonblock: bool, wait: Option<&String>) -> Result<Option<Duration>, Error> {
+pub(crate) fn cli_wait(nonblock: bool, wait: Option<&String>) -> Result<Option<Duration>, Error> {
     let wait = wait.map(|wait| Setting::from_cli("--wait", wait).duration(&WAIT)).transpose()?;
     Ok(wait.or(nonblock.then_some(Duration::ZERO)))
 }

@@ -12,7 +12,7 @@ pub(super) fn literal_prefix(pattern: Option<&str>) -> &str {
 
 /// Whether `text` matches `glob` in Redis syntax: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape. Unlike in Redis, the
 /// unit is a character rather than a byte, so no store may leave the matching to its server.
-pub(super) fn matches(glob: &[u8], text: &[u8]) -> bool {
+fn matches(glob: &[u8], text: &[u8]) -> bool {
     matches_characters(&characters(glob), &characters(text))
 }
 

@@ -66,7 +66,7 @@ impl<'a> Acquired<'a> {
 
     /// `None` without a claim file, or once the store has answered a release on this host.
     pub(super) fn info(&self) -> Option<ClaimInfo> {
-        self.file.as_ref().and_then(ClaimFile::kept_charter)
+        self.file.as_ref().and_then(ClaimFile::kept_info)
     }
 
     /// The claim's entry, if it holds.

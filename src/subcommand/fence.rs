@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use self::event_loop::EventLoop;
 use self::state::StateFile;
-use super::lockers::lockers;
+use super::locking_processes::locking_processes;
 use crate::child::Program;
 use crate::cli::FenceArgs;
 use crate::clock::BootInstant;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::report::{Logger, Notice};
-use crate::settings::{Output, typed_wait};
+use crate::settings::{Output, cli_wait};
 use crate::text::shown;
 
 /// A shorter wait for the state file goes unmentioned.
@@ -28,7 +28,7 @@ const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// exits 75 if it is still locked after the wait.
 pub fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
     let token = parse_token(&args.token)?;
-    let wait = typed_wait(args.nonblock, args.wait.as_ref())?;
+    let wait = cli_wait(args.nonblock, args.wait.as_ref())?;
     let program = args.shell.clone().map_or_else(|| Program::find(args.command.clone()), Program::shell)?;
     let state = StateFile::open(&args.state)?;
     let logger = Logger::new(Output { quiet, ..Output::default() });
@@ -72,8 +72,8 @@ fn log_waiting(state: &StateFile<'_>, logger: &Logger) {
         return;
     }
     let file = state.name();
-    match lockers(state.descriptor()) {
-        Some(lockers) => logger.say(&Notice::Warning(&format!("waiting for {file}: it is locked by {lockers}"))),
+    match locking_processes(state.descriptor()) {
+        Some(processes) => logger.say(&Notice::Warning(&format!("waiting for {file}: it is locked by {processes}"))),
         None => logger.say(&Notice::FenceLocked(&file)),
     }
 }
@@ -83,9 +83,10 @@ fn log_busy(state: &StateFile<'_>, logger: &Logger) {
         return;
     }
     let file = state.name();
-    let lockers = lockers(state.descriptor()).unwrap_or_else(|| format!("another command (see: fuser -v {file})"));
+    let processes =
+        locking_processes(state.descriptor()).unwrap_or_else(|| format!("another command (see: fuser -v {file})"));
     let advice = "give a longer --wait, or end the process if an earlier command left it behind";
-    logger.say(&Notice::Warning(&format!("{file} is locked by {lockers}; not run: {advice}")));
+    logger.say(&Notice::Warning(&format!("{file} is locked by {processes}; not run: {advice}")));
 }
 
 fn parse_token(text: &str) -> Result<u64, Error> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use self::expiry::{Expiry, expiry_of};
 use super::acquired::Acquired;
 use super::client::Client;
-use super::lockers::lockers;
+use super::locking_processes::locking_processes;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
@@ -39,7 +39,7 @@ pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Opti
         let code = if is_vacant {
             claim.release(&mut client).or_else(|error| client.failed("release", claim.key, error))?
         } else {
-            let by = claim.file.as_ref().and_then(|file| lockers(file.as_raw_fd()));
+            let by = claim.file.as_ref().and_then(|file| locking_processes(file.as_raw_fd()));
             claim.report(&client, ClaimNotice::InUse { by: by.as_deref() }, ExitKind::Busy)
         };
         worst = worst.max(code.number());

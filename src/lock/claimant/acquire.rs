@@ -289,7 +289,11 @@ impl Claimant {
             return self.fail(failure);
         }
         // A store that has timed out still gets the release, but rlock does not wait for the reply.
-        let limit = if matches!(failure, AcquireFailure::Silent { .. }) { Duration::ZERO } else { timing::LAST_WORD };
+        let limit = if matches!(failure, AcquireFailure::Silent { .. }) {
+            Duration::ZERO
+        } else {
+            timing::FINAL_RELEASE_TIMEOUT
+        };
         self.listen_until = None;
         self.not_before = now;
         self.phase = Phase::Leaving { failure, deadline: now + limit, is_repeated: false };

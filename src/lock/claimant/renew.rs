@@ -65,7 +65,7 @@ impl Claimant {
         connection: &ConnectionState,
         error: &StoreError,
     ) {
-        self.schedule.failed(sent, now, self.try_timeout.min(timing::LONGEST_RENEWAL_PAUSE));
+        self.schedule.failed(sent, now, self.try_timeout.min(timing::LONGEST_RENEWAL_BACKOFF));
         self.events.push(ClaimEvent::NotRenewed(error.to_string()));
         self.check_round_trips(connection);
         self.check_clock(connection);

@@ -23,7 +23,7 @@ use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 /// A waiter's longest BLPOP. It blocks the waiter's only connection, which the final release needs within
-/// [`timing::LAST_WORD`] if a new one is refused. With the tick that is 0.91 s, leaving 0.09 s for the refusal and the
+/// [`timing::FINAL_RELEASE_TIMEOUT`] if a new one is refused. With the tick that is 0.91 s, leaving 0.09 s for the refusal and the
 /// release. A rest of 1.7 s takes two BLPOPs.
 ///
 /// Behind [`timing::NEAR`] one BLPOP lasts the whole rest, or a crowd would send little else. If such a waiter gets a
@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn a_waiters_connection_is_free_in_time_for_its_release() {
-        assert!(LONGEST_BLOCK + TICK < timing::LAST_WORD);
+        assert!(LONGEST_BLOCK + TICK < timing::FINAL_RELEASE_TIMEOUT);
         let ms = Duration::from_millis;
         for (rest, count) in [(1, 1), (800, 1), (801, 2), (891, 2), (1600, 2), (1601, 3), (60_000, 75)] {
             assert_eq!(parts(ms(rest)), count, "{rest} ms");

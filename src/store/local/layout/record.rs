@@ -330,7 +330,12 @@ mod tests {
                 std::fs::write(&path, bytes).unwrap();
             }
             let Record { frame, .. } = read(&fd);
-            prop_assert!(matches!(&frame.text[..], b"the first one" | b"the second one" | b""));
+            if frame.is_newer() {
+                // Such a record counts as held, and its text is not decoded.
+                prop_assert!(at == "rlock".len() && (b'3'..=b'9').contains(&byte));
+            } else {
+                prop_assert!(matches!(&frame.text[..], b"the first one" | b"the second one" | b""));
+            }
         }
     }
 

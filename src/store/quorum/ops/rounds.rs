@@ -79,7 +79,7 @@ impl WorkerPool {
                     Some(reply) => is_won || matches!(reply, Ok(OpResult::Ask(AcquireResult::Granted { .. }))),
                     None => !is_held,
                 };
-                let mut undone = self.propose(key, undo, BootInstant::now() + timing::LAST_WORD, chosen);
+                let mut undone = self.propose(key, undo, BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT, chosen);
                 if is_won {
                     undone.settle(|state| straggler_timeout(state).min(deadline.left()))?;
                 }

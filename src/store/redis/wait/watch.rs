@@ -91,7 +91,7 @@ impl Redis {
         let Watch::Tracking(connection, from) = &mut self.watch else {
             // Jitter, if randomness is available, keeps waiters that started together from polling together.
             let [jitter, ..] = getrandom::u32().unwrap_or(0).to_le_bytes();
-            return sleep(&self.cancel, deadline.min(BootInstant::now() + timing::between_looks(jitter)))
+            return sleep(&self.cancel, deadline.min(BootInstant::now() + timing::poll_interval(jitter)))
                 .map(|()| false);
         };
         match connection.await_push(deadline) {
