@@ -104,18 +104,18 @@ impl Transaction<'_> {
     }
 
     /// Applies `op` to the key.
-    pub fn obey(&mut self, op: &Op) -> OpResult {
+    pub fn apply(&mut self, op: &Op) -> OpResult {
         match op {
-            Op::Ask(request) => OpResult::Ask(self.ask(request)),
+            Op::Ask(request) => OpResult::Ask(self.acquire(request)),
             Op::Renew(request) => OpResult::Renew(self.renew(request)),
-            Op::Drop { id, ttl_ms } => OpResult::Drop(self.drop_claim(*id, *ttl_ms)),
+            Op::Drop { id, ttl_ms } => OpResult::Drop(self.release(*id, *ttl_ms)),
             Op::Finish { id, left_ms, ttl_ms } => OpResult::Renew(self.finish(*id, *left_ms, *ttl_ms)),
-            Op::Condemn { id, ttl_ms } => OpResult::Condemn(self.condemn(*id, *ttl_ms)),
+            Op::Condemn { id, ttl_ms } => OpResult::Condemn(self.revoke(*id, *ttl_ms)),
         }
     }
 
     /// Acquires the key: the first acquire request, the retry, the refresh and the confirmation of a grant.
-    pub fn ask(&mut self, request: &AcquireRequest) -> AcquireResult {
+    pub fn acquire(&mut self, request: &AcquireRequest) -> AcquireResult {
         self.serve();
         if self.tombstone(request.id).is_some() {
             return AcquireResult::Gone;
@@ -195,7 +195,7 @@ impl Transaction<'_> {
     /// Releases a claim: removes the holder or waiter. `ttl_ms` is the lease that a delayed request of this claim could
     /// still obtain. An owner that has none under way and will send no more passes 0, here, to a finish and to a
     /// revocation.
-    pub fn drop_claim(&mut self, id: ClaimId, ttl_ms: u64) -> ReleaseResult {
+    pub fn release(&mut self, id: ClaimId, ttl_ms: u64) -> ReleaseResult {
         self.serve();
         let result = self.remove(id, ttl_ms);
         self.serve();
@@ -234,7 +234,7 @@ impl Transaction<'_> {
 
     /// Revokes a claim: marks it so that it can no longer renew. `ttl_ms` is its lease as the caller saw it, plus the
     /// time that it may pause, which the mark must outlast.
-    pub fn condemn(&mut self, id: ClaimId, ttl_ms: u64) -> RevokeResult {
+    pub fn revoke(&mut self, id: ClaimId, ttl_ms: u64) -> RevokeResult {
         self.serve();
         let now = self.now_ms();
         let result = match self.holder_index(id) {
@@ -378,8 +378,8 @@ mod tests {
         let record = r#""host":"a""#.to_owned();
         let id = ClaimId::from_bits(7);
         let request = AcquireRequest { id, limit: Limit::of(2), ttl_ms: 2_000, process: true, wait: true, record };
-        state.at(5_000_000).ask(&request);
-        state.at(5_000_000).condemn(id, 2_000);
+        state.at(5_000_000).acquire(&request);
+        state.at(5_000_000).revoke(id, 2_000);
         let text = serde_json::to_string(&state).expect("JSON");
         assert_eq!(serde_json::from_str::<State>(&text).expect("the state"), state);
     }

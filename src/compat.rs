@@ -138,3 +138,106 @@ pub(crate) mod in_sys {
 pub(crate) mod in_timing {
     pub use crate::timing::{FINAL_RELEASE_TIMEOUT as LAST_WORD, poll_interval as between_looks};
 }
+
+/// A method cannot be re-exported, so its old name forwards to the present one.
+mod methods {
+    use std::time::Duration;
+
+    use crate::claim::{
+        AcquireRequest, AcquireResult, ClaimId, Op, OpResult, ReleaseResult, RevokeResult, Transaction,
+    };
+    use crate::clock::BootInstant;
+    use crate::keeper::{Deadlines, Keeper};
+    use crate::lock::claim_file::{ClaimFile, ClaimInfo};
+    use crate::lock::claimant::{Claimant, Response};
+    use crate::lock::lease::Lease;
+    use crate::lock::lock_set::{LockSet, LockSetAction};
+    use crate::lock::message::{ClaimCommand, ClaimEvent};
+    use crate::report::{Logger, Notice};
+    use crate::store::{ConnectionState, StoreResult};
+
+    impl Transaction<'_> {
+        #[deprecated(note = "use `apply`")]
+        pub fn obey(&mut self, op: &Op) -> OpResult {
+            self.apply(op)
+        }
+
+        #[deprecated(note = "use `acquire`")]
+        pub fn ask(&mut self, request: &AcquireRequest) -> AcquireResult {
+            self.acquire(request)
+        }
+
+        #[deprecated(note = "use `release`")]
+        pub fn drop_claim(&mut self, id: ClaimId, ttl_ms: u64) -> ReleaseResult {
+            self.release(id, ttl_ms)
+        }
+
+        #[deprecated(note = "use `revoke`")]
+        pub fn condemn(&mut self, id: ClaimId, ttl_ms: u64) -> RevokeResult {
+            self.revoke(id, ttl_ms)
+        }
+    }
+
+    impl Claimant {
+        #[deprecated(note = "use `take_events`")]
+        pub fn news(&mut self) -> Vec<ClaimEvent> {
+            self.take_events()
+        }
+
+        #[deprecated(note = "use `on_response`")]
+        pub fn heard(
+            &mut self,
+            times: (BootInstant, BootInstant),
+            connection: &ConnectionState,
+            rest: impl Fn(usize, Option<Duration>) -> Duration,
+            response: StoreResult<Response>,
+        ) {
+            self.on_response(times, connection, rest, response);
+        }
+    }
+
+    impl ClaimFile {
+        #[deprecated(note = "use `info`")]
+        pub fn charter(&self) -> Option<ClaimInfo> {
+            self.info()
+        }
+    }
+
+    impl Lease {
+        #[deprecated(note = "use `deadlines`")]
+        pub fn instants(&self) -> Option<Deadlines> {
+            self.deadlines()
+        }
+    }
+
+    impl LockSet {
+        #[deprecated(note = "use `tokens`")]
+        pub fn numbers(&self) -> Vec<u64> {
+            self.tokens()
+        }
+
+        #[deprecated(note = "use `on_event`")]
+        pub fn heard(&mut self, index: usize, event: ClaimEvent, now: BootInstant) -> Vec<LockSetAction> {
+            self.on_event(index, event, now)
+        }
+
+        #[deprecated(note = "use `on_command`")]
+        pub fn order(&mut self, command: ClaimCommand) -> Vec<LockSetAction> {
+            self.on_command(command)
+        }
+    }
+
+    impl Keeper {
+        #[deprecated(note = "use `set_deadlines`")]
+        pub fn set_instants(&self, deadlines: Option<Deadlines>, ends_at: Option<BootInstant>) {
+            self.set_deadlines(deadlines, ends_at);
+        }
+    }
+
+    impl Logger {
+        #[deprecated(note = "use `log`")]
+        pub fn say(&self, notice: &Notice<'_>) {
+            self.log(notice);
+        }
+    }
+}

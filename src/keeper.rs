@@ -204,7 +204,7 @@ impl Keeper {
     /// Sets or clears the deadlines, and the end of the lease: if rlock dies, a keeper that cannot kill the whole tree
     /// stays until then. Never blocks, and the latest values win however long the keeper was stopped. Once rlock has
     /// sent the first signal itself, `signal_at` must be `None`.
-    pub fn set_instants(&self, deadlines: Option<Deadlines>, ends_at: Option<BootInstant>) {
+    pub fn set_deadlines(&self, deadlines: Option<Deadlines>, ends_at: Option<BootInstant>) {
         self.shared.set_lease_end(ends_at);
         // Without a command there is nothing to wake the keeper for: it reads the deadlines before it starts one.
         let is_idle = !self.is_starting && self.first.is_none();

@@ -140,6 +140,6 @@ pub fn tell_panics() {
 /// Prints a last line without blocking on stderr.
 fn log_final(notice: &Notice<'_>) {
     let logger = Logger::new(Output::default());
-    logger.say(notice);
+    logger.log(notice);
     logger.finish(FLUSH_TIMEOUT);
 }

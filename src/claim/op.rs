@@ -112,11 +112,11 @@ pub enum RevokeResult {
 /// One operation on one claim. All are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Op {
-    /// Acquire. See [`crate::claim::Transaction::ask`].
+    /// Acquire. See [`crate::claim::Transaction::acquire`].
     Ask(AcquireRequest),
     /// Renew. See [`crate::claim::Transaction::renew`].
     Renew(RenewRequest),
-    /// Release. See [`crate::claim::Transaction::drop_claim`].
+    /// Release. See [`crate::claim::Transaction::release`].
     Drop {
         /// The claim.
         id: ClaimId,
@@ -132,7 +132,7 @@ pub enum Op {
         /// The lease that a delayed request could still obtain; 0 from an owner that has none under way.
         ttl_ms: u64,
     },
-    /// Revoke. See [`crate::claim::Transaction::condemn`].
+    /// Revoke. See [`crate::claim::Transaction::revoke`].
     Condemn {
         /// The claim.
         id: ClaimId,

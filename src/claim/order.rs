@@ -49,11 +49,11 @@ mod tests {
                 for (bits, (limit, leaving)) in (0..).zip(steps) {
                     if leaving < list.len() {
                         let (id, _) = list.remove(leaving);
-                        state.at(1).drop_claim(id, 2000);
+                        state.at(1).release(id, 2000);
                     } else {
                         let id = ClaimId::from_bits(bits);
     let limit = Limit::of(limit);
-                        state.at(1).ask(&AcquireRequest { id, limit, ttl_ms: 2000, process: true, wait: true, record: String::new() });
+                        state.at(1).acquire(&AcquireRequest { id, limit, ttl_ms: 2000, process: true, wait: true, record: String::new() });
                         list.push((id, limit));
                     }
                     let holders: Vec<_> = state.holders.iter().map(|held| (held.id, held.limit)).collect();

@@ -117,7 +117,7 @@ impl ClaimFile {
     }
 
     /// The claim info; `None` if the claim file is closed.
-    pub fn charter(&self) -> Option<ClaimInfo> {
+    pub fn info(&self) -> Option<ClaimInfo> {
         serde_json::from_slice(&self.text()?).ok()
     }
 
@@ -139,7 +139,7 @@ impl ClaimFile {
 
     /// Keeps adopters out even if this process dies, but keeps the claim info. Call it after [`Self::lock_all`].
     pub(crate) fn begin_closing(&self) -> io::Result<()> {
-        if self.charter().is_none() {
+        if self.info().is_none() {
             return Ok(());
         }
         // `ulimit -f 0` forbids the write.
@@ -163,12 +163,12 @@ impl ClaimFile {
     pub fn enter(&self) -> Option<ClaimInfo> {
         let deadline = BootInstant::now() + ENTER_TIMEOUT;
         while !self.lock(libc::F_RDLCK) {
-            if self.charter().is_none() || BootInstant::now() >= deadline {
+            if self.info().is_none() || BootInstant::now() >= deadline {
                 return None;
             }
             sleep(Duration::from_millis(1));
         }
-        self.charter()
+        self.info()
     }
 
     /// Unlocks the claim file, for the keeper too.
@@ -204,7 +204,7 @@ impl ClaimFile {
 
     /// Gives up the exclusive lock. An owner stays inside; `release` must not keep a second `release` out.
     fn downgrade(&self) {
-        let is_owner = self.charter().is_some_and(|info| !info.acquired);
+        let is_owner = self.info().is_some_and(|info| !info.acquired);
         self.lock(if is_owner { libc::F_RDLCK } else { libc::F_UNLCK });
     }
 

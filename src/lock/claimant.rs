@@ -1,6 +1,6 @@
 //! One claim, from its first acquire request to its release, as a pure state machine.
 //!
-//! [`Claimant::next`] says what is due, [`Claimant::heard`] and [`Claimant::listened`] take the result, and
+//! [`Claimant::next`] says what is due, [`Claimant::on_response`] and [`Claimant::listened`] take the result, and
 //! [`Claimant::interrupted`] takes the main thread's commands. The worker drives the machine, and so does the
 //! simulator.
 
@@ -219,7 +219,7 @@ impl Claimant {
     }
 
     /// Takes the pending events.
-    pub fn news(&mut self) -> Vec<ClaimEvent> {
+    pub fn take_events(&mut self) -> Vec<ClaimEvent> {
         mem::take(&mut self.events)
     }
 
@@ -242,14 +242,14 @@ impl Claimant {
         }
     }
 
-    /// Takes [`Store::recovery`](crate::store::Store::recovery). Call it just before [`Claimant::heard`].
+    /// Takes [`Store::recovery`](crate::store::Store::recovery). Call it just before [`Claimant::on_response`].
     #[doc(hidden)]
     pub fn recovering(&mut self, recovery: Option<Recovery>) {
         self.recovery = recovery;
     }
 
     /// Takes the response to the request sent at `sent`. `rest` is [`Store::rest`](crate::store::Store::rest).
-    pub fn heard(
+    pub fn on_response(
         &mut self,
         (sent, now): (BootInstant, BootInstant),
         connection: &ConnectionState,

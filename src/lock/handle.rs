@@ -94,7 +94,7 @@ impl LockHandle {
 
     /// At the grant, each member's fencing token, in the order of their ids.
     pub(crate) fn tokens(&self) -> Vec<u64> {
-        self.lock_set.numbers()
+        self.lock_set.tokens()
     }
 
     /// Whether every member that held has had its release answered.
@@ -104,7 +104,7 @@ impl LockHandle {
 
     /// Sends every member its final command.
     pub(crate) fn send_to_all(&mut self, command: ClaimCommand) {
-        let actions = self.lock_set.order(command);
+        let actions = self.lock_set.on_command(command);
         self.perform(actions);
     }
 
@@ -138,7 +138,7 @@ impl LockHandle {
                 self.is_over = true;
                 return Some(Err(ThreadGone));
             };
-            let actions = self.lock_set.heard(member.index(), event, BootInstant::now());
+            let actions = self.lock_set.on_event(member.index(), event, BootInstant::now());
             self.perform(actions);
         }
         None

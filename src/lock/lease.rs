@@ -223,7 +223,7 @@ impl Lease {
     }
 
     /// When the keeper must act if rlock cannot; `None` if it never must.
-    pub fn instants(&self) -> Option<Deadlines> {
+    pub fn deadlines(&self) -> Option<Deadlines> {
         match (self.state, self.config.on_lost) {
             (LeaseState::Signalled { kill_at, .. }, _) => Some(Deadlines { signal_at: None, kill_at }),
             (LeaseState::Over, _) | (_, OnLost::Warn) => None,
@@ -320,7 +320,7 @@ mod tests {
         let mut lease = lease(OnLost::Terminate);
         let signal_at = at(24_398);
         let kill_at = at(29_398);
-        assert_eq!(lease.instants(), Some(Deadlines { signal_at: Some(signal_at), kill_at }));
+        assert_eq!(lease.deadlines(), Some(Deadlines { signal_at: Some(signal_at), kill_at }));
         assert_eq!(lease.due(at(24_397)), Some(LeaseAction::AtRisk { since: at(0), ends: signal_at }));
         assert_eq!(lease.due(at(24_397)), None);
         assert!(lease.is_held(at(24_397)) && !lease.is_held(at(24_398)));
@@ -354,10 +354,10 @@ mod tests {
     fn a_large_tree_is_signalled_and_killed_earlier() {
         let mut lease = lease(OnLost::Terminate);
         lease.counted(9000);
-        assert_eq!(lease.instants(), Some(Deadlines { signal_at: Some(at(24_398 - 450)), kill_at: at(29_398 - 450) }));
+        assert_eq!(lease.deadlines(), Some(Deadlines { signal_at: Some(at(24_398 - 450)), kill_at: at(29_398 - 450) }));
         assert_eq!(lease.deadline(), at(30_000 - 302));
         lease.counted(0);
-        assert_eq!(lease.instants(), Some(Deadlines { signal_at: Some(at(24_398)), kill_at: at(29_398) }));
+        assert_eq!(lease.deadlines(), Some(Deadlines { signal_at: Some(at(24_398)), kill_at: at(29_398) }));
     }
 
     #[test]
@@ -374,7 +374,7 @@ mod tests {
         let mut lease = lease(OnLost::Terminate);
         assert_eq!(lease.due(at(24_500)), Some(LeaseAction::Signal(Loss::Late)));
         lease.renewed(at(24_600), TTL);
-        assert_eq!(lease.instants(), Some(Deadlines { signal_at: None, kill_at: at(29_398) }));
+        assert_eq!(lease.deadlines(), Some(Deadlines { signal_at: None, kill_at: at(29_398) }));
         assert_eq!(lease.lost(Loss::Gone, at(25_000)), None);
         assert_eq!(lease.due(at(29_398)), Some(LeaseAction::Kill(Loss::Late)));
     }
@@ -406,10 +406,10 @@ mod tests {
     #[test]
     fn kill_skips_the_signal_and_warn_only_warns() {
         let mut kill = lease(OnLost::Kill);
-        assert_eq!(kill.instants(), Some(Deadlines { signal_at: None, kill_at: at(29_398) }));
+        assert_eq!(kill.deadlines(), Some(Deadlines { signal_at: None, kill_at: at(29_398) }));
         assert_eq!(kill.due(at(29_398)), Some(LeaseAction::Kill(Loss::Late)));
         let mut warn = lease(OnLost::Warn);
-        assert_eq!(warn.instants(), None);
+        assert_eq!(warn.deadlines(), None);
         assert_eq!(warn.due(at(29_697)), Some(LeaseAction::AtRisk { since: at(0), ends: at(29_698) }));
         assert_eq!((warn.due(at(29_697)), warn.due(at(29_698))), (None, Some(LeaseAction::Warn(Loss::Late))));
         assert_eq!(warn.due(at(40_000)), None);

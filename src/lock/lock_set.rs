@@ -124,12 +124,12 @@ impl LockSet {
     }
 
     /// At the grant, each member's fencing token.
-    pub fn numbers(&self) -> Vec<u64> {
+    pub fn tokens(&self) -> Vec<u64> {
         self.grants().map(|grant| grant.token).collect()
     }
 
     /// Takes a member's event.
-    pub fn heard(&mut self, index: usize, event: ClaimEvent, now: BootInstant) -> Vec<LockSetAction> {
+    pub fn on_event(&mut self, index: usize, event: ClaimEvent, now: BootInstant) -> Vec<LockSetAction> {
         match (event, self.members[index]) {
             (ClaimEvent::Granted { number: token, sent, left, ttl }, _) => {
                 self.members[index] = MemberState::Held(Grant { token, sent, left, ttl });
@@ -186,7 +186,7 @@ impl LockSet {
 
     /// Passes the run's command to the members, last first. After [`ClaimCommand::Leave`], held members send no more
     /// events.
-    pub fn order(&mut self, command: ClaimCommand) -> Vec<LockSetAction> {
+    pub fn on_command(&mut self, command: ClaimCommand) -> Vec<LockSetAction> {
         self.is_ending = true;
         for member in &mut self.members {
             // A member that has begun to acquire reports its own end.
@@ -246,7 +246,7 @@ impl LockSet {
 
     fn give_up(&mut self, index: usize, failure: AcquireFailure, now: BootInstant) -> Vec<LockSetAction> {
         self.failure.get_or_insert((index, failure));
-        let mut actions = if self.is_ending { Vec::new() } else { self.order(ClaimCommand::give_up(now)) };
+        let mut actions = if self.is_ending { Vec::new() } else { self.on_command(ClaimCommand::give_up(now)) };
         actions.extend(self.finish_if_over(now));
         actions
     }

@@ -57,7 +57,7 @@ impl ClaimFile {
             let marked = Duration::new(stat.ctime().try_into().ok()?, stat.ctime_nsec().try_into().ok()?);
             let claim_file = Self::find(id)?;
             let held = stat.modified().ok()?.elapsed().unwrap_or_default();
-            let info = claim_file.charter()?;
+            let info = claim_file.info()?;
             if claim_file.is_vacant() {
                 return None;
             }

@@ -180,13 +180,13 @@ impl StoreWorker {
         self.claims[at].claimant.recovering(recovery);
         let store = &self.store;
         let rest = |position, expiry| store.rest(position, expiry);
-        self.claims[at].claimant.heard((sent, received), &connection, rest, response);
+        self.claims[at].claimant.on_response((sent, received), &connection, rest, response);
         if let Some(error) = timeout {
             for other in (0..self.claims.len()).filter(|other| *other != at) {
                 let claimant = &mut self.claims[other].claimant;
                 let due = claimant.next(received, &connection);
                 if matches!(due, ClaimAction::Send(Request::Op(Op::Ask(_) | Op::Renew(_)), _)) {
-                    claimant.heard((sent, received), &connection, rest, Err(error.clone()));
+                    claimant.on_response((sent, received), &connection, rest, Err(error.clone()));
                 }
             }
         }
@@ -246,7 +246,7 @@ impl StoreWorker {
 
     fn post_events(&mut self) {
         for claim in &mut self.claims {
-            for event in claim.claimant.news() {
+            for event in claim.claimant.take_events() {
                 self.outbox.post(claim.member, event);
             }
         }

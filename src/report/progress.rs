@@ -85,7 +85,7 @@ impl WaitProgress {
                     logger.live(&notice);
                 } else if now >= silence_due(self.silence_logged, *since, self.lines.interval) {
                     self.silence_logged = Some(now);
-                    logger.say(&notice);
+                    logger.log(&notice);
                 }
             }
             Some(Latest::Queued { key, began, position, held, at }) => {
@@ -100,7 +100,7 @@ impl WaitProgress {
                 let holder = held.holders.first().map(|holder| holder.id);
                 if at_once || !is_live && lines.is_due(waited, holder, is_endless) {
                     lines.note(waited, holder, is_endless);
-                    logger.say(&notice(false));
+                    logger.log(&notice(false));
                 }
                 if is_live && waited >= FIRST {
                     self.was_live = true;

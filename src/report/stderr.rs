@@ -64,7 +64,7 @@ impl Logger {
     }
 
     /// Prints `notice` if its level is enabled.
-    pub fn say(&self, notice: &Notice<'_>) {
+    pub fn log(&self, notice: &Notice<'_>) {
         let is_enabled = match notice.level() {
             Level::Verbose => self.output.verbose,
             Level::Waiting => self.output.quiet < 1,

@@ -32,7 +32,7 @@ pub(super) struct Enclosing {
 impl Enclosing {
     pub(super) fn find() -> Self {
         let inherited = ClaimList::inherited();
-        let is_open = |id| Some(ClaimFile::find(id)?.charter().is_some());
+        let is_open = |id| Some(ClaimFile::find(id)?.info().is_some());
         let in_reach = inherited.0.iter().filter_map(|(id, _)| Some((*id, is_open(*id)?))).collect();
         Self { inherited, in_reach, runs: OnceCell::new() }
     }
@@ -93,7 +93,7 @@ impl Enclosing {
     /// Whether the enclosing `run` has closed the file of its inherited claim on `key`. Its claim for `--local-first`,
     /// which nobody inherits, ends next.
     fn is_releasing(&self, run: Pid, key: &Key) -> bool {
-        let is_closed = |id| ClaimFile::find(id).is_none_or(|claim_file| claim_file.charter().is_none());
+        let is_closed = |id| ClaimFile::find(id).is_none_or(|claim_file| claim_file.info().is_none());
         let mut claims = self.inherited.on(key);
         claims.any(|id| self.in_reach.contains_key(&id) && ClaimFile::is_used_by(id, run) && is_closed(id))
     }

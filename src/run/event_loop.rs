@@ -246,7 +246,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::Spawn => return self.spawn(),
             Action::ArmKeeper(deadlines) => {
                 let keeper = self.keeper()?;
-                keeper.set_instants(deadlines, self.supervisor.lease().map(Lease::ends_at));
+                keeper.set_deadlines(deadlines, self.supervisor.lease().map(Lease::ends_at));
                 if self.context.is_spawned {
                     keeper.resume();
                 }

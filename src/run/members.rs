@@ -123,7 +123,7 @@ impl Members {
 
     /// Deletes those of the run's own claim files that are closed.
     pub(super) fn remove_closed_files(&self) {
-        self.own_files().filter(|claim_file| claim_file.charter().is_none()).for_each(ClaimFile::remove);
+        self.own_files().filter(|claim_file| claim_file.info().is_none()).for_each(ClaimFile::remove);
     }
 
     /// Protects the files of adopted claims from the sweep.

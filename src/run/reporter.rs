@@ -78,7 +78,7 @@ impl Reporter {
     }
 
     pub(super) fn log(&self, context: &RunContext<'_>, notice: RunNotice<'_>) {
-        self.logger.say(&Notice::Run(self.key(context), notice));
+        self.logger.log(&Notice::Run(self.key(context), notice));
     }
 
     /// Logs `notice`, and records it in the report as the reason for the outcome.
@@ -87,12 +87,12 @@ impl Reporter {
     }
 
     fn explain_with(&mut self, notice: &Notice<'_>) {
-        self.logger.say(notice);
+        self.logger.log(notice);
         self.report.why = Some(notice.to_string());
     }
 
     pub(super) fn warning(&self, text: &str) {
-        self.logger.say(&Notice::Warning(text));
+        self.logger.log(&Notice::Warning(text));
     }
 
     /// Waits for the pending lines to be written, unless stderr is blocked.
@@ -118,11 +118,11 @@ impl Reporter {
             self.warning(warning);
         }
         if context.settings.store.unconfigured {
-            self.logger.say(&Notice::Unconfigured(&self.report.store));
+            self.logger.log(&Notice::Unconfigured(&self.report.store));
         }
         if !delay.is_zero() {
             let notice = Notice::Run(self.key(context), RunNotice::Delayed(delay));
-            if self.logger.has_terminal() { self.logger.live(&notice) } else { self.logger.say(&notice) }
+            if self.logger.has_terminal() { self.logger.live(&notice) } else { self.logger.log(&notice) }
         }
         self.report.who = context.owner.clone();
         self.record_claims(context);
@@ -167,7 +167,7 @@ impl Reporter {
     }
 
     pub(super) fn wait_suspended(&self, context: &RunContext<'_>) {
-        self.logger.say(&Notice::WaitSuspended(self.key(context)));
+        self.logger.log(&Notice::WaitSuspended(self.key(context)));
     }
 
     pub(super) fn granted(&mut self, context: &RunContext<'_>) {
@@ -176,7 +176,7 @@ impl Reporter {
         if context.run.hold_at_least.is_some()
             && let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted)
         {
-            self.logger.say(&Notice::Run(&claim.key, RunNotice::AdopterCannotKeep));
+            self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotKeep));
         }
         if self.progress.was_shown() {
             self.log(context, RunNotice::Obtained(Duration::from_millis(self.report.waited_ms)));
@@ -238,7 +238,7 @@ impl Reporter {
 impl Reporter {
     pub(super) fn short_ttl(&self, context: &RunContext<'_>, round_trip: Duration) {
         if self.is_first_in_store(context) {
-            self.logger.say(&Notice::ShortTtl { ttl: context.ttl, round_trip });
+            self.logger.log(&Notice::ShortTtl { ttl: context.ttl, round_trip });
         }
     }
 
@@ -344,7 +344,7 @@ impl Reporter {
 
     /// `rlock acquire` failed, and could not release what it had.
     pub(super) fn left_held(&self, context: &RunContext<'_>) {
-        self.logger.say(&Notice::Claim(self.key(context), ClaimNotice::LeftHeld(&context.members.references())));
+        self.logger.log(&Notice::Claim(self.key(context), ClaimNotice::LeftHeld(&context.members.references())));
     }
 }
 
@@ -414,7 +414,7 @@ impl Reporter {
     /// Logs `notice` unless all of `survivors` were reported before.
     fn log_once(&mut self, survivors: &[Survivor], notice: &Notice<'_>) {
         if !survivors.iter().all(|survivor| self.has_reported(survivor)) {
-            self.logger.say(notice);
+            self.logger.log(notice);
             self.reported.extend_from_slice(survivors);
         }
     }
@@ -530,7 +530,7 @@ impl Reporter {
         if let Some(file) = file {
             let written = file.write(&self.report);
             if let Err(error) = written {
-                self.logger.say(&Notice::ReportNotWritten(&error));
+                self.logger.log(&Notice::ReportNotWritten(&error));
             }
         }
         self.write_metrics(context);
@@ -569,7 +569,7 @@ impl Reporter {
         let target = path.clone();
         let written = within(METRICS_TIMEOUT, move || metrics::replace(&target, &text));
         if let Err(error) = written {
-            self.logger.say(&Notice::MetricsNotWritten(path, &error));
+            self.logger.log(&Notice::MetricsNotWritten(path, &error));
         }
     }
 }

@@ -219,7 +219,7 @@ impl Supervisor {
     fn granted(&mut self, sent: BootInstant, left: Duration, now: BootInstant) {
         let lease = self.lease.insert(Lease::granted(self.policy.plan, sent, left));
         if self.stage == Stage::Acquiring && lease.is_held(now) {
-            self.actions.push(Action::ArmKeeper(lease.instants()));
+            self.actions.push(Action::ArmKeeper(lease.deadlines()));
             self.spawn(now);
         } else if self.stage == Stage::Acquiring {
             self.stage = Stage::Late { until: (now + timing::LONGEST_TRY).max(lease.deadline()) };
@@ -229,7 +229,7 @@ impl Supervisor {
     fn renewed(&mut self, sent: BootInstant, left: Duration, now: BootInstant) {
         let Some(lease) = &mut self.lease else { return };
         lease.renewed(sent, left);
-        self.actions.push(Action::ArmKeeper(lease.instants()));
+        self.actions.push(Action::ArmKeeper(lease.deadlines()));
         let has_resumed = lease.resume(now);
         if has_resumed && self.stage == Stage::Running {
             self.actions.extend(self.early_signals.drain(..).map(Action::Forward));
@@ -240,12 +240,12 @@ impl Supervisor {
     }
 
     fn tree_counted(&mut self, tasks: usize, now: BootInstant) {
-        // Later instants would make the keeper resume a paused tree.
+        // Later deadlines would make the keeper resume a paused tree.
         let Some(lease) = self.lease.as_mut().filter(|lease| !lease.is_paused(now)) else { return };
-        let before = lease.instants();
+        let before = lease.deadlines();
         lease.counted(tasks);
-        if lease.instants() != before {
-            self.actions.push(Action::ArmKeeper(lease.instants()));
+        if lease.deadlines() != before {
+            self.actions.push(Action::ArmKeeper(lease.deadlines()));
         }
     }
 
@@ -311,7 +311,7 @@ impl Supervisor {
                     stopping.signalled = true;
                     self.actions.push(Action::SignalTree(self.policy.signal));
                 }
-                self.actions.push(Action::ArmKeeper(self.lease.as_ref().and_then(Lease::instants)));
+                self.actions.push(Action::ArmKeeper(self.lease.as_ref().and_then(Lease::deadlines)));
             }
             LeaseAction::Signal(loss) | LeaseAction::Kill(loss) => {
                 self.mark_lost(loss);

@@ -76,7 +76,7 @@ impl<'a> Acquired<'a> {
 
     /// Logs `what` about the claim and returns `code`.
     pub(super) fn report(&self, client: &Client<'_>, what: ClaimNotice<'_>, code: ExitKind) -> ExitKind {
-        client.logger.say(&Notice::Claim(self.key.as_str(), what));
+        client.logger.log(&Notice::Claim(self.key.as_str(), what));
         code
     }
 }

@@ -49,7 +49,7 @@ impl<'a> Client<'a> {
         let cancel = Cancel::new().map_err(|error| ExitKind::Os.error(format!("cannot create an eventfd: {error}")))?;
         let logger = Logger::new(settings.output);
         if let Some(warning) = &settings.warning {
-            logger.say(&Notice::Warning(warning));
+            logger.log(&Notice::Warning(warning));
         }
         let store = settings.store.open(&cancel);
         Ok(Self { store, settings: &settings.store, cancel, logger, timeout: settings.store.timeout })
@@ -72,7 +72,7 @@ impl<'a> Client<'a> {
             ExitKind::Unavailable | ExitKind::Os => self.timeout = self.timeout.min(timing::LONGEST_TRY),
             _ => {}
         }
-        self.logger.say(&Notice::Claim(key.as_str(), ClaimNotice::Failed { subcommand, why: &format!("{error:#}") }));
+        self.logger.log(&Notice::Claim(key.as_str(), ClaimNotice::Failed { subcommand, why: &format!("{error:#}") }));
         Ok(code)
     }
 
@@ -95,7 +95,7 @@ impl<'a> Client<'a> {
             };
             if !is_reported && end.left() > pause && BootInstant::now().since(start) >= Duration::from_secs(1) {
                 is_reported = true;
-                self.logger.say(&Notice::Retrying(&error, end.left()));
+                self.logger.log(&Notice::Retrying(&error, end.left()));
             }
             self.sleep(pause.min(end.left()))?;
             if end.left().is_zero() {
@@ -173,7 +173,7 @@ impl<'a> Client<'a> {
             return;
         }
         for server in &view.servers {
-            self.logger.say(&Notice::OnServer(&view.key, &server.line));
+            self.logger.log(&Notice::OnServer(&view.key, &server.line));
             self.flush();
         }
     }
@@ -181,14 +181,14 @@ impl<'a> Client<'a> {
     /// Names the store if none is configured, for users whose search came up empty.
     pub(super) fn note_default_store(&self) {
         if self.settings.unconfigured {
-            self.logger.say(&Notice::Unconfigured(&self.store.name()));
+            self.logger.log(&Notice::Unconfigured(&self.store.name()));
         }
     }
 
     /// Suggests `rlock list` if a free key looks like a glob.
     pub(super) fn hint_at_list(&self, key: &str) {
         if key.contains(['*', '?', '[']) {
-            self.logger.say(&Notice::NotAPattern(key));
+            self.logger.log(&Notice::NotAPattern(key));
         }
     }
 

@@ -73,8 +73,8 @@ fn log_waiting(state: &StateFile<'_>, logger: &Logger) {
     }
     let file = state.name();
     match locking_processes(state.descriptor()) {
-        Some(processes) => logger.say(&Notice::Warning(&format!("waiting for {file}: it is locked by {processes}"))),
-        None => logger.say(&Notice::FenceLocked(&file)),
+        Some(processes) => logger.log(&Notice::Warning(&format!("waiting for {file}: it is locked by {processes}"))),
+        None => logger.log(&Notice::FenceLocked(&file)),
     }
 }
 
@@ -86,7 +86,7 @@ fn log_busy(state: &StateFile<'_>, logger: &Logger) {
     let processes =
         locking_processes(state.descriptor()).unwrap_or_else(|| format!("another command (see: fuser -v {file})"));
     let advice = "give a longer --wait, or end the process if an earlier command left it behind";
-    logger.say(&Notice::Warning(&format!("{file} is locked by {processes}; not run: {advice}")));
+    logger.log(&Notice::Warning(&format!("{file} is locked by {processes}; not run: {advice}")));
 }
 
 fn parse_token(text: &str) -> Result<u64, Error> {

@@ -131,7 +131,7 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
                 ReleaseView { v: 1, key, store, outcome, code, why: &why, holders, foreign: foreign.as_ref(), servers };
             client.print([view], String::new)?;
         } else {
-            client.logger.say(&removal.notice(why));
+            client.logger.log(&removal.notice(why));
         }
         worst = worst.max(code);
     }

@@ -61,7 +61,7 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
     for key in BTreeSet::from_iter(keys) {
         let log = client.history(key, MOST_ENTRIES)?;
         if log.entries.is_empty() {
-            client.logger.say(&Notice::EmptyLog(key.as_str(), log.totals.last_success_ms));
+            client.logger.log(&Notice::EmptyLog(key.as_str(), log.totals.last_success_ms));
             client.note_default_store();
         }
         all.extend(select(log, selection).map(|entry| (key.as_str(), entry)));

@@ -53,7 +53,7 @@ impl Client<'_> {
     pub(super) fn view_with_paused(&mut self, key: &Key) -> anyhow::Result<KeyView> {
         let status = self.inspect(key).inspect_err(|_| {
             for run in &PausedView::here(key.as_str(), &self.store.name()) {
-                self.logger.say(&Notice::Run(key.as_str(), RunNotice::Pause(PauseNotice::Found(run))));
+                self.logger.log(&Notice::Run(key.as_str(), RunNotice::Pause(PauseNotice::Found(run))));
             }
             self.flush();
         })?;

@@ -81,7 +81,7 @@ impl Acquired<'_> {
     fn release(&self, client: &mut Client<'_>) -> anyhow::Result<ExitKind> {
         let status = client.inspect(self.key)?;
         // Otherwise an earlier release has sent its request, which may have arrived or may yet arrive.
-        let was_open = self.file.as_ref().and_then(ClaimFile::charter).is_some();
+        let was_open = self.file.as_ref().and_then(ClaimFile::info).is_some();
         if let Some(file) = &self.file {
             file.begin_closing().map_err(|error| {
                 ExitKind::Os.error(format!("cannot close the claim's file in /dev/shm or /tmp: {error}"))

@@ -158,7 +158,7 @@ fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
         let Some(reading) = feed.take()? else { continue };
         if is_stale != reading.is_err() {
             is_stale = reading.is_err();
-            client.logger.say(&reading.as_ref().err().map_or(Notice::WatchResumed, Notice::WatchStale));
+            client.logger.log(&reading.as_ref().err().map_or(Notice::WatchResumed, Notice::WatchStale));
         }
         let Ok(latest) = reading else { continue };
         let free = KeyStatus::default();

@@ -501,7 +501,7 @@ impl Script<'_> {
             });
         }
         let mut step = self.keys.state.at(self.conditions.now_us);
-        let mut said = step.obey(self.op);
+        let mut said = step.apply(self.op);
         let mut events = step.events;
         self.keys.state.holders.retain(|held| held.id != BLOCKER);
         // The operation may have ended the last claim that was awaited.

@@ -97,7 +97,7 @@ impl Redis {
             self.warning = Some(format!("{name} has lost the lock `{key}`; its holders have {left} to reclaim it"));
         }
         let witnesses = self.witnesses.entry(key.clone()).or_default();
-        let result = witnesses.heard(op, sent, reply.now_ms, envelope, reply.said);
+        let result = witnesses.on_reply(op, sent, reply.now_ms, envelope, reply.said);
         if witnesses.is_empty() {
             self.witnesses.remove(key);
         }

@@ -153,7 +153,7 @@ impl Witnesses {
 
     /// Records the reply to `op`, which was sent at `sent` and run at the server's `now_ms`. Returns the result for the
     /// caller. A reply that puts the operation off must not be passed here.
-    pub fn heard(
+    pub fn on_reply(
         &mut self,
         op: &Op,
         sent: BootInstant,

@@ -47,7 +47,7 @@ impl<'a> EventLoop<'a> {
         let keeper = Keeper::fork(spec)?;
         keeper.wait_ready()?;
         // With a lease that never ends, an orphaned keeper outlasts even processes that it may not kill.
-        keeper.set_instants(None, Some(BootInstant::at(Duration::MAX)));
+        keeper.set_deadlines(None, Some(BootInstant::at(Duration::MAX)));
         Ok(Self {
             program,
             signals,
@@ -168,7 +168,7 @@ impl<'a> EventLoop<'a> {
             Action::Forward(number) => {
                 let not_permitted = self.job.forward(number);
                 if let Some(first) = not_permitted {
-                    self.logger.say(&Notice::NotForwarded(number, &first));
+                    self.logger.log(&Notice::NotForwarded(number, &first));
                 }
             }
             Action::StopSelf(number) => {
@@ -198,7 +198,7 @@ impl<'a> EventLoop<'a> {
         self.has_signalled_tree = true;
         let not_permitted = self.job.signal_tree(number);
         if !not_permitted.is_empty() {
-            self.logger.say(&Notice::CannotStop(&not_permitted));
+            self.logger.log(&Notice::CannotStop(&not_permitted));
         }
     }
 

@@ -34,7 +34,7 @@ pub(super) fn stop_and_wait<'a>(
     let released = wait(client, removal, targets, &mut told);
     client.flush();
     if released.as_ref().is_err_and(|error| ExitKind::of(error) == ExitKind::Interrupted) {
-        client.logger.say(&removal.notice(ForceReleaseNotice::Interrupted { told }));
+        client.logger.log(&removal.notice(ForceReleaseNotice::Interrupted { told }));
     }
     let Some(status) = released? else { return Ok((Verdict::NotPassed, ForceReleaseNotice::NotPassed { was })) };
     Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before: &removal.view.holders, now: Box::new(status) }))
@@ -62,7 +62,7 @@ fn wait(
                 && let OpResult::Condemn(RevokeResult::Marked { left_ms }) = result
             {
                 end = end.max(sent + Duration::from_millis(left_ms) + PAST_EXPIRY);
-                client.logger.say(&removal.notice(ForceReleaseNotice::Condemned { left_ms }));
+                client.logger.log(&removal.notice(ForceReleaseNotice::Condemned { left_ms }));
             }
         }
         let timeout = client.settings.timeout.min(end.left().max(Duration::from_secs(1)));
@@ -88,7 +88,7 @@ fn wait(
             client.logger.live(&line);
         } else if waited >= FIRST_LINE && !is_reported {
             is_reported = true;
-            client.logger.say(&line);
+            client.logger.log(&line);
         }
         // The store may have lost a revocation through data loss or a failover.
         unrevoked = remaining.filter(|held| !status.condemned.contains(&held.id)).cloned().collect();

@@ -138,7 +138,7 @@ impl Saved {
         let requester = may_queue.then_some(op.id());
         let mut expired = self.expire_dead(fifos, requester, now_us);
         let mut transaction = self.state.at(now_us);
-        let result = transaction.obey(op);
+        let result = transaction.apply(op);
         let mut events = transaction.events;
         // The locking rule may have granted the key to a dead process: repeat until the new holder is alive.
         while events.last().is_some_and(|event| event.what == EventKind::Served) {
