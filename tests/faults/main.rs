@@ -7,15 +7,15 @@ type Fixture = kit::Fixture<kit::Redis>;
 
 /// Requests per hand-over and tombstones, as counted by the server.
 mod costs;
-/// Cut off from the server: both ways or one, for longer and for less than the tolerance.
-mod cut;
 /// Sentinel and Cluster: masters that are replaced, and slots that move, under running commands.
 mod failover;
 /// Requests that arrive after their sender has given up.
-mod late;
+mod late_requests;
+/// Cut off from the server: both ways or one, for longer and for less than the tolerance.
+mod partition;
 /// A quorum with servers that are dead, frozen, cut off, restarted or in disagreement.
 mod quorum;
 /// A Redis that loses locks, under rlock's defaults: holders reclaim them before anything new is granted.
 mod recovery;
 /// A server that is flushed, restarted, frozen, full or demoted, or whose ACLs change.
-mod upheaval;
+mod server_faults;

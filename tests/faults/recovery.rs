@@ -1,6 +1,6 @@
 //! The long form: `RLOCK_ROUNDS=50 cargo test --test faults recovery -- --nocapture`.
 
-mod kinds;
+mod lock_kinds;
 mod round;
 
 use std::collections::HashSet;

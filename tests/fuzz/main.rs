@@ -7,11 +7,11 @@
 // Tells clippy that the helpers are test code too.
 #![cfg(test)]
 
+mod binary;
 mod envelope;
-mod lines;
+mod parsers;
 mod replies;
 mod stored;
-mod words;
 
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -6,7 +6,7 @@ use rlock::claim::{AcquireResult, Op, OpResult};
 use rlock::store::StoreError;
 
 use crate::clock::{MS, S, Time, nanos};
-use crate::line::{Call, Response, Woken};
+use crate::connection::{Call, Response, Woken};
 use crate::server::Health;
 use crate::world::{Happening, World};
 

@@ -18,7 +18,7 @@ use rlock::timing;
 use crate::bug::Bug;
 use crate::clock::{MS, Time, nanos};
 use crate::command::{Command, Keeper, TERM};
-use crate::line::{Call, Line, Response, Waits, Woken};
+use crate::connection::{Call, Line, Response, Waits, Woken};
 use crate::network::Asked;
 use crate::plan::{LATE, Spec};
 use crate::server;

@@ -10,7 +10,7 @@ use rlock::run::events::Input;
 use crate::bug::Bug;
 use crate::checker::{Checker, Counts};
 use crate::clock::{MS, Time, seconds};
-use crate::line::{Call, Woken};
+use crate::connection::{Call, Woken};
 use crate::network::Message;
 use crate::owner::Owner;
 use crate::plan::{Act, Plan};

@@ -1,8 +1,8 @@
 //! What is particular to Consul. `tests/consul.sh` adds the long forms and a newer server.
 
 mod access;
+mod clients;
 mod cluster;
-mod peers;
 mod releases;
 mod waiters;
 
@@ -17,7 +17,7 @@ use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewRequest, RenewResu
 use rlock::clock::BootInstant;
 use serde_json::{Value, json};
 
-use crate::steps::{Steps as _, WAKE_UP, runs};
+use crate::support::{Steps as _, WAKE_UP, runs};
 
 type Fixture = kit::Fixture<ConsulPrefix>;
 

@@ -14,7 +14,7 @@ use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, ample, etcd_url, id, k
 use rlock::claim::{AcquireResult, RenewRequest, RenewResult};
 use rlock::store::ClaimOutcome;
 
-use crate::steps::{Steps as _, runs};
+use crate::support::{Steps as _, runs};
 
 type Fixture = kit::Fixture<Etcd>;
 

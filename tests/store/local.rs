@@ -4,8 +4,8 @@
 
 mod clocks;
 mod directory;
-mod history;
 mod liveness;
+mod parity;
 mod queue;
 mod versions;
 
@@ -17,7 +17,7 @@ use kit::{promptly, record};
 use rlock::claim::ClaimId;
 use rlock::store::Store;
 
-use crate::steps::{Steps as _, is_misconfigured};
+use crate::support::{Steps as _, is_misconfigured};
 
 const HOUR_MS: u64 = 3_600_000;
 

@@ -1,21 +1,22 @@
-//! The stores. `suite` runs on every store; `local` is about the local one; `same`, `script` and `wire` about Redis.
+//! The stores. `suite` runs on every store, and `local`, `etcd`, `zk` and `consul` on the store of that name. The other
+//! modules are about Redis, and some about the local store too.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 #[macro_use]
-mod steps;
+mod support;
 
+mod connection;
 mod consul;
 mod etcd;
+mod history;
 mod local;
-mod log;
+mod lua_parity;
 mod quorum;
 mod recovery;
 mod routing;
-mod same;
 mod script;
 mod suite;
 mod tokens;
 mod tombstones;
-mod wire;
 mod zk;

@@ -8,7 +8,7 @@ use kit::{Certificates, Server};
 use rlock::claim::RenewResult;
 use rlock::store::Store;
 
-use crate::steps::Steps as _;
+use crate::support::Steps as _;
 
 /// The lines with which a server speaks only TLS, to clients and to its peers.
 fn only_tls(certificates: &Certificates) -> String {

@@ -7,8 +7,8 @@ use kit::{Calls as _, TTL, after, ample, ask, id, key, open};
 use rlock::claim::{AcquireRequest, AcquireResult, Entry, Limit, RenewResult, RevokeResult};
 use rlock::store::{Requirement, Store, StoreError};
 
-use crate::log::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
-use crate::steps::{Steps as _, WAKE_UP, runs};
+use crate::history::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
+use crate::support::{Steps as _, WAKE_UP, runs};
 
 /// Runs each test on a fresh [`kit::Place`] of this type. A test that is missing from the list is reported as dead code.
 macro_rules! suite {

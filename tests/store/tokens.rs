@@ -2,7 +2,7 @@
 
 use kit::{Directory, Place as _, Server, open, until};
 
-use crate::steps::{Steps as _, run};
+use crate::support::{Steps as _, run};
 
 /// Each claim queues behind the holder and gets the key by its release.
 fn hand_over_many_times(url: &str) {

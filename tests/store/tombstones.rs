@@ -6,7 +6,7 @@ use kit::{Calls as _, Directory, Place as _, Server, ample, id, key, record};
 use rlock::claim::{AcquireRequest, AcquireResult, MANY_TRACES, Op, RenewRequest, RenewResult};
 use rlock::store::Store;
 
-use crate::steps::Steps as _;
+use crate::support::Steps as _;
 
 const DAY_MS: u64 = 86_400_000;
 

@@ -11,7 +11,7 @@ use kit::{after, ample, ask, id, key, open, promptly, until};
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
 use rlock::store::{Store, StoreError};
 
-use crate::steps::{Steps as _, runs};
+use crate::support::{Steps as _, runs};
 
 type Fixture = kit::Fixture<ZooKeeper>;
 

@@ -7,7 +7,7 @@ use kit::{ConsulPrefix, Fate, Place as _, Proxy, Running, consul_url, open, send
 use nix::sys::signal::Signal;
 
 use super::{Fixture, assert_nothing_is_left, destroy};
-use crate::steps::Steps as _;
+use crate::support::Steps as _;
 
 fn tickets(place: &ConsulPrefix) -> usize {
     place.agent.call("GET", &format!("kv/{}/job.rlock-waiter-?keys", place.prefix), "").as_array().map_or(0, Vec::len)

@@ -4,7 +4,7 @@ use kit::{Certificates, Etcd, Place as _, etcd_url, free_port, open, until};
 use rlock::claim::RenewResult;
 
 use super::Fixture;
-use crate::steps::Steps as _;
+use crate::support::Steps as _;
 
 /// User `app` may use the keys that begin with `job`.
 fn enable_logins(etcd: &Etcd) {

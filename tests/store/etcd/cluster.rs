@@ -5,7 +5,7 @@ use std::time::Duration;
 use kit::{Ensemble as _, EtcdCluster, Fixture, Place as _, Running, after, etcd_url, key, open, send, until, within};
 use nix::sys::signal::Signal;
 
-use crate::steps::Steps as _;
+use crate::support::Steps as _;
 
 const WAITERS: usize = 20;
 /// Rides out 4 s without a leader.

@@ -9,7 +9,7 @@ use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult, RevokeResu
 use rlock::store::Store;
 
 use super::{Fixture, ticket};
-use crate::steps::Steps as _;
+use crate::support::Steps as _;
 
 fn metric(etcd: &Etcd, name: &str) -> u64 {
     until("etcd answers", || etcd.metric(name))

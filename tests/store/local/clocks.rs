@@ -5,7 +5,7 @@ use rlock::claim::{AcquireRequest, AcquireResult};
 use rlock::clock::wall_ms;
 
 use super::{HOUR_MS, Place};
-use crate::steps::{Steps as _, is_misconfigured, runs};
+use crate::support::{Steps as _, is_misconfigured, runs};
 
 /// Makes the record look as it does after a reboot, or from a container with another boot id.
 fn of_another_boot(place: &Place) {

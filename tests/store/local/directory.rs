@@ -13,7 +13,7 @@ use rlock::clock::BootInstant;
 use rlock::store::StoreError;
 
 use super::Place;
-use crate::steps::{Steps as _, is_misconfigured, runs};
+use crate::support::{Steps as _, is_misconfigured, runs};
 
 #[test]
 fn reading_creates_no_directory() {

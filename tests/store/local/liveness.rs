@@ -6,7 +6,7 @@ use kit::{Calls as _, TTL, ample, id, key, promptly, record};
 use rlock::claim::{AcquireResult, RenewResult};
 
 use super::Place;
-use crate::steps::{Steps as _, runs};
+use crate::support::{Steps as _, runs};
 
 #[test]
 fn a_claim_ends_with_the_last_copy_of_its_descriptor() {

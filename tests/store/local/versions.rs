@@ -7,7 +7,7 @@ use rlock::claim::{AcquireResult, RenewResult};
 
 use super::queue::{crowd, hand_over};
 use super::{HOUR_MS, Place};
-use crate::steps::Steps as _;
+use crate::support::Steps as _;
 
 fn text(place: &Place, name: &str) -> String {
     fs::read_to_string(place.folder("job").join(name)).unwrap()

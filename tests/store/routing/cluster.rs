@@ -6,7 +6,7 @@ use rlock::clock::BootInstant;
 use rlock::store::StoreError;
 
 use super::{APP, only_tls, still_holds};
-use crate::steps::{Steps as _, WAKE_UP, runs};
+use crate::support::{Steps as _, WAKE_UP, runs};
 
 #[test]
 fn each_operation_is_one_request_and_none_is_redirected() {

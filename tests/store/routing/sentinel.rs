@@ -3,7 +3,7 @@ use rlock::claim::RenewResult;
 use rlock::store::StoreError;
 
 use super::{APP, only_tls, still_holds};
-use crate::steps::{Steps as _, is_misconfigured};
+use crate::support::{Steps as _, is_misconfigured};
 
 #[test]
 fn each_operation_is_one_request_after_one_role_check() {

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
 use rlock::clock::BootInstant;
 
-use crate::steps::{Steps as _, runs};
+use crate::support::{Steps as _, runs};
 
 struct Three {
     ensemble: ZkEnsemble,

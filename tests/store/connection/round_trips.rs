@@ -3,7 +3,7 @@
 use kit::{Calls as _, Fate, Proxy, Server, Tls, after, ask, key, open, promptly};
 use rlock::store::StoreError;
 
-use crate::steps::Steps as _;
+use crate::support::Steps as _;
 
 const USER: &str = "user app on >secret ~* +@all";
 

@@ -11,9 +11,9 @@ use rlock::timing;
 
 use self::causes::Outage;
 use crate::command::Family;
-use crate::figures::Figures;
 use crate::history::{self, Life, Overlap};
 use crate::plan::{Backend, HOSTS, NESTED, RunPlan, What};
+use crate::stats::Figures;
 use crate::world::{Applied, EndedRun, Recording, Sample};
 
 /// How long a fault has effects after it ends: a reconnect, a late reply.

@@ -19,9 +19,9 @@ use rlock::store::Options;
 use serde_json::Value;
 
 use crate::command::{CALM, HISTORY, OnTerm, PLACE};
-use crate::place::{HAS_HOSTS, Place, on_host};
 use crate::plan::{Backend, Fault, HOSTS, Jobs, KEYS, Line, Plan, RunPlan, Sig, Target, What};
 use crate::stalls::{self, SLOW};
+use crate::store::{HAS_HOSTS, Place, on_host};
 use crate::traffic::{Exchange, Traffic};
 
 /// Runs at a time.

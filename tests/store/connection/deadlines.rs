@@ -9,7 +9,7 @@ use rlock::claim::AcquireResult;
 use rlock::clock::BootInstant;
 use rlock::store::{Store, StoreError};
 
-use crate::steps::Steps as _;
+use crate::support::Steps as _;
 
 /// The delay that a loaded machine may add; far less than a timeout per read would.
 const TOLERANCE: Duration = Duration::from_millis(400);

@@ -13,7 +13,7 @@ use rlock::clock::BootInstant;
 use rlock::store::{Store, StoreError};
 
 use super::Place;
-use crate::steps::kind;
+use crate::support::kind;
 
 const OPERATIONS: u64 = 6_000;
 const ONE_GAME: u64 = 300;

@@ -15,15 +15,15 @@ use rlock::key::Key;
 use rlock::store::redis::recovery::{Envelope, Reclaim, Witness, Witnesses};
 use rlock::store::redis::script::{self, Call};
 
-use super::{BEGINNING_US, LIMITS, look};
-use crate::steps::with_expiry;
+use super::{BEGINNING_US, LIMITS, readback};
+use crate::support::with_expiry;
 
 /// `RLOCK_OPS` overrides it.
 const OPERATIONS: u64 = 15_000;
 /// The operations on one key, in one pipeline.
 const ONE_GAME: u64 = 150;
 const CLIENTS: usize = 14;
-/// The side keys that [`look::LOOK`] takes, then the others of the rule.
+/// The side keys that [`readback::LOOK`] takes, then the others of the rule.
 const SIDES: [&str; 9] = ["queue", "waiters", "holders", "token", "gone", "log", "index", "awaited", "pins"];
 
 /// Copies the keys after the first into that one if ARGV[1] is `save`, and back otherwise.
@@ -45,7 +45,7 @@ fn the_model_of_recovery_and_the_script_agree() {
     let operations = kit::env_number("RLOCK_OPS").unwrap_or(OPERATIONS);
     let server = Server::start();
     let mut connection = server.connect();
-    let scripts = [&on_the_tests_terms(), look::LOOK, look::EXPIRE, SNAPSHOT]
+    let scripts = [&on_the_tests_terms(), readback::LOOK, readback::EXPIRE, SNAPSHOT]
         .map(|text| redis::cmd("SCRIPT").arg("LOAD").arg(with_expiry(text)).query(&mut connection).unwrap());
     let mut counts = BTreeMap::new();
     for number in 0..operations.div_ceil(ONE_GAME) {
@@ -291,8 +291,8 @@ impl Turn {
         if replies[3] == Value::Int(-1) || !matches!(replies[5], Value::Int(-2 | -1)) {
             return Err(format!("`awaited` must have a TTL and `pins` none: {:?}, {:?}", replies[3], replies[5]));
         }
-        let looked = look::read(replies[1].clone(), &[], &[])?;
-        let look::Seen { foreign, holders, queue, number, traces, .. } = looked.seen;
+        let looked = readback::read(replies[1].clone(), &[], &[])?;
+        let readback::Seen { foreign, holders, queue, number, traces, .. } = looked.seen;
         let found = Keys {
             state: rlock::claim::State { number, holders, queue, traces },
             has_token: looked.listed,

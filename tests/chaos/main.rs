@@ -6,23 +6,23 @@
 //! evicts keys, forgets scripts, revokes permissions or has its clock stepped. rlock, keeper, command and process group
 //! get STOP, CONT, TERM and KILL. The disk fills up. Where the server restarts or is promoted, runs have the default grace.
 //!
-//! With `RLOCK_ENSEMBLE` the store is a cluster of three (`trio.rs`): its leader is frozen, killed or cut off from its
+//! With `RLOCK_ENSEMBLE` the store is a cluster of three (`cluster.rs`): its leader is frozen, killed or cut off from its
 //! peers, a follower is killed, or all are restarted.
 //!
 //! Worlds take turns at being exclusive, mixed, all permits, and readers with writers. In each, some runs name several
 //! keys in any order, some use `--local-first` with their host's own `/run`, and some start a nested run on their keys.
 //! A third use `--on-lost pause`; their commands count while they log, and the others as long as they are alive.
 //!
-//! `plan.rs` is the schedule, `place.rs` the store, `world.rs` runs the schedule, `command.rs` is the command,
-//! `history.rs` checks its log, `traffic.rs` records requests, `stalls.rs` measures the machine, `judge.rs` decides
-//! whether the faults explain the rest, `planted.rs` tests the judge, and `table.rs` compares other wrappers.
+//! `plan.rs` is the schedule, `store.rs` the store, `world.rs` runs the schedule, `command.rs` is the command,
+//! `history.rs` checks its log, `traffic.rs` records requests, `stalls.rs` measures the machine, `checker.rs` decides
+//! whether the faults explain the rest, `planted.rs` tests the judge, and `comparison.rs` compares other wrappers.
 //!
 //! ```sh
-//! cargo test --test worlds                                        # what CI does
-//! RLOCK_SECONDS=1800 RLOCK_LANES=6 cargo test --test worlds whatever   # half an hour, six worlds side by side
-//! RLOCK_SEED=7 RLOCK_WORLD=3 cargo test --test worlds whatever    # one world's schedule again
-//! RLOCK_ENSEMBLE=etcd RLOCK_SECONDS=600 RLOCK_LANES=2 cargo test --test worlds whatever   # or zk, consul
-//! cargo test --test worlds side_by_side                           # the table for the README
+//! cargo test --test chaos                                        # what CI does
+//! RLOCK_SECONDS=1800 RLOCK_LANES=6 cargo test --test chaos whatever   # half an hour, six worlds side by side
+//! RLOCK_SEED=7 RLOCK_WORLD=3 cargo test --test chaos whatever    # one world's schedule again
+//! RLOCK_ENSEMBLE=etcd RLOCK_SECONDS=600 RLOCK_LANES=2 cargo test --test chaos whatever   # or zk, consul
+//! cargo test --test chaos side_by_side                           # the table for the README
 //! ```
 //!
 //! # What counts as a violation
@@ -32,7 +32,7 @@
 //! command that ran although rlock says otherwise; an overtaken waiter; a run that reaches the server before its turn on
 //! its host; a nested run that is refused or fails to adopt; a claim that outlives its run; a run that hangs.
 //!
-//! An exit status needs a cause that the harness recorded for that run at that time (`judge/causes.rs`); what rlock
+//! An exit status needs a cause that the harness recorded for that run at that time (`checker/causes.rs`); what rlock
 //! prints excuses nothing. A lost lease is a violation if the faults and the measured delays in its last ttl add up to
 //! less than `timing.rs` tolerates. If the delays are needed to explain more than one loss in 20 grants, further worlds
 //! are played for up to three minutes, and then the test fails.
@@ -41,7 +41,7 @@
 //!
 //! * After a flush or a restart that loses writes, a holder may overlap with another run for the rest of its lease, or
 //!   lose that lease, but only if the other's request came before any from the holder or from a waiter that had seen it
-//!   (`judge/losses.rs`). These cases are counted apart: a new run within a second of a flush; a holder that was cut off,
+//!   (`checker/losses.rs`). These cases are counted apart: a new run within a second of a flush; a holder that was cut off,
 //!   stopped or starved since the flush or through the grace; a key that `--hold-at-least` keeps. Eviction excuses no
 //!   overlap.
 //! * A paused run whose lease has expired may resume with an old token if the server has lost the key's number.
@@ -62,23 +62,23 @@
 //! | the later keys of a set are taken shared | token regressions: 5 in 45 grants |
 //! | `--local-first` does nothing | too many of one host at the server: once in 170 grants |
 //! | an owner does not wait for its adopters | an overlap, and a command without its claim, in 162 grants |
-//! | no drop after a wait that got no answer | not here for certain; `late.rs`: an ask that arrives late enqueues its dead run |
+//! | no drop after a wait that got no answer | not here for certain; `tests/faults/late_requests.rs`: an ask that arrives late enqueues its dead run |
 
 #![allow(clippy::unwrap_used, reason = "a test ends where something is not as it must be")]
 #![allow(clippy::print_stdout, reason = "figures, and what was left out")]
 
 mod backend;
+mod checker;
+mod cluster;
 mod command;
-mod figures;
+mod comparison;
 mod history;
-mod judge;
-mod place;
 mod plan;
 mod planted;
 mod stalls;
-mod table;
+mod stats;
+mod store;
 mod traffic;
-mod trio;
 mod world;
 
 use std::env;
@@ -91,8 +91,8 @@ use std::time::Duration;
 use libtest_mimic::{Arguments, Failed, Trial};
 use rlock::clock::BootInstant;
 
-use figures::Figures;
 use plan::{Backend, HOSTS, Jobs, Line, Plan, ServerFault, What};
+use stats::Figures;
 
 /// Worlds run in parallel, since a run mostly waits.
 const LANES: u64 = 4;
@@ -126,7 +126,7 @@ fn main() -> ExitCode {
         ("commands_that_outlive_their_lease_are_detected", warn_only),
         ("paused_commands_resume_or_die_without_overlap", pauses),
         ("late_replies_move_no_deadline", late_answers),
-        ("side_by_side_with_other_wrappers", table::side_by_side),
+        ("side_by_side_with_other_wrappers", comparison::side_by_side),
         ("whatever_fails_no_limit_is_exceeded", worlds),
     ];
     let trials = trials.into_iter().map(|(name, test)| {
@@ -185,7 +185,7 @@ fn play(seed: u64, world: u64) -> Figures {
         println!("{:#?}", plan.faults.iter().map(|fault| format!("{fault:?}")).collect::<Vec<_>>());
     }
     let past = world::play(plan);
-    let figures = judge::judge(&past);
+    let figures = checker::judge(&past);
     if !figures.is_clean() {
         println!("RLOCK_SEED={seed} RLOCK_WORLD={world} is kept in {}\n{figures}", past.keep().display());
     }
@@ -201,7 +201,7 @@ fn few(plan: impl Fn(u64) -> Plan + Sync, is_shown: impl Fn(&Figures) -> bool) -
         assert!(BootInstant::now() < end, "these worlds do not show what they are for: {sum}");
         thread::scope(|scope| {
             let plan = &plan;
-            let start = |world| scope.spawn(move || judge::judge(&world::play(plan(world))));
+            let start = |world| scope.spawn(move || checker::judge(&world::play(plan(world))));
             let worlds: Vec<_> = (0..4).map(start).collect();
             for world in worlds {
                 sum.add(world.join().unwrap());

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use kit::{Cmd, Proxy, Server, Way, rlock, until};
 
+use crate::cluster::Trio;
 use crate::plan::{Backend, Fault, GRACE, HOSTS, Line, Plan, ServerFault, What};
 use crate::traffic::Traffic;
-use crate::trio::Trio;
 
 /// Whether [`on_host`] works here: only root may mount, and not in every container.
 pub(crate) static HAS_HOSTS: LazyLock<bool> = LazyLock::new(|| {

@@ -5,7 +5,7 @@ use rlock::claim::{Entry, Limit, Op};
 use rlock::clock::BootInstant;
 use rlock::store::redis::script::{Call, entry_text};
 
-use crate::steps::Steps as _;
+use crate::support::Steps as _;
 
 #[test]
 fn a_marker_whose_holders_were_evicted_is_foreign_and_cannot_be_removed() {

@@ -1,6 +1,6 @@
 //! Compares rlock, `etcdctl lock` and `flock` under the same faults, by what their commands logged.
 //!
-//! `cargo test --test worlds -- side_by_side` prints the table. Every cell has a server, an 8 s command that obeys TERM
+//! `cargo test --test chaos -- side_by_side` prints the table. Every cell has a server, an 8 s command that obeys TERM
 //! and has a background child, and a second wrapper that waits for the same lock.
 
 use std::os::unix::process::ExitStatusExt as _;

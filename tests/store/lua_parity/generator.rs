@@ -11,7 +11,7 @@ use rlock::claim::{
 use rlock::key::Key;
 
 use super::interference::{FOREIGN, Interference, NEVER};
-use super::look::Seen;
+use super::readback::Seen;
 
 /// Clients per key: more than the eight holders that a reply shows.
 const CLIENTS: usize = 16;

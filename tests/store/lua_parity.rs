@@ -5,10 +5,10 @@
 //! the script within seconds, such as a holder's own limit ignored, stale holders not purged, an old wake list kept,
 //! and nine holders shown instead of eight. `RLOCK_SEED` repeats a history; `RLOCK_OPS` sets the number of operations.
 
-mod history;
+mod generator;
 mod interference;
-mod look;
 mod losses;
+mod readback;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use rlock::claim::{AcquireResult, ClaimId, Op, OpResult, RenewResult};
 use rlock::history::Retention;
 use rlock::store::redis::script::{self, Call};
 
-use crate::steps::with_expiry;
-use history::{Place, Step};
+use crate::support::with_expiry;
+use generator::{Place, Step};
 
 /// `RLOCK_OPS` overrides it.
 const OPERATIONS: u64 = 100_000;
@@ -87,7 +87,7 @@ impl Player {
         assert_eq!(script::SOURCE.matches(clock).count(), 1, "the script reads its clock in one line");
         let source = script::SOURCE.replace(clock, "local clock = { ARGV[#ARGV - 1], ARGV[#ARGV] }");
         let load = |text: String| redis::cmd("SCRIPT").arg("LOAD").arg(text).query(&mut connection).unwrap();
-        let scripts = [with_expiry(&source), with_expiry(look::LOOK), with_expiry(look::EXPIRE)].map(load);
+        let scripts = [with_expiry(&source), with_expiry(readback::LOOK), with_expiry(readback::EXPIRE)].map(load);
         let rng = Random::new(seed);
         let counts = BTreeMap::new();
         Self { seed, rng, connection, scripts, now_us: BEGINNING_US, calm: false, places: vec![], done: vec![], counts }
@@ -197,14 +197,14 @@ impl Player {
 
     fn compare(&mut self, sent: &Sent, answer: &Value, look: Value) -> Result<(), String> {
         let step = &sent.step;
-        let looked = look::read(look, &sent.ids, &step.fresh)?;
+        let looked = readback::read(look, &sent.ids, &step.fresh)?;
         let script::ScriptReply { mut said, now_ms } = script::read(&step.op, answer)?;
         if now_ms != sent.now_us / 1000 {
             return Err(format!("it answers at {now_ms}"));
         }
         by_the_tests_clock(&mut said, &step.said, looked.real_ms, now_ms, step.seen.foreign);
         let is_restored = matches!(said, OpResult::Renew(RenewResult::Renewed { restored: true, .. }));
-        *self.counts.entry(if is_restored { "restored".into() } else { crate::steps::kind(&said) }).or_default() += 1;
+        *self.counts.entry(if is_restored { "restored".into() } else { crate::support::kind(&said) }).or_default() += 1;
         if said != step.said {
             return Err(format!("the rule answers  {:?}\nthe script answers {said:?}", step.said));
         }

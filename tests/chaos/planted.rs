@@ -8,11 +8,11 @@ use nix::sys::signal::{Signal, kill};
 use rlock::clock::BootInstant;
 use serde_json::Value;
 
+use crate::checker::{judge, losses};
 use crate::command::Family;
-use crate::figures::Figures;
 use crate::history::SHARED;
-use crate::judge::{judge, losses};
 use crate::plan::{Backend, Fault, GRACE, Line, NESTED, Plan, RunPlan, ServerFault, Sig, Target, WAIT, Wait, What};
+use crate::stats::Figures;
 use crate::world::{self, Applied, Recording, World};
 
 const UNEXPLAINED: &str = "no fault explains the exit status";

@@ -4,7 +4,7 @@ use kit::{Server, ample, key, open};
 use rlock::claim::AcquireResult;
 use rlock::store::{Foreign, Store};
 
-use crate::steps::{Steps as _, is_misconfigured, run};
+use crate::support::{Steps as _, is_misconfigured, run};
 
 fn seen(store: &mut dyn Store, text: &str) -> Foreign {
     store.see(text).foreign.expect(text)

@@ -6,7 +6,7 @@ use kit::{Calls as _, Place as _, Proxy, TTL, Tls, Way, after, ample, ask, cut, 
 use rlock::store::StoreError;
 
 use super::deadlines::ends_in_time;
-use crate::steps::{Steps as _, run};
+use crate::support::{Steps as _, run};
 
 #[test]
 fn a_handshake_and_a_request_end_at_their_deadline() {
