@@ -1,6 +1,6 @@
 //! Compares rlock, `etcdctl lock` and `flock` under the same faults, by what their commands logged.
 //!
-//! `cargo test --test chaos -- side_by_side` prints the table. Every cell has a server, an 8 s command that obeys TERM
+//! `cargo test --test chaos side_by_side -- --ignored` prints the table. Every cell has a server, an 8 s command that obeys TERM
 //! and has a background child, and a second wrapper that waits for the same lock.
 
 use std::os::unix::process::ExitStatusExt as _;
@@ -96,17 +96,16 @@ fn lives(dir: &Path) -> Vec<history::Life> {
     history::read(&text[..text.rfind('\n').map_or(0, |at| at + 1)])
 }
 
-/// `None` if the tool is not installed.
-fn see(tool: Tool, harm: Harm) -> Option<Seen> {
+fn see(tool: Tool, harm: Harm) -> Seen {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let redis = (tool == Tool::RlockRedis).then(Server::start);
-    let etcd = if tool == Tool::Etcdctl { Some(Etcd::start_in(dir)?) } else { None };
+    let etcd = (tool == Tool::Etcdctl).then(|| Etcd::start_in(dir).expect("etcd is installed"));
     let port = redis.as_ref().map(Server::port).or(etcd.as_ref().map(|etcd| etcd.port));
     let proxy = port.map(Proxy::before);
     let job = |run, family, lasts| Job { run, keys: vec![0], limit: 1, on_term: OnTerm::Obeys, family, lasts };
     let mut first = wrapper(tool, proxy.as_ref().map(Proxy::port), dir, &job(0, Family::Child, WORK));
-    let mut holder = first.spawn().ok()?;
+    let mut holder = first.spawn().expect("the wrapper is installed");
     let has_child = || std::fs::read_to_string(dir.join(HISTORY)).is_ok_and(|text| text.contains("beat 0 child\n"));
     until(&format!("the command of {tool:?} and its child run"), || {
         // A stall of the machine can cost the holder its short lease before the fault does.
@@ -141,7 +140,7 @@ fn see(tool: Tool, harm: Harm) -> Option<Seen> {
         let _ = child.wait();
     }
     let next = of(1).map(|life| life.from.since(injected_at));
-    Some(Seen { ran: first.to.since(injected_at), has_ended: first.has_ended, next, status, together })
+    Seen { ran: first.to.since(injected_at), has_ended: first.has_ended, next, status, together }
 }
 
 /// Kills the commands that still run.
@@ -155,8 +154,8 @@ fn kill_leftovers(dir: &Path) {
     }
 }
 
-fn cell(harm: Harm, seen: Option<&Seen>) -> String {
-    let Some(Seen { ran, has_ended, next, status, together }) = seen else { return "not installed".into() };
+fn cell(harm: Harm, seen: &Seen) -> String {
+    let Seen { ran, has_ended, next, status, together } = seen;
     let seconds = |time: &Duration| format!("{:.1} s", time.as_secs_f64());
     let exit = match status.map(|status| (status.code(), status.signal())) {
         _ if harm == Harm::Signal(Signal::SIGKILL) => String::new(),
@@ -186,13 +185,13 @@ pub(crate) fn side_by_side() {
     let head = format!("| fault in the holder's wrapper | {} |", TOOLS.map(|(_, name)| name).join(" | "));
     let mut table = vec![head, format!("|---{}|", "|---".repeat(TOOLS.len()))];
     for ((harm, name), row) in HARMS.iter().zip(&rows) {
-        let cells = row.each_ref().map(|seen| seen.as_ref().map_or("—".into(), |seen| cell(*harm, seen.as_ref())));
+        let cells = row.each_ref().map(|seen| seen.as_ref().map_or("—".into(), |seen| cell(*harm, seen)));
         table.push(format!("| {name} | {} |", cells.join(" | ")));
     }
     println!("\n{}\n", table.join("\n"));
     for (seen, (tool, _)) in rows.iter().flat_map(|row| row.iter().zip(TOOLS)) {
         let is_rlock = matches!(tool, Tool::RlockRedis | Tool::RlockLocal);
-        let together = seen.as_ref().and_then(|seen| seen.as_ref()?.together);
+        let together = seen.as_ref().and_then(|seen| seen.together);
         assert!(!is_rlock || together.is_none(), "{tool:?}: two at once for {together:?}");
     }
 }

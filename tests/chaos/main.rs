@@ -18,11 +18,12 @@
 //! whether the faults explain the rest, `planted.rs` tests the judge, and `comparison.rs` compares other wrappers.
 //!
 //! ```sh
-//! cargo test --test chaos                                        # what CI does
-//! RLOCK_SECONDS=1800 RLOCK_LANES=6 cargo test --test chaos whatever   # half an hour, six worlds side by side
-//! RLOCK_SEED=7 RLOCK_WORLD=3 cargo test --test chaos whatever    # one world's schedule again
-//! RLOCK_ENSEMBLE=etcd RLOCK_SECONDS=600 RLOCK_LANES=2 cargo test --test chaos whatever   # or zk, consul
-//! cargo test --test chaos side_by_side                           # the table for the README
+//! cargo test --test chaos                                         # the tests of the checker, and two worlds
+//! cargo test --test chaos -- --include-ignored                    # what CI does, as root
+//! RLOCK_SECONDS=1800 RLOCK_LANES=6 cargo test --test chaos whatever -- --ignored   # six worlds at a time
+//! RLOCK_SEED=7 RLOCK_WORLD=3 cargo test --test chaos whatever -- --ignored         # one world's schedule again
+//! RLOCK_ENSEMBLE=etcd RLOCK_LANES=2 cargo test --test chaos whatever -- --ignored  # or zk, consul
+//! cargo test --test chaos side_by_side -- --ignored               # the comparison with other wrappers
 //! ```
 //!
 //! # What counts as a violation
@@ -111,40 +112,45 @@ fn main() -> ExitCode {
     if let Some(code) = command::main(&words) {
         return code;
     }
-    let trials: [(&str, fn()); 16] = [
-        ("the_checks_detect_planted_violations", history::self_test),
-        ("a_signal_that_was_not_injected_is_detected", planted::crash),
-        ("a_nested_run_that_vanishes_is_detected", planted::nested_crash),
-        ("unavailable_without_an_outage_is_detected", planted::unavailable),
-        ("busy_without_a_rival_is_detected", planted::busy),
-        ("an_early_max_runtime_is_detected", planted::max_runtime),
-        ("a_needless_loss_and_a_kill_instead_of_a_pause_are_detected", planted::loss),
-        ("an_overlap_after_a_restart_needs_a_holder_out_of_reach", planted::overlap_after_restart),
-        ("an_overlap_after_a_flush_needs_a_run_that_came_first", planted::overlap_after_flush),
-        ("a_result_that_shows_nothing_does_not_pass", planted::inconclusive),
-        ("a_step_of_the_servers_clock_is_detected", clock_step),
-        ("commands_that_outlive_their_lease_are_detected", warn_only),
-        ("paused_commands_resume_or_die_without_overlap", pauses),
-        ("late_replies_move_no_deadline", late_answers),
-        ("side_by_side_with_other_wrappers", comparison::side_by_side),
-        ("whatever_fails_no_limit_is_exceeded", worlds),
+    let trials = vec![
+        trial("the_checks_detect_planted_violations", history::self_test),
+        trial("a_signal_that_was_not_injected_is_detected", planted::crash),
+        trial("a_nested_run_that_vanishes_is_detected", planted::nested_crash),
+        trial("unavailable_without_an_outage_is_detected", planted::unavailable),
+        trial("busy_without_a_rival_is_detected", planted::busy),
+        trial("an_early_max_runtime_is_detected", planted::max_runtime),
+        trial("a_needless_loss_and_a_kill_instead_of_a_pause_are_detected", planted::loss),
+        trial("an_overlap_after_a_restart_needs_a_holder_out_of_reach", planted::overlap_after_restart),
+        trial("an_overlap_after_a_flush_needs_a_run_that_came_first", planted::overlap_after_flush),
+        trial("a_result_that_shows_nothing_does_not_pass", planted::inconclusive),
+        ignored("slow: takes 10 s", "a_step_of_the_servers_clock_is_detected", clock_step),
+        ignored("slow: takes 10 s", "commands_that_outlive_their_lease_are_detected", warn_only),
+        ignored("slow: takes 15 s", "late_replies_move_no_deadline", late_answers),
+        ignored("needs root", "paused_commands_resume_or_die_without_overlap", pauses),
+        ignored("needs etcd", "side_by_side_with_other_wrappers", comparison::side_by_side),
+        trial("a_few_random_worlds_break_no_promise", || worlds(0, 2, false)),
+        ignored("needs root", "whatever_fails_no_limit_is_exceeded", || worlds(SECONDS, LANES, true)),
     ];
-    let trials = trials.into_iter().map(|(name, test)| {
-        Trial::test(name, move || {
-            let done = std::panic::catch_unwind(test);
-            done.map_err(|_| Failed::without_message())
-        })
-    });
     let mut arguments = Arguments::from_args();
     // The tests mostly wait.
     arguments.test_threads = arguments.test_threads.or(Some(6));
-    libtest_mimic::run(&arguments, trials.collect()).exit_code()
+    libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-fn worlds() {
+fn trial(name: &str, test: fn()) -> Trial {
+    Trial::test(name, move || std::panic::catch_unwind(test).map_err(|_| Failed::without_message()))
+}
+
+/// The harness prints the reason in brackets before the name.
+fn ignored(reason: &str, name: &str, test: fn()) -> Trial {
+    trial(name, test).with_kind(reason).with_ignored_flag(true)
+}
+
+/// Plays random worlds in `lanes` threads, and starts new ones for `seconds`.
+fn worlds(seconds: u64, lanes: u64, may_mount: bool) {
     let seed = kit::seed();
-    let seconds = kit::env_number("RLOCK_SECONDS").unwrap_or(SECONDS);
-    let lanes = kit::env_number("RLOCK_LANES").unwrap_or(LANES);
+    let seconds = kit::env_number("RLOCK_SECONDS").unwrap_or(seconds);
+    let lanes = kit::env_number("RLOCK_LANES").unwrap_or(lanes);
     let only = kit::env_number("RLOCK_WORLD");
     println!("RLOCK_SEED={seed} RLOCK_SECONDS={seconds}");
     let end = BootInstant::now() + Duration::from_secs(seconds);
@@ -155,7 +161,7 @@ fn worlds() {
             scope.spawn(|| {
                 loop {
                     let world = next.fetch_add(1, Ordering::Relaxed);
-                    let figures = play(seed, world);
+                    let figures = play(seed, world, may_mount);
                     let mut sum = sum.lock().unwrap();
                     sum.add(figures);
                     if seconds > 10 * SECONDS && world % 50 == 49 {
@@ -174,13 +180,13 @@ fn worlds() {
     println!("{sum}");
     assert!(sum.is_clean());
     assert!(sum.is_conclusive(), "too little ran, or too many leases were lost on a busy machine");
-    assert!(sum.left_out.is_empty() || env::var_os("CI").is_none(), "CI must run as root, where mounts are allowed");
+    assert!(sum.left_out.is_empty() || !may_mount, "some faults were not injected");
 }
 
-fn play(seed: u64, world: u64) -> Figures {
+fn play(seed: u64, world: u64, may_mount: bool) -> Figures {
     let backend = BACKENDS[usize::try_from(world).unwrap() % BACKENDS.len()];
     let backend = ENSEMBLE.as_deref().map_or(backend, Backend::Ensemble);
-    let plan = Plan::new(seed, world, backend, LASTS);
+    let plan = Plan { may_mount, ..Plan::new(seed, world, backend, LASTS) };
     if kit::env_number("RLOCK_WORLD").is_some() {
         println!("{:#?}", plan.faults.iter().map(|fault| format!("{fault:?}")).collect::<Vec<_>>());
     }
@@ -246,7 +252,13 @@ fn pauses() {
     let faults = elsewhere(&[(Line::LostLost, 1_500, 4_500)]);
     let plan = |world| {
         let limits: &[usize] = if world % 2 == 0 { &[history::SHARED] } else { &[1, 2, 3] };
-        Plan { jobs: Jobs::Stubborn, is_varied: true, limits, ..Plan::only(world, Backend::Server, &faults) }
+        Plan {
+            jobs: Jobs::Stubborn,
+            is_varied: true,
+            may_mount: true,
+            limits,
+            ..Plan::only(world, Backend::Server, &faults)
+        }
     };
     let sum = few(plan, |sum| sum.kinds.get("resumed").is_some_and(|count| *count > 0));
     println!("{sum}");

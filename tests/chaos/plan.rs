@@ -38,6 +38,8 @@ pub(crate) struct Plan {
     pub(crate) given: Vec<RunPlan>,
     /// Whether runs have the default grace, or none. The world then waits until its new server is past that.
     pub(crate) has_grace: bool,
+    /// `--local-first` and a full disk need mounts, and so root. Without them they are left out.
+    pub(crate) may_mount: bool,
 }
 
 /// The kind of commands that a world runs.
@@ -275,6 +277,7 @@ impl Plan {
             jobs: Jobs::Any,
             limits: &[1],
             is_varied: false,
+            may_mount: false,
             given: Vec::new(),
         }
     }

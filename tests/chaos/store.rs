@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::LazyLock;
+
 use std::thread;
 use std::time::Duration;
 
@@ -14,11 +14,12 @@ use crate::cluster::Trio;
 use crate::plan::{Backend, Fault, GRACE, HOSTS, Line, Plan, ServerFault, What};
 use crate::traffic::Traffic;
 
-/// Whether [`on_host`] works here: only root may mount, and not in every container.
-pub(crate) static HAS_HOSTS: LazyLock<bool> = LazyLock::new(|| {
+/// Panics unless [`on_host`] works here: only root may mount, and not in every container.
+pub(crate) fn require_mounts() {
     let dir = tempfile::tempdir().unwrap();
-    on_host(rlock(["--version"]), dir.path(), 0).0.output().is_ok_and(|done| done.status.success())
-});
+    let done = on_host(rlock(["--version"]), dir.path(), 0).done();
+    assert!(done.status.success(), "this test needs root, where mounts are allowed: {done:?}");
+}
 
 /// Gives the command this host's own `/run`, and with it its own default local store. The pid stays the same.
 pub(crate) fn on_host(command: Cmd, dir: &Path, host: usize) -> Cmd {
@@ -49,7 +50,7 @@ pub(crate) struct Site {
     clock: Option<i64>,
 }
 
-/// A directory, on a small tmpfs if one can be mounted.
+/// A directory, on a small tmpfs if the plan may mount.
 pub(crate) struct Disk {
     folder: PathBuf,
     is_mounted: bool,
@@ -58,7 +59,7 @@ pub(crate) struct Disk {
 impl Place {
     pub(crate) fn start(plan: &Plan, dir: &Path, traffic: &Traffic) -> Self {
         match plan.backend {
-            Backend::Directory => return Self::Directory(Disk::new(dir)),
+            Backend::Directory => return Self::Directory(Disk::new(dir, plan.may_mount)),
             Backend::Ensemble(scheme) => return Self::Ensemble(Trio::start(scheme, dir)),
             Backend::Server | Backend::Stepped => {}
         }
@@ -253,14 +254,15 @@ impl Site {
 }
 
 impl Disk {
-    fn new(dir: &Path) -> Self {
+    fn new(dir: &Path, may_mount: bool) -> Self {
         let folder = dir.join("disk");
         fs::create_dir(&folder).unwrap();
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=256k,mode=0700", "none"]).arg(&folder);
-        // Only root may mount, and not in every container.
-        let is_mounted = mount.output().is_ok_and(|done| done.status.success());
-        Self { folder, is_mounted }
+        if may_mount {
+            let mut mount = Command::new("mount");
+            mount.args(["-t", "tmpfs", "-o", "size=256k,mode=0700", "none"]).arg(&folder);
+            assert!(mount.status().unwrap().success(), "no tmpfs can be mounted");
+        }
+        Self { folder, is_mounted: may_mount }
     }
 
     fn url(&self) -> String {

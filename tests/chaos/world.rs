@@ -21,7 +21,7 @@ use serde_json::Value;
 use crate::command::{CALM, HISTORY, OnTerm, PLACE};
 use crate::plan::{Backend, Fault, HOSTS, Jobs, KEYS, Line, Plan, RunPlan, Sig, Target, What};
 use crate::stalls::{self, SLOW};
-use crate::store::{HAS_HOSTS, Place, on_host};
+use crate::store::{Place, on_host, require_mounts};
 use crate::traffic::{Exchange, Traffic};
 
 /// Runs at a time.
@@ -52,7 +52,7 @@ pub(crate) struct Recording {
     pub(crate) history: String,
     /// Violations found while playing.
     pub(crate) wrong: Vec<String>,
-    /// Kinds of fault that cannot be injected on this host.
+    /// Kinds of fault that were planned but not injected.
     pub(crate) left_out: BTreeSet<String>,
     dir: tempfile::TempDir,
 }
@@ -168,6 +168,9 @@ pub(crate) fn play(plan: Plan) -> Recording {
 
 /// Lets `script` start the runs and inject the faults.
 pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording {
+    if plan.may_mount {
+        require_mounts();
+    }
     stalls::watch();
     let dir = tempfile::Builder::new().prefix("rlock-world-").tempdir().unwrap();
     let traffic = Traffic::default();
@@ -299,7 +302,7 @@ impl World {
         let number = self.made;
         self.made += 1;
         let mut plan = self.plan.run(number);
-        if plan.is_local_first && !*HAS_HOSTS {
+        if plan.is_local_first && !self.plan.may_mount {
             self.left_out.insert("local first".into());
             plan.skip_local_level();
         }

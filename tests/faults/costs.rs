@@ -43,7 +43,7 @@ fn a_hand_over_costs_two_requests_or_three_however_many_wait() {
 }
 
 #[test]
-fn on_a_busy_key_only_a_claim_that_may_come_back_gets_a_long_tombstone() {
+fn on_a_busy_key_only_a_claim_that_may_come_back_gets_a_lasting_tombstone() {
     let stage = Fixture::single();
     let gone = "job:rlock1:gone:{job}";
     for other in 0..rlock::claim::MANY_TRACES {

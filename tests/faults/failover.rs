@@ -208,6 +208,7 @@ fn survives(fault: Fault, replicas: &str) {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn a_planned_failover_keeps_the_holder_and_the_queue() {
     survives(Fault::Planned, "1");
 }
@@ -218,18 +219,20 @@ fn a_killed_master_leaves_the_holder_and_the_queue() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn a_partitioned_master_is_abandoned_with_the_queue_intact() {
     survives(Fault::Partitioned, "1");
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn without_wait_replicas_a_failover_can_grant_a_lock_twice() {
     both(an_unreplicated_lock_is_granted_twice::<Sentinel>, an_unreplicated_lock_is_granted_twice::<Cluster>);
 }
 
 #[test]
-#[ignore = "long form: cargo test --test faults failover -- --ignored --nocapture"]
-fn a_replicated_lock_survives_every_other_failover() {
+#[ignore = "long: takes minutes"]
+fn long_a_replicated_lock_survives_every_other_failover() {
     survives(Fault::Frozen, "1");
     for fault in [Fault::Planned, Fault::Killed, Fault::Frozen, Fault::Partitioned] {
         survives(fault, "0");
@@ -237,8 +240,8 @@ fn a_replicated_lock_survives_every_other_failover() {
 }
 
 #[test]
-#[ignore = "long form: cargo test --test faults failover -- --ignored --nocapture"]
-fn a_key_that_passes_during_a_failover_overlaps_only_where_the_manual_says_so() {
+#[ignore = "long: takes minutes"]
+fn long_a_key_that_passes_during_a_failover_overlaps_only_where_the_manual_says_so() {
     for fault in [Fault::Planned, Fault::Killed, Fault::Partitioned] {
         for (replicas, grace) in [("0", "0"), ("1", "0"), ("0", "3s")] {
             let mut sentinel = 0;

@@ -32,6 +32,7 @@ fn deliver(stage: &Fixture, proxy: &Proxy) {
 }
 
 #[test]
+#[ignore = "slow: takes 12 s"]
 fn an_ask_that_arrives_after_its_run_gave_up_admits_and_removes_nobody() {
     for (wait, refuses) in [(&["-n"][..], false), (&["-w", "300ms"], true), (&[], false), (&[], true)] {
         for held in [false, true] {
@@ -74,6 +75,7 @@ fn an_ask_that_arrives_after_its_run_was_told_to_stop_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "slow: takes 12 s"]
 fn a_renewal_that_arrives_after_the_end_revives_nothing() {
     for (next, refuses) in [(false, false), (false, true), (true, false), (true, true)] {
         let stage = Fixture::new();

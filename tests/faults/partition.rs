@@ -44,10 +44,22 @@ fn cut_off_for_good(to_server: Way, to_client: Way) -> Done {
     done
 }
 
+fn is_dead_before_the_key_passes(to_server: Way, to_client: Way) {
+    let done = cut_off_for_good(to_server, to_client).code(79);
+    let lost = done.stderr.lines().filter(|line| line.contains("the lease is lost")).collect::<Vec<_>>();
+    let [lost] = lost[..] else { panic!("{done:?}") };
+    assert!(lost.contains("`job`") && lost.contains("not renewed in time"), "{lost}");
+}
+
 #[test]
 fn a_holder_that_is_cut_off_is_dead_before_the_key_passes() {
+    is_dead_before_the_key_passes(Way::Lost, Way::Lost);
+}
+
+#[test]
+#[ignore = "slow: takes 25 s"]
+fn a_holder_is_dead_before_the_key_passes_however_it_is_cut_off() {
     for (to_server, to_client) in [
-        (Way::Lost, Way::Lost),
         (Way::Held, Way::Held),
         (Way::Lost, Way::Open),
         (Way::Open, Way::Lost),
@@ -57,10 +69,7 @@ fn a_holder_that_is_cut_off_is_dead_before_the_key_passes() {
         (Way::Drip(Duration::from_millis(30)), Way::Open),
         (Way::Slow(Duration::from_millis(1_500)), Way::Slow(Duration::from_millis(1_500))),
     ] {
-        let done = cut_off_for_good(to_server, to_client).code(79);
-        let lost = done.stderr.lines().filter(|line| line.contains("the lease is lost")).collect::<Vec<_>>();
-        let [lost] = lost[..] else { panic!("{done:?}") };
-        assert!(lost.contains("`job`") && lost.contains("not renewed in time"), "{lost}");
+        is_dead_before_the_key_passes(to_server, to_client);
     }
 }
 
@@ -154,6 +163,7 @@ fn a_holder_whose_connection_broke_still_notices_force_release_at_once() {
 }
 
 #[test]
+#[ignore = "slow: takes 15 s"]
 fn a_server_that_drips_is_69_within_the_store_timeout() {
     let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
@@ -181,6 +191,7 @@ fn a_server_that_drips_is_69_within_the_store_timeout() {
 }
 
 #[test]
+#[ignore = "slow: takes 15 s"]
 fn a_ttl_too_short_for_the_latency_warns_once_but_a_single_slow_reply_does_not() {
     let slow = Way::Slow(Duration::from_millis(40));
     for always in [true, false] {

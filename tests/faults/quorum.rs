@@ -102,6 +102,7 @@ fn losing_three_of_five_ends_the_command_before_its_lease() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn ten_contenders_all_get_their_turn() {
     for frozen in [0, 2] {
         let stage = Fixture::<Quorum<5>>::new();
@@ -167,6 +168,7 @@ fn renewals(server: &Server, count: usize) {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn a_distant_server_stands_in_for_a_near_one() {
     let mut stage = Fixture::<Quorum<3>>::new();
     // A round trip of 500 ms, where a try among the near servers gets 6 s / 15 = 400 ms.
@@ -184,6 +186,7 @@ fn a_distant_server_stands_in_for_a_near_one() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn a_frozen_server_does_not_use_up_the_descriptors() {
     let stage = Fixture::<Quorum<3>>::new();
     let holder = stage.holder_until_go(&["--ttl", "2s"]);
@@ -220,6 +223,7 @@ fn a_claim_acquired_on_a_bare_majority_survives_the_loss_of_a_server() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn new_servers_sit_out_and_say_so() {
     let stage = Fixture::<Quorum<3>>::new();
     let url = stage.place.bare_url();
@@ -232,6 +236,7 @@ fn new_servers_sit_out_and_say_so() {
 }
 
 #[test]
+#[ignore = "slow: takes 25 s"]
 fn a_sit_out_counts_against_the_wait_but_a_dead_majority_does_not() {
     let mut stage = Fixture::<Quorum<3>>::new();
     let url = stage.place.bare_url() + "?quorum-max-ttl=8s";
@@ -265,6 +270,7 @@ fn a_short_run_names_a_dead_minority_in_one_line() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn a_slow_minority_is_not_named_but_one_that_stays_silent_is() {
     let stage = Fixture::<Quorum<5>>::new();
     let servers = stage.place.servers();
@@ -279,6 +285,7 @@ fn a_slow_minority_is_not_named_but_one_that_stays_silent_is() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
     let mut stage = Fixture::<Quorum<3>>::new();
     let url = stage.place.bare_url() + "?quorum-max-ttl=3s";

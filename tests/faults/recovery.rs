@@ -148,6 +148,7 @@ fn no_command_overlaps_and_no_holder_is_stopped_when_a_server_loses_its_locks() 
 }
 
 #[test]
+#[ignore = "slow: takes 15 s"]
 fn no_command_overlaps_and_no_holder_is_stopped_in_a_failover() {
     repeat(&[
         ("Sentinel, a lagging replica", &|| lagging_replica(Sentinel::with_failover(), Sentinel::servers_mut, [1, 2])),

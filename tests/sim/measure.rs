@@ -1,5 +1,5 @@
 //! Measures how the constants of `timing.rs` perform: needlessly lost leases, hand-over time, and lost queue places.
-//! `RLOCK_MEASURE=n cargo test --test sim measure -- --nocapture` measures the current values; `tests/sim/tune.sh`
+//! `RLOCK_MEASURE=n cargo test --test sim measure -- --include-ignored --nocapture` measures the current values; `tests/sim/tune.sh`
 //! compares them with others. The tables below come from `tune.sh 6`.
 //!
 //! # The lease
@@ -169,6 +169,7 @@ fn measure_a_thousand() {
 
 /// Prints one row of the table of `tune.sh`, for the constants now in `timing.rs`.
 #[test]
+#[ignore = "slow: takes 5 s"]
 fn measure_variant() {
     let more = env_number("RLOCK_MEASURE").unwrap_or(1);
     let mut laws = 0;

@@ -29,11 +29,11 @@ variant() {
             exit 1
         fi
     done
-    said=$(cd "$copy" && cargo test -q --locked --test sim measure_variant -- --nocapture 2>&1) || {
-        echo "$said" >&2
+    output=$(cd "$copy" && cargo test -q --locked --test sim measure_variant -- --ignored --nocapture 2>&1) || {
+        echo "$output" >&2
         exit 1
     }
-    echo "| $name | $(echo "$said" | sed -n 's/^.*VARIANT //p')"
+    echo "| $name | $(echo "$output" | sed -n 's/^.*VARIANT //p')"
 }
 
 constant() {

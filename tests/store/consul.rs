@@ -31,6 +31,7 @@ fn assert_nothing_is_left(place: &ConsulPrefix) {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn the_token_is_the_index_of_the_lock_and_only_the_ttl_ends_the_session() {
     let place = ConsulPrefix::start();
     let mut store = open(place.url().split('?').next().unwrap()).0;
@@ -48,6 +49,7 @@ fn the_token_is_the_index_of_the_lock_and_only_the_ttl_ends_the_session() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_waiter_does_not_get_the_room_that_it_saw_once_another_has_taken_it() {
     for limit in [1, 2] {
         let place = ConsulPrefix::start();
@@ -66,6 +68,7 @@ fn a_waiter_does_not_get_the_room_that_it_saw_once_another_has_taken_it() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
     for kind in ["-x", "--permits=2"] {
         let stage = Fixture::new();
@@ -93,6 +96,7 @@ fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
     let stage = Fixture::new();
     let errors = [
@@ -117,6 +121,7 @@ fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_run_that_gives_up_after_an_unanswered_grant_leaves_no_ghost() {
     let stage = Fixture::new();
     let replies = AtomicUsize::new(0);
@@ -130,6 +135,7 @@ fn a_run_that_gives_up_after_an_unanswered_grant_leaves_no_ghost() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_waiter_whose_session_ends_starts_over() {
     let stage = Fixture::new();
     let mut holder = open(&stage.url()).0;
@@ -149,6 +155,7 @@ fn a_waiter_whose_session_ends_starts_over() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
     let case = |kind| {
         let stage = Fixture::new();
@@ -168,6 +175,7 @@ fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn the_lock_delay_keeps_more_permits_than_one_transaction_can_test() {
     for (delay, expected) in [("delay=60s", 0), ("delay=0s", 18)] {
         let place = ConsulPrefix::start();
@@ -185,6 +193,7 @@ fn the_lock_delay_keeps_more_permits_than_one_transaction_can_test() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn one_lock_delay_among_many_dead_holders_keeps_out_every_other_limit() {
     for has_delay in [true, false] {
         let place = ConsulPrefix::start();
@@ -215,6 +224,7 @@ fn one_lock_delay_among_many_dead_holders_keeps_out_every_other_limit() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn confirming_an_unanswered_grant_takes_one_request_and_a_renewal_two() {
     let place = ConsulPrefix::start();
     let sent = Arc::new(AtomicUsize::new(0));
@@ -240,6 +250,7 @@ fn confirming_an_unanswered_grant_takes_one_request_and_a_renewal_two() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
     for limit in [Limit::EXCLUSIVE, Limit::of(2)] {
         let place = ConsulPrefix::start();
@@ -258,12 +269,14 @@ fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn two_spellings_of_a_path_are_one_key() {
     let line = "$R run -n -k a//b printenv RLOCK_KEY";
     Fixture::new().run("/a/b/", &["-n", "-k", "a/./b", "-c", line]).env("R", kit::binary()).done().is(0, "a/b\n");
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn what_consul_cannot_do_is_refused_with_the_way_out() {
     let stage = Fixture::new();
     let _holder = stage.holder_until_go(&["--permits=3"]);
@@ -293,6 +306,7 @@ fn what_consul_cannot_do_is_refused_with_the_way_out() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn the_last_permit_removes_the_semaphore_unless_a_lock_delay_runs() {
     for (first, last, dies) in [(1, 2, false), (2, 1, false), (1, 2, true)] {
         let place = ConsulPrefix::start();

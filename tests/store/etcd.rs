@@ -28,6 +28,7 @@ fn ticket(name: &str, claim: u64) -> String {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
     let stage = Fixture::new();
     let holder = stage.holder_until_go(&["-kj"]);
@@ -43,6 +44,7 @@ fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn data_and_longer_keys_under_a_key_do_not_hold_it() {
     let etcd = Etcd::start();
     let mut store = open(&etcd.url()).0;
@@ -57,6 +59,7 @@ fn data_and_longer_keys_under_a_key_do_not_hold_it() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn the_lease_in_force_is_told_and_can_grow() {
     let stage = Fixture::new();
     let done = stage.rlock(["acquire", "-k", "job", "--ttl", "20.5"]).done();
@@ -70,6 +73,7 @@ fn the_lease_in_force_is_told_and_can_grow() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_drop_on_the_wrong_key_leaves_the_claim_alone() {
     let etcd = Etcd::start();
     let [mut holder, mut other] = runs(&etcd.url());
@@ -79,6 +83,7 @@ fn a_drop_on_the_wrong_key_leaves_the_claim_alone() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_waiter_whose_entry_vanished_starts_over() {
     let etcd = Etcd::start();
     let [mut holder, mut deleted, mut revoked, mut last] = runs(&etcd.url());
@@ -95,6 +100,7 @@ fn a_waiter_whose_entry_vanished_starts_over() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_holder_hears_that_any_of_its_keys_was_deleted() {
     let stage = Fixture::new();
     // The first key has a watch; the last is polled.
@@ -110,6 +116,7 @@ fn a_holder_hears_that_any_of_its_keys_was_deleted() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn late_requests_revive_nothing() {
     let etcd = Etcd::start();
     let sent = Arc::new(Mutex::new(Vec::new()));
@@ -134,6 +141,7 @@ fn late_requests_revive_nothing() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_late_revocation_does_not_end_a_later_grant() {
     let etcd = Etcd::start();
     let [mut first, mut second] = runs(&etcd.url());
@@ -146,7 +154,8 @@ fn a_late_revocation_does_not_end_a_later_grant() {
 }
 
 #[test]
-fn a_long_lease_begins_with_the_grant() {
+#[ignore = "needs etcd"]
+fn a_lease_of_an_hour_begins_with_the_grant() {
     let stage = Fixture::new();
     let holder = stage.holder_until_go(&[]);
     let waiter = stage.rlock(["acquire", "-q", "-k", "job", "--ttl=1h"]).start();
@@ -158,6 +167,7 @@ fn a_long_lease_begins_with_the_grant() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
     let etcd = Etcd::start();
     let [mut paused, mut other] = runs(&etcd.url());
@@ -188,6 +198,7 @@ fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn odd_replies_to_any_request_mean_look_again() {
     const REPLIES: [&str; 6] = [
         "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n",
@@ -214,6 +225,7 @@ fn odd_replies_to_any_request_mean_look_again() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_late_release_finds_its_rivals_in_the_revisions() {
     let stage = Fixture::new();
     for (name, own, other, code) in
@@ -231,6 +243,7 @@ fn a_late_release_finds_its_rivals_in_the_revisions() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn another_host_tells_a_release_from_any_other_end() {
     let stage = Fixture::new();
     let acquire = || stage.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
@@ -252,6 +265,7 @@ fn another_host_tells_a_release_from_any_other_end() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn an_unanswered_ask_leaves_time_to_renew_the_other_keys() {
     let etcd = Etcd::start();
     let proxy = Proxy::before(etcd.port);

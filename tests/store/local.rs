@@ -1,6 +1,6 @@
 //! What is special about the local store, tested in one process.
 
-#![allow(clippy::print_stdout, reason = "seeds, counts and skipped cases")]
+#![allow(clippy::print_stdout, reason = "seeds and counts")]
 
 mod clocks;
 mod directory;

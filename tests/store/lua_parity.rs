@@ -22,7 +22,7 @@ use rlock::store::redis::script::{self, Call};
 use crate::support::with_expiry;
 use generator::{Place, Step};
 
-/// `RLOCK_OPS` overrides it.
+/// Enough for every kind of reply to occur.
 const OPERATIONS: u64 = 100_000;
 /// The kinds of reply: 4 to an ask, 4 to a renewal (with "restored"), 3 to a drop, 3 to a condemnation.
 const KINDS: usize = 14;
@@ -40,8 +40,19 @@ const LIMITS: [&[u32]; 7] = [&[1], &[1, 0], &[1, 2, 3, 0], &[2, 3], &[0], &[1, 1
 
 #[test]
 fn the_rule_and_the_script_agree() {
+    compare(6_000);
+}
+
+#[test]
+#[ignore = "slow: takes 60 s"]
+fn the_rule_and_the_script_agree_at_length() {
+    compare(OPERATIONS);
+}
+
+/// `RLOCK_OPS` overrides the number of operations.
+fn compare(operations: u64) {
     let seed = kit::seed();
-    let operations = kit::env_number("RLOCK_OPS").unwrap_or(OPERATIONS);
+    let operations = kit::env_number("RLOCK_OPS").unwrap_or(operations);
     println!("RLOCK_SEED={seed}");
     let server = Server::start();
     let mut player = Player::new(&server, seed);

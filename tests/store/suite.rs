@@ -1,7 +1,6 @@
 //! What every store must do behind the port. A test of an optional feature asks the store whether it has that feature.
 
 use std::thread;
-use std::time::Duration;
 
 use kit::{Calls as _, TTL, after, ample, ask, id, key, open};
 use rlock::claim::{AcquireRequest, AcquireResult, Entry, Limit, RenewResult, RevokeResult};
@@ -12,8 +11,8 @@ use crate::support::{Steps as _, WAKE_UP, runs};
 
 /// Runs each test on a fresh [`kit::Place`] of this type. A test that is missing from the list is reported as dead code.
 macro_rules! suite {
-    ($name:ident, $place:ty) => {
-        suite!($name, $place:
+    ($name:ident, $place:ty $(, $ignore:meta)?) => {
+        suite!(@each $name, $place, cfg_attr(true, test $(, $ignore)?);
             a_look_shows_the_holder_and_the_queue
             every_key_can_be_held_found_and_released
             a_release_wakes_only_the_next_waiter
@@ -26,9 +25,9 @@ macro_rules! suite {
             a_cancel_ends_a_wait_and_every_request_until_cleared
         );
     };
-    ($name:ident, $place:ty: $($test:ident)*) => {
+    (@each $name:ident, $place:ty, $attribute:meta; $($test:ident)*) => {
         mod $name {$(
-            #[test]
+            #[$attribute]
             fn $test() {
                 let place: $place = kit::Place::start();
                 super::$test(&kit::Place::url(&place));
@@ -37,16 +36,16 @@ macro_rules! suite {
     };
 }
 
-suite!(consul, kit::ConsulPrefix);
+suite!(consul, kit::ConsulPrefix, ignore = "needs consul");
 suite!(local, kit::Directory);
-suite!(zk, kit::ZooKeeper);
+suite!(zk, kit::ZooKeeper, ignore = "needs ZooKeeper");
 suite!(redis, kit::Redis);
-suite!(etcd, kit::Etcd);
+suite!(etcd, kit::Etcd, ignore = "needs etcd");
 suite!(sentinel, kit::Sentinel);
 suite!(cluster, kit::Cluster);
 suite!(quorum_of_3, kit::Quorum<3>);
 suite!(quorum_of_5, kit::Quorum<5>);
-suite!(tls, kit::Tls);
+suite!(tls, kit::Tls, ignore = "needs openssl");
 
 fn supports(store: &dyn Store, limit: Limit, detached: bool) -> bool {
     store.can().refusal(Requirement::Claim { limit, ttl: TTL, detached, replicas: 0 }).is_none()
@@ -98,13 +97,12 @@ fn a_release_wakes_only_the_next_waiter(url: &str) {
 
 fn a_condemned_holder_is_woken_and_cannot_renew(url: &str) {
     let [mut holder, mut other] = runs(url);
-    if other.can().condemn {
-        holder.acquire("job", 1);
-        expect!(other.condemn(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Marked { .. }));
-        assert!(holder.wakes("job", 1) < WAKE_UP);
-        assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
-        assert_eq!(other.see("job").condemned, [id(1)]);
-    }
+    kit::needs!(other.can().condemn);
+    holder.acquire("job", 1);
+    expect!(other.condemn(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Marked { .. }));
+    assert!(holder.wakes("job", 1) < WAKE_UP);
+    assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
+    assert_eq!(other.see("job").condemned, [id(1)]);
 }
 
 fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
@@ -159,15 +157,11 @@ fn a_limit_admits_that_many_holders(url: &str) {
 
 fn a_detached_claim_outlives_its_store(url: &str) {
     let [mut holder, mut other] = runs(url);
-    if supports(&*holder, Limit::EXCLUSIVE, true) {
-        holder.acquire("job", 1);
-        expect!(
-            holder.finish(&key("job"), id(1), Duration::from_secs(5), TTL, ample()),
-            Ok(RenewResult::Renewed { .. })
-        );
-        drop(holder);
-        assert!(!other.see("job").is_free());
-    }
+    kit::needs!(supports(&*holder, Limit::EXCLUSIVE, true));
+    holder.acquire("job", 1);
+    expect!(holder.finish(&key("job"), id(1), TTL, TTL, ample()), Ok(RenewResult::Renewed { .. }));
+    drop(holder);
+    assert!(!other.see("job").is_free());
 }
 
 fn a_cancel_ends_a_wait_and_every_request_until_cleared(url: &str) {

@@ -4,8 +4,8 @@ use kit::{Directory, Place as _, Server, open, until};
 
 use crate::support::{Steps as _, run};
 
-/// Each claim queues behind the holder and gets the key by its release.
-fn hand_over_many_times(url: &str) {
+/// Each claim queues behind the holder and gets the key by its release. `RLOCK_HAND_OVERS` overrides `count`.
+fn hand_over_many_times(url: &str, count: u64) {
     let enrolled = |claim| {
         let mut store = open(url).0;
         store.enrol(kit::id(claim));
@@ -13,7 +13,7 @@ fn hand_over_many_times(url: &str) {
     };
     let mut holder = enrolled(1);
     let mut last = holder.acquire("job", 1);
-    for claim in 2..=u128::from(kit::env_number("RLOCK_HAND_OVERS").unwrap_or(10_000)) + 1 {
+    for claim in 2..=u128::from(kit::env_number("RLOCK_HAND_OVERS").unwrap_or(count)) + 1 {
         let mut next = enrolled(claim);
         assert_eq!(next.enqueue("job", claim), 1);
         holder.release("job", claim - 1);
@@ -26,12 +26,24 @@ fn hand_over_many_times(url: &str) {
 
 #[test]
 fn they_grow_over_hand_overs_on_redis() {
-    hand_over_many_times(&Server::start().unix_url());
+    hand_over_many_times(&Server::start().unix_url(), 300);
 }
 
 #[test]
 fn they_grow_over_hand_overs_in_a_directory() {
-    hand_over_many_times(&Directory::start().url());
+    hand_over_many_times(&Directory::start().url(), 300);
+}
+
+#[test]
+#[ignore = "slow: takes 25 s"]
+fn they_grow_over_hand_overs_on_redis_at_length() {
+    hand_over_many_times(&Server::start().unix_url(), 10_000);
+}
+
+#[test]
+#[ignore = "slow: takes 10 s"]
+fn they_grow_over_hand_overs_in_a_directory_at_length() {
+    hand_over_many_times(&Directory::start().url(), 10_000);
 }
 
 /// Calls `disturb` between grants; `remembers` is whether the store should still know the last token afterwards.

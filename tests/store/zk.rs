@@ -21,6 +21,7 @@ fn ask_briefly(store: &mut dyn Store, name: &str, claim: u128) -> AcquireResult 
 }
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn a_create_whose_response_is_lost_makes_one_node() {
     let stage = Fixture::new();
     // Only the response to a create has a slash before the name.
@@ -33,6 +34,7 @@ fn a_create_whose_response_is_lost_makes_one_node() {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn a_late_create_is_followed_by_the_end_of_its_session() {
     let stage = Fixture::new();
     let proxy = Proxy::before(stage.place.port);
@@ -51,6 +53,7 @@ fn a_late_create_is_followed_by_the_end_of_its_session() {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn after_its_session_a_holder_is_lost_and_a_waiter_starts_over() {
     let stage = Fixture::new();
     let [mut holder, mut waiter, mut next] = runs(&stage.url());
@@ -69,6 +72,7 @@ fn after_its_session_a_holder_is_lost_and_a_waiter_starts_over() {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn an_adopter_keeps_the_key_when_its_owners_session_ends() {
     let stage = Fixture::new();
     let [mut owner, mut adopter, mut other] = runs(&stage.url());
@@ -81,6 +85,7 @@ fn an_adopter_keeps_the_key_when_its_owners_session_ends() {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn a_condemned_claim_ends_although_its_session_lives_on() {
     let stage = Fixture::new();
     let [mut holder, mut other] = runs(&stage.url());
@@ -93,6 +98,7 @@ fn a_condemned_claim_ends_although_its_session_lives_on() {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
     for is_condemned in [true, false] {
         let stage = Fixture::new();
@@ -121,6 +127,7 @@ fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn a_key_is_the_same_with_and_without_its_first_slash() {
     let stage = Fixture::new();
     let keys = stage.run("/b", &["-n", "-kb", "-k/c", "-ka", "printenv", "RLOCK_KEY"]).done().code(0).stdout;
@@ -138,6 +145,7 @@ fn what_zookeeper_lacks_is_refused_before_it_is_asked() {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
     let stage = Fixture::new();
     let url = |login: &str| stage.url().replace("://", &format!("://{login}@"));
@@ -151,6 +159,7 @@ fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper and openssl"]
 fn a_server_with_tls_and_short_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let certificates = kit::Certificates::new();
@@ -177,6 +186,7 @@ fn a_server_with_tls_and_short_sessions() {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn a_hand_over_takes_as_many_requests_with_200_waiters_as_with_10() {
     let dir = tempfile::tempdir().unwrap();
     let server = ZkServer::with(dir.path(), "");

@@ -52,6 +52,7 @@ fn restart_before_new_runs() -> Tally {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn shared_locks_permits_several_keys_adopters_and_pausing_runs_reclaim_too() {
     repeat(&[
         ("other kinds: a restart, with waiters", &|| with_waiters(crash)),

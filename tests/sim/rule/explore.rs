@@ -275,16 +275,19 @@ fn budget() -> Budget {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn two_exclusive() {
     explore(&[EXCLUSIVE; 2], Budget { asks: 4, late: 2, ..budget() });
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn three_exclusive() {
     explore(&[EXCLUSIVE; 3], Budget { asks: 4, lost: 0, ..budget() });
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn shared_and_exclusive() {
     explore(&[SHARED, EXCLUSIVE, SHARED], Budget { asks: 4, lost: 0, ..budget() });
 }
@@ -300,6 +303,7 @@ fn condemned_and_forced() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn finished_and_condemned() {
     let budget = Budget { finishes: 2, condemns: 1, ticks: vec![(3_000, 2), (70_000, 1)], ..budget() };
     explore(&[Client { process: false, ..EXCLUSIVE }, EXCLUSIVE], budget);

@@ -125,7 +125,7 @@ fn r3_permits_are_all_restored() {
 }
 
 #[test]
-fn r4_a_tombstone_outlives_a_long_lease() {
+fn r4_a_tombstone_outlives_a_lease_of_an_hour() {
     let mut store = Store::with(Limit::EXCLUSIVE, HOUR);
     let number = store.granted(A);
     assert!(matches!(store.drops(A), ReleaseResult::Held(_)));

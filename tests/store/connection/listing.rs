@@ -51,6 +51,7 @@ fn expired_entries_are_not_shown() {
 }
 
 #[test]
+#[ignore = "slow: takes 8 s"]
 fn ten_thousand_waiters_are_seen() {
     let server = Server::with_own_clock(&[]);
     let began = BootInstant::now();

@@ -34,6 +34,7 @@ fn one_per_operation_including_the_login() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn one_per_operation_including_the_login_over_tls() {
     let tls = Tls::with(&[USER]);
     each_operation_takes_one(&tls.servers()[0], &tls.url_at(tls.port()));

@@ -9,6 +9,7 @@ use super::deadlines::ends_in_time;
 use crate::support::{Steps as _, run};
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_handshake_and_a_request_end_at_their_deadline() {
     let tls = Tls::start();
     for way in [Way::Held, Way::Drip(Duration::from_millis(30))] {
@@ -28,6 +29,7 @@ fn a_handshake_and_a_request_end_at_their_deadline() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_closed_connection_is_noticed_before_it_is_used() {
     let tls = Tls::start();
     let mut store = open(&tls.url()).0;
@@ -38,6 +40,7 @@ fn a_closed_connection_is_noticed_before_it_is_used() {
 
 /// A frozen server completes no handshake, so the drop can only follow the ask on its connection.
 #[test]
+#[ignore = "needs openssl"]
 fn a_frozen_server_gets_the_drop_behind_the_ask() {
     let tls = Tls::start();
     let server = &tls.servers()[0];
@@ -52,6 +55,7 @@ fn a_frozen_server_gets_the_drop_behind_the_ask() {
 
 /// The tickets arrive on a connection that owes a reply. If they passed for that reply, no drop would follow the ask.
 #[test]
+#[ignore = "needs openssl"]
 fn session_tickets_do_not_cost_a_connection() {
     let tls = Tls::start();
     let server = &tls.servers()[0];
@@ -77,6 +81,7 @@ fn session_tickets_do_not_cost_a_connection() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn requests_and_replies_may_span_many_records() {
     let tls = Tls::start();
     let mut store = open(&tls.url()).0;
@@ -87,6 +92,7 @@ fn requests_and_replies_may_span_many_records() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_late_reply_to_a_waiters_blpop_costs_no_handshake() {
     let tls = Tls::start();
     let proxy = Proxy::before(tls.port());

@@ -7,6 +7,7 @@ use serde_json::json;
 const RULES: &str = r#"key_prefix "jobs/" { policy = "write" } session_prefix "" { policy = "write" }"#;
 
 #[test]
+#[ignore = "needs consul and openssl"]
 fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     let stage = Fixture::<Directory>::new();
     let files = Certificates::new();

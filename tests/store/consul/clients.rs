@@ -15,6 +15,7 @@ fn consul_lock(stage: &Fixture, permits: usize, options: &[&str], line: &str) ->
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn each_keeps_the_other_out_and_rlock_says_who_holds() {
     for permits in [1, 2] {
         let stage = Fixture::new();
@@ -40,6 +41,7 @@ fn each_keeps_the_other_out_and_rlock_says_who_holds() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn other_data_at_the_lock_is_left_alone_until_it_is_removed_by_force() {
     let stage = Fixture::new();
     stage.place.agent.call("PUT", &format!("kv/{}/job/.lock", stage.place.prefix), "precious");
@@ -76,14 +78,15 @@ fn race(permits: usize, rounds: usize) {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn racing_sections_never_exceed_the_limit() {
     race(1, 2);
     race(3, 4);
 }
 
 #[test]
-#[ignore = "long form: tests/consul.sh"]
-fn two_hundred_sections_of_each_never_exceed_the_limit() {
+#[ignore = "long: 800 sections on Consul"]
+fn long_two_hundred_sections_of_each_never_exceed_the_limit() {
     race(1, 50);
     race(3, 50);
 }

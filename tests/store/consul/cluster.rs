@@ -60,8 +60,8 @@ impl Scene {
 }
 
 #[test]
-#[ignore = "long form: tests/consul.sh"]
-fn a_command_is_undisturbed_while_a_majority_lives() {
+#[ignore = "long: three Consul servers, and faults that outlast a lease"]
+fn long_a_command_is_undisturbed_while_a_majority_lives() {
     let mut scene = Scene::new();
     let leader = scene.leader();
     let (holder, waiters) = scene.hold(&scene.url(leader), "--ttl=45s");
@@ -95,8 +95,8 @@ fn a_command_is_undisturbed_while_a_majority_lives() {
 }
 
 #[test]
-#[ignore = "long form: tests/consul.sh"]
-fn a_command_on_the_side_of_a_deposed_leader_dies_before_the_key_passes() {
+#[ignore = "long: three Consul servers, and faults that outlast a lease"]
+fn long_a_command_on_the_side_of_a_deposed_leader_dies_before_the_key_passes() {
     let mut scene = Scene::new();
     let leader = scene.leader();
     let (holder, waiters) = scene.hold(&scene.cluster.agents[leader].url(), "--ttl=6s");
@@ -106,8 +106,8 @@ fn a_command_on_the_side_of_a_deposed_leader_dies_before_the_key_passes() {
 }
 
 #[test]
-#[ignore = "long form: tests/consul.sh"]
-fn an_agent_that_leaves_ends_its_sessions_unless_they_have_a_node_of_their_own() {
+#[ignore = "long: three Consul servers, and faults that outlast a lease"]
+fn long_an_agent_that_leaves_ends_its_sessions_unless_they_have_a_node_of_their_own() {
     let scene = Scene::new();
     let leaving = (scene.leader() + 1) % 3;
     let agent = &scene.cluster.agents[leaving];

@@ -24,6 +24,7 @@ fn release(stage: &Fixture, claim: &str, is_elsewhere: bool) -> Done {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_release_may_be_repeated_on_any_host_while_another_holds() {
     for hosts in [[true, true, false], [false, true, false]] {
         let stage = Fixture::new();
@@ -36,6 +37,7 @@ fn a_release_may_be_repeated_on_any_host_while_another_holds() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_late_release_is_79_if_any_program_has_had_the_key() {
     for (kind, rival, code) in
         [("-x", "", 0), ("-x", "rlock", 79), ("-x", "consul", 79), ("--permits=2", "", 0), ("--permits=2", "rlock", 79)]
@@ -55,6 +57,7 @@ fn a_late_release_is_79_if_any_program_has_had_the_key() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_late_release_of_a_permit_that_another_has_had_is_79_while_a_peer_holds() {
     let stage = Fixture::new();
     let claim = acquire(&stage, "--permits=2");

@@ -46,17 +46,19 @@ fn transactions_per_hand_over(count: usize) -> usize {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_release_does_not_make_every_waiter_race() {
     assert!(transactions_per_hand_over(20) <= 3);
 }
 
 #[test]
-#[ignore = "long form: tests/consul.sh"]
-fn a_release_does_not_make_two_hundred_waiters_race() {
+#[ignore = "long: 200 waiters on Consul"]
+fn long_a_release_does_not_make_two_hundred_waiters_race() {
     assert!(transactions_per_hand_over(200) < 10);
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_waiter_that_loses_every_race_waits_instead_of_timing_out() {
     let place = ConsulPrefix::start();
     let agent = Arc::clone(&place.agent);
@@ -74,6 +76,7 @@ fn a_waiter_that_loses_every_race_waits_instead_of_timing_out() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
     let stage = Fixture::new();
     let mut holder = open(&stage.url()).0;
@@ -95,6 +98,7 @@ fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket() {
     let stage = Fixture::new();
     let mut holder = open(&stage.url()).0;

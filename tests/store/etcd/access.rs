@@ -16,6 +16,7 @@ fn enable_logins(etcd: &Etcd) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_login_is_renewed_and_each_refusal_explained() {
     let stage = Fixture::at(Etcd::with(|_| vec!["--bcrypt-cost=4".into()]));
     let url = |login: &str| stage.url().replace("//", &format!("//{login}@"));
@@ -39,6 +40,7 @@ fn a_login_is_renewed_and_each_refusal_explained() {
 }
 
 #[test]
+#[ignore = "needs etcd and openssl"]
 fn tls_works_but_a_common_name_does_not_go_with_logins() {
     let certificates = Certificates::new();
     let port = free_port();
@@ -68,6 +70,7 @@ fn tls_works_but_a_common_name_does_not_go_with_logins() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_server_without_the_gateway_and_bad_urls_are_explained() {
     let stage = Fixture::at(Etcd::with(|_| vec!["--enable-grpc-gateway=false".into()]));
     stage.run("job", &["true"]).done().says(78, &["enable-grpc-gateway"]);
@@ -77,6 +80,7 @@ fn a_server_without_the_gateway_and_bad_urls_are_explained() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_full_database_grants_nothing_but_renews_and_releases() {
     let stage = Fixture::at(Etcd::with(|_| vec!["--quota-backend-bytes=300000".into()]));
     let mut store = open(&stage.url()).0;
@@ -89,6 +93,7 @@ fn a_full_database_grants_nothing_but_renews_and_releases() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn doctor_finds_a_dead_host_and_a_second_cluster_in_the_url() {
     let stage = Fixture::new();
     let other = Etcd::start();

@@ -25,14 +25,15 @@ fn contend(stage: &Fixture, other: impl Fn() -> Cmd) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rlock_and_etcdctl_exclude_each_other_and_share_their_tokens() {
     let stage = Fixture::new();
     contend(&stage, || stage.place.client(&["lock", "job", "--"]));
 }
 
 #[test]
-#[ignore = "long form: tests/etcd.sh"]
-fn so_do_rlock_and_the_mutex_of_go() {
+#[ignore = "long: needs the Go program that tests/etcd.sh builds"]
+fn long_rlock_and_the_mutex_of_go_exclude_each_other() {
     let stage = Fixture::new();
     contend(&stage, || {
         let mut command = Command::new("etcd-mutex");
@@ -42,6 +43,7 @@ fn so_do_rlock_and_the_mutex_of_go() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn the_entries_of_etcdctl_are_shown_and_removed_only_with_now() {
     let stage = Fixture::new();
     let _holder = stage.place.client(&["lock", "job"]).start();

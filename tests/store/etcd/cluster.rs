@@ -62,6 +62,7 @@ impl Crowd {
 
 /// It wakes when, by its own clock, every lease has expired.
 #[test]
+#[ignore = "needs etcd"]
 fn a_frozen_leader_disturbs_nobody() {
     let mut crowd = Crowd::new();
     let pid = crowd.stage.place.pid(crowd.leader).to_string();
@@ -78,8 +79,8 @@ fn a_frozen_leader_disturbs_nobody() {
 }
 
 #[test]
-#[ignore = "long form: tests/etcd.sh"]
-fn a_killed_leader_disturbs_nobody() {
+#[ignore = "long: three etcd servers, and a fault that outlasts a lease"]
+fn long_a_killed_leader_disturbs_nobody() {
     let mut crowd = Crowd::new();
     crowd.stage.place.kill(crowd.leader);
     crowd.holds_for(TTL);
@@ -91,8 +92,8 @@ fn a_killed_leader_disturbs_nobody() {
 }
 
 #[test]
-#[ignore = "long form: tests/etcd.sh"]
-fn a_leader_that_is_cut_off_disturbs_nobody() {
+#[ignore = "long: three etcd servers, and a fault that outlasts a lease"]
+fn long_a_leader_that_is_cut_off_disturbs_nobody() {
     let mut crowd = Crowd::new();
     crowd.stage.place.isolate(crowd.leader, true);
     crowd.holds_for(TTL);
@@ -102,8 +103,8 @@ fn a_leader_that_is_cut_off_disturbs_nobody() {
 }
 
 #[test]
-#[ignore = "long form: tests/etcd.sh"]
-fn a_restart_of_all_disturbs_nobody() {
+#[ignore = "long: three etcd servers, and a fault that outlasts a lease"]
+fn long_a_restart_of_all_disturbs_nobody() {
     let mut crowd = Crowd::new();
     (0..3).for_each(|member| crowd.stage.place.kill(member));
     (0..3).for_each(|member| crowd.stage.place.restart(member));
@@ -112,8 +113,8 @@ fn a_restart_of_all_disturbs_nobody() {
 }
 
 #[test]
-#[ignore = "long form: tests/etcd.sh"]
-fn without_a_majority_the_command_dies_within_its_lease() {
+#[ignore = "long: three etcd servers, and a fault that outlasts a lease"]
+fn long_without_a_majority_the_command_dies_within_its_lease() {
     let mut crowd = Crowd::new();
     let followers = [1, 2].map(|after| (crowd.leader + after) % 3);
     let pid = crowd.stage.written("pid");
@@ -128,6 +129,7 @@ fn without_a_majority_the_command_dies_within_its_lease() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_leader_that_is_cut_off_renews_nothing() {
     let mut cluster = EtcdCluster::start();
     let leader = until("one leads", || cluster.leader());

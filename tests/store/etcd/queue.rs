@@ -58,17 +58,19 @@ fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_hand_over_takes_two_requests_and_none_of_the_waiter() {
     assert_eq!(requests_for_hand_overs(10), (10, 0));
 }
 
 #[test]
-#[ignore = "long form: tests/etcd.sh"]
-fn a_hand_over_among_200_takes_no_more() {
+#[ignore = "long: 200 waiters on etcd"]
+fn long_a_hand_over_among_200_takes_no_more() {
     assert_eq!(requests_for_hand_overs(200), (10, 0));
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_successor_that_was_removed_is_granted_nothing() {
     for is_condemned in [false, true] {
         let etcd = Etcd::start();
@@ -89,6 +91,7 @@ fn a_successor_that_was_removed_is_granted_nothing() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_receipt_lengthens_no_lease_and_outlasts_none() {
     let etcd = Etcd::start();
     let asks = [ask(0, true), ask(1, true), AcquireRequest { ttl_ms: 2000, ..ask(2, true) }, ask(3, true)];
@@ -104,6 +107,7 @@ fn a_receipt_lengthens_no_lease_and_outlasts_none() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_waiter_that_was_stopped_does_not_trust_its_receipt() {
     let stage = Fixture::new();
     let mut store = open(&stage.place.url()).0;
@@ -125,7 +129,8 @@ fn a_waiter_that_was_stopped_does_not_trust_its_receipt() {
 }
 
 #[test]
-fn a_successor_on_a_short_lease_gets_its_long_one() {
+#[ignore = "needs etcd"]
+fn a_successor_on_a_short_lease_gets_its_full_ttl() {
     let etcd = Etcd::start();
     let asks = [ask(0, true), AcquireRequest { ttl_ms: 3_600_000, ..ask(1, true) }];
     let mut all = queue(&etcd, &etcd.url(), &asks);
@@ -139,6 +144,7 @@ fn a_successor_on_a_short_lease_gets_its_long_one() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_receipt_that_stays_holds_nothing_and_serves_one_claim() {
     let etcd = Etcd::start();
     let proxy = Proxy::on_requests(etcd.port, |_, request| {
@@ -158,6 +164,7 @@ fn a_receipt_that_stays_holds_nothing_and_serves_one_claim() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_waiter_knows_its_position_without_reading_the_whole_queue() {
     let etcd = Etcd::start();
     let mut store = open(&etcd.url()).0;

@@ -92,12 +92,6 @@ fn a_directory_that_is_not_ours_alone_is_refused() {
     place.refuses(&["mode 710"]);
     mode(0o700);
     place.open().acquire("job", 1);
-    if nix::unistd::geteuid().is_root() {
-        std::os::unix::fs::chown(place.root(), Some(65534), None).expect("chown");
-        place.refuses(&["belongs to nobody, not to root"]);
-    } else {
-        println!("left out: only root can give a directory away");
-    }
 
     let place = Place::missing();
     let real = place.dir.path().join("real");
@@ -116,6 +110,15 @@ fn a_directory_that_is_not_ours_alone_is_refused() {
     symlink(place.dir.path(), &link).expect("a link");
     let url = format!("local:{}/below", link.display());
     is_misconfigured(open(&url).0.look(&key("job"), ample()), "`link` is a symbolic link");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_directory_of_another_user_is_refused() {
+    let place = Place::missing();
+    place.open().acquire("job", 1);
+    std::os::unix::fs::chown(place.root(), Some(65534), None).expect("only root can give a directory away");
+    place.refuses(&["belongs to nobody, not to root"]);
 }
 
 #[test]

@@ -148,7 +148,7 @@ fn the_store_and_the_rule_agree() {
 
 /// The store runs the rule on an excerpt of such a queue. `RLOCK_GAMES=500` is the long form.
 #[test]
-fn the_store_and_the_rule_agree_on_long_queues() {
+fn the_store_and_the_rule_agree_on_large_queues() {
     let mut rng = seeded();
     let mut longest = 0;
     for game in 0..kit::env_number("RLOCK_GAMES").unwrap_or(8) {

@@ -115,6 +115,7 @@ fn a_holder_that_missed_its_window_watches_the_last_waiter() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_run_looks_nothing_up_twice() {
     let place = Place::new();
     place.open().acquire("other", 1);
@@ -126,6 +127,7 @@ fn a_run_looks_nothing_up_twice() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_kill_before_any_change_to_a_file_costs_no_other_claim_its_place() {
     let wait = ["run", "-kjob", "-w0.01", "true"];
     let release = ["force-release", "--now", "--yes", "job"];

@@ -121,6 +121,7 @@ fn a_missing_permission_or_scheme_is_named() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn every_master_is_reached_over_tls() {
     let certificates = Certificates::new();
     let place = Cluster::with(&[&only_tls(&certificates), "tls-cluster yes"]);

@@ -76,6 +76,7 @@ impl OtherClient {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper, Curator and javac"]
 fn curator_and_rlock_exclude_each_other() {
     let dir = tempfile::tempdir().unwrap();
     let mut curator = OtherClient::start(Command::new("java").args(kit::ZooKeeper::curator(dir.path())));
@@ -86,6 +87,7 @@ fn curator_and_rlock_exclude_each_other() {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper and python3-kazoo"]
 fn kazoo_and_rlock_exclude_each_other() {
     let mut kazoo = OtherClient::start(Command::new("/usr/bin/python3").arg("locker.py"));
     kazoo.excludes("mutex", "kazoo", "a kazoo lock");
@@ -107,8 +109,8 @@ fn kazoo_and_rlock_exclude_each_other() {
 }
 
 #[test]
-#[ignore = "long form: builds a Go module"]
-fn go_zookeeper_and_rlock_exclude_each_other() {
+#[ignore = "long: needs ZooKeeper, and builds a Go module"]
+fn long_go_zookeeper_and_rlock_exclude_each_other() {
     let dir = tempfile::tempdir().unwrap();
     fs::copy(format!("{SOURCES}/locker.go"), dir.path().join("locker.go")).unwrap();
     let build = "go mod init locker && go get github.com/go-zookeeper/zk@v1.0.4 && go build";

@@ -41,6 +41,7 @@ impl Three {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn a_lease_holds_if_the_follower_is_cut_off_around_a_renewal_or_a_grant() {
     let mut three = Three::start();
     let leader = three.settled();
@@ -80,8 +81,8 @@ fn a_lease_holds_if_the_follower_is_cut_off_around_a_renewal_or_a_grant() {
 }
 
 #[test]
-#[ignore = "long form: each fault lasts longer than a lease"]
-fn a_holder_and_20_waiters_are_undisturbed_while_a_majority_lives() {
+#[ignore = "long: three ZooKeeper servers, and five faults that outlast a lease"]
+fn long_a_holder_and_20_waiters_are_undisturbed_while_a_majority_lives() {
     let mut stage = Fixture::<Three>::new();
     for fault in ["follower killed", "leader killed", "leader frozen", "leader cut off", "all restarted"] {
         let victim = (stage.place.settled() + usize::from(fault == "follower killed")) % 3;
@@ -112,7 +113,7 @@ fn a_holder_and_20_waiters_are_undisturbed_while_a_majority_lives() {
 }
 
 #[test]
-#[ignore = "long form: three more servers"]
+#[ignore = "needs ZooKeeper"]
 fn without_a_majority_the_command_ends_in_time_or_pauses_until_it_is_back() {
     let mut stage = Fixture::<Three>::new();
     let leader = stage.place.settled();
@@ -135,7 +136,7 @@ fn without_a_majority_the_command_ends_in_time_or_pauses_until_it_is_back() {
 }
 
 #[test]
-#[ignore = "long form: ten elections"]
+#[ignore = "needs ZooKeeper"]
 fn a_deposed_leader_that_thaws_ends_no_claim() {
     let three = Three::start();
     for round in 0..10 {
