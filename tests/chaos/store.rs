@@ -205,7 +205,7 @@ impl Site {
             ServerFault::FlushAll => self.tell(&["FLUSHALL"]),
             ServerFault::OutOfMemory | ServerFault::Eviction => self.tell(&["CONFIG", "SET", "maxmemory", "1"]),
             ServerFault::RightsTaken => self.tell(&["ACL", "SETUSER", "app", "-evalsha", "-eval", "-blpop"]),
-            ServerFault::Demoted => self.tell(&["REPLICAOF", "127.0.0.1", "1"]),
+            ServerFault::Demoted => self.tell(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]),
             ServerFault::ClockBack(ms) => self.step(-i64::try_from(ms).unwrap()),
             ServerFault::ClockForward(ms) => self.step(i64::try_from(ms).unwrap()),
             ServerFault::LeaderKilled | ServerFault::LeaderCutOff | ServerFault::FollowerKilled => unreachable!(),

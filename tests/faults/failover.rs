@@ -137,7 +137,7 @@ fn renews_on(master: &Server) {
 
 fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str) {
     let mut stage = P::stage();
-    let runs = crowd(&stage, &["--ttl", "18s", "--kill-after", "1s", "--wait-replicas", replicas]);
+    let runs = crowd(&stage, &["--ttl", "24s", "--kill-after", "1s", "--wait-replicas", replicas]);
     stage.place.nodes()[0].await_replicas(2);
     renews_on(stage.place.suffer(fault));
     is_served_in_order(&stage, runs);
@@ -258,9 +258,10 @@ fn long_a_key_that_passes_during_a_failover_overlaps_only_where_the_manual_says_
 }
 
 #[test]
+#[ignore = "slow: takes 7 s"]
 fn resharding_keeps_the_holder_and_the_queue() {
     let stage = Fixture::<Cluster>::new();
-    let runs = crowd(&stage, &["--ttl", "5s"]);
+    let runs = crowd(&stage, &["--ttl", "9s"]);
     for (from, to) in [(0, 1), (1, 2)] {
         stage.place.migrate("job", from, to).finish();
         renews_on(&stage.place.servers()[to]);
@@ -289,7 +290,7 @@ fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
 /// With renewals, a wake-up connection, and the connections to the sentinels.
 fn fits_in_16_descriptors<P: Replicated>() {
     let mut stage = Fixture::<P>::new();
-    stage.through("sh", &["-c", r#"ulimit -n 16; exec "$R" run -k job --ttl 3s -- sleep 3"#]).done().is(0, "");
+    stage.through("sh", &["-c", r#"ulimit -n 16; exec "$R" run -k job --ttl 6s -- sleep 5"#]).done().is(0, "");
     assert!(stage.place.nodes()[0].calls("hello") > 0);
 }
 

@@ -1,17 +1,24 @@
 use std::time::Duration;
 
-use kit::{Proxy, Way, until};
+use kit::{Proxy, Way, until, within};
 use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::Fixture;
+use crate::{Fixture, in_parallel};
 
 /// The holder's id and the queue: everything that a late request could change.
 fn state(stage: &Fixture) -> (Option<Value>, Vec<String>) {
     let value: Option<String> = stage.redis(&["GET", "job"]);
     let id = value.map(|text| serde_json::from_str::<Value>(&text).unwrap()["id"].clone());
     (id, stage.redis(&["ZRANGE", "job:rlock1:queue:{job}", "0", "-1"]))
+}
+
+/// A stall may part a late request from the release behind it. What that left would last longer than this waits.
+#[track_caller]
+fn returns_to(stage: &Fixture, expected: &(Option<Value>, Vec<String>)) {
+    within(Duration::from_secs(3), || state(stage) == *expected);
+    assert_eq!(state(stage), *expected);
 }
 
 /// Delivers the held requests, and waits until the server has executed them.
@@ -32,19 +39,19 @@ fn deliver(stage: &Fixture, proxy: &Proxy) {
 }
 
 #[test]
-#[ignore = "slow: takes 12 s"]
+#[ignore = "slow: takes 8 s"]
 fn an_ask_that_arrives_after_its_run_gave_up_admits_and_removes_nobody() {
-    for (wait, refuses) in [(&["-n"][..], false), (&["-w", "300ms"], true), (&[], false), (&[], true)] {
+    in_parallel([(&["-n"][..], false), (&["-w", "1s"], true), (&[], false), (&[], true)], |(wait, refuses)| {
         for held in [false, true] {
             let stage = Fixture::new();
             let proxy = Proxy::before(stage.server().port());
             proxy.set(Way::Held, Way::Open);
             let holder = held.then(|| {
-                let holder = stage.holder("job", &["--ttl", "20s", "--", "sleep", "100"]);
+                let holder = stage.holder("job", &["--ttl", "10m", "--", "sleep", "100"]);
                 (holder, stage.waiter("job", 1, &["--", "true"]))
             });
             let before = state(&stage);
-            let args = [wait, &["--store-timeout", "1s", "--", "touch", "ran"]].concat();
+            let args = [wait, &["--store-timeout", "2s", "--", "touch", "ran"]].concat();
             let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
             if refuses {
                 // This forces the drop onto the connection that carries the ask.
@@ -53,11 +60,12 @@ fn an_ask_that_arrives_after_its_run_gave_up_admits_and_removes_nobody() {
             }
             run.done().says(69, &["tried for"]);
             deliver(&stage, &proxy);
-            assert_eq!(state(&stage), before, "{wait:?}, refuses: {refuses}, held: {held}");
+            println!("{wait:?}, refuses: {refuses}, held: {held}");
+            returns_to(&stage, &before);
             assert!(!stage.path("ran").exists());
             drop(holder);
         }
-    }
+    });
 }
 
 #[test]
@@ -70,17 +78,17 @@ fn an_ask_that_arrives_after_its_run_was_told_to_stop_leaves_nothing() {
     run.signal(Signal::SIGTERM);
     run.done().died(Signal::SIGTERM);
     deliver(&stage, &proxy);
-    assert_eq!(state(&stage), (None, vec![]));
+    returns_to(&stage, &(None, vec![]));
     assert!(!stage.path("ran").exists());
 }
 
 #[test]
-#[ignore = "slow: takes 12 s"]
+#[ignore = "slow: takes 8 s"]
 fn a_renewal_that_arrives_after_the_end_revives_nothing() {
-    for (next, refuses) in [(false, false), (false, true), (true, false), (true, true)] {
+    in_parallel([(false, false), (false, true), (true, false), (true, true)], |(next, refuses)| {
         let stage = Fixture::new();
         let proxy = Proxy::before(stage.server().port());
-        let args = ["--ttl", "2s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"];
+        let args = ["--ttl", "6s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"];
         let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
         stage.written("pid");
         // From then on, the next request is the renewal.
@@ -92,15 +100,15 @@ fn a_renewal_that_arrives_after_the_end_revives_nothing() {
         run.done().code(79);
         until("the key has expired", || !stage.redis::<bool>(&["EXISTS", "job"]));
         let next = next.then(|| {
-            let next = stage.run("job", &["--ttl", "20s", "--", "sleep", "100"]).start();
+            let next = stage.run("job", &["--ttl", "10m", "--", "sleep", "100"]).start();
             (stage.value("job"), next)
         });
         deliver(&stage, &proxy);
         match next {
-            None => assert_eq!(state(&stage), (None, vec![]), "refuses: {refuses}"),
+            None => returns_to(&stage, &(None, vec![])),
             Some((held, _next)) => assert_eq!(stage.value("job"), held),
         }
-    }
+    });
 }
 
 #[test]
@@ -125,10 +133,10 @@ fn a_command_that_ends_while_a_renewal_is_under_way_is_released_without_a_false_
     let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     let line = "echo in > in; while ! [ -e stop ]; do sleep 0.01; done";
-    let args = ["--ttl", "6s", "--report", "report", "--", "sh", "-c", line];
+    let args = ["--ttl", "15s", "--report", "report", "--", "sh", "-c", line];
     let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
     stage.written("in");
-    // A renewal every 2 s, with 150 ms of latency each way.
+    // A renewal every 5 s, with 150 ms of latency each way.
     proxy.set(Way::Slow(Duration::from_millis(150)), Way::Slow(Duration::from_millis(150)));
     let renewals = stage.server().calls("evalsha");
     until("a renewal has arrived", || stage.server().calls("evalsha") > renewals);

@@ -1,5 +1,7 @@
 //! The binary under network and server faults: cut off, slow, frozen, restarted, flushed, full, reconfigured. Each test
 //! has its own server and, if needed, its own proxy.
+//!
+//! A lease that must last has a ttl of at least 6 s, which rides out a stall of 2 s. Tighter bounds are in long forms.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -19,3 +21,18 @@ mod quorum;
 mod recovery;
 /// A server that is flushed, restarted, frozen, full or demoted, or whose ACLs change.
 mod server_faults;
+
+/// Runs the cases side by side, since they mostly wait.
+fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + Sync) {
+    std::thread::scope(|scope| {
+        for case in cases {
+            scope.spawn(|| test(case));
+        }
+    });
+}
+
+/// Waits until the holder of `job` has renewed its lease.
+fn await_renewal(stage: &Fixture) {
+    let before = stage.value("job");
+    kit::until("the lease is renewed", || stage.value("job") != before);
+}

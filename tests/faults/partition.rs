@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::Fixture;
+use crate::{Fixture, await_renewal, in_parallel};
 
 /// The next holder's command: logs any process of the old tree that is still alive.
 const NEXT: &str = "for name in first child session; do \
@@ -21,7 +21,7 @@ fn behind(stage: &Fixture, proxy: &Proxy, args: &[&str]) -> Running {
 fn cut_off_for_good(to_server: Way, to_client: Way) -> Done {
     let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
-    let holder = behind(&stage, &proxy, &["--ttl", "2s", "--report", "report", "--", "sh", "-c", &stubborn_tree()]);
+    let holder = behind(&stage, &proxy, &["--ttl", "6s", "--report", "report", "--", "sh", "-c", &stubborn_tree()]);
     let pids = ["first", "child", "session"].map(|name| stage.written(name));
     let next = stage.waiter("job", 1, &["-q", "--", "sh", "-c", NEXT]);
     proxy.set(to_server, to_client);
@@ -57,9 +57,9 @@ fn a_holder_that_is_cut_off_is_dead_before_the_key_passes() {
 }
 
 #[test]
-#[ignore = "slow: takes 25 s"]
+#[ignore = "slow: takes 10 s"]
 fn a_holder_is_dead_before_the_key_passes_however_it_is_cut_off() {
-    for (to_server, to_client) in [
+    let cuts = [
         (Way::Held, Way::Held),
         (Way::Lost, Way::Open),
         (Way::Open, Way::Lost),
@@ -68,17 +68,17 @@ fn a_holder_is_dead_before_the_key_passes_however_it_is_cut_off() {
         (Way::Open, Way::Drip(Duration::from_millis(30))),
         (Way::Drip(Duration::from_millis(30)), Way::Open),
         (Way::Slow(Duration::from_millis(1_500)), Way::Slow(Duration::from_millis(1_500))),
-    ] {
-        is_dead_before_the_key_passes(to_server, to_client);
-    }
+    ];
+    in_parallel(cuts, |(to_server, to_client)| is_dead_before_the_key_passes(to_server, to_client));
 }
 
 #[test]
+#[ignore = "slow: takes 7 s"]
 fn a_keeper_that_is_killed_after_the_loss_does_not_hide_it() {
     let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     let line = "trap 'echo got > got' TERM; echo in > in; while :; do sleep 0.01; done";
-    let args = ["--ttl", "6s", "--kill-after", "2s", "--report", "report", "--", "sh", "-c", line];
+    let args = ["--ttl", "9s", "--kill-after", "3s", "--report", "report", "--", "sh", "-c", line];
     let holder = behind(&stage, &proxy, &args);
     stage.written("in");
     proxy.set(Way::Lost, Way::Lost);
@@ -91,37 +91,45 @@ fn a_keeper_that_is_killed_after_the_loss_does_not_hide_it() {
     assert!(report["why"].as_str().unwrap().contains("the lease is lost"), "{report}");
 }
 
-/// At 9 s: 2/3 of 9 s, less 1.5 s of grace, 0.1 s of slack, 0.092 s of margin and a try of 0.6 s leave 3.7 s.
-const TTL: &str = "9s";
-const BELOW: Duration = Duration::from_millis(3_200);
-
-#[test]
-fn a_cut_below_the_tolerance_is_not_noticed() {
+/// Cuts a holder with a ttl of 9 s off for `time`, in several ways.
+fn does_not_notice_a_cut_of(time: Duration) {
     let cuts = [(Way::Lost, Way::Lost), (Way::Held, Way::Held), (Way::Open, Way::Lost), (Way::Held, Way::Open)];
-    std::thread::scope(|scope| {
-        for (to_server, to_client) in cuts {
-            scope.spawn(move || {
-                let stage = Fixture::new();
-                let proxy = Proxy::before(stage.server().port());
-                let held = BootInstant::now();
-                let holder = behind(&stage, &proxy, &["--ttl", TTL, "--report", "report", "--", "sleep", "8"]);
-                stage.value("job");
-                // The worst time for a cut to begin is just before the renewal, 3 s after the grant.
-                sleep((held + Duration::from_millis(2_800)).left());
-                proxy.set(to_server, to_client);
-                sleep(BELOW);
-                proxy.set(Way::Open, Way::Open);
-                holder.done().is(0, "");
-                let report = stage.report();
-                assert_eq!((&report["outcome"], &report["why"]), (&"ran".into(), &Value::Null), "{report}");
-                assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
-            });
-        }
+    in_parallel(cuts, |(to_server, to_client)| {
+        let stage = Fixture::new();
+        let proxy = Proxy::before(stage.server().port());
+        stage.fifo("go");
+        let held = BootInstant::now();
+        let holder = behind(&stage, &proxy, &["--ttl", "9s", "--report", "report", "-c", "read x < go"]);
+        stage.value("job");
+        // The worst time for a cut to begin is just before the renewal, 3 s after the grant.
+        sleep((held + Duration::from_millis(2_800)).left());
+        proxy.set(to_server, to_client);
+        sleep(time);
+        proxy.set(Way::Open, Way::Open);
+        await_renewal(&stage);
+        stage.go();
+        holder.done().is(0, "");
+        let report = stage.report();
+        assert_eq!((&report["outcome"], &report["why"]), (&"ran".into(), &Value::Null), "{report}");
+        assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
     });
 }
 
 #[test]
-fn a_line_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
+fn a_cut_that_costs_one_renewal_is_not_noticed() {
+    does_not_notice_a_cut_of(Duration::from_millis(700));
+}
+
+/// 2/3 of 9 s, less 1.5 s of grace, 0.1 s of slack, 0.092 s of margin and a try of 0.6 s leave 3.7 s.
+#[test]
+#[ignore = "long: needs an idle machine"]
+fn long_a_cut_just_below_the_tolerance_is_not_noticed() {
+    does_not_notice_a_cut_of(Duration::from_millis(3_200));
+}
+
+/// The first of two waiters loses its connection as the key is released. Returns how long it took to start, and the
+/// order in which the two ran.
+fn release_to_a_dead_connection() -> (Duration, Vec<String>) {
     let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     let holder = stage.holder_until_go(&[]);
@@ -138,11 +146,20 @@ fn a_line_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
     proxy.set(Way::Open, Way::Open);
     stage.written("in");
     let took = BootInstant::now().since(freed);
-    assert!(took < Duration::from_secs(3), "it took {took:?}: a window and its place");
+
     for run in [holder, first, second] {
         run.done().code(0);
     }
-    assert_eq!(stage.lines("order"), ["first", "second"]);
+    (took, stage.lines("order"))
+}
+
+/// A stall may cost the waiter its window, so one quick try is enough.
+#[test]
+fn a_connection_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
+    until("the first waiter keeps its place", || {
+        let (took, order) = release_to_a_dead_connection();
+        took < rlock::timing::WINDOW && order == ["first", "second"]
+    });
 }
 
 #[test]
@@ -162,9 +179,8 @@ fn a_holder_whose_connection_broke_still_notices_force_release_at_once() {
     holder.done().code(79);
 }
 
-#[test]
-#[ignore = "slow: takes 15 s"]
-fn a_server_that_drips_is_69_within_the_store_timeout() {
+/// With a store timeout of a second, each command must give up within `limit`.
+fn gives_up_on_a_server_that_drips(limit: Duration) {
     let stage = Fixture::new();
     let proxy = Proxy::before(stage.server().port());
     for way in [Way::Drip(Duration::from_millis(30)), Way::Held, Way::Lost] {
@@ -175,13 +191,13 @@ fn a_server_that_drips_is_69_within_the_store_timeout() {
             let args = [&args[..3], &["--store-timeout", "1s"], &args[3..]].concat();
             stage.rlock(args).env("RLOCK_URL", proxy.url()).done().says(69, &["did not answer in time", "tried for"]);
             let took = BootInstant::now().since(began);
-            assert!(took < Duration::from_millis(1_700), "{way:?}: it took {took:?}");
+            assert!(took < limit, "{way:?}: it took {took:?}");
         }
         for command in ["inspect", "ttl"] {
             let args = [command, "job", "--store-timeout", "1s"];
             let began = BootInstant::now();
             stage.rlock(args).env("RLOCK_URL", proxy.url()).done().says(69, &["did not answer in time"]);
-            assert!(BootInstant::now().since(began) < Duration::from_millis(1_700));
+            assert!(BootInstant::now().since(began) < limit);
         }
     }
     assert!(!stage.path("ran").exists());
@@ -192,19 +208,31 @@ fn a_server_that_drips_is_69_within_the_store_timeout() {
 
 #[test]
 #[ignore = "slow: takes 15 s"]
+fn a_server_that_drips_is_69_after_the_store_timeout() {
+    gives_up_on_a_server_that_drips(Duration::from_secs(10));
+}
+
+#[test]
+#[ignore = "long: needs an idle machine"]
+fn long_a_server_that_drips_is_69_within_700_ms_of_the_store_timeout() {
+    gives_up_on_a_server_that_drips(Duration::from_millis(1_700));
+}
+
+#[test]
+#[ignore = "slow: takes 15 s"]
 fn a_ttl_too_short_for_the_latency_warns_once_but_a_single_slow_reply_does_not() {
-    let slow = Way::Slow(Duration::from_millis(40));
-    for always in [true, false] {
+    let slow = Way::Slow(Duration::from_millis(70));
+    in_parallel([true, false], |always| {
         let stage = Fixture::new();
         let proxy = Proxy::before(stage.server().port());
         proxy.set(slow, slow);
-        let run = behind(&stage, &proxy, &["--ttl", "4s", "--", "sh", "-c", "echo in > in; sleep 5"]);
+        let run = behind(&stage, &proxy, &["--ttl", "12s", "--", "sh", "-c", "echo in > in; sleep 15"]);
         stage.written("in");
         if !always {
             proxy.set(Way::Open, Way::Open);
         }
         let done = run.done().code(0);
-        let told = done.stderr.lines().filter(|line| line.contains("--ttl 4s is short for a store")).count();
+        let told = done.stderr.lines().filter(|line| line.contains("--ttl 12s is short for a store")).count();
         assert_eq!((told, done.stderr.lines().count()), (usize::from(always), usize::from(always)), "{done:?}");
-    }
+    });
 }

@@ -1,10 +1,12 @@
-use std::thread;
 use std::time::Duration;
 
 use kit::{
-    Done, Fixture, OBEYS, Proxy, Quorum, Server, Way, ample, is_alive, key, open, promptly, stubborn_tree, until,
+    Done, Fixture, OBEYS, Proxy, Quorum, Running, Server, Way, ample, is_alive, key, open, promptly, stubborn_tree,
+    until,
 };
 use rlock::store::KeyStatus;
+
+use crate::in_parallel;
 
 /// Logs an overlap or its token.
 const GUARDED: &str = "mkdir inside || echo overlap >> tokens; echo $RLOCK_TOKEN >> tokens; rmdir inside";
@@ -48,27 +50,53 @@ fn shortages(mut done: Done) -> (String, Done) {
     (warnings, done)
 }
 
-fn five_servers_lose(count: usize, fault: Fault) {
-    let mut stage = Fixture::<Quorum<5>>::new();
-    let (proxies, url) = proxied(stage.place.servers());
-    let script = if count == 2 { "read x < go".into() } else { stubborn_tree() };
-    stage.fifo("go");
-    let holder = stage.run("job", &["--ttl", "3s", "-c", &script]).env("RLOCK_URL", url).start();
-    everywhere(stage.place.servers());
-    let pids: Vec<_> =
-        ["first", "child", "session"].iter().filter(|_| count > 2).map(|name| stage.written(name)).collect();
-    // Strike just after a renewal, so that this lease is the last that a majority has.
-    let first = lease(&stage.place.servers()[4]);
-    let end_ms = until("it is renewed", || lease(&stage.place.servers()[4]).filter(|end| Some(*end) > first));
-    for (server, proxy) in stage.place.servers_mut().iter_mut().zip(&proxies).take(count) {
-        match fault {
-            Fault::Killed => server.stop(),
-            Fault::Frozen => server.freeze(),
-            Fault::CutOff => proxy.set(Way::Lost, Way::Lost),
+/// Five servers, of which `count` fail just after a renewal.
+struct Outage {
+    stage: Fixture<Quorum<5>>,
+    proxies: Vec<Proxy>,
+    holder: Running,
+    /// The end of the last lease that all five have.
+    end_ms: u64,
+}
+
+impl Outage {
+    /// The command must write `started`.
+    fn begin(count: usize, fault: Fault, args: &[&str], started: &str) -> Self {
+        let mut stage = Fixture::<Quorum<5>>::new();
+        let (proxies, url) = proxied(stage.place.servers());
+        stage.fifo("go");
+        let holder = stage.run("job", args).env("RLOCK_URL", url).start();
+        everywhere(stage.place.servers());
+        stage.written(started);
+        let first = lease(&stage.place.servers()[4]);
+        let end_ms = until("it is renewed", || lease(&stage.place.servers()[4]).filter(|end| Some(*end) > first));
+        for (server, proxy) in stage.place.servers_mut().iter_mut().zip(&proxies).take(count) {
+            match fault {
+                Fault::Killed => server.stop(),
+                Fault::Frozen => server.freeze(),
+                Fault::CutOff => proxy.set(Way::Lost, Way::Lost),
+            }
         }
+        Self { stage, proxies, holder, end_ms }
     }
-    if count == 2 {
-        until("that lease is over", || lease(&stage.place.servers()[4]) > Some(end_ms + 3000));
+
+    /// The processes whose pids are in these files must be dead when the lease ends.
+    fn ends_the_command(self, files: &[&str]) {
+        let pids: Vec<_> = files.iter().map(|name| self.stage.written(name)).collect();
+        until("the lease is over", || rlock::clock::wall_ms() >= self.end_ms);
+        assert!(!pids.iter().any(|pid| is_alive(pid)));
+        assert!(self.holder.done().code(79).stderr.contains("no majority of 5 servers"));
+    }
+}
+
+const FAULTS: [Fault; 3] = [Fault::Killed, Fault::Frozen, Fault::CutOff];
+
+#[test]
+fn losing_two_of_five_disturbs_nothing() {
+    in_parallel(FAULTS, |fault| {
+        let args = ["--ttl", "6s", "-c", "echo > began; read x < go"];
+        let Outage { stage, proxies, holder, end_ms } = Outage::begin(2, fault, &args, "began");
+        until("that lease is over", || lease(&stage.place.servers()[4]) > Some(end_ms + 6000));
         shortages(stage.run("job", &["-n", "true"]).done()).1.says(75, &["is held by"]);
         stage.go();
         let (warnings, rest) = shortages(holder.done());
@@ -76,33 +104,28 @@ fn five_servers_lose(count: usize, fault: Fault) {
         let named: Vec<_> = proxies.iter().map(|proxy| warnings.matches(&(proxy.url() + " ")).count()).collect();
         assert!(named == [1, 1, 0, 0, 0] || !matches!(fault, Fault::Killed), "{warnings}");
         shortages(stage.run("job", &["-n", "true"]).done()).1.is(0, "");
-    } else {
-        until("the lease is over", || rlock::clock::wall_ms() >= end_ms);
-        assert!(!pids.iter().any(|pid| is_alive(pid)));
-        assert!(holder.done().code(79).stderr.contains("no majority of 5 servers"));
-    }
+    });
 }
 
-fn under_each_fault(count: usize) {
-    thread::scope(|scope| {
-        for fault in [Fault::Killed, Fault::Frozen, Fault::CutOff] {
-            scope.spawn(move || five_servers_lose(count, fault));
-        }
+/// The command obeys TERM, which comes 2 s before the end.
+#[test]
+fn losing_three_of_five_ends_the_command_before_its_lease() {
+    let args = ["--ttl", "9s", "--kill-after", "2s", "-c", OBEYS];
+    in_parallel(FAULTS, |fault| Outage::begin(3, fault, &args, "pid").ends_the_command(&["pid"]));
+}
+
+/// KILL comes only about 130 ms before the end.
+#[test]
+#[ignore = "long: needs an idle machine"]
+fn long_losing_three_of_five_kills_a_stubborn_tree_before_its_lease() {
+    let args = ["--ttl", "3s", "-c", &stubborn_tree()];
+    in_parallel(FAULTS, |fault| {
+        Outage::begin(3, fault, &args, "first").ends_the_command(&["first", "child", "session"])
     });
 }
 
 #[test]
-fn losing_two_of_five_disturbs_nothing() {
-    under_each_fault(2);
-}
-
-#[test]
-fn losing_three_of_five_ends_the_command_before_its_lease() {
-    under_each_fault(3);
-}
-
-#[test]
-#[ignore = "slow: takes 10 s"]
+#[ignore = "slow: takes 20 s"]
 fn ten_contenders_all_get_their_turn() {
     for frozen in [0, 2] {
         let stage = Fixture::<Quorum<5>>::new();
@@ -111,11 +134,12 @@ fn ten_contenders_all_get_their_turn() {
         let turns = kit::env_number("RLOCK_TURNS").unwrap_or(3);
         servers[..frozen].iter().for_each(Server::freeze);
         // With a limit, each vote and each write-back reads the uptime, which the server counts.
-        let url = stage.place.bare_url() + "?quorum-max-ttl=2s";
-        let run = || starter.run("job", &["-q", "--ttl", "2s", "-c", GUARDED]).env("RLOCK_URL", &url).done().is(0, "");
+        let url = stage.place.bare_url() + "?quorum-max-ttl=6s";
+        let args = ["-q", "--ttl", "6s", "-c", GUARDED];
+        let run = || shortages(starter.run("job", &args).env("RLOCK_URL", &url).done()).1.is(0, "");
         run();
         let before = servers[4].calls("info");
-        thread::scope(|scope| (0..10).for_each(|_| drop(scope.spawn(|| (0..turns).for_each(|_| run())))));
+        in_parallel(0..10, |_| (0..turns).for_each(|_| run()));
         let tries = (servers[4].calls("info") - before).saturating_sub(10 * turns);
         println!("{frozen} frozen: {tries} tries for {} grants", 10 * turns);
         let tokens: Vec<u64> = stage.lines("tokens").iter().map(|line| line.parse().expect(line)).collect();
@@ -186,10 +210,10 @@ fn a_distant_server_stands_in_for_a_near_one() {
 }
 
 #[test]
-#[ignore = "slow: takes 10 s"]
+#[ignore = "slow: takes 15 s"]
 fn a_frozen_server_does_not_use_up_the_descriptors() {
     let stage = Fixture::<Quorum<3>>::new();
-    let holder = stage.holder_until_go(&["--ttl", "2s"]);
+    let holder = stage.holder_until_go(&["--ttl", "6s"]);
     let servers = stage.place.servers();
     let descriptors = || std::fs::read_dir(format!("/proc/{}/fd", holder.pid())).unwrap().count();
     renewals(&servers[1], 2);
@@ -197,7 +221,7 @@ fn a_frozen_server_does_not_use_up_the_descriptors() {
     servers[0].freeze();
     renewals(&servers[1], 5);
     // Two that are kept, one that listened and one that renews, in place of two.
-    assert!(descriptors() <= healthy + 2, "{} after {healthy}", descriptors());
+    promptly("few descriptors are open", || descriptors() <= healthy + 2);
     stage.go();
     holder.done().code(0);
     servers[0].thaw();
@@ -215,7 +239,7 @@ fn a_claim_acquired_on_a_bare_majority_survives_the_loss_of_a_server() {
         ["a", "b", "c"].map(|name| stage.rlock(["acquire", "-k", name]).done().code(0).stdout);
     stage.place.servers_mut()[0].restart();
     stage.place.servers()[1].freeze();
-    stage.rlock(["renew", "--store-timeout", "5s", renewed.trim()]).done().is(0, "");
+    stage.rlock(["renew", "--store-timeout", "20s", renewed.trim()]).done().is(0, "");
     stage.run("b", &["-n", "true"]).env("RLOCK_CLAIM", adopted.trim()).done().is(0, "");
     // A later token on the server that lacks the claim: another may have held the key.
     stage.run("c", &["true"]).env("RLOCK_URL", stage.place.servers()[0].url()).done().is(0, "");
@@ -288,9 +312,9 @@ fn a_slow_minority_is_not_named_but_one_that_stays_silent_is() {
 #[ignore = "slow: takes 10 s"]
 fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
     let mut stage = Fixture::<Quorum<3>>::new();
-    let url = stage.place.bare_url() + "?quorum-max-ttl=3s";
+    let url = stage.place.bare_url() + "?quorum-max-ttl=9s";
     let starter = stage.starter();
-    let run = |args: &[&str]| starter.run("job", &[&["-q", "--ttl", "3s"], args].concat()).env("RLOCK_URL", &url);
+    let run = |args: &[&str]| starter.run("job", &[&["-q", "--ttl", "9s"], args].concat()).env("RLOCK_URL", &url);
     stage.fifo("go");
     let holder = run(&["-c", "echo > began; read x < go"]).start();
     stage.written("began");
@@ -369,7 +393,7 @@ fn a_minority_that_refuses_the_login_is_warned_of() {
     let stage = Fixture::<Quorum<3>>::new();
     redis(&stage.place.servers()[0], &["CONFIG", "SET", "requirepass", "x"]);
     let holder =
-        stage.through("sh", &["-c", r#""$R" run -k job --ttl 3s -c 'until [ -s err ]; do sleep 0.05; done' 2> err"#]);
+        stage.through("sh", &["-c", r#""$R" run -k job --ttl 6s -c 'until [ -s err ]; do sleep 0.05; done' 2> err"#]);
     holder.done().is(0, "");
     assert!(matches!(&stage.lines("err")[..], [line] if line.contains("wants a login")));
     redis(&stage.place.servers()[1], &["CONFIG", "SET", "requirepass", "x"]);

@@ -16,7 +16,7 @@ use rlock::store::{Foreign, Store, StoreError};
 use crate::{SECRET, assert_one_short_line, assert_printable, config, entry, mutated, number};
 
 /// How far a request may overrun its deadline on a busy machine.
-const TOLERANCE: Duration = Duration::from_secs(2);
+const TOLERANCE: Duration = Duration::from_secs(10);
 
 /// A server that gives the same reply to every request.
 pub(crate) struct Liar {

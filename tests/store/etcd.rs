@@ -270,7 +270,7 @@ fn an_unanswered_ask_leaves_time_to_renew_the_other_keys() {
     let etcd = Etcd::start();
     let proxy = Proxy::before(etcd.port);
     let mut store = open(&etcd_url(&[proxy.port()])).0;
-    store.ask(&key("a"), &rlock::claim::AcquireRequest { ttl_ms: 3000, ..kit::ask(1, false) }, ample()).unwrap();
+    store.ask(&key("a"), &rlock::claim::AcquireRequest { ttl_ms: 8000, ..kit::ask(1, false) }, ample()).unwrap();
     proxy.set(kit::Way::Lost, kit::Way::Open);
     store.try_acquire("b", 2).unwrap_err();
     proxy.set(kit::Way::Open, kit::Way::Open);

@@ -124,7 +124,7 @@ fn renew_and_drop_work_when_out_of_memory() {
 fn a_replica_says_so_on_every_path() {
     let server = Server::start();
     let mut connection = server.connect();
-    set(&mut connection, &["REPLICAOF", "127.0.0.1", "1"]);
+    set(&mut connection, &["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]);
     for op in [
         ask(FIRST, Limit::EXCLUSIVE),
         renew(FIRST),

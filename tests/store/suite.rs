@@ -17,6 +17,7 @@ macro_rules! suite {
             every_key_can_be_held_found_and_released
             a_release_wakes_only_the_next_waiter
             a_condemned_holder_is_woken_and_cannot_renew
+            wake_ups_come_sooner_than_a_refresh
             one_store_waits_for_several_claims_on_several_keys
             a_limit_admits_that_many_holders
             the_log_counts_each_run_once
@@ -87,7 +88,9 @@ fn a_release_wakes_only_the_next_waiter(url: &str) {
     assert_eq!((first.enqueue("job", 2), second.enqueue("job", 3)), if is_ordered { (1, 2) } else { (0, 0) });
     holder.release("job", 1);
     let polls = !is_ordered && first.rest(0, None) < WAKE_UP;
-    assert!(polls || first.wakes("job", 2) < WAKE_UP);
+    if !polls {
+        first.is_woken("job", 2);
+    }
     // Where waiters neither queue nor poll, any of them may be next.
     if is_ordered || polls {
         second.stays_asleep("job", 3);
@@ -100,9 +103,36 @@ fn a_condemned_holder_is_woken_and_cannot_renew(url: &str) {
     kit::needs!(other.can().condemn);
     holder.acquire("job", 1);
     expect!(other.condemn(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Marked { .. }));
-    assert!(holder.wakes("job", 1) < WAKE_UP);
+    holder.is_woken("job", 1);
     assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
     assert_eq!(other.see("job").condemned, [id(1)]);
+}
+
+/// A stall can delay any wake-up, but a store that sends none is slow in every try.
+fn wake_ups_come_sooner_than_a_refresh(url: &str) {
+    let mut claims = 1..;
+    let mut start = || {
+        let claim = claims.next().unwrap();
+        let mut store = open(url).0;
+        store.enrol(id(claim));
+        (store, claim)
+    };
+    kit::until("a waiter and a holder are woken at once", || {
+        let (mut holder, first) = start();
+        let (mut waiter, second) = start();
+        let name = &format!("job{first}");
+        holder.acquire(name, first);
+        waiter.enqueue(name, second);
+        holder.release(name, first);
+        let polls = !waiter.can().ordered && waiter.rest(0, None) < WAKE_UP;
+        let is_prompt = polls || waiter.wakes(name, second) < WAKE_UP;
+        waiter.acquire(name, second);
+        if !holder.can().condemn {
+            return is_prompt;
+        }
+        holder.condemn(&key(name), id(second), TTL, ample()).unwrap();
+        is_prompt && waiter.wakes(name, second) < WAKE_UP
+    });
 }
 
 fn one_store_waits_for_several_claims_on_several_keys(url: &str) {

@@ -1,5 +1,6 @@
 //! The usual steps of a store test. Keys are names, claims are numbers, and an unexpected reply is a panic.
 
+use std::cell::Cell;
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -10,6 +11,20 @@ use rlock::store::{KeyStatus, Listed, Store, StoreError, StoreResult};
 
 /// Less than the second after which a local store looks by itself, so only a real wake-up is this fast.
 pub(crate) const WAKE_UP: Duration = Duration::from_millis(900);
+
+thread_local! {
+    static TOLERANCE: Cell<Duration> = const { Cell::new(Duration::from_secs(5)) };
+}
+
+/// The delay that the machine may add to a step: generous, but less than the 10 s of [`ample`].
+pub(crate) fn tolerance() -> Duration {
+    TOLERANCE.get()
+}
+
+/// Tightens [`tolerance`] for the rest of a long form.
+pub(crate) fn assume_an_idle_machine() {
+    TOLERANCE.set(Duration::from_millis(400));
+}
 
 /// Asserts that a value matches a pattern, and evaluates to the expression after `=>`, if any.
 macro_rules! expect {
@@ -72,6 +87,13 @@ pub(crate) trait Steps: Store {
         let began = BootInstant::now();
         assert_eq!(self.hears(&key(name), id(claim), ample()), Ok(true));
         BootInstant::now().since(began)
+    }
+
+    /// A store may also end a wait by itself, shortly before the deadline. That does not count here.
+    #[track_caller]
+    fn is_woken(&mut self, name: &str, claim: u128) {
+        let took = self.wakes(name, claim);
+        assert!(took < WAKE_UP + tolerance(), "{took:?}");
     }
 
     #[track_caller]

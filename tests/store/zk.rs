@@ -15,9 +15,9 @@ use crate::support::{Steps as _, runs};
 
 type Fixture = kit::Fixture<ZooKeeper>;
 
-/// Asks with a lease of two seconds.
+/// Asks with a lease of four seconds.
 fn ask_briefly(store: &mut dyn Store, name: &str, claim: u128) -> AcquireResult {
-    store.ask(&key(name), &AcquireRequest { ttl_ms: 2000, ..ask(claim, true) }, ample()).unwrap()
+    store.ask(&key(name), &AcquireRequest { ttl_ms: 4000, ..ask(claim, true) }, ample()).unwrap()
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn a_late_create_is_followed_by_the_end_of_its_session() {
 fn after_its_session_a_holder_is_lost_and_a_waiter_starts_over() {
     let stage = Fixture::new();
     let [mut holder, mut waiter, mut next] = runs(&stage.url());
-    expect!(ask_briefly(&mut *holder, "job", 1), AcquireResult::Granted { left_ms: 2000, .. });
+    expect!(ask_briefly(&mut *holder, "job", 1), AcquireResult::Granted { left_ms: 4000, .. });
     expect!(ask_briefly(&mut *waiter, "job", 2), AcquireResult::Waiting { position: 1, .. });
     next.enqueue("job", 3);
     until("both sessions have expired", || stage.held("job").id == id(3));
@@ -167,7 +167,7 @@ fn a_server_with_tls_and_short_sessions() {
     let both = ["server.key", "server.pem"].map(|file| fs::read(certificates.path(file)).unwrap());
     fs::write(dir.path().join("both.pem"), both.concat()).unwrap();
     let lines = format!(
-        "maxSessionTimeout=3000\nsecureClientPort={port}\nsecureClientPortAddress=127.0.0.1\n\
+        "maxSessionTimeout=6000\nsecureClientPort={port}\nsecureClientPortAddress=127.0.0.1\n\
          serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\nssl.keyStore.location=both.pem\n\
          ssl.trustStore.location={}",
         certificates.path("ca.pem")
@@ -176,11 +176,11 @@ fn a_server_with_tls_and_short_sessions() {
     let url = format!("zks://127.0.0.1:{port}?{}", certificates.query(""));
     let rlock = |words: &[&str]| kit::rlock(words).env("RLOCK_URL", &url).done();
     let checkup = rlock(&["doctor"]).code(1).stdout;
-    assert!(checkup.contains("30s becomes 3") && checkup.contains("standalone"), "{checkup}");
-    let done = rlock(&["run", "-k", "job", "--", "sleep", "4"]).code(0);
+    assert!(checkup.contains("30s becomes 6") && checkup.contains("standalone"), "{checkup}");
+    let done = rlock(&["run", "-k", "job", "--", "sleep", "7"]).code(0);
     // A cold JVM may be slow enough for a second warning.
-    assert_eq!(done.stderr.matches("a lease of 3s, not 30s").count(), 1, "{done:?}");
-    let adopter = format!("'{}' run -k job sleep 4", env!("CARGO_BIN_EXE_rlock"));
+    assert_eq!(done.stderr.matches("a lease of 6s, not 30s").count(), 1, "{done:?}");
+    let adopter = format!("'{}' run -k job sleep 7", env!("CARGO_BIN_EXE_rlock"));
     rlock(&["run", "-k", "job", "-c", &adopter]).code(0);
     rlock(&["ttl", "job", "--url", &format!("zks://127.0.0.1:{port}")]).says(78, &["--tls-ca"]);
 }

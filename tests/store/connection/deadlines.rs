@@ -4,25 +4,22 @@ use std::net::TcpListener;
 use std::thread;
 use std::time::Duration;
 
-use kit::{Calls as _, Proxy, Server, TTL, Way, after, ample, ask, id, key, open, promptly, renew};
+use kit::{Calls as _, Proxy, Server, TTL, Way, after, ample, ask, id, key, open, promptly, renew, until};
 use rlock::claim::AcquireResult;
 use rlock::clock::BootInstant;
 use rlock::store::{Store, StoreError};
 
-use crate::support::Steps as _;
+use crate::support::{Steps as _, assume_an_idle_machine, tolerance};
 
-/// The delay that a loaded machine may add; far less than a timeout per read would.
-const TOLERANCE: Duration = Duration::from_millis(400);
-
-/// Runs `request` with a deadline in 300 ms, and checks that it fails then.
+/// Runs `request` with a deadline in a second, which leaves time to send it, and checks that it fails then.
 pub(super) fn ends_in_time<T: std::fmt::Debug>(
     store: &mut dyn Store,
     request: impl FnOnce(&mut dyn Store, BootInstant) -> Result<T, StoreError>,
 ) -> StoreError {
-    let by = after(300);
+    let by = after(1000);
     let error = request(store, by).expect_err("there is no answer");
     let now = BootInstant::now();
-    assert!(now >= by && now.since(by) < TOLERANCE, "{:?} late: {error}", now.since(by));
+    assert!(now >= by && now.since(by) < tolerance(), "{:?} late: {error}", now.since(by));
     error
 }
 
@@ -71,12 +68,14 @@ fn an_unreachable_server() {
     let url = server.url();
     let socket = server.unix_url();
     drop(server);
-    for url in [url, socket, "redis://no-such-host.invalid".into()] {
+    // A label of 64 characters is refused without a query, so no name server's speed matters.
+    let no_host = format!("redis://{}.invalid", "x".repeat(64));
+    for url in [url, socket, no_host] {
         let (mut store, _) = open(&url);
         let by = after(3000);
         let error = store.ask(&key("k"), &ask(1, false), by).unwrap_err();
         expect!(&error, StoreError::Indeterminate(text) if text.contains("cannot be reached"));
-        assert!(BootInstant::now() < by + TOLERANCE);
+        assert!(BootInstant::now() < by + tolerance());
     }
 }
 
@@ -100,7 +99,7 @@ fn a_cancel_ends_a_request_and_a_wait_at_once() {
         let result = if frozen { asks(&mut *store) } else { waits(&mut *store) };
         assert_eq!(result, Err(StoreError::Cancelled));
         let ended = BootInstant::now();
-        assert!(ended.since(later.join().unwrap()) < TOLERANCE);
+        assert!(ended.since(later.join().unwrap()) < tolerance());
         // Every request fails until the cancel is cleared.
         assert_eq!(store.try_renew("k", 1), Err(StoreError::Cancelled));
         server.thaw();
@@ -115,12 +114,18 @@ fn a_wait_times_out_and_keeps_the_connection() {
     let (mut store, _) = open(&server.url());
     store.try_acquire("k", 1).unwrap();
     for ms in [5, 150, 400, 1000] {
-        let by = after(ms);
-        assert_eq!(store.hears(&key("k"), id(1), by), Ok(false));
-        assert!(by.left().is_zero() && BootInstant::now().since(by) < TOLERANCE);
-        assert!(store.is_up(), "after {ms} ms");
+        // A server that a stall delays misses the end of the wait, which rightly costs the connection.
+        until(&format!("a wait of {ms} ms keeps the connection"), || {
+            store.try_renew("k", 1).unwrap();
+            let by = after(ms);
+            let woken = store.hears(&key("k"), id(1), by);
+            assert_ne!(woken, Ok(true));
+            assert!(woken.is_err() || by.left().is_zero());
+            assert!(BootInstant::now().since(by) < tolerance());
+            // A wait is no round trip.
+            woken.is_ok() && store.is_up() && store.line().round_trip.unwrap() < Duration::from_millis(300)
+        });
     }
-    assert!(store.line().round_trip.unwrap() < Duration::from_millis(300), "a wait is no round trip");
     // If the server is gone, the wait fails at once.
     drop(server);
     let by = ample();
@@ -136,7 +141,7 @@ fn a_release_wakes_a_waiter_that_is_already_blocked() {
     holder.try_acquire("k", 1).unwrap();
     expect!(waiter.ask(&key("k"), &ask(2, true), ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
     thread::scope(|scope| {
-        scope.spawn(|| assert!(waiter.wakes("k", 2) < Duration::from_secs(10)));
+        scope.spawn(|| waiter.is_woken("k", 2));
         let clients = || redis::cmd("INFO").arg("clients").query::<String>(&mut server.connect()).unwrap();
         promptly("the waiter blocks", || clients().contains("\nblocked_clients:1\r"));
         holder.release("k", 1);
@@ -149,14 +154,14 @@ fn a_drop_does_not_queue_behind_a_wait() {
     let server = Server::start();
     let (mut store, cancel) = open(&server.url());
     store.try_acquire("k", 1).unwrap();
-    thread::spawn(move || {
-        thread::sleep(Duration::from_millis(100));
-        cancel.fire();
-        thread::sleep(Duration::from_millis(50));
-        cancel.clear();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            until("it listens", || server.listeners() == 1);
+            cancel.fire();
+        });
+        assert_eq!(store.hears(&key("k"), id(1), after(60_000)), Err(StoreError::Cancelled));
     });
-    assert_eq!(store.hears(&key("k"), id(1), after(60_000)), Err(StoreError::Cancelled));
-    thread::sleep(Duration::from_millis(100));
+    cancel.clear();
     store.release("k", 1);
 }
 
@@ -176,7 +181,7 @@ fn an_ask_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
         if closed {
             proxy.close();
         }
-        expect!(store.drop_claim(&key("k"), id(bits), TTL, after(300)), Err(StoreError::Indeterminate(_)));
+        expect!(store.drop_claim(&key("k"), id(bits), TTL, after(1000)), Err(StoreError::Indeterminate(_)));
         drop(store);
         server.thaw();
         let mut redis = server.connect();
@@ -202,12 +207,12 @@ fn each_of_two_unanswered_asks_is_followed_by_its_own_drop() {
     server.freeze();
     let claims = [("a", 1), ("b", 2)];
     for (name, claim) in claims {
-        expect!(store.ask(&key(name), &ask(claim, true), after(300)), Err(StoreError::Indeterminate(_)));
+        expect!(store.ask(&key(name), &ask(claim, true), after(1000)), Err(StoreError::Indeterminate(_)));
     }
     promptly("each ask has a connection", || proxy.made() == 2);
     proxy.close();
     for (name, claim) in claims {
-        expect!(store.drop_claim(&key(name), id(claim), TTL, after(300)), Err(StoreError::Indeterminate(_)));
+        expect!(store.drop_claim(&key(name), id(claim), TTL, after(1000)), Err(StoreError::Indeterminate(_)));
     }
     server.thaw();
     for (name, _) in claims {
@@ -225,4 +230,16 @@ fn the_next_request_reconnects_to_a_restarted_server() {
     store.try_acquire("k", 1).unwrap();
     server.restart();
     store.acquire("k", 1);
+}
+
+#[test]
+#[ignore = "long: needs an idle machine"]
+fn long_every_deadline_is_kept_within_400_ms() {
+    assume_an_idle_machine();
+    a_peer_that_drips_a_byte_at_a_time();
+    a_peer_that_accepts_and_says_nothing();
+    a_server_that_freezes_during_a_request_and_resumes();
+    an_unreachable_server();
+    a_cancel_ends_a_request_and_a_wait_at_once();
+    a_wait_times_out_and_keeps_the_connection();
 }

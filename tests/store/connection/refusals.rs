@@ -158,7 +158,12 @@ fn every_operation(store: &mut dyn Store, name: &str, check: &mut dyn FnMut(&str
     check("queue", store.ask(&key, &ask(2, true), ample()).err());
     check("busy", store.ask(&key, &ask(3, false), ample()).err());
     check("renew", store.renew(&key, &renew(1), ample()).err());
-    check("wait", store.hears(&key, id(1), after(300)).err());
+    // On a busy machine the reply to so short a wait may come late.
+    let waited = promptly("the wait is answered", || match store.hears(&key, id(1), after(300)) {
+        Err(StoreError::Indeterminate(_)) => None,
+        result => Some(result),
+    });
+    check("wait", waited.err());
     check("look", store.look(&key, ample()).err());
     check("condemn", store.condemn(&key, id(1), TTL, ample()).err());
     check("drop", store.drop_claim(&key, id(1), TTL, ample()).err());
@@ -182,7 +187,7 @@ fn the_suggested_acl_covers_exactly_the_key() {
         // Another key is not covered.
         let text = refused(app.try_acquire("other", 1));
         assert!(text.contains("'~other' '~other:rlock1:*'"), "{text}");
-        let text = refused(app.hears(&key("other"), id(1), after(500)));
+        let text = refused(app.hears(&key("other"), id(1), ample()));
         assert!(text.contains("~other:rlock1:*"), "{text}");
         refused(app.look(&key("other"), ample()));
         let text = refused(app.list(None, TTL, &mut |_| true));
@@ -243,7 +248,7 @@ fn a_replica_and_a_demoted_master() {
     unavailable(store.drop_claim(&key("k"), id(1), TTL, ample()));
     unavailable(store.condemn(&key("k"), id(1), TTL, ample()));
     unavailable(store.finish(&key("k"), id(1), TTL, TTL, ample()));
-    assert!(unavailable(store.hears(&key("k"), id(1), after(400))).contains("READONLY"));
+    assert!(unavailable(store.hears(&key("k"), id(1), ample())).contains("READONLY"));
     run(&master, "SET k x");
     promptly("the key is replicated", || store.see("k").foreign.is_some());
     let shown = store.see("k").foreign.unwrap();

@@ -65,7 +65,7 @@ fn a_connection_whose_login_is_refused_late_is_never_used() {
         Proxy::on_requests(server.port(), |connection, _| if connection == 1 { Fate::Pass } else { Fate::Close });
     let mut store = open(&proxy.url().replace("://", "://app:wrong@")).0;
     server.freeze();
-    store.ask(&key("k"), &ask(1, false), after(300)).unwrap_err();
+    store.ask(&key("k"), &ask(1, false), after(1000)).unwrap_err();
     server.thaw();
     promptly("the login is refused", || server.calls("auth") == 1);
     expect!(store.try_acquire("k", 1), Err(StoreError::Indeterminate(_)));

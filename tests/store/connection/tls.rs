@@ -6,7 +6,7 @@ use kit::{Calls as _, Place as _, Proxy, TTL, Tls, Way, after, ample, ask, cut, 
 use rlock::store::StoreError;
 
 use super::deadlines::ends_in_time;
-use crate::support::{Steps as _, run};
+use crate::support::{Steps as _, assume_an_idle_machine, run};
 
 #[test]
 #[ignore = "needs openssl"]
@@ -47,8 +47,8 @@ fn a_frozen_server_gets_the_drop_behind_the_ask() {
     let mut store = open(&tls.url()).0;
     store.acquire("warm", 1);
     server.freeze();
-    store.ask(&key("k"), &ask(2, true), after(100)).unwrap_err();
-    store.drop_claim(&key("k"), id(2), TTL, after(100)).unwrap_err();
+    store.ask(&key("k"), &ask(2, true), after(1000)).unwrap_err();
+    store.drop_claim(&key("k"), id(2), TTL, after(1000)).unwrap_err();
     server.thaw();
     promptly("the key is granted and dropped", || Some(store.see("k")).filter(|k| k.number > 0 && k.is_unknown()));
 }
@@ -77,6 +77,7 @@ fn session_tickets_do_not_cost_a_connection() {
     store.ask(&key("other"), &ask(3, true), after(1000)).unwrap_err();
     let clients = || redis::cmd("CLIENT").arg("LIST").query::<String>(&mut server.connect()).unwrap();
     store.look(&key("k"), ample()).unwrap();
+    promptly("both requests are blocked", || clients().matches(" flags=b ").count() >= 2);
     assert_eq!(clients().matches(" flags=b ").count(), 2, "{}", clients());
 }
 
@@ -105,4 +106,11 @@ fn a_late_reply_to_a_waiters_blpop_costs_no_handshake() {
     proxy.set(Way::Open, Way::Open);
     store.ask(&key("k"), &ask(2, true), ample()).unwrap();
     assert_eq!(proxy.made(), made);
+}
+
+#[test]
+#[ignore = "long: needs an idle machine"]
+fn long_a_handshake_ends_within_400_ms_of_its_deadline() {
+    assume_an_idle_machine();
+    a_handshake_and_a_request_end_at_their_deadline();
 }

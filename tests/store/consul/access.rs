@@ -53,7 +53,7 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     // This key's tickets would lie outside `jobs/`.
     let claim = rlock("acquire -k jobs").done().code(0).stdout;
     let waiter = rlock("run -k jobs true").start();
-    rlock("run -k jobs -w 0.5 true").done().code(75);
+    rlock("run -k jobs -w 2 true").done().code(75);
     rlock(&format!("release {}", claim.trim())).done().is(0, "");
     waiter.done().code(0);
 

@@ -8,8 +8,8 @@ use nix::sys::signal::Signal;
 use crate::support::Steps as _;
 
 const WAITERS: usize = 20;
-/// Rides out 4 s without a leader.
-const TTL: Duration = Duration::from_secs(10);
+/// Rides out 6 s without a leader.
+const TTL: Duration = Duration::from_secs(15);
 
 /// A cluster whose leader is the first member that its clients try.
 struct Crowd {

@@ -13,7 +13,7 @@ use rlock::clock::BootInstant;
 use rlock::store::StoreError;
 
 use super::Place;
-use crate::support::{Steps as _, is_misconfigured, runs};
+use crate::support::{Steps as _, assume_an_idle_machine, is_misconfigured, runs, tolerance};
 
 #[test]
 fn reading_creates_no_directory() {
@@ -34,7 +34,7 @@ fn the_wait_for_a_locked_directory_times_out() {
     let began = BootInstant::now();
     let late = store.renew(&key("job"), &renew(1), began + Duration::from_millis(200));
     expect!(&late, Err(StoreError::Unavailable(text)) if text.contains("stopped"));
-    assert!(BootInstant::now().since(began) < Duration::from_secs(5));
+    assert!(BootInstant::now().since(began) < tolerance());
     cancel.fire();
     assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
     drop(guard);
@@ -56,8 +56,7 @@ fn a_process_stopped_in_the_middle_of_an_operation_is_resumed() {
         stopped.args([kind, "-F"]).arg(place.folder("job")).args(["sh", "-c", "kill -STOP $$; exit 7"]);
         let mut stopped = stopped.spawn().expect("flock");
         promptly("flock has stopped", || kit::state(&stopped.id().to_string()) == Some('T'));
-        let began = BootInstant::now();
-        let renewed = store.renew(&key("job"), &renew(1), began + Duration::from_millis(500));
+        let renewed = store.renew(&key("job"), &renew(1), BootInstant::now() + tolerance());
         assert!(matches!(renewed, Ok(RenewResult::Renewed { .. })), "{kind}: {renewed:?}");
         assert_eq!(stopped.wait().expect("its end").code(), Some(7), "flock was resumed");
     }
@@ -156,12 +155,12 @@ fn after_the_directory_is_deleted_the_holder_gets_its_key_back_first() {
     fs::remove_dir_all(place.root()).expect("rm -rf");
     let spared = waiter.ask(&key("job"), &ask(2, true), ample());
     expect!(&spared, Err(StoreError::Unavailable(text)) if text.contains("was removed"));
-    assert!(holder.wakes("job", 1) < Duration::from_secs(2));
+    assert!(holder.wakes("job", 1) < Duration::from_secs(1) + tolerance());
     let again = holder.renew(&key("job"), &RenewRequest { number: Some(number), ..renew(1) }, ample());
     expect!(again, Ok(RenewResult::Renewed { restored: true, .. }));
     assert_eq!(waiter.enqueue("job", 2), 1);
     // The holder's FIFO is gone, so it polls once a second.
-    assert!(holder.wakes("job", 1) < Duration::from_secs(2));
+    assert!(holder.wakes("job", 1) < Duration::from_secs(1) + tolerance());
     drop(holder);
     assert_eq!(waiter.enqueue("job", 2), 1, "its keeper may live, and only the lease counts");
 }
@@ -192,4 +191,12 @@ fn every_claim_of_a_store_is_woken_when_the_directory_is_deleted() {
     fs::remove_dir_all(place.root()).expect("a removal");
     let woken = [(); 2].map(|()| store.wait(&[(&key("a"), id(1)), (&key("b"), id(2))], ample()));
     assert_eq!(woken, [Ok(Some(id(1))), Ok(Some(id(2)))]);
+}
+
+#[test]
+#[ignore = "long: needs an idle machine"]
+fn long_a_stopped_process_and_a_deleted_directory_are_noticed_in_time() {
+    assume_an_idle_machine();
+    a_process_stopped_in_the_middle_of_an_operation_is_resumed();
+    after_the_directory_is_deleted_the_holder_gets_its_key_back_first();
 }

@@ -80,7 +80,8 @@ fn now_us(origin_us: u64) -> u64 {
 
 /// Applies `op` to the store, and requires the model to agree at one of the instants at which the store may have run it.
 fn both(place: &Place, store: &mut dyn Store, own: Option<ClaimId>, model: &mut State, op: &Op) -> OpResult {
-    let before = place.origin_us("job").map(now_us);
+    let since_boot = now_us(0);
+    let before = place.origin_us("job").map(|origin| origin + since_boot);
     // One store plays all claims here, and a store that has waited briefly takes an empty record for a deleted one.
     let mut obey = || kit::group::in_turn(&place.url(), || store.obey(&key("job"), op, ample()));
     let said = promptly("the store answers", || match obey() {
@@ -89,7 +90,7 @@ fn both(place: &Place, store: &mut dyn Store, own: Option<ClaimId>, model: &mut 
     });
     let origin = place.origin_us("job").unwrap();
     let after = now_us(origin);
-    let before = before.unwrap_or_else(|| now_us(origin) - 1_000_000);
+    let before = before.unwrap_or(origin + since_boot);
     let left = record::state(&place.folder("job"));
     // An operation's first grant gets the instant as its token; further grants count up from there.
     let granted =
@@ -223,6 +224,7 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
         let mut processes = BTreeMap::new();
         let mut dead = BTreeSet::new();
         let mut next = 1_u128;
+        let mut first_us = None;
         for _ in 0..14 * most {
             while processes.len() < most {
                 let mut store = place.open();
@@ -243,6 +245,11 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
                 6..8 => Op::Renew(RenewRequest { id: claim, ttl_ms: 60_000, ..renew(0) }),
                 _ => Op::Drop { id: claim, ttl_ms: 0 },
             };
+            // The clock stands still between operations, or a grant could expire between the store's step and the model's.
+            if let Some(origin_us) = place.origin_us("job") {
+                let first_us = *first_us.get_or_insert(now_us(origin_us));
+                record::change(&place.folder("job"), |record| record["origin_us"] = (first_us - now_us(0)).into());
+            }
             let said = place.open().obey(&key("job"), &op, ample()).unwrap();
             let left = record::state(&place.folder("job"));
             let now_us = left.number.max(now_us(place.origin_us("job").unwrap()));

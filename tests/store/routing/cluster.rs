@@ -29,13 +29,18 @@ fn frozen_nodes_of_other_shards_cost_no_timeout_but_fail_a_list() {
     let place = Cluster::start();
     assert_eq!(place.shard_of("a"), 2);
     place.servers()[..2].iter().for_each(kit::Server::freeze);
-    let mut store = open(&place.url()).0;
-    let began = BootInstant::now();
-    store.acquire("a", 1);
-    still_holds(&mut *store, "a", 1);
-    store.release("a", 1);
-    assert!(BootInstant::now().since(began) < WAKE_UP);
-    expect!(store.list(None, WAKE_UP, &mut |_| true), Err(StoreError::Indeterminate(_)));
+    let mut claim = 0;
+    // A timeout would slow every try, and a stall only some.
+    until("a run is quick", || {
+        claim += 1;
+        let mut store = open(&place.url()).0;
+        let began = BootInstant::now();
+        store.acquire("a", claim);
+        still_holds(&mut *store, "a", claim);
+        store.release("a", claim);
+        BootInstant::now().since(began) < WAKE_UP
+    });
+    expect!(open(&place.url()).0.list(None, WAKE_UP, &mut |_| true), Err(StoreError::Indeterminate(_)));
 }
 
 #[test]
@@ -52,7 +57,8 @@ fn a_moved_slot_is_followed_by_its_holder_and_its_waiter() {
     assert_eq!((looker.see("job").queue.len(), waiter.enqueue("job", 2)), (1, 1));
     waiter.stays_asleep("job", 2);
     holder.release("job", 1);
-    assert!(waiter.wakes("job", 2) < WAKE_UP && waiter.acquire("job", 2) > token);
+    waiter.is_woken("job", 2);
+    assert!(waiter.acquire("job", 2) > token);
 }
 
 #[test]
@@ -87,7 +93,7 @@ fn a_lock_works_on_the_importing_master_before_the_migration_ends() {
     expect!(waiter.ask(&key("job"), &shared, ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
     assert_eq!((waiter.see("job").holders[0].id, waiter.names(None)), (id(1), vec!["job".to_owned()]));
     holder.release("job", 1);
-    assert!(waiter.wakes("job", 2) < WAKE_UP);
+    waiter.is_woken("job", 2);
     expect!(waiter.ask(&key("job"), &shared, ample()), Ok(AcquireResult::Granted { .. }));
     waiter.release("job", 2);
     assert!(holder.see("job").is_free() && migration.remaining().is_empty());

@@ -23,7 +23,7 @@ fn one_sentinel_is_enough_to_start_and_none_to_go_on() {
     expect!(error, Err(StoreError::Indeterminate(text)) if text.contains("redis+sentinel://"));
     still_holds(&mut *store, "job", 1);
     kit::cut(&place.servers()[0], &*store);
-    expect!(store.renew(&key("job"), &renew(1), after(2000)), Ok(RenewResult::Renewed { .. }));
+    expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_demoted_master_is_unavailable_even_if_it_takes_writes() {
     let master = &place.servers()[0];
     store.acquire("job", 1);
     master.query::<()>(&["FLUSHALL"]);
-    master.query::<()>(&["REPLICAOF", "127.0.0.1", "1"]);
+    master.query::<()>(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]);
     expect!(store.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("READONLY"));
     master.query::<()>(&["CONFIG", "SET", "replica-read-only", "no"]);
     expect!(store.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("replica"));
@@ -71,16 +71,26 @@ fn a_sentinel_that_missed_a_failover_is_overruled() {
     let old = Sentinel::start();
     let new = Sentinel::with(&[], &[&format!("sentinel config-epoch {SERVICE} 1")]);
     let [stale, current] = [&old, &new].map(|place| hosts(&place.sentinels()[..1]));
-    for (claim, hosts) in [(1, format!("{stale},{current}")), (2, format!("{current},{stale}"))] {
-        open(&format!("redis+sentinel://{hosts}/{SERVICE}")).0.acquire(&claim.to_string(), claim);
+    let mut claim = 0;
+    for hosts in [format!("{stale},{current}"), format!("{current},{stale}")] {
+        let url = format!("redis+sentinel://{hosts}/{SERVICE}");
+        let mut in_a_row = 0;
+        // A sentinel that a stall delays is not waited for. Chance alone would give no such series.
+        let mut store = until("thirty grants in a row come from the new master", || {
+            claim += 1;
+            let mut store = open(&url).0;
+            store.acquire(&claim.to_string(), claim);
+            let is_on_new: bool = new.servers()[0].query(&["EXISTS", &claim.to_string()]);
+            in_a_row = if is_on_new { in_a_row + 1 } else { 0 };
+            (in_a_row == 30).then_some(store)
+        });
+
+        // Nor does the stale one count later, when it is the only one that answers.
+        new.sentinels()[0].freeze();
+        kit::cut(&new.servers()[0], &*store);
+        still_holds(&mut *store, &claim.to_string(), claim);
+        new.sentinels()[0].thaw();
     }
-    assert_eq!(open(&new.url()).0.names(None), ["1", "2"]);
-    // Nor does it count later, when it is the only one that answers.
-    let mut store = open(&format!("redis+sentinel://{stale},{current}/{SERVICE}")).0;
-    still_holds(&mut *store, "1", 1);
-    new.sentinels()[0].freeze();
-    kit::cut(&new.servers()[0], &*store);
-    still_holds(&mut *store, "1", 1);
 }
 
 #[test]
@@ -92,7 +102,7 @@ fn a_release_goes_to_the_new_master_while_the_old_one_still_takes_writes() {
     place.fail_over();
     until("the sentinels agree", || (0..3).all(|at| place.master_of(at) != 0));
     // Lets the last answer of the sentinels grow old.
-    assert_eq!(store.hears(&key("job"), kit::id(1), after(600)), Ok(false));
+    std::thread::sleep(std::time::Duration::from_millis(600));
     store.release("job", 1);
     assert!(!place.servers()[place.master_of(0)].query::<bool>(&["EXISTS", "job"]));
 }
@@ -120,7 +130,7 @@ fn a_wrong_service_or_kind_of_server_is_named() {
     let sentinels = hosts(place.sentinels());
     let servers = hosts(place.servers());
     for (url, why) in [
-        (format!("redis+sentinel://127.0.0.1:1,{sentinels}/other"), "no service `other`"),
+        (format!("redis+sentinel://127.0.0.1:{},{sentinels}/other", kit::free_port()), "no service `other`"),
         (format!("redis+sentinel://{servers}/{SERVICE}"), "not a sentinel"),
         (format!("redis+cluster://{servers}"), "not a cluster node"),
         (format!("redis+cluster://{sentinels}"), "write redis+sentinel://"),

@@ -118,13 +118,15 @@ fn without_a_majority_the_command_ends_in_time_or_pauses_until_it_is_back() {
     let mut stage = Fixture::<Three>::new();
     let leader = stage.place.settled();
     let [alone, others] = [(leader, 1), (leader + 1, 2)].map(|(first, count)| stage.place.url_from(first, count));
-    let holder = stage.holder("job", &["--url", &alone, "--ttl=5", "-c", kit::OBEYS]);
-    let next = stage.waiter("job", 1, &["--url", &others, "-c", &format!("! kill -0 {}", stage.written("pid"))]);
+    let holder = stage.holder("job", &["--url", &alone, "--ttl=9", "-c", kit::OBEYS]);
+    // The keeper leaves a zombie until after the release, so `kill -0` would not do.
+    let is_dead = format!("! test -e /proc/{}/cwd", stage.written("pid"));
+    let next = stage.waiter("job", 1, &["--url", &others, "-c", &is_dead]);
     stage.place.ensemble.isolate(leader, true);
     holder.done().code(79);
     next.done().code(0);
     stage.fifo("go");
-    let mut pausing = stage.holder("job", &["--ttl=8", "--on-lost=pause", "-c", "echo $$ > paused; read x < go"]);
+    let mut pausing = stage.holder("job", &["--ttl=12", "--on-lost=pause", "-c", "echo $$ > paused; read x < go"]);
     let pid = stage.written("paused");
     stage.place.ensemble.isolate((leader + 1) % 3, true);
     until("the command is paused", || matches!(kit::state(&pid), Some('T' | 't')) || pausing.is_over());
