@@ -99,7 +99,9 @@ fn flock<P: Place>(stage: &Fixture<P>, words: &[&str]) -> Cmd {
 fn start<P: Place>(stage: &Fixture<P>, mut command: Cmd) -> Join<'static> {
     command.0.current_dir(stage.dir.path());
     let run = command.env("LC_ALL", "C").start();
-    Box::new(|| drop(run.done().code(0)))
+    Box::new(|| {
+        run.done().code(0);
+    })
 }
 
 fn uncontended<P: Place>(stage: &Fixture<P>, name: &str, runs: usize, theirs: Wrapper<'_>) {

@@ -127,12 +127,14 @@ impl<'a> Judge<'a> {
         for life in self.lives {
             let during = self.past.samples.iter().filter(|sample| life.from < sample.from && sample.to < life.to);
             let mut numbers = during.filter_map(|sample| sample.holders.get(&life.claim));
-            let asked = self.past.plan.run(life.run % NESTED).nested.filter(|_| life.is_adopted);
+            let adopter = if life.is_adopted { self.past.plan.run(life.run % NESTED).nested } else { None };
             let is_right = match life.token {
                 Some(token) => life.limit == 1 && numbers.all(|number| *number == token),
-                None => asked.map_or(life.limit, |nested| nested.job.limit) > 1,
+                None => adopter.map_or(life.limit, |nested| nested.job.limit) > 1,
             };
-            self.figures.wrong.extend((!is_right).then(|| format!("a wrong token: {life:?}")));
+            if !is_right {
+                self.figures.wrong.push(format!("a wrong token: {life:?}"));
+            }
         }
     }
 
@@ -219,9 +221,9 @@ impl<'a> Judge<'a> {
             (report["code"] == 0 && !life.is_some_and(|life| life.has_ended), "did not complete"),
             (!self.is_nested_end_explained(outer, nested), "ended without a cause"),
         ] {
-            self.figures
-                .wrong
-                .extend(is_wrong.then(|| format!("a nested run {what}: {report}, {outer:?}, {faults:?}")));
+            if is_wrong {
+                self.figures.wrong.push(format!("a nested run {what}: {report}, {outer:?}, {faults:?}"));
+            }
         }
     }
 
@@ -242,7 +244,9 @@ impl<'a> Judge<'a> {
             (succeeded && !life.is_some_and(|life| life.has_ended), "the command did not complete"),
             (!self.is_exit_explained(run), "no fault explains the exit status"),
         ] {
-            self.figures.wrong.extend(is_wrong.then(|| format!("{what}: {run:?}, {life:?}, {faults:?}")));
+            if is_wrong {
+                self.figures.wrong.push(format!("{what}: {run:?}, {life:?}, {faults:?}"));
+            }
         }
         if outcome == "lost" {
             self.loss_has_a_cause(run);
@@ -259,7 +263,9 @@ impl<'a> Judge<'a> {
         // What rlock prints may accuse it, but never excuse it.
         let is_late = run.plan.may_pause() && said.contains("lost: not renewed") && self.life(run.number).is_some();
         let is_wrong = is_late && !self.could_not_pause(run);
-        self.figures.wrong.extend(is_wrong.then(|| format!("killed instead of paused: {run:?}")));
+        if is_wrong {
+            self.figures.wrong.push(format!("killed instead of paused: {run:?}"));
+        }
     }
 
     /// A lease is lost only to an outage longer than `timing.rs` tolerates, or in a case that `losses.rs` names.
@@ -280,7 +286,7 @@ impl<'a> Judge<'a> {
         let from = last.unwrap_or(lapsed).before(ttl + timing::grace(ttl));
         // A paused command may be seen alive long after the outage that paused it.
         let last_beat = self.stretches.iter().filter(|life| life.run == number).map(|life| life.to).max();
-        let paused = last_beat.filter(|_| run.report["pauses"] != 0);
+        let paused = if run.report["pauses"] == 0 { None } else { last_beat };
         let from = paused.map_or(from, |at| at.before(ttl + timing::grace(ttl)));
         let faults = self.faults(run, from, run.to);
         let Outage { injected, with_delays } = self.outage(run, from, run.to);
@@ -292,7 +298,11 @@ impl<'a> Judge<'a> {
         }
         let outage = format!("outage {injected:?} < {tolerance:?}, {with_delays:?} with delays");
         let line = format!("run {number}, ttl {ttl:?}, {outage}, {why}, {faults:?}");
-        if with_delays >= tolerance { &mut self.figures.lost_when_busy } else { &mut self.figures.needless }.push(line);
+        if with_delays >= tolerance {
+            self.figures.lost_when_busy.push(line);
+        } else {
+            self.figures.needless.push(line);
+        }
     }
 
     /// Except with `--hold-at-least`, after a lost lease, or if a fault may have lost or delayed the drop.

@@ -185,7 +185,8 @@ fn first(job: &Job, nested: &[OsString]) {
     let mut log = Log::start("first", job.run, &held(job));
     let witness = witness(job, &mut log);
     let mut child = start_child(job, &witness);
-    let mut awaited = start_nested(job, nested).filter(|_| job.family == Family::Nested);
+    let nested = start_nested(job, nested);
+    let mut awaited = if job.family == Family::Nested { nested } else { None };
     let mut end = BootInstant::now() + if place().join(CALM).exists() { EVERY } else { job.lasts };
     while BootInstant::now() < end || awaited.as_mut().is_some_and(|rlock| rlock.try_wait().unwrap().is_none()) {
         thread::sleep(EVERY);

@@ -123,9 +123,14 @@ pub(crate) fn overlaps(lives: &[Life]) -> Vec<Overlap> {
 /// Pairs of consecutive exclusive owners of a key whose token did not grow.
 pub(crate) fn regressions(lives: &[Life]) -> Vec<(&Life, &Life)> {
     let mut last = BTreeMap::new();
-    let owners = lives.iter().filter(|life| life.limit == 1 && !life.is_adopted);
-    let pairs = owners.filter_map(|life| Some((last.insert(life.key, life)?, life)));
-    pairs.filter(|(before, life)| before.run != life.run && before.token >= life.token).collect()
+    let mut pairs = Vec::new();
+    for life in lives.iter().filter(|life| life.limit == 1 && !life.is_adopted) {
+        let Some(before) = last.insert(life.key, life) else { continue };
+        if before.run != life.run && before.token >= life.token {
+            pairs.push((before, life));
+        }
+    }
+    pairs
 }
 
 /// The checks detect planted violations.

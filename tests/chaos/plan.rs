@@ -311,7 +311,11 @@ impl Plan {
                 host = usize::from(number < 3);
                 max_runtime = None;
             }
-            Jobs::Stubborn => (ttl, job.lasts, job.on_term) = (3, Duration::from_secs(10), OnTerm::Ignores),
+            Jobs::Stubborn => {
+                ttl = 3;
+                job.lasts = Duration::from_secs(10);
+                job.on_term = OnTerm::Ignores;
+            }
         }
         let pause = dice.ms(5, 60);
         let ttl = Duration::from_secs(ttl);
@@ -574,7 +578,9 @@ impl RunPlan {
             SHARED => "-s".into(),
             permits => format!("--permits={permits}"),
         });
-        words.extend(self.is_local_first.then(|| "--local-first".into()));
+        if self.is_local_first {
+            words.push("--local-first".into());
+        }
         words.extend(wait.iter().map(ToString::to_string));
         words.extend(["--report".into(), self.report()]);
         words.extend(["--on-lost", self.on_lost].map(str::to_owned));

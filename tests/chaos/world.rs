@@ -257,7 +257,9 @@ fn look(url: &str, is_over: &AtomicBool) -> (Vec<Sample>, Vec<(BootInstant, Boot
             let from = BootInstant::now();
             let seen = store.look(&Key::parse(name).unwrap(), from + LOOK_LIMIT);
             let to = BootInstant::now();
-            slow.extend((to.since(from) > SLOW).then_some((from, to)));
+            if to.since(from) > SLOW {
+                slow.push((from, to));
+            }
             let Ok(seen) = seen else { continue };
             let holders = seen.holders.iter().map(|entry| (entry.id.to_string(), entry.number)).collect();
             let queue = seen.queue.iter().map(|entry| entry.id.to_string()).collect();
@@ -389,7 +391,9 @@ impl World {
                 // The process may have exited.
                 let _ = kill(pid, Signal::SIGCONT);
             }
-            self.restarts.extend(what.restarts().then(BootInstant::now));
+            if what.restarts() {
+                self.restarts.push(BootInstant::now());
+            }
             self.place.end(what);
             self.faults[at].to = BootInstant::now().max(self.faults[at].from);
         }
@@ -400,7 +404,8 @@ impl World {
         if target == Target::Nested {
             return self.runs.iter_mut().find(|run| run.nested().is_some());
         }
-        let (pick, kind) = (pick / 5, pick % 5);
+        let kind = pick % 5;
+        let pick = pick / 5;
         if kind == 4 {
             self.start_one();
             thread::sleep(Duration::from_micros(pick % 10_000));

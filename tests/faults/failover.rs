@@ -170,10 +170,12 @@ fn overlaps_in_heavy_traffic<P: Replicated>(fault: Fault, replicas: &str, grace:
     let starter = stage.starter();
     let end = rlock::clock::BootInstant::now() + kit::PATIENCE;
     let client = || {
-        let runs = (0..).take_while(|_| !is_over.load(Ordering::Relaxed) && !end.left().is_zero());
-        runs.filter_map(|_| starter.run("job", &args).env("RLOCK_RECOVERY_GRACE", grace).done().status.code())
-            .filter(|code| *code != 0)
-            .collect::<Vec<_>>()
+        let mut failures = Vec::new();
+        while !is_over.load(Ordering::Relaxed) && !end.left().is_zero() {
+            let done = starter.run("job", &args).env("RLOCK_RECOVERY_GRACE", grace).done();
+            failures.extend(done.status.code().filter(|code| *code != 0));
+        }
+        failures
     };
     let failed: Vec<_> = thread::scope(|scope| {
         let clients = [(); 4].map(|()| scope.spawn(client));

@@ -36,7 +36,9 @@ fn mutated(whole: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u
                 0 => bytes.truncate(at),
                 1 => bytes.insert(at, byte),
                 2 if at < bytes.len() => bytes[at] ^= 1 << (byte % 8),
-                3 if at < bytes.len() => drop(bytes.remove(at)),
+                3 if at < bytes.len() => {
+                    bytes.remove(at);
+                }
                 4 => bytes.extend_from_within(at..),
                 _ => {}
             }

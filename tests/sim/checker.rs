@@ -331,7 +331,8 @@ impl Checker {
     }
 
     pub(crate) fn on_command_end(&mut self, at: usize, server: &Server) {
-        if !std::mem::take(&mut self.claims[at].paused) {
+        let was_paused = std::mem::take(&mut self.claims[at].paused);
+        if !was_paused {
             self.counts.held_ns += self.now - self.claims[at].running_since.take().expect("a running command");
             self.require_lease(at, server, "died");
         }

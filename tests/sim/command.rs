@@ -45,7 +45,7 @@ impl World {
     pub(crate) fn arm(&mut self, owner: usize) {
         let keeper = &self.owners[owner].keeper;
         let Some(instants) = keeper.instants else { return };
-        let signal_at = instants.signal_at.filter(|_| !keeper.has_signalled);
+        let signal_at = if keeper.has_signalled { None } else { instants.signal_at };
         let next = signal_at.unwrap_or(instants.kill_at) + timing::KEEPER_LATER;
         let next = keeper.rule.map_or(next, |rule| rule.next_at(instants));
         let late = self.random.below(LATE);

@@ -147,7 +147,10 @@ fn play(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
         if world.sets.len() >= SETS && world.sets.iter().all(|set| set.is_over) {
             // If messages are lost, a claim that could not be dropped expires with its lease.
             let left = world.states.iter().find(|state| !state.holders.is_empty() || !state.queue.is_empty());
-            return left.filter(|_| !has_faults).map_or(Ok(world.started), |state| Err(format!("{state:?} remains")));
+            return match left {
+                Some(state) if !has_faults => Err(format!("{state:?} remains")),
+                _ => Ok(world.started),
+            };
         }
         world.turn()?;
     }
@@ -249,7 +252,10 @@ impl World {
     fn release_if_due(&mut self, one: usize) -> Result<(), String> {
         let now = at(self.now_ms);
         let set = &self.sets[one];
-        let Some(deadline) = set.deadline.filter(|_| !set.is_released && !set.acts(now)) else { return Ok(()) };
+        let Some(deadline) = set.deadline else { return Ok(()) };
+        if set.is_released || set.acts(now) {
+            return Ok(());
+        }
         let is_lost = set.is_lost || now >= deadline;
         let mut nested = self.sets.iter_mut().filter(|set| set.outer == Some(one) && !set.is_over);
         if is_lost {
@@ -366,7 +372,10 @@ impl World {
                     set.deadline = set.deadline.map(|old| old.max(ends));
                     self.check_deadline(one)?;
                 }
-                LockSetAction::Tell(_, ClaimEvent::Lost(..)) => (set.work_until, set.is_lost) = (now, true),
+                LockSetAction::Tell(_, ClaimEvent::Lost(..)) => {
+                    set.work_until = now;
+                    set.is_lost = true;
+                }
                 LockSetAction::Tell(_, ClaimEvent::NotObtained(_) | ClaimEvent::Released(_)) => set.is_over = true,
                 LockSetAction::Tell(..) => {}
             }

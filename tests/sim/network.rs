@@ -189,7 +189,8 @@ impl World {
     }
 
     pub(crate) fn unlisten(&mut self, owner: usize, turn: u64, answers: bool) {
-        if self.server.unlisten(owner, turn) && answers && self.server.health == Health::Up {
+        let was_listening = self.server.unlisten(owner, turn);
+        if was_listening && answers && self.server.health == Health::Up {
             self.answer(owner, Some(turn), &Response::WakeUp(false), self.now);
         }
     }

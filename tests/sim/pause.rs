@@ -25,7 +25,8 @@ impl World {
         if let PauseStep::Stop(_) = step {
             let takes = if self.random.one_in(10) { Time::MAX / 2 } else { self.plan.owners[owner].dies_in };
             let has_halted = self.now >= *one.keeper.halts_at.get_or_insert(self.now + takes);
-            if has_halted && !std::mem::replace(&mut one.keeper.is_paused, true) {
+            if has_halted && !one.keeper.is_paused {
+                one.keeper.is_paused = true;
                 self.checker.on_pause(owner, &self.server);
             }
             rule.saw(if has_halted { &FreezeStatus::Halted } else { &FreezeStatus::Moving(None) }, now, now);
@@ -52,7 +53,8 @@ impl World {
     fn resume_command(&mut self, owner: usize) {
         let one = &mut self.owners[owner];
         one.keeper.halts_at = None;
-        if std::mem::take(&mut one.keeper.is_paused) {
+        if one.keeper.is_paused {
+            one.keeper.is_paused = false;
             self.checker.on_resume(owner, one.number, &self.server);
             for what in std::mem::take(&mut one.keeper.postponed) {
                 let work_left = self.random.below(self.plan.owners[owner].work + 1);

@@ -254,17 +254,32 @@ impl Plan {
         }
     }
 
+    /// Adds the faults of this kind of world.
     fn disturb(&mut self, random: &mut Random, span: Time) {
-        let has = |kind: Kind| self.kind == kind || self.kind == Kind::All;
-        let lossy = has(Kind::Lossy);
-        let stopped = has(Kind::Stopped);
-        let server = has(Kind::Server);
-        let cut = has(Kind::Cut);
-        if lossy {
+        if self.has(Kind::Lossy) {
             self.lost_ppm = random.pick(&[1_000, 10_000, 20_000, 50_000]);
             self.late_ppm = random.pick(&[0, 5_000, 20_000]);
             self.twice_ppm = random.pick(&[0, 5_000, 20_000]);
         }
+        self.disturb_owners(random, span);
+        if self.has(Kind::Server) {
+            self.disturb_server(random, span);
+        }
+        if self.kind != Kind::Quiet && random.one_in(2) {
+            for _ in 0..random.between(1, 3) {
+                let key = random.index(self.keys);
+                self.acts.push((random.below(span + 5 * S), Act::Force { key, now: random.one_in(3) }));
+            }
+        }
+    }
+
+    fn has(&self, kind: Kind) -> bool {
+        self.kind == kind || self.kind == Kind::All
+    }
+
+    fn disturb_owners(&mut self, random: &mut Random, span: Time) {
+        let stopped = self.has(Kind::Stopped);
+        let cut = self.has(Kind::Cut);
         let deaths = random.pick(&[0, 5, 15, 50]);
         // A host that runs many owners may die too, leaving a string of dead waiters.
         let host = random.one_in(4).then(|| (random.below(span + 3 * S), random.pick(&[30, 80])));
@@ -274,7 +289,9 @@ impl Plan {
             let times = [at(), at(), at(), at(), at(), at()];
             if random.percent(deaths) {
                 self.acts.push((times[0], Act::KillRlock { owner }));
-            } else if let Some((at, _)) = host.filter(|(_, share)| random.percent(*share)) {
+            } else if let Some((at, share)) = host
+                && random.percent(share)
+            {
                 self.acts.push((at, Act::KillRlock { owner }));
             }
             if random.one_in(15) {
@@ -299,26 +316,21 @@ impl Plan {
                 self.acts.push((times[5], act));
             }
         }
-        if server {
-            if random.one_in(8) {
-                // Longer than most owners' store timeout.
-                self.acts.push((random.below(span), Act::RestartServer { time: 60 * S, loses: false }));
-            }
-            for _ in 0..random.between(1, 4) {
-                let at = random.below(span + 10 * S);
-                let long = random.pick(&[100 * MS, S, 4 * S]);
-                let time = random.skewed(long).min(15 * S);
-                self.acts.push(match random.below(3) {
-                    0 => (at, Act::RestartServer { time, loses: random.one_in(2) }),
-                    _ => (at, Act::FreezeServer { time }),
-                });
-            }
+    }
+
+    fn disturb_server(&mut self, random: &mut Random, span: Time) {
+        if random.one_in(8) {
+            // Longer than most owners' store timeout.
+            self.acts.push((random.below(span), Act::RestartServer { time: 60 * S, loses: false }));
         }
-        if self.kind != Kind::Quiet && random.one_in(2) {
-            for _ in 0..random.between(1, 3) {
-                let key = random.index(self.keys);
-                self.acts.push((random.below(span + 5 * S), Act::Force { key, now: random.one_in(3) }));
-            }
+        for _ in 0..random.between(1, 4) {
+            let at = random.below(span + 10 * S);
+            let long = random.pick(&[100 * MS, S, 4 * S]);
+            let time = random.skewed(long).min(15 * S);
+            self.acts.push(match random.below(3) {
+                0 => (at, Act::RestartServer { time, loses: random.one_in(2) }),
+                _ => (at, Act::FreezeServer { time }),
+            });
         }
     }
 }

@@ -77,7 +77,8 @@ impl Server {
 
     /// Starts a BLPOP. Returns true if a wake-up was already pending.
     pub(crate) fn listen(&mut self, now: Time, who: usize, turn: u64) -> bool {
-        if self.wake_ups[who].take().is_some_and(|until| now < until) {
+        let pending = self.wake_ups[who].take();
+        if pending.is_some_and(|until| now < until) {
             return true;
         }
         self.listeners[who].push(turn);

@@ -55,7 +55,9 @@ fn a_waiter_does_not_get_the_room_that_it_saw_once_another_has_taken_it() {
         let place = ConsulPrefix::start();
         let [mut holder, mut first, mut second] = runs(&place.url());
         let claim = |bits| AcquireRequest { limit: Limit::of(limit), ..ask(bits, true) };
-        (0..limit.into()).for_each(|at| drop(holder.ask(&key("job"), &claim(10 + at), ample())));
+        for at in 0..limit.into() {
+            holder.ask(&key("job"), &claim(10 + at), ample()).unwrap();
+        }
         expect!(first.ask(&key("job"), &claim(2), ample()), Ok(AcquireResult::Waiting { position: 0, .. }));
         expect!(second.ask(&key("job"), &claim(3), ample()), Ok(AcquireResult::Waiting { .. }));
         holder.try_renew("job", 10).unwrap();
@@ -175,7 +177,11 @@ fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
         assert!(BootInstant::now().since(ended) >= Duration::from_secs(8), "{kind}");
         assert!(kind != "-x" || stage.place.stored().is_null());
     };
-    std::thread::scope(|scope| drop(["-x", "--permits=2"].map(|kind| scope.spawn(move || case(kind)))));
+    std::thread::scope(|scope| {
+        for kind in ["-x", "--permits=2"] {
+            scope.spawn(move || case(kind));
+        }
+    });
 }
 
 #[test]

@@ -176,7 +176,7 @@ fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
         ("idle", restored),
         ("taken", RenewResult::Gone),
         ("compacted", RenewResult::Gone),
-        ("condemned", RenewResult::Condemned),
+        ("revoked", RenewResult::Condemned),
     ];
     for (claim, (name, wanted)) in (1..).zip(cases) {
         let number = paused.acquire(name, claim.into());
@@ -186,8 +186,12 @@ fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
                 other.acquire(name, 9);
                 other.release(name, 9);
             }
-            "compacted" => drop(etcd.tell(&format!("compact {}", revision(&etcd)))),
-            "condemned" => drop(other.condemn(&key(name), id(claim.into()), TTL, ample())),
+            "compacted" => {
+                etcd.tell(&format!("compact {}", revision(&etcd)));
+            }
+            "revoked" => {
+                other.condemn(&key(name), id(claim.into()), TTL, ample()).unwrap();
+            }
             _ => {}
         }
         let renew =

@@ -86,12 +86,21 @@ fn no_schedule_breaks_the_laws() {
     let mut all = 0;
     for seed in first..first + count {
         redis::cmd("FLUSHALL").exec(redis).unwrap();
-        let (servers, clients, network, stuck, last_token, grants) = Default::default();
-        let rng = Random::new(seed);
-        let now = BEGINNING;
-        let loses_data = seed % 3 == 0;
-        all += World { redis, sha, seed, rng, now, loses_data, servers, clients, network, stuck, last_token, grants }
-            .run();
+        let world = World {
+            redis,
+            sha,
+            seed,
+            rng: Random::new(seed),
+            now: BEGINNING,
+            loses_data: seed % 3 == 0,
+            servers: Vec::new(),
+            clients: Vec::new(),
+            network: Vec::new(),
+            stuck: Vec::new(),
+            last_token: 0,
+            grants: 0,
+        };
+        all += world.run();
     }
     println!("{all} grants in {count} seeds from {first}");
     assert!(all > 3 * count, "too few grants to prove anything");

@@ -105,7 +105,10 @@ fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
         let barrier = Arc::new(Mutex::new(()));
         let writes = Arc::clone(&barrier);
         let proxy = Proxy::on_requests(stage.place.port, move |_, chunk| {
-            drop(chunk.windows(6).any(|part| part == b"ttl_ms").then(|| writes.lock()));
+            if chunk.windows(6).any(|part| part == b"ttl_ms") {
+                // Blocks while the test holds the lock.
+                let _guard = writes.lock();
+            }
             Fate::Pass
         });
         let mut next = open(&stage.place.url_at(proxy.port())).0;

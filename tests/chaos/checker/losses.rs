@@ -88,7 +88,10 @@ impl<'a> Judge<'a> {
 
     /// Why nothing protected this claim of `run` after the loss, if another can have taken its key by this instant.
     fn exposure(&self, run: &EndedRun, claim: &str, loss: &Applied, by: BootInstant) -> Option<&'static str> {
-        let held = self.grant_before(claim, loss).filter(|_| !self.has_reclaimed(claim, loss, by))?;
+        if self.has_reclaimed(claim, loss, by) {
+            return None;
+        }
+        let held = self.grant_before(claim, loss)?;
         let opening = self.first_opening(held, loss).filter(|at| *at <= by)?;
         let silent = opening.since(loss.to);
         if silent < NOTICE && loss.what == What::Server(ServerFault::FlushAll) && !self.is_hindered(run, loss, opening)

@@ -127,7 +127,10 @@ impl World {
     pub(super) fn listened(&mut self, client: usize, turn: u64) {
         let now = boot(self.now);
         let one = &mut self.clients[client];
-        let Some(until) = one.listens_until.filter(|_| one.turn == turn) else { return };
+        if one.turn != turn {
+            return;
+        }
+        let Some(until) = one.listens_until else { return };
         let Some(claimant) = &mut one.claimant else { return };
         let called = if one.epoch != self.epoch || one.cut_until > self.now {
             one.epoch = 0;
@@ -289,7 +292,8 @@ impl World {
     pub(super) fn kill(&mut self, client: usize) {
         let one = &mut self.clients[client];
         one.is_killed = true;
-        if one.command != Command::Dead && one.claimant.take().is_some() {
+        if one.command != Command::Dead && one.claimant.is_some() {
+            one.claimant = None;
             self.end_command(client, false);
         }
     }

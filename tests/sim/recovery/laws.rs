@@ -161,7 +161,10 @@ impl Laws {
             claim.passed_over.push((by, DELAYED));
         }
         let Some(Witness { kind, holders, .. }) = &message.witness else { return };
-        for seen in holders.iter().filter(|_| *kind != WitnessKind::Own) {
+        if *kind == WitnessKind::Own {
+            return;
+        }
+        for seen in holders {
             let at = server::claim(seen.id);
             let mut until = CLOCK.when_wall_ms(seen.until_ms);
             // The holder may have renewed since. A loss is evident if the lease that was seen lasts, or all is gone.

@@ -142,7 +142,9 @@ impl World {
                 all.push((format!("{length_ms} ms pass"), world));
             }
         }
-        if let Some(mut world) = self.spend(|budget| &mut budget.evictions).filter(|_| !self.store.holders.is_empty()) {
+        if !self.store.holders.is_empty()
+            && let Some(mut world) = self.spend(|budget| &mut budget.evictions)
+        {
             for held in world.store.holders.drain(..) {
                 world.clients[claim(held.id)].forced = true;
             }
@@ -260,8 +262,12 @@ fn explore(clients: &[Client], mut budget: Budget) {
         path.truncate(depth);
         path.push(label);
         let next = world.next().unwrap_or_else(|what| panic!("after\n{}\n{what}", path.join("\n")));
-        let unseen = next.into_iter().filter(|(_, world)| seen.insert(world.fingerprint()));
-        open.extend(unseen.map(|(label, world)| (depth + 1, label, world)));
+        for (label, world) in next {
+            let is_new = seen.insert(world.fingerprint());
+            if is_new {
+                open.push((depth + 1, label, world));
+            }
+        }
     }
     assert!(seen.len() > 100_000, "only {} worlds: the setup proves nothing", seen.len());
 }

@@ -113,7 +113,9 @@ fn a_waiter_that_was_stopped_does_not_trust_its_receipt() {
     let stage = Fixture::new();
     let mut store = open(&stage.place.url()).0;
     // This far back it asks only every 4 s.
-    (0..60).for_each(|claim| drop(store.ask(&key("job"), &ask(claim, true), ample()).unwrap()));
+    for claim in 0..60 {
+        store.ask(&key("job"), &ask(claim, true), ample()).unwrap();
+    }
     let waiter = stage.waiter("job", 60, &["-q", "touch", "ran"]);
     until("it watches", || metric(&stage.place, "etcd_debugging_mvcc_watcher_total") == 1);
     stage.place.tell(&format!("del job/0 {}", ticket("job", 59)));

@@ -168,7 +168,8 @@ fn after_the_directory_is_deleted_the_holder_gets_its_key_back_first() {
 #[test]
 fn a_waiter_gets_a_deleted_key_if_the_holder_does_not_come_back() {
     let place = Place::new();
-    let [mut holder, mut waiter] = [place.open(), place.open()];
+    let mut holder = place.open();
+    let mut waiter = place.open();
     holder.acquire("job", 1);
     assert_eq!(waiter.enqueue("job", 2), 1);
     fs::remove_dir_all(place.folder("job")).expect("rm -rf");

@@ -11,7 +11,8 @@ use crate::support::{Steps as _, runs};
 #[test]
 fn a_claim_ends_with_the_last_copy_of_its_descriptor() {
     let place = Place::new();
-    let [mut holder, mut other] = [place.open(), place.open()];
+    let mut holder = place.open();
+    let mut other = place.open();
     let kept = holder.enrol(id(1)).expect("a descriptor").try_clone_to_owned().expect("a copy");
     other.enrol(id(2));
     holder.acquire("job", 1);
@@ -32,7 +33,8 @@ fn a_claim_ends_with_the_last_copy_of_its_descriptor() {
 #[test]
 fn each_claim_of_a_store_lives_and_ends_by_itself() {
     let place = Place::new();
-    let [mut ours, mut other] = [place.open(), place.open()];
+    let mut ours = place.open();
+    let mut other = place.open();
     let [of_a, of_b] = [1, 2].map(|claim| ours.enrol(id(claim)).unwrap().try_clone_to_owned().unwrap());
     ours.acquire("a", 1);
     ours.acquire("b", 2);

@@ -56,7 +56,10 @@ fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op
 
 /// Clears the displayed times, which follow the wall clock.
 fn plain(mut said: OpResult) -> OpResult {
-    let strip = |entry: &mut Entry| (entry.since_ms, entry.until_ms) = (0, 0);
+    let strip = |entry: &mut Entry| {
+        entry.since_ms = 0;
+        entry.until_ms = 0;
+    };
     match &mut said {
         OpResult::Ask(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => {
             holders.iter_mut().for_each(strip);

@@ -242,7 +242,8 @@ impl<'a> Game<'a> {
         };
         // Another process has no witness.
         let is_known = self.random.percent(92);
-        (op, self.witnesses.of(id, self.boot()).filter(|_| is_known).cloned())
+        let witness = if is_known { self.witnesses.of(id, self.boot()).cloned() } else { None };
+        (op, witness)
     }
 
     fn hear(&mut self, op: &Op, outcome: &Outcome) {

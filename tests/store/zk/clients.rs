@@ -59,8 +59,11 @@ impl OtherClient {
         let mut theirs = 0;
         self.stage.write("tokens", "");
         thread::scope(|scope| {
-            let ours = scope
-                .spawn(|| (0..sections).for_each(|_| drop(starter.run(kind, &[&url, "-c", SECTION]).done().code(0))));
+            let ours = scope.spawn(|| {
+                for _ in 0..sections {
+                    starter.run(kind, &[&url, "-c", SECTION]).done().code(0);
+                }
+            });
             while theirs < sections || !ours.is_finished() {
                 self.ask(kind);
                 self.holds();
